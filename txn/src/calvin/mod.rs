@@ -43,7 +43,7 @@
 //! # Caveats
 //!
 //! * Every node gets the whole input, however little of it concerns its partition ([`partitions`]).
-//! * A tablet that is split or merged may come to lie in another partition. All transactions wait while its rows are moved:
+//! * A tablet that is split, merged or moved may come to lie in another partition. All transactions wait while its rows are moved:
 //!   split tables before they are large.
 //! * Nobody waits for a lock that another session holds: FOR UPDATE is a read that is validated, and NOWAIT and SKIP LOCKED
 //!   find nothing locked.

@@ -3,7 +3,7 @@
 //! The nodes of a region have one copy of everything between them, a *replica group*, or several: each has one *partition*,
 //! the nth node of a region that of that number, and they are counted anew where there are more nodes than partitions
 //! (Thomson et al., section 2). In which partition a tablet lies follows from its number, so that all know it without being
-//! told. The system tablet is on every node: the catalog, the directory, sequences.
+//! told; one that is moved gets a new number. The system tablet is on every node: the catalog, the directory, sequences.
 //!
 //! Where tablets begin and end is as of a place in the order ([`Tablets`]): it changes with the directory's rows, and nothing
 //! else is under way on a node while those are changed.
@@ -78,6 +78,12 @@ impl Partitions {
         let partition = self.of(tablet);
         let has = |(_, own): &&(NodeId, usize)| partition.is_none_or(|partition| partition == *own);
         self.nodes.iter().filter(has).map(|(node, _)| *node).collect()
+    }
+
+    /// The least number from this one on whose tablet lies on a node.
+    pub(crate) fn next_on(&self, node: NodeId, least: TabletId) -> TabletId {
+        let mut numbers = (least.get()..).take(self.count).map(TabletId::new);
+        numbers.find(|tablet| self.holders(*tablet).contains(&node)).unwrap_or(least)
     }
 
     /// The nodes that have a partition, the nearest first.

@@ -349,7 +349,12 @@ impl Node {
     /// [`TxnError::Unavailable`] when it doesn't take over in time.
     pub async fn transfer_leader(&self, tablet: TabletId, node: NodeId) -> Result<(), TxnError> {
         let descriptor = self.known(tablet).await?;
-        self.refuse_to_move()?;
+        if self.calvin().is_some() {
+            return Err(TxnError::refused(
+                "under the protocol `calvin` tablets have no leaders",
+                "Every region has a copy of everything, and executes every transaction.",
+            ));
+        }
         if !descriptor.voters.contains(&node) {
             return Err(TxnError::refused(
                 format!("{tablet} has no voting replica on {node}"),
@@ -372,7 +377,8 @@ impl Node {
         self.ask_leader::<()>(tablet, Request::Confirm { tablet }, Effect::Repeatable).await
     }
 
-    /// Moves a tablet's replica from one node to another, and returns when it is there.
+    /// Moves a tablet's replica from one node to another, and returns when it is there. Where input is
+    /// sequenced, it moves into that node's partition in all regions, and gets a new id.
     ///
     /// # Errors
     /// [`TxnError::Refused`] when there is none to be moved, or one is there already, or the
@@ -384,7 +390,14 @@ impl Node {
         to: NodeId,
     ) -> Result<(), TxnError> {
         let deadline = self.env().moment().plus(MOVE);
-        self.refuse_to_move()?;
+        if let Some(calvin) = self.calvin() {
+            let known = self.known(tablet).await?;
+            // Partitions say where it is, whatever placement it was made with.
+            let (voters, placement) = (self.copies_of(tablet), Placement::default());
+            let now = TabletDescriptor { voters, read_only: Vec::new(), placement, ..known };
+            self.moved(&now, from, to)?;
+            return self.move_sequenced(calvin, tablet, to).await;
+        }
         loop {
             let descriptor = self.known(tablet).await?;
             let target = self.moved(&descriptor, from, to)?;

@@ -80,7 +80,7 @@ impl Node {
     /// # Errors
     /// When the system tablet can't be written.
     pub async fn new_tablet_id(&self) -> Result<TabletId, TxnError> {
-        self.take_tablet_id(|_| Ok(None)).await
+        self.take_tablet_id(|id| id, |_| Ok(None)).await
     }
 
     /// Makes the first tablet of a new root table, whose id is [`new_table`] of the tablet's; it serves
@@ -102,24 +102,28 @@ impl Node {
             self.new_tablet(id, range, root_key.clone(), change.clone())
         };
         let sequenced = self.calvin().is_some();
-        let id = self.take_tablet_id(|id| {
-            if sequenced {
-                // There is nothing to open: the transaction's own row makes the tablet.
-                return Ok(None);
-            }
-            let (descriptor, since) = (planned(id)?, self.clock().now().latest);
-            let row = DirectoryRow::Planned { descriptor, since };
-            Ok(Some(Mutation::Put { key: directory_key(id), value: encode(&row)? }))
-        });
+        let id = self.take_tablet_id(
+            |id| id,
+            |id| {
+                if sequenced {
+                    // There is nothing to open: the transaction's own row makes the tablet.
+                    return Ok(None);
+                }
+                let (descriptor, since) = (planned(id)?, self.clock().now().latest);
+                let row = DirectoryRow::Planned { descriptor, since };
+                Ok(Some(Mutation::Put { key: directory_key(id), value: encode(&row)? }))
+            },
+        );
         let descriptor = planned(id.await?)?;
         self.directory().learn([DirectoryRow::Live(descriptor.clone())]);
         self.ensure_tablet(&descriptor).await?;
         Ok(descriptor)
     }
 
-    /// Takes a tablet id, together with another change.
-    async fn take_tablet_id(
+    /// Takes a tablet id, together with another change: the one that `choose` makes of the least that is free.
+    pub(super) async fn take_tablet_id(
         &self,
+        choose: impl Fn(TabletId) -> TabletId + Send + Sync,
         with: impl Fn(TabletId) -> Result<Option<Mutation>, TxnError> + Send + Sync,
     ) -> Result<TabletId, TxnError> {
         let deadline = self.env().moment().plus(PATIENCE);
@@ -133,6 +137,7 @@ impl Node {
                 Some(row) => decode::<u64>(&row.value)?,
                 None => SYSTEM_TABLET.get() + 1,
             };
+            let next = choose(TabletId::new(next)).get();
             let seen = (key.clone(), row.map(|row| row.ts));
             let reads = ReadSet { at, keys: vec![seen], ranges: Vec::new() };
             let mut changes = vec![Mutation::Put { key: key.clone(), value: encode(&(next + 1))? }];

@@ -298,17 +298,6 @@ impl Node {
         tablets.into_iter().map(status).collect()
     }
 
-    /// Nobody leads a tablet, and everybody has it.
-    pub(super) fn refuse_to_move(&self) -> Result<(), TxnError> {
-        if self.calvin().is_none() {
-            return Ok(());
-        }
-        Err(TxnError::refused(
-            "the protocol `calvin` has no tablets that could be moved or led",
-            "Every region has a copy of everything, and executes every transaction.",
-        ))
-    }
-
     /// A tablet's row in the directory, and its version.
     async fn row_of(&self, tablet: TabletId) -> Result<(TabletDescriptor, Timestamp), TxnError> {
         let keys = vec![directory_key(tablet)];
@@ -355,6 +344,26 @@ impl Node {
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    /// Moves a tablet into the partition of a node: one whose number lies there takes its place.
+    pub(super) async fn move_sequenced(
+        &self,
+        calvin: &Calvin,
+        tablet: TabletId,
+        to: NodeId,
+    ) -> Result<(), TxnError> {
+        let there = |least| calvin.partitions.next_on(to, least);
+        let id = self.take_tablet_id(there, |_| Ok(None)).await?;
+        let (old, version) = self.row_of(tablet).await?;
+        let (generation, voters) = (old.generation.next(), self.copies_of(id));
+        let new = TabletDescriptor { id, generation, voters, preferred_leader: to, ..old };
+        let keys = vec![(directory_key(tablet), Some(version))];
+        let mutations = vec![directory_gone(tablet, Some(id))?, directory_put(&new)?];
+        self.write_system(ReadSet { keys, ..ReadSet::default() }, mutations).await?;
+        let gone = DirectoryRow::Gone { tablet, into: Some(id) };
+        self.directory().learn([gone, DirectoryRow::Live(new)]);
+        Ok(())
     }
 
     /// Merges two neighbours; the left one.
