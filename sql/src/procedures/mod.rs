@@ -25,8 +25,8 @@
 //!
 //! * There is one procedure of a name, all are in `public`, and none calls another.
 //! * What a procedure without any table does is not kept from being out of date.
-//! * Where transactions are sequenced, the steps of a procedure that is run anew ([`closed`]) are bounded, but not the work
-//!   of one statement: what conflicts with it waits for as long as that takes.
+//! * Where transactions are sequenced, a procedure that is run anew ([`closed`]) keeps to the statements of its first run
+//!   ([`trail`]), but one of those may meet far more rows than it did: what comes later waits for as long as that takes.
 //! * No EXCEPTION blocks, cursors, EXECUTE, or COMMIT.
 
 mod closed;
@@ -34,6 +34,7 @@ mod names;
 mod program;
 mod reader;
 mod run;
+mod trail;
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -51,6 +52,7 @@ use meridian_txn::{CommitProtocol, TxnError};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::program::Program;
+use self::trail::Trail;
 use crate::catalog::PUBLIC;
 use crate::catalog::procedure::{Argument, Mode, ProcedureInfo};
 use crate::cluster::{decode, encode, read_batch, write_batch};
@@ -223,6 +225,7 @@ struct Repeatable {
     settings: BTreeMap<String, String>,
     began: Timestamp,
     arguments: Vec<u8>,
+    trail: Trail,
 }
 
 /// The levels of RAISE that are no errors.
@@ -384,23 +387,26 @@ async fn attempt(
             });
         }
     }
-    if repeats
+    let repeats = repeats
         && session.engine().protocol == CommitProtocol::Calvin
-        && let (Some(txn), Some(began)) = (session.block_txn(), session.began())
         && program.is_closed(&session.scope())
-        && !program.wanders()
-    {
-        let SessionParameters { user, database, options: settings, .. } = session.parameters();
-        let (name, id, arguments) = (name.clone(), procedure.id, pack(&procedure, &values)?);
-        let call = Repeatable { name, id, user, database, settings, began, arguments };
-        txn.repeats(encode(&call).map_err(|error| txn_error(&error))?.to_vec());
-    }
-    let done = run::Run::new(&procedure, &program, values)?.all(session).await;
+        && !program.wanders();
+    let arguments = repeats.then(|| pack(&procedure, &values)).transpose()?;
+    let done = run::Run::new(&procedure, &program, values, None)?.all(session).await;
     if session.catalog().procedure(&name).is_none_or(|now| now.id != procedure.id) {
         // It was replaced meanwhile, whatever the old one has come to.
         return Err(txn_error(&TxnError::Conflict));
     }
-    Ok((procedure, done?))
+    let (values, trail) = done?;
+    if let (Some(arguments), Some(txn), Some(began)) =
+        (arguments, session.block_txn(), session.began())
+    {
+        let SessionParameters { user, database, options: settings, .. } = session.parameters();
+        let id = procedure.id;
+        let call = Repeatable { name, id, user, database, settings, began, arguments, trail };
+        txn.repeats(encode(&call).map_err(|error| txn_error(&error))?.to_vec());
+    }
+    Ok((procedure, values))
 }
 
 /// Another try, after an error that says nothing of the procedure.
@@ -472,7 +478,8 @@ async fn repeated(
     let mut session = Session::determined(engine, parameters, (txn, catalog), call.began)?;
     let program = session.program(&procedure)?;
     let values = unpack(&call.arguments)?;
-    let values = run::Run::new(&procedure, &program, values)?.all(&mut session).await;
+    let done =
+        run::Run::new(&procedure, &program, values, Some(&call.trail))?.all(&mut session).await;
     *notices = session.take_notices();
-    pack(&procedure, &values?)
+    pack(&procedure, &done?.0)
 }

@@ -78,8 +78,14 @@ pub(super) enum Calculation {
 /// What an expression was planned to be where its parameters have these types; none, if it has to be planned each time.
 pub(super) type Planned = Mutex<Option<(Vec<(PgType, DataType)>, Option<Arc<Formula>>)>>;
 
-/// A statement of the session that runs the procedure, with the types of its parameters.
-pub(super) type Kept = Mutex<Option<(Vec<PgType>, Prepared)>>;
+/// What is kept of an SQL statement.
+#[derive(Debug)]
+pub(super) struct Kept {
+    /// Which of the text's it is.
+    pub(super) number: u32,
+    /// As one of the session that runs the procedure, with the types of its parameters.
+    pub(super) prepared: Mutex<Option<(Vec<PgType>, Prepared)>>,
+}
 
 #[derive(Debug)]
 pub(super) struct Sql {

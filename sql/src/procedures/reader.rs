@@ -47,6 +47,7 @@ pub(super) fn read(scope: &Scope, procedure: &ProcedureInfo) -> Result<Program, 
         frames: vec![BTreeMap::new()],
         relations: Vec::new(),
         operations: Operations::default(),
+        numbered: 0,
         depth: 0,
     };
     reader.variable("found".to_owned(), Kind::Of(PgType::Bool), (false, false));
@@ -83,6 +84,8 @@ struct Reader<'t> {
     frames: Vec<BTreeMap<String, usize>>,
     relations: Vec<ast::ObjectName>,
     operations: Operations,
+    /// How many SQL statements were read.
+    numbered: u32,
     depth: usize,
 }
 
@@ -668,7 +671,13 @@ impl<'t> Reader<'t> {
         };
         let mut ast = ast::Statement::clone(ast);
         let uses = self.resolve(&mut ast)?;
-        Ok(Sql { statement: Arc::new(ast), uses, kept: Kept::default() })
+        Ok(Sql { statement: Arc::new(ast), uses, kept: self.keep() })
+    }
+
+    /// For the next SQL statement.
+    fn keep(&mut self) -> Kept {
+        self.numbered += 1;
+        Kept { number: self.numbered, prepared: None.into() }
     }
 
     fn expression(&mut self, tokens: &[TokenWithSpan]) -> Result<Expression, SqlError> {
@@ -685,7 +694,7 @@ impl<'t> Reader<'t> {
             let statement = statement.ast().ok_or_else(|| SqlError::internal("not a query"))?;
             let mut statement = ast::Statement::clone(statement);
             let uses = self.resolve(&mut statement)?;
-            let of = Calculation::Query(Arc::new(statement), Kept::default());
+            let of = Calculation::Query(Arc::new(statement), self.keep());
             return Ok(Expression { of, uses });
         }
         let uses = self.resolve(&mut expr)?;

@@ -15,6 +15,7 @@ use super::program::{
     Calculation, Expression, FOUND, Kept, Kind, Over, Part, Planned, Program, Raise, Sql, Step,
     Use, What,
 };
+use super::trail::Trail;
 use super::undetermined;
 use crate::catalog::procedure::ProcedureInfo;
 use crate::dml;
@@ -26,10 +27,7 @@ use crate::types::PgType;
 use crate::types::assign::assign;
 
 /// After so many steps others have a turn.
-const TURN: u32 = 64;
-
-/// The most steps where all nodes run the same.
-const MOST_STEPS: u32 = 1_000_000;
+const TURN: u64 = 64;
 
 /// The most rows that a loop goes over.
 const MOST_ROWS: usize = 1_000_000;
@@ -66,7 +64,9 @@ pub(super) struct Run<'r> {
     values: Vec<Value>,
     /// Of the last statement.
     count: u64,
-    steps: u32,
+    trail: Trail,
+    /// That of the first run, if all nodes run it anew.
+    first: Option<&'r Trail>,
 }
 
 fn null(pg_type: PgType) -> Result<ScalarValue, SqlError> {
@@ -87,6 +87,7 @@ impl<'r> Run<'r> {
         procedure: &'r ProcedureInfo,
         program: &'r Program,
         arguments: Vec<ScalarValue>,
+        first: Option<&'r Trail>,
     ) -> Result<Self, SqlError> {
         let mut values = vec![Value::One(ScalarValue::Boolean(Some(false)))];
         values.extend(arguments.into_iter().map(Value::One));
@@ -96,11 +97,14 @@ impl<'r> Run<'r> {
                 Kind::Record => Value::Record(Vec::new()),
             });
         }
-        Ok(Self { procedure, program, values, count: 0, steps: 0 })
+        Ok(Self { procedure, program, values, count: 0, trail: Trail::default(), first })
     }
 
-    /// All of it; the arguments as they are then.
-    pub(super) async fn all(mut self, session: &mut Session) -> Result<Vec<ScalarValue>, SqlError> {
+    /// All of it; the arguments as they are then, and what it has done.
+    pub(super) async fn all(
+        mut self,
+        session: &mut Session,
+    ) -> Result<(Vec<ScalarValue>, Trail), SqlError> {
         match self.steps(session, &self.program.steps).await? {
             Next::End(_) | Next::Round(_) => {
                 return Err(SqlError::syntax(
@@ -110,12 +114,11 @@ impl<'r> Run<'r> {
             Next::Step | Next::Return => {}
         }
         let arguments = self.values.into_iter().skip(1).take(self.procedure.arguments.len());
-        Ok(arguments
-            .filter_map(|value| match value {
-                Value::One(value) => Some(value),
-                Value::Record(_) => None,
-            })
-            .collect())
+        let values = arguments.filter_map(|value| match value {
+            Value::One(value) => Some(value),
+            Value::Record(_) => None,
+        });
+        Ok((values.collect(), self.trail))
     }
 
     fn steps<'a>(
@@ -125,7 +128,7 @@ impl<'r> Run<'r> {
     ) -> BoxFuture<'a, Result<Next, SqlError>> {
         async move {
             for step in steps {
-                self.count_step(session).await?;
+                self.count_step().await?;
                 let next = self.step(session, &step.what).await.map_err(|mut error| {
                     let (name, line) = (self.procedure.signature(), step.line);
                     let kind = match &step.what {
@@ -152,15 +155,12 @@ impl<'r> Run<'r> {
 
     /// Counts a step, or a round of a loop, which may be empty: others have a turn now and then, and who wants to end it. Where
     /// all nodes run the same, nobody could.
-    async fn count_step(&mut self, session: &Session) -> Result<(), SqlError> {
-        self.steps = self.steps.wrapping_add(1);
-        if self.steps.is_multiple_of(TURN) {
+    async fn count_step(&mut self) -> Result<(), SqlError> {
+        self.trail.steps += 1;
+        if self.trail.steps.is_multiple_of(TURN) {
             tokio::task::yield_now().await;
         }
-        if self.steps > MOST_STEPS && session.is_determined() {
-            return Err(undetermined());
-        }
-        Ok(())
+        self.first.map_or(Ok(()), |first| first.admit_steps(self.trail.steps))
     }
 
     async fn step(&mut self, session: &mut Session, what: &'r What) -> Result<Next, SqlError> {
@@ -238,7 +238,7 @@ impl<'r> Run<'r> {
         label: Option<&str>,
         steps: &'r [Step],
     ) -> Result<Option<Next>, SqlError> {
-        self.count_step(session).await?;
+        self.count_step().await?;
         let own = |meant: &Option<String>| meant.is_none() || meant.as_deref() == label;
         Ok(match self.steps(session, steps).await? {
             Next::Step => None,
@@ -320,7 +320,7 @@ impl<'r> Run<'r> {
     }
 
     async fn elements(
-        &self,
+        &mut self,
         session: &mut Session,
         array: &'r Expression,
     ) -> Result<(Vec<ScalarValue>, PgType), SqlError> {
@@ -343,7 +343,7 @@ impl<'r> Run<'r> {
         Ok((elements, pg_type.base().plain()))
     }
 
-    async fn bound(&self, session: &mut Session, of: &'r Expression) -> Result<i64, SqlError> {
+    async fn bound(&mut self, session: &mut Session, of: &'r Expression) -> Result<i64, SqlError> {
         match self.evaluate(session, of, PgType::Int4).await? {
             ScalarValue::Int32(Some(value)) => Ok(value.into()),
             _ => Err(SqlError::new(
@@ -388,7 +388,7 @@ impl<'r> Run<'r> {
     }
 
     async fn text(
-        &self,
+        &mut self,
         session: &mut Session,
         expression: &'r Expression,
     ) -> Result<Option<String>, SqlError> {
@@ -398,7 +398,11 @@ impl<'r> Run<'r> {
         }
     }
 
-    async fn holds(&self, session: &mut Session, when: &'r Expression) -> Result<bool, SqlError> {
+    async fn holds(
+        &mut self,
+        session: &mut Session,
+        when: &'r Expression,
+    ) -> Result<bool, SqlError> {
         let value = self.evaluate(session, when, PgType::Bool).await?;
         Ok(value == ScalarValue::Boolean(Some(true)))
     }
@@ -422,6 +426,10 @@ impl<'r> Run<'r> {
         self.set(session, variable, value, pg_type)
     }
 
+    fn admit(&self, value: &ScalarValue) -> Result<(), SqlError> {
+        self.first.map_or(Ok(()), |_| Trail::admit_value(value))
+    }
+
     /// Gives a variable a value of that type.
     fn set(
         &mut self,
@@ -430,6 +438,7 @@ impl<'r> Run<'r> {
         value: ScalarValue,
         of: PgType,
     ) -> Result<(), SqlError> {
+        self.admit(&value)?;
         let own = &self.program.variables[variable];
         let Kind::Of(pg_type) = own.kind else {
             self.values[variable] = Value::Record(vec![("value".to_owned(), of, value)]);
@@ -465,6 +474,7 @@ impl<'r> Run<'r> {
                 Some(row) => row,
                 None => columns.iter().map(|(_, of)| null(*of)).collect::<Result<_, _>>()?,
             };
+            row.iter().try_for_each(|value| self.admit(value))?;
             let columns =
                 columns.iter().zip(row).map(|((name, of), value)| (name.clone(), *of, value));
             self.values[*record] = Value::Record(columns.collect());
@@ -530,7 +540,7 @@ impl<'r> Run<'r> {
     }
 
     async fn evaluate(
-        &self,
+        &mut self,
         session: &mut Session,
         expression: &'r Expression,
         pg_type: PgType,
@@ -551,7 +561,7 @@ impl<'r> Run<'r> {
     }
 
     async fn answer(
-        &self,
+        &mut self,
         session: &mut Session,
         sql: &'r Sql,
         most: usize,
@@ -561,11 +571,13 @@ impl<'r> Run<'r> {
 
     /// Runs a statement, and takes so many rows of what it answers.
     async fn run(
-        &self,
+        &mut self,
         session: &mut Session,
         (statement, uses, kept): (&Arc<ast::Statement>, &[Use], &Kept),
         most: usize,
     ) -> Result<Answer, SqlError> {
+        self.first.map_or(Ok(()), |first| first.admit_statement(kept.number))?;
+        self.trail.statements.insert(kept.number);
         let Parameters { types, values } = self.parameters(uses)?;
         session.engine().tablets.env().work(Work::Statement).await;
         let prepared = prepare(session, statement, types, kept).await?;
@@ -597,7 +609,7 @@ impl<'r> Run<'r> {
                 rows.push(values.collect::<Result<_, _>>().map_err(|error| sql_error(&error))?);
             }
         }
-        if !ordered && (cut || rows.len() > 1) && session.is_determined() {
+        if !ordered && (cut || rows.len() > 1) && self.first.is_some() {
             return Err(undetermined());
         }
         if most == MOST_ROWS && rows.len() >= most {
@@ -644,7 +656,7 @@ async fn prepare(
     types: Vec<PgType>,
     kept: &Kept,
 ) -> Result<Prepared, SqlError> {
-    let lock = || kept.lock().unwrap_or_else(PoisonError::into_inner);
+    let lock = || kept.prepared.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some((known, prepared)) = lock().as_ref()
         && *known == types
     {

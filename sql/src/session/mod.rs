@@ -663,11 +663,6 @@ impl Session {
         self.programs.get(&scope, of)
     }
 
-    /// Whether it runs a procedure that other nodes run, too.
-    pub(crate) fn is_determined(&self) -> bool {
-        self.determined
-    }
-
     /// What others need to know of the session to run a procedure as it would.
     pub(crate) fn parameters(&self) -> SessionParameters {
         let settings = self.settings.all().filter(|(name, ..)| PLANNING.contains(name));
