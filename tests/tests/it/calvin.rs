@@ -171,3 +171,70 @@ fn only_what_all_nodes_do_alike_is_run_anew() {
         cluster.shutdown().await;
     });
 }
+
+#[test]
+fn a_call_that_strays_from_its_first_run_goes_back_to_its_gateway() {
+    World::run_virtual(6, CostModel::default(), |world| async move {
+        let cluster = start(&world, 1).await;
+        let mut client = session(&cluster, 1);
+        for (second, strays) in [
+            ("FOR i IN 1..10 LOOP s := s || s; END LOOP", false),
+            ("FOR i IN 1..21 LOOP s := s || s; END LOOP", true),
+            ("FOR i IN 1..2000 LOOP n := i; END LOOP", true),
+            ("PERFORM count(*) FROM t a, t b", true),
+        ] {
+            let create = format!(
+                "CREATE OR REPLACE PROCEDURE p() LANGUAGE plpgsql AS $$
+                 DECLARE n int; s text := 'x';
+                 BEGIN
+                   UPDATE t SET v = v + 1 WHERE k = 1 RETURNING v INTO n;
+                   IF n % 2 = 0 THEN {second}; END IF;
+                 END $$"
+            );
+            ok(&mut client, &create).await;
+            cluster.env(1).expect("it runs").sleep(Duration::from_secs(2)).await;
+            let began = world.moment();
+            at_once(&cluster, &["CALL p()"; 2]).await;
+            // One commit takes 90 to 140 ms from here.
+            let took = world.moment().since(began);
+            assert_eq!(took > Duration::from_millis(170), strays, "{second}: {took:?}");
+        }
+        assert_eq!(ok(&mut client, "SELECT sum(v) FROM t").await, "8");
+        cluster.shutdown().await;
+    });
+}
+
+#[test]
+fn a_tablet_moves_between_partitions_while_it_is_written() {
+    World::run_virtual(7, CostModel::default(), |world| async move {
+        let cluster = start(&world, 2).await;
+        let (mut operator, mut writer) = (session(&cluster, 1), session(&cluster, 5));
+        // It has to make up for all moves at once.
+        cluster.stop_node(6).await.expect("it stops");
+        let mut tablet = ok(&mut operator, "SELECT meridian.split('t', 10)").await;
+        let is_even = tablet.parse::<u64>().expect("a number").is_multiple_of(2);
+        let (home, away) = if is_even { (1, 4) } else { (4, 1) };
+        for (from, to, partitions) in [(home, away, 1), (away, home, 2), (home, away, 1)] {
+            let backwards = format!("SELECT meridian.move_replica({tablet}, {to}, {from})");
+            let refused = operator.execute(&backwards).await.expect_err("it isn't there");
+            assert_eq!(refused.sqlstate, "22023");
+            let moves = format!("SELECT meridian.move_replica({tablet}, {from}, {to})");
+            let writes = async {
+                for _ in 0..4 {
+                    ok(&mut writer, "CALL add_to(9, 10)").await;
+                }
+            };
+            futures::join!(ok(&mut operator, &moves), writes);
+            let reports = at_once(&cluster, &["CALL add_to(9, 10)"]).await;
+            assert_eq!(reports[0]["participants"], partitions);
+            tablet = ok(&mut operator, "SELECT meridian.split('t', 10)").await;
+        }
+        cluster.start_node(6).await.expect("it starts");
+        settle(&cluster).await;
+        for node in 1..=6 {
+            let all = "SELECT count(*) || ' ' || sum(v) FROM t";
+            assert_eq!(ok(&mut session(&cluster, node), all).await, "20 30");
+        }
+        cluster.shutdown().await;
+    });
+}
