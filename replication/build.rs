@@ -1,10 +1,25 @@
-//! Generates the gRPC code of `net` from `proto/mesh.proto`, without protoc.
+//! Generates the gRPC client and server of `net::grpc`. The messages are in `net/grpc/proto.rs`.
 
-use std::error::Error;
+use tonic_build::manual::{Builder, Method, MethodBuilder, Service};
 
-fn main() -> Result<(), Box<dyn Error>> {
-    println!("cargo::rerun-if-changed=proto");
-    let descriptors = protox::compile(["proto/mesh.proto"], ["proto"])?;
-    tonic_prost_build::configure().bytes(".").compile_fds(descriptors)?;
-    Ok(())
+fn method(name: &str, route: &str, request: &str, response: &str) -> MethodBuilder {
+    Method::builder()
+        .name(name)
+        .route_name(route)
+        .input_type(format!("super::{request}"))
+        .output_type(format!("super::{response}"))
+        .codec_path("tonic_prost::ProstCodec")
+}
+
+fn main() {
+    println!("cargo::rerun-if-changed=build.rs");
+    let stream = method("stream", "Stream", "Frame", "Frame").client_streaming().server_streaming();
+    let mesh = Service::builder()
+        .name("Mesh")
+        .package("meridian.mesh.v1")
+        .method(method("meet", "Meet", "MeetRequest", "MeetResponse").build())
+        .method(method("call", "Call", "CallRequest", "CallResponse").build())
+        .method(stream.build())
+        .build();
+    Builder::new().compile(&[mesh]);
 }

@@ -2,7 +2,7 @@
 //!
 //! A node is a client of every other node (through [`GrpcTransport`], which connects when it first
 //! has something to send, and again whenever the connection is gone) and a server for all of them
-//! ([`GrpcTransport::serve`]). The messages are in `proto/mesh.proto`; who sends what to which
+//! ([`GrpcTransport::serve`]). The messages are in `grpc/proto.rs`; who sends what to which
 //! service is in the metadata.
 //!
 //! Which errors say that a request was certainly not executed: those of connecting, and those that
@@ -45,10 +45,8 @@ use super::{
 mod delay;
 mod passport;
 mod peer;
-#[allow(missing_docs, unused_qualifications, clippy::pedantic, reason = "generated code")]
-mod proto {
-    tonic::include_proto!("meridian.mesh.v1");
-}
+#[allow(missing_docs, unused_qualifications, clippy::pedantic, reason = "includes generated code")]
+mod proto;
 mod server;
 
 use delay::{delayed, pass};
