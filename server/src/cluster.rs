@@ -4,6 +4,7 @@
 //! world, and where the disks are. A node that is stopped is gone as far as the others can tell; what
 //! it has when it starts again is what its disk has.
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
@@ -131,7 +132,9 @@ pub enum ClusterError {
 struct Running {
     env: Arc<NodeEnvironment>,
     node: Arc<Node>,
-    engine: Arc<Engine>,
+    /// An [`Engine`]. With its type erased, the compiler need not inspect all of DataFusion's types
+    /// for every future that holds the cluster (see `docs/development.md`).
+    engine: Arc<dyn Any + Send + Sync>,
     started: Timestamp,
     /// Counts its pauses and their ends, so that the timer of one doesn't end another.
     pauses: u64,
@@ -226,7 +229,7 @@ impl Cluster {
     #[must_use]
     pub fn engine(&self, number: u64) -> Option<Arc<Engine>> {
         let slots = self.lock();
-        slots.get(&number)?.running.as_ref().map(|running| Arc::clone(&running.engine))
+        Arc::clone(&slots.get(&number)?.running.as_ref()?.engine).downcast().ok()
     }
 
     /// A node, while it runs.

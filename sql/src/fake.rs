@@ -1,5 +1,6 @@
 //! Tablets in memory, for tests: one node, the rules of the real ones, no replication.
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -8,6 +9,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::execution::TaskContext;
+use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use meridian_replication::net::{Incoming, NetError, Outgoing, ServiceName};
 use meridian_storage::{KeyRange, KeyType, NodeId, Order, TabletId};
@@ -37,7 +39,9 @@ type Versions = Vec<(Timestamp, Option<Vec<u8>>)>;
 pub(crate) struct FakeTablets {
     env: Env,
     state: Arc<Mutex<State>>,
-    functions: Arc<TaskContext>,
+    /// A [`TaskContext`]. Types of DataFusion are erased here to keep the build short (see
+    /// `docs/development.md`).
+    functions: Arc<dyn Any + Send + Sync>,
     /// Rows that fragments have read.
     pub(crate) reads: Arc<AtomicUsize>,
     /// How many more streams of fragments are cut off, after their first batch of rows.
@@ -55,8 +59,8 @@ struct State {
     last_tablet: u64,
     /// What was asked of the tablets besides reading and writing.
     calls: Vec<String>,
-    /// Every fragment that was run.
-    fragments: Vec<Fragment>,
+    /// Every [`Fragment`] that was run.
+    fragments: Vec<Box<dyn Any + Send>>,
     writes: Vec<WriteRequest>,
     /// The keys of every request for rows by their keys.
     gets: Vec<Vec<Vec<u8>>>,
@@ -111,7 +115,8 @@ impl FakeTablets {
     }
 
     pub(crate) fn take_fragments(&self) -> Vec<Fragment> {
-        std::mem::take(&mut self.lock().fragments)
+        let fragments = std::mem::take(&mut self.lock().fragments).into_iter();
+        fragments.map(|fragment| *fragment.downcast().expect("a fragment")).collect()
     }
 
     pub(crate) fn take_writes(&self) -> Vec<WriteRequest> {
@@ -377,15 +382,15 @@ impl Transaction for FakeTransaction {
         Ok(keys.into_iter().map(row).collect())
     }
 
-    async fn fragment(
-        &self,
+    fn fragment<'s: 'f, 'f>(
+        &'s self,
         tablet: TabletId,
         mut fragment: Fragment,
         _: Mode,
         _: Wait,
-    ) -> Result<FragmentRead, ReadError> {
+    ) -> BoxFuture<'f, Result<FragmentRead, ReadError>> {
         fragment.access = Access::At(ReadAt::Unconfirmed);
-        self.tablets.fragment(tablet, fragment).await
+        self.tablets.read(tablet, fragment)
     }
 
     fn insert(&self, key: Vec<u8>, value: Vec<u8>) -> Result<(), TxnError> {
@@ -437,6 +442,45 @@ impl Transaction for FakeTransaction {
 
     fn roll_back(&self) {
         self.buffer().take();
+    }
+}
+
+impl FakeTablets {
+    fn read(
+        &self,
+        tablet: TabletId,
+        fragment: Fragment,
+    ) -> BoxFuture<'_, Result<FragmentRead, ReadError>> {
+        Box::pin(async move {
+            let at = {
+                let mut state = self.lock();
+                for range in &fragment.ranges {
+                    state.check(tablet, range)?;
+                }
+                let at = match fragment.access {
+                    Access::At(at) => state.at(at),
+                    Access::Stale(at) => at,
+                    Access::Locked(_) => Timestamp::from_nanos(state.now),
+                };
+                state.check_schema(fragment.table.id, fragment.table.version, at)?;
+                state.fragments.push(Box::new(fragment.clone()));
+                at
+            };
+            // Everything that travels must survive the journey.
+            let functions =
+                Arc::clone(&self.functions).downcast::<TaskContext>().expect("a context");
+            let fragment = Fragment::decode(&fragment.encode()?, &functions)?;
+            let view = Arc::new(FakeView { tablets: self.clone(), at });
+            let (ranges, reverse) = (fragment.ranges.clone(), fragment.reverse);
+            let batches = fragment::run_placed(fragment, view, Arc::clone(&self.env))?;
+            let less = |cuts: usize| cuts.checked_sub(1);
+            let batches = match self.cuts.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less) {
+                Ok(_) => stream::iter(cut_off(batches, ranges, reverse).await).boxed(),
+                Err(_) => batches.map_ok(|(batch, _)| batch).boxed(),
+            };
+            let visit = Visit { node: NodeId::new(1), round_trips: 0, lock_wait: Duration::ZERO };
+            Ok(FragmentRead { at, hold: None, visit, batches })
+        })
     }
 }
 
@@ -498,45 +542,20 @@ impl Tablets for FakeTablets {
         Ok((at, rows))
     }
 
-    async fn fragment(
-        &self,
+    fn fragment<'s: 'f, 'f>(
+        &'s self,
         tablet: TabletId,
         fragment: Fragment,
-    ) -> Result<FragmentRead, ReadError> {
-        let at = {
-            let mut state = self.lock();
-            for range in &fragment.ranges {
-                state.check(tablet, range)?;
-            }
-            let at = match fragment.access {
-                Access::At(at) => state.at(at),
-                Access::Stale(at) => at,
-                Access::Locked(_) => Timestamp::from_nanos(state.now),
-            };
-            state.check_schema(fragment.table.id, fragment.table.version, at)?;
-            state.fragments.push(fragment.clone());
-            at
-        };
-        // Everything that travels must survive the journey.
-        let fragment = Fragment::decode(&fragment.encode()?, &self.functions)?;
-        let view = Arc::new(FakeView { tablets: self.clone(), at });
-        let (ranges, reverse) = (fragment.ranges.clone(), fragment.reverse);
-        let batches = fragment::run_placed(fragment, view, Arc::clone(&self.env))?;
-        let less = |cuts: usize| cuts.checked_sub(1);
-        let batches = match self.cuts.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less) {
-            Ok(_) => stream::iter(cut_off(batches, ranges, reverse).await).boxed(),
-            Err(_) => batches.map_ok(|(batch, _)| batch).boxed(),
-        };
-        let visit = Visit { node: NodeId::new(1), round_trips: 0, lock_wait: Duration::ZERO };
-        Ok(FragmentRead { at, hold: None, visit, batches })
+    ) -> BoxFuture<'f, Result<FragmentRead, ReadError>> {
+        self.read(tablet, fragment)
     }
 
-    async fn fragment_near(
-        &self,
+    fn fragment_near<'s: 'f, 'f>(
+        &'s self,
         tablet: TabletId,
         fragment: Fragment,
-    ) -> Result<FragmentRead, ReadError> {
-        self.fragment(tablet, fragment).await
+    ) -> BoxFuture<'f, Result<FragmentRead, ReadError>> {
+        self.read(tablet, fragment)
     }
 
     async fn safe_time_near(&self, _: &[TabletId]) -> Result<Timestamp, TxnError> {

@@ -1,5 +1,8 @@
 //! SQL over tablets: catalog, types, planning through DataFusion, sessions.
 
+// Proving that a future is `Send` descends through the whole node and DataFusion's plans.
+#![recursion_limit = "256"]
+
 pub mod catalog;
 mod cluster;
 pub mod cluster_view;

@@ -22,6 +22,7 @@ mod writer;
 use std::collections::BTreeSet;
 
 use datafusion::sql::sqlparser::ast;
+use futures::future::BoxFuture;
 
 use crate::dml;
 use crate::error::{SqlError, SqlState};
@@ -287,29 +288,33 @@ impl Session {
     ///
     /// # Errors
     /// What is wrong with the rows so far; the COPY is over.
-    pub async fn copy(&mut self, data: &[u8]) -> Result<(), SqlError> {
-        let Some(mut copying) = self.copying.take() else {
-            return Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, "no COPY is under way"));
-        };
-        match &mut copying.reader {
-            AnyReader::Lines(reader) => reader.add(data),
-            AnyReader::Binary(reader) => reader.add(data),
-        }
-        copying.take(self, false).await?;
-        self.copying = Some(copying);
-        Ok(())
+    pub fn copy<'a>(&'a mut self, data: &'a [u8]) -> BoxFuture<'a, Result<(), SqlError>> {
+        Box::pin(async move {
+            let Some(mut copying) = self.copying.take() else {
+                return Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, "no COPY is under way"));
+            };
+            match &mut copying.reader {
+                AnyReader::Lines(reader) => reader.add(data),
+                AnyReader::Binary(reader) => reader.add(data),
+            }
+            copying.take(self, false).await?;
+            self.copying = Some(copying);
+            Ok(())
+        })
     }
 
     /// The client has sent everything; the command tag.
     ///
     /// # Errors
     /// What is wrong with the last rows.
-    pub async fn copy_done(&mut self) -> Result<String, SqlError> {
-        let Some(mut copying) = self.copying.take() else {
-            return Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, "no COPY is under way"));
-        };
-        copying.take(self, true).await?;
-        Ok(format!("COPY {}", copying.count))
+    pub fn copy_done(&mut self) -> BoxFuture<'_, Result<String, SqlError>> {
+        Box::pin(async move {
+            let Some(mut copying) = self.copying.take() else {
+                return Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, "no COPY is under way"));
+            };
+            copying.take(self, true).await?;
+            Ok(format!("COPY {}", copying.count))
+        })
     }
 }
 

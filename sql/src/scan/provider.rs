@@ -3,7 +3,6 @@
 use std::any::Any;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::tree_node::TreeNode;
@@ -13,6 +12,7 @@ use datafusion::logical_expr::{
     Expr, TableProviderFilterPushDown, TableSource, TableType, Volatility,
 };
 use datafusion::physical_plan::ExecutionPlan;
+use futures::future::BoxFuture;
 use meridian_storage::KeyRange;
 use meridian_truetime::Timestamp;
 use meridian_txn::TxnError;
@@ -110,7 +110,6 @@ pub(crate) async fn locate(
     Ok(parts)
 }
 
-#[async_trait]
 impl TableProvider for TabletTable {
     fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)
@@ -124,15 +123,15 @@ impl TableProvider for TabletTable {
         TableType::Base
     }
 
-    async fn scan(
-        &self,
-        state: &dyn Session,
-        projection: Option<&Vec<usize>>,
-        filters: &[Expr],
+    fn scan<'s: 'f, 'a: 'f, 'b: 'f, 'c: 'f, 'f>(
+        &'s self,
+        state: &'a dyn Session,
+        projection: Option<&'b Vec<usize>>,
+        filters: &'c [Expr],
         limit: Option<usize>,
-    ) -> Result<Arc<dyn ExecutionPlan>> {
+    ) -> BoxFuture<'f, Result<Arc<dyn ExecutionPlan>>> {
         let past = state.config().get_extension::<ReadsAsOf>().map(|past| past.0);
-        Ok(Arc::new(self.read(projection, filters, limit, past).await?))
+        self.plan(projection, filters, limit, past)
     }
 
     /// A leader evaluates any expression over the columns of one row.
@@ -154,6 +153,20 @@ impl TableProvider for TabletTable {
 }
 
 impl TabletTable {
+    fn plan<'a>(
+        &'a self,
+        projection: Option<&'a Vec<usize>>,
+        filters: &'a [Expr],
+        limit: Option<usize>,
+        past: Option<Timestamp>,
+    ) -> BoxFuture<'a, Result<Arc<dyn ExecutionPlan>>> {
+        Box::pin(async move {
+            let scan: Arc<dyn ExecutionPlan> =
+                Arc::new(self.read(projection, filters, limit, past).await?);
+            Ok(scan)
+        })
+    }
+
     /// The scan that a statement reads the table with, which may read as of `past`.
     pub(crate) async fn read(
         &self,

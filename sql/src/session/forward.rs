@@ -38,11 +38,10 @@ use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::common::ScalarValue;
-use futures::future::{Either, select};
+use futures::future::{BoxFuture, Either, select};
 use futures::{StreamExt, TryStreamExt};
 use meridian_replication::net::{
     Incoming, Outgoing, STREAM_WINDOW, Service, ServiceError, ServiceName,
@@ -287,36 +286,49 @@ impl ForwardService {
         }
         self.engine.upgrade()
     }
-}
 
-#[async_trait]
-impl Service for ForwardService {
-    async fn call(&self, _: NodeId, _: Bytes) -> Result<Bytes, ServiceError> {
-        Err(ServiceError::new("statements come as streams"))
-    }
-
-    async fn stream(
+    fn serve(
         &self,
-        _: NodeId,
         mut incoming: Incoming,
         outgoing: Outgoing,
-    ) -> Result<(), ServiceError> {
-        let Some(Ok(request)) = incoming.next().await else {
-            return Ok(());
-        };
-        let request: Request = decode(&request).map_err(ServiceError::new)?;
-        let answers = match self.engine_at(&request.tablets).await {
-            None => Ok(vec![Answer::Refused]),
-            Some(engine) => Box::pin(run(&engine, request, &mut incoming, &outgoing)).await,
-        };
-        for answer in answers.unwrap_or_else(|error| vec![Answer::Failed(error)]) {
-            let answer = encode(&answer).map_err(ServiceError::new)?;
-            // Fails when the gateway is gone: then nobody is interested any more.
-            if outgoing.send(answer).await.is_err() {
-                break;
+    ) -> BoxFuture<'_, Result<(), ServiceError>> {
+        Box::pin(async move {
+            let Some(Ok(request)) = incoming.next().await else {
+                return Ok(());
+            };
+            let request: Request = decode(&request).map_err(ServiceError::new)?;
+            let answers = match self.engine_at(&request.tablets).await {
+                None => Ok(vec![Answer::Refused]),
+                Some(engine) => Box::pin(run(&engine, request, &mut incoming, &outgoing)).await,
+            };
+            for answer in answers.unwrap_or_else(|error| vec![Answer::Failed(error)]) {
+                let answer = encode(&answer).map_err(ServiceError::new)?;
+                // Fails when the gateway is gone: then nobody is interested any more.
+                if outgoing.send(answer).await.is_err() {
+                    break;
+                }
             }
-        }
-        Ok(())
+            Ok(())
+        })
+    }
+}
+
+impl Service for ForwardService {
+    fn call<'s: 'f, 'f>(
+        &'s self,
+        _: NodeId,
+        _: Bytes,
+    ) -> BoxFuture<'f, Result<Bytes, ServiceError>> {
+        Box::pin(std::future::ready(Err(ServiceError::new("statements come as streams"))))
+    }
+
+    fn stream<'s: 'f, 'f>(
+        &'s self,
+        _: NodeId,
+        incoming: Incoming,
+        outgoing: Outgoing,
+    ) -> BoxFuture<'f, Result<(), ServiceError>> {
+        self.serve(incoming, outgoing)
     }
 }
 

@@ -45,6 +45,7 @@ use datafusion::logical_expr::ScalarUDF;
 use datafusion::logical_expr::planner::ExprPlanner;
 use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast;
+use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
 use meridian_truetime::{EnvironmentExt, Moment, Timestamp, mutants};
 use meridian_txn::locks::Age;
@@ -236,7 +237,16 @@ impl Session {
     ///
     /// # Errors
     /// Whatever is wrong with it. An error can also come from the stream of its rows.
-    pub async fn execute(
+    pub fn execute<'a>(
+        &'a mut self,
+        prepared: &'a Prepared,
+        parameters: Vec<ScalarValue>,
+        series: Series,
+    ) -> BoxFuture<'a, Result<Outcome, SqlError>> {
+        Box::pin(self.execute_statement(prepared, parameters, series))
+    }
+
+    async fn execute_statement(
         &mut self,
         prepared: &Prepared,
         parameters: Vec<ScalarValue>,

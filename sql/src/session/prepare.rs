@@ -6,6 +6,7 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::FieldRef;
 use datafusion::common::ScalarValue;
 use datafusion::sql::sqlparser::ast;
+use futures::future::BoxFuture;
 
 use super::constants::General;
 use super::point::Point;
@@ -83,13 +84,15 @@ impl Session {
     ///
     /// # Errors
     /// Whatever planning finds wrong.
-    pub async fn prepare(
-        &self,
-        statement: &Statement,
-        parameter_types: &[Option<PgType>],
-    ) -> Result<Prepared, SqlError> {
-        let prepared = self.prepare_anywhere(statement, parameter_types).await;
-        prepared.map_err(|error| statement.locate(error))
+    pub fn prepare<'a>(
+        &'a self,
+        statement: &'a Statement,
+        parameter_types: &'a [Option<PgType>],
+    ) -> BoxFuture<'a, Result<Prepared, SqlError>> {
+        Box::pin(async move {
+            let prepared = self.prepare_anywhere(statement, parameter_types).await;
+            prepared.map_err(|error| statement.locate(error))
+        })
     }
 
     async fn prepare_anywhere(

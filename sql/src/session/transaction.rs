@@ -30,6 +30,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use meridian_truetime::Timestamp;
 use meridian_txn::locks::Age;
 use meridian_txn::{CommitReport, ReadAt, Readers, Reading, Savepoint, Wait};
@@ -163,37 +164,41 @@ impl Session {
     ///
     /// # Errors
     /// As COMMIT.
-    pub async fn finish(&mut self) -> Result<(), SqlError> {
-        match &self.block {
-            Some(Block { implicit: true, .. }) => self.commit().await,
-            _ => Ok(()),
-        }
+    pub fn finish(&mut self) -> BoxFuture<'_, Result<(), SqlError>> {
+        Box::pin(async move {
+            match &self.block {
+                Some(Block { implicit: true, .. }) => self.commit().await,
+                _ => Ok(()),
+            }
+        })
     }
 
     /// What to tell of a statement, or an end of a series, that was dropped where it stood: that it
     /// was canceled, unless it was about to commit and that can't be taken back.
-    pub async fn interrupted(&mut self, why: &str) -> SqlError {
-        let canceled = match (self.forwarded.take(), self.committing.take()) {
-            (Some(forwarded), _) => forwarded.cancel(self.engine.tablets.env()).await,
-            (None, Some(txn)) => txn.cancel().await,
-            (None, None) => true,
-        };
-        if let Some(before) = self.before.take() {
-            self.end_settings(if canceled { Err(before) } else { Ok(()) });
-        }
-        if let Some(index) = self.making.take() {
-            self.roll_back();
-            if let Err(error) = Box::pin(ddl::give_up(self, index)).await {
-                // Some node will take it up.
-                tracing::info!(index, %error, "an index is left unfinished");
+    pub fn interrupted<'a>(&'a mut self, why: &'a str) -> BoxFuture<'a, SqlError> {
+        Box::pin(async move {
+            let canceled = match (self.forwarded.take(), self.committing.take()) {
+                (Some(forwarded), _) => forwarded.cancel(self.engine.tablets.env()).await,
+                (None, Some(txn)) => txn.cancel().await,
+                (None, None) => true,
+            };
+            if let Some(before) = self.before.take() {
+                self.end_settings(if canceled { Err(before) } else { Ok(()) });
             }
-        }
-        if canceled {
-            return SqlError::new(SqlState::QUERY_CANCELED, why);
-        }
-        let message = format!("{why}; whether it took effect is unknown");
-        SqlError::new(SqlState::TRANSACTION_RESOLUTION_UNKNOWN, message)
-            .hint("Read what it would have written before trying it again.")
+            if let Some(index) = self.making.take() {
+                self.roll_back();
+                if let Err(error) = Box::pin(ddl::give_up(self, index)).await {
+                    // Some node will take it up.
+                    tracing::info!(index, %error, "an index is left unfinished");
+                }
+            }
+            if canceled {
+                return SqlError::new(SqlState::QUERY_CANCELED, why);
+            }
+            let message = format!("{why}; whether it took effect is unknown");
+            SqlError::new(SqlState::TRANSACTION_RESOLUTION_UNKNOWN, message)
+                .hint("Read what it would have written before trying it again.")
+        })
     }
 
     /// Makes sure that there is a transaction of several statements.
