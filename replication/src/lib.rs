@@ -4,6 +4,7 @@
 //! * [`raft`]: Raft groups on openraft, one of the feeds of a [`StateMachine`].
 //! * [`feed`]: what applies the entries of an ordered source to a [`StateMachine`].
 //! * [`tablet`]: descriptors, which say what a tablet covers and where its replicas are.
+//! * [`text_file`]: reads topologies and other files that users write.
 //! * [`points`]: steps of all this that simulations count.
 
 mod codec;
@@ -14,6 +15,7 @@ pub mod points;
 pub mod raft;
 pub mod state_machine;
 pub mod tablet;
+pub mod text_file;
 
 pub use feed::{Applier, Entry, Progress};
 pub use image::{Intake, rows_in_chunks};

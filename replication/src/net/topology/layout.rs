@@ -1,0 +1,112 @@
+//! Finds a file's delimiter, its header and its layout: a matrix, or one pair per row.
+
+use super::matrix::Matrix;
+use super::{Problem, Table, pairs, times};
+
+/// The delimiters that are tried. The later one wins a tie, since commas also occur in numbers.
+const DELIMITERS: [u8; 4] = *b",;\t|";
+
+/// The header is among this many records at the start of a file.
+const MAX_TITLE_ROWS: usize = 50;
+
+/// A row of the file that is not empty.
+#[derive(Debug)]
+pub(super) struct Record {
+    /// Counted from 1.
+    pub line: usize,
+    /// Trimmed and without quotes.
+    pub cells: Vec<String>,
+}
+
+impl Record {
+    /// A cell's text; empty beyond the end of the row.
+    pub(super) fn cell(&self, column: usize) -> &str {
+        self.cells.get(column).map_or("", String::as_str)
+    }
+
+    /// The number of cells that are not empty.
+    pub(super) fn filled(&self) -> usize {
+        self.cells.iter().filter(|cell| !cell.is_empty()).count()
+    }
+
+    /// Whether this is a comment, a one-cell note, or the rule under a Markdown header.
+    pub(super) fn is_remark(&self) -> bool {
+        let is_rule = self.cells.iter().all(|cell| cell.chars().all(|c| "-:=".contains(c)));
+        is_rule || self.filled() == 1 || self.cell(0).starts_with('#')
+    }
+}
+
+/// A file split into records with one delimiter.
+#[derive(Debug)]
+pub(super) struct Sheet {
+    pub delimiter: u8,
+    pub records: Vec<Record>,
+}
+
+impl Sheet {
+    fn split(text: &str, delimiter: u8) -> Self {
+        let mut reader = csv::ReaderBuilder::new();
+        reader.has_headers(false).flexible(true).delimiter(delimiter);
+        let mut records = Vec::new();
+        // A flexible reader of valid UTF-8 in memory has no errors to report.
+        for record in reader.from_reader(text.as_bytes()).records().flatten() {
+            let Some(start) = record.position() else { continue };
+            // The position is that of the empty lines in front of the record.
+            let rest = text.bytes().skip(usize::try_from(start.byte()).unwrap_or(usize::MAX));
+            let empty_lines = rest.take_while(|byte| *byte == b'\n').count();
+            let line = usize::try_from(start.line()).unwrap_or_default() + empty_lines;
+            let record = Record { line, cells: record.iter().map(clean).collect() };
+            if record.filled() > 0 {
+                records.push(record);
+            }
+        }
+        Self { delimiter, records }
+    }
+
+    /// How well the delimiter fits: the number of cells that are numbers, then of rows that it splits.
+    fn fit(&self) -> (usize, usize) {
+        let cells = self.records.iter().flat_map(|record| &record.cells);
+        let split = self.records.iter().filter(|record| record.cells.len() > 1);
+        (cells.filter(|cell| times::is_number(cell)).count(), split.count())
+    }
+
+    /// The unit that `heading` states, or else a row above the record `header`.
+    pub(super) fn unit(&self, header: usize, heading: &str) -> Option<f64> {
+        let titles = self.records[..header].iter().flat_map(|record| &record.cells);
+        std::iter::once(heading).chain(titles.map(String::as_str)).find_map(times::stated_unit)
+    }
+
+    /// Reads the table, if some record is evidently its start.
+    fn read(&self) -> Option<Result<Table, Problem>> {
+        (0..self.records.len().min(MAX_TITLE_ROWS)).find_map(|start| {
+            let matrix = Matrix::at(self, start);
+            matrix.map(|matrix| matrix.read(self)).or_else(|| pairs::read_at(self, start))
+        })
+    }
+}
+
+/// Trims a cell, joins the lines of a wrapped one, and removes quotes that follow a space, which
+/// the CSV reader takes as text.
+fn clean(cell: &str) -> String {
+    let cell = cell.trim_matches(|c: char| c.is_whitespace() || "\u{feff}\u{200b}".contains(c));
+    let unquoted = cell.strip_prefix(['"', '“']).and_then(|rest| rest.strip_suffix(['"', '”']));
+    unquoted.unwrap_or(cell).trim().replace(['\n', '\u{a0}'], " ")
+}
+
+/// Reads the text of a topology file.
+pub(super) fn read(text: &str) -> Result<Table, Problem> {
+    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
+    let sheets = DELIMITERS.map(|delimiter| Sheet::split(&text, delimiter));
+    let sheet = sheets.iter().max_by_key(|sheet| sheet.fit()).unwrap_or(&sheets[0]);
+    let table = sheet.read().or_else(|| Some(Matrix::without_matching_rows(sheet)?.read(sheet)));
+    table.unwrap_or_else(|| {
+        Err(match sheet.records.first() {
+            None => Problem::new(1, "the file is empty"),
+            Some(first) => Problem::new(
+                first.line,
+                "expected a matrix whose first row and first column name the regions, or rows of \
+                 src,dst,rtt; fields are separated by commas, semicolons or tabs",
+            ),
+        })
+    })
+}

@@ -1,0 +1,172 @@
+//! Reads a list with one pair of regions in each row, such as `src,dst,mean,std`.
+
+use super::layout::{Record, Sheet};
+use super::times::{self, Notation};
+use super::{Problem, Table, names};
+
+const SOURCE: &[&str] = &["src", "source", "from", "origin", "sender", "client"];
+const DESTINATION: &[&str] = &["dst", "dest", "destination", "to", "target", "receiver", "server"];
+
+/// Words in the name of the column of round trips, the preferred ones first.
+const ROUND_TRIP: [&[&str]; 3] = [
+    &["mean", "avg", "average"],
+    &["median", "p50"],
+    &["rtt", "latency", "ping", "round", "roundtrip", "delay", "ms"],
+];
+
+/// Words in the names of columns with other statistics.
+const OTHER_STATISTIC: &[&str] = &[
+    "std",
+    "stddev",
+    "stdev",
+    "sd",
+    "dev",
+    "mdev",
+    "deviation",
+    "variance",
+    "jitter",
+    "min",
+    "max",
+    "minimum",
+    "maximum",
+    "p90",
+    "p95",
+    "p99",
+    "loss",
+    "count",
+    "samples",
+    "bandwidth",
+];
+
+/// The words of a column name, in lower case: `srcRegion_name` has `src`, `region` and `name`.
+fn words(name: &str) -> Vec<String> {
+    let mut spaced = String::new();
+    let mut previous = ' ';
+    for c in name.chars() {
+        if c.is_uppercase() && previous.is_lowercase() {
+            spaced.push(' ');
+        }
+        spaced.push(if c.is_alphanumeric() { c } else { ' ' });
+        previous = c;
+    }
+    spaced.split_whitespace().map(str::to_lowercase).collect()
+}
+
+fn has_word(name: &str, wanted: &[&str]) -> bool {
+    words(name).iter().any(|word| wanted.contains(&word.as_str()))
+}
+
+/// The columns of a row that hold text.
+fn text_columns(record: &Record) -> Vec<usize> {
+    (0..record.cells.len()).filter(|column| !times::is_value(record.cell(*column))).collect()
+}
+
+/// Reads the list, if it starts with this record: a header, or else the first pair.
+pub(super) fn read_at(sheet: &Sheet, start: usize) -> Option<Result<Table, Problem>> {
+    let first = &sheet.records[start];
+    let has_number = |record: &Record| record.cells.iter().any(|cell| times::is_number(cell));
+    if first.filled() < 3 {
+        return None;
+    }
+    let header = (!has_number(first)).then_some(first);
+    let rows = sheet.records[start + usize::from(header.is_some())..].iter();
+    let is_row = |row: &&Record| !row.is_remark() && header.is_none_or(|it| it.cells != row.cells);
+    let rows: Vec<&Record> = rows.filter(is_row).collect();
+    let ends = header.and_then(|header| named_ends(header, &rows)).or_else(|| {
+        // Without known names, the first rows must all be two names and some figures.
+        let names = text_columns(rows.first()?);
+        let is_pair = |row: &&Record| text_columns(row) == names && has_number(row);
+        let [source, destination] = names[..] else { return None };
+        rows.iter().take(2).all(is_pair).then_some((source, destination))
+    })?;
+    let column = time_column(header, &rows, ends, first.line);
+    Some(column.and_then(|column| {
+        let unit = sheet.unit(start, header.map_or("", |header| header.cell(column)));
+        let notation = Notation::of(rows.iter().map(|row| row.cell(column)), sheet.delimiter, unit);
+        read(&rows, first.cells.len(), ends, column, notation)
+    }))
+}
+
+/// The columns of source and destination, if the header names them.
+fn named_ends(header: &Record, rows: &[&Record]) -> Option<(usize, usize)> {
+    let named = |wanted: &[&str], other: Option<usize>| {
+        let is_match =
+            |column: &usize| Some(*column) != other && has_word(header.cell(*column), wanted);
+        let mut columns = (0..header.cells.len()).filter(is_match);
+        // Of `src_provider` and `src_region`, the region counts.
+        let region = columns.clone().find(|column| has_word(header.cell(*column), &["region"]));
+        region.or_else(|| columns.next())
+    };
+    let source = named(SOURCE, None)?;
+    let destination = named(DESTINATION, Some(source))?;
+    (!rows.is_empty()).then_some((source, destination))
+}
+
+/// The column that holds the round trips.
+fn time_column(
+    header: Option<&Record>,
+    rows: &[&Record],
+    (source, destination): (usize, usize),
+    line: usize,
+) -> Result<usize, Problem> {
+    let name = |column: usize| header.map_or("", |header| header.cell(column));
+    let width = header.unwrap_or(rows[0]).cells.len();
+    let numeric: Vec<usize> = (0..width)
+        .filter(|column| ![source, destination].contains(column))
+        .filter(|column| rows.iter().any(|row| times::is_number(row.cell(*column))))
+        .filter(|column| !has_word(name(*column), OTHER_STATISTIC))
+        .collect();
+    let named = |wanted: &[&str]| -> Vec<usize> {
+        numeric.iter().copied().filter(|column| has_word(name(*column), wanted)).collect()
+    };
+    let preferred = ROUND_TRIP.into_iter().map(named).find(|columns| !columns.is_empty());
+    let message = match preferred.as_deref().unwrap_or(&numeric) {
+        [column] if is_one_way(name(*column)) => {
+            format!("column {:?} holds one-way times; a topology needs round trips", name(*column))
+        }
+        [column] => return Ok(*column),
+        [] => "no column holds round-trip times; name one `rtt` or `mean`".to_owned(),
+        several => {
+            let numbers: Vec<String> = several.iter().map(|it| (it + 1).to_string()).collect();
+            format!(
+                "each of columns {} may hold the round trip; add a header that calls only one of \
+                 them `mean`",
+                numbers.join(", ")
+            )
+        }
+    };
+    Err(Problem::new(line, message))
+}
+
+fn is_one_way(name: &str) -> bool {
+    words(name).concat().contains("oneway") || has_word(name, &["owd"])
+}
+
+fn read(
+    rows: &[&Record],
+    width: usize,
+    (source, destination): (usize, usize),
+    column: usize,
+    notation: Notation,
+) -> Result<Table, Problem> {
+    let mut table = Table::default();
+    for row in rows {
+        if row.cells.iter().skip(width).any(|cell| !cell.is_empty()) {
+            let message = format!(
+                "the row has {} cells for {width} columns; with decimal commas, separate fields \
+                 by semicolons or quote them",
+                row.cells.len()
+            );
+            return Err(Problem::new(row.line, message));
+        }
+        if row.cell(destination).is_empty() && names::is_summary(row.cell(source)) {
+            continue;
+        }
+        let from = table.region(row.cell(source), row.line)?;
+        let to = table.region(row.cell(destination), row.line)?;
+        if let Some(time) = notation.time(row.cell(column), row.line)? {
+            table.insert((from, to), time, row.line)?;
+        }
+    }
+    Ok(table)
+}
