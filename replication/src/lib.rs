@@ -4,6 +4,7 @@
 //! * [`raft`]: Raft groups on openraft, one of the feeds of a [`StateMachine`].
 //! * [`feed`]: what applies the entries of an ordered source to a [`StateMachine`].
 //! * [`tablet`]: descriptors, which say what a tablet covers and where its replicas are.
+//! * [`uncertainty`]: how leases and deadlines grow with the clocks' uncertainty.
 //! * [`text_file`]: reads topologies and other files that users write.
 //! * [`points`]: steps of all this that simulations count.
 
@@ -16,6 +17,7 @@ pub mod raft;
 pub mod state_machine;
 pub mod tablet;
 pub mod text_file;
+pub mod uncertainty;
 
 pub use feed::{Applier, Entry, Progress};
 pub use image::{Intake, rows_in_chunks};
@@ -24,3 +26,4 @@ pub use raft::{
 };
 pub use state_machine::{Members, Position, StateMachine};
 pub use tablet::{Generation, Placement, PlacementChange, TabletDescriptor};
+pub use uncertainty::Uncertainty;

@@ -8,6 +8,9 @@
 //! gateway goes on from there where the keys are by then (`crate::scan`): what is read at a timestamp is the
 //! same everywhere. What comes in place of the rows comes of all of them, so it is read anew; of more than
 //! [`HELD`] bytes of that, the gateway passes on the first before it has the last, and can't begin again.
+//!
+//! Trait methods whose futures hold DataFusion's types forward to plain functions instead of being
+//! `async`, which keeps the build short (see `docs/development.md`).
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
@@ -19,6 +22,7 @@ use datafusion::arrow::ipc::reader::StreamReader;
 use datafusion::arrow::ipc::writer::StreamWriter;
 use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::execution::TaskContext;
+use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use meridian_replication::net::{Incoming, NetError, Outgoing, Service, ServiceError, ServiceName};
 use meridian_storage::{DataSnapshot, Direction, KeyRange, KeyType, NodeId, Order, TabletId};
@@ -79,9 +83,10 @@ impl ClusterTablets {
     ) -> Result<Result<FragmentRead, ReadError>, TxnError> {
         let noting = || read.map(|read| Noting::new(fragment, read.clone()));
         let lost = |reason: &str| TxnError::Unavailable { tablet, reason: reason.to_owned() };
-        let env = self.node.env();
+        let uncertainty = self.node.uncertainty();
         if leader == self.node.id() {
-            let opened = env.timeout(HEADER, open(&self.node, tablet, fragment.clone())).await;
+            let opening = Box::pin(open(&self.node, tablet, fragment.clone()));
+            let opened = uncertainty.timeout(HEADER, opening).await;
             let opened = opened.map_err(|_| lost("its leader did not answer in time"))??;
             return Ok(opened
                 .map(|(header, batches)| header.read(leader, trips, noted(batches, noting()))));
@@ -95,7 +100,7 @@ impl ClusterTablets {
         let (outgoing, mut incoming) =
             self.node.transport().open(leader, SERVICE).await.map_err(|e| failed(&e))?;
         outgoing.send(encode(&request)?).await.map_err(|e| failed(&e))?;
-        let header = env.timeout(HEADER, incoming.next()).await;
+        let header = uncertainty.timeout(HEADER, incoming.next()).await;
         let header = match header {
             Err(_) => return Err(lost("its leader did not answer in time")),
             Ok(None) => return Err(lost("its leader ended the stream")),
@@ -359,6 +364,50 @@ struct ClusterTransaction {
     tablets: ClusterTablets,
 }
 
+impl ClusterTransaction {
+    fn read_locked(
+        &self,
+        tablet: TabletId,
+        mut fragment: Fragment,
+        mode: Mode,
+        wait: Wait,
+    ) -> BoxFuture<'_, Result<FragmentRead, ReadError>> {
+        Box::pin(async move {
+            let locking = self.inner.locking(tablet, mode, wait)?;
+            if let Some(read) = self.inner.read_ranges() {
+                fragment.access = Access::Locked(locking.lock());
+                let read = self.tablets.fragment_noted(tablet, &fragment, Some(&read)).await;
+                if let Err(ReadError::Txn(TxnError::SchemaChanged { table, .. })) = &read {
+                    self.inner.not_planned(*table);
+                }
+                let read = read.map_err(|error| match error {
+                    ReadError::Txn(error) => ReadError::Txn(self.inner.read_error(error)),
+                    error => error,
+                })?;
+                self.inner.granted(&locking, read.at, read.hold)?;
+                return Ok(read);
+            }
+            loop {
+                // What went by before was spent waiting, and asking again.
+                let waited = locking.waited();
+                fragment.access = Access::Locked(locking.lock());
+                match self.tablets.fragment(tablet, fragment.clone()).await {
+                    Err(ReadError::Txn(error)) if locking.goes_on(&error) => {}
+                    Err(error) => return Err(error),
+                    Ok(mut read) => {
+                        read.visit.lock_wait += waited;
+                        let Visit { node, round_trips, lock_wait } = read.visit;
+                        self.inner.visited(tablet, node, round_trips);
+                        self.inner.waited(lock_wait);
+                        self.inner.granted(&locking, read.at, read.hold)?;
+                        return Ok(read);
+                    }
+                }
+            }
+        })
+    }
+}
+
 #[async_trait]
 impl Transaction for ClusterTransaction {
     fn age(&self) -> Age {
@@ -418,44 +467,14 @@ impl Transaction for ClusterTransaction {
         self.inner.get(keys, mode, wait).await
     }
 
-    async fn fragment(
-        &self,
+    fn fragment<'s: 'f, 'f>(
+        &'s self,
         tablet: TabletId,
-        mut fragment: Fragment,
+        fragment: Fragment,
         mode: Mode,
         wait: Wait,
-    ) -> Result<FragmentRead, ReadError> {
-        let locking = self.inner.locking(tablet, mode, wait)?;
-        if let Some(read) = self.inner.read_ranges() {
-            fragment.access = Access::Locked(locking.lock());
-            let read = self.tablets.fragment_noted(tablet, &fragment, Some(&read)).await;
-            if let Err(ReadError::Txn(TxnError::SchemaChanged { table, .. })) = &read {
-                self.inner.not_planned(*table);
-            }
-            let read = read.map_err(|error| match error {
-                ReadError::Txn(error) => ReadError::Txn(self.inner.read_error(error)),
-                error => error,
-            })?;
-            self.inner.granted(&locking, read.at, read.hold)?;
-            return Ok(read);
-        }
-        loop {
-            // What went by before was spent waiting, and asking again.
-            let waited = locking.waited();
-            fragment.access = Access::Locked(locking.lock());
-            match self.tablets.fragment(tablet, fragment.clone()).await {
-                Err(ReadError::Txn(error)) if locking.goes_on(&error) => {}
-                Err(error) => return Err(error),
-                Ok(mut read) => {
-                    read.visit.lock_wait += waited;
-                    let Visit { node, round_trips, lock_wait } = read.visit;
-                    self.inner.visited(tablet, node, round_trips);
-                    self.inner.waited(lock_wait);
-                    self.inner.granted(&locking, read.at, read.hold)?;
-                    return Ok(read);
-                }
-            }
-        }
+    ) -> BoxFuture<'f, Result<FragmentRead, ReadError>> {
+        self.read_locked(tablet, fragment, mode, wait)
     }
 
     fn insert(&self, key: Vec<u8>, value: Vec<u8>) -> Result<(), TxnError> {
@@ -515,37 +534,74 @@ impl std::fmt::Debug for Repeating {
     }
 }
 
-#[async_trait]
-impl Procedures for Repeating {
-    async fn run(&self, call: &[u8], at: Timestamp) -> Result<Option<Computed>, TxnError> {
-        let stopped = || TxnError::Internal("the node has stopped".to_owned());
-        let node = self.node.upgrade().ok_or_else(stopped)?;
-        let engine = self.engine.upgrade().ok_or_else(stopped)?;
-        let (call, env) = (call.to_vec(), Arc::clone(node.env()));
-        let inner = node.begin_at(at)?;
-        let (mut tell, computed) = oneshot::channel();
-        // Planning needs a large stack.
-        env.compute(async move {
-            let tablets = ClusterTablets::new(Arc::clone(&node));
-            let txn = Arc::new(ClusterTransaction { inner, tablets });
-            let own = Arc::clone(&txn) as Arc<dyn Transaction>;
-            let answer = tokio::select! {
-                biased;
-                () = tell.closed() => return,
-                answer = procedures::repeat(&engine, &call, at, own) => answer,
-            };
-            let computed = answer.map(|answer| {
-                let (answer, takes_effect) = answer?;
-                if !takes_effect {
-                    txn.inner.roll_back();
-                }
-                Some(txn.inner.computed(answer))
+impl Repeating {
+    fn execute(
+        &self,
+        call: Vec<u8>,
+        at: Timestamp,
+    ) -> BoxFuture<'_, Result<Option<Computed>, TxnError>> {
+        Box::pin(async move {
+            let stopped = || TxnError::Internal("the node has stopped".to_owned());
+            let node = self.node.upgrade().ok_or_else(stopped)?;
+            let engine = self.engine.upgrade().ok_or_else(stopped)?;
+            let env = Arc::clone(node.env());
+            let inner = node.begin_at(at)?;
+            let (mut tell, computed) = oneshot::channel();
+            // Planning needs a large stack.
+            env.compute(async move {
+                let tablets = ClusterTablets::new(Arc::clone(&node));
+                let txn = Arc::new(ClusterTransaction { inner, tablets });
+                let own = Arc::clone(&txn) as Arc<dyn Transaction>;
+                let answer = tokio::select! {
+                    biased;
+                    () = tell.closed() => return,
+                    answer = procedures::repeat(&engine, &call, at, own) => answer,
+                };
+                let computed = answer.map(|answer| {
+                    let (answer, takes_effect) = answer?;
+                    if !takes_effect {
+                        txn.inner.roll_back();
+                    }
+                    Some(txn.inner.computed(answer))
+                });
+                let _ = tell.send(computed);
             });
-            let _ = tell.send(computed);
-        });
-        let computed = computed.await.map_err(|_| stopped())?;
-        // No other error comes this far.
-        computed.map_err(|_| TxnError::TooOld { tablet: SYSTEM_TABLET, horizon: at })
+            let computed = computed.await.map_err(|_| stopped())?;
+            // No other error comes this far.
+            computed.map_err(|_| TxnError::TooOld { tablet: SYSTEM_TABLET, horizon: at })
+        })
+    }
+}
+
+impl Procedures for Repeating {
+    fn run<'s: 'f, 'c: 'f, 'f>(
+        &'s self,
+        call: &'c [u8],
+        at: Timestamp,
+    ) -> BoxFuture<'f, Result<Option<Computed>, TxnError>> {
+        self.execute(call.to_vec(), at)
+    }
+}
+
+impl ClusterTablets {
+    fn read_at_leader(
+        &self,
+        tablet: TabletId,
+        fragment: Fragment,
+    ) -> BoxFuture<'_, Result<FragmentRead, ReadError>> {
+        Box::pin(async move { self.fragment_noted(tablet, &fragment, None).await })
+    }
+
+    fn read_nearest(
+        &self,
+        tablet: TabletId,
+        fragment: Fragment,
+    ) -> BoxFuture<'_, Result<FragmentRead, ReadError>> {
+        Box::pin(async move {
+            let (fragment, trips) = (&fragment, &AtomicU32::default());
+            let attempt = |node| self.fragment_at(node, tablet, fragment, trips, None);
+            self.node.at_nearest(tablet, attempt).await?
+        })
     }
 }
 
@@ -557,6 +613,10 @@ impl Tablets for ClusterTablets {
 
     fn now(&self) -> TtInterval {
         self.node.clock().now()
+    }
+
+    fn clock_margin(&self) -> Duration {
+        self.node.uncertainty().margin()
     }
 
     async fn present(&self, protocol: CommitProtocol) -> Result<Timestamp, TxnError> {
@@ -584,22 +644,20 @@ impl Tablets for ClusterTablets {
         self.node.get(tablet, keys, at).await
     }
 
-    async fn fragment(
-        &self,
+    fn fragment<'s: 'f, 'f>(
+        &'s self,
         tablet: TabletId,
         fragment: Fragment,
-    ) -> Result<FragmentRead, ReadError> {
-        self.fragment_noted(tablet, &fragment, None).await
+    ) -> BoxFuture<'f, Result<FragmentRead, ReadError>> {
+        self.read_at_leader(tablet, fragment)
     }
 
-    async fn fragment_near(
-        &self,
+    fn fragment_near<'s: 'f, 'f>(
+        &'s self,
         tablet: TabletId,
         fragment: Fragment,
-    ) -> Result<FragmentRead, ReadError> {
-        let (fragment, trips) = (&fragment, &AtomicU32::default());
-        let attempt = |node| self.fragment_at(node, tablet, fragment, trips, None);
-        self.node.at_nearest(tablet, attempt).await?
+    ) -> BoxFuture<'f, Result<FragmentRead, ReadError>> {
+        self.read_nearest(tablet, fragment)
     }
 
     async fn safe_time_near(&self, tablets: &[TabletId]) -> Result<Timestamp, TxnError> {
@@ -713,49 +771,62 @@ impl FragmentService {
         })?;
         open(&node, request.tablet, fragment).await?
     }
-}
 
-#[async_trait]
-impl Service for FragmentService {
-    async fn call(&self, _: NodeId, _: Bytes) -> Result<Bytes, ServiceError> {
-        Err(ServiceError::new("fragments come as streams"))
-    }
-
-    async fn stream(
+    fn serve(
         &self,
-        _: NodeId,
         mut incoming: Incoming,
         outgoing: Outgoing,
-    ) -> Result<(), ServiceError> {
-        let Some(Ok(request)) = incoming.next().await else {
-            return Ok(());
-        };
-        let (header, batches): (Header, _) = match self.open(&request).await {
-            Ok((opened, batches)) => (Ok(opened), Some(batches)),
-            Err(error) => (Err(error), None),
-        };
-        let message = encode(&header).map_err(ServiceError::new)?;
-        // A send fails when the gateway has gone away: then nobody is interested any more.
-        if outgoing.send(message).await.is_err() {
-            return Ok(());
-        }
-        let Some(mut batches) = batches else {
-            return Ok(());
-        };
-        loop {
-            let message = match batches.next().await {
-                None => Message::End,
-                Some(Ok((batch, place))) => match write_batch(&batch) {
-                    Ok(bytes) => Message::Batch(bytes, place),
-                    Err(error) => Message::Failed(error.into()),
-                },
-                Some(Err(error)) => Message::Failed(error),
+    ) -> BoxFuture<'_, Result<(), ServiceError>> {
+        Box::pin(async move {
+            let Some(Ok(request)) = incoming.next().await else {
+                return Ok(());
             };
-            let last = !matches!(message, Message::Batch(..));
-            let bytes = encode(&message).map_err(ServiceError::new)?;
-            if outgoing.send(bytes).await.is_err() || last {
+            let (header, batches): (Header, _) = match self.open(&request).await {
+                Ok((opened, batches)) => (Ok(opened), Some(batches)),
+                Err(error) => (Err(error), None),
+            };
+            let message = encode(&header).map_err(ServiceError::new)?;
+            // A send fails when the gateway has gone away: then nobody is interested any more.
+            if outgoing.send(message).await.is_err() {
                 return Ok(());
             }
-        }
+            let Some(mut batches) = batches else {
+                return Ok(());
+            };
+            loop {
+                let message = match batches.next().await {
+                    None => Message::End,
+                    Some(Ok((batch, place))) => match write_batch(&batch) {
+                        Ok(bytes) => Message::Batch(bytes, place),
+                        Err(error) => Message::Failed(error.into()),
+                    },
+                    Some(Err(error)) => Message::Failed(error),
+                };
+                let last = !matches!(message, Message::Batch(..));
+                let bytes = encode(&message).map_err(ServiceError::new)?;
+                if outgoing.send(bytes).await.is_err() || last {
+                    return Ok(());
+                }
+            }
+        })
+    }
+}
+
+impl Service for FragmentService {
+    fn call<'s: 'f, 'f>(
+        &'s self,
+        _: NodeId,
+        _: Bytes,
+    ) -> BoxFuture<'f, Result<Bytes, ServiceError>> {
+        Box::pin(std::future::ready(Err(ServiceError::new("fragments come as streams"))))
+    }
+
+    fn stream<'s: 'f, 'f>(
+        &'s self,
+        _: NodeId,
+        incoming: Incoming,
+        outgoing: Outgoing,
+    ) -> BoxFuture<'f, Result<(), ServiceError>> {
+        self.serve(incoming, outgoing)
     }
 }

@@ -138,7 +138,7 @@ async fn change(
     sequence: u64,
     mut to: impl FnMut(Option<Position>) -> Result<Position, SqlError> + Send,
 ) -> Result<(), SqlError> {
-    let (mut again, mut age) = (Again::new(tablets.env()), None);
+    let (mut again, mut age) = (Again::new(tablets), None);
     loop {
         let txn = tablets.begin(age, protocol, Timestamp::MIN);
         age = Some(txn.age());

@@ -180,6 +180,12 @@ pub trait Tablets: Debug + Send + Sync {
     /// `TT.now()`.
     fn now(&self) -> TtInterval;
 
+    /// How much a large clock uncertainty adds to the distance between two nodes' clock readings,
+    /// and so to one commit wait.
+    fn clock_margin(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// The timestamp of a strong read of several tablets that begins now: it sees all that was acknowledged before.
     async fn present(&self, protocol: CommitProtocol) -> Result<Timestamp, TxnError> {
         Ok(protocol.present(self.now()))

@@ -7,6 +7,9 @@ use crate::interval::{TrueTime, TtInterval};
 use crate::timestamp::{Timestamp, nanos};
 use crate::world::{World, wall_clock};
 
+/// The largest clock uncertainty that can be configured. Leases and deadlines grow with ε up to it.
+pub const MAX_EPSILON: Duration = Duration::from_secs(10);
+
 /// The operating system's clock, with an uncertainty that the operator declares.
 ///
 /// Nothing here checks the declaration: it is right only while what disciplines the system's clock

@@ -13,7 +13,7 @@ pub mod timestamp;
 pub mod wait;
 pub mod world;
 
-pub use clock::{ClockError, ClockSettings, SimulatedClock, SystemClock};
+pub use clock::{ClockError, ClockSettings, MAX_EPSILON, SimulatedClock, SystemClock};
 pub use env::{CostModel, Elapsed, Env, Environment, EnvironmentExt, Moment, Work};
 pub use interval::{TrueTime, TtInterval};
 pub use timestamp::Timestamp;

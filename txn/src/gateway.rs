@@ -16,8 +16,8 @@ use std::future::Future;
 use std::time::Duration;
 
 use bytes::Bytes;
-use meridian_replication::TabletDescriptor;
 use meridian_replication::net::NetError;
+use meridian_replication::{TabletDescriptor, Uncertainty};
 use meridian_storage::{NodeId, TabletId};
 use meridian_truetime::{Elapsed, EnvironmentExt, Moment, Timestamp};
 use serde::de::DeserializeOwned;
@@ -37,7 +37,7 @@ use crate::service::{SERVICE, TabletLock, TabletStatus};
 /// How long a gateway looks for a leader that serves: several elections.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(12);
 
-/// How long it waits for one answer.
+/// How long it waits for one answer, beside the allowance for the clocks' uncertainty.
 const ANSWER: Duration = Duration::from_secs(5);
 
 /// The first pause after every replica was asked in vain, and the longest.
@@ -85,7 +85,7 @@ impl Node {
         let tablet = request.tablet;
         let (stamp, held, wait) = (self.new_stamp(), None, ANSWER);
         request.txn = Some(WholeTxn { stamp, held, protocol: CommitProtocol::default(), wait });
-        let deadline = self.env().moment().plus(PATIENCE);
+        let deadline = self.retry_deadline(PATIENCE);
         loop {
             let request = Request::Write(request.clone());
             let written: Result<Committed, _> =
@@ -167,14 +167,22 @@ impl Node {
         request: Request,
         effect: Effect,
     ) -> Result<Bytes, TxnError> {
+        let asked = self.env().moment();
+        let late = |Elapsed| {
+            let waited = self.env().moment().since(asked).as_secs();
+            TxnError::Unknown { reason: format!("{node} did not answer within {waited} s") }
+        };
         if node == self.id() {
             // As patient as with another node: a leader alone may never hear from a majority.
-            let answer = self.env().timeout(ANSWER, Box::pin(self.serve(request))).await;
-            return answer.map_err(|Elapsed| TxnError::Unknown { reason: late() });
+            let answer = self.uncertainty().timeout(ANSWER, Box::pin(self.serve(request))).await;
+            return answer.map_err(late);
         }
         let number = (effect == Effect::Once).then(|| self.env().random());
         let message = encode(&Message { number, request })?;
-        let answer = self.transport().call(node, SERVICE, message.into(), ANSWER).await;
+        // The transport's deadline cannot move, so it gets the latest one possible.
+        let latest = ANSWER + Uncertainty::MAX_ALLOWANCE;
+        let call = self.transport().call(node, SERVICE, message.into(), latest);
+        let answer = self.uncertainty().timeout(ANSWER, call).await.map_err(late)?;
         answer.map_err(|error| {
             if error.certainly_not_executed() {
                 not_executed(tablet, &error)
@@ -208,7 +216,7 @@ impl Node {
             let holders = calvin.partitions.holders(tablet);
             return self.at_copies(&holders, attempt).await;
         }
-        let deadline = self.env().moment().plus(PATIENCE);
+        let deadline = self.retry_deadline(PATIENCE);
         let mut search = Search::new(self.replicas_of(tablet).await?, self.leader_hint(tablet));
         loop {
             let node = search.node();
@@ -246,6 +254,12 @@ impl Node {
                 self.pause(pause, deadline, error).await?;
             }
         }
+    }
+
+    /// When a loop that repeats requests gives up: after `patience`, plus the time that two
+    /// requests may lose to the clocks' uncertainty.
+    pub(crate) fn retry_deadline(&self, patience: Duration) -> Moment {
+        self.env().moment().plus(patience + self.uncertainty().allowance() * 2)
     }
 
     async fn pause(
@@ -287,10 +301,6 @@ impl Node {
 fn of_the_system(reads: ReadSet, mutations: Vec<Mutation>) -> WriteRequest {
     let (schema, after) = (Vec::new(), Timestamp::MIN);
     WriteRequest { tablet: SYSTEM_TABLET, schema, reads, mutations, after, txn: None }
-}
-
-fn late() -> String {
-    format!("the leader didn't answer within {} s", ANSWER.as_secs())
 }
 
 fn unknown(error: &NetError) -> TxnError {

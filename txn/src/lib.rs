@@ -44,6 +44,7 @@ mod safe_time;
 mod service;
 mod tablet;
 mod tend;
+mod uncertainty;
 
 pub use autosplit::SplitOptions;
 pub use calvin::EPOCH;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use meridian_replication::net::{Registry, Transport};
 use meridian_replication::{
-    Generation, Host, Placement, PlacementChange, TabletDescriptor, Timing,
+    Generation, Host, Placement, PlacementChange, TabletDescriptor, Timing, Uncertainty,
 };
 use meridian_storage::{KeyRange, KeyType, NodeId, Order, Storage, TabletId, WriteBatch};
 use meridian_truetime::{Env, EnvironmentExt, Timestamp, TrueTime};
@@ -229,6 +229,7 @@ impl Node {
         });
         node.registry.register(SERVICE, Arc::new(TabletService(Arc::downgrade(&node))));
         let weak = Arc::downgrade(&node);
+        crate::uncertainty::start(&node);
         node.env.spawn(crate::reconcile::run(Weak::clone(&weak)));
         if let Some(epochs) = epochs {
             upkeep::start(&node, epochs, retention);
@@ -322,6 +323,12 @@ impl Node {
     #[must_use]
     pub fn clock(&self) -> &Arc<dyn TrueTime> {
         &self.clock
+    }
+
+    /// The largest clock uncertainty in the cluster, as far as this node knows.
+    #[must_use]
+    pub fn uncertainty(&self) -> &Arc<Uncertainty> {
+        self.host.uncertainty()
     }
 
     /// The node's way to the others.
@@ -628,6 +635,7 @@ impl Node {
         let wanted = self.storage.data.snapshot()?.record(&wanted_record(id))?;
         let wanted = wanted.and_then(|bytes| <[u8; 8]>::try_from(bytes).ok());
         let tablet = Tablet::start(TabletParts {
+            uncertainty: Arc::clone(self.uncertainty()),
             wanted: Generation::from(wanted.map_or(0, u64::from_be_bytes)),
             env: Arc::clone(&self.env),
             clock: Arc::clone(&self.clock),

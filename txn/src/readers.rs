@@ -121,8 +121,8 @@ pub(crate) async fn find_horizon(
     retention: Duration,
     silent: &mut BTreeSet<NodeId>,
 ) -> Option<Timestamp> {
-    // Before anybody is asked.
-    let now = node.clock().now().earliest;
+    // Taken before the gateways are asked, and as early as any of their clocks may have it.
+    let now = node.clock().now().earliest.minus(node.uncertainty().margin());
     let asks = node
         .members()
         .iter()

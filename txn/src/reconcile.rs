@@ -72,7 +72,7 @@ async fn give_up_plans(
     let now = node.clock().now().earliest;
     for (version, row) in rows {
         let DirectoryRow::Planned { descriptor, since } = row else { continue };
-        if now < since.plus(PLANNED) {
+        if now < since.plus(PLANNED + node.uncertainty().allowance() * 2) {
             continue;
         }
         let keys = vec![(directory_key(descriptor.id), Some(*version))];

@@ -93,7 +93,8 @@ impl Service for TabletService {
                 return answer.clone().ok_or_else(late);
             }
         };
-        let answer = node.env().timeout(PATIENCE, node.serve(request)).await.map_err(|_| late())?;
+        let answer = node.uncertainty().timeout(PATIENCE, Box::pin(node.serve(request))).await;
+        let answer = answer.map_err(|_| late())?;
         if let Some(tell) = tell {
             tell.send_replace(Some(answer.clone()));
         }

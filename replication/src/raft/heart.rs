@@ -30,6 +30,7 @@ use tokio::sync::Notify;
 use super::handover::Handover;
 use super::host::{Replicas, lock};
 use super::lease::{Bond, Help, Parting, Promised, Promises, Tenure};
+use super::lease_record::LeaseRecord;
 use super::liveness::{Contact, Epoch, Life, Liveness, Standing, Vouched};
 use super::machine::RaftSnapshot;
 use super::network::{Ceased, answer};
@@ -38,6 +39,7 @@ use super::timing::{LEASE, Timing};
 use super::types::{RaftTypes, Vote};
 use crate::codec::{decode, encode};
 use crate::net::{Incoming, Outgoing, Service, ServiceError, Transport};
+use crate::uncertainty::Uncertainty;
 
 /// The name of the service that nodes hear each other by.
 pub(crate) const SERVICE: &str = "liveness";
@@ -259,6 +261,7 @@ pub(crate) struct Heart {
     timing: Timing,
     replicas: Arc<Replicas>,
     clock: Arc<dyn TrueTime>,
+    uncertainty: Arc<Uncertainty>,
     life: Life,
     liveness: Mutex<Liveness>,
     leases: Mutex<Leases>,
@@ -305,15 +308,12 @@ impl Heart {
         transport: Arc<dyn Transport>,
         timing: Timing,
         replicas: Arc<Replicas>,
-        begun_before: bool,
+        record: &LeaseRecord,
     ) -> Self {
         let (shortest, longest) = (timing.election_min, timing.election_max);
         let liveness = Liveness::new(env.random(), shortest, longest, env.fork_rng());
-        let promises = if begun_before {
-            Promises::after_restart(clock.now(), timing.lease)
-        } else {
-            Promises::new(timing.lease)
-        };
+        let uncertainty = Arc::new(Uncertainty::new(Arc::clone(&env), Arc::clone(&clock)));
+        let promises = record.promises(clock.now(), timing.lease, &uncertainty);
         let life = liveness.epoch();
         let leases = Leases { promises, promised: Promised::new(life), lives: BTreeMap::new() };
         Self {
@@ -323,6 +323,7 @@ impl Heart {
             timing,
             replicas,
             clock,
+            uncertainty,
             life,
             liveness: Mutex::new(liveness),
             leases: Mutex::new(leases),
@@ -369,13 +370,29 @@ impl Heart {
         }
     }
 
+    pub(crate) fn uncertainty(&self) -> &Arc<Uncertainty> {
+        &self.uncertainty
+    }
+
+    /// How long a lease must be at the present clock uncertainty.
+    pub(crate) fn lease_length(&self) -> Duration {
+        self.timing.lease + self.uncertainty.margin()
+    }
+
+    /// Limits the node's promises to `length`. Returns whether all longer ones have run out.
+    pub(crate) fn limit_promises(&self, length: Duration) -> bool {
+        let promises = &mut guard(&self.leases).promises;
+        promises.set_length(length);
+        promises.are_within_length(self.clock.now())
+    }
+
     fn send_beat(self: &Arc<Self>, peer: NodeId) {
         let sending = Arc::clone(self);
         self.env.spawn(async move { sending.beat(peer).await });
     }
 
     async fn beat(&self, peer: NodeId) {
-        let until = self.clock.now().earliest.plus(self.timing.lease);
+        let until = self.clock.now().earliest.plus(self.lease_length());
         let asked = self.epoch();
         let Ok(beat) = encode(&Beat { epoch: asked, until }) else { return };
         let answer = self.transport.call(peer, SERVICE, beat, self.timing.deadline()).await;
@@ -407,7 +424,7 @@ impl Heart {
     fn promise_itself(&self) {
         let (now, epoch) = (self.clock.now(), self.epoch());
         let mut leases = guard(&self.leases);
-        let until = now.earliest.plus(self.timing.lease);
+        let until = now.earliest.plus(self.lease_length());
         match leases.promises.promise(now, self.node, epoch, until) {
             Some(until) => {
                 let help = Help { life: self.life, until };
@@ -470,7 +487,7 @@ impl Heart {
     ) -> Option<Help> {
         let now = self.clock.now();
         let mut leases = guard(&self.leases);
-        let until = now.earliest.plus(self.timing.lease);
+        let until = now.earliest.plus(self.lease_length());
         let until = leases.promises.promise(now, leader, epoch, until)?;
         guard(&replica.pulse.bond).bind(&mut leases.promises, leader, epoch, term);
         Some(Help { life: self.life, until })

@@ -10,6 +10,7 @@ use meridian_truetime::{Env, EnvironmentExt, TrueTime};
 
 use super::handover::Handing;
 use super::heart::{self, Heart, HeartService, Pulse};
+use super::lease_record::LeaseRecord;
 use super::log::GroupLog;
 use super::machine::Machine;
 use super::network::{Network, SERVICE};
@@ -21,6 +22,7 @@ use crate::codec::to_io;
 use crate::feed::{Applier, flush};
 use crate::net::{Registry, Transport};
 use crate::state_machine::StateMachine;
+use crate::uncertainty::Uncertainty;
 
 pub(crate) type Replicas = Mutex<BTreeMap<TabletId, Replica>>;
 
@@ -56,6 +58,7 @@ impl Host {
         timing: Timing,
     ) -> Self {
         let replicas = Arc::new(Replicas::default());
+        let record = LeaseRecord::read(&storage, timing.lease);
         let heart = Heart::new(
             node,
             Arc::clone(&env),
@@ -63,7 +66,7 @@ impl Host {
             Arc::clone(&transport),
             timing,
             Arc::clone(&replicas),
-            !storage.logs.groups().is_empty(),
+            &record,
         );
         let heart = Arc::new(heart);
         let handing = Handing {
@@ -75,6 +78,7 @@ impl Host {
         let service = RaftService::new(Arc::clone(&replicas), Arc::clone(&heart), Arc::clone(&env));
         registry.register(SERVICE, Arc::new(service));
         registry.register(heart::SERVICE, Arc::new(HeartService(Arc::clone(&heart))));
+        env.spawn(record.maintain(Arc::downgrade(&heart), Arc::clone(&env), timing.heartbeat));
         env.spawn(Heart::run(Arc::downgrade(&heart)));
         Self {
             node,
@@ -136,6 +140,12 @@ impl Host {
         };
         lock(&self.replicas).insert(group, replica.clone());
         Ok(replica)
+    }
+
+    /// The node's estimate of the largest clock uncertainty in the cluster.
+    #[must_use]
+    pub fn uncertainty(&self) -> &Arc<Uncertainty> {
+        self.heart.uncertainty()
     }
 
     /// Keeps everything from being applied on this node while `change` runs.

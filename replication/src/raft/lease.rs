@@ -21,7 +21,8 @@
 //! * A leader that hands over ceases to act first and says up to where it has taken timestamps. Who
 //!   hears that is released: its vote names that timestamp, and the new leader need not wait.
 //! * A node that restarts has forgotten what it promised, and who had vouched. Nothing that it can have
-//!   promised ends later than a lease's length after it began again; so long it names that. What it
+//!   promised ends later than its recorded lease length (`raft::lease_record`) after it began again;
+//!   so long it names that. What it
 //!   promises from then on counts only in groups whose leader it has heard vouch in this *life*: it may
 //!   have voted for another in the others, and doesn't know from whom it has parted by that.
 //! * While voters are replaced, a lease is one of the old and of the new ones (`raft::replica`).
@@ -66,10 +67,23 @@ impl Promises {
         Self { length, before: Timestamp::MIN, to: BTreeMap::new() }
     }
 
-    /// Of a node that begins again.
+    /// Of a node that restarts, and whose earlier promises were no longer than `length`.
     #[must_use]
     pub fn after_restart(now: TtInterval, length: Duration) -> Self {
         Self { before: now.latest.plus(length), ..Self::new(length) }
+    }
+
+    /// Changes the longest promise from now on. After a restart the node must assume at least this
+    /// length, and the previous one until [`Promises::are_within_length`].
+    pub fn set_length(&mut self, length: Duration) {
+        self.length = length;
+    }
+
+    /// Whether every promise, even one made under a greater length, ends within the present one.
+    #[must_use]
+    pub fn are_within_length(&self, now: TtInterval) -> bool {
+        let last = self.to.values().map(|promise| promise.until).fold(self.before, Ord::max);
+        last <= now.earliest.plus(self.length)
     }
 
     /// Promises to help nobody but the leaders of `node` until then, where they have vouched under

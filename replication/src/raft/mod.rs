@@ -27,6 +27,7 @@ mod handover;
 mod heart;
 mod host;
 pub mod lease;
+mod lease_record;
 mod liveness;
 mod log;
 mod machine;

@@ -381,7 +381,10 @@ impl Replica {
     #[must_use]
     pub fn is_steady(&self, member: NodeId) -> bool {
         let long = self.handing.timing.election_max * 4;
-        self.handing.heart.upgrade().is_some_and(|heart| heart.is_steady(self, member, long))
+        self.handing.heart.upgrade().is_some_and(|heart| {
+            heart.is_steady(self, member, long)
+                && !heart.uncertainty().is_bound_by_old_promises(member)
+        })
     }
 
     /// Hands leadership to `to` as soon as it holds what is in the log now, or after a moment: it

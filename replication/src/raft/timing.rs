@@ -10,6 +10,9 @@ use openraft::{Config, SnapshotPolicy};
 /// keeps (a queue of its is a ring that is never rewound), so it is long.
 pub(crate) const LEASE: Duration = Duration::from_hours(24);
 
+/// The length of a lease where regions are close and clocks are good.
+pub(crate) const SHORTEST_LEASE: Duration = Duration::from_secs(1);
+
 /// How patient the groups of a cluster are.
 ///
 /// The heartbeat interval is also openraft's deadline for an append, and it keeps a quarter of that
@@ -25,7 +28,7 @@ pub struct Timing {
     /// The longest.
     pub election_max: Duration,
     /// How long a leader's lease lasts without being renewed (see `raft::lease`); it is renewed with
-    /// every heartbeat.
+    /// every heartbeat. A large clock uncertainty adds its [margin](crate::Uncertainty::margin).
     pub lease: Duration,
     /// How many applied entries a log keeps before it is compacted.
     pub log_keep: u64,
@@ -40,7 +43,7 @@ impl Timing {
             heartbeat,
             election_min: heartbeat * 3,
             election_max: heartbeat * 6,
-            lease: (heartbeat * 3).max(Duration::from_secs(1)),
+            lease: (heartbeat * 3).max(SHORTEST_LEASE),
             log_keep: 5_000,
         }
     }

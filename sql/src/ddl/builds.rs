@@ -39,7 +39,9 @@ const INTERVAL: Duration = Duration::from_secs(10);
 
 /// Claims an index, from the commit on.
 pub(super) fn claim(session: &Session, txn: &dyn Transaction, index: u64) -> Result<(), SqlError> {
-    let (key, row) = build_row(index, session.engine().tablets.now().latest.plus(CLAIM))?;
+    let tablets = &session.engine().tablets;
+    let until = tablets.now().latest.plus(CLAIM + tablets.clock_margin() * 2);
+    let (key, row) = build_row(index, until)?;
     txn.put(key, row);
     Ok(())
 }

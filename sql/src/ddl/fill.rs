@@ -128,7 +128,7 @@ async fn add_unique(
 pub(super) async fn fill(session: &mut Session, index: u64) -> Result<(), SqlError> {
     let env = Arc::clone(session.engine().tablets.env());
     let (mut rest, mut age, mut claimed) = (None, None, env.moment());
-    let mut again = Again::new(&env);
+    let mut again = Again::new(&*session.engine().tablets);
     loop {
         let claims = env.moment().since(claimed) > RENEWAL;
         if claims {
@@ -138,7 +138,7 @@ pub(super) async fn fill(session: &mut Session, index: u64) -> Result<(), SqlErr
             Ok(None) => return Ok(()),
             Ok(next) => {
                 (rest, age) = (next, None);
-                again = Again::new(&env);
+                again = Again::new(&*session.engine().tablets);
             }
             Err(error) => {
                 let at = match error.staleness {

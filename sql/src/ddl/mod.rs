@@ -154,7 +154,7 @@ pub(crate) async fn define(
 
 /// Runs a task in a transaction of its own.
 async fn run_alone(session: &mut Session, task: &mut Task<'_>) -> Result<Outcome, SqlError> {
-    let mut again = Again::new(session.engine().tablets.env());
+    let mut again = Again::new(&*session.engine().tablets);
     loop {
         let done = match attempt(session, task).await {
             Ok(outcome) => session.finish().await.map(|()| outcome),

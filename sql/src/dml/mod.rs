@@ -211,7 +211,7 @@ async fn run_alone(
     statement: &Dml<'_>,
     parameters: &Parameters,
 ) -> Result<Written, SqlError> {
-    let mut again = Again::new(session.engine().tablets.env());
+    let mut again = Again::new(&*session.engine().tablets);
     let mut age = None;
     session.begin_numbers();
     loop {

@@ -303,7 +303,7 @@ pub(crate) async fn call(
             Err(error) => Err(confirmed(session, error).await),
         };
     }
-    let mut again = Again::new(session.engine().tablets.env());
+    let mut again = Again::new(&*session.engine().tablets);
     loop {
         session.open_series();
         session.use_block().await?;

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use meridian_truetime::{Env, EnvironmentExt, Moment};
 
+use crate::tablets::Tablets;
+
 /// For how long, and so often at least: what takes long itself has its chance, too.
 const PATIENCE: Duration = Duration::from_secs(10);
 const ATTEMPTS: u32 = 3;
@@ -21,8 +23,10 @@ pub(crate) struct Again {
 }
 
 impl Again {
-    pub(crate) fn new(env: &Env) -> Self {
-        let deadline = env.moment().plus(PATIENCE);
+    pub(crate) fn new(tablets: &dyn Tablets) -> Self {
+        let env = tablets.env();
+        // Competing transactions hold their locks during commit wait.
+        let deadline = env.moment().plus(PATIENCE + tablets.clock_margin() * 4);
         Self { env: Arc::clone(env), deadline, pause: PAUSE.0, attempts: 1 }
     }
 

@@ -290,7 +290,7 @@ async fn change(
         Does::ResetLatency => cluster.reset_latency(between(arguments)?.as_ref()).await,
         Does::SetClock => {
             let change = ClockChange {
-                epsilon: arguments.duration("epsilon")?,
+                epsilon: arguments.duration_up_to("epsilon", meridian_truetime::MAX_EPSILON)?,
                 offset_nanos: arguments.signed_nanos("offset")?,
                 drift_ppm: arguments.between("drift_ppm", -100_000.0, 100_000.0)?,
             };

@@ -93,7 +93,7 @@ impl Session {
             }
         };
         // Another node's clock may have been ahead; the read waits until the time has passed here.
-        if at > now.latest.plus(SOON) {
+        if at > now.latest.plus(SOON + self.engine.tablets.clock_margin()) {
             return Err(SqlError::new(
                 SqlState::INVALID_PARAMETER_VALUE,
                 "the time to read at lies in the future",

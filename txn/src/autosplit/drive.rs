@@ -126,7 +126,7 @@ async fn look(
             *may_merge = false;
             watched.policy.looked_right(now, None);
             let merge = merge(node, tablet, &mut watched.policy, &standing);
-            node.env().timeout(PATIENCE, merge).await.unwrap_or_else(|late| {
+            node.uncertainty().timeout(PATIENCE, merge).await.unwrap_or_else(|late| {
                 Err(TxnError::Unavailable { tablet: id, reason: late.to_string() })
             })
         }
@@ -246,7 +246,7 @@ async fn split_by_load(
 async fn split(node: &Arc<Node>, tablet: &Tablet, key: Vec<u8>) -> Result<(), TxnError> {
     let child = node.new_tablet_id().await?;
     let split = Command::Split { key, child, sticky: false };
-    let done = node.env().timeout(PATIENCE, tablet.command(split)).await;
+    let done = node.uncertainty().timeout(PATIENCE, tablet.command(split)).await;
     let unknown = |late: Elapsed| TxnError::Unknown { reason: late.to_string() };
     done.map_err(unknown)?.map(drop)
 }

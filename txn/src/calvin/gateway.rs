@@ -118,7 +118,7 @@ impl Calvin {
             }
             let strides = self.book().strides;
             let shown = Box::pin(visible.wait_for(|visible| *visible >= at));
-            let is_late = self.env.timeout(READ, shown).await.is_err();
+            let is_late = self.uncertainty.timeout(READ, shown).await.is_err();
             if is_late && self.book().strides == strides {
                 return Err(unavailable("what is sequenced isn't executed"));
             }
@@ -215,7 +215,7 @@ impl Node {
                 }
                 at < book.frontier
             };
-            if self.env().moment().since(since) > patience {
+            if self.env().moment().since(since) > patience + self.uncertainty().allowance() {
                 return Err(unavailable("some sequencer closes no epochs"));
             }
             // An epoch that isn't over yet is closed by itself, if anything is in it.
@@ -247,12 +247,14 @@ impl Node {
     pub(super) async fn sequence(&self, task: Task) -> Result<Sequenced, TxnError> {
         let calvin = self.calvin_or_else()?;
         let began = self.env().moment();
-        let give_up = began.plus(PATIENCE);
+        let give_up = self.retry_deadline(PATIENCE);
         loop {
             calvin.check()?;
             let id = self.next_txn();
             let _forgotten = Expected { calvin: Arc::clone(calvin), id };
-            let expires = calvin.calendar.epoch_of(self.clock().now().latest.plus(EXPIRES));
+            // The fastest clock names the epochs.
+            let lifetime = EXPIRES + self.uncertainty().excess();
+            let expires = calvin.calendar.epoch_of(self.clock().now().latest.plus(lifetime));
             let mut outcome = calvin.expect(id);
             let ask = Ask::Sequence(Box::new(Input {
                 id,

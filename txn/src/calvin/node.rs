@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use meridian_replication::net::{Registry, Transport};
-use meridian_replication::{Generation, Host, Placement, TabletDescriptor};
+use meridian_replication::{Generation, Host, Placement, TabletDescriptor, Uncertainty};
 use meridian_storage::{DataSnapshot, DataStore, KeyRange, NodeId, TabletId, WriteBatch};
 use meridian_truetime::{Env, EnvironmentExt, Timestamp, TrueTime};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -43,6 +43,7 @@ pub(super) type Outcome = Result<Executed, TxnError>;
 #[derive(Debug)]
 pub(crate) struct Calvin {
     pub(super) env: Env,
+    pub(super) uncertainty: Arc<Uncertainty>,
     pub(super) data: DataStore,
     pub(super) transport: Arc<dyn Transport>,
     pub(crate) partitions: Partitions,
@@ -223,6 +224,7 @@ impl Calvin {
         let maps = Maps::read(&view, &partitions, cleared)?;
         let calvin = Arc::new(Self {
             env: Arc::clone(env),
+            uncertainty: Arc::clone(host.uncertainty()),
             data: data.clone(),
             transport: Arc::clone(transport),
             partitions,

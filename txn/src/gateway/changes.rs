@@ -64,7 +64,7 @@ impl Node {
     where
         F: FnMut(&TabletDescriptor) -> Result<Option<Request>, TxnError> + Send,
     {
-        let deadline = self.env().moment().plus(PATIENCE);
+        let deadline = self.retry_deadline(PATIENCE);
         loop {
             let descriptor = self.tablet_of(key).await?;
             let Some(request) = request(&descriptor)? else { return Ok(descriptor) };
@@ -117,7 +117,7 @@ impl Node {
 
     /// Waits until the tablet that begins at `key` serves.
     async fn serving_from(&self, key: &[u8]) -> Result<TabletId, TxnError> {
-        let deadline = self.env().moment().plus(PATIENCE);
+        let deadline = self.retry_deadline(PATIENCE);
         loop {
             let descriptor = self.tablet_of(key).await?;
             if descriptor.range.start == key {
@@ -140,7 +140,7 @@ impl Node {
     /// # Errors
     /// [`TxnError::Refused`] when it has no such neighbour.
     pub async fn merge(&self, tablet: TabletId) -> Result<TabletId, TxnError> {
-        let deadline = self.env().moment().plus(MOVE);
+        let deadline = self.retry_deadline(MOVE);
         // This one and no other, whatever the left tablet's neighbour is by then.
         let (end, right) = loop {
             let left = self.known(tablet).await?;
@@ -389,7 +389,7 @@ impl Node {
         from: NodeId,
         to: NodeId,
     ) -> Result<(), TxnError> {
-        let deadline = self.env().moment().plus(MOVE);
+        let deadline = self.retry_deadline(MOVE);
         if let Some(calvin) = self.calvin() {
             let known = self.known(tablet).await?;
             // Partitions say where it is, whatever placement it was made with.
@@ -457,7 +457,7 @@ impl Node {
 
     /// Waits until a tablet's replicas are where they should be.
     async fn settled(&self, tablet: TabletId, target: &Target) -> Result<(), TxnError> {
-        let deadline = self.env().moment().plus(MOVE);
+        let deadline = self.retry_deadline(MOVE);
         loop {
             let now = self.known(tablet).await?;
             if target.is_met_by(&now) {

@@ -224,7 +224,7 @@ impl Transaction {
     ) -> Result<Committed, TxnError> {
         let node = &self.node;
         node.env().reach(points::COMMITS).await;
-        let expires = node.clock().now().latest.plus(EXPIRES);
+        let expires = node.clock().now().latest.plus(EXPIRES + node.uncertainty().allowance());
         // The nearest of those that write: the answer comes from there. But for the system tablet: if that
         // were in doubt about its directory, nobody would find the coordinator to ask.
         let near = |tablet: TabletId| {
@@ -322,6 +322,8 @@ impl Transaction {
                 Ok(Fate::Committed(at)) => {
                     return Ok(Committed::before(at));
                 }
+                // A coordinator that has forgotten a commit reports an abort.
+                Ok(Fate::Aborted) if !node.clock().before(expires.plus(REMEMBERED)) => break,
                 Ok(Fate::Aborted) => return Err(TxnError::Conflict),
                 Ok(Fate::Pending) | Err(_) => node.env().sleep(PAUSE.1).await,
             }

@@ -22,7 +22,7 @@ impl Node {
     /// [`TxnError::NoSuchTablet`] when the table has no tablet at all, or the directory can't be
     /// read.
     pub async fn tablets(&self, range: &KeyRange) -> Result<Vec<TabletDescriptor>, TxnError> {
-        let deadline = self.env().moment().plus(PATIENCE);
+        let deadline = self.retry_deadline(PATIENCE);
         let mut pause = PAUSE.0;
         loop {
             if let Some(found) = self.directory().covering(range) {
@@ -126,7 +126,7 @@ impl Node {
         choose: impl Fn(TabletId) -> TabletId + Send + Sync,
         with: impl Fn(TabletId) -> Result<Option<Mutation>, TxnError> + Send + Sync,
     ) -> Result<TabletId, TxnError> {
-        let deadline = self.env().moment().plus(PATIENCE);
+        let deadline = self.retry_deadline(PATIENCE);
         let key = tablet_counter_key();
         let mut pause = PAUSE.0;
         loop {

@@ -237,7 +237,7 @@ impl Node {
         F: Future<Output = Result<T, TxnError>> + Send,
         A: FnMut(NodeId) -> F + Send,
     {
-        let deadline = self.env().moment().plus(PATIENCE);
+        let deadline = self.retry_deadline(PATIENCE);
         loop {
             let mut failed = TxnError::Internal("no node has the tablet".to_owned());
             for node in nodes {
@@ -316,7 +316,7 @@ impl Node {
         key: &[u8],
         sticky: bool,
     ) -> Result<TabletId, TxnError> {
-        let deadline = self.env().moment().plus(PATIENCE);
+        let deadline = self.retry_deadline(PATIENCE);
         loop {
             self.refresh_directory().await?;
             let (left, version) = self.row_of(self.tablet_of(key).await?.id).await?;

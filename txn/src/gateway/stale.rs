@@ -52,7 +52,7 @@ impl Node {
         at: Timestamp,
         range: &KeyRange,
     ) -> Result<TabletRead, TxnError> {
-        if at.since(self.clock().now().latest) > SOON {
+        if at.since(self.clock().now().latest) > SOON + self.uncertainty().margin() {
             return Err(TxnError::in_the_future());
         }
         if self.calvin().is_some() {

@@ -43,7 +43,7 @@ impl Tablet {
         safe: Timestamp,
     ) -> Result<TabletRead, TxnError> {
         let inner = &self.inner;
-        if at > safe || at.since(inner.clock.now().earliest) > SOON {
+        if at > safe || at.since(inner.clock.now().earliest) > SOON + inner.uncertainty.margin() {
             let leader = inner.replica.probable_leader();
             return Err(TxnError::TooFresh { tablet: inner.id, safe, leader });
         }

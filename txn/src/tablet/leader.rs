@@ -6,10 +6,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use meridian_replication::{
-    ConfirmError, Generation, ProposeError, Replica, Submitted, TabletDescriptor,
+    ConfirmError, Generation, ProposeError, Replica, Submitted, TabletDescriptor, Uncertainty,
 };
 use meridian_storage::{DataSnapshot, DataStore, KeyRange, NodeId, TabletId};
-use meridian_truetime::{Env, EnvironmentExt, Timestamp, TrueTime, mutants, wait_until_after};
+use meridian_truetime::{
+    Env, EnvironmentExt, MAX_EPSILON, Timestamp, TrueTime, mutants, wait_until_after,
+};
 use tokio::sync::watch;
 
 use super::leadership::Leadership;
@@ -66,6 +68,7 @@ pub(super) struct Inner {
     pub(super) id: TabletId,
     pub(super) env: Env,
     pub(super) clock: Arc<dyn TrueTime>,
+    pub(super) uncertainty: Arc<Uncertainty>,
     pub(super) data: DataStore,
     pub(super) replica: Replica,
     pub(super) machine: Arc<TabletMachine>,
@@ -88,6 +91,7 @@ pub(super) struct Inner {
 pub(crate) struct TabletParts {
     pub(crate) env: Env,
     pub(crate) clock: Arc<dyn TrueTime>,
+    pub(crate) uncertainty: Arc<Uncertainty>,
     pub(crate) data: DataStore,
     pub(crate) replica: Replica,
     pub(crate) machine: Arc<TabletMachine>,
@@ -99,14 +103,24 @@ pub(crate) struct TabletParts {
 impl Tablet {
     /// Starts watching who leads, and serves whenever it is this replica.
     pub(crate) fn start(parts: TabletParts) -> Self {
-        let TabletParts { env, clock, data, replica, machine, opened_as, inherited, wanted } =
-            parts;
+        let TabletParts {
+            env,
+            clock,
+            uncertainty,
+            data,
+            replica,
+            machine,
+            opened_as,
+            inherited,
+            wanted,
+        } = parts;
         let id = replica.group();
         let leadership = watch::Sender::new(None);
         let inner = Arc::new(Inner {
             id,
             env,
             clock,
+            uncertainty,
             data,
             replica,
             machine,
@@ -300,7 +314,9 @@ impl Tablet {
             ReadAt::Exact(at) | ReadAt::Strong { began: at, .. } => at,
             ReadAt::Unconfirmed => Timestamp::MIN,
         };
-        if least > inner.clock.now().latest.plus(AHEAD) {
+        // A strong read has its gateway's time, whose ε may have risen before this node has heard.
+        let margin = if exact { inner.uncertainty.margin() } else { 4 * MAX_EPSILON };
+        if least > inner.clock.now().latest.plus(AHEAD + margin) {
             return Err(TxnError::in_the_future());
         }
         if let ReadAt::Strong { began, .. } = at {
@@ -355,8 +371,8 @@ impl Tablet {
         leadership: &Leadership,
         at: Timestamp,
     ) -> Result<Timestamp, TxnError> {
-        let Inner { replica, env, .. } = &*self.inner;
-        let give_up = env.moment().plus(UNLEASED);
+        let Inner { replica, env, uncertainty, .. } = &*self.inner;
+        let began = env.moment();
         loop {
             if let Some(end) = replica.take(leadership.term, at) {
                 return Ok(end);
@@ -367,7 +383,7 @@ impl Tablet {
             if let Some(to) = replica.hands_over(leadership.term) {
                 return Err(self.not_leader(Some(to)));
             }
-            if env.moment() > give_up {
+            if env.moment().since(began) > UNLEASED + uncertainty.margin() {
                 let reason = "its leader has no lease, or none that lasts so long".to_owned();
                 return Err(TxnError::Unavailable { tablet: self.inner.id, reason });
             }
@@ -509,7 +525,7 @@ impl Tablet {
     /// must begin anew.
     async fn command_alone(&self, leadership: &Leadership, command: &Command) -> Outcome {
         let alone = Box::pin(leadership.gate.write());
-        let Ok(_alone) = self.inner.env.timeout(ALONE, alone).await else {
+        let Ok(_alone) = self.inner.uncertainty.timeout(ALONE, alone).await else {
             let reason = "transactions are prepared in it".to_owned();
             return Err(TxnError::Unavailable { tablet: self.inner.id, reason });
         };

@@ -4,7 +4,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
+use meridian_replication::Uncertainty;
+use meridian_truetime::{EnvironmentExt, MAX_EPSILON, Timestamp, mutants};
 
 use super::leader::Tablet;
 use super::leadership::{Leadership, guard};
@@ -54,8 +55,10 @@ impl Tablet {
         let commit = match self.decided(&leadership, txn).await? {
             Some(commit) => commit,
             None => {
-                // Whoever asked for the commit could have done so until then.
-                let expires = inner.clock.now().latest.plus(LATE);
+                // The abort must outlast the request to commit, whose expiry depends on the
+                // gateway's clock and allowance. Neither is known here, so assume the largest.
+                let longest = LATE + 2 * MAX_EPSILON + Uncertainty::MAX_ALLOWANCE;
+                let expires = inner.clock.now().latest.plus(longest);
                 let participants = Vec::new();
                 let protocol = CommitProtocol::default();
                 let decided =

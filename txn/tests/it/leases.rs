@@ -18,9 +18,13 @@ fn on(topology: &'static str, seed: u64, epsilon: u64) -> Setup {
 /// Node 1 leads and is cut off. Clients beside it read on; another client writes elsewhere.
 #[test]
 fn a_leader_that_is_cut_off_answers_no_stale_read() {
-    for (seed, topology, epsilon) in
-        [(1, "us-eu-3", 0), (2, "us-eu-3", 40), (3, "metro-3", 100), (4, "world-10", 7)]
-    {
+    for (seed, topology, epsilon) in [
+        (1, "us-eu-3", 0),
+        (2, "us-eu-3", 40),
+        (3, "metro-3", 100),
+        (4, "world-10", 7),
+        (5, "us-eu-3", 500),
+    ] {
         run_setup(on(topology, seed, epsilon), |cluster| async move {
             cluster.create_tablet(1).await;
             let [cut_off, other] = [1, 2].map(|number| cluster.node(number));
@@ -64,4 +68,33 @@ fn a_leader_that_is_cut_off_answers_no_stale_read() {
             assert!(served > 50 && refused > 50);
         });
     }
+}
+
+/// A voter promises for as long as a large ε requires, and restarts with a small one. Both voters
+/// that could elect another leader do so; the old leader, cut off, still has its long lease.
+#[test]
+fn promises_made_under_a_large_epsilon_outlive_a_restart_with_a_small_one() {
+    run_setup(on("us-eu-3", 1, 1), |cluster| async move {
+        cluster.create_tablet(1).await;
+        let leader = cluster.node(1);
+        put(&leader, 1, 1).await.expect("written");
+        for number in 1..=3 {
+            cluster.node(number).uncertainty().observe(Duration::from_secs(2));
+        }
+        leader.env().sleep(Duration::from_secs(1)).await;
+        for number in [2, 3] {
+            cluster.network.cut(NodeId::new(1), NodeId::new(number));
+        }
+        let cut_at = cluster.world.moment();
+        for number in [2, 3] {
+            cluster.crash(number, number).await;
+            cluster.restart(number).await;
+            cluster.network.cut(NodeId::new(1), NodeId::new(number));
+        }
+        let other = cluster.node(2);
+        while put(&other, 1, 2).await.is_err() {}
+        let waited = cluster.world.moment().since(cut_at);
+        assert!(waited > Duration::from_secs(9), "the lease lasts 1 s + 4 × 2 s, not {waited:?}");
+        assert_ne!(get(&leader, 1).await, Ok(Some(1)), "a stale read");
+    });
 }

@@ -31,6 +31,21 @@ fn a_promise_is_no_longer_than_a_lease_and_never_shortened() {
 }
 
 #[test]
+fn a_shorter_length_holds_only_when_longer_promises_have_run_out() {
+    let mut promises = Promises::new(Duration::from_millis(500));
+    assert_eq!(promises.promise(now(200, 210), node(1), 7, at(900)), Some(at(700)));
+    promises.set_length(Duration::from_millis(100));
+    assert_eq!(promises.promise(now(300, 310), node(2), 7, at(900)), Some(at(400)));
+    assert!(!promises.are_within_length(now(599, 609)));
+    assert!(promises.are_within_length(now(600, 610)));
+
+    let mut restarted = Promises::after_restart(now(200, 210), Duration::from_millis(500));
+    restarted.set_length(Duration::from_millis(100));
+    assert!(!restarted.are_within_length(now(609, 619)), "the forgotten ones count too");
+    assert!(restarted.are_within_length(now(610, 620)));
+}
+
+#[test]
 fn who_has_ceased_acts_again_only_if_nothing_else_has_happened() {
     let mut tenure = Tenure::default();
     tenure.begin(4, at(100));
@@ -107,6 +122,9 @@ impl Simulation {
             16 if dice % 16 == 1 => model.renew(one),
             16 if dice % 64 == 0 => model.restart(one, clock),
             17 if dice % 16 == 0 && model.members[one].elected => drop(model.cease(one)),
+            18 if dice % 32 == 0 => {
+                model.set_lease(one, clock, Duration::from_millis(50 + dice / 32 % 250));
+            }
             _ => {
                 model.begin(one, clock);
                 self.act(one, clock);

@@ -94,10 +94,12 @@ pub(super) struct Member {
     pub(super) leads: bool,
     heard: Vec<(usize, Life)>,
     pub(super) tenure: Tenure,
+    /// Durable: the bound on the length of its promises.
+    recorded: Duration,
 }
 
 impl Member {
-    fn new(promises: Promises, epoch: Epoch, term: u64) -> Self {
+    fn new(promises: Promises, epoch: Epoch, term: u64, recorded: Duration) -> Self {
         Self {
             promises,
             promised: Promised::new(epoch),
@@ -111,6 +113,7 @@ impl Member {
             leads: false,
             heard: Vec::new(),
             tenure: Tenure::default(),
+            recorded,
         }
     }
 }
@@ -127,7 +130,7 @@ pub(super) struct Model {
 
 impl Model {
     pub(super) fn new(voters: u64, lease: Duration) -> Self {
-        let members = (0..voters).map(|number| Member::new(Promises::new(lease), number, 0));
+        let members = (0..voters).map(|number| Member::new(Promises::new(lease), number, 0, lease));
         let (members, messages) = (members.collect(), Vec::new());
         Self { members, messages, lease, epochs: 100, released: 0, resumed: 0 }
     }
@@ -165,9 +168,19 @@ impl Model {
 
     pub(super) fn restart(&mut self, one: usize, clock: TtInterval) {
         self.epochs += 1;
-        let promises = Promises::after_restart(clock, self.lease);
-        let term = self.members[one].term;
-        self.members[one] = Member::new(promises, self.epochs, term);
+        let Member { term, recorded, .. } = self.members[one];
+        let promises = Promises::after_restart(clock, recorded);
+        self.members[one] = Member::new(promises, self.epochs, term, recorded);
+    }
+
+    /// Leaders ask for leases of another length, and one node adapts its promises to it.
+    pub(super) fn set_lease(&mut self, one: usize, clock: TtInterval, lease: Duration) {
+        self.lease = lease;
+        let member = &mut self.members[one];
+        member.promises.set_length(lease);
+        if lease > member.recorded || member.promises.are_within_length(clock) {
+            member.recorded = lease;
+        }
     }
 
     /// A leader ceases to act, and tells all up to where it has taken timestamps.

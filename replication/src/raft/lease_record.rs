@@ -1,0 +1,105 @@
+//! The durable record of how long a node's lease promises may be.
+//!
+//! A restarted node has forgotten its promises and must assume the longest that it can have made
+//! (`raft::lease`). The lease length changes with the clock uncertainty and with the configuration,
+//! so the node keeps an upper bound on disk. It raises the bound durably *before* it makes a longer
+//! promise, and lowers it only *after* the longer promises have run out.
+
+use std::io;
+use std::sync::Weak;
+use std::time::Duration;
+
+use meridian_storage::{DataStore, Storage, WriteBatch};
+use meridian_truetime::{Env, EnvironmentExt, TtInterval};
+
+use super::heart::Heart;
+use super::lease::Promises;
+use super::timing::SHORTEST_LEASE;
+use crate::codec::{decode, encode, to_io};
+use crate::feed::flush;
+use crate::uncertainty::Uncertainty;
+
+const NAME: &[u8] = b"lease-length";
+
+/// The bound, and the store that keeps it.
+#[derive(Debug)]
+pub(crate) struct LeaseRecord {
+    data: DataStore,
+    /// The longest promise that the node may make.
+    bound: Duration,
+    /// The longest that it can have made before this start, if it ran before.
+    before_restart: Option<Duration>,
+}
+
+impl LeaseRecord {
+    /// Reads the record. `configured` is the lease length without a margin for the clocks.
+    pub(crate) fn read(storage: &Storage, configured: Duration) -> Self {
+        let data = storage.data.clone();
+        let (bound, longest) = match stored(&data) {
+            Ok(Some(bound)) => (bound, bound),
+            // Versions that kept no record promised for the configured length.
+            Ok(None) => (SHORTEST_LEASE, configured.max(SHORTEST_LEASE)),
+            Err(error) => {
+                tracing::warn!(%error, "cannot read the lease length; assuming the longest");
+                (Duration::ZERO, configured + Uncertainty::MAX_ALLOWANCE)
+            }
+        };
+        let ran_before = !storage.logs.groups().is_empty();
+        Self { data, bound, before_restart: ran_before.then_some(longest) }
+    }
+
+    /// The promises that the node starts with. Deadlines must cover the wait for earlier ones.
+    pub(crate) fn promises(
+        &self,
+        now: TtInterval,
+        configured: Duration,
+        uncertainty: &Uncertainty,
+    ) -> Promises {
+        let mut promises = match self.before_restart {
+            Some(longest) => {
+                uncertainty.inherit(longest.saturating_sub(configured), now.latest.plus(longest));
+                Promises::after_restart(now, longest)
+            }
+            None => Promises::new(self.bound),
+        };
+        promises.set_length(self.bound);
+        promises
+    }
+
+    /// Follows the lease length, checking once per `interval`, while the node and its disk work.
+    pub(crate) async fn maintain(mut self, heart: Weak<Heart>, env: Env, interval: Duration) {
+        while let Some(heart) = heart.upgrade() {
+            if self.adapt(&heart).await.is_err() {
+                return;
+            }
+            drop(heart);
+            env.sleep(interval).await;
+        }
+    }
+
+    async fn adapt(&mut self, heart: &Heart) -> io::Result<()> {
+        let length = heart.lease_length();
+        if length > self.bound {
+            self.write(length).await?;
+        }
+        let longer_ones_are_over = heart.limit_promises(length);
+        if length < self.bound && longer_ones_are_over {
+            self.write(length).await?;
+        }
+        Ok(())
+    }
+
+    async fn write(&mut self, bound: Duration) -> io::Result<()> {
+        let mut batch = WriteBatch::new();
+        batch.put_record(NAME, encode(&bound)?.to_vec());
+        self.data.commit(batch).map_err(to_io)?;
+        flush(&self.data).await?;
+        self.bound = bound;
+        Ok(())
+    }
+}
+
+fn stored(data: &DataStore) -> io::Result<Option<Duration>> {
+    let record = data.snapshot().and_then(|view| view.record(NAME)).map_err(to_io)?;
+    record.map(|bytes| decode(&bytes)).transpose()
+}
