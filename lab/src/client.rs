@@ -97,4 +97,9 @@ pub trait Environment: Debug + Send + Sync {
 
     /// The next number of a seeded sequence.
     fn random(&self) -> u64;
+
+    /// The largest uncertainty that any clock of the database declares during the run.
+    fn largest_epsilon(&self) -> Duration {
+        Duration::from_millis(40)
+    }
 }

@@ -20,8 +20,8 @@ use crate::client::{Client, ClientError, Environment, Outcome};
 use crate::history::Operation;
 use crate::record::{Failure, Workload, below};
 
-/// Longer than any two clocks are apart that keep to what they declare, up to 40 ms each.
-const AFTER_ALL_CLOCKS: Duration = Duration::from_millis(100);
+/// Added to the 2ε by which two correct clocks can differ.
+const CLOCK_SLACK: Duration = Duration::from_millis(20);
 
 /// Whether a session knows all that was acknowledged to others.
 async fn knows_others(client: &mut dyn Client) -> Result<bool, ClientError> {
@@ -215,7 +215,7 @@ impl Workload for Tables {
         };
         let Some(mut table) = taken else { return (Step::default(), Ok(())) };
         if !knows_others(client).await.unwrap_or_default() {
-            environment.sleep(AFTER_ALL_CLOCKS).await;
+            environment.sleep(2 * environment.largest_epsilon() + CLOCK_SLACK).await;
         }
         let deed = table.choose(environment);
         let done = table.operate(client, deed).await;

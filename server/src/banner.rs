@@ -43,7 +43,9 @@ fn nodes(config: &DemoConfig) -> Table {
 
 fn round_trips(config: &DemoConfig) -> Table {
     let mut table = table();
+    // Nodes fill the regions in order; a published file may have dozens more.
     let regions = config.topology.regions();
+    let regions = &regions[..regions.len().min(config.nodes.len())];
     table.set_header([&[String::new()], regions].concat());
     for (from, name) in regions.iter().enumerate() {
         let times = (0..regions.len()).map(|to| millis(config.topology.round_trip(from, to)));

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
+use meridian_truetime::MAX_EPSILON;
 use meridian_txn::CommitProtocol;
 
 use crate::lab::calibrate::CalibrateArgs;
@@ -39,6 +40,7 @@ Examples:
   psql -h 127.0.0.1 -p 5433                   connect to the first node
   meridian start --config node1.toml          one node of a real cluster
   meridian status --connect 127.0.0.1:5433    nodes, tablets, leaders and replicas
+  meridian lab list                           the shipped experiments
   meridian sim --count 100                    a hundred clusters with faults, in virtual time";
 
 /// The command line of `meridian`.
@@ -85,7 +87,9 @@ pub enum Command {
 pub enum LabCommand {
     /// Run workloads on a server, and check that it keeps its promises
     Check(Box<CheckArgs>),
-    /// Run an experiment from a file, in virtual time
+    /// List the shipped experiments
+    List,
+    /// Run a shipped experiment or one from a file, in virtual time
     Run(RunArgs),
     /// Compare protocols, clocks and topologies, in virtual time
     Compare(Box<CompareArgs>),
@@ -191,16 +195,19 @@ pub struct DemoArgs {
     pub port: u16,
     /// Regions and the round trips between them: a shipped name or a CSV file
     ///
-    /// Shipped: us-eu-3, world-10, metro-3, spanner-osdi12, and local (three nodes in one place,
-    /// no added latency). A file holds a symmetric matrix of milliseconds whose first row and
-    /// first column name the regions.
+    /// Shipped: us-eu-3, world-10, metro-3, spanner-osdi12, local (three nodes, no added latency)
+    /// and one-region. A file holds round-trip times in milliseconds: a matrix whose first row and
+    /// first column name the regions, or one pair per row (src,dst,mean).
     #[arg(long, value_name = "NAME|FILE", default_value = "us-eu-3")]
     pub topology: String,
+    /// Use only these regions of the topology, in this order
+    #[arg(long, value_name = "REGION,...", value_delimiter = ',')]
+    pub only: Vec<String>,
     /// Number of nodes, 1 to 9, spread over the regions in turn [default: one per region]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=9))]
     pub nodes: Option<u8>,
-    /// Uncertainty of every node's clock: half of TrueTime's interval
-    #[arg(long, value_name = "DURATION", default_value = "4ms", value_parser = duration)]
+    /// Uncertainty of every node's clock: half of TrueTime's interval, up to 10s
+    #[arg(long, value_name = "DURATION", default_value = "4ms", value_parser = epsilon)]
     pub epsilon: Duration,
     /// How transactions commit where a session says nothing (`SET meridian.commit_protocol`)
     ///
@@ -236,6 +243,20 @@ pub struct DemoArgs {
 /// A protocol by its name.
 pub(crate) fn protocol(name: &str) -> Result<CommitProtocol, String> {
     CommitProtocol::named(name).ok_or_else(|| "it is commit_wait, two_phase or calvin".to_owned())
+}
+
+/// A clock uncertainty.
+pub(crate) fn epsilon(text: &str) -> Result<Duration, String> {
+    check_epsilon(duration(text)?)
+}
+
+/// Refuses an uncertainty that leases and deadlines do not cover.
+pub(crate) fn check_epsilon(epsilon: Duration) -> Result<Duration, String> {
+    if epsilon > MAX_EPSILON {
+        let epsilon = humantime::format_duration(epsilon);
+        return Err(format!("epsilon is {epsilon}, but the limit is {MAX_EPSILON:?}"));
+    }
+    Ok(epsilon)
 }
 
 /// The length of an epoch.
@@ -323,6 +344,7 @@ mod tests {
             &["--port", "0"],
             &["--port", "70000"],
             &["--epsilon", "soon"],
+            &["--epsilon", "10001ms"],
             &["--split-size", "64"],
             &["--split-load", "0"],
             &["--split-load-window", "off"],

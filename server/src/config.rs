@@ -88,7 +88,7 @@ impl DemoConfig {
     /// # Errors
     /// If the topology can't be had or the ports don't suffice.
     pub fn from_args(args: DemoArgs) -> Result<Self, ConfigError> {
-        let topology = Topology::load(&args.topology)?;
+        let topology = Topology::load_only(&args.topology, &args.only)?;
         let regions = topology.regions().len();
         let count = args.nodes.map_or(regions.min(MAX_NODES), usize::from);
         let ports = args.port..=u16::MAX;
@@ -179,6 +179,7 @@ mod tests {
             regions(&["--nodes", "5"]),
             ["us-east", "us-west", "eu-west", "us-east", "us-west"]
         );
+        assert_eq!(regions(&["--only", "EU-West, us-east"]), ["eu-west", "us-east"]);
         assert_eq!(regions(&["--nodes", "1"]), ["us-east"]);
         assert_eq!(regions(&["--topology", "world-10"]).len(), 9);
     }

@@ -9,10 +9,10 @@ use meridian_server::cli::{Cli, Command, DemoArgs, LabCommand, StartArgs, Status
 use meridian_server::config::DemoConfig;
 use meridian_server::lab::calibrate::{self, CalibrateArgs};
 use meridian_server::lab::check::{self, CheckArgs};
-use meridian_server::lab::compare;
 use meridian_server::lab::sweep::{self, OneArgs, SweepError};
 use meridian_server::lab::trace::{self, TraceArgs};
 use meridian_server::lab::workload::{self, WorkloadCommand};
+use meridian_server::lab::{compare, shipped};
 use meridian_server::memory::configure_allocator;
 use meridian_server::node::config::StartConfig;
 use meridian_server::sim::SimArgs;
@@ -28,6 +28,9 @@ fn main() -> ExitCode {
         Command::Status(args) => run_status(args),
         Command::Sim(args) => run_sim(&args),
         Command::Lab(LabCommand::Check(args)) => run_check(*args),
+        Command::Lab(LabCommand::List) => {
+            shipped::list().map_err(|error| Failure::new(error, None::<String>))
+        }
         Command::Lab(LabCommand::Run(args)) => run_sweep(sweep::run(args)),
         Command::Lab(LabCommand::Compare(args)) => run_sweep(compare::run(*args)),
         Command::Lab(LabCommand::Trace(args)) => run_trace(args),

@@ -17,13 +17,16 @@
 //!
 //! Whatever is wrong with a file is found before anything runs, and told with its line.
 
+mod limits;
 mod settings;
 mod sweep;
 
 use std::fmt;
 
+pub use limits::{MAX_CLIENTS, MAX_NODES};
 pub use settings::{
     Clocks, Fault, FaultKind, Load, MICRO, Operation, Protocol, Service, Settings, Span, WORKLOADS,
+    region_list,
 };
 pub use sweep::Experiment;
 

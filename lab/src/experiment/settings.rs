@@ -39,6 +39,23 @@ impl<'de> Deserialize<'de> for Span {
     }
 }
 
+/// Reads the key `only`: a list of regions, or one string with commas between them.
+///
+/// # Errors
+/// If the value is neither.
+pub fn region_list<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "expected regions as \"A,B,C\" or [\"A\", \"B\", \"C\"]")]
+    enum Regions {
+        List(Vec<String>),
+        Text(String),
+    }
+    Ok(match Regions::deserialize(from)? {
+        Regions::List(regions) => regions,
+        Regions::Text(text) => text.split(',').map(|name| name.trim().to_owned()).collect(),
+    })
+}
+
 /// How transactions commit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -223,6 +240,9 @@ pub struct Settings {
     pub about: String,
     /// Regions and the round trips between them: a shipped topology or a CSV file.
     pub topology: String,
+    /// The regions of the topology that take part, in this order; all, if it is empty.
+    #[serde(deserialize_with = "region_list", skip_serializing_if = "Vec::is_empty")]
+    pub only: Vec<String>,
     /// Nodes in each region.
     pub nodes: u64,
     /// How many replicas a tablet has.
@@ -272,6 +292,7 @@ impl Default for Settings {
             title: String::new(),
             about: String::new(),
             topology: "us-eu-3".to_owned(),
+            only: Vec::new(),
             nodes: 1,
             replicas: 3,
             leader: String::new(),
@@ -355,7 +376,10 @@ impl Settings {
             ("scale", load.scale == Some(0.0)),
         ];
         if let Some((key, _)) = none.iter().find(|(_, is_none)| *is_none) {
-            return Some((*key, format!("{key} must be more than nothing")));
+            return Some((*key, format!("{key} must be greater than zero")));
+        }
+        if let Some(problem) = super::limits::exceeded(self) {
+            return Some(problem);
         }
         if self.replicas.is_multiple_of(2) {
             return Some(("replicas", "an even number of replicas has no use".to_owned()));
@@ -408,6 +432,7 @@ impl Settings {
         };
         Self {
             topology: self.topology.clone(),
+            only: self.only.clone(),
             nodes: self.nodes,
             replicas: self.replicas,
             leader: self.leader.clone(),

@@ -7,6 +7,7 @@ use serde::Deserialize;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
+use super::limits::{MAX_COMBINATIONS, MAX_RUNS};
 use super::{ExperimentError, Settings};
 
 /// An experiment: its runs, and what tells them apart.
@@ -26,9 +27,6 @@ pub struct Experiment {
 
 /// Where a swept value is: its table, if it is in one, and its key.
 type Place = (Option<String>, String);
-
-/// More runs than anybody waits for.
-const MOST: usize = 10_000;
 
 impl Experiment {
     /// Reads an experiment.
@@ -55,9 +53,8 @@ impl Experiment {
             if let Some(parent) = &parent {
                 lines.insert(format!("{parent}.{key}"), at);
             }
-            // Faults are a list by themselves.
             if let DeValue::Array(values) = value
-                && key != "fault"
+                && sweeps(&key, values)
             {
                 lists.push((span.start, (parent, key), values.len()));
             }
@@ -74,9 +71,11 @@ impl Experiment {
             return Err(experiment.error(key, "an empty list leaves nothing to run"));
         }
         let count = lists.iter().try_fold(1_usize, |all, (.., values)| all.checked_mul(*values));
-        let count = count
-            .filter(|count| *count <= MOST)
-            .ok_or_else(|| experiment.error("", &format!("these are more than {MOST} runs")))?;
+        let count = count.filter(|count| *count <= MAX_COMBINATIONS).ok_or_else(|| {
+            experiment
+                .error("", &format!("the lists have more than {MAX_COMBINATIONS} combinations"))
+        })?;
+        let mut combinations = Vec::new();
         for run in 0..count {
             let (mut table, mut rest, mut values) = (table.clone(), run, Vec::new());
             // The last list changes with every run.
@@ -90,18 +89,28 @@ impl Experiment {
             if let Some((key, problem)) = settings.problem() {
                 return Err(experiment.error(key, &problem));
             }
-            experiment.repeat(&values, &settings);
+            combinations.push((values, settings));
         }
-        if experiment.runs.iter().any(|(_, settings)| settings.repetitions > 1) {
+        let runs: u64 = combinations.iter().map(|(_, settings)| settings.repetitions).sum();
+        if runs > MAX_RUNS {
+            let problem = format!("{runs} runs in all are too many; the limit is {MAX_RUNS}");
+            return Err(experiment.error("repetitions", &problem));
+        }
+        let repeats = combinations.iter().any(|(_, settings)| settings.repetitions > 1);
+        for (values, settings) in &combinations {
+            experiment.repeat(values, settings, repeats);
+        }
+        if repeats {
             experiment.swept.push("repetition".to_owned());
         }
         Ok(experiment)
     }
 
-    fn repeat(&mut self, values: &[String], settings: &Settings) {
+    /// Adds a combination's runs; `numbered` says that the repetition is one of the swept values.
+    fn repeat(&mut self, values: &[String], settings: &Settings, numbered: bool) {
         for repetition in 0..settings.repetitions {
             let mut values = values.to_vec();
-            if settings.repetitions > 1 {
+            if numbered {
                 values.push((repetition + 1).to_string());
             }
             let seed = settings.seed.wrapping_add(repetition);
@@ -125,6 +134,16 @@ impl Experiment {
         let named = self.runs.first().map(|(_, settings)| settings.name.as_str());
         let file = self.file.rsplit('/').next().unwrap_or_default();
         named.filter(|name| !name.is_empty()).unwrap_or_else(|| file.trim_end_matches(".toml"))
+    }
+}
+
+/// Whether a list sweeps. Faults and the regions of `only` are lists by nature; a list of lists of
+/// regions does sweep.
+fn sweeps(key: &str, values: &[Spanned<DeValue<'_>>]) -> bool {
+    match key {
+        "fault" => false,
+        "only" => values.iter().any(|value| value.get_ref().is_array()),
+        _ => true,
     }
 }
 
@@ -155,15 +174,22 @@ fn choose(table: &mut DeTable<'_>, (parent, key): &Place, which: usize) -> Strin
     let Some(value) = inner.get_mut(key.as_str()) else { return String::new() };
     let DeValue::Array(values) = value.get_ref() else { return String::new() };
     let Some(chosen) = values.get(which).cloned() else { return String::new() };
-    let written = match chosen.get_ref() {
+    *value = chosen;
+    written(value.get_ref())
+}
+
+/// A swept value as results show it.
+fn written(value: &DeValue<'_>) -> String {
+    match value {
         DeValue::String(text) => text.to_string(),
         DeValue::Integer(number) => number.to_string(),
         DeValue::Float(number) => number.to_string(),
         DeValue::Boolean(whether) => whether.to_string(),
+        DeValue::Array(items) => {
+            items.iter().map(|item| written(item.get_ref())).collect::<Vec<_>>().join(", ")
+        }
         _ => String::new(),
-    };
-    *value = chosen;
-    written
+    }
 }
 
 #[cfg(test)]
@@ -200,6 +226,46 @@ clients = [1, 8]
         assert_eq!(experiment.name(), "waits");
     }
 
+    fn with(line: &str) -> Result<Experiment, String> {
+        let text = format!("{line}\n[workload]\nname = \"rows\"");
+        Experiment::read("x.toml", &text).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn only_is_one_list_of_regions_unless_it_is_a_list_of_lists() {
+        for line in [r#"only = "a, b c""#, r#"only = ["a", "b c"]"#] {
+            let experiment = with(line).expect("valid");
+            assert_eq!(experiment.runs.len(), 1);
+            assert_eq!(experiment.runs[0].1.only, ["a", "b c"]);
+        }
+        let swept = with(r#"only = [["a", "b"], ["c"]]"#).expect("valid");
+        assert_eq!(swept.runs[0].0, ["a, b"]);
+        assert_eq!(swept.runs[1].1.only, ["c"]);
+        assert_ne!(swept.runs[0].1.data(), swept.runs[1].1.data());
+    }
+
+    #[test]
+    fn every_run_has_a_value_for_every_swept_key() {
+        let experiment = with("repetitions = [1, 2]").expect("valid");
+        let values: Vec<_> = experiment.runs.iter().map(|(values, _)| values.join(" ")).collect();
+        assert_eq!(values, ["1 1", "2 1", "2 2"]);
+    }
+
+    #[test]
+    fn absurd_sizes_are_refused() {
+        for (line, expected) in [
+            ("repetitions = 4000000000", "repetitions is 4000000000, but the limit is 100000"),
+            (
+                "repetitions = [60000, 60000]",
+                "120000 runs in all are too many; the limit is 100000",
+            ),
+            ("nodes = 1001", "nodes is 1001, but the limit is 1000"),
+            ("duration = \"8days\"", "duration is 8days, but the limit is 7days"),
+        ] {
+            assert_eq!(with(line).expect_err(line), format!("x.toml, line 1: {expected}"));
+        }
+    }
+
     #[test]
     fn mistakes_are_told_with_their_line() {
         let wrong = |from: &str, to: &str| {
@@ -221,7 +287,7 @@ clients = [1, 8]
         );
         assert_eq!(
             wrong("repetitions = 2", "duration = \"0s\""),
-            "x.toml, line 6: duration must be more than nothing"
+            "x.toml, line 6: duration must be greater than zero"
         );
         assert_eq!(wrong("[1, 8]", "[]"), "x.toml, line 10: an empty list leaves nothing to run");
         let error = wrong("name = \"rows\"", "name = \"row\"");

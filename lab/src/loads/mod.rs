@@ -58,7 +58,7 @@ impl Crowd {
 fn spread(table: &str, keys: &[String], regions: &[String]) -> Vec<String> {
     let split = |key: &String| format!("SELECT meridian.split('{table}', {key})");
     let place = |part: usize| {
-        let region = &regions[part % regions.len()];
+        let region = regions[part % regions.len()].replace('\'', "''");
         let from = part.checked_sub(1).map(|at| format!(", from_key => {}", keys[at]));
         let to = keys.get(part).map(|key| format!(", to_key => {key}"));
         let (from, to) = (from.unwrap_or_default(), to.unwrap_or_default());

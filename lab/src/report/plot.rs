@@ -126,7 +126,12 @@ pub fn plots(results: &Results) -> Result<Vec<Plot>, Box<dyn Error + Send + Sync
             let svg = by_axis(results, &runs, axis, *measure, (&title, unit))?;
             let name = format!("{}-{file}", title.split(',').next().unwrap_or_default());
             let name = name.to_lowercase().replace([' ', '%'], "-").replace("--", "-");
-            plots.push(Plot { name: name.replace("--", "-"), title, svg });
+            let mut name = name.replace("--", "-");
+            // Topologies in different folders may have the same file name.
+            if plots.iter().any(|plot| plot.name == name) {
+                name = format!("{name}-{}", plots.len() + 1);
+            }
+            plots.push(Plot { name, title, svg });
         }
     }
     Ok(plots)

@@ -15,7 +15,7 @@ pub struct Row {
     pub values: Vec<String>,
     /// What the transactions are called.
     pub transaction: String,
-    /// Where they were asked for; `all` together, if there are several.
+    /// The clients' region, or `all` for several together: `(all)`, if a region is called `all`.
     pub region: String,
     /// The numbers, by [`COLUMNS`].
     pub numbers: Vec<Option<f64>>,
@@ -69,6 +69,10 @@ pub fn rows(results: &Results) -> Vec<Row> {
 
 fn of_run(run: &Run, number: usize) -> Vec<Row> {
     let (outcome, measured) = (&run.outcome, &run.outcome.measured);
+    let mut all = "all".to_owned();
+    while outcome.regions.contains(&all) {
+        all = format!("({all})");
+    }
     let mut rows = Vec::new();
     for (kind, name) in outcome.kinds.iter().enumerate() {
         let mut regions: Vec<usize> =
@@ -109,8 +113,9 @@ fn of_run(run: &Run, number: usize) -> Vec<Row> {
                 }
                 other => cost(other).or_else(|| phase(other)),
             };
-            let region = region
-                .map_or("all", |region| outcome.regions.get(region).map_or("", String::as_str));
+            let region = region.map_or(all.as_str(), |region| {
+                outcome.regions.get(region).map_or("", String::as_str)
+            });
             rows.push(Row {
                 run: number,
                 values: run.values.clone(),
@@ -133,12 +138,16 @@ impl Row {
     }
 }
 
-/// A field of CSV (RFC 4180).
+/// A text field of CSV (RFC 4180). An apostrophe in front keeps spreadsheets from evaluating text
+/// that starts like a formula. Semicolons and tabs are quoted too, because spreadsheets may split
+/// at them.
 fn field(text: &str) -> String {
-    if text.contains([',', '"', '\n', '\r']) {
-        return format!("\"{}\"", text.replace('"', "\"\""));
+    let is_formula = text.trim_start().starts_with(['=', '+', '-', '@']);
+    let guard = if is_formula && text.parse::<f64>().is_err() { "'" } else { "" };
+    if text.contains([',', ';', '\t', '"', '\n', '\r']) {
+        return format!("\"{guard}{}\"", text.replace('"', "\"\""));
     }
-    text.to_owned()
+    format!("{guard}{text}")
 }
 
 /// The rows as CSV, with a header.
@@ -182,4 +191,24 @@ pub fn records(outcome: &Outcome, records: &[Record]) -> String {
         );
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_never_becomes_a_formula() {
+        for (text, expected) in [
+            ("us-east", "us-east"),
+            ("-1.5", "-1.5"),
+            ("=1+1", "'=1+1"),
+            ("@SUM(A1)", "'@SUM(A1)"),
+            (" -2+3", "' -2+3"),
+            ("+a,\"b\"", "\"'+a,\"\"b\"\"\""),
+            ("a;=1+1", "\"a;=1+1\""),
+        ] {
+            assert_eq!(field(text), expected);
+        }
+    }
 }

@@ -17,8 +17,8 @@ use meridian_lab::trial::{Trial, Verdict, save};
 use meridian_lab::{ClientError, Database, Environment, bank, workloads};
 use meridian_truetime::{Env, World};
 
-use super::NodeTime;
 use super::wire::WireDatabase;
+use super::{ClientTime, NodeTime};
 use crate::banner::table;
 use crate::cli::{Address, address, duration};
 use crate::config::fresh_seed;
@@ -114,6 +114,16 @@ impl CheckError {
     }
 }
 
+/// The largest uncertainty that the server's clocks declare; zero if it is not Meridian.
+async fn largest_epsilon(database: &WireDatabase) -> Duration {
+    let millis = async {
+        let mut client = database.connect().await.ok()?;
+        let reply = client.execute("SELECT max(epsilon_ms) FROM meridian.clocks").await.ok()?;
+        reply.rows.first()?.first()?.as_ref()?.parse::<f64>().ok()
+    };
+    Duration::try_from_secs_f64(millis.await.unwrap_or_default() / 1e3).unwrap_or_default()
+}
+
 /// Runs the workloads and judges what came of them.
 ///
 /// # Errors
@@ -129,6 +139,7 @@ pub async fn run(args: CheckArgs) -> Result<(), CheckError> {
         server
     });
     let database = WireDatabase::new(env, servers.collect());
+    let time = ClientTime { time, largest_epsilon: largest_epsilon(&database).await };
     let names = args.workloads.clone();
     let names = names.unwrap_or_else(|| workloads::all().iter().map(ToString::to_string).collect());
     let trial = |name: &String| {
@@ -139,8 +150,8 @@ pub async fn run(args: CheckArgs) -> Result<(), CheckError> {
         prepare(&database, &**trial, args.replace).await?;
     }
     if args.replace {
-        // Nobody looks back at what was there before.
-        time.sleep(bank::LOOKS_BACK).await;
+        // Reads of the past must not reach the tables of the earlier run.
+        time.sleep(bank::LOOKS_BACK + 4 * time.largest_epsilon).await;
     }
     eprintln!("{} for {:?} ...", names.join(", "), args.duration);
     let until = time.now() + args.duration;

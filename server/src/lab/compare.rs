@@ -11,7 +11,10 @@ pub struct CompareArgs {
     /// Shipped topologies or CSV files
     #[arg(long, value_name = "NAME|FILE,...", value_delimiter = ',', default_value = "us-eu-3")]
     pub topology: Vec<String>,
-    /// Uncertainties of the clocks
+    /// Use only these regions of the topology, in this order
+    #[arg(long, value_name = "REGION,...", value_delimiter = ',')]
+    pub only: Vec<String>,
+    /// Uncertainties of the clocks, up to 10s
     #[arg(
         long,
         value_name = "DURATION,...",
@@ -88,7 +91,7 @@ pub struct CompareArgs {
     /// For how long it is measured
     #[arg(long, value_name = "DURATION", default_value = "10s")]
     pub duration: String,
-    /// For how long clients are at work before
+    /// Warm-up time before measurement starts
     #[arg(long, value_name = "DURATION", default_value = "2s")]
     pub warm_up: String,
     /// How often each run is done
@@ -144,9 +147,13 @@ impl CompareArgs {
 
     /// The experiment, as a file would have it.
     fn text(&self) -> String {
-        let quoted = |text: &String| format!("{text:?}");
+        let quoted = |text: &String| toml::Value::from(text.as_str()).to_string();
         let mut text = "name = \"compare\"\n".to_owned();
         line(&mut text, "topology", &self.topology, quoted);
+        if !self.only.is_empty() {
+            let names = self.only.iter().map(|name| name.trim()).collect::<Vec<_>>();
+            text += &format!("only = {}\n", toml::Value::from(names));
+        }
         line(&mut text, "nodes", &self.nodes, u64::to_string);
         line(&mut text, "replicas", &self.replicas, u64::to_string);
         line(&mut text, "leader", &self.leader, quoted);
@@ -198,7 +205,7 @@ pub async fn run(args: CompareArgs) -> Result<(), SweepError> {
     let text = args.text();
     let experiment =
         Experiment::read("compare.toml", &text).map_err(|error| of_option(error, &text))?;
-    match perform(&experiment, &args.output).await {
+    match perform(experiment, &args.output).await {
         Err(SweepError::Experiment(error)) => Err(of_option(error, &text).into()),
         done => done,
     }

@@ -5,13 +5,16 @@ pub mod calibrate;
 pub mod check;
 pub mod compare;
 mod floors;
+mod inputs;
 pub(crate) mod inside;
 mod pairs;
 mod service;
 mod setup;
+pub mod shipped;
 mod stage;
 pub mod sweep;
 pub mod trace;
+mod validate;
 pub mod wire;
 pub mod workload;
 
@@ -22,6 +25,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use meridian_lab::bench::Terminal;
 use meridian_lab::{Client, ClientError, Environment, Reply};
 use meridian_sql::arrow::array::{Array, RecordBatch};
@@ -149,24 +153,62 @@ impl fmt::Debug for SessionClient {
     }
 }
 
-#[async_trait]
-impl Client for SessionClient {
-    async fn execute(&mut self, sql: &str) -> Result<Reply, ClientError> {
-        let reply = self.run_all(sql).await;
-        self.told(reply)
+impl SessionClient {
+    fn text<'a>(&'a mut self, sql: &'a str) -> BoxFuture<'a, Result<Reply, ClientError>> {
+        Box::pin(async move {
+            let reply = self.run_all(sql).await;
+            self.told(reply)
+        })
+    }
+
+    fn statement<'a>(
+        &'a mut self,
+        sql: &'a str,
+        values: &'a [String],
+    ) -> BoxFuture<'a, Result<Reply, ClientError>> {
+        Box::pin(async move {
+            let reply = self.run_prepared(sql, values).await;
+            self.told(reply)
+        })
+    }
+
+    fn rows<'a>(
+        &'a mut self,
+        sql: &'a str,
+        rows: String,
+    ) -> BoxFuture<'a, Result<u64, ClientError>> {
+        Box::pin(async move {
+            let reply = self.copy_in(sql, &rows).await;
+            self.told(reply).map(|reply| copied(&reply.tag))
+        })
     }
 }
 
-#[async_trait]
+// These forward without `async_trait` to keep the build short (see `docs/development.md`).
+impl Client for SessionClient {
+    fn execute<'s: 'f, 'q: 'f, 'f>(
+        &'s mut self,
+        sql: &'q str,
+    ) -> BoxFuture<'f, Result<Reply, ClientError>> {
+        self.text(sql)
+    }
+}
+
 impl Terminal for SessionClient {
-    async fn run(&mut self, sql: &str, values: &[String]) -> Result<Reply, ClientError> {
-        let reply = self.run_prepared(sql, values).await;
-        self.told(reply)
+    fn run<'s: 'f, 'q: 'f, 'v: 'f, 'f>(
+        &'s mut self,
+        sql: &'q str,
+        values: &'v [String],
+    ) -> BoxFuture<'f, Result<Reply, ClientError>> {
+        self.statement(sql, values)
     }
 
-    async fn copy(&mut self, sql: &str, rows: String) -> Result<u64, ClientError> {
-        let reply = self.copy_in(sql, &rows).await;
-        self.told(reply).map(|reply| copied(&reply.tag))
+    fn copy<'s: 'f, 'q: 'f, 'f>(
+        &'s mut self,
+        sql: &'q str,
+        rows: String,
+    ) -> BoxFuture<'f, Result<u64, ClientError>> {
+        self.rows(sql, rows)
     }
 }
 
@@ -186,5 +228,31 @@ impl Environment for NodeTime {
 
     fn random(&self) -> u64 {
         self.0.random()
+    }
+}
+
+/// A client's time and randomness, where the largest clock uncertainty is known.
+#[derive(Debug)]
+pub(crate) struct ClientTime {
+    pub time: NodeTime,
+    pub largest_epsilon: Duration,
+}
+
+#[async_trait]
+impl Environment for ClientTime {
+    fn now(&self) -> Duration {
+        self.time.now()
+    }
+
+    async fn sleep(&self, duration: Duration) {
+        self.time.sleep(duration).await;
+    }
+
+    fn random(&self) -> u64 {
+        self.time.random()
+    }
+
+    fn largest_epsilon(&self) -> Duration {
+        self.largest_epsilon.max(self.time.largest_epsilon())
     }
 }

@@ -1,10 +1,10 @@
 //! What work costs in virtual time, as a file has it. `meridian lab calibrate` writes one.
 
-use std::fmt;
 use std::path::Path;
-use std::{fs, io};
+use std::{fmt, io};
 
 use meridian_lab::experiment::Span;
+use meridian_replication::text_file;
 use meridian_truetime::CostModel;
 use serde::{Deserialize, Serialize};
 
@@ -42,8 +42,7 @@ impl ServiceTimes {
     /// Those of a file; of the one that the product comes with, if none is named.
     pub fn load(file: &str) -> Result<Self, ServiceError> {
         let shipped = file.is_empty();
-        let text =
-            if shipped { Ok(SHIPPED.to_owned()) } else { fs::read_to_string(Path::new(file)) };
+        let text = if shipped { Ok(SHIPPED.to_owned()) } else { text_file::read(Path::new(file)) };
         let text = text.map_err(|error| ServiceError::File(file.to_owned(), error))?;
         toml::from_str(&text).map_err(|error| ServiceError::Text(file.to_owned(), error))
     }

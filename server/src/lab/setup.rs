@@ -23,18 +23,26 @@ use crate::config::DataPlace;
 /// How many rows or customers there are, if nothing is said.
 const ROWS: u64 = 10_000;
 
+/// The topology, with only the chosen regions.
+pub(super) fn topology(settings: &Settings) -> Result<Topology, TopologyError> {
+    Topology::load_only(&settings.topology, &settings.only)
+}
+
 /// The place of the region that leads.
 pub(super) fn leader(settings: &Settings, topology: &Topology) -> Result<usize, TopologyError> {
     if settings.leader.is_empty() { Ok(0) } else { topology.region(&settings.leader) }
 }
 
-/// The places of the regions where clients are.
+/// The indexes of the regions where clients are. `all` and `leader` are keywords only if no region
+/// has that name.
 pub(super) fn clients_at(
     settings: &Settings,
     topology: &Topology,
 ) -> Result<Vec<usize>, TopologyError> {
+    let is_region = |name: &str| topology.regions().iter().any(|region| region == name);
     Ok(match settings.workload.from.as_deref() {
-        None => (0..topology.regions().len()).collect(),
+        Some(name) if is_region(name) => vec![topology.region(name)?],
+        None | Some("all") => (0..topology.regions().len()).collect(),
         Some("leader") => vec![leader(settings, topology)?],
         Some(name) => vec![topology.region(name)?],
     })

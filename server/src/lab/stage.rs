@@ -31,7 +31,7 @@ use meridian_txn::{TabletDescriptor, TabletStatus, rest};
 use super::floors::{Map, Replicas};
 use super::inside::InRegions;
 use super::service::{ServiceError, ServiceTimes};
-use super::setup::{benchmark, clients_at, clock, leader, options};
+use super::setup::{benchmark, clients_at, clock, leader, options, topology};
 use super::{NodeTime, pairs};
 use crate::cluster::{Cluster, ClusterError};
 use crate::config::DataPlace;
@@ -39,8 +39,9 @@ use crate::config::DataPlace;
 /// How long a cluster may take to come to rest once its tables are loaded.
 const REST: Duration = Duration::from_mins(10);
 
-/// A client waits no longer for an answer.
-const PATIENCE: Duration = Duration::from_mins(1);
+/// A client waits this long for an answer, plus this many times ε: a statement may need several
+/// commit waits and a failover.
+const PATIENCE: (Duration, u32) = (Duration::from_mins(1), 30);
 
 /// For so long nobody does anything, to see what a cluster says to itself.
 const IDLE: Duration = Duration::from_secs(10);
@@ -164,7 +165,7 @@ impl<'a> Stage<'a> {
         settings: &'a Settings,
         data: DataPlace,
     ) -> Result<Self, StageError> {
-        let topology = Topology::load(&settings.topology)?;
+        let topology = topology(settings)?;
         let cluster = Cluster::start(world.clone(), options(settings, &topology, data)?).await?;
         let benchmark = benchmark(settings, &topology)?;
         let env: Env = world.node(u64::MAX / 2);
@@ -176,7 +177,7 @@ impl<'a> Stage<'a> {
             cluster: Arc::clone(&self.cluster),
             regions: self.topology.regions().len(),
             env: Arc::clone(&self.env),
-            patience: PATIENCE,
+            patience: PATIENCE.0 + self.settings.epsilon.0 * PATIENCE.1,
             next: AtomicUsize::default(),
         }
     }
@@ -392,8 +393,10 @@ impl<'a> Stage<'a> {
     async fn befall(&self, fault: &Fault) {
         self.env.sleep(fault.at.0).await;
         let numbers = self.cluster.numbers().into_iter();
+        let region = self.topology.region(&fault.region).ok();
+        let region = region.map_or("", |region| &self.topology.regions()[region]);
         let (here, others): (Vec<u64>, Vec<u64>) =
-            numbers.partition(|node| self.region_of(NodeId::new(*node)) == fault.region);
+            numbers.partition(|node| self.region_of(NodeId::new(*node)) == region);
         let cut = |cut: bool| {
             for (a, b) in here.iter().flat_map(|a| others.iter().map(move |b| (*a, *b))) {
                 for (from, to) in [(a, b), (b, a)] {

@@ -4,6 +4,7 @@
 //! same numbers. So runs that are done are kept in the folder of the results, and an experiment that was broken off goes
 //! on with `--resume`. What tables hold at first is loaded once for all runs that begin with the same.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, BufRead, Read, Write};
 use std::os::unix::process::CommandExt;
@@ -14,16 +15,16 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use clap::Args;
-use meridian_lab::experiment::{Experiment, ExperimentError, Settings};
+use meridian_lab::experiment::{Experiment, ExperimentError, Protocol, Settings};
 use meridian_lab::outcome::{Outcome, Results, Run};
 use meridian_lab::report::{self, COLUMNS, csv, page, plots, rows};
-use meridian_replication::net::Topology;
+use meridian_replication::text_file;
 use meridian_truetime::World;
 use serde::{Deserialize, Serialize};
+use toml::de::DeTable;
 
-use super::service::ServiceTimes;
-use super::setup::{clients_at, leader};
-use super::stage;
+use super::validate::validate;
+use super::{inputs, shipped, stage};
 use crate::at_once::at_once;
 use crate::banner::{right_align, table};
 use crate::config::fresh_seed;
@@ -32,8 +33,8 @@ use crate::console::{StopSignals, say};
 /// The options of `meridian lab run`.
 #[derive(Clone, Debug, Args)]
 pub struct RunArgs {
-    /// The experiment, a TOML file (there are some in `docs/experiments`)
-    #[arg(value_name = "FILE")]
+    /// The experiment: a TOML file, or a name from `meridian lab list`
+    #[arg(value_name = "NAME|FILE")]
     pub file: PathBuf,
     /// What is to be done beside what the file says.
     #[command(flatten)]
@@ -59,19 +60,16 @@ pub struct AlsoArgs {
 }
 
 impl AlsoArgs {
-    /// The experiment with these settings.
+    /// The experiment's text with these settings turned on.
     pub(super) fn added(self, text: String) -> String {
         let asked = [("check", self.check), ("records", self.records), ("real", self.real)];
-        asked.iter().filter(|(_, asked)| *asked).fold(text, |text, (key, _)| {
-            let (begins, line) = (format!("{key} = "), format!("{key} = true"));
-            match text
-                .lines()
-                .take_while(|line| !line.starts_with('['))
-                .find(|line| line.starts_with(&begins))
-            {
-                Some(before) => text.replacen(before, &line, 1),
-                None => format!("{line}\n{text}"),
+        asked.iter().filter(|(_, asked)| *asked).fold(text, |mut text, (key, _)| {
+            let table = DeTable::parse(&text).ok();
+            match table.and_then(|table| Some(table.get_ref().get(*key)?.span())) {
+                Some(value) => text.replace_range(value, "true"),
+                None => text.insert_str(0, &format!("{key} = true\n")),
             }
+            text
         })
     }
 }
@@ -157,7 +155,10 @@ impl SweepError {
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {
-            Self::Taken(_) => Some("--resume goes on with them; another --out starts anew".into()),
+            Self::Taken(_) => Some("--resume continues them; another --out starts over".into()),
+            Self::File { error, .. } if error.kind() == io::ErrorKind::NotFound => {
+                Some("`meridian lab list` shows the shipped experiments".into())
+            }
             Self::Stopped(folder) => Some(format!("--resume --out {} goes on", folder.display())),
             _ => None,
         }
@@ -168,18 +169,23 @@ fn at<T>(path: &Path, done: io::Result<T>) -> Result<T, SweepError> {
     done.map_err(|error| SweepError::File { path: path.to_owned(), error })
 }
 
-/// Runs an experiment from a file.
+/// Runs an experiment from a file, or a shipped one. A file goes before a shipped name.
 ///
 /// # Errors
 /// [`SweepError`].
 pub async fn run(args: RunArgs) -> Result<(), SweepError> {
-    let text = at(&args.file, fs::read_to_string(&args.file))?;
     let name = args.file.display().to_string();
-    // What is wrong with the file is told by its own lines.
-    check(&Experiment::read(&name, &text)?)?;
+    let text = match shipped::text(&name) {
+        Some(text) if !args.file.is_file() => text.to_owned(),
+        _ => at(&args.file, text_file::read(&args.file))?,
+    };
+    // Check the file as it is written, so that errors have its line numbers.
+    let mut written = Experiment::read(&name, &text)?;
+    inputs::resolve(&mut written);
+    validate(&written)?;
     let experiment = Experiment::read(&name, &args.also.added(text));
     let experiment = experiment.map_err(|error| ExperimentError { line: None, ..error })?;
-    perform(&experiment, &args.output).await
+    perform(experiment, &args.output).await
 }
 
 /// One run, whose settings come in on stdin; what came of it goes out.
@@ -225,41 +231,16 @@ fn version() -> String {
     format!("Meridian {}, commit {}", env!("CARGO_PKG_VERSION"), env!("MERIDIAN_COMMIT"))
 }
 
-/// Finds out before anything runs whether the regions that are named exist.
-fn check(experiment: &Experiment) -> Result<(), ExperimentError> {
-    for (_, settings) in &experiment.runs {
-        let topology = Topology::load(&settings.topology);
-        let topology =
-            topology.map_err(|error| experiment.error("topology", &error.to_string()))?;
-        leader(settings, &topology)
-            .map_err(|error| experiment.error("leader", &error.to_string()))?;
-        clients_at(settings, &topology)
-            .map_err(|error| experiment.error("from", &error.to_string()))?;
-        for fault in &settings.faults {
-            let region = topology.region(&fault.region);
-            region.map_err(|error| experiment.error("fault", &error.to_string()))?;
-        }
-        ServiceTimes::load(&settings.service_times)
-            .map_err(|error| experiment.error("service-times", &error.to_string()))?;
-        let regions = topology.regions().len() as u64;
-        if settings.workload.name == "pairs" && regions < 2 {
-            return Err(experiment.error("topology", "two people need two regions"));
-        }
-        let nodes = regions * settings.nodes;
-        if u64::from(settings.replicas) > nodes {
-            let problem = format!("{} replicas need as many nodes, not {nodes}", settings.replicas);
-            return Err(experiment.error("replicas", &problem));
-        }
-    }
-    Ok(())
-}
-
-/// The folder of the results, with the experiment in it.
-fn folder(experiment: &Experiment, output: &OutputArgs) -> Result<PathBuf, SweepError> {
+/// The folder of the results, with the experiment and copies of its input files in it.
+fn folder(
+    experiment: &Experiment,
+    files: &BTreeMap<String, PathBuf>,
+    output: &OutputArgs,
+) -> Result<PathBuf, SweepError> {
     let folder = output.out.clone().unwrap_or_else(|| {
         let now = World::real(fresh_seed()).true_time().to_string();
         let now: String = now.chars().take(19).map(|c| if c == ':' { '-' } else { c }).collect();
-        PathBuf::from("runs").join(format!("{}-{now}", experiment.name()))
+        PathBuf::from("runs").join(format!("{}-{now}", experiment.name().replace('/', "-")))
     });
     let file = folder.join("experiment.toml");
     match fs::read_to_string(&file) {
@@ -268,6 +249,14 @@ fn folder(experiment: &Experiment, output: &OutputArgs) -> Result<PathBuf, Sweep
         _ => {}
     }
     at(&folder, fs::create_dir_all(folder.join("runs")))?;
+    for (written, place) in files {
+        let (copy, content) = (inputs::copy_in(&folder, written), at(place, fs::read(place))?);
+        if output.resume && fs::read(&copy).is_ok_and(|kept| kept != content) {
+            return Err(SweepError::Another(folder));
+        }
+        at(&copy, copy.parent().map_or(Ok(()), fs::create_dir_all))?;
+        at(&copy, fs::write(&copy, content))?;
+    }
     at(&file, fs::write(&file, &experiment.text))?;
     Ok(folder)
 }
@@ -288,11 +277,14 @@ struct Sweep<'a> {
 /// # Errors
 /// [`SweepError`].
 pub(super) async fn perform(
-    experiment: &Experiment,
+    mut experiment: Experiment,
     output: &OutputArgs,
 ) -> Result<(), SweepError> {
-    check(experiment)?;
-    let folder = folder(experiment, output)?;
+    let files = inputs::resolve(&mut experiment);
+    validate(&experiment)?;
+    lengthen_for_commit_wait(&mut experiment);
+    let experiment = &experiment;
+    let folder = folder(experiment, &files, output)?;
     let mut sets: Vec<Settings> = Vec::new();
     for (_, settings) in experiment.runs.iter().filter(|(_, settings)| !settings.real) {
         let data = settings.data();
@@ -329,6 +321,7 @@ pub(super) async fn perform(
     let results = results(experiment, outcomes, &folder);
     write(&results, &folder)?;
     say(&summary(&results))?;
+    warn_of_empty_runs(&results);
     eprintln!("{}", folder.join("report.html").display());
     if stopped { Err(SweepError::Stopped(folder)) } else { Ok(()) }
 }
@@ -557,6 +550,39 @@ fn write(results: &Results, folder: &Path) -> Result<(), SweepError> {
         file(&format!("{}.svg", plot.name), &plot.svg)?;
     }
     file("report.html", &page(results, &plots))
+}
+
+/// Only transactions that begin and end during the measurement count, so it must span several
+/// commit waits.
+const LEAST_COMMIT_WAITS: u32 = 5;
+
+fn lengthen_for_commit_wait(experiment: &mut Experiment) {
+    let mut lengthened = 0;
+    for (_, settings) in &mut experiment.runs {
+        let least = 2 * settings.epsilon.0 * LEAST_COMMIT_WAITS;
+        if settings.protocol == Protocol::CommitWait && settings.duration.0 < least {
+            settings.duration.0 = least;
+            lengthened += 1;
+        }
+    }
+    if lengthened > 0 {
+        eprintln!(
+            "note: {lengthened} of {} runs measure for longer than the given duration, to span \
+             {LEAST_COMMIT_WAITS} commit waits",
+            experiment.runs.len()
+        );
+    }
+}
+
+fn warn_of_empty_runs(results: &Results) {
+    let empty = results.runs.iter().filter(|run| run.outcome.measured.done.is_empty()).count();
+    if empty > 0 {
+        eprintln!(
+            "warning: in {empty} of {} runs no transaction finished during the measurement; \
+             choose a longer duration",
+            results.runs.len()
+        );
+    }
 }
 
 /// The columns that a terminal has room for.

@@ -17,7 +17,7 @@ use meridian_replication::net::{Sent, TopologyError};
 use meridian_truetime::{CostModel, EnvironmentExt, Moment, Timestamp, TrueTime, World};
 
 use super::stage::{Stage, StageError, failed};
-use crate::cli::duration;
+use crate::cli::epsilon;
 use crate::config::DataPlace;
 use crate::console::say;
 
@@ -27,8 +27,11 @@ pub struct TraceArgs {
     /// A shipped topology or a CSV file
     #[arg(long, value_name = "NAME|FILE", default_value = "us-eu-3")]
     pub topology: String,
+    /// Use only these regions of the topology, in this order
+    #[arg(long, value_name = "REGION,...", value_delimiter = ',')]
+    pub only: Vec<String>,
     /// Uncertainty of the clocks
-    #[arg(long, value_name = "DURATION", default_value = "4ms", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", default_value = "4ms", value_parser = epsilon)]
     pub epsilon: Duration,
     /// How the transaction commits: `commit_wait`, `two_phase` or `calvin`
     #[arg(long, value_name = "NAME", default_value = "commit_wait", value_parser = protocol)]
@@ -106,6 +109,7 @@ pub fn run(args: &TraceArgs) -> Result<(), TraceError> {
     };
     let settings = Settings {
         topology: args.topology.clone(),
+        only: args.only.clone(),
         epsilon: Span(args.epsilon),
         protocol: args.protocol,
         nodes: args.nodes,
@@ -191,7 +195,7 @@ async fn trace(
         exchange: sent.exchange,
     };
     let arrows = stage.cluster.network().overheard();
-    let always = ["liveness", "safe time"];
+    let always = ["liveness", "safe time", "uncertainty"];
     let arrows = arrows.iter().filter(|sent| !always.contains(&sent.service));
     let arrows = arrows.map(arrow).collect();
     let steps = world.followed().into_iter().filter_map(|passed| {

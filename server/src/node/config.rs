@@ -4,13 +4,15 @@
 //! mistakes too. All nodes of a cluster have the same list of nodes in the same order, so that most
 //! of their files is the same.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use meridian_lab::experiment::region_list;
 use meridian_replication::net::topology::Topology;
+use meridian_replication::text_file;
 use meridian_storage::NodeId;
 use meridian_txn::{CommitProtocol, Member, PlacementChange, SplitOptions};
 use serde::{Deserialize, Deserializer};
@@ -112,6 +114,7 @@ struct File {
     listen: Option<Spanned<String>>,
     sql: Option<Spanned<String>>,
     topology: Option<Spanned<String>>,
+    only: Option<Spanned<Only>>,
     #[serde(default, deserialize_with = "optional_duration")]
     max_round_trip: Option<Duration>,
     log: Option<String>,
@@ -128,6 +131,11 @@ struct File {
     #[serde(default)]
     nodes: Vec<NodePart>,
 }
+
+/// The regions of the topology that are used.
+#[derive(Deserialize)]
+#[serde(transparent)]
+struct Only(#[serde(deserialize_with = "region_list")] Vec<String>);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -214,7 +222,7 @@ impl StartConfig {
     /// The first mistake.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
         let file = path.display().to_string();
-        let text = std::fs::read_to_string(path).map_err(|error| ConfigError {
+        let text = text_file::read(path).map_err(|error| ConfigError {
             file: file.clone(),
             line: None,
             problem: format!("it can't be read: {error}"),
@@ -327,9 +335,10 @@ fn check(file: File, folder: &Path, text: &str) -> Result<StartConfig, Problem> 
     if file.data_dir.get_ref().as_os_str().is_empty() {
         return Err(at(&file.data_dir, "data_dir is empty; it must name a folder"));
     }
-    let topology = match &file.topology {
-        Some(name) => Some(check_topology(name, folder, &file.nodes)?),
-        None => None,
+    let topology = match (&file.topology, &file.only) {
+        (Some(name), only) => Some(check_topology(name, only.as_ref(), folder, &file.nodes)?),
+        (None, Some(only)) => return Err(at(only, "only chooses regions of a topology; name one")),
+        (None, None) => None,
     };
     let added = topology.as_ref().map(Topology::longest_round_trip).unwrap_or_default();
     let voters = check_voters(file.placement.voters.as_ref(), entries.len())?;
@@ -475,13 +484,22 @@ fn check_listen(address: &Spanned<String>) -> Result<String, Problem> {
 
 fn check_topology(
     name: &Spanned<String>,
+    only: Option<&Spanned<Only>>,
     folder: &Path,
     nodes: &[NodePart],
 ) -> Result<Topology, Problem> {
     let text = name.get_ref();
     let shipped = Topology::shipped().contains(&text.as_str());
     let path = if shipped { text.clone() } else { folder.join(text).display().to_string() };
-    let topology = Topology::load(&path).map_err(|error| at(name, error.to_string()))?;
+    let topology = match only {
+        Some(only) => Topology::load_only(&path, &only.get_ref().0),
+        // Gaps in a file matter only between regions that have nodes.
+        None => Topology::load(&path).or_else(|_| {
+            let used: BTreeSet<_> = nodes.iter().map(|node| node.region.get_ref()).collect();
+            Topology::load_only(&path, &used.into_iter().cloned().collect::<Vec<_>>())
+        }),
+    };
+    let topology = topology.map_err(|error| at(name, error.to_string()))?;
     for node in nodes {
         topology
             .region(node.region.get_ref())

@@ -34,6 +34,8 @@ pub(super) enum Fault {
     Links { from: Option<u64>, to: Option<u64>, trouble: Trouble, lasts: Duration },
     /// A clock is set.
     Clock { node: u64, settings: ClockSettings },
+    /// A clock declares another uncertainty from now on.
+    Epsilon { node: u64, settings: ClockSettings },
     /// A clock jumps to and fro, so often.
     Strobe { node: u64, settings: [ClockSettings; 2], every: Duration, times: usize },
     /// Somebody changes a tablet.
@@ -261,6 +263,7 @@ impl Fault {
                 Trouble::Slow(..) => "links are slow",
             },
             Self::Clock { .. } => "a clock is set",
+            Self::Epsilon { .. } => "a clock's uncertainty changes",
             Self::Strobe { .. } => "a clock jumps to and fro",
             Self::Tablet { change, .. } => match change {
                 Change::Split => "a tablet is split",
@@ -306,7 +309,9 @@ impl Fault {
                 set(stage, &pairs, |link| trouble.end(link));
                 !pairs.is_empty()
             }
-            Self::Clock { node, settings } => set_clock(stage, *node, *settings),
+            Self::Clock { node, settings } | Self::Epsilon { node, settings } => {
+                set_clock(stage, *node, *settings)
+            }
             Self::Strobe { node, settings, every, times } => {
                 let mut jumped = false;
                 for settings in settings.iter().cycle().take(*times) {
@@ -459,7 +464,9 @@ mod tests {
                     Fault::Pause { .. } => Kind::Pauses,
                     Fault::Partition { .. } => Kind::Partitions,
                     Fault::Links { .. } => Kind::Links,
-                    Fault::Clock { .. } | Fault::Strobe { .. } => Kind::Clocks,
+                    Fault::Clock { .. } | Fault::Epsilon { .. } | Fault::Strobe { .. } => {
+                        Kind::Clocks
+                    }
                     Fault::Tablet { .. } => Kind::Tablets,
                 };
                 assert_eq!(own, *kind, "{fault:?}");

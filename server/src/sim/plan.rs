@@ -73,6 +73,15 @@ pub(super) struct Plan {
     pub faults: Vec<(Duration, Fault)>,
 }
 
+/// Uncertainties, in milliseconds, that lengthen leases and deadlines.
+const LARGE_EPSILONS: [u64; 5] = [100, 500, 500, 2_000, 10_000];
+
+/// Uncertainties, in milliseconds, that a running clock changes to.
+const CHANGED_EPSILONS: [u64; 7] = [0, 4, 300, 600, 1_000, 3_000, 10_000];
+
+/// Distinguishes the random sequence that decides about large and changing uncertainties.
+const EPSILON_STREAM: u64 = 0x6570_7369_6c6f_6e00;
+
 /// One of these, evenly.
 pub(super) fn one_of<T: Copy>(rng: &mut StdRng, from: &[T]) -> T {
     from[rng.random_range(0..from.len())]
@@ -100,6 +109,17 @@ pub(super) fn clock(rng: &mut StdRng, epsilon: Duration, clocks: Clocks) -> Cloc
     settings
 }
 
+/// A few changes of single clocks' uncertainties, up or down, at any time of the run.
+fn epsilon_changes(rng: &mut StdRng, nodes: u64, lasts: Duration) -> Vec<(Duration, Fault)> {
+    let count = rng.random_range(1..=4);
+    let change = |_| {
+        let epsilon = Duration::from_millis(one_of(rng, &CHANGED_EPSILONS));
+        let (node, settings) = (rng.random_range(1..=nodes), clock(rng, epsilon, Clocks::Inside));
+        (up_to(rng, lasts), Fault::Epsilon { node, settings })
+    };
+    (0..count).map(change).collect()
+}
+
 impl Plan {
     /// What a seed stands for, with workloads from among these, and faults of some kinds: of those that
     /// the seed draws, if no others are given.
@@ -123,8 +143,14 @@ impl Plan {
         let nodes = one_of(rng, &[3, 3, 3, 4, 5, 5, 5, 6, 7, 9]);
         let nodes = if divides { one_of(rng, &[6, 6, 7, 9]) } else { nodes };
         let epsilon = Duration::from_millis(one_of(rng, &[0, 1, 4, 7, 20, 40]));
+        let epsilon_rng = &mut StdRng::seed_from_u64(seed ^ EPSILON_STREAM);
+        let is_large = epsilon_rng.random_ratio(1, 8) && clocks == Clocks::Inside;
+        let large = Duration::from_millis(one_of(epsilon_rng, &LARGE_EPSILONS));
+        let epsilon = if is_large { large } else { epsilon };
         let settings = (0..nodes).map(|_| clock(rng, epsilon, clocks)).collect();
         let lasts = Duration::from_secs(one_of(rng, &[2, 3, 4, 6, 8, 10, 12, 25]));
+        // Leave time for several commit waits in a row.
+        let lasts = if is_large { lasts + epsilon * 10 } else { lasts };
         let mut left = workloads.to_vec();
         let mut loads = Vec::new();
         for _ in 0..one_of(rng, &[1, 2, 2, 3]) {
@@ -140,6 +166,8 @@ impl Plan {
             });
         }
         let regions = nodes.min(topology.regions().len() as u64);
+        let may_change =
+            clocks == Clocks::Inside && kinds.is_none_or(|it| it.contains(&Kind::Clocks));
         let drawn = Kind::draw(rng);
         let kinds = kinds.map_or(drawn, <[Kind]>::to_vec);
         let draw = Draw { nodes, regions, epsilon, clocks, kinds };
@@ -149,6 +177,10 @@ impl Plan {
         while at < lasts {
             faults.push((at, draw.fault(rng)));
             at += up_to(rng, 2 * pause);
+        }
+        if may_change && epsilon_rng.random_ratio(1, 6) {
+            faults.extend(epsilon_changes(epsilon_rng, nodes, lasts));
+            faults.sort_by_key(|(at, _)| *at);
         }
         if rng.random_bool(0.25) {
             let (from, to, trouble) = (None, None, Trouble::Disorder);
@@ -192,6 +224,15 @@ impl Plan {
         }
     }
 
+    /// The largest uncertainty that a clock declares at any time, drift aside.
+    pub fn largest_epsilon(&self) -> Duration {
+        let changed = self.faults.iter().filter_map(|(_, fault)| match fault {
+            Fault::Epsilon { settings, .. } => Some(settings.floor),
+            _ => None,
+        });
+        changed.fold(self.epsilon, Ord::max)
+    }
+
     /// The regions that have nodes.
     pub fn regions(&self) -> &[String] {
         let regions = self.topology.regions();
@@ -214,6 +255,17 @@ impl Plan {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn some_seeds_have_a_large_or_a_changing_epsilon() {
+        let draw = |seed| Plan::draw(seed, CommitProtocol::CommitWait, Clocks::Inside, None, &[]);
+        let plans: Vec<Plan> = (0..300).map(draw).collect();
+        let largest = meridian_truetime::MAX_EPSILON;
+        assert!(plans.iter().any(|plan| plan.epsilon == largest));
+        assert!(
+            plans.iter().any(|plan| plan.epsilon < largest && plan.largest_epsilon() == largest)
+        );
+    }
 
     #[test]
     fn clocks_are_further_off_than_they_declare_only_if_they_are_to_be() {

@@ -14,6 +14,10 @@ use crate::lab::inside::Inside;
 /// A client is gone after this: a paused node would keep it longer.
 const PATIENCE: Duration = Duration::from_secs(20);
 
+/// Every wait grows by this many times the largest ε: a statement may need several commit waits
+/// and a failover.
+const PATIENCE_IN_EPSILONS: u32 = 30;
+
 /// Where clients connect: any node that runs, another one each time.
 #[derive(Clone, Debug)]
 pub struct Anywhere {
@@ -23,6 +27,8 @@ pub struct Anywhere {
     /// Whether clients take their time now and then before they go on, also in the middle of a
     /// transaction.
     pub(super) dawdles: bool,
+    /// The largest uncertainty of any clock during the run.
+    pub(super) largest_epsilon: Duration,
 }
 
 /// A client's session.
@@ -35,6 +41,11 @@ struct Connection {
 }
 
 impl Anywhere {
+    /// How long to wait for what takes at most `base` when clocks are good.
+    pub(super) fn patience(&self, base: Duration) -> Duration {
+        base + self.largest_epsilon * PATIENCE_IN_EPSILONS
+    }
+
     fn open(&self) -> Result<Connection, ClientError> {
         let none = || ClientError::new("57P03", "no node runs");
         let numbers = self.cluster.numbers().into_iter();
@@ -42,7 +53,8 @@ impl Anywhere {
         let count = u64::try_from(running.len()).ok().filter(|count| *count > 0);
         let pick = self.env.random() % count.ok_or_else(none)?;
         let node = running[usize::try_from(pick).unwrap_or_default()];
-        let session = Inside::open(&self.cluster, node, Arc::clone(&self.env), PATIENCE)?;
+        let session =
+            Inside::open(&self.cluster, node, Arc::clone(&self.env), self.patience(PATIENCE))?;
         let (env, story, dawdles) = (Arc::clone(&self.env), self.story, self.dawdles);
         Ok(Connection { node, env, story, dawdles, session })
     }
@@ -50,7 +62,8 @@ impl Anywhere {
     /// Runs one statement in a session of its own, for no longer than that.
     pub(super) async fn ask(&self, sql: &str, patience: Duration) -> Result<Reply, ClientError> {
         let mut connection = self.open()?;
-        let asked = self.env.timeout(patience, Box::pin(connection.execute(sql))).await;
+        let asked =
+            self.env.timeout(self.patience(patience), Box::pin(connection.execute(sql))).await;
         asked.unwrap_or_else(|_| Err(ClientError::new("08006", "nobody waits any longer")))
     }
 }

@@ -20,13 +20,13 @@ use super::report::Report;
 use super::sessions::Anywhere;
 use super::story::Story;
 use crate::cluster::{Cluster, ClusterOptions};
-use crate::lab::NodeTime;
+use crate::lab::{ClientTime, NodeTime};
 
 /// How long a cluster whose nodes all run and hear each other may take to come to rest.
 const REST: Duration = Duration::from_secs(120);
 
-/// Longer than any two clocks are apart.
-const AFTER_ALL_CLOCKS: Duration = Duration::from_millis(250);
+/// Added to the 2ε by which two correct clocks can differ.
+const CLOCK_SLACK: Duration = Duration::from_millis(250);
 
 /// How long an operator waits for a change of a tablet.
 const PATIENCE: Duration = Duration::from_secs(8);
@@ -184,8 +184,11 @@ impl Stage {
     async fn settle(&self) {
         let numbers = self.cluster.numbers().into_iter();
         let nodes: Vec<_> = numbers.filter_map(|node| self.cluster.node(node)).collect();
-        if let Err(why) = rest::settle(&nodes, REST).await {
-            self.complain(format!("healed for {REST:?}, the cluster has not come to rest: {why}"));
+        let patience = self.database.patience(REST);
+        if let Err(why) = rest::settle(&nodes, patience).await {
+            self.complain(format!(
+                "healed for {patience:?}, the cluster has not come to rest: {why}"
+            ));
         }
     }
 }
@@ -235,12 +238,14 @@ pub(super) fn play(plan: &Plan, story: Story) -> (Report, Vec<Arc<dyn Trial>>) {
         let named =
             |(at, load): (u64, &Load)| workloads::named(load.workload, plan.seed.wrapping_add(at));
         let trials: Vec<Arc<dyn Trial>> = (0..).zip(&plan.loads).filter_map(named).collect();
+        let largest_epsilon = plan.largest_epsilon();
         let mut stage = Stage {
             database: Anywhere {
                 cluster: Arc::clone(&cluster),
                 env: env(1),
                 story,
                 dawdles: false,
+                largest_epsilon,
             },
             env: env(0),
             until: Moment::START,
@@ -252,7 +257,7 @@ pub(super) fn play(plan: &Plan, story: Story) -> (Report, Vec<Arc<dyn Trial>>) {
         };
         prepare(&stage, &trials).await;
         // Without commit wait, a clock that is behind sees what there is only when that has passed.
-        stage.env.sleep(AFTER_ALL_CLOCKS).await;
+        stage.env.sleep(2 * largest_epsilon + CLOCK_SLACK).await;
         for (node, clock) in (1..).zip(&plan.clocks) {
             if let Some(simulated) = stage.cluster.clock(node) {
                 stage.expect("a clock is set", simulated.set(*clock));
@@ -268,9 +273,9 @@ pub(super) fn play(plan: &Plan, story: Story) -> (Report, Vec<Arc<dyn Trial>>) {
         stage.story.tell(&stage.env, || "all faults are over".to_owned());
         stage.heal().await;
         stage.settle().await;
-        stage.env.sleep(AFTER_ALL_CLOCKS).await;
+        stage.env.sleep(2 * largest_epsilon + CLOCK_SLACK).await;
         for trial in &trials {
-            let time = NodeTime(env(2));
+            let time = ClientTime { time: NodeTime(env(2)), largest_epsilon };
             if let Err(error) = trial.finish(&stage.database, &time).await {
                 stage.complain(format!(
                     "healed, the cluster does not serve {}: {error}",
@@ -326,7 +331,8 @@ async fn run(
         let pace = Pace { until, think: load.think, stay: load.stay };
         for _ in 0..load.clients {
             label += 2;
-            let time = NodeTime(env(label));
+            let largest_epsilon = stage.database.largest_epsilon;
+            let time = ClientTime { time: NodeTime(env(label)), largest_epsilon };
             let env = env(label + 1);
             let database = Anywhere { env, dawdles: load.dawdles, ..stage.database.clone() };
             let client = async move {
