@@ -18,7 +18,7 @@ pub use processes::Processes;
 pub use psql::psql;
 pub use raw::{Answer, Raw, cstr, field, frame, kinds};
 pub use results::Outcome;
-pub use server::{Server, Usage, free_ports, run_to_end};
+pub use server::{Server, Usage, free_ports, run_in, run_to_end};
 
 /// How long anything may take before the test is given up. Not a claim about speed.
 pub const PATIENCE: Duration = Duration::from_secs(120);

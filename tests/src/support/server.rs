@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -232,11 +232,16 @@ pub(super) async fn turn() -> OwnedSemaphorePermit {
 
 /// Runs the binary to its end and returns its exit code, stdout and stderr.
 pub async fn run_to_end(options: &[&str]) -> (Option<i32>, String, String) {
+    run_in(TempDir::new().expect("a temporary folder").path(), options).await
+}
+
+/// Like [`run_to_end`], in the given working directory.
+pub async fn run_in(directory: &Path, options: &[&str]) -> (Option<i32>, String, String) {
     let folder = TempDir::new().expect("a temporary folder");
     let path = |name: &str| folder.path().join(name);
     let file = |name| File::create(path(name)).expect("a file");
     let mut command = Command::new(binary());
-    command.args(options).current_dir(folder.path());
+    command.args(options).current_dir(directory);
     command.stdin(Stdio::null()).stdout(file("stdout")).stderr(file("stderr"));
     let mut child = command.spawn().expect("the binary starts");
     let env = real_time();

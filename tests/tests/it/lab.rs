@@ -149,6 +149,7 @@ think = "50ms"
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn a_small_tpcc_runs_in_virtual_time() {
     let home = tempfile::tempdir().expect("a folder");
     let out = home.path().join("out").display().to_string();
@@ -208,7 +209,7 @@ async fn mistakes_are_told_before_anything_runs() {
     let (code, _, errors) = run_to_end(&["lab", "run", &good, "--out", &taken]).await;
     assert!(code == Some(1) && errors.contains("x.toml"), "{errors}");
     let matrix = home.path().join("m.csv");
-    fs::write(&matrix, "region,a,b\na,0,1\n").expect("written");
+    fs::write(&matrix, "region,a,b\na,0,soon\n").expect("written");
     let told = tell(&format!("topology = {:?}{rest}", matrix.display().to_string())).await;
     assert!(told.contains("x.toml, line 1: ") && told.contains("m.csv, line"), "{told}");
 }
@@ -219,6 +220,7 @@ async fn tpcc_runs_on_a_server_and_its_conditions_can_be_violated() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: .ci/full runs it"]
 async fn tpcc_runs_over_calvins_partitions() {
     tpcc_on(&["--protocol", "calvin", "--nodes", "6", "--partitions", "2", "--epoch", "20ms"])
         .await;
@@ -307,7 +309,7 @@ async fn who_is_far_from_the_leader_pays() {
 }
 
 #[tokio::test]
-async fn calvin_takes_what_its_epochs_do_and_nobody_is_in_the_way_of_a_call() {
+async fn a_calvin_commit_takes_its_floor_and_half_an_epoch() {
     let home = tempfile::tempdir().expect("a folder");
     let topologies = ("topology", "[\"metro-3\", \"us-eu-3\"]");
     let changes =
@@ -319,7 +321,12 @@ async fn calvin_takes_what_its_epochs_do_and_nobody_is_in_the_way_of_a_call() {
         assert!((mean - expected).abs() < expected * 0.02 + 1.0, "{row:?}");
     }
     assert_eq!(rows.iter().filter(|row| row["region"] != "all").count(), 6);
+}
 
+#[tokio::test]
+#[ignore = "long: .ci/full runs it"]
+async fn calvin_beats_two_phase_commit_under_contention() {
+    let home = tempfile::tempdir().expect("a folder");
     let changes = [("hot", "10"), ("distributed", "1"), ("duration", "\"3s\"")];
     let (rows, _) = run("protocols.toml", &changes, home.path()).await;
     let all: Vec<&Row> = rows.iter().filter(|row| row["region"] == "all").collect();
@@ -339,10 +346,15 @@ async fn a_zone_dies_and_others_take_over() {
     let seconds = seconds(&out).swap_remove(0);
     let (before, after) = (seconds[3], seconds[8]);
     assert!(before > 20 && after > before / 2 && seconds[5] < before, "{seconds:?}");
+}
 
+#[tokio::test]
+#[ignore = "long: .ci/full runs it"]
+async fn two_phase_commit_blocks_without_replicas() {
+    let home = tempfile::tempdir().expect("a folder");
     let changes = [("duration", "\"14s\""), ("at", "\"4s\""), ("lasts", "\"5s\"")];
     let (_, out) = run("blocking.toml", &changes, home.path()).await;
-    let seconds = self::seconds(&out);
+    let seconds = seconds(&out);
     assert!(seconds[0][6] == 0 && seconds[1][7] > 0, "{seconds:?}");
 }
 
@@ -387,6 +399,7 @@ async fn every_workload_runs_and_keeps_its_promises() {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn large_experiments_run_in_a_short_form() {
     let home = tempfile::tempdir().expect("a folder");
     let all = |rows: Vec<Row>, transaction: &str| -> Vec<Row> {
@@ -414,24 +427,22 @@ async fn large_experiments_run_in_a_short_form() {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn calvin_does_more_with_more_nodes() {
     let home = tempfile::tempdir().expect("a folder");
-    let file = workspace().join("docs/experiments/scaling/one-region.csv");
-    let topology = format!("{:?}", file.display().to_string());
-    let topology = ("topology", topology.as_str());
-    let changes = [topology, ("nodes", "[2, 8]"), ("distributed", "0.1")];
+    let changes = [("nodes", "[2, 8]"), ("distributed", "0.1")];
     let (rows, _) = run("scaling.toml", &changes, home.path()).await;
     let calls: Vec<Row> =
         rows.into_iter().filter(|row| row["transaction"] == "one partition").collect();
     let [few, more] = [0, 1].map(|row| number(&calls[row], "per_second"));
     assert!(more > 3.0 * few, "{calls:?}");
 
-    let changes = [topology, ("nodes", "4"), ("hot", "1"), ("rows", "100"), ("clients", "4")];
+    let changes = [("nodes", "4"), ("hot", "1"), ("rows", "100"), ("clients", "4")];
     let (rows, _) = run("scaling-contention.toml", &changes, home.path()).await;
     let [two_phase, calvin] = [0, 1].map(|row| number(&rows[row], "lock_hold_ms"));
     assert!(2.0 * calvin < two_phase, "{rows:?}");
 
-    let changes = [topology, ("nodes", "2"), ("duration", "\"300ms\"")];
+    let changes = [("nodes", "2"), ("duration", "\"300ms\"")];
     let (rows, _) = run("scaling-tpcc.toml", &changes, home.path()).await;
     assert!(number(&rows[0], "count") > 5.0, "{rows:?}");
 }

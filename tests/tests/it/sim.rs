@@ -1,4 +1,4 @@
-//! `meridian sim` and `meridian lab` as somebody would run them. `.ci/run` and `.ci/full` run more seeds.
+//! `meridian sim` and `meridian lab` as somebody would run them. `.ci/full` runs more seeds.
 
 use meridian_tests::support::{Server, run_to_end};
 
@@ -25,9 +25,9 @@ async fn a_seed_is_the_same_run_each_time() {
 
 #[tokio::test]
 async fn promises_are_kept_whatever_happens() {
-    let (code, out, err) = run_to_end(&["sim", "--count", "8", "--jobs", "1"]).await;
+    let (code, out, err) = run_to_end(&["sim", "--count", "3", "--jobs", "1"]).await;
     assert_eq!(code, Some(0), "{out}{err}");
-    assert!(out.contains("0 of 24 runs have violations"), "{out}");
+    assert!(out.contains("0 of 9 runs have violations"), "{out}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

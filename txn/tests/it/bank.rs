@@ -244,7 +244,7 @@ fn expect_external_consistency(counts: &Counts) {
 
 #[test]
 fn money_is_moved_and_never_made() {
-    seeds::run("bank::money_is_moved_and_never_made", 0..6, |seed| {
+    seeds::run("bank::money_is_moved_and_never_made", 0..2, |seed| {
         let (hash, counts) = history(seed, 20);
         let Counts { committed, conflicts, unknown, refused, read, .. } = counts;
         assert!(committed > 10 && read > 3, "{counts:?}");

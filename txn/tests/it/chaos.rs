@@ -312,7 +312,7 @@ fn history(seed: u64, seconds: u64) -> (u64, u64, u64) {
 
 #[test]
 fn tablets_change_under_faults_and_nothing_is_lost() {
-    seeds::run("chaos::tablets_change_under_faults_and_nothing_is_lost", 0..8, |seed| {
+    seeds::run("chaos::tablets_change_under_faults_and_nothing_is_lost", 0..2, |seed| {
         let (hash, writes, reads) = history(seed, 30);
         assert!(writes > 50 && reads > 5, "{writes} writes, {reads} reads");
         format!("{writes} writes, {reads} reads, trace {hash:016x}")

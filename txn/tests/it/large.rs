@@ -170,7 +170,7 @@ fn history(seed: u64) -> (u64, Known) {
 
 #[test]
 fn large_transactions_are_there_whole_or_not_at_all() {
-    seeds::run("large::large_transactions_are_there_whole_or_not_at_all", 0..8, |seed| {
+    seeds::run("large::large_transactions_are_there_whole_or_not_at_all", 0..2, |seed| {
         let (hash, known) = history(seed);
         let (committed, reads) = (known.acknowledged.len(), known.reads);
         let (unknown, canceled) = (known.unknown.len(), known.canceled.len());

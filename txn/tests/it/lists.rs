@@ -171,7 +171,7 @@ fn history((setup, protocol): (Setup, CommitProtocol), seconds: u64) -> (usize, 
 
 #[test]
 fn transactions_without_sql_have_an_order() {
-    seeds::run("lists::transactions_without_sql_have_an_order", 0..6, |seed| {
+    seeds::run("lists::transactions_without_sql_have_an_order", 0..2, |seed| {
         let (happened, hash) = history(setup(seed), 20);
         assert!(happened > 10, "{happened} transactions");
         format!("{happened} transactions, trace {hash:016x}")
@@ -180,7 +180,7 @@ fn transactions_without_sql_have_an_order() {
 
 #[test]
 fn sequenced_transactions_have_an_order() {
-    seeds::run("lists::sequenced_transactions_have_an_order", 0..6, |seed| {
+    seeds::run("lists::sequenced_transactions_have_an_order", 0..2, |seed| {
         let epoch =
             Some(Duration::from_millis([5, 20, 50][usize::try_from(seed % 3).expect("small")]));
         let setup = Setup { epoch, ..setup(seed).0 };

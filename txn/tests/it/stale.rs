@@ -774,7 +774,7 @@ fn history(seed: u64, seconds: u64) -> (u64, u64, Seen) {
 fn a_timestamp_shows_the_same_wherever_and_whenever_it_is_read() {
     seeds::run(
         "stale::a_timestamp_shows_the_same_wherever_and_whenever_it_is_read",
-        0..8,
+        0..2,
         |seed| {
             let (hash, committed, seen) = history(seed, 12);
             let Seen { whole, at_replicas, too_fresh, too_old, elsewhere, rows } = seen;

@@ -1,4 +1,4 @@
-//! What the README tells people to type works from top to bottom, in the sessions that it names.
+//! The tutorial and the README's example work from top to bottom, in the sessions that they name.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,8 +10,9 @@ use meridian_truetime::{CostModel, EnvironmentExt, World};
 use tokio::sync::oneshot;
 
 const README: &str = include_str!("../../../README.md");
+const TUTORIAL: &str = include_str!("../../../docs/tutorial.md");
 
-/// By what the README calls them, the sessions and their nodes.
+/// The words that name a session in the text, and that session with its node.
 const SESSIONS: [(&str, (&str, u64)); 4] = [
     ("us-east", ("first", 1)),
     ("first session", ("first", 1)),
@@ -19,7 +20,7 @@ const SESSIONS: [(&str, (&str, u64)); 4] = [
     ("eu-west", ("eu-west", 3)),
 ];
 
-/// Who is not answered in this time waits.
+/// A statement that has no answer after this time is waiting for a lock.
 const PATIENCE: Duration = Duration::from_secs(15);
 
 /// What becomes of a statement, by the comment behind it.
@@ -44,10 +45,10 @@ impl Fate {
     }
 }
 
-/// The statements of a section, each with its session: the one that was last spoken of.
-fn statements(title: &str) -> Vec<((&'static str, u64), String, Fate)> {
-    let (_, section) = README.split_once(&format!("\n## {title}\n")).expect("the section");
-    let section = section.split("\n## ").next().expect("its text");
+type Statement = ((&'static str, u64), String, Fate);
+
+/// The statements of a section, each with the session that the text has named last.
+fn statements(section: &'static str) -> Vec<Statement> {
     let (mut all, mut sql, mut at) = (Vec::new(), String::new(), SESSIONS[0].1);
     for line in section.lines() {
         let Some(code) = line.strip_prefix("    ") else {
@@ -70,16 +71,27 @@ fn statements(title: &str) -> Vec<((&'static str, u64), String, Fate)> {
 }
 
 #[test]
-fn the_tour_can_be_typed_from_top_to_bottom() {
+fn the_tutorial_can_be_typed_from_top_to_bottom() {
+    let all: Vec<Statement> = TUTORIAL.split("\n## ").skip(1).flat_map(statements).collect();
+    assert!(all.len() > 60, "only {} statements were found", all.len());
+    play(all);
+}
+
+#[test]
+fn the_example_in_the_readme_works() {
+    let section = README.split("\n## ").find(|section| section.starts_with("Use it with psql"));
+    let all = statements(section.expect("the section"));
+    assert!(all.len() > 3, "{all:?}");
+    play(all);
+}
+
+fn play(all: Vec<Statement>) {
     World::run_virtual(13, CostModel::default(), |world| async move {
         let cluster = start(world, "us-eu-3", Duration::from_millis(4)).await;
         // This node is never stopped.
         let env = cluster.env(2).expect("it runs");
         let mut open: BTreeMap<(&str, u64), SessionClient> = BTreeMap::new();
         let mut waiting = BTreeMap::new();
-        let first = statements("Five minutes with psql");
-        let transactions = statements("Ten minutes with transactions").into_iter();
-        let all = first.into_iter().chain(transactions).chain(statements("Procedures"));
         for (at, sql, fate) in all {
             // People need a moment to type.
             env.sleep(Duration::from_secs(2)).await;
