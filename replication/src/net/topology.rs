@@ -34,6 +34,9 @@ use crate::text_file;
 /// A round trip between two nodes of one region (the source is in `replication/topologies`).
 pub const WITHIN_REGION: Duration = Duration::from_micros(100);
 
+/// The longest round trip that the deadlines of requests have room for.
+const WORKABLE: Duration = Duration::from_millis(1_500);
+
 const SHIPPED: [(&str, &str); 6] = [
     ("us-eu-3", include_str!("../../topologies/us-eu-3.csv")),
     ("world-10", include_str!("../../topologies/world-10.csv")),
@@ -148,7 +151,15 @@ impl Topology {
         let chosen = names::choose(table.regions(), only)?;
         let measured = table.matrix(&chosen).map_err(|problem| problem.in_file(name))?;
         let regions = chosen.iter().map(|region| table.regions()[*region].clone()).collect();
-        Ok(Self { name: name.to_owned(), regions, measured })
+        let topology = Self { name: name.to_owned(), regions, measured };
+        let longest = topology.longest_round_trip();
+        if longest > WORKABLE {
+            tracing::warn!(
+                "{name} has a round trip of {longest:?}, and requests time out above about \
+                 {WORKABLE:?}; are its times in milliseconds?"
+            );
+        }
+        Ok(topology)
     }
 
     /// The shipped name, or the path that it was loaded from.

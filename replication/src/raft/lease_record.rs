@@ -21,6 +21,9 @@ use crate::uncertainty::Uncertainty;
 
 const NAME: &[u8] = b"lease-length";
 
+/// A restart that delays leaders by this much more than usual is logged.
+const NOTICEABLE: Duration = Duration::from_secs(2);
+
 /// The bound, and the store that keeps it.
 #[derive(Debug)]
 pub(crate) struct LeaseRecord {
@@ -57,7 +60,17 @@ impl LeaseRecord {
     ) -> Promises {
         let mut promises = match self.before_restart {
             Some(longest) => {
-                uncertainty.inherit(longest.saturating_sub(configured), now.latest.plus(longest));
+                let (margin, until) =
+                    (longest.saturating_sub(configured), now.latest.plus(longest));
+                uncertainty.inherit(margin, until);
+                let wait = until.since(now.earliest);
+                if wait > configured + NOTICEABLE {
+                    tracing::warn!(
+                        "leaders that need this node's vote wait {} s for leases from before its \
+                         restart, which grow with the clock uncertainty",
+                        wait.as_secs()
+                    );
+                }
                 Promises::after_restart(now, longest)
             }
             None => Promises::new(self.bound),

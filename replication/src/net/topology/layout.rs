@@ -1,7 +1,7 @@
 //! Finds a file's delimiter, its header and its layout: a matrix, or one pair per row.
 
 use super::matrix::Matrix;
-use super::{Problem, Table, pairs, times};
+use super::{Problem, Table, names, pairs, times};
 
 /// The delimiters that are tried. The later one wins a tie, since commas also occur in numbers.
 const DELIMITERS: [u8; 4] = *b",;\t|";
@@ -70,10 +70,25 @@ impl Sheet {
         (cells.filter(|cell| times::is_number(cell)).count(), split.count())
     }
 
-    /// The unit that `heading` states, or else a row above the record `header`.
-    pub(super) fn unit(&self, header: usize, heading: &str) -> Option<f64> {
-        let titles = self.records[..header].iter().flat_map(|record| &record.cells);
-        std::iter::once(heading).chain(titles.map(String::as_str)).find_map(times::stated_unit)
+    /// The unit that `heading` states, or else a title above the record `header` or a note below.
+    ///
+    /// # Errors
+    /// If one of them says that the times are one-way.
+    pub(super) fn unit(&self, header: usize, heading: &str) -> Result<Option<f64>, Problem> {
+        let (titles, rest) = self.records.split_at(header);
+        let remarks = titles.iter().chain(rest.iter().filter(|record| record.is_remark()));
+        let remarks = remarks.flat_map(|it| it.cells.iter().map(|cell| (it.line, cell.as_str())));
+        let texts: Vec<_> = std::iter::once((rest[0].line, heading)).chain(remarks).collect();
+        // "Round trips, not one-way" is no objection.
+        let is_one_way = |text: &str| {
+            let text = names::folded(text);
+            text.contains("oneway") && !text.contains("roundtrip") && !text.contains("rtt")
+        };
+        if let Some((line, text)) = texts.iter().find(|(_, text)| is_one_way(text)) {
+            let message = format!("{text:?} means one-way times; a topology needs round trips");
+            return Err(Problem::new(*line, message));
+        }
+        Ok(texts.iter().find_map(|(_, text)| times::stated_unit(text)))
     }
 
     /// Reads the table, if some record is evidently its start.
@@ -86,10 +101,11 @@ impl Sheet {
 }
 
 /// Trims a cell, joins the lines of a wrapped one, and removes quotes that follow a space, which
-/// the CSV reader takes as text.
+/// the CSV reader takes as text, or Markdown's emphasis.
 fn clean(cell: &str) -> String {
     let cell = cell.trim_matches(|c: char| c.is_whitespace() || "\u{feff}\u{200b}".contains(c));
     let unquoted = cell.strip_prefix(['"', '“']).and_then(|rest| rest.strip_suffix(['"', '”']));
+    let unquoted = unquoted.or_else(|| cell.strip_prefix("**")?.strip_suffix("**"));
     unquoted.unwrap_or(cell).trim().replace(['\n', '\u{a0}'], " ")
 }
 

@@ -124,7 +124,7 @@ impl Matrix {
     /// Reads the times.
     pub(super) fn read(&self, sheet: &Sheet) -> Result<Table, Problem> {
         let header = &sheet.records[self.start];
-        let unit = sheet.unit(self.start, &self.corner);
+        let unit = sheet.unit(self.start, &self.corner)?;
         let rows: Vec<Row<'_>> = self.rows().collect();
         let cells = rows.iter().flat_map(|row| row.cells).map(String::as_str);
         let notation = Notation::of(cells, sheet.delimiter, unit);

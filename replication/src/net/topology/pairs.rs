@@ -7,15 +7,14 @@ use super::{Problem, Table, names};
 const SOURCE: &[&str] = &["src", "source", "from", "origin", "sender", "client"];
 const DESTINATION: &[&str] = &["dst", "dest", "destination", "to", "target", "receiver", "server"];
 
-/// Words in the name of the column of round trips, the preferred ones first.
-const ROUND_TRIP: [&[&str]; 3] = [
-    &["mean", "avg", "average"],
-    &["median", "p50"],
-    &["rtt", "latency", "ping", "round", "roundtrip", "delay", "ms"],
-];
+/// Words that make a column one of round trips.
+const ROUND_TRIP: &[&str] = &["rtt", "latency", "ping", "round", "roundtrip", "delay", "time"];
 
-/// Words in the names of columns with other statistics.
-const OTHER_STATISTIC: &[&str] = &[
+/// The statistics of round trips that are used, the preferred one first.
+const STATISTICS: [&[&str]; 2] = [&["mean", "avg", "average"], &["median", "p50"]];
+
+/// Words in the names of columns with other statistics or quantities.
+const OTHER: &[&str] = &[
     "std",
     "stddev",
     "stdev",
@@ -36,6 +35,17 @@ const OTHER_STATISTIC: &[&str] = &[
     "count",
     "samples",
     "bandwidth",
+    "throughput",
+    "mbps",
+    "gbps",
+    "distance",
+    "km",
+    "miles",
+    "hops",
+    "cost",
+    "price",
+    "id",
+    "timestamp",
 ];
 
 /// The words of a column name, in lower case: `srcRegion_name` has `src`, `region` and `name`.
@@ -81,9 +91,15 @@ pub(super) fn read_at(sheet: &Sheet, start: usize) -> Option<Result<Table, Probl
     })?;
     let column = time_column(header, &rows, ends, first.line);
     Some(column.and_then(|column| {
-        let unit = sheet.unit(start, header.map_or("", |header| header.cell(column)));
+        let name = header.map_or("", |header| header.cell(column));
+        // The unit may also end the column's name, or stand alone in a row below it.
+        let below = sheet.records.get(start + 1).map_or("", |row| row.cell(column));
+        let own_unit = words(name).last().and_then(|word| times::unit(word));
+        let unit = own_unit.or(times::unit(below)).or(sheet.unit(start, name)?);
         let notation = Notation::of(rows.iter().map(|row| row.cell(column)), sheet.delimiter, unit);
-        read(&rows, first.cells.len(), ends, column, notation)
+        let is_units = |name: &String| ["unit", "units"].contains(&name.to_lowercase().as_str());
+        let units = header.and_then(|header| header.cells.iter().position(is_units));
+        read(&rows, first.cells.len(), ends, (column, units), notation)
     }))
 }
 
@@ -114,16 +130,15 @@ fn time_column(
     let numeric: Vec<usize> = (0..width)
         .filter(|column| ![source, destination].contains(column))
         .filter(|column| rows.iter().any(|row| times::is_number(row.cell(*column))))
-        .filter(|column| !has_word(name(*column), OTHER_STATISTIC))
+        .filter(|column| !has_word(name(*column), OTHER))
         .collect();
-    let named = |wanted: &[&str]| -> Vec<usize> {
-        numeric.iter().copied().filter(|column| has_word(name(*column), wanted)).collect()
+    let named = |columns: &[usize], wanted: &[&str]| -> Vec<usize> {
+        columns.iter().copied().filter(|column| has_word(name(*column), wanted)).collect()
     };
-    let preferred = ROUND_TRIP.into_iter().map(named).find(|columns| !columns.is_empty());
-    let message = match preferred.as_deref().unwrap_or(&numeric) {
-        [column] if is_one_way(name(*column)) => {
-            format!("column {:?} holds one-way times; a topology needs round trips", name(*column))
-        }
+    let evident: Vec<usize> = numeric.iter().copied().filter(|it| is_time(name(*it))).collect();
+    let mut choices = STATISTICS.map(|statistic| named(&evident, statistic)).to_vec();
+    choices.extend([evident, numeric]);
+    let message = match &choices.into_iter().find(|it| !it.is_empty()).unwrap_or_default()[..] {
         [column] => return Ok(*column),
         [] => "no column holds round-trip times; name one `rtt` or `mean`".to_owned(),
         several => {
@@ -138,15 +153,19 @@ fn time_column(
     Err(Problem::new(line, message))
 }
 
-fn is_one_way(name: &str) -> bool {
-    words(name).concat().contains("oneway") || has_word(name, &["owd"])
+/// Whether a column's name speaks of round trips, or consists only of statistics and units.
+fn is_time(name: &str) -> bool {
+    let is_plain = |word: &String| {
+        times::unit(word).is_some() || STATISTICS.iter().any(|words| words.contains(&word.as_str()))
+    };
+    has_word(name, ROUND_TRIP) || !name.is_empty() && words(name).iter().all(is_plain)
 }
 
 fn read(
     rows: &[&Record],
     width: usize,
     (source, destination): (usize, usize),
-    column: usize,
+    (column, units): (usize, Option<usize>),
     notation: Notation,
 ) -> Result<Table, Problem> {
     let mut table = Table::default();
@@ -164,7 +183,9 @@ fn read(
         }
         let from = table.region(row.cell(source), row.line)?;
         let to = table.region(row.cell(destination), row.line)?;
-        if let Some(time) = notation.time(row.cell(column), row.line)? {
+        let unit = units.filter(|_| times::is_number(row.cell(column)));
+        let cell = format!("{}{}", row.cell(column), unit.map_or("", |units| row.cell(units)));
+        if let Some(time) = notation.time(&cell, row.line)? {
             table.insert((from, to), time, row.line)?;
         }
     }

@@ -84,6 +84,10 @@ fn lists_of_pairs_give_the_same_topology() {
         "max,rtt_us,toRegion,fromRegion\n9,66500,west,east\n9,64000,eu,east\n9,146000,eu,west",
         "region1;region2;min;avg\neast;west;1;66,5\neast;eu;1;64\nwest;eu;1;146\neast;east;;",
         "src;dst;rtt\neast;west;66,5\neast;eu;64,0\nwest;eu;146,0\nTotal;;276,5",
+        "src,dst,avg_score,rtt\neast,west,1,66.5\neast,eu,2,64\nwest,eu,3,146",
+        "sourceRegion,destRegion,avgRttUs\neast,west,66500\neast,eu,64000\nwest,eu,146000",
+        "src,dst,latency,unit\neast,west,66500,us\neast,eu,64,ms\nwest,eu,0.146,s",
+        "src,dst,rtt\n,,s\neast,west,0.0665\neast,eu,0.064\nwest,eu,0.146",
         "von,nach,Zeit\neast,west,66.5\neast,eu,64\nwest,eu,146",
         "east,west,66.5\neast,eu,64\nwest,eu,146",
         "Pings\n\nsrc,dst,rtt\neast,west,66.5\nsrc,dst,rtt\neast,eu,64\nWest,EU,146\nSource: ping",
@@ -112,6 +116,8 @@ fn spreadsheet_dialects_give_the_same_topology() {
         format!(",{}", PLAIN.replace('\n', "\n,")),
         "|r|east|west|eu|\n|-|-|-|-|\n|east|0|66.5|64|\n|west|66.5|0|146|\n|eu|64|146|0|"
             .to_owned(),
+        "r,east,west,eu\neast,0,.0665,.064\nwest,,,.146\nAll values in seconds".to_owned(),
+        "|r|east|west|eu|\n|**east**|0|66.5|64|\n|**west**|66.5|0|146|".to_owned(),
         "Times in seconds\nr,east,west,eu\neast,0,.0665,.064\nwest,,,.146".to_owned(),
     ] {
         assert_eq!(parse(&text), parse(PLAIN), "{text}");
@@ -191,7 +197,9 @@ fn mistakes_and_ambiguities_are_reported_with_their_line() {
         ("src,dst,rtt\na,b,1,5", "2: the row has 4 cells for 3 columns"),
         ("src,dst,mon,tue\na,b,1,2", "1: each of columns 3, 4 may hold the round trip"),
         ("src,dst,std\na,b,1", "1: no column holds round-trip times"),
-        ("src,dst,one_way_ms\na,b,1", "1: column \"one_way_ms\" holds one-way times"),
+        ("src,dst,one_way_ms\na,b,1", "1: \"one_way_ms\" means one-way times"),
+        ("One-way latency\nr,a,b\na,0,1", "1: \"One-way latency\" means one-way times"),
+        ("src,dst,distance_km\na,b,1000", "1: no column holds round-trip times"),
     ];
     for (text, expected) in cases {
         let error = Topology::parse("x", text).expect_err(text).to_string();
