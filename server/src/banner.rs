@@ -18,6 +18,11 @@ pub fn banner(config: &DemoConfig) -> String {
     } else {
         let _ = write!(text, " (milliseconds)\n{}\n", round_trips(config).trim_fmt());
     }
+    let (regions, nodes) = (config.topology.regions().len(), config.nodes.len());
+    if regions > nodes {
+        let _ =
+            writeln!(text, "Only the first {nodes} of {regions} regions have a node; see --only.");
+    }
     let _ = write!(
         text,
         "\nClock uncertainty  {}\nData               {}\n\nPress Ctrl-C to stop.",

@@ -503,7 +503,8 @@ impl Sweep<'_> {
             let rest = world.moment().since(began) / done * left;
             let rest = humantime::format_duration(Duration::from_secs(rest.as_secs()));
             let values = self.experiment.runs[run].0.join(", ");
-            eprintln!("{done} of {count}: {values}; about {rest} left");
+            let separator = if values.is_empty() { "" } else { ": " };
+            eprintln!("{done} of {count}{separator}{values}; about {rest} left");
             !self.stopped.load(Ordering::Relaxed)
         };
         at_once(count, jobs, |run| self.outcome(run), ended);
@@ -589,6 +590,9 @@ fn warn_of_empty_runs(results: &Results) {
 const SHOWN: [&str; 7] =
     ["count", "per_second", "p50_ms", "p95_ms", "p99_ms", "floor_ms", "failed_attempts"];
 
+/// What the workload `pairs` is run for.
+const SHOWN_OF_PAIRS: [&str; 2] = ["reversed", "seen"];
+
 /// Of more rows, those of single regions are left to the files, unless they have floors to be held against.
 const MOST_SHOWN: usize = 60;
 
@@ -596,7 +600,9 @@ fn summary(results: &Results) -> String {
     let mut summary = table();
     let names = results.swept.iter().map(String::as_str).chain(["transaction", "region"]);
     let names: Vec<&str> = names.collect();
-    summary.set_header([&names[..], &SHOWN.map(|name| name)].concat());
+    let has_pairs = results.runs.iter().any(|run| run.settings.workload.name == "pairs");
+    let shown = [&SHOWN[..], if has_pairs { &SHOWN_OF_PAIRS } else { &[] }].concat();
+    summary.set_header([&names[..], &shown].concat());
     let mut rows = rows(results);
     if rows.len() > MOST_SHOWN && results.runs.iter().all(|run| run.outcome.floors.is_empty()) {
         // All regions together come first.
@@ -604,14 +610,15 @@ fn summary(results: &Results) -> String {
     }
     for row in rows {
         let texts = row.values.iter().chain([&row.transaction, &row.region]).cloned();
-        let numbers = SHOWN.iter().map(|name| {
+        let numbers = shown.iter().map(|name| {
             let place = COLUMNS.iter().position(|(known, _)| known == name);
             let number = place.and_then(|place| row.numbers[place]);
-            let digits = place.map_or(0, |place| COLUMNS[place].1.min(1));
+            let most = if SHOWN_OF_PAIRS.contains(name) { 2 } else { 1 };
+            let digits = place.map_or(0, |place| COLUMNS[place].1.min(most));
             number.map_or_else(String::new, |number| format!("{number:.digits$}"))
         });
         summary.add_row(texts.chain(numbers));
     }
-    right_align(&mut summary, names.len()..names.len() + SHOWN.len());
+    right_align(&mut summary, names.len()..names.len() + shown.len());
     summary.to_string()
 }
