@@ -22,9 +22,9 @@
 //!   hears that is released: its vote names that timestamp, and the new leader need not wait.
 //! * A node that restarts has forgotten what it promised, and who had vouched. Nothing that it can have
 //!   promised ends later than its recorded lease length (`raft::lease_record`) after it began again;
-//!   so long it names that. What it
-//!   promises from then on counts only in groups whose leader it has heard vouch in this *life*: it may
-//!   have voted for another in the others, and doesn't know from whom it has parted by that.
+//!   so long it names that. What it promises from then on counts only in groups whose leader it has
+//!   heard vouch in this *life*: it may have voted for another in the others, and doesn't know
+//!   from whom it has parted by that.
 //! * While voters are replaced, a lease is one of the old and of the new ones (`raft::replica`).
 //!
 //! # Caveats

@@ -63,7 +63,7 @@ impl Sheet {
         Self { delimiter, records }
     }
 
-    /// How well the delimiter fits: the number of cells that are numbers, then of rows that it splits.
+    /// How well the delimiter fits: how many cells are numbers, then how many rows it splits.
     fn fit(&self) -> (usize, usize) {
         let cells = self.records.iter().flat_map(|record| &record.cells);
         let split = self.records.iter().filter(|record| record.cells.len() > 1);

@@ -98,7 +98,7 @@ impl Matrix {
         (has_times && !matrix.columns.iter().any(|name| times::is_number(name))).then_some(matrix)
     }
 
-    /// Tells a header from a title row that mentions regions, and from the first of a list of pairs.
+    /// Tells a header from a title that mentions regions, and from the first of a list of pairs.
     fn is_plausible(&self) -> bool {
         let starts_with_row = self.rows().next().is_some_and(|row| {
             row.diagonal.is_some() || row.cells.iter().all(|cell| times::is_value(cell))
