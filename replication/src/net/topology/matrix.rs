@@ -42,7 +42,9 @@ impl Matrix {
         let is_other = |column: &usize| {
             let name = header.cell(*column);
             let mut cells = body.iter().map(|row| row.cell(*column));
-            let is_note = !name.is_empty()
+            // One unreadable cell is a mistake; a whole column of them holds notes.
+            let is_note = body.len() > 1
+                && !name.is_empty()
                 && !cells.clone().any(times::is_number)
                 && !cells.all(times::is_value);
             let has_row = !name.is_empty() && sources.contains(&folded(name));

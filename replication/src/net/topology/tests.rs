@@ -187,6 +187,7 @@ fn mistakes_and_ambiguities_are_reported_with_their_line() {
         ("r,a,b,c\na,0,1,2\nb,1,0,3\nc,3,0", "4: row \"c\" has 2 cells for 3 regions"),
         ("r,a,b\na,0,1,5\nb,1,5,0", "2: row \"a\" has 3 cells for 2 regions; with decimal commas"),
         ("region,a,b\na,0,soon\nb,1,0", "2: \"soon\" is not a time in milliseconds"),
+        ("region,a,b\na,0,soon", "2: \"soon\" is not a time in milliseconds"),
         ("region,a,b\na,0,1.2.3\nb,1,0", "2: \"1.2.3\" is not a time in milliseconds"),
         ("region,a,b\na,0,12 15\nb,1,0", "2: \"12 15\" is not a time in milliseconds"),
         ("region,a,b\na,0,inf\nb,1,0", "2: \"inf\" is not a time in milliseconds"),
