@@ -32,9 +32,7 @@
 //! # Caveats
 //!
 //! A flush holds back commits for as long as the disk takes: redb has one writer. Pages that a
-//! snapshot can see are not reused while it lives, so a long-lived one lets the file grow. What
-//! is read is not checked for flipped bits; the file's checksums are checked only when it is
-//! recovered after a crash.
+//! snapshot can see are not reused while it lives, so a long-lived one lets the file grow.
 
 mod batch;
 mod estimate;
@@ -58,7 +56,9 @@ use self::estimate::Sizes;
 use self::rowkey::{RowKey, encode, split};
 pub use self::scan::{Direction, Records, Scan, Versions};
 use crate::error::StorageError;
+use crate::pages::{PagedFile, reading};
 use crate::range::KeyRange;
+use crate::store::{OpenFile, catching_panics};
 use crate::writer::{Done, Sink, Writer};
 
 /// The name of the file.
@@ -112,6 +112,7 @@ struct Shared {
 #[derive(Debug)]
 struct DataFile {
     database: Database,
+    pages: PagedFile,
     /// How many batches were committed since the last flush began.
     volatile: AtomicU64,
     sizes: Arc<Sizes>,
@@ -122,19 +123,21 @@ fn failed(error: impl Into<redb::Error>) -> StorageError {
     StorageError::engine(DATA_FILE, error)
 }
 
-/// Creates the tables of a new file.
-pub(crate) fn create_tables(database: &Database) -> Result<(), redb::Error> {
+/// Creates the tables of a new file, with its first contents.
+pub(crate) fn create_tables(database: &Database, batch: WriteBatch) -> Result<(), redb::Error> {
     let transaction = database.begin_write()?;
     transaction.open_table(ROWS)?;
     transaction.open_table(RECORDS)?;
+    batch.apply(&transaction)?;
     transaction.commit()?;
     Ok(())
 }
 
 impl DataStore {
-    pub(crate) fn open(env: &Env, database: Database) -> Result<Self, StorageError> {
+    pub(crate) fn open(env: &Env, file: OpenFile) -> Result<Self, StorageError> {
         let file = Arc::new(DataFile {
-            database,
+            database: file.database,
+            pages: file.pages,
             volatile: AtomicU64::new(0),
             sizes: Arc::new(Sizes::new()),
             stopped: OnceLock::new(),
@@ -155,9 +158,13 @@ impl DataStore {
             return Ok(());
         }
         let counted = batch.counted();
-        file.commit(batch).map_err(failed).inspect_err(|error| file.stop(error))?;
+        let committed = match batch.failure() {
+            Some(error) => Err(error.clone()),
+            None => catching_panics(DATA_FILE, || file.commit(batch).map_err(failed)),
+        };
+        let volatile = committed.inspect_err(|error| file.stop(error))?;
         counted.tell(&file.sizes);
-        if file.volatile.fetch_add(1, Ordering::AcqRel) + 1 == MOST_VOLATILE {
+        if volatile == MOST_VOLATILE {
             // This one does not wait for it; the next one may.
             self.flush(Box::new(|_| {}));
         }
@@ -179,9 +186,13 @@ impl DataStore {
         let file = &self.shared.file;
         file.check()?;
         let transaction = file.database.begin_read().map_err(failed)?;
-        let rows = transaction.open_table(ROWS).map_err(failed)?;
+        let rows = reading(|| transaction.open_table(ROWS).map_err(failed))?;
         let sizes = Arc::clone(&file.sizes);
         Ok(DataSnapshot { inner: Arc::new(Snapshot { rows, transaction, sizes }) })
+    }
+
+    pub(crate) fn pages(&self) -> &PagedFile {
+        &self.shared.file.pages
     }
 }
 
@@ -192,14 +203,19 @@ impl DataFile {
 
     fn stop(&self, cause: &StorageError) {
         let _ = self.stopped.set(cause.stopped());
+        self.pages.health().report_failure(cause);
     }
 
-    fn commit(&self, batch: WriteBatch) -> Result<(), redb::Error> {
+    /// Returns how many batches now wait for a flush.
+    fn commit(&self, batch: WriteBatch) -> Result<u64, redb::Error> {
         let mut transaction = self.database.begin_write()?;
         transaction.set_durability(Durability::None)?;
         batch.apply(&transaction)?;
+        // Counted before it is visible and under redb's writer lock: a flush that is requested by
+        // a reader of this batch finds the count, and a flush that takes the count waits for it.
+        let volatile = self.volatile.fetch_add(1, Ordering::AcqRel) + 1;
         transaction.commit()?;
-        Ok(())
+        Ok(volatile)
     }
 
     /// A durable commit of nothing makes the ones before it durable. It also saves the free
@@ -254,12 +270,24 @@ impl DataSnapshot {
     /// # Errors
     /// When the file can't be read; likewise below.
     pub fn get(&self, key: &[u8], at: Timestamp) -> Result<Option<Version>, StorageError> {
+        self.find(key, at, |ts, value| Version { ts, value: value.map(<[u8]>::to_vec) })
+    }
+
+    /// What `take` makes of the newest version of a key at or below `at`.
+    fn find<T>(
+        &self,
+        key: &[u8],
+        at: Timestamp,
+        take: impl FnOnce(Timestamp, Option<&[u8]>) -> T,
+    ) -> Result<Option<T>, StorageError> {
         let start = encode(key, at);
-        let mut cursor =
-            self.inner.rows.lower_bound(Bound::Included(start.as_slice())).map_err(failed)?;
-        let Some((found, value)) = cursor.next().map_err(failed)? else { return Ok(None) };
-        let (found, ts) = split(found.value());
-        Ok((found == key).then(|| Version { ts, value: value.value().map(<[u8]>::to_vec) }))
+        reading(|| {
+            let mut cursor =
+                self.inner.rows.lower_bound(Bound::Included(start.as_slice())).map_err(failed)?;
+            let Some((found, value)) = cursor.next().map_err(failed)? else { return Ok(None) };
+            let (found, ts) = split(found.value());
+            Ok((found == key).then(|| take(ts, value.value())))
+        })
     }
 
     /// The timestamp of a key's newest version, tombstones included.
@@ -267,12 +295,7 @@ impl DataSnapshot {
     /// # Errors
     /// As for [`DataSnapshot::get`].
     pub fn newest(&self, key: &[u8]) -> Result<Option<Timestamp>, StorageError> {
-        let start = encode(key, Timestamp::MAX);
-        let mut cursor =
-            self.inner.rows.lower_bound(Bound::Included(start.as_slice())).map_err(failed)?;
-        let Some((found, _)) = cursor.next().map_err(failed)? else { return Ok(None) };
-        let (found, ts) = split(found.value());
-        Ok((found == key).then_some(ts))
+        self.find(key, Timestamp::MAX, |ts, _| ts)
     }
 
     /// The rows of a range that exist at `at`, in the order of their keys or against it.
@@ -285,7 +308,7 @@ impl DataSnapshot {
         at: Timestamp,
         direction: Direction,
     ) -> Result<Scan, StorageError> {
-        Scan::new(self.clone(), range, at, direction)
+        reading(|| Scan::new(self.clone(), range, at, direction))
     }
 
     /// Every version of every key of a range: by key, the newest first, tombstones included.
@@ -293,7 +316,7 @@ impl DataSnapshot {
     /// # Errors
     /// As for [`DataSnapshot::get`].
     pub fn versions(&self, range: &KeyRange) -> Result<Versions, StorageError> {
-        Versions::new(self, range)
+        reading(|| Versions::new(self, range))
     }
 
     /// Whether any key of the range has a version newer than `since` and older than `before`, tombstones included.
@@ -306,7 +329,7 @@ impl DataSnapshot {
         since: Timestamp,
         before: Timestamp,
     ) -> Result<bool, StorageError> {
-        scan::changed_between(self, range, since, before)
+        reading(|| scan::changed_between(self, range, since, before))
     }
 
     /// A record.
@@ -314,9 +337,11 @@ impl DataSnapshot {
     /// # Errors
     /// As for [`DataSnapshot::get`].
     pub fn record(&self, name: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        let table = self.inner.transaction.open_table(RECORDS).map_err(failed)?;
-        let value = table.get(name).map_err(failed)?;
-        Ok(value.map(|value| value.value().to_vec()))
+        reading(|| {
+            let table = self.inner.transaction.open_table(RECORDS).map_err(failed)?;
+            let value = table.get(name).map_err(failed)?;
+            Ok(value.map(|value| value.value().to_vec()))
+        })
     }
 
     /// The records whose names begin with `prefix`, by name.
@@ -324,8 +349,10 @@ impl DataSnapshot {
     /// # Errors
     /// As for [`DataSnapshot::get`].
     pub fn records(&self, prefix: &[u8]) -> Result<Records, StorageError> {
-        let table = self.inner.transaction.open_table(RECORDS).map_err(failed)?;
-        Records::new(&table, prefix)
+        reading(|| {
+            let table = self.inner.transaction.open_table(RECORDS).map_err(failed)?;
+            Records::new(&table, prefix)
+        })
     }
 
     /// About how many bytes of keys and values the range holds, old versions included. The first
@@ -348,6 +375,6 @@ impl DataSnapshot {
     /// # Errors
     /// As for [`DataSnapshot::get`].
     pub fn size_or_measure(&self, range: &KeyRange) -> Result<Option<u64>, StorageError> {
-        self.inner.sizes.of(self, range)
+        reading(|| self.inner.sizes.of(self, range))
     }
 }

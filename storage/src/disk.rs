@@ -23,6 +23,33 @@ pub trait Disk: Debug + Send + Sync {
     /// # Errors
     /// [`StorageError::InUse`] while somebody else has it open, or what the operating system says.
     fn open(&self, file: &str) -> Result<Box<dyn DiskFile>, StorageError>;
+
+    /// Whether a file exists and is not empty.
+    ///
+    /// # Errors
+    /// What the operating system says; likewise below.
+    fn exists(&self, file: &str) -> Result<bool, StorageError> {
+        Ok(self.open(file)?.length().map_err(|error| StorageError::io(file, error))? > 0)
+    }
+
+    /// Removes or empties a file that is not open, if there is one. Durable on return.
+    ///
+    /// # Errors
+    /// As above.
+    fn remove(&self, file: &str) -> Result<(), StorageError> {
+        let open = self.open(file)?;
+        open.set_length(0).and_then(|()| open.sync()).map_err(|error| StorageError::io(file, error))
+    }
+
+    /// Puts a file in the place of another; neither is open. Durable on return. After a crash
+    /// either `from` is intact, or `to` has its contents.
+    ///
+    /// # Errors
+    /// As above.
+    fn rename(&self, from: &str, to: &str) -> Result<(), StorageError> {
+        copy(&*self.open(from)?, &*self.open(to)?).map_err(|error| StorageError::io(to, error))?;
+        self.remove(from)
+    }
 }
 
 /// An open file. What was written is readable at once, and durable after the next
@@ -58,9 +85,27 @@ pub trait DiskFile: Debug + Send + Sync {
     /// Then it is unknown what is durable, and stays so: after a failed sync the operating system
     /// may forget what it couldn't write.
     fn sync(&self) -> io::Result<()>;
+
+    /// Whether a group commit should take no further request. A simulated disk says so at random,
+    /// because on a real one a group may end between any two requests.
+    fn ends_group(&self) -> bool {
+        false
+    }
 }
 
-/// A file as the storage engine wants it.
+fn copy(from: &dyn DiskFile, to: &dyn DiskFile) -> io::Result<()> {
+    const CHUNK: usize = 1 << 20;
+    let length = from.length()?;
+    to.set_length(length)?;
+    for offset in (0..length).step_by(CHUNK) {
+        let mut chunk = vec![0; usize::try_from(length - offset).map_or(CHUNK, |n| n.min(CHUNK))];
+        from.read(offset, &mut chunk)?;
+        to.write(offset, &chunk)?;
+    }
+    to.sync()
+}
+
+/// A redb file without page checksums, as format 7 has them.
 #[derive(Debug)]
 pub(crate) struct EngineFile(pub(crate) Box<dyn DiskFile>);
 

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use crate::ids::TabletId;
 use crate::key::KeyError;
+use crate::migration::OLDEST_FORMAT;
 
 /// The version of the format on disk that this build writes and reads.
-pub const FORMAT_VERSION: u32 = 7;
+pub const FORMAT_VERSION: u32 = 8;
 
 /// An error of the storage layer. Cheap to clone, because one failed write ends many requests.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -21,7 +22,10 @@ pub enum StorageError {
         holder: Option<u32>,
     },
     /// The folder was written by another version of Meridian.
-    #[error("{place} holds storage format {found}; this version reads format {FORMAT_VERSION}")]
+    #[error(
+        "{place} holds storage format {found}; this version reads formats {OLDEST_FORMAT} to \
+         {FORMAT_VERSION}"
+    )]
     OtherFormat {
         /// The folder.
         place: String,
@@ -111,12 +115,21 @@ impl StorageError {
             }
             Self::NotOurs { .. } => Some("Choose an empty or new folder with --data-dir."),
             Self::Damaged { .. } => Some(
-                "Move the folder away and let the node join again under a new id; the other \
-                 replicas have its data.",
+                "A node rebuilds its files when other running nodes have intact copies of all its \
+                 data. Otherwise restore the folder from a backup.",
             ),
             Self::Full { .. } => Some("Free some space, then start the node again."),
             Self::Stopped { .. } => Some("Start the node again; it recovers what was durable."),
             Self::Io { .. } | Self::Closed | Self::OutOfOrder { .. } | Self::Key(_) => None,
+        }
+    }
+
+    /// Whether a file is not what was written, or the store has stopped for that reason.
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Self::Stopped { cause } => cause.is_damage(),
+            error => matches!(error, Self::Damaged { .. }),
         }
     }
 
@@ -129,7 +142,10 @@ impl StorageError {
     }
 
     pub(crate) fn io(file: &str, error: io::Error) -> Self {
-        if error.kind() == io::ErrorKind::StorageFull {
+        if let Some(own) = error.get_ref().and_then(|inner| inner.downcast_ref::<Self>()) {
+            return own.clone();
+        }
+        if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
             return Self::Full { file: file.to_owned() };
         }
         Self::Io { file: file.to_owned(), error: Arc::new(error) }

@@ -10,7 +10,7 @@
 //! only added. A crash may leave half a line at the end, of which nobody was told.
 //!
 //! ```text
-//! 5f1c30aa meridian identity 1 cluster=demo node=2 store=0b1c...
+//! 5f1c30aa meridian identity 7 cluster=demo node=2 store=0b1c...
 //! 93b1d0e7 met node=1 store=77aa...
 //! 1d4e6f02 voters 1,2,3
 //! ```
@@ -23,13 +23,15 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use meridian_truetime::Env;
 
 use crate::disk::{Disk, DiskFile};
-use crate::error::{FORMAT_VERSION, StorageError};
+use crate::error::StorageError;
+use crate::format::FORMAT_FILE;
 use crate::ids::NodeId;
-use crate::store::FORMAT_FILE;
 
 const IDENTITY_FILE: &str = "identity";
 /// What its first line begins with, behind the checksum.
 const MAGIC: &str = "meridian identity ";
+/// The storage format in which this file last changed.
+const VERSION: &str = "7";
 /// Far more than a thousand nodes take.
 const MAX_LENGTH: u64 = 1 << 20;
 
@@ -131,7 +133,7 @@ impl Identity {
             }
             let store = StoreId::random(env);
             memory.add(&format!(
-                "{MAGIC}{FORMAT_VERSION} cluster={cluster} node={} store={store}",
+                "{MAGIC}{VERSION} cluster={cluster} node={} store={store}",
                 node.get()
             ))?;
             let cluster = cluster.to_owned();
@@ -139,7 +141,7 @@ impl Identity {
         };
         let header = first.strip_prefix(MAGIC).ok_or_else(|| not_ours(place.clone()))?;
         let version = header.split(' ').next().unwrap_or_default();
-        if version != FORMAT_VERSION.to_string() {
+        if version != VERSION {
             return Err(StorageError::OtherFormat { place, found: version.to_owned() });
         }
         let odd = || StorageError::damaged(IDENTITY_FILE, "a line makes no sense");

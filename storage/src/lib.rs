@@ -5,7 +5,7 @@
 //! | file | holds |
 //! |---|---|
 //! | `lock` | the lock of the folder, and the process id of its owner |
-//! | `format` | the version of all the others, and whether their creation was completed |
+//! | `format` | the version of all the others, and whether they are ready for use |
 //! | `identity` | in a cluster of processes: whose folder it is, and whom it has met |
 //! | `log.redb` | the Raft logs of all tablets: entries by (group, index), votes, purge points |
 //! | `data.redb` | the rows of all tablets by (key, timestamp descending), and records by name |
@@ -29,7 +29,10 @@
 //! 3. A store whose disk failed once serves nothing more until it is opened again. After a failed
 //!    sync nobody knows what the medium holds (Rebello et al., *Can Applications Recover from
 //!    fsync Failures?*, USENIX ATC 2020).
-//! 4. A folder in use, of another version, or of somebody else is refused and left as it is.
+//! 4. A folder in use, of a newer format, or of another node is refused and left as it is. One of
+//!    an older released format is migrated.
+//! 5. Every page that is read from disk is verified against its checksum. A read of a damaged page
+//!    fails with [`StorageError::Damaged`], and [`Health`] reports it.
 //!
 //! # How it is tested
 //!
@@ -38,19 +41,22 @@
 //!
 //! # Caveats
 //!
-//! A disk that lies about syncs breaks guarantee 1. redb verifies its checksums only while it
-//! recovers a file, so a bit that flips later is read as it is. The log isn't committed with
-//! redb's `quick_repair`, so after a crash it is walked once; purging keeps it short.
+//! A disk that lies about syncs breaks guarantee 1. The log isn't committed with redb's
+//! `quick_repair`, so after a crash it is walked once; purging keeps it short.
 //!
 //! Sources: redb's `docs/design.md`; Spanner, OSDI 2012, section 2; toyDB's `storage/mvcc.rs`.
 
 mod data;
 mod disk;
 mod error;
+mod format;
+mod health;
 mod identity;
 mod ids;
 mod key;
 mod log;
+mod migration;
+mod pages;
 mod range;
 mod store;
 mod writer;
@@ -60,10 +66,12 @@ pub use data::{
 };
 pub use disk::{Disk, DiskFaults, DiskFile, FolderDisk, SimulatedDisk};
 pub use error::{FORMAT_VERSION, StorageError};
+pub use health::Health;
 pub use identity::{Identity, NoStoreId, StoreId};
 pub use ids::{NodeId, TabletId};
 pub use key::{KeyBuilder, KeyError, KeyReader, KeyType, KeyValue, Order};
 pub use log::{LogMeta, LogStore};
+pub use migration::MigrationProgress;
 pub use range::{KeyRange, prefix_end};
-pub use store::{Storage, StorageOptions};
+pub use store::{InitialContents, Storage, StorageOptions};
 pub use writer::{Completion, Done, completion};

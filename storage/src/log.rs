@@ -45,6 +45,7 @@ pub(crate) use self::file::{LOG_FILE, create_tables};
 use self::memory::LogMemory;
 use crate::error::StorageError;
 use crate::ids::TabletId;
+use crate::store::OpenFile;
 use crate::writer::{Done, Sink, Writer};
 
 /// What a group keeps beside its entries; the numbers are in the file.
@@ -61,11 +62,18 @@ pub enum LogMeta {
     Membership = 4,
     /// What Raft wants to know of the last snapshot.
     Snapshot = 5,
+    /// The last entry that the replica may have acknowledged before its node was rebuilt.
+    Floor = 6,
 }
 
 impl LogMeta {
-    const ALL: [Self; 5] =
-        [Self::Vote, Self::Committed, Self::Purged, Self::Membership, Self::Snapshot];
+    const ALL: [Self; 6] =
+        [Self::Vote, Self::Committed, Self::Purged, Self::Membership, Self::Snapshot, Self::Floor];
+
+    /// Whether it restricts future votes, and is therefore kept when the group is removed.
+    fn outlives_group(self) -> bool {
+        matches!(self, Self::Vote | Self::Floor)
+    }
 
     fn from_number(number: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|meta| *meta as u8 == number)
@@ -78,7 +86,8 @@ enum Change {
     /// Entries, and metadata that goes with them.
     Append(Vec<(u64, Bytes)>, Option<(LogMeta, Bytes)>),
     Truncate(Option<u64>),
-    Purge(u64),
+    /// The last entry to remove, and metadata that goes with that.
+    Purge(u64, Option<(LogMeta, Bytes)>),
     PutMeta(LogMeta, Bytes),
     Remove,
 }
@@ -106,12 +115,8 @@ struct Shared {
 }
 
 impl LogStore {
-    pub(crate) fn open(
-        env: &Env,
-        database: redb::Database,
-        tail_bytes: usize,
-    ) -> Result<Self, StorageError> {
-        let file = Arc::new(LogFile::new(database));
+    pub(crate) fn open(env: &Env, file: OpenFile, tail_bytes: usize) -> Result<Self, StorageError> {
+        let file = Arc::new(LogFile::new(file));
         let memory = Arc::new(Mutex::new(LogMemory::new(file.load()?, tail_bytes)));
         let sink = LogSink { file: Arc::clone(&file), memory: Arc::clone(&memory) };
         let writer = Writer::start(env, "log writer", sink)?;
@@ -143,7 +148,18 @@ impl LogStore {
     /// Removes the entries up to and including `index`, which may lie behind the last, and
     /// remembers it: the log goes on above it.
     pub fn purge_through(&self, group: TabletId, index: u64, done: Done) {
-        self.submit(group, Change::Purge(index), done);
+        self.purge_with(group, index, None, done);
+    }
+
+    /// Purges entries and stores a piece of metadata, both or neither.
+    pub fn purge_with(
+        &self,
+        group: TabletId,
+        index: u64,
+        meta: Option<(LogMeta, Bytes)>,
+        done: Done,
+    ) {
+        self.submit(group, Change::Purge(index, meta), done);
     }
 
     /// Stores a piece of the group's metadata in place of what was there.
@@ -151,7 +167,7 @@ impl LogStore {
         self.submit(group, Change::PutMeta(meta, value), done);
     }
 
-    /// Removes the group with everything that it keeps, but for its vote: a replica that comes back
+    /// Removes the group with everything that it keeps, but for its vote and its floor: a replica that comes back
     /// must not vote twice in one term.
     pub fn remove_group(&self, group: TabletId, done: Done) {
         self.submit(group, Change::Remove, done);
@@ -189,7 +205,8 @@ impl LogStore {
         };
         let Some(reader) = reader else { return Ok(recent) };
         let end = older.end;
-        let mut entries = reader.entries(group, older, bytes)?;
+        let entries = reader.entries(group, older, bytes);
+        let mut entries = entries.inspect_err(|error| self.shared.file.report_failure(error))?;
         if entries.last().is_some_and(|(last, _)| last + 1 == end) {
             entries.extend(recent);
         }
@@ -218,6 +235,11 @@ impl LogStore {
     #[must_use]
     pub fn groups(&self) -> Vec<TabletId> {
         self.memory().groups()
+    }
+
+    /// Closes the file at once; see [`Storage::release`](crate::Storage::release).
+    pub fn release(&self) {
+        self.shared.file.pages.release();
     }
 
     fn submit(&self, group: TabletId, change: Change, done: Done) {
@@ -260,8 +282,12 @@ impl Sink for LogSink {
         match &operation.change {
             Change::Append(entries, _) => entries.iter().map(|(_, entry)| entry.len()).sum(),
             Change::PutMeta(_, value) => value.len(),
-            Change::Truncate(_) | Change::Purge(_) | Change::Remove => 0,
+            Change::Truncate(_) | Change::Purge(..) | Change::Remove => 0,
         }
+    }
+
+    fn ends_group(&self) -> bool {
+        self.file.pages.ends_group()
     }
 
     fn commit_batch(&mut self, group: Vec<Operation>) -> Result<(), StorageError> {
@@ -274,5 +300,6 @@ impl Sink for LogSink {
 
     fn stop(&mut self, cause: &StorageError) {
         lock(&self.memory).stop(cause);
+        self.file.report_failure(cause);
     }
 }

@@ -3,21 +3,24 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use meridian_truetime::Env;
 use redb::{Database, DatabaseError};
 
-use crate::data::{self, DATA_FILE, DataStore};
-use crate::disk::{Disk, DiskFile, EngineFile};
+use crate::data::{self, DATA_FILE, DataStore, WriteBatch};
+use crate::disk::Disk;
 use crate::error::{FORMAT_VERSION, StorageError};
-use crate::log::{self, LOG_FILE, LogStore};
+use crate::format::{FILES, FormatFile, State, replacement};
+use crate::health::Health;
+use crate::ids::TabletId;
+use crate::log::{self, LOG_FILE, LogMeta, LogStore};
+use crate::migration::{MigrationProgress, migrate};
+use crate::pages::PagedFile;
+use crate::range::KeyRange;
 use crate::writer::panicked;
 
-/// The file that says what the others are.
-pub(crate) const FORMAT_FILE: &str = "format";
-/// What it begins with, followed by the version and by whether the files are complete.
-const FORMAT_MAGIC: &str = "meridian storage ";
-/// Its length; below a sector, so that it is rewritten whole or not at all.
-const FORMAT_LENGTH: usize = 64;
+/// The file and the size with which a disk is tested.
+const PROBE: (&str, usize) = ("probe", 4 << 20);
 
 /// How much memory a node's storage may use. Many nodes may share a process, so it is modest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,128 +49,174 @@ pub struct Storage {
     pub data: DataStore,
 }
 
+/// What the files of a rebuilt node begin with; see [`Storage::rebuild`].
+#[derive(Clone, Debug, Default)]
+pub struct InitialContents {
+    /// Metadata of Raft groups.
+    pub metadata: Vec<(TabletId, LogMeta, Bytes)>,
+    /// Records of the data file.
+    pub records: WriteBatch,
+}
+
 impl Storage {
-    /// Opens what the disk holds, or begins anew on an empty one.
+    /// Opens what the disk holds, after migrating it if it has an older format, or creates the
+    /// files on an empty disk.
     ///
     /// # Errors
-    /// When the disk is in use, of another version, somebody else's, damaged or unreadable.
+    /// When the disk is in use, of a newer format, not Meridian's, damaged or unreadable.
     #[expect(clippy::needless_pass_by_value, reason = "callers hand over their handles")]
     pub fn open(
         env: Env,
         disk: Arc<dyn Disk>,
         options: StorageOptions,
     ) -> Result<Self, StorageError> {
-        let format = disk.open(FORMAT_FILE)?;
-        let log = disk.open(LOG_FILE)?;
-        let data = disk.open(DATA_FILE)?;
-        let failed = |error| StorageError::io(FORMAT_FILE, error);
-        let is_new = match read_format(&*format, &disk.place())? {
-            Format::Complete => {
-                for (name, file) in [(LOG_FILE, &log), (DATA_FILE, &data)] {
-                    if file.length().map_err(failed)? == 0 {
-                        return Err(StorageError::damaged(name, "it is missing"));
-                    }
-                }
-                false
-            }
-            Format::Absent => {
-                let place = disk.place();
-                for (name, file) in [(LOG_FILE, &log), (DATA_FILE, &data)] {
-                    if file.length().map_err(failed)? != 0 {
-                        let detail = format!("it holds {name}, but no format file");
-                        return Err(StorageError::NotOurs { place, detail });
-                    }
-                }
-                true
-            }
-            // A crash interrupted the first start; nobody was told that anything is durable.
-            Format::Incomplete => {
-                for file in [&log, &data] {
-                    file.set_length(0).and_then(|()| file.sync()).map_err(failed)?;
-                }
-                true
-            }
-        };
-        if is_new {
-            write_format(&*format, "incomplete")?;
+        let (disk, health) = (&*disk, Health::default());
+        let format = FormatFile::open(disk)?;
+        if !migrate(disk, &format, &mut |_| {})? {
+            format.write(FORMAT_VERSION, State::Incomplete)?;
+            FILES.iter().try_for_each(|name| disk.remove(name))?;
+            create_files(disk, str::to_owned, InitialContents::default())?;
+            format.write(FORMAT_VERSION, State::Complete)?;
         }
-        let log = open_database(LOG_FILE, log, options.log_cache, is_new, log::create_tables)?;
-        let data = open_database(DATA_FILE, data, options.data_cache, is_new, data::create_tables)?;
-        if is_new {
-            write_format(&*format, "complete")?;
-        }
+        let log = open_existing(disk, LOG_FILE, options.log_cache, &health)?;
+        let data = open_existing(disk, DATA_FILE, options.data_cache, &health)?;
         Ok(Self {
             logs: LogStore::open(&env, log, options.log_tail)?,
             data: DataStore::open(&env, data)?,
         })
     }
-}
 
-enum Format {
-    /// Nothing was ever written.
-    Absent,
-    /// The files were being created.
-    Incomplete,
-    Complete,
-}
-
-fn read_format(file: &dyn DiskFile, place: &str) -> Result<Format, StorageError> {
-    let failed = |error| StorageError::io(FORMAT_FILE, error);
-    let length = usize::try_from(file.length().map_err(failed)?).unwrap_or(usize::MAX);
-    let mut bytes = vec![0; length.min(FORMAT_LENGTH)];
-    file.read(0, &mut bytes).map_err(failed)?;
-    // A crash may leave the length without the contents.
-    if bytes.iter().all(|byte| *byte == 0) {
-        return Ok(Format::Absent);
+    /// Migrates a disk of an older format as [`Storage::open`] does, and reports the progress. It
+    /// needs as much free space as the files take.
+    ///
+    /// # Errors
+    /// As for [`Storage::open`]. The disk then still has its old format, or can be opened again.
+    pub fn migrate(
+        disk: &dyn Disk,
+        mut progress: impl FnMut(MigrationProgress),
+    ) -> Result<(), StorageError> {
+        migrate(disk, &FormatFile::open(disk)?, &mut progress).map(drop)
     }
-    let text = String::from_utf8_lossy(&bytes);
-    let Some(rest) = text.strip_prefix(FORMAT_MAGIC) else {
-        let detail = "its format file is not Meridian's".to_owned();
-        return Err(StorageError::NotOurs { place: place.to_owned(), detail });
-    };
-    let mut words = rest.split_ascii_whitespace();
-    let version = words.next().unwrap_or_default();
-    if version != FORMAT_VERSION.to_string() {
-        let found = version.to_owned();
-        return Err(StorageError::OtherFormat { place: place.to_owned(), found });
+
+    /// Opens only the logs, of a disk whose data file may be damaged.
+    ///
+    /// # Errors
+    /// As for [`Storage::open`].
+    pub fn open_logs(env: &Env, disk: &dyn Disk) -> Result<LogStore, StorageError> {
+        Self::migrate(disk, |_| {})?;
+        let options = StorageOptions::default();
+        let log = open_existing(disk, LOG_FILE, options.log_cache, &Health::default())?;
+        LogStore::open(env, log, options.log_tail)
     }
-    match words.next() {
-        Some("complete") => Ok(Format::Complete),
-        Some("incomplete") => Ok(Format::Incomplete),
-        _ => Err(StorageError::damaged(FORMAT_FILE, "it breaks off")),
+
+    /// Replaces both files by new ones, atomically. The old ones are kept as `NAME.damaged`.
+    ///
+    /// # Errors
+    /// When the disk is in use or cannot be written.
+    pub fn rebuild(disk: &dyn Disk, contents: InitialContents) -> Result<(), StorageError> {
+        let create = || create_files(disk, replacement, contents);
+        FormatFile::open(disk)?.replace_files(FORMAT_VERSION, State::Rebuilding, create)
+    }
+
+    /// Tests whether a disk takes a few megabytes and makes them durable.
+    ///
+    /// # Errors
+    /// When it is full or fails.
+    pub fn probe(disk: &dyn Disk) -> Result<(), StorageError> {
+        let (name, size) = PROBE;
+        let file = disk.open(name)?;
+        let written = file.write(0, &vec![0xa5; size]).and_then(|()| file.sync());
+        drop(file);
+        let removed = disk.remove(name);
+        written.map_err(|error| StorageError::io(&disk.place(), error)).and(removed)
+    }
+
+    /// Tells of failures and damage.
+    #[must_use]
+    pub fn health(&self) -> &Health {
+        self.data.pages().health()
+    }
+
+    /// Closes the files at once, as a crash would, so that the disk can be opened again while
+    /// handles of this storage still exist. What was not durable may be lost.
+    pub fn release(&self) {
+        self.logs.release();
+        self.data.pages().release();
+    }
+
+    /// Reads every row and record, one for each step, so that damage to any of them is found.
+    ///
+    /// # Errors
+    /// When the data file cannot be read.
+    pub fn verify(
+        &self,
+    ) -> Result<impl Iterator<Item = Result<(), StorageError>> + Send + use<>, StorageError> {
+        let view = self.data.snapshot()?;
+        let records = view.records(&[])?.map(|record| record.map(drop));
+        Ok(records.chain(view.versions(&KeyRange::all())?.map(|version| version.map(drop))))
     }
 }
 
-fn write_format(file: &dyn DiskFile, state: &str) -> Result<(), StorageError> {
-    let text = format!("{FORMAT_MAGIC}{FORMAT_VERSION} {state}");
-    let line = format!("{text:<width$}\n", width = FORMAT_LENGTH - 1);
-    let written = file.write(0, line.as_bytes()).and_then(|()| file.sync());
-    written.map_err(|error| StorageError::io(FORMAT_FILE, error))
+/// A redb database and the file below it.
+pub(crate) struct OpenFile {
+    pub(crate) database: Database,
+    pub(crate) pages: PagedFile,
 }
 
-fn open_database(
+/// Creates both files, under the names that `rename` makes of theirs.
+fn create_files(
+    disk: &dyn Disk,
+    rename: fn(&str) -> String,
+    contents: InitialContents,
+) -> Result<(), StorageError> {
+    let cache = StorageOptions::default().log_cache;
+    let create = |name| open_file(disk, &rename(name), cache, &Health::default());
+    log::create_tables(&create(LOG_FILE)?.database, &contents.metadata)
+        .map_err(|error| StorageError::engine(LOG_FILE, error))?;
+    data::create_tables(&create(DATA_FILE)?.database, contents.records)
+        .map_err(|error| StorageError::engine(DATA_FILE, error))
+}
+
+fn open_existing(
+    disk: &dyn Disk,
     name: &str,
-    file: Box<dyn DiskFile>,
     cache: usize,
-    is_new: bool,
-    create_tables: impl FnOnce(&Database) -> Result<(), redb::Error>,
-) -> Result<Database, StorageError> {
-    let open = || {
-        let database =
-            Database::builder().set_cache_size(cache).create_with_backend(EngineFile(file));
-        let database = database.map_err(|error| match error {
+    health: &Health,
+) -> Result<OpenFile, StorageError> {
+    if !disk.exists(name)? {
+        return Err(StorageError::damaged(name, "it is missing"));
+    }
+    open_file(disk, name, cache, health)
+}
+
+fn open_file(
+    disk: &dyn Disk,
+    name: &str,
+    cache: usize,
+    health: &Health,
+) -> Result<OpenFile, StorageError> {
+    let pages = PagedFile::open(name, disk.open(name)?, health.clone())?;
+    let database = catching_panics(name, || {
+        let database = Database::builder().set_cache_size(cache).create_with_backend(pages.clone());
+        database.map_err(|error| match error {
             DatabaseError::UpgradeRequired(version) => {
                 StorageError::damaged(name, format!("it has redb's file format {version}"))
             }
             error => StorageError::engine(name, error),
-        })?;
-        if is_new {
-            create_tables(&database).map_err(|error| StorageError::engine(name, error))?;
-        }
-        Ok(database)
-    };
-    // redb panics on some damaged files.
-    catch_unwind(AssertUnwindSafe(open)).unwrap_or_else(|panic| {
+        })
+    });
+    // redb does not pass on every error of its backend.
+    let database = database.map_err(|error| health.failure().unwrap_or(error))?;
+    pages.end_recovery();
+    Ok(OpenFile { database, pages })
+}
+
+/// Runs an operation on a file that may be damaged in a way that makes redb panic.
+pub(crate) fn catching_panics<T>(
+    name: &str,
+    work: impl FnOnce() -> Result<T, StorageError>,
+) -> Result<T, StorageError> {
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
         Err(match panicked(&*panic) {
             StorageError::Damaged { detail, .. } => StorageError::damaged(name, detail),
             error => error,

@@ -66,6 +66,11 @@ pub(crate) trait Sink: Send + 'static {
     /// About how many bytes the request writes.
     fn weight(operation: &Self::Operation) -> usize;
 
+    /// Whether the group that is being gathered should take no further request.
+    fn ends_group(&self) -> bool {
+        false
+    }
+
     /// Makes a group durable, all or nothing. After an error it is never called again.
     fn commit_batch(&mut self, group: Vec<Self::Operation>) -> Result<(), StorageError>;
 
@@ -162,7 +167,7 @@ impl<S: Sink> Driver<S> {
     fn gather(&mut self, first: Request<S::Operation>) -> Vec<Request<S::Operation>> {
         let mut bytes = S::weight(&first.0);
         let mut group = vec![first];
-        while bytes < MAX_GROUP_BYTES && group.len() < MAX_GROUP {
+        while bytes < MAX_GROUP_BYTES && group.len() < MAX_GROUP && !self.sink.ends_group() {
             let Ok(next) = self.requests.try_recv() else { break };
             bytes += S::weight(&next.0);
             group.push(next);

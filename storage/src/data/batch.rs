@@ -7,12 +7,14 @@ use super::estimate::{Sizes, weight};
 use super::rowkey::{RowKey, encode_into, split};
 use super::scan::bounds;
 use super::{RECORDS, ROWS};
+use crate::error::StorageError;
 use crate::range::KeyRange;
 
 /// Changes to rows and records, applied in the order in which they were added.
 #[derive(Clone, Debug, Default)]
 pub struct WriteBatch {
     changes: Vec<Change>,
+    failure: Option<StorageError>,
 }
 
 #[derive(Clone, Debug)]
@@ -36,7 +38,7 @@ impl WriteBatch {
     /// Whether there are no changes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.changes.is_empty()
+        self.changes.is_empty() && self.failure.is_none()
     }
 
     /// How many changes there are.
@@ -69,6 +71,16 @@ impl WriteBatch {
     /// those below the newest one at or below the horizon, and that one too if it is a tombstone.
     pub fn collect_garbage(&mut self, range: KeyRange, horizon: Timestamp) {
         self.changes.push(Change::CollectGarbage { range, horizon });
+    }
+
+    /// Marks the batch as incomplete because a read failed while it was computed. Committing it
+    /// applies nothing and stops the store, so that no later batch builds on the gap.
+    pub fn fail(&mut self, error: StorageError) {
+        self.failure.get_or_insert(error);
+    }
+
+    pub(super) fn failure(&self) -> Option<&StorageError> {
+        self.failure.as_ref()
     }
 
     /// What the batch does to the sizes of ranges.

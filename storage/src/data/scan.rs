@@ -8,6 +8,7 @@ use redb::{OwnedAccessGuard, OwnedRange, ReadOnlyTable};
 use super::rowkey::{RowKey, encode, split};
 use super::{DataSnapshot, Row, failed};
 use crate::error::StorageError;
+use crate::pages::reading;
 use crate::range::{KeyRange, prefix_end};
 
 /// Which end of a range a scan begins at.
@@ -177,10 +178,10 @@ impl Iterator for Scan {
         if self.failed {
             return None;
         }
-        let row = match self.direction {
+        let row = reading(|| match self.direction {
             Direction::Forward => self.forward(),
             Direction::Backward => self.backward(),
-        };
+        });
         self.failed = row.is_err();
         row.transpose()
     }
@@ -225,12 +226,12 @@ pub(super) fn changed_between(
 
 /// All versions of a range; see [`DataSnapshot::versions`].
 pub struct Versions {
-    entries: Entries,
+    entries: Option<Entries>,
 }
 
 impl Versions {
     pub(super) fn new(snapshot: &DataSnapshot, range: &KeyRange) -> Result<Self, StorageError> {
-        Ok(Self { entries: entries(snapshot, &bounds(range))? })
+        Ok(Self { entries: Some(entries(snapshot, &bounds(range))?) })
     }
 }
 
@@ -238,8 +239,7 @@ impl Iterator for Versions {
     type Item = Result<(Vec<u8>, Timestamp, Option<Vec<u8>>), StorageError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let entry = self.entries.next()?;
-        Some(entry.map_err(failed).map(|(position, value)| {
+        Some(next_entry(&mut self.entries)?.map(|(position, value)| {
             let (key, ts) = split(position.value());
             (key.to_vec(), ts, value.value().map(<[u8]>::to_vec))
         }))
@@ -248,7 +248,7 @@ impl Iterator for Versions {
 
 /// Records by name; see [`DataSnapshot::records`].
 pub struct Records {
-    entries: OwnedRange<&'static [u8], &'static [u8]>,
+    entries: Option<OwnedRange<&'static [u8], &'static [u8]>>,
 }
 
 impl Records {
@@ -259,7 +259,7 @@ impl Records {
         let end = prefix_end(prefix);
         let end = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let range = (Bound::Included(prefix), end);
-        Ok(Self { entries: table.range_owned::<&[u8]>(range).map_err(failed)? })
+        Ok(Self { entries: Some(table.range_owned::<&[u8]>(range).map_err(failed)?) })
     }
 }
 
@@ -267,11 +267,19 @@ impl Iterator for Records {
     type Item = Result<(Vec<u8>, Vec<u8>), StorageError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let entry = self.entries.next()?;
-        Some(
-            entry
-                .map_err(failed)
-                .map(|(name, value)| (name.value().to_vec(), value.value().to_vec())),
-        )
+        let entry = next_entry(&mut self.entries)?;
+        Some(entry.map(|(name, value)| (name.value().to_vec(), value.value().to_vec())))
     }
+}
+
+/// The next entry of a range. After an error the range's position is undefined, so it is dropped.
+fn next_entry<T>(
+    entries: &mut Option<impl Iterator<Item = Result<T, redb::StorageError>>>,
+) -> Option<Result<T, StorageError>> {
+    let range = entries.as_mut()?;
+    let entry = reading(|| range.next().transpose().map_err(failed));
+    if entry.is_err() {
+        *entries = None;
+    }
+    entry.transpose()
 }

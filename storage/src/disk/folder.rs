@@ -106,9 +106,35 @@ impl Disk for FolderDisk {
         let file = FileBackend::new(handle).map_err(|error| StorageError::engine(&place, error))?;
         Ok(Box::new(FolderFile { file, _name: name }))
     }
+
+    fn exists(&self, file: &str) -> Result<bool, StorageError> {
+        match fs::metadata(self.folder.path.join(file)) {
+            Ok(metadata) => Ok(metadata.len() > 0),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            Err(error) => Err(self.folder.failed(file, error)),
+        }
+    }
+
+    fn remove(&self, file: &str) -> Result<(), StorageError> {
+        let removed = match fs::remove_file(self.folder.path.join(file)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed.and_then(|()| sync_folder(&self.folder.path)),
+        };
+        removed.map_err(|error| self.folder.failed(file, error))
+    }
+
+    fn rename(&self, from: &str, to: &str) -> Result<(), StorageError> {
+        let path = &self.folder.path;
+        let renamed = fs::rename(path.join(from), path.join(to)).and_then(|()| sync_folder(path));
+        renamed.map_err(|error| self.folder.failed(from, error))
+    }
 }
 
 impl Folder {
+    fn failed(&self, file: &str, error: io::Error) -> StorageError {
+        StorageError::io(&self.path.join(file).display().to_string(), error)
+    }
+
     fn names(&self) -> std::sync::MutexGuard<'_, BTreeSet<String>> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }

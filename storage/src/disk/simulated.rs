@@ -29,7 +29,8 @@ pub struct DiskFaults {
     pub fail_writes: bool,
     /// Syncs give an I/O error, and make nothing durable.
     pub fail_syncs: bool,
-    /// How many bytes all files together may hold; what needs more finds the disk full.
+    /// How many bytes all files together may hold; what needs more finds the disk full. If they
+    /// hold more already, so does every write.
     pub capacity: Option<u64>,
     /// After so many more writes and syncs all of them fail: with [`SimulatedDisk::crash`] behind
     /// it, a power loss in the middle of a commit.
@@ -51,6 +52,10 @@ struct State {
     /// Counts what has failed because of them.
     failures: u64,
     syncs: u64,
+    /// After so many more syncs the next one fails, and every change after it.
+    syncs_left: Option<u64>,
+    /// Decides where group commits end, if they end at random.
+    group_ends: Option<Draw>,
 }
 
 impl std::fmt::Debug for State {
@@ -136,7 +141,19 @@ impl SimulatedDisk {
 
     /// Sets what fails from now on; `DiskFaults::default()` heals the disk.
     pub fn set_faults(&self, faults: DiskFaults) {
-        self.lock().faults = faults;
+        let mut state = self.lock();
+        (state.faults, state.syncs_left) = (faults, None);
+    }
+
+    /// Lets so many more syncs succeed; the next one fails, and every change after it, until
+    /// [`SimulatedDisk::set_faults`]. With [`SimulatedDisk::crash`], a power loss during that sync.
+    pub fn fail_after_syncs(&self, syncs: u64) {
+        self.lock().syncs_left = Some(syncs);
+    }
+
+    /// From now on group commits end after any request, as `seed` decides.
+    pub fn cut_groups(&self, seed: u64) {
+        self.lock().group_ends = Some(Draw(seed));
     }
 
     /// How many reads, writes and syncs have failed because they were to.
@@ -171,6 +188,21 @@ impl SimulatedDisk {
         let _ = file.bytes.write(0, &bytes);
     }
 
+    /// Removes or renames a file, which counts as a sync.
+    fn change_names(
+        &self,
+        file: &str,
+        change: impl FnOnce(&mut BTreeMap<String, FileState>),
+    ) -> Result<(), StorageError> {
+        let mut state = self.lock();
+        if state.files.get(file).is_some_and(|file| file.open) {
+            return Err(StorageError::InUse { place: self.place(), holder: None });
+        }
+        state.count_sync().map_err(|error| StorageError::io(file, error))?;
+        change(&mut state.files);
+        Ok(())
+    }
+
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -191,6 +223,21 @@ impl Disk for SimulatedDisk {
         opened.open = true;
         Ok(Box::new(SimulatedFile { disk: self.clone(), name: file.to_owned(), incarnation }))
     }
+
+    fn exists(&self, file: &str) -> Result<bool, StorageError> {
+        Ok(self.lock().files.get(file).is_some_and(|file| file.bytes.len() > 0))
+    }
+
+    fn remove(&self, file: &str) -> Result<(), StorageError> {
+        self.change_names(file, |files| drop(files.remove(file)))
+    }
+
+    fn rename(&self, from: &str, to: &str) -> Result<(), StorageError> {
+        self.change_names(from, |files| {
+            let moved = files.remove(from).unwrap_or_default();
+            files.insert(to.to_owned(), moved);
+        })
+    }
 }
 
 impl State {
@@ -202,6 +249,20 @@ impl State {
     fn fail(&mut self, error: impl Into<io::Error>) -> io::Error {
         self.failures += 1;
         error.into()
+    }
+
+    fn count_sync(&mut self) -> io::Result<()> {
+        match &mut self.syncs_left {
+            Some(0) => self.faults.changes_left = Some(0),
+            Some(left) => *left -= 1,
+            None => {}
+        }
+        self.count_change()?;
+        if self.faults.fail_syncs {
+            return Err(self.fail(io::Error::other("simulated sync error")));
+        }
+        self.syncs += 1;
+        Ok(())
     }
 
     fn count_change(&mut self) -> io::Result<()> {
@@ -399,6 +460,13 @@ impl DiskFile for SimulatedFile {
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let end = offset.saturating_add(data.len() as u64);
+        self.with(|state| match state.faults.capacity {
+            // As on a file system with sparse files or copy-on-write.
+            Some(capacity) if state.used() > capacity => {
+                Err(state.fail(io::ErrorKind::StorageFull))
+            }
+            _ => Ok(()),
+        })?;
         self.change(end, |file, end| file.write(end - data.len(), data))
     }
 
@@ -408,16 +476,16 @@ impl DiskFile for SimulatedFile {
 
     fn sync(&self) -> io::Result<()> {
         self.with(|state| {
-            state.count_change()?;
-            if state.faults.fail_syncs {
-                return Err(state.fail(io::Error::other("simulated sync error")));
-            }
-            state.syncs += 1;
+            state.count_sync()?;
             if let Some(file) = state.files.get_mut(&self.name) {
                 file.unsynced.clear();
             }
             Ok(())
         })
+    }
+
+    fn ends_group(&self) -> bool {
+        self.disk.lock().group_ends.as_mut().is_some_and(|draw| draw.below(2) == 0)
     }
 }
 

@@ -14,6 +14,8 @@ use super::memory::Group;
 use super::{Change, LogMeta, Operation};
 use crate::error::StorageError;
 use crate::ids::TabletId;
+use crate::pages::PagedFile;
+use crate::store::OpenFile;
 
 /// The name of the file.
 pub(crate) const LOG_FILE: &str = "log.redb";
@@ -31,25 +33,35 @@ type GroupParts = (Option<(u64, u64)>, Option<u64>, BTreeMap<LogMeta, Bytes>);
 #[derive(Debug)]
 pub(super) struct LogFile {
     database: Database,
+    pub(super) pages: PagedFile,
 }
 
 fn failed(error: impl Into<redb::Error>) -> StorageError {
     StorageError::engine(LOG_FILE, error)
 }
 
-/// Creates the tables of a new file.
-pub(crate) fn create_tables(database: &Database) -> Result<(), redb::Error> {
+/// Creates the tables of a new file, with its first metadata.
+pub(crate) fn create_tables(
+    database: &Database,
+    metadata: &[(TabletId, LogMeta, Bytes)],
+) -> Result<(), redb::Error> {
     let transaction = database.begin_write()?;
-    transaction.open_table(ENTRIES)?;
-    transaction.open_table(META)?;
-    transaction.open_table(PURGED)?;
+    let mut tables = Tables::open(&transaction)?;
+    for (group, meta, value) in metadata {
+        tables.apply(group.get(), &Change::PutMeta(*meta, value.clone()))?;
+    }
+    drop(tables);
     transaction.commit()?;
     Ok(())
 }
 
 impl LogFile {
-    pub(super) fn new(database: Database) -> Self {
-        Self { database }
+    pub(super) fn new(file: OpenFile) -> Self {
+        Self { database: file.database, pages: file.pages }
+    }
+
+    pub(super) fn report_failure(&self, error: &StorageError) {
+        self.pages.health().report_failure(error);
     }
 
     /// What every group's log holds.
@@ -93,6 +105,9 @@ impl LogFile {
         let mut transaction = self.database.begin_write()?;
         let lazy = mutants::is("log-not-synced");
         transaction.set_durability(if lazy { Durability::None } else { Durability::Immediate })?;
+        // With two syncs, damage to the commit can never pass for an interrupted write (`pages`).
+        let is_vote = |it: &Operation| matches!(it.change, Change::PutMeta(LogMeta::Vote, _));
+        transaction.set_two_phase_commit(operations.iter().any(is_vote));
         {
             let mut tables = Tables::open(&transaction)?;
             for operation in operations {
@@ -136,7 +151,10 @@ impl<'a> Tables<'a> {
                 };
                 self.remove(start, (group, u64::MAX))?;
             }
-            Change::Purge(index) => {
+            Change::Purge(index, with) => {
+                if let Some((meta, value)) = with {
+                    self.meta.insert((group, *meta as u8), &value[..])?;
+                }
                 self.remove(Bound::Included((group, 0)), (group, *index))?;
                 let before = self.purged.get(group)?.map(|purged| purged.value());
                 if before < Some(*index) {
@@ -148,9 +166,10 @@ impl<'a> Tables<'a> {
             }
             Change::Remove => {
                 self.remove(Bound::Included((group, 0)), (group, u64::MAX))?;
-                let vote = LogMeta::Vote as u8;
+                let is_kept =
+                    |meta| LogMeta::from_number(meta).is_some_and(LogMeta::outlives_group);
                 let all = (group, u8::MIN)..=(group, u8::MAX);
-                self.meta.retain_in(all, |(_, meta), _| meta == vote)?;
+                self.meta.retain_in(all, |(_, meta), _| is_kept(meta))?;
                 self.purged.remove(group)?;
             }
         }

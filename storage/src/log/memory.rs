@@ -194,8 +194,9 @@ impl LogMemory {
                 let bounds = group.truncated(*keep_through);
                 group.shrink_to(bounds)
             }),
-            Change::Purge(index) => {
+            Change::Purge(index, with) => {
                 let group = self.groups.entry(id).or_default();
+                group.meta.extend(with.clone());
                 group.purged = group.purged.max(Some(*index));
                 self.cut(id, |group| {
                     let bounds = group.purged_to(*index);
@@ -207,9 +208,9 @@ impl LogMemory {
             }
             Change::Remove => {
                 self.cut(id, |group| group.shrink_to(None));
-                let vote = self.groups.remove(&id).and_then(|group| group.meta(LogMeta::Vote));
-                if let Some(vote) = vote {
-                    let meta = BTreeMap::from([(LogMeta::Vote, vote)]);
+                let mut meta = self.groups.remove(&id).unwrap_or_default().meta;
+                meta.retain(|meta, _| meta.outlives_group());
+                if !meta.is_empty() {
                     self.groups.insert(id, Group::new(None, None, meta));
                 }
             }

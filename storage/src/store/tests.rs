@@ -2,9 +2,7 @@ use meridian_truetime::{CostModel, Timestamp, World};
 
 use super::*;
 use crate::disk::{DiskFaults, FolderDisk, SimulatedDisk};
-use crate::ids::TabletId;
 use crate::writer::completion;
-use crate::{LogMeta, WriteBatch};
 
 const G: TabletId = TabletId::new(1);
 
@@ -193,4 +191,146 @@ fn a_disk_that_was_full_opens_again() {
             assert_used(&open_on(&env, &disk).expect("there is space again"));
         });
     }
+}
+
+const ROWS: u8 = 60;
+
+fn value_of(key: u8) -> Vec<u8> {
+    format!("value of {key:03} ").repeat(20).into_bytes()
+}
+
+/// Writes rows and as many log entries, durably.
+async fn fill(storage: &Storage) {
+    use_it(storage).await;
+    let mut batch = WriteBatch::new();
+    for key in 0..ROWS {
+        batch.put([key], Timestamp::from_nanos(1), Some(value_of(key)));
+    }
+    storage.data.commit(batch).expect("no fault");
+    let (done, flushed) = completion();
+    storage.data.flush(done);
+    flushed.await.expect("no fault");
+    let (done, appended) = completion();
+    storage.logs.append(G, (0..ROWS).map(|n| (n.into(), value_of(n).into())).collect(), done);
+    appended.await.expect("no fault");
+}
+
+/// Fails the test if anything differs from what [`fill`] wrote.
+fn read_all(storage: &Storage) -> Result<(), StorageError> {
+    assert_eq!(storage.logs.meta(G, LogMeta::Vote).as_deref(), Some(&b"v"[..]));
+    let expected: Vec<Vec<u8>> = (0..ROWS).map(value_of).collect();
+    let entries = storage.logs.entries(G, 0..u64::MAX)?;
+    assert!(entries.iter().map(|(_, entry)| &entry[..]).eq(&expected), "the log has changed");
+    let rows = storage.data.snapshot()?.versions(&KeyRange::new([], Some(vec![ROWS])))?;
+    let rows: Vec<_> = rows.map(|row| Ok(row?.2)).collect::<Result<_, StorageError>>()?;
+    assert!(rows.into_iter().flatten().eq(expected), "the rows have changed");
+    Ok(())
+}
+
+/// A copy of a disk as a killed process leaves it: with everything that it has written.
+fn copy_of(disk: &SimulatedDisk) -> SimulatedDisk {
+    let copy = SimulatedDisk::new();
+    for name in ["format", LOG_FILE, DATA_FILE] {
+        disk.damage(name, |bytes| copy.damage(name, |new| new.clone_from(bytes)));
+    }
+    copy
+}
+
+/// Includes the pages of the log's last commit, which redb alone would silently roll back.
+#[test]
+fn a_flipped_bit_in_any_page_is_reported_or_harmless() {
+    in_virtual_time(|env, disk| async move {
+        let storage = open_on(&env, &disk).expect("new");
+        fill(&storage).await;
+        for file in FILES {
+            let mut used = Vec::new();
+            disk.damage(file, |bytes| {
+                let pages = bytes.chunks(4_096).enumerate();
+                used.extend(pages.filter(|(_, page)| page.iter().any(|b| *b != 0)).map(|it| it.0));
+            });
+            let mut reported = 0;
+            for (page, byte) in used.iter().flat_map(|page| [(page, 2), (page, 300)]) {
+                let copy = copy_of(&disk);
+                copy.damage(file, |bytes| bytes[page * 4_096 + byte] ^= 1);
+                if let Err(error) = open_on(&env, &copy).and_then(|storage| read_all(&storage)) {
+                    assert!(error.is_damage(), "{file}, page {page}: {error}");
+                    reported += 1;
+                }
+            }
+            assert!(reported >= 10, "{file}: {reported}");
+        }
+    });
+}
+
+#[test]
+fn a_damaged_page_fails_only_the_reads_that_need_it() {
+    in_virtual_time(|env, disk| async move {
+        let storage = open_on(&env, &disk).expect("new");
+        fill(&storage).await;
+        let copy = copy_of(&disk);
+        copy.damage(DATA_FILE, |bytes| {
+            let at = bytes.windows(12).position(|text| text == b"value of 007");
+            bytes[at.expect("the value is stored as it is")] ^= 0x20;
+        });
+        let storage = open_on(&env, &copy).expect("the page is not read yet");
+        let get = |key| storage.data.snapshot()?.get(&[key], Timestamp::MAX);
+        for _ in 0..2 {
+            assert!(matches!(get(7), Err(StorageError::Damaged { .. })));
+            assert_eq!(get(50).expect("intact").and_then(|row| row.value), Some(value_of(50)));
+        }
+        assert!(storage.verify().expect("readable").any(|step| step.is_err()));
+        use_it(&storage).await;
+        assert!(storage.health().damage().is_some() && storage.health().failure().is_none());
+
+        let mut batch = WriteBatch::new();
+        batch.put([7], Timestamp::from_nanos(2), None);
+        assert!(storage.data.commit(batch).is_err_and(|error| error.is_damage()));
+        assert!(storage.health().failure().is_some_and(|error| error.is_damage()));
+    });
+}
+
+#[test]
+fn a_rebuild_that_is_interrupted_anywhere_leaves_the_old_files_or_the_new() {
+    in_virtual_time(|env, disk| async move {
+        let storage = open_on(&env, &disk).expect("new");
+        fill(&storage).await;
+        for syncs in 0.. {
+            let copy = copy_of(&disk);
+            copy.fail_after_syncs(syncs);
+            let metadata = vec![(G, LogMeta::Floor, "floor".into())];
+            let contents = InitialContents { metadata, ..InitialContents::default() };
+            let is_done = Storage::rebuild(&copy, contents).is_ok();
+            copy.crash(syncs);
+            copy.set_faults(DiskFaults::default());
+            let storage = open_on(&env, &copy).unwrap_or_else(|error| panic!("{syncs}: {error}"));
+            if storage.logs.meta(G, LogMeta::Floor).is_none() {
+                assert!(!is_done);
+                read_all(&storage).expect("intact");
+                continue;
+            }
+            assert_eq!(storage.verify().expect("readable").count(), 0);
+            assert!(copy.exists("data.redb.damaged").expect("no fault"));
+            if is_done {
+                break;
+            }
+        }
+    });
+}
+
+#[test]
+fn a_failure_is_reported_and_a_released_disk_opens_while_old_handles_exist() {
+    in_virtual_time(|env, disk| async move {
+        let old = open_on(&env, &disk).expect("new");
+        use_it(&old).await;
+        disk.set_faults(DiskFaults { capacity: Some(disk.used()), ..DiskFaults::default() });
+        old.logs.append(G, vec![(1, vec![7; 4 << 20].into())], Box::new(|_| {}));
+        assert!(matches!(old.health().failed().await, StorageError::Full { .. }));
+        old.release();
+        assert!(matches!(Storage::probe(&disk), Err(StorageError::Full { .. })));
+        disk.set_faults(DiskFaults::default());
+        Storage::probe(&disk).expect("there is space again");
+        let new = open_on(&env, &disk).expect("released");
+        drop(old);
+        assert_used(&new);
+    });
 }
