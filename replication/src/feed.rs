@@ -54,7 +54,7 @@ impl Progress {
         Ok(())
     }
 
-    fn read(group: TabletId, view: &DataSnapshot) -> io::Result<Self> {
+    pub(crate) fn read(group: TabletId, view: &DataSnapshot) -> io::Result<Self> {
         match view.record(&progress_record(group)).map_err(to_io)? {
             Some(bytes) => decode(&bytes),
             None => Ok(Self::default()),

@@ -8,6 +8,7 @@
 //! * [`text_file`]: reads topologies and other files that users write.
 //! * [`points`]: steps of all this that simulations count.
 
+mod backlog;
 mod codec;
 pub mod feed;
 mod image;
@@ -18,6 +19,7 @@ pub mod state_machine;
 pub mod tablet;
 pub mod text_file;
 pub mod uncertainty;
+mod watchdog;
 
 pub use feed::{Applier, Entry, Progress};
 pub use image::{Intake, rows_in_chunks};
@@ -27,3 +29,4 @@ pub use raft::{
 pub use state_machine::{Members, Position, StateMachine};
 pub use tablet::{Generation, Placement, PlacementChange, TabletDescriptor};
 pub use uncertainty::Uncertainty;
+pub use watchdog::{Failure, Watchdog};

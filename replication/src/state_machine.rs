@@ -39,8 +39,8 @@ pub struct Members {
 pub trait StateMachine: Debug + Send + Sync + 'static {
     /// Applies one command. `view` shows everything that was applied before.
     ///
-    /// A command that can't be decoded, or that the storage fails under, must not be skipped on
-    /// one replica and applied on another: the implementation panics instead.
+    /// A command must not be skipped on one replica and applied on another. The implementation
+    /// panics if it cannot decode one, and calls [`WriteBatch::fail`] if it cannot read the view.
     fn apply(
         &self,
         position: Position,

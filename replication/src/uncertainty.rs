@@ -16,6 +16,9 @@
 //! The fixed timeouts have room for an ε of 50 ms. Only the *excess* over that lengthens them, and
 //! only nodes with an excess announce it.
 //!
+//! Deadlines also grow while very large messages are in transit
+//! ([`expect_transfer`](Uncertainty::expect_transfer)).
+//!
 //! Safety does not depend on this estimate. If it is too low, leaders have no usable lease and
 //! requests time out; if it is too high, failover is slower.
 
@@ -29,6 +32,8 @@ use meridian_storage::NodeId;
 use meridian_truetime::{Elapsed, Env, MAX_EPSILON, Moment, Timestamp, TrueTime};
 use serde::{Deserialize, Serialize};
 
+use crate::backlog::{Backlog, LARGE_MESSAGE};
+
 /// The fixed timeouts have room for this ε. The excess is rounded up to a multiple of it, so that
 /// a slowly growing ε rarely changes the lease length.
 const STEP: Duration = Duration::from_millis(50);
@@ -36,12 +41,14 @@ const STEP: Duration = Duration::from_millis(50);
 /// An excess counts for at least this long after it was last seen.
 const HOLD: Duration = Duration::from_secs(10);
 
-/// What a node with an excess tells the others.
+/// What a node with an excess or a backlog tells the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Announcement {
     excess: Duration,
     /// When the promises that the node may have made before its restart have run out.
     promises_end: Timestamp,
+    /// For how long its large messages may still be in transit.
+    backlog: Duration,
 }
 
 /// One node's estimate of the largest clock uncertainty in its cluster.
@@ -55,6 +62,7 @@ pub struct Uncertainty {
     inherited: OnceLock<(Duration, Timestamp)>,
     /// When the earlier promises of other nodes have run out, as they have announced it.
     promises_end: Mutex<BTreeMap<NodeId, Timestamp>>,
+    backlog: Mutex<Backlog>,
 }
 
 impl Uncertainty {
@@ -68,6 +76,7 @@ impl Uncertainty {
             seen: Mutex::default(),
             inherited: OnceLock::new(),
             promises_end: Mutex::default(),
+            backlog: Mutex::new(Backlog::EMPTY),
         }
     }
 
@@ -80,18 +89,29 @@ impl Uncertainty {
         rounded(now.epsilon().saturating_sub(STEP).max(inherited))
     }
 
-    /// What this node has to tell the others; nothing while its clock is good.
+    /// What this node has to tell the others; nothing while its clock is good and its messages
+    /// are small.
     #[must_use]
     pub fn announcement(&self) -> Option<Announcement> {
         let promises_end = self.inherited.get().map_or(Timestamp::MIN, |(_, until)| *until);
         let excess = self.own_excess();
-        (!excess.is_zero()).then_some(Announcement { excess, promises_end })
+        let backlog = lock(&self.backlog).own(self.env.moment());
+        (!(excess + backlog).is_zero()).then_some(Announcement { excess, promises_end, backlog })
     }
 
     /// Takes in another node's announcement.
     pub fn hear(&self, from: NodeId, announcement: Announcement) {
         self.observe(announcement.excess);
         lock(&self.promises_end).insert(from, announcement.promises_end);
+        lock(&self.backlog).hear(self.env.moment(), announcement.backlog);
+    }
+
+    /// Notes that this node sends a message of so many bytes. A very large one extends the deadlines
+    /// of all nodes by the time that it needs on a slow link.
+    pub fn expect_transfer(&self, bytes: usize) {
+        if bytes > LARGE_MESSAGE {
+            lock(&self.backlog).add(self.env.moment(), bytes);
+        }
     }
 
     /// Whether a node that became leader now would first have to wait out its earlier promises.
@@ -128,10 +148,22 @@ impl Uncertainty {
         self.inherited.get_or_init(|| (margin / 4, until));
     }
 
-    /// What is added to the deadline of a request that may wait for a lease and for commit wait.
+    /// What is added to the deadline of a request that may wait for a lease, for commit wait and
+    /// for large messages.
     #[must_use]
     pub fn allowance(&self) -> Duration {
-        self.margin() * 2
+        self.allowance_since(self.env.moment())
+    }
+
+    /// The part of the allowance that is for large messages.
+    #[must_use]
+    pub fn transfers(&self) -> Duration {
+        lock(&self.backlog).end().since(self.env.moment())
+    }
+
+    fn allowance_since(&self, began: Moment) -> Duration {
+        let transfers = lock(&self.backlog).end().since(began);
+        (self.margin() * 2 + transfers).min(Self::MAX_ALLOWANCE)
     }
 
     /// Runs `future` for at most `base` plus the allowance. The deadline moves if the allowance
@@ -151,7 +183,7 @@ impl Uncertainty {
             if let Either::Left((output, _)) = select(future.as_mut(), deadline).await {
                 return Ok(output);
             }
-            let extended = base + self.allowance();
+            let extended = base + self.allowance_since(began);
             if extended <= limit {
                 return Err(Elapsed);
             }

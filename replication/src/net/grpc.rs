@@ -1,4 +1,5 @@
-//! The network of real clusters: gRPC between processes, one HTTP/2 connection to each peer.
+//! The network of real clusters: gRPC between processes, three HTTP/2 connections to each peer, so
+//! that heartbeats and small requests never wait behind bulk data.
 //!
 //! A node is a client of every other node (through [`GrpcTransport`], which connects when it first
 //! has something to send, and again whenever the connection is gone) and a server for all of them
@@ -25,7 +26,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::future::{BoxFuture, Either, select};
+use futures::future::{BoxFuture, Either, select, try_join_all};
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use meridian_storage::NodeId;
@@ -37,9 +38,10 @@ use tonic::{Code, ConnectError, Request, Status, Streaming};
 
 use super::local::Home;
 use super::stream::{self, Inlet, Outlet, Window};
+use super::traffic_class::TrafficClass;
 use super::{
-    Incoming, NetError, Outgoing, Registry, STREAM_WINDOW, ServiceError, ServiceName, Transport,
-    check_size,
+    Incoming, NetError, Outgoing, PROTOCOL_VERSION, Registry, STREAM_WINDOW, ServiceError,
+    ServiceName, Transport, check_size,
 };
 
 mod delay;
@@ -50,7 +52,7 @@ mod proto;
 mod server;
 
 use delay::{delayed, pass};
-use passport::Beginning;
+use passport::{Beginning, check_version};
 use peer::{Client, Connected, Peers};
 use proto::{CallRequest, Frame, MeetRequest};
 use server::MeshNode;
@@ -76,6 +78,7 @@ const MAX_REASON: usize = 2_000;
 const FROM: &str = "meridian-from";
 const TO: &str = "meridian-to";
 const SERVICE: &str = "meridian-service";
+const PROTOCOL: &str = "meridian-protocol";
 
 /// The sender's cluster and store, and the store by which it knows the receiver.
 const CLUSTER: &str = "meridian-cluster";
@@ -184,7 +187,8 @@ impl GrpcTransport {
     /// When the other can't be reached, or one of the two refuses to talk to the other.
     pub async fn meet(&self, to: NodeId, deadline: Duration) -> Result<(), MeetError> {
         let meeting = async {
-            let connected = self.connect(to).await?;
+            let all = TrafficClass::ALL.map(|class| self.connect(to, class));
+            let connected = try_join_all(all).await?.swap_remove(0);
             // A new connection has just been greeted, but what an old one has learnt is old.
             self.introduce(connected.client, to).await
         };
@@ -210,6 +214,8 @@ impl GrpcTransport {
                 });
             }
         };
+        check_version(self.0.home.id, to, answer.protocol)
+            .inspect_err(|refusal| passport.complain(&refusal.reason))?;
         let store = answer.store.parse().map_err(|error| NetError::broken(to, error))?;
         let voters = answer.voters.into_iter().map(NodeId::new).collect();
         passport.remember(to, store)?;
@@ -218,7 +224,11 @@ impl GrpcTransport {
     }
 
     /// A connection to a node that this one has met.
-    fn connect(&self, to: NodeId) -> BoxFuture<'_, Result<Connected, MeetError>> {
+    fn connect(
+        &self,
+        to: NodeId,
+        class: TrafficClass,
+    ) -> BoxFuture<'_, Result<Connected, MeetError>> {
         let transport = self.clone();
         let greet = move |client| {
             async move {
@@ -229,12 +239,12 @@ impl GrpcTransport {
             }
             .boxed()
         };
-        self.0.peers.connect(&self.0.home.env, to, greet).boxed()
+        self.0.peers.connect(&self.0.home.env, (to, class), greet).boxed()
     }
 
     /// As [`GrpcTransport::connect`]; whatever is in the way, nothing was executed.
-    async fn reach(&self, to: NodeId) -> Result<Connected, NetError> {
-        self.connect(to).await.map_err(|error| match error {
+    async fn reach(&self, to: NodeId, class: TrafficClass) -> Result<Connected, NetError> {
+        self.connect(to, class).await.map_err(|error| match error {
             MeetError::Unreachable(error @ NetError::Unreachable { .. }) => error,
             error => NetError::unreachable(to, error),
         })
@@ -244,6 +254,7 @@ impl GrpcTransport {
     fn sign(&self, metadata: &mut MetadataMap, to: NodeId) -> Result<(), NetError> {
         metadata.insert(FROM, self.0.home.id.get().into());
         metadata.insert(TO, to.get().into());
+        metadata.insert(PROTOCOL, PROTOCOL_VERSION.into());
         let Some(passport) = &self.0.passport else { return Ok(()) };
         let claim = passport.claim(to);
         let knows = claim.knows.map(|store| (KNOWS, store.to_string()));
@@ -323,7 +334,8 @@ impl GrpcTransport {
         to: NodeId,
         service: ServiceName,
     ) -> Result<(), NetError> {
-        let connected = match select(self.reach(to).boxed(), inlet.closed().boxed()).await {
+        let reached = self.reach(to, TrafficClass::Bulk).boxed();
+        let connected = match select(reached, inlet.closed().boxed()).await {
             Either::Left((connected, _)) => connected?,
             Either::Right(_) => return Ok(()),
         };
@@ -371,7 +383,8 @@ impl Transport for GrpcTransport {
         }
         check_size(&request)?;
         let give_up = home.env.moment().plus(deadline);
-        let connected = match home.env.timeout(deadline, self.reach(to)).await {
+        let class = TrafficClass::of_call(service, request.len());
+        let connected = match home.env.timeout(deadline, self.reach(to, class)).await {
             Ok(connected) => connected?,
             Err(Elapsed) => {
                 let reason = format!("no connection within {deadline:?}");

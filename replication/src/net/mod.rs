@@ -29,7 +29,8 @@
 //! executed after the deadline, and a network that duplicates (the simulated one does if told to)
 //! executes one call twice. A request that must not take effect twice carries its own identity and
 //! its service recognizes it. [`NetError::certainly_not_executed`] tells who may blindly try again.
-//! Calls are not ordered among each other.
+//! A duplicate travels on the connection of its original, so it never reaches a later start of the
+//! node. Calls are not ordered among each other.
 //!
 //! A request once begun runs to its end, even if its caller gave up or died, unless its own node
 //! halts: services are never cancelled halfway, as they would be if they ran inside the caller's
@@ -90,6 +91,7 @@ mod local;
 pub mod sim;
 mod stream;
 pub mod topology;
+mod traffic_class;
 
 pub use grpc::GrpcTransport;
 pub use sim::{LinkSettings, LinkView, Sent, SimulatedNetwork};
@@ -98,6 +100,10 @@ pub use topology::{Topology, TopologyError};
 
 /// The name under which a node's service is called: "raft", "tablet", "sql", "node".
 pub type ServiceName = &'static str;
+
+/// The version of everything that nodes send each other, in any crate. Messages are encoded by
+/// position, so raise it with every change of one. Nodes of different versions refuse each other.
+pub const PROTOCOL_VERSION: u32 = 2;
 
 /// The largest message, in bytes: a request, an answer, or one message of a stream.
 pub const MAX_MESSAGE: usize = 64 << 20;

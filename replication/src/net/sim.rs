@@ -38,11 +38,13 @@
 //!
 //! # Caveats
 //!
-//! - A link has latency but no bandwidth; a window's credit returns to the sender at once.
-//! - Links carry messages, not connections: calls and streams between two nodes don't delay each
-//!   other, as they would behind one lost packet of a shared TCP connection.
+//! - Size costs time only on a link with a [bandwidth](SimulatedNetwork::set_bandwidth). There
+//!   heartbeats, small requests and bulk data each have their own queue, and a queue sends one whole
+//!   message after the other, where HTTP/2 would interleave them.
+//! - A lost packet delays only its own stream, not all that share a TCP connection.
 
 use std::fmt;
+use std::num::NonZeroU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -184,6 +186,11 @@ impl SimulatedNetwork {
         });
     }
 
+    /// Limits every link that there is to so many bytes per second, or lifts the limit.
+    pub fn set_bandwidth(&self, bandwidth: Option<NonZeroU64>) {
+        self.0.lock().links.values_mut().for_each(|link| link.bandwidth = bandwidth);
+    }
+
     /// Sets the round trip between two nodes.
     pub fn set_round_trip(&self, a: NodeId, b: NodeId, round_trip: Duration) {
         let there = round_trip / 2;
@@ -213,7 +220,7 @@ impl SimulatedNetwork {
         self.update_link(from, to, |link| link.clogged = false);
     }
 
-    /// Ends every fault on every link. Latency and jitter stay.
+    /// Ends every fault on every link. Latency, jitter and bandwidth stay.
     pub fn heal(&self) {
         for link in self.links() {
             self.update_link(link.from, link.to, |settings| *settings = settings.healed());

@@ -375,6 +375,9 @@ impl Handing {
     ) {
         let from = *request.from_leader();
         let term = from.leader_id.term + 1;
+        if !replica.may_lead().await {
+            return;
+        }
         if let Some(last) = request.last_log_id().copied().filter(|_| unasked) {
             // An entry of an earlier term would not be committed by being held.
             let commits = last.leader_id.term == from.leader_id.term;

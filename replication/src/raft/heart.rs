@@ -8,8 +8,8 @@
 //! must not fall silent over what there is to do.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -17,7 +17,7 @@ use bytes::Bytes;
 use futures::future::{Either, select};
 use meridian_storage::{NodeId, TabletId};
 use meridian_truetime::marks::Leader;
-use meridian_truetime::{Env, EnvironmentExt, Moment, Timestamp, TrueTime, wait_until_after};
+use meridian_truetime::{Env, EnvironmentExt, Timestamp, TrueTime, wait_until_after};
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
@@ -27,88 +27,21 @@ use rand::RngExt;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use super::handover::Handover;
 use super::host::{Replicas, lock};
-use super::lease::{Bond, Help, Parting, Promised, Promises, Tenure};
+use super::lease::{Help, Parting, Promised, Promises};
 use super::lease_record::LeaseRecord;
-use super::liveness::{Contact, Epoch, Life, Liveness, Standing, Vouched};
-use super::machine::RaftSnapshot;
-use super::network::{Ceased, answer};
+use super::liveness::{Epoch, Life, Liveness, Standing};
+use super::network::answer;
+use super::pulse::{Pulse, Told, guard};
 use super::replica::Replica;
 use super::timing::{LEASE, Timing};
-use super::types::{RaftTypes, Vote};
+use super::types::RaftTypes;
 use crate::codec::{decode, encode};
 use crate::net::{Incoming, Outgoing, Service, ServiceError, Transport};
 use crate::uncertainty::Uncertainty;
 
 /// The name of the service that nodes hear each other by.
 pub(crate) const SERVICE: &str = "liveness";
-
-/// What passes between a replica and its node's heart.
-#[derive(Debug, Default)]
-pub(crate) struct Pulse {
-    /// The last leader that vouched for itself.
-    vouched: Mutex<Option<Vouched>>,
-    /// As a leader: what each follower has heard.
-    told: Mutex<BTreeMap<NodeId, Told>>,
-    /// The last entry applied here.
-    applied: AtomicU64,
-    /// The bytes of the commands that were applied since the log was last compacted for them.
-    bulk: AtomicU64,
-    /// How many wait for a majority to confirm this leader.
-    confirming: AtomicUsize,
-    /// The replica is restless, and a task sees to that it stands for election.
-    restless: AtomicBool,
-    /// Since when the replica leads, in which term.
-    leads: Mutex<Option<(u64, Moment)>>,
-    /// It leads and has reached no majority for a while.
-    isolated: AtomicBool,
-    /// The term in which it leads, and to whom it hands over.
-    hands_over: Mutex<Option<(u64, NodeId)>>,
-    /// openraft has given up, because its storage did.
-    failed: AtomicBool,
-    /// Whom this replica helps to lead.
-    bond: Mutex<Bond>,
-    /// The last leader that has ceased to act.
-    ceased: Mutex<Option<Ceased>>,
-    /// What it has done itself as a leader.
-    tenure: Mutex<Tenure>,
-    /// As a leader: who has heard it vouch, in which term and epoch, and in which life of its own.
-    bound: Mutex<BTreeMap<NodeId, ((u64, Epoch), Life)>>,
-    /// What those have said who voted for it in that term.
-    parting: Mutex<(u64, Parting)>,
-    /// The voters that are to replace the present ones.
-    next_voters: Mutex<Vec<NodeId>>,
-    /// Leadership that is handed to it.
-    pub(crate) handover: Handover,
-    /// The image whose shipping was interrupted last.
-    interrupted: Mutex<Option<RaftSnapshot>>,
-}
-
-/// What a follower has heard from its leader, at least.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Told {
-    term: u64,
-    epoch: Epoch,
-    contact: Contact,
-    /// Entries that it holds and knows to be committed.
-    index: u64,
-    at: Moment,
-}
-
-fn guard<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// While it lives, heartbeats of the group are repeated until a majority has answered.
-#[derive(Debug)]
-pub(crate) struct Confirming<'p>(&'p Pulse);
-
-impl Drop for Confirming<'_> {
-    fn drop(&mut self) {
-        self.0.confirming.fetch_sub(1, Ordering::Relaxed);
-    }
-}
 
 /// Beyond so many bytes, a log gives up what is applied, however few entries that are.
 const MAX_BULK: u64 = 64 << 20;
@@ -123,124 +56,6 @@ async fn compact(env: Env, replica: Replica) {
     env.sleep(CATCH_UP).await;
     // No further than the snapshot reaches, which is durable.
     let _ = replica.raft.trigger().purge_log(through).await;
-}
-
-impl Pulse {
-    pub(crate) fn set_applied(&self, index: u64) {
-        self.applied.store(index, Ordering::Relaxed);
-    }
-
-    /// A command of so many bytes was applied.
-    pub(crate) fn add_bulk(&self, bytes: usize) {
-        self.bulk.fetch_add(bytes as u64, Ordering::Relaxed);
-    }
-
-    pub(crate) fn applied(&self) -> u64 {
-        self.applied.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn confirming(&self) -> Confirming<'_> {
-        self.confirming.fetch_add(1, Ordering::Relaxed);
-        Confirming(self)
-    }
-
-    /// Whether the replica leads and has reached no majority for a while.
-    pub(crate) fn is_isolated(&self) -> bool {
-        self.isolated.load(Ordering::Relaxed)
-    }
-
-    /// Leadership of this term is handed over. False if it was before.
-    pub(crate) fn hand_over(&self, term: u64, to: NodeId) -> bool {
-        guard(&self.hands_over).replace((term, to)).is_none_or(|(of, _)| of != term)
-    }
-
-    pub(crate) fn hands_over(&self, term: u64) -> Option<NodeId> {
-        guard(&self.hands_over).filter(|(of, _)| *of == term).map(|(_, to)| to)
-    }
-
-    /// An image did not arrive whole.
-    pub(crate) fn set_interrupted(&self, snapshot: RaftSnapshot) {
-        *guard(&self.interrupted) = Some(snapshot);
-    }
-
-    pub(crate) fn take_interrupted(&self) -> Option<RaftSnapshot> {
-        guard(&self.interrupted).take()
-    }
-
-    /// Forgets an image that nobody went on with: it keeps pages of the data file from being used
-    /// again.
-    pub(crate) fn drop_interrupted(&self, number: u64) {
-        guard(&self.interrupted).take_if(|last| last.snapshot.number == number);
-    }
-
-    /// A leader has vouched for itself.
-    pub(crate) fn vouched(&self, vote: &Vote, epoch: Epoch) {
-        let leader = NodeId::new(*vote.leader_id.node_id());
-        *guard(&self.vouched) = Some(Vouched { leader, term: vote.leader_id.term, epoch });
-    }
-
-    /// A leader hands over: whatever comes of it, it doesn't vouch for itself any more.
-    pub(crate) fn vouches_no_more(&self, vote: &Vote) {
-        let mut vouched = guard(&self.vouched);
-        if vouched.is_some_and(|vouched| vouched.term == vote.leader_id.term) {
-            *vouched = None;
-        }
-    }
-
-    /// A voter helps this leader in that term, as far as go what its node promises under that epoch,
-    /// in this life.
-    pub(crate) fn bound(&self, voter: NodeId, life: Life, term: u64, epoch: Epoch) {
-        guard(&self.bound).insert(voter, ((term, epoch), life));
-    }
-
-    /// What somebody has said who voted for this replica.
-    pub(crate) fn parted(&self, term: u64, parting: Parting) {
-        let mut known = guard(&self.parting);
-        match known.0.cmp(&term) {
-            std::cmp::Ordering::Less => *known = (term, parting),
-            std::cmp::Ordering::Equal => known.1 = known.1.and(parting),
-            std::cmp::Ordering::Greater => {}
-        }
-    }
-
-    /// What all have said who voted for it in that term.
-    pub(crate) fn parting(&self, term: u64) -> Parting {
-        let known = guard(&self.parting);
-        if known.0 == term { known.1 } else { Parting::NONE }
-    }
-
-    /// A leader has ceased to act.
-    pub(crate) fn release(&self, ceased: Ceased) {
-        let Ceased { leader, term, taken } = ceased;
-        guard(&self.bond).release(leader, term, taken);
-        *guard(&self.ceased) = Some(ceased);
-    }
-
-    /// The last leader that has ceased to act, as far as is known here.
-    pub(crate) fn ceased(&self) -> Option<Ceased> {
-        *guard(&self.ceased)
-    }
-
-    /// A leader acts only with a lease of these, too.
-    pub(crate) fn set_next_voters(&self, voters: Vec<NodeId>) {
-        *guard(&self.next_voters) = voters;
-    }
-
-    /// Goes on as the replica of another group: the one that this was split from.
-    pub(crate) fn inherit(&self, parent: &Self) {
-        *guard(&self.bond) = *guard(&parent.bond);
-        guard(&self.tenure).inherit(&guard(&parent.tenure));
-    }
-
-    /// As a leader: up to where it has taken timestamps.
-    pub(crate) fn taken(&self) -> Timestamp {
-        guard(&self.tenure).taken()
-    }
-
-    /// A follower has heard it.
-    pub(crate) fn told(&self, follower: NodeId, told: Told) {
-        guard(&self.told).insert(follower, told);
-    }
 }
 
 /// What comes of a vote that is about to be given.
@@ -300,7 +115,7 @@ struct Answer {
 }
 
 impl Heart {
-    /// A heart that will beat once [`Heart::run`] does.
+    /// A heart that will beat once [`Heart::run`] and [`Heart::beats`] run.
     pub(crate) fn new(
         node: NodeId,
         env: Env,
@@ -333,11 +148,8 @@ impl Heart {
         }
     }
 
-    /// Beats for as long as the node lives.
+    /// Looks at the replicas once per interval, for as long as the node runs.
     pub(crate) async fn run(heart: Weak<Self>) {
-        if let Some(heart) = heart.upgrade() {
-            heart.env.spawn(Self::beats(Arc::downgrade(&heart)));
-        }
         let mut due_at_once = false;
         loop {
             let Some(heart) = heart.upgrade() else { return };
@@ -351,7 +163,8 @@ impl Heart {
         }
     }
 
-    async fn beats(heart: Weak<Self>) {
+    /// Sends heartbeats for as long as the node runs.
+    pub(crate) async fn beats(heart: Weak<Self>) {
         let mut last = None;
         loop {
             let Some(heart) = heart.upgrade() else { return };
@@ -496,6 +309,11 @@ impl Heart {
     /// A voter helps a leader here.
     pub(crate) fn helped(&self, by: NodeId, epoch: Epoch, help: Help) {
         guard(&self.leases).promised.promised(by, epoch, help);
+    }
+
+    /// Whether a node answers this one's heartbeats.
+    pub(crate) fn hears(&self, node: NodeId) -> bool {
+        guard(&self.liveness).contact(self.env.moment(), node).is_some()
     }
 
     /// The life that a node was last known to be in.

@@ -2,18 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
 use meridian_storage::{NodeId, Storage, TabletId};
 use meridian_truetime::{Env, EnvironmentExt, TrueTime};
+use openraft::async_runtime::watch::WatchReceiver;
 
 use super::handover::Handing;
-use super::heart::{self, Heart, HeartService, Pulse};
+use super::heart::{self, Heart, HeartService};
 use super::lease_record::LeaseRecord;
 use super::log::GroupLog;
-use super::machine::Machine;
+use super::machine::{Machine, log_id};
 use super::network::{Network, SERVICE};
+use super::pulse::Pulse;
 use super::replica::Replica;
 use super::service::RaftService;
 use super::timing::Timing;
@@ -23,6 +25,7 @@ use crate::feed::{Applier, flush};
 use crate::net::{Registry, Transport};
 use crate::state_machine::StateMachine;
 use crate::uncertainty::Uncertainty;
+use crate::watchdog::Watchdog;
 
 pub(crate) type Replicas = Mutex<BTreeMap<TabletId, Replica>>;
 
@@ -39,6 +42,20 @@ pub struct Host {
     replicas: Arc<Replicas>,
     heart: Arc<Heart>,
     handing: Arc<Handing>,
+    watchdog: Watchdog,
+}
+
+/// Reports a replica whose Raft instance ends although it was neither closed nor absorbed.
+async fn watch(replica: Replica, replicas: Weak<Replicas>, watchdog: Watchdog) {
+    let mut metrics = replica.raft.server_metrics();
+    while metrics.changed().await.is_ok() {}
+    let is_open = |replicas: Arc<Replicas>| {
+        lock(&replicas).get(&replica.group).is_some_and(|it| Arc::ptr_eq(&it.pulse, &replica.pulse))
+    };
+    if !replica.machine.is_over() && replicas.upgrade().is_some_and(is_open) {
+        let reason = replica.ending().map_or_else(|| "it panicked".into(), |why| why.to_string());
+        watchdog.task_failed(format_args!("the replica of {}", replica.group), reason);
+    }
 }
 
 pub(crate) fn lock(replicas: &Replicas) -> MutexGuard<'_, BTreeMap<TabletId, Replica>> {
@@ -78,8 +95,11 @@ impl Host {
         let service = RaftService::new(Arc::clone(&replicas), Arc::clone(&heart), Arc::clone(&env));
         registry.register(SERVICE, Arc::new(service));
         registry.register(heart::SERVICE, Arc::new(HeartService(Arc::clone(&heart))));
-        env.spawn(record.maintain(Arc::downgrade(&heart), Arc::clone(&env), timing.heartbeat));
-        env.spawn(Heart::run(Arc::downgrade(&heart)));
+        let watchdog = Watchdog::new(storage.health().clone());
+        let maintain = record.maintain(Arc::downgrade(&heart), Arc::clone(&env), timing.heartbeat);
+        env.spawn(watchdog.vital("the lease record", maintain));
+        env.spawn(watchdog.vital("the election timer", Heart::run(Arc::downgrade(&heart))));
+        env.spawn(watchdog.vital("the heartbeat", Heart::beats(Arc::downgrade(&heart))));
         Self {
             node,
             env,
@@ -90,6 +110,7 @@ impl Host {
             replicas,
             heart,
             handing: Arc::new(handing),
+            watchdog,
         }
     }
 
@@ -114,8 +135,10 @@ impl Host {
             pulse.inherit(&parent.pulse);
         }
         let applier = Applier::open(group, data, Arc::clone(&machine), applying)?;
+        let mut log = GroupLog::new(self.storage.logs.clone(), group);
+        log.repair(applier.progress().at.map(log_id)).await?;
+        let floor = log.floor()?;
         let adapter = Machine::new(env, applier, self.storage.logs.clone(), Arc::clone(&pulse));
-        let log = GroupLog::new(self.storage.logs.clone(), group);
         let network = Network {
             env: Arc::clone(&self.env),
             group,
@@ -137,9 +160,18 @@ impl Host {
             pulse,
             handing: Arc::clone(&self.handing),
             patience,
+            floor,
         };
         lock(&self.replicas).insert(group, replica.clone());
+        let replicas = Arc::downgrade(&self.replicas);
+        self.env.spawn(watch(replica.clone(), replicas, self.watchdog.clone()));
         Ok(replica)
+    }
+
+    /// Tells when the node can no longer work.
+    #[must_use]
+    pub fn watchdog(&self) -> &Watchdog {
+        &self.watchdog
     }
 
     /// The node's estimate of the largest clock uncertainty in the cluster.

@@ -9,7 +9,7 @@ use std::io;
 use std::sync::Weak;
 use std::time::Duration;
 
-use meridian_storage::{DataStore, Storage, WriteBatch};
+use meridian_storage::{DataSnapshot, DataStore, Storage, WriteBatch};
 use meridian_truetime::{Env, EnvironmentExt, TtInterval};
 
 use super::heart::Heart;
@@ -38,7 +38,7 @@ impl LeaseRecord {
     /// Reads the record. `configured` is the lease length without a margin for the clocks.
     pub(crate) fn read(storage: &Storage, configured: Duration) -> Self {
         let data = storage.data.clone();
-        let (bound, longest) = match stored(&data) {
+        let (bound, longest) = match data.snapshot().map_err(to_io).and_then(|view| stored(&view)) {
             Ok(Some(bound)) => (bound, bound),
             // Versions that kept no record promised for the configured length.
             Ok(None) => (SHORTEST_LEASE, configured.max(SHORTEST_LEASE)),
@@ -104,7 +104,7 @@ impl LeaseRecord {
 
     async fn write(&mut self, bound: Duration) -> io::Result<()> {
         let mut batch = WriteBatch::new();
-        batch.put_record(NAME, encode(&bound)?.to_vec());
+        store(bound, &mut batch)?;
         self.data.commit(batch).map_err(to_io)?;
         flush(&self.data).await?;
         self.bound = bound;
@@ -112,7 +112,11 @@ impl LeaseRecord {
     }
 }
 
-fn stored(data: &DataStore) -> io::Result<Option<Duration>> {
-    let record = data.snapshot().and_then(|view| view.record(NAME)).map_err(to_io)?;
-    record.map(|bytes| decode(&bytes)).transpose()
+pub(super) fn stored(view: &DataSnapshot) -> io::Result<Option<Duration>> {
+    view.record(NAME).map_err(to_io)?.map(|bytes| decode(&bytes)).transpose()
+}
+
+pub(super) fn store(bound: Duration, batch: &mut WriteBatch) -> io::Result<()> {
+    batch.put_record(NAME, encode(&bound)?.to_vec());
+    Ok(())
 }

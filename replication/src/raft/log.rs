@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::channel::oneshot;
 use futures::{Stream, StreamExt, TryStreamExt};
 use meridian_storage::{LogMeta, LogStore, StorageError, TabletId};
+use meridian_truetime::mutants;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
@@ -51,10 +52,45 @@ impl GroupLog {
         }
     }
 
-    fn meta<T: serde::de::DeserializeOwned>(&self, meta: LogMeta) -> io::Result<Option<T>> {
+    pub(super) fn meta<T: serde::de::DeserializeOwned>(
+        &self,
+        meta: LogMeta,
+    ) -> io::Result<Option<T>> {
         match self.store.meta(self.group, meta) {
             Some(bytes) => decode(&bytes).map(Some),
             None => Ok(None),
+        }
+    }
+
+    /// See [`rebuild`](super::rebuild).
+    pub(super) fn floor(&self) -> io::Result<Option<LogId>> {
+        self.meta(LogMeta::Floor)
+    }
+
+    /// The last entry, or the last one that was purged if there is none.
+    pub(super) fn last_log_id(&self) -> io::Result<Option<LogId>> {
+        let Some((_, last)) = self.store.bounds(self.group) else {
+            return self.meta(LogMeta::Purged);
+        };
+        let entries = self.store.entries(self.group, last..last + 1).map_err(to_io)?;
+        let Some((_, bytes)) = entries.first() else {
+            return Err(io::Error::other("the log's last entry is missing"));
+        };
+        Ok(Some(decode::<Entry>(bytes)?.log_id()))
+    }
+
+    /// Completes a purge that a crash interrupted. To be called before openraft sees the log.
+    ///
+    /// * Format 7 stored the purge point and removed the entries in two writes.
+    /// * A snapshot is durable before the log below it is purged. openraft cleans that up only if
+    ///   the stale entries have a lower term than the snapshot, but uncommitted ones may not.
+    pub(super) async fn repair(&mut self, applied: Option<LogId>) -> io::Result<()> {
+        let Some((first, last)) = self.store.bounds(self.group) else { return Ok(()) };
+        let purged = self.meta::<LogId>(LogMeta::Purged)?.filter(|purged| purged.index >= first);
+        let installed = applied.filter(|applied| applied.index > last);
+        match installed.or(purged) {
+            Some(through) if !mutants::is("purge-in-two-steps") => self.purge(through).await,
+            _ => Ok(()),
         }
     }
 }
@@ -96,7 +132,10 @@ impl RaftLogReader<RaftTypes> for GroupLog {
                 return Ok(None);
             }
             let entries = log.limited_get_log_entries(range.start, range.end).await?;
-            let next = entries.last().map_or(range.end, |last| last.log_id().index + 1);
+            if entries.first().map(|first| first.log_id().index) != Some(range.start) {
+                return Err(io::Error::other(format!("the log lacks entry {}", range.start)));
+            }
+            let next = range.start + entries.len() as u64;
             let entries = futures::stream::iter(entries.into_iter().map(Ok));
             Ok::<_, io::Error>(Some((entries, (log, next..range.end))))
         });
@@ -114,11 +153,8 @@ impl RaftLogReader<RaftTypes> for GroupLog {
     ) -> Result<Vec<Entry>, io::Error> {
         let entries = self.store.some_entries(self.group, start..end, MAX_READ_BYTES);
         let entries = entries.map_err(to_io)?;
-        let forgotten = entries.is_empty() && self.store.bounds(self.group).is_none();
-        if forgotten && self.store.purged(self.group).is_none() {
-            // Whoever applies must not take this for the end of what there is.
-            return Err(io::Error::other("the log was removed with its replica"));
-        }
+        // The result is empty if a deposed leader's replication task asks for entries that were
+        // just truncated. openraft tolerates that, whereas an error would end the replica.
         let mut bytes_read = 0;
         let mut decoded = Vec::with_capacity(entries.len());
         for (_, bytes) in &entries {
@@ -137,18 +173,8 @@ impl RaftLogStorage<RaftTypes> for GroupLog {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<RaftTypes>, io::Error> {
-        let last_purged_log_id: Option<LogId> = self.meta(LogMeta::Purged)?;
-        let last_log_id = match self.store.bounds(self.group) {
-            Some((_, last)) => {
-                let entries = self.store.entries(self.group, last..last + 1).map_err(to_io)?;
-                let Some((_, bytes)) = entries.first() else {
-                    return Err(io::Error::other("the log's last entry is missing"));
-                };
-                Some(decode::<Entry>(bytes)?.log_id())
-            }
-            None => last_purged_log_id,
-        };
-        Ok(LogState { last_purged_log_id, last_log_id })
+        let last_purged_log_id = self.meta(LogMeta::Purged)?;
+        Ok(LogState { last_purged_log_id, last_log_id: self.last_log_id()? })
     }
 
     async fn get_log_reader(&mut self) -> Self::LogReader {
@@ -198,13 +224,101 @@ impl RaftLogStorage<RaftTypes> for GroupLog {
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
-        // The purge point first: a log that starts later than it says has a hole.
-        let purged = encode(&log_id)?;
-        let noted =
-            self.durably(|store, group, done| store.put_meta(group, LogMeta::Purged, purged, done));
-        let through = log_id.index;
-        let gone = self.durably(|store, group, done| store.purge_through(group, through, done));
-        noted.await?;
-        gone.await
+        let (meta, through) = ((LogMeta::Purged, encode(&log_id)?), log_id.index);
+        if mutants::is("purge-in-two-steps") {
+            self.store.put_meta(self.group, meta.0, meta.1, Box::new(|_| {}));
+            return self.durably(|log, group, done| log.purge_through(group, through, done)).await;
+        }
+        self.durably(|store, group, done| store.purge_with(group, through, Some(meta), done)).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use meridian_storage::{SimulatedDisk, Storage, StorageOptions};
+    use meridian_truetime::{CostModel, World};
+
+    use super::*;
+    use crate::raft::machine::log_id;
+    use crate::state_machine::Position;
+
+    const GROUP: TabletId = TabletId::new(7);
+
+    fn at(term: u64, index: u64) -> LogId {
+        log_id(Position { term, index })
+    }
+
+    /// A log with the entries 2 to 5 of term 3.
+    async fn filled(world: &World, disk: &SimulatedDisk) -> GroupLog {
+        let log = open(world, disk);
+        let entry = |index| (index, encode(&Entry::new_blank(at(3, index))).expect("encoded"));
+        let entries = (2..=5).map(entry).collect();
+        log.durably(|store, group, done| store.append(group, entries, done)).await.expect("stored");
+        log
+    }
+
+    fn open(world: &World, disk: &SimulatedDisk) -> GroupLog {
+        let options = StorageOptions::default();
+        let storage = Storage::open(world.node(1), Arc::new(disk.clone()), options);
+        GroupLog::new(storage.expect("it opens").logs, GROUP)
+    }
+
+    async fn state(log: &mut GroupLog) -> (Option<LogId>, Option<LogId>) {
+        let state = log.get_log_state().await.expect("readable");
+        (state.last_purged_log_id, state.last_log_id)
+    }
+
+    #[test]
+    fn a_purge_is_atomic_wherever_group_commits_end() {
+        World::run_virtual(1, CostModel::default(), |world| async move {
+            for (seed, syncs) in (0..8).flat_map(|seed| [(seed, 0), (seed, 1)]) {
+                let disk = SimulatedDisk::new();
+                let mut log = filled(&world, &disk).await;
+                disk.cut_groups(seed);
+                disk.fail_after_syncs(syncs);
+                let _ = log.purge(at(4, 9)).await;
+                disk.crash(seed);
+                disk.set_faults(meridian_storage::DiskFaults::default());
+                let found = state(&mut open(&world, &disk)).await;
+                let whole = [(None, Some(at(3, 5))), (Some(at(4, 9)), Some(at(4, 9)))];
+                assert!(whole.contains(&found), "seed {seed}, {syncs} syncs: {found:?}");
+            }
+        });
+    }
+
+    #[test]
+    fn half_a_purge_is_completed() {
+        World::run_virtual(1, CostModel::default(), |world| async move {
+            let mut log = filled(&world, &SimulatedDisk::new()).await;
+            let purged = encode(&at(4, 9)).expect("encoded");
+            log.store.put_meta(GROUP, LogMeta::Purged, purged, Box::new(|_| {}));
+            log.repair(None).await.expect("repaired");
+            assert_eq!(state(&mut log).await, (Some(at(4, 9)), Some(at(4, 9))));
+        });
+    }
+
+    #[test]
+    fn a_stale_tail_of_a_higher_term_below_a_snapshot_is_purged() {
+        World::run_virtual(1, CostModel::default(), |world| async move {
+            let mut log = filled(&world, &SimulatedDisk::new()).await;
+            log.repair(Some(at(3, 4))).await.expect("nothing to do");
+            assert_eq!(state(&mut log).await, (None, Some(at(3, 5))));
+            log.repair(Some(at(2, 9))).await.expect("repaired");
+            assert_eq!(state(&mut log).await, (Some(at(2, 9)), Some(at(2, 9))));
+        });
+    }
+
+    #[test]
+    fn entries_to_apply_are_never_skipped() {
+        World::run_virtual(1, CostModel::default(), |world| async move {
+            let mut log = filled(&world, &SimulatedDisk::new()).await;
+            for (range, is_whole) in [(2..6, true), (1..6, false), (4..8, false)] {
+                let entries: Result<Vec<_>, _> =
+                    log.entries_stream(range).await.try_collect().await;
+                assert_eq!(entries.is_ok(), is_whole);
+            }
+        });
     }
 }

@@ -7,9 +7,11 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use meridian_storage::{LogStore, NodeId, TabletId, WriteBatch};
 use meridian_truetime::{Env, EnvironmentExt, Work, mutants};
@@ -18,7 +20,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot};
 use openraft::vote::RaftLeaderId;
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 
-use super::heart::Pulse;
+use super::pulse::Pulse;
 use super::types::{
     Answer, LeaderId, LogId, Member, Membership, RaftTypes, SnapshotMeta, StoredMembership,
 };
@@ -27,6 +29,7 @@ use crate::feed::{self, Applier, Entry, Progress};
 use crate::image::Image;
 use crate::points;
 use crate::state_machine::{Members, Position};
+use crate::watchdog::panic_message;
 
 /// For how long an image can be gone on with, on either side.
 pub(crate) const RESUMABLE: Duration = Duration::from_mins(1);
@@ -55,11 +58,11 @@ fn members(membership: &Membership) -> Members {
 /// that is added later always begins with an image.
 const BIRTH: Position = Position { term: 0, index: 1 };
 
-fn log_id(at: Position) -> LogId {
+pub(super) fn log_id(at: Position) -> LogId {
     LogId::new(LeaderId::new(at.term, 0).to_committed(), at.index)
 }
 
-fn position(log_id: &LogId) -> Position {
+pub(super) fn position(log_id: &LogId) -> Position {
     Position { term: log_id.committed_leader_id().term, index: log_id.index }
 }
 
@@ -108,6 +111,17 @@ impl Machine {
         machine
     }
 
+    /// Turns a panic into an error, which ends the replica in a way that its host notices.
+    fn apply_entry(
+        &self,
+        at: Position,
+        entry: Entry<'_>,
+        memo: Option<Vec<u8>>,
+    ) -> io::Result<Bytes> {
+        catch_unwind(AssertUnwindSafe(|| self.applier.apply(at, entry, memo)))
+            .unwrap_or_else(|panic| Err(io::Error::other(panic_message(&*panic))))
+    }
+
     fn say_applied(&self) {
         self.pulse.set_applied(self.applier.progress().at.map_or(0, |at| at.index));
     }
@@ -132,7 +146,7 @@ impl RaftStateMachine<RaftTypes> for Machine {
             let log_id = entry.log_id();
             let at = position(&log_id);
             let answer = match &entry.payload {
-                EntryPayload::Blank => self.applier.apply(at, Entry::Nothing, None)?,
+                EntryPayload::Blank => self.apply_entry(at, Entry::Nothing, None)?,
                 EntryPayload::Normal(command) => {
                     if self.applier.concerns_others(&command.0) {
                         self.pulse.take_interrupted();
@@ -140,15 +154,15 @@ impl RaftStateMachine<RaftTypes> for Machine {
                     self.pulse.add_bulk(command.0.len());
                     let entry = Entry::Command(&command.0);
                     if mutants::is("applied-twice") {
-                        self.applier.apply(at, entry, None)?;
+                        self.apply_entry(at, entry, None)?;
                     }
-                    self.applier.apply(at, entry, None)?
+                    self.apply_entry(at, entry, None)?
                 }
                 EntryPayload::Membership(_) => {
                     let membership = entry.payload.get_membership().unwrap_or_default();
                     let members = members(&membership);
                     let memo = encode(&StoredMembership::new(Some(log_id), membership))?;
-                    self.applier.apply(at, Entry::Members(&members), Some(memo.to_vec()))?
+                    self.apply_entry(at, Entry::Members(&members), Some(memo.to_vec()))?
                 }
             };
             self.say_applied();

@@ -22,6 +22,7 @@
 //! * Commands are applied at least once after a crash (the log replays what the data file lost), so
 //!   state machines are deterministic and their effects replace each other exactly.
 //! * A node whose disk was wiped must not come back under its old id: it would have forgotten votes.
+//!   One that discards damaged files first records what it may have promised ([`RaftSummary`]).
 
 mod handover;
 mod heart;
@@ -32,6 +33,8 @@ mod liveness;
 mod log;
 mod machine;
 mod network;
+mod pulse;
+mod rebuild;
 mod replica;
 mod service;
 mod timing;
@@ -39,5 +42,6 @@ mod types;
 
 pub use host::Host;
 pub use machine::{birth, death};
+pub use rebuild::{GroupSummary, RaftSummary};
 pub use replica::{ConfirmError, ProposeError, Replica, ReplicaStatus, Submitted};
 pub use timing::Timing;

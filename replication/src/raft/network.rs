@@ -2,8 +2,9 @@
 //!
 //! Votes, a group's heartbeats and transfers are calls. Appends of one leader to one follower are a stream
 //! of their own: requests go out without waiting for the answers of those before, so a commit costs
-//! one round trip however many are under way. Each answer has a deadline, counted from the moment
-//! when it became the next one due: openraft itself applies none to a stream.
+//! one round trip however many are under way. A stream loses nothing, so sending again never
+//! helps with a large entry or a slow link: appends and snapshots are given up only when the
+//! follower's node stops answering heartbeats. openraft itself applies no deadline to a stream.
 
 use std::future::Future;
 use std::io;
@@ -14,7 +15,7 @@ use futures::future::{BoxFuture, Either, select};
 use futures::stream::BoxStream;
 use futures::{FutureExt, Stream, StreamExt};
 use meridian_storage::{NodeId, TabletId};
-use meridian_truetime::{Env, EnvironmentExt, Timestamp};
+use meridian_truetime::{Env, EnvironmentExt, Timestamp, mutants};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::v2::RaftNetworkV2;
 use openraft::network::{RPCOption, RaftNetworkFactory};
@@ -27,10 +28,11 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::handover::Granted;
-use super::heart::{Heart, Pulse};
+use super::heart::Heart;
 use super::lease::{Help, Parting};
 use super::liveness::Epoch;
 use super::machine::{NumberedImage, RESUMABLE, RaftSnapshot};
+use super::pulse::Pulse;
 use super::timing::Timing;
 use super::types::{LogId, Member, RaftTypes, RpcError, SnapshotMeta, Vote};
 use crate::codec::{decode, encode};
@@ -165,6 +167,39 @@ impl Connection {
         let deadline = network.timing.deadline();
         let answer = network.transport.call(self.target, SERVICE, request, deadline).await;
         decode(&answer.map_err(|error| unreachable(&error))?).map_err(|error| broken(&error))
+    }
+
+    /// Completes once the peer's node does not answer heartbeats, after one deadline at the least.
+    fn silence(&self) -> BoxFuture<'static, RpcError> {
+        let Network { env, heart, timing, .. } = &self.network;
+        let (env, heart, to, deadline) =
+            (Arc::clone(env), Weak::clone(heart), self.target, timing.deadline());
+        let mut due = env.moment().plus(deadline);
+        Box::pin(async move {
+            loop {
+                env.sleep_until(due).await;
+                let is_alive = heart.upgrade().is_some_and(|heart| heart.hears(to));
+                if !is_alive || mutants::is("deadline-ignores-size") {
+                    return unreachable(&NetError::DeadlineExceeded { to, deadline });
+                }
+                due = env.moment().plus(deadline);
+            }
+        })
+    }
+
+    /// Runs a step of a transfer for as long as the peer's node answers heartbeats.
+    async fn while_alive<T>(
+        &self,
+        step: impl Future<Output = Result<T, RpcError>>,
+    ) -> Result<T, RpcError> {
+        match select(std::pin::pin!(step), self.silence()).await {
+            Either::Left((done, _)) => done,
+            Either::Right((error, _)) => Err(error),
+        }
+    }
+
+    async fn send(&self, outgoing: &Outgoing, message: Bytes) -> Result<(), RpcError> {
+        self.while_alive(outgoing.send(message).map(|sent| sent.map_err(|e| unreachable(&e)))).await
     }
 
     async fn open(&self, opening: &Opening) -> Result<(Outgoing, Incoming), RpcError> {
@@ -322,16 +357,16 @@ impl Connection {
         let NumberedImage { number, image } = snapshot.snapshot;
         let opening = Opening::Snapshot { group, vote, meta: snapshot.meta, number };
         let (outgoing, mut incoming) = self.open(&opening).await?;
-        let held: u64 = received(incoming.next().await)?;
+        let held: u64 = self.while_alive(incoming.next().map(received)).await?;
         for (place, chunk) in (0_u64..).zip(image.chunks()) {
             let chunk = chunk.map_err(|error| broken(&error))?;
             if place < held {
                 continue;
             }
-            outgoing.send(chunk).await.map_err(|error| unreachable(&error))?;
+            self.send(&outgoing, chunk).await?;
         }
         drop(outgoing);
-        received(incoming.next().await)
+        self.while_alive(incoming.next().map(received)).await
     }
 }
 
@@ -361,9 +396,7 @@ where
 {
     /// Sends what there is to send until the next answer is in.
     async fn next(&mut self) -> Option<Result<StreamAppendResult<RaftTypes>, RpcError>> {
-        let env = &self.connection.network.env;
-        let deadline = self.connection.network.timing.deadline();
-        let mut due = env.sleep(deadline);
+        let mut silence = self.connection.silence();
         loop {
             if self.input.is_none() && self.under_way == 0 {
                 return None;
@@ -380,19 +413,16 @@ where
             let receive = async {
                 match incoming {
                     Some((_, incoming)) => {
-                        match select(std::pin::pin!(incoming.next()), &mut due).await {
-                            Either::Left((answer, _)) => answer,
-                            Either::Right(((), _)) => {
-                                let to = self.connection.target;
-                                Some(Err(NetError::DeadlineExceeded { to, deadline }))
-                            }
+                        match select(std::pin::pin!(incoming.next()), &mut silence).await {
+                            Either::Left((answer, _)) => received(answer),
+                            Either::Right((error, _)) => Err(error),
                         }
                     }
                     None => std::future::pending().await,
                 }
             };
             let event = match select(std::pin::pin!(receive), std::pin::pin!(send)).await {
-                Either::Left((answer, _)) => Event::Answer(received(answer)),
+                Either::Left((answer, _)) => Event::Answer(answer),
                 Either::Right((Some(request), _)) => Event::Request(Box::new(request)),
                 Either::Right((None, _)) => Event::End,
             };
@@ -406,7 +436,7 @@ where
                         return Some(Ok(Ok(Some(held))));
                     }
                     if self.under_way == 0 {
-                        due = env.sleep(deadline);
+                        silence = self.connection.silence();
                     }
                     if let Err(error) = self.send(*request).await {
                         return Some(Err(error));
@@ -433,7 +463,7 @@ where
             self.halves = Some(self.connection.open(&Opening::Append { group }).await?);
         }
         if let Some((outgoing, _)) = &self.halves {
-            outgoing.send(message).await.map_err(|error| unreachable(&error))?;
+            self.connection.send(outgoing, message).await?;
         }
         self.under_way += 1;
         Ok(())

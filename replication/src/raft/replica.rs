@@ -18,8 +18,8 @@ use openraft::vote::RaftLeaderId;
 use openraft::{ChangeMembers, LinearizerOption, ReadPolicy, ServerState};
 
 use super::handover::{self, Handing};
-use super::heart::Pulse;
-use super::types::{Command, LeaderId, Member, Raft, RaftTypes};
+use super::pulse::Pulse;
+use super::types::{Command, LeaderId, LogId, Member, Raft, RaftTypes};
 use crate::points;
 use crate::state_machine::StateMachine;
 
@@ -116,6 +116,8 @@ pub struct Replica {
     pub(crate) handing: Arc<Handing>,
     /// How long a confirmation may take, on openraft's clock.
     pub(crate) patience: Duration,
+    /// The last entry that it may have acknowledged before its node was rebuilt (`rebuild`).
+    pub(crate) floor: Option<LogId>,
 }
 
 impl fmt::Debug for Replica {
@@ -192,6 +194,9 @@ impl Replica {
             return Err(ProposeError::NotLeader { leader: self.probable_leader() });
         };
         let leader = leader.to_committed();
+        if let Some(heart) = self.handing.heart.upgrade() {
+            heart.uncertainty().expect_transfer(command.len());
+        }
         let (responder, outcome) = ProgressResponder::<RaftTypes, _>::complete_only();
         let sent = self.raft.write(Command(command)).with_leader(leader).responder(responder).await;
         sent.map_err(|error| ProposeError::Unknown(error.to_string()))?;
@@ -372,7 +377,18 @@ impl Replica {
 
     /// Stands for election, unless the others still hear from a leader.
     pub async fn stand(&self) {
-        let _ = self.raft.trigger().elect(true).await;
+        if self.may_lead().await {
+            let _ = self.raft.trigger().elect(true).await;
+        }
+    }
+
+    /// Whether its log has reached the floor, so that it may vote for itself.
+    pub(crate) async fn may_lead(&self) -> bool {
+        if self.floor.is_none() {
+            return true;
+        }
+        let last = self.raft.with_raft_state(|state| state.log_ids.last().copied()).await;
+        last.is_ok_and(|last| last >= self.floor)
     }
 
     /// Whether this replica leads, and `member` follows it on a node that has answered for several election timeouts

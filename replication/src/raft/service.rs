@@ -8,8 +8,10 @@ use bytes::Bytes;
 use futures::StreamExt;
 use meridian_storage::{NodeId, TabletId};
 use meridian_truetime::{Env, EnvironmentExt};
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult, TransferLeaderResponse,
+    VoteResponse,
 };
 use openraft::storage::Snapshot;
 use openraft::vote::RaftLeaderId;
@@ -71,6 +73,11 @@ impl Service for RaftService {
                     self.heart.bind(&replica, leader, epoch, vote.leader_id.term);
                 }
                 answer(&response)
+            }
+            Call::PreVote(rpc) if rpc.last_log_id < replica.floor => answer(&refusal(&replica)),
+            Call::Vote(candidacy) if candidacy.request.last_log_id < replica.floor => {
+                let (parting, promised) = (Parting::NONE, None);
+                answer(&Voted { response: refusal(&replica), parting, promised })
             }
             Call::PreVote(rpc) => match self.heart.verdict(&replica, from, &rpc).await {
                 Some(verdict) => answer(&verdict),
@@ -135,6 +142,11 @@ impl Service for RaftService {
             }
         }
     }
+}
+
+/// The answer to a candidate that may lack what this replica acknowledged before it was rebuilt.
+fn refusal(replica: &Replica) -> VoteResponse<RaftTypes> {
+    VoteResponse::new(replica.raft.server_metrics().borrow_watched().vote, None, false)
 }
 
 /// Answers a leader's appends in their order; ends with the first that isn't accepted.

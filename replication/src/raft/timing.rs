@@ -74,6 +74,8 @@ impl Timing {
             enable_pre_vote: Some(true),
             // A leader that restarts must win an election: what it had promised is forgotten.
             enable_leader_restore: Some(false),
+            // A follower that was rebuilt has lost its log, and says so (`rebuild`).
+            allow_log_reversion: Some(true),
             backoff: format!("{0}ms {0}ms ..{0}ms", env.tokio_millis(self.heartbeat)),
             ..Config::default()
         }

@@ -10,6 +10,7 @@
 //!  the request is for another node               Address     nobody; the list of nodes is wrong
 //!  the sender is known here by another store     Impostor    the sender
 //!  the sender knows this node by another store   Changed     this node, if the sender is in order
+//!  another protocol version                      Version     the older one is to be upgraded
 //!  (at a cluster's beginning) other voters       Voters      nobody; the lists of nodes differ
 //! ```
 //!
@@ -27,7 +28,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use meridian_storage::{Identity, NodeId, StoreId};
 use tokio::sync::watch;
 
-use crate::net::NetError;
+use crate::net::{NetError, PROTOCOL_VERSION};
 
 /// How many different complaints are logged.
 const MAX_COMPLAINTS: usize = 100;
@@ -45,11 +46,13 @@ pub enum Verdict {
     Changed,
     /// They disagree on the first voters of a cluster that is about to begin.
     Voters,
+    /// They speak different versions of the protocol between nodes.
+    Version,
 }
 
 impl Verdict {
-    const ALL: [Self; 5] =
-        [Self::Cluster, Self::Address, Self::Impostor, Self::Changed, Self::Voters];
+    const ALL: [Self; 6] =
+        [Self::Cluster, Self::Address, Self::Impostor, Self::Changed, Self::Voters, Self::Version];
 
     pub(super) const fn name(self) -> &'static str {
         match self {
@@ -58,6 +61,7 @@ impl Verdict {
             Self::Impostor => "impostor",
             Self::Changed => "changed",
             Self::Voters => "voters",
+            Self::Version => "version",
         }
     }
 
@@ -74,6 +78,22 @@ pub struct Refusal {
     pub verdict: Verdict,
     /// For people; names both nodes.
     pub reason: String,
+}
+
+/// Refuses a peer that speaks another version. Version 1 did not name its version.
+pub(super) fn check_version(own: NodeId, peer: NodeId, theirs: Option<u32>) -> Result<(), Refusal> {
+    match theirs.unwrap_or(1) {
+        PROTOCOL_VERSION => Ok(()),
+        theirs => {
+            let reason = format!(
+                "node {} speaks protocol version {theirs} and node {} speaks version \
+                 {PROTOCOL_VERSION}; all nodes must run the same release of Meridian",
+                peer.get(),
+                own.get()
+            );
+            Err(Refusal { verdict: Verdict::Version, reason })
+        }
+    }
 }
 
 /// Why two nodes didn't meet.

@@ -22,6 +22,7 @@ use tonic::transport::{Channel, Endpoint};
 use super::passport::MeetError;
 use super::proto::mesh_client::MeshClient;
 use super::{CONNECTION_WINDOW, ENVELOPE, MAX_FRAME, WINDOW};
+use crate::net::traffic_class::TrafficClass;
 use crate::net::{MAX_MESSAGE, NetError};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -45,7 +46,7 @@ pub(super) struct Peers(Mutex<BTreeMap<NodeId, Peer>>);
 
 struct Peer {
     address: String,
-    attempt: Option<Attempt>,
+    attempts: BTreeMap<TrafficClass, Attempt>,
 }
 
 /// A connection, as long as it is the one in use.
@@ -56,14 +57,14 @@ pub(super) struct Connected {
 
 impl Peers {
     pub fn new(addresses: BTreeMap<NodeId, String>) -> Self {
-        let peer = |(id, address)| (id, Peer { address, attempt: None });
+        let peer = |(id, address)| (id, Peer { address, attempts: BTreeMap::new() });
         Self(Mutex::new(addresses.into_iter().map(peer).collect()))
     }
 
     pub fn set_address(&self, node: NodeId, address: String) {
         let mut peers = self.lock();
         if peers.get(&node).is_none_or(|peer| peer.address != address) {
-            peers.insert(node, Peer { address, attempt: None });
+            peers.insert(node, Peer { address, attempts: BTreeMap::new() });
         }
     }
 
@@ -72,22 +73,22 @@ impl Peers {
         if self.lock().contains_key(&to) { Ok(()) } else { Err(unknown(to)) }
     }
 
-    /// The connection to `to`; a new one is greeted first.
+    /// The connection to a node for a class of traffic; a new one is greeted first.
     pub async fn connect(
         &self,
         env: &Env,
-        to: NodeId,
+        (to, class): (NodeId, TrafficClass),
         greet: impl FnOnce(Client) -> Greeting + Send + 'static,
     ) -> Result<Connected, MeetError> {
         let mut attempt = {
             let mut peers = self.lock();
             let peer = peers.get_mut(&to).ok_or_else(|| unknown(to))?;
             let failed = |attempt: &Attempt| matches!(&*attempt.borrow(), Some(Err(_)));
-            match peer.attempt.as_ref().filter(|attempt| !failed(attempt)) {
+            match peer.attempts.get(&class).filter(|attempt| !failed(attempt)) {
                 Some(attempt) => attempt.clone(),
                 None => {
                     let attempt = begin(env, to, peer.address.clone(), greet);
-                    peer.attempt = Some(attempt.clone());
+                    peer.attempts.insert(class, attempt.clone());
                     attempt
                 }
             }
@@ -107,7 +108,7 @@ impl Peers {
     /// The connection has failed: whoever comes next makes another.
     pub fn lost(&self, to: NodeId, connected: &Connected) {
         if let Some(peer) = self.lock().get_mut(&to) {
-            peer.attempt.take_if(|attempt| attempt.same_channel(&connected.attempt));
+            peer.attempts.retain(|_, attempt| !attempt.same_channel(&connected.attempt));
         }
     }
 

@@ -7,8 +7,9 @@
 //! | `Call` | one request, one answer |
 //! | `Stream` | two ordered sequences of frames; an error that ends the answers is in the status |
 //!
-//! Each request has the metadata `meridian-from` and `meridian-to` (the nodes' numbers) and
-//! `meridian-service`. Nodes with identities add `meridian-cluster` and `meridian-store` (the
+//! Each request has the metadata `meridian-from` and `meridian-to` (the nodes' numbers),
+//! `meridian-protocol` (the sender's version) and `meridian-service`.
+//! Nodes with identities add `meridian-cluster` and `meridian-store` (the
 //! sender's cluster and disk) and `meridian-knows` (the disk by which it knows the receiver).
 
 use bytes::Bytes;
@@ -32,6 +33,9 @@ pub struct MeetResponse {
     pub voters: Vec<u64>,
     #[prost(bool, tag = "3")]
     pub done: bool,
+    /// The receiver's protocol version; missing in version 1.
+    #[prost(uint32, optional, tag = "4")]
+    pub protocol: Option<u32>,
 }
 
 /// One request, answer or message of a stream.

@@ -18,16 +18,16 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::passport::{Beginning, Claim, Passport};
+use super::passport::{Beginning, Claim, Passport, check_version};
 use super::peer::{KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT};
 use super::proto::mesh_server::{Mesh, MeshServer};
 use super::proto::{CallRequest, CallResponse, Frame, MeetRequest, MeetResponse};
 use super::{
-    CLUSTER, CONNECTION_WINDOW, ENVELOPE, FROM, Finish, KNOWS, MAX_FRAME, SERVICE, STORE, TO,
-    Traffic, WINDOW, arriving, receive, refused, status,
+    CLUSTER, CONNECTION_WINDOW, ENVELOPE, FROM, Finish, KNOWS, MAX_FRAME, PROTOCOL, SERVICE, STORE,
+    TO, Traffic, WINDOW, arriving, receive, refused, status,
 };
 use crate::net::local::{self, Home};
-use crate::net::{MAX_MESSAGE, NetError, Service, stream};
+use crate::net::{MAX_MESSAGE, NetError, PROTOCOL_VERSION, Service, stream};
 
 /// How long a server that is told to stop waits for the calls that it is executing.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
@@ -93,6 +93,11 @@ impl MeshNode {
         let node = |key| text(key).and_then(|text| text.parse().ok()).map(NodeId::new);
         let missing = || Status::invalid_argument("not addressed as one Meridian node to another");
         let (from, to) = node(FROM).zip(node(TO)).ok_or_else(missing)?;
+        let version = text(PROTOCOL).and_then(|text| text.parse().ok());
+        if let Err(refusal) = check_version(self.home.id, from, version) {
+            self.passport.iter().for_each(|passport| passport.complain(&refusal.reason));
+            return Err(refused(to, &refusal));
+        }
         let Some(passport) = &self.passport else {
             if to != self.home.id {
                 let reason = format!("its address leads to node {}", self.home.id);
@@ -134,6 +139,7 @@ impl Mesh for Serving {
             store: passport.identity().store().to_string(),
             voters: voters.into_iter().map(NodeId::get).collect(),
             done,
+            protocol: Some(PROTOCOL_VERSION),
         }))
     }
 

@@ -519,3 +519,25 @@ fn a_peer_that_accepts_and_hangs_is_unreachable() {
         }
     });
 }
+
+#[test]
+fn a_peer_of_another_protocol_version_is_refused_before_anything_runs() {
+    real(async {
+        let (one, two) = two().await;
+        let to = NodeId::new(2);
+        let mut client = one.transport.reach(to, TrafficClass::Requests).await.unwrap().client;
+        for (version, named) in [(None, "version 1"), (Some(99), "version 99")] {
+            let body = CallRequest { payload: Bytes::new() };
+            let mut request = one.transport.address(to, ECHO, body).unwrap();
+            request.metadata_mut().remove(PROTOCOL);
+            if let Some(version) = version {
+                request.metadata_mut().insert(PROTOCOL, u32::into(version));
+            }
+            let status = client.call(request).await.unwrap_err();
+            assert_eq!(verdict(&status), Some(Verdict::Version));
+            assert!(meaning(&status, to, ECHO).certainly_not_executed());
+            assert!(status.message().contains(named), "{status}");
+        }
+        assert_eq!(*two.echo.executed.borrow(), 0);
+    });
+}

@@ -11,6 +11,7 @@ use super::link::Sent;
 use super::wire::{Event, Job, Wire};
 use crate::net::local::Home;
 use crate::net::stream::{self, Frame, Gate, Inlet, Outlet};
+use crate::net::traffic_class::TrafficClass;
 use crate::net::{Incoming, NetError, Outgoing, Service, ServiceName};
 
 /// Whose lane: the one on which this end of the stream sends.
@@ -146,7 +147,8 @@ impl Wire {
         if let Item::Frame(frame) = &item {
             link.count(frame.bytes.len());
         }
-        let arrival = now.plus(link.stream_delay(back.unwrap_or_default()));
+        let departure = link.departure(now, TrafficClass::Bulk, item.payload().len());
+        let arrival = departure.plus(link.stream_delay(back.unwrap_or_default()));
         let stalled = link.settings.is_stalled();
         let lane = &mut stream.lanes[side as usize];
         lane.last_arrival = lane.last_arrival.max(arrival);

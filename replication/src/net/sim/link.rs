@@ -1,6 +1,7 @@
 //! One direction between two nodes: how it treats messages, and what it has seen.
 
 use std::collections::VecDeque;
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 use meridian_storage::NodeId;
@@ -9,6 +10,8 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::wire::Message;
+use crate::net::STREAM_WINDOW;
+use crate::net::traffic_class::TrafficClass;
 
 /// A stream's lost packet is sent again after two round trips, but no sooner than this, as TCP
 /// does (Linux's `TCP_RTO_MIN`).
@@ -116,6 +119,10 @@ pub(super) struct Link {
     pub stalled_since: Option<Moment>,
     /// Messages of calls that arrived where the link is clogged.
     pub held: VecDeque<Message>,
+    /// In bytes per second; without it, size costs no time.
+    pub bandwidth: Option<NonZeroU64>,
+    /// Until when each connection is sending.
+    busy: [Moment; TrafficClass::ALL.len()],
     /// The link's own sequence, so that traffic on one link doesn't change the luck of another.
     random: StdRng,
 }
@@ -134,6 +141,8 @@ impl Link {
             lost: 0,
             stalled_since: None,
             held: VecDeque::new(),
+            bandwidth: None,
+            busy: [Moment::START; TrafficClass::ALL.len()],
             random: StdRng::from_seed(bytes),
         }
     }
@@ -141,6 +150,17 @@ impl Link {
     pub fn count(&mut self, size: usize) {
         self.messages += 1;
         self.bytes += size as u64;
+    }
+
+    /// When a message that is handed over now has left its connection, behind the earlier ones. Flow
+    /// control lets no more than a window through in each round trip.
+    pub fn departure(&mut self, now: Moment, class: TrafficClass, size: usize) -> Moment {
+        let Some(bandwidth) = self.bandwidth else { return now };
+        let sending = Duration::from_nanos(size as u64 * 1_000_000_000 / bandwidth);
+        let windows = u32::try_from(size / STREAM_WINDOW).unwrap_or(u32::MAX);
+        let busy = &mut self.busy[class as usize];
+        *busy = now.max(*busy).plus(sending.max(self.settings.latency * 2 * windows));
+        *busy
     }
 
     /// How long a call's message takes, unless it is lost.

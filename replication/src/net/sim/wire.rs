@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 use super::lane::{Item, Opening, Side, Stream};
 use super::link::{Link, LinkSettings, LinkView, Sent};
 use crate::net::local::Home;
+use crate::net::traffic_class::TrafficClass;
 use crate::net::{NetError, Service, ServiceName, Topology};
 
 /// Something that happens at a set time.
@@ -43,7 +44,8 @@ enum Body {
     Request {
         service: ServiceName,
         request: Bytes,
-        duplicate: bool,
+        /// For a duplicate, the start of the node that has received the original.
+        duplicate: Option<u64>,
     },
     Answer(Result<Bytes, NetError>),
 }
@@ -265,7 +267,7 @@ impl Wire {
     ) -> u64 {
         let call = self.next_id();
         self.calls.insert(call, PendingCall { from, to, service, executing: false, reply });
-        let body = Body::Request { service, request, duplicate: false };
+        let body = Body::Request { service, request, duplicate: None };
         self.send(now, Message { from, to, call, body });
         call
     }
@@ -293,11 +295,14 @@ impl Wire {
         let Some(link) = self.links.get_mut(&(message.from, message.to)) else { return };
         link.count(message.body.payload().len());
         link.requests += u64::from(!matches!(message.body, Body::Answer(_)));
-        let transit = link.transit();
         let service = match &message.body {
             Body::Request { service, .. } => Some(*service),
             Body::Answer(_) => self.calls.get(&message.call).map(|call| call.service),
         };
+        let size = message.body.payload().len();
+        let class = TrafficClass::of_call(service.unwrap_or_default(), size);
+        let queued = link.departure(now, class, size).since(now);
+        let transit = link.transit().map(|transit| queued + transit);
         if let (Some(overheard), Some(transit), Some(service)) =
             (&mut self.overheard, transit, service)
         {
@@ -350,23 +355,28 @@ impl Wire {
         call: u64,
         service: ServiceName,
         request: Bytes,
-        duplicate: bool,
+        duplicate: Option<u64>,
     ) -> Option<Job> {
+        if duplicate.is_some_and(|incarnation| !self.is_current(to, incarnation)) {
+            return None;
+        }
         match self.service(to, service) {
             Ok((home, incarnation, found)) => {
                 if let Some(pending) = self.calls.get_mut(&call) {
                     pending.executing = true;
                 }
                 let link = self.links.get_mut(&(from, to))?;
-                if !duplicate && let Some(later) = link.duplicate() {
+                if duplicate.is_none()
+                    && let Some(later) = link.duplicate()
+                {
                     let request = request.clone();
-                    let body = Body::Request { service, request, duplicate: true };
+                    let body = Body::Request { service, request, duplicate: Some(incarnation) };
                     let message = Message { from, to, call, body };
                     self.agenda.post(now.plus(later), Event::Arrive(message));
                 }
                 Some(Job::Call { home, incarnation, service: found, from, call, request })
             }
-            Err(_) if duplicate => None,
+            Err(_) if duplicate.is_some() => None,
             Err(error) => {
                 let body = Body::Answer(Err(error));
                 self.send(now, Message { from: to, to: from, call, body });

@@ -1,0 +1,103 @@
+//! What Raft needs from a node that discards its damaged files.
+//!
+//! A replica that simply forgot its past could vote twice in a term, follow a deposed leader, or
+//! help elect a candidate that lacks a committed entry. So the new files begin with two things for
+//! each group:
+//!
+//! * a vote for itself in the highest term that it can have seen, which refuses every other
+//!   candidate of that term and every leader of an earlier one;
+//! * a *floor*: the last entry that it can have acknowledged. It votes as if its log reached the
+//!   floor, and does not stand for election until its log really does.
+//!
+//! Both come from its own log if that is intact. Otherwise they are the maxima over *all* other
+//! nodes: a candidate stores its term before it asks for votes, and an entry that this node helped
+//! to commit is also on another. Leaders then refill the replica like a new one.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+
+use meridian_storage::{DataSnapshot, InitialContents, LogMeta, LogStore, NodeId, TabletId};
+use serde::{Deserialize, Serialize};
+
+use super::lease_record;
+use super::log::GroupLog;
+use super::machine::{log_id, position};
+use super::types::Vote;
+use crate::codec::encode;
+use crate::feed::Progress;
+use crate::state_machine::Position;
+
+/// What a node has of one group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupSummary {
+    /// The highest term that it has seen.
+    pub term: u64,
+    /// The last entry that it can have acknowledged.
+    pub acknowledged: Option<Position>,
+    /// The last entry that it holds; `None` for a replica that still waits for a snapshot.
+    pub held: Option<Position>,
+}
+
+/// What a node has of all groups.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RaftSummary {
+    /// Every group that its log knows of, also those that it has left.
+    pub groups: BTreeMap<TabletId, GroupSummary>,
+    /// The longest lease that it can have promised.
+    pub lease: Duration,
+}
+
+impl RaftSummary {
+    /// Reads the logs and, if it is given, the data file.
+    ///
+    /// # Errors
+    /// When they cannot be read.
+    pub fn read(logs: &LogStore, data: Option<&DataSnapshot>) -> io::Result<Self> {
+        let mut summary = Self::default();
+        for group in logs.groups() {
+            let log = GroupLog::new(logs.clone(), group);
+            let progress = data.map(|view| Progress::read(group, view)).transpose()?;
+            let applied = progress.and_then(|progress| progress.at);
+            let last = log.last_log_id()?.as_ref().map(position).max(applied);
+            let found = GroupSummary {
+                term: log.meta::<Vote>(LogMeta::Vote)?.map_or(0, |vote| vote.leader_id.term),
+                acknowledged: last.max(log.floor()?.as_ref().map(position)),
+                held: last.filter(|_| data.is_none() || applied.is_some()),
+            };
+            summary.groups.insert(group, found);
+        }
+        summary.lease = data.map(lease_record::stored).transpose()?.flatten().unwrap_or_default();
+        Ok(summary)
+    }
+
+    /// Raises the terms, the acknowledged entries and the lease to those of another node.
+    pub fn include(&mut self, other: &Self) {
+        for (group, theirs) in &other.groups {
+            let own = self.groups.entry(*group).or_default();
+            own.term = own.term.max(theirs.term);
+            own.acknowledged = own.acknowledged.max(theirs.acknowledged);
+        }
+        self.lease = self.lease.max(other.lease);
+    }
+
+    /// The files with which `node` can safely start again, if this bounds all that it has done.
+    ///
+    /// # Errors
+    /// When something cannot be encoded.
+    pub fn initial_contents(&self, node: NodeId) -> io::Result<InitialContents> {
+        let mut contents = InitialContents::default();
+        for (group, summary) in &self.groups {
+            // A leader's entries show its term even where no vote was stored.
+            let term = summary.term.max(summary.acknowledged.map_or(0, |at| at.term));
+            contents.metadata.push((*group, LogMeta::Vote, encode(&Vote::new(term, node.get()))?));
+            if let Some(floor) = summary.acknowledged {
+                contents.metadata.push((*group, LogMeta::Floor, encode(&log_id(floor))?));
+            }
+        }
+        if !self.lease.is_zero() {
+            lease_record::store(self.lease, &mut contents.records)?;
+        }
+        Ok(contents)
+    }
+}
