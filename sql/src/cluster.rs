@@ -26,6 +26,7 @@ use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::execution::TaskContext;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use meridian_replication::Uncertainty;
 use meridian_replication::net::{Incoming, NetError, Outgoing, Service, ServiceError, ServiceName};
 use meridian_storage::{DataSnapshot, Direction, KeyRange, KeyType, NodeId, Order, TabletId};
 use meridian_truetime::{Env, Timestamp, TtInterval};
@@ -99,7 +100,9 @@ impl ClusterTablets {
         let failed = |error: &NetError| lost(&error.to_string());
         let (outgoing, mut incoming) =
             self.node.transport().open(leader, SERVICE).await.map_err(|e| failed(&e))?;
-        outgoing.send(encode(&request)?).await.map_err(|e| failed(&e))?;
+        let request = encode(&request)?;
+        uncertainty.expect_transfer(request.len());
+        outgoing.send(request).await.map_err(|e| failed(&e))?;
         let header = uncertainty.timeout(HEADER, incoming.next()).await;
         let header = match header {
             Err(_) => return Err(lost("its leader did not answer in time")),
@@ -389,6 +392,10 @@ impl Tablets for ClusterTablets {
         self.node.clock().now()
     }
 
+    fn uncertainty(&self) -> Option<&Uncertainty> {
+        Some(self.node.uncertainty())
+    }
+
     fn clock_margin(&self) -> Duration {
         self.node.uncertainty().margin()
     }
@@ -578,6 +585,9 @@ impl FragmentService {
                 };
                 let last = !matches!(message, Message::Batch(..));
                 let bytes = encode(&message).map_err(ServiceError::new)?;
+                if let Some(node) = self.node.upgrade() {
+                    node.uncertainty().expect_transfer(bytes.len());
+                }
                 if outgoing.send(bytes).await.is_err() || last {
                     return Ok(());
                 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use datafusion::arrow::record_batch::RecordBatch;
 use futures::stream::BoxStream;
+use meridian_replication::Uncertainty;
 use meridian_replication::net::{Incoming, NetError, Outgoing, ServiceName};
 use meridian_storage::{KeyRange, KeyType, NodeId, Order, TabletId};
 use meridian_truetime::{Env, Timestamp, TtInterval};
@@ -184,6 +185,11 @@ pub trait Tablets: Debug + Send + Sync {
     /// and so to one commit wait.
     fn clock_margin(&self) -> Duration {
         Duration::ZERO
+    }
+
+    /// What extends deadlines between nodes, if there is a network.
+    fn uncertainty(&self) -> Option<&Uncertainty> {
+        None
     }
 
     /// The timestamp of a strong read of several tablets that begins now: it sees all that was acknowledged before.

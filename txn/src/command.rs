@@ -13,6 +13,7 @@ use crate::calvin::Ask;
 use crate::commit::{Anchor, Commit, CommitProtocol, Decided, Prepare, Prepared, Vote};
 use crate::error::TxnError;
 use crate::locks::{Hold, Mode, Stamp, TxnId};
+use crate::once::RequestId;
 use crate::tablet::{Fences, Target, Unchanged};
 
 /// A change of one row or index entry.
@@ -282,7 +283,7 @@ pub(crate) type Outcome = Result<Timestamp, TxnError>;
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Message {
     /// Of a request that must not take effect twice.
-    pub(crate) number: Option<u64>,
+    pub(crate) id: Option<RequestId>,
     pub(crate) request: Request,
 }
 

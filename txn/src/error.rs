@@ -114,6 +114,9 @@ pub enum TxnError {
     /// Something is not as it must be.
     #[error("{0}")]
     Internal(String),
+    /// The node that was asked has met damaged data; nothing was done.
+    #[error("{0}")]
+    Damaged(String),
 }
 
 impl TxnError {
@@ -134,6 +137,7 @@ impl TxnError {
 impl From<StorageError> for TxnError {
     fn from(error: StorageError) -> Self {
         match error {
+            _ if error.is_damage() => Self::Damaged(error.to_string()),
             StorageError::Io { .. }
             | StorageError::Full { .. }
             | StorageError::Stopped { .. }

@@ -177,8 +177,9 @@ impl Node {
             let answer = self.uncertainty().timeout(ANSWER, Box::pin(self.serve(request))).await;
             return answer.map_err(late);
         }
-        let number = (effect == Effect::Once).then(|| self.env().random());
-        let message = encode(&Message { number, request })?;
+        let id = (effect == Effect::Once).then(|| self.once.next_id());
+        let message = encode(&Message { id, request })?;
+        self.uncertainty().expect_transfer(message.len());
         // The transport's deadline cannot move, so it gets the latest one possible.
         let latest = ANSWER + Uncertainty::MAX_ALLOWANCE;
         let call = self.transport().call(node, SERVICE, message.into(), latest);

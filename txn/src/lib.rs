@@ -38,6 +38,7 @@ pub mod oracle;
 mod placement;
 pub mod points;
 mod readers;
+pub mod rebuild;
 mod reconcile;
 pub mod rest;
 mod safe_time;

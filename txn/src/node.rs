@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use meridian_replication::net::{Registry, Transport};
 use meridian_replication::{
-    Generation, Host, Placement, PlacementChange, TabletDescriptor, Timing, Uncertainty,
+    Generation, Host, Placement, PlacementChange, TabletDescriptor, Timing, Uncertainty, Watchdog,
 };
 use meridian_storage::{KeyRange, KeyType, NodeId, Order, Storage, TabletId, WriteBatch};
 use meridian_truetime::{Env, EnvironmentExt, Timestamp, TrueTime};
-use tokio::sync::mpsc::{self, UnboundedSender};
+use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 
 use crate::autosplit::{SplitOptions, drive};
 use crate::calvin::node::{Calvin, Parts, refuse_sequenced};
@@ -197,7 +197,7 @@ impl Node {
             None => refuse_sequenced(&storage.data.snapshot()?).map(|()| (None, None))?,
         };
         let (events, occurred) = mpsc::unbounded_channel();
-        let first = env.random();
+        let (first, once) = (env.random(), Once::new(env.random()));
         let node = Arc::new_cyclic(|this| Self {
             id,
             members,
@@ -219,7 +219,7 @@ impl Node {
             safe_time: SafeTime::default(),
             silent: Silent::default(),
             readers: Arc::default(),
-            once: Once::default(),
+            once,
             events,
             tending: Mutex::default(),
             handing_over: tokio::sync::Mutex::default(),
@@ -230,9 +230,10 @@ impl Node {
         node.registry.register(SERVICE, Arc::new(TabletService(Arc::downgrade(&node))));
         let weak = Arc::downgrade(&node);
         crate::uncertainty::start(&node);
-        node.env.spawn(crate::reconcile::run(Weak::clone(&weak)));
+        node.spawn_vital("the directory check", crate::reconcile::run(Weak::clone(&weak)));
         if let Some(epochs) = epochs {
             upkeep::start(&node, epochs, retention);
+            crate::rebuild::start(&node);
             return Ok(node);
         }
         let closed = ClosedService(Weak::clone(&weak));
@@ -241,14 +242,42 @@ impl Node {
         if system.voters.contains(&id) {
             node.open_tablet(&system, false).await?;
         }
-        node.env.spawn(crate::tend::follow_events(Weak::clone(&weak), occurred));
-        node.env.spawn(attending::look_after(Weak::clone(&weak)));
-        node.env.spawn(attending::keep_alive(Weak::clone(&weak)));
-        node.env.spawn(safe_time::drive::run(Weak::clone(&weak)));
-        // They read much now and then.
-        node.env.compute(crate::collect::run(Weak::clone(&weak), retention));
-        node.env.compute(drive::run(weak, splits));
+        node.start_tablet_tasks(occurred, retention, splits);
+        crate::rebuild::start(&node);
         Ok(node)
+    }
+
+    fn start_tablet_tasks(
+        &self,
+        events: UnboundedReceiver<Event>,
+        retention: Duration,
+        splits: SplitOptions,
+    ) {
+        let node = || Weak::clone(&self.this);
+        self.spawn_vital("the tablet event handler", crate::tend::follow_events(node(), events));
+        self.spawn_vital("the transaction resolver", attending::look_after(node()));
+        self.spawn_vital("the transaction keep-alive", attending::keep_alive(node()));
+        self.spawn_vital("the closed timestamp publisher", safe_time::drive::run(node()));
+        // These read much now and then.
+        let watchdog = self.watchdog();
+        self.env
+            .compute(watchdog.vital("garbage collection", crate::collect::run(node(), retention)));
+        self.env.compute(watchdog.vital("automatic splitting", drive::run(node(), splits)));
+    }
+
+    /// Tells when the node can no longer work. Its owner must then stop it.
+    #[must_use]
+    pub fn watchdog(&self) -> &Watchdog {
+        self.host.watchdog()
+    }
+
+    /// Starts a task whose panic is a failure of the node.
+    pub(crate) fn spawn_vital(
+        &self,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
+        self.env.spawn(self.watchdog().vital(name, task));
     }
 
     /// Opens the replicas that the disk has.
@@ -636,6 +665,7 @@ impl Node {
         let wanted = wanted.and_then(|bytes| <[u8; 8]>::try_from(bytes).ok());
         let tablet = Tablet::start(TabletParts {
             uncertainty: Arc::clone(self.uncertainty()),
+            watchdog: self.watchdog().clone(),
             wanted: Generation::from(wanted.map_or(0, u64::from_be_bytes)),
             env: Arc::clone(&self.env),
             clock: Arc::clone(&self.clock),

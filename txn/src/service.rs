@@ -77,17 +77,18 @@ pub(crate) struct TabletService(pub(crate) Weak<Node>);
 
 #[async_trait]
 impl Service for TabletService {
-    async fn call(&self, from: NodeId, request: Bytes) -> Result<Bytes, ServiceError> {
+    async fn call(&self, _: NodeId, request: Bytes) -> Result<Bytes, ServiceError> {
         let Some(node) = self.0.upgrade() else {
             return Err(ServiceError::new("the node has stopped"));
         };
-        let Message { number, request } = decode(&request).map_err(ServiceError::new)?;
+        let Message { id, request } = decode(&request).map_err(ServiceError::new)?;
         node.env().work(Work::Request).await;
         let late = || ServiceError::new("not served in time");
-        let turn = number.map(|number| node.once.begin((from, number), node.env().moment()));
+        let turn = id.map(|id| node.once.begin(id, node.env().moment()));
         let tell = match turn {
             None => None,
             Some(Turn::First(tell)) => Some(tell),
+            Some(Turn::Forgotten) => return Err(late()),
             Some(Turn::Copy(mut answer)) => {
                 let answer = answer.wait_for(Option::is_some).await.map_err(|_| late())?;
                 return answer.clone().ok_or_else(late);
@@ -95,6 +96,7 @@ impl Service for TabletService {
         };
         let answer = node.uncertainty().timeout(PATIENCE, Box::pin(node.serve(request))).await;
         let answer = answer.map_err(|_| late())?;
+        node.uncertainty().expect_transfer(answer.len());
         if let Some(tell) = tell {
             tell.send_replace(Some(answer.clone()));
         }

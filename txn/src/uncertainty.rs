@@ -28,10 +28,11 @@ const REPEAT: Duration = Duration::from_secs(1);
 pub(crate) fn start(node: &Arc<Node>) {
     let service = UncertaintyService(Arc::clone(node.uncertainty()));
     node.registry().register(SERVICE, Arc::new(service));
-    node.env().spawn(announce(Arc::downgrade(node)));
+    node.spawn_vital("the uncertainty announcer", announce(Arc::downgrade(node)));
 }
 
-/// Announces this node's excess uncertainty whenever it has any, for as long as the node runs.
+/// Announces this node's excess uncertainty and backlog whenever it has any,
+/// for as long as the node runs.
 async fn announce(node: Weak<Node>) {
     let (mut announced, mut repeat_at) = (None, Moment::START);
     loop {

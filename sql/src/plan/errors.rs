@@ -136,7 +136,12 @@ pub(crate) fn txn_error(error: &TxnError) -> SqlError {
         TxnError::Storage(reason) => {
             SqlError::new(SqlState::IO_ERROR, "the storage of a node has failed")
                 .detail(format!("{reason}."))
-                .hint("Nothing was changed. The node has to be started again.")
+                .hint("Nothing was changed. The node restarts when its disk works again.")
+        }
+        TxnError::Damaged(reason) => {
+            SqlError::new(SqlState::DATA_CORRUPTED, "a replica holds damaged data")
+                .detail(format!("{reason}."))
+                .hint("Try again shortly. The replica is rebuilt if another node has a copy.")
         }
         TxnError::Internal(text) => SqlError::internal(text.clone()),
     }

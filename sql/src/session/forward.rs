@@ -47,7 +47,7 @@ use meridian_replication::net::{
     Incoming, Outgoing, STREAM_WINDOW, Service, ServiceError, ServiceName,
 };
 use meridian_storage::{KeyRange, NodeId, TabletId};
-use meridian_truetime::{Env, EnvironmentExt, Timestamp};
+use meridian_truetime::{EnvironmentExt, Timestamp};
 use meridian_txn::{CommitReport, Node, TxnError};
 use serde::{Deserialize, Serialize};
 
@@ -60,6 +60,7 @@ use crate::error::{SqlError, SqlState};
 use crate::pg_catalog::Backend;
 use crate::plan::errors::{sql_error, txn_error};
 use crate::plan::parse;
+use crate::tablets::Tablets;
 use crate::types::PgType;
 
 /// The name of the service that runs forwarded statements.
@@ -125,10 +126,10 @@ pub(super) struct Forwarded {
 
 impl Forwarded {
     /// Keeps it from taking effect, if that is still possible. False if it may have, or may yet.
-    pub(super) async fn cancel(self, env: &Env) -> bool {
+    pub(super) async fn cancel(self, tablets: &dyn Tablets) -> bool {
         let Self { outgoing, mut incoming } = self;
         drop(outgoing);
-        match env.timeout(CANCEL, outcome(env, &mut incoming)).await {
+        match tablets.env().timeout(CANCEL, outcome(tablets, &mut incoming)).await {
             Ok(Ok(None)) => true,
             Ok(Err(error)) => !is_unknown(&error),
             Ok(Ok(Some(_))) | Err(_) => false,
@@ -138,12 +139,16 @@ impl Forwarded {
 
 /// The rows and the end of a forwarded statement; `None` if it was not carried out and never will be.
 async fn outcome(
-    env: &Env,
+    tablets: &dyn Tablets,
     incoming: &mut Incoming,
 ) -> Result<Option<(Vec<RecordBatch>, Done)>, SqlError> {
     let mut rows = Vec::new();
     loop {
-        let answer = match env.timeout(SILENCE, incoming.next()).await {
+        let answer = match tablets.uncertainty() {
+            Some(uncertainty) => uncertainty.timeout(SILENCE, incoming.next()).await,
+            None => tablets.env().timeout(SILENCE, incoming.next()).await,
+        };
+        let answer = match answer {
             Ok(Some(Ok(answer))) => answer,
             Ok(Some(Err(error))) if error.certainly_not_executed() => return Ok(None),
             Ok(Some(Err(error))) => return Err(unknown(error)),
@@ -157,6 +162,12 @@ async fn outcome(
             Answer::Done(done) => return Ok(Some((rows, *done))),
             Answer::Failed(error) => return Err(error),
         }
+    }
+}
+
+fn expect_transfer(tablets: &dyn Tablets, message: &[u8]) {
+    if let Some(uncertainty) = tablets.uncertainty() {
+        uncertainty.expect_transfer(message.len());
     }
 }
 
@@ -195,12 +206,13 @@ impl Session {
         let Ok((outgoing, incoming)) = tablets.open(leader, FORWARD).await else {
             return Ok(None);
         };
+        expect_transfer(&*tablets, &request);
         if outgoing.send(request).await.is_err() {
             return Ok(None);
         }
         // Whoever drops this future asks what became of it ([`Session::interrupted`]).
         let Forwarded { incoming, .. } = self.forwarded.insert(Forwarded { outgoing, incoming });
-        let outcome = outcome(env, incoming).await;
+        let outcome = outcome(&*tablets, incoming).await;
         self.forwarded = None;
         if outcome.as_ref().is_err_and(is_unknown) {
             concerned.iter().for_each(|(tablet, _)| tablets.forget_leader(*tablet));
@@ -297,12 +309,16 @@ impl ForwardService {
                 return Ok(());
             };
             let request: Request = decode(&request).map_err(ServiceError::new)?;
-            let answers = match self.engine_at(&request.tablets).await {
+            let engine = self.engine_at(&request.tablets).await;
+            let answers = match &engine {
                 None => Ok(vec![Answer::Refused]),
-                Some(engine) => Box::pin(run(&engine, request, &mut incoming, &outgoing)).await,
+                Some(engine) => Box::pin(run(engine, request, &mut incoming, &outgoing)).await,
             };
             for answer in answers.unwrap_or_else(|error| vec![Answer::Failed(error)]) {
                 let answer = encode(&answer).map_err(ServiceError::new)?;
+                if let Some(engine) = &engine {
+                    expect_transfer(&*engine.tablets, &answer);
+                }
                 // Fails when the gateway is gone: then nobody is interested any more.
                 if outgoing.send(answer).await.is_err() {
                     break;

@@ -178,7 +178,7 @@ impl Session {
     pub fn interrupted<'a>(&'a mut self, why: &'a str) -> BoxFuture<'a, SqlError> {
         Box::pin(async move {
             let canceled = match (self.forwarded.take(), self.committing.take()) {
-                (Some(forwarded), _) => forwarded.cancel(self.engine.tablets.env()).await,
+                (Some(forwarded), _) => forwarded.cancel(&*self.engine.tablets).await,
                 (None, Some(txn)) => txn.cancel().await,
                 (None, None) => true,
             };

@@ -77,11 +77,14 @@ impl Service for CalvinService {
     ) -> Result<(), ServiceError> {
         let Some(Ok(wanted)) = incoming.next().await else { return Ok(()) };
         let wanted = decode(&wanted).map_err(ServiceError::new)?;
+        let uncertainty = Arc::clone(&self.calvin()?.uncertainty);
         let copy = self.calvin()?.head_and_rows(wanted).await;
         let copy = copy.or_else(|refused| encode(&Err::<Head, _>(refused)).map(only));
         let copy = copy.map_err(ServiceError::new)?;
         for part in copy {
-            outgoing.send(part.map_err(ServiceError::new)?).await.map_err(ServiceError::new)?;
+            let part = part.map_err(ServiceError::new)?;
+            uncertainty.expect_transfer(part.len());
+            outgoing.send(part).await.map_err(ServiceError::new)?;
         }
         Ok(())
     }
@@ -181,7 +184,7 @@ impl Calvin {
     }
 
     async fn part(&self, rows: &mut Incoming) -> Result<Option<Bytes>, TxnError> {
-        let part = self.env.timeout(PATIENCE, Box::pin(rows.next())).await;
+        let part = self.uncertainty.timeout(PATIENCE, Box::pin(rows.next())).await;
         part.map_err(|_| failed("nothing comes"))?.transpose().map_err(failed)
     }
 

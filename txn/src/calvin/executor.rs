@@ -25,6 +25,9 @@ use super::sequencer::Wish;
 use super::{Change, Input, Task, copy};
 use crate::error::TxnError;
 
+/// The name under which its failure is reported.
+pub(super) const EXECUTOR: &str = "the Calvin executor";
+
 /// What the executor hears of.
 #[derive(Debug)]
 pub(super) enum Event {
@@ -118,7 +121,7 @@ impl Executor {
                 continue;
             }
             if let Err(error) = self.order(&calvin, &mut free) {
-                return tracing::error!(%error, "can't execute any more");
+                return calvin.watchdog.task_failed(EXECUTOR, error);
             }
             // Before anything begins: a procedure looks for tablets in what is visible.
             self.show(&calvin);
@@ -161,11 +164,12 @@ impl Executor {
                 executed = executing.execute(at, turn) => match executed {
                     Ok(()) => Event::Done(at),
                     Err(TxnError::TooOld { .. }) => Event::Lost,
-                    Err(error) => return tracing::error!(%at, %error, "can't execute any more"),
+                    Err(error) => return executing.watchdog.task_failed(EXECUTOR, error),
                 },
             };
             let _ = tell.send(event);
         };
+        let task = calvin.watchdog.vital(EXECUTOR, task);
         if is_large { calvin.env.compute(task) } else { calvin.env.spawn(task) }
     }
 

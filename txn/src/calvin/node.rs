@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use meridian_replication::net::{Registry, Transport};
-use meridian_replication::{Generation, Host, Placement, TabletDescriptor, Uncertainty};
+use meridian_replication::{Generation, Host, Placement, TabletDescriptor, Uncertainty, Watchdog};
 use meridian_storage::{DataSnapshot, DataStore, KeyRange, NodeId, TabletId, WriteBatch};
 use meridian_truetime::{Env, EnvironmentExt, Timestamp, TrueTime};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -13,7 +13,7 @@ use super::book::{Book, DONE, Done, RULES};
 use super::calendar::Calendar;
 use super::copy::{self, CalvinService};
 use super::execute::Executed;
-use super::executor::{Event, Executor};
+use super::executor::{EXECUTOR, Event, Executor};
 use super::partitions::{Maps, Partitions, Tablets};
 use super::repeat::Procedures;
 use super::sequencer::{self, Driver, Log, Sequencer};
@@ -44,6 +44,7 @@ pub(super) type Outcome = Result<Executed, TxnError>;
 pub(crate) struct Calvin {
     pub(super) env: Env,
     pub(super) uncertainty: Arc<Uncertainty>,
+    pub(super) watchdog: Watchdog,
     pub(super) data: DataStore,
     pub(super) transport: Arc<dyn Transport>,
     pub(crate) partitions: Partitions,
@@ -225,6 +226,7 @@ impl Calvin {
         let calvin = Arc::new(Self {
             env: Arc::clone(env),
             uncertainty: Arc::clone(host.uncertainty()),
+            watchdog: host.watchdog().clone(),
             data: data.clone(),
             transport: Arc::clone(transport),
             partitions,
@@ -244,9 +246,9 @@ impl Calvin {
             procedures: watch::Sender::new(None),
         });
         registry.register(copy::SERVICE, Arc::new(CalvinService(Arc::downgrade(&calvin))));
-        env.spawn(Executor::new(&calvin, events).run(occurred));
+        env.spawn(host.watchdog().vital(EXECUTOR, Executor::new(&calvin, events).run(occurred)));
         for (driver, wished) in drivers {
-            env.spawn(driver.run(wished));
+            env.spawn(host.watchdog().vital("a sequencer", driver.run(wished)));
         }
         Ok((calvin, waiting))
     }
@@ -337,6 +339,12 @@ impl Calvin {
     /// A sequencer's group.
     pub(crate) fn descriptor(&self, group: TabletId) -> Option<TabletDescriptor> {
         self.sequencer(group).map(|sequencer| sequencer.descriptor.clone())
+    }
+
+    /// Whether another node could take a copy of its rows from this one now.
+    pub(crate) fn has_rows_of(&self, other: NodeId) -> bool {
+        let is_usable = copy::is_complete(*self.copies.borrow()) && self.check().is_ok();
+        is_usable && self.partitions.equals().any(|equal| equal == other)
     }
 
     /// Refuses to go on if this copy has turned out to be another than the others'.

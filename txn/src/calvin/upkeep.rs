@@ -11,7 +11,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::book::{DONE, Done};
 use super::execute::record;
-use super::executor::Event;
+use super::executor::{EXECUTOR, Event};
 use super::node::Calvin;
 use super::sequencer::Sequencer;
 use super::{Task, gateway, sequencer};
@@ -31,10 +31,10 @@ pub(crate) fn start(
     retention: Duration,
 ) {
     let weak = Arc::downgrade(node);
-    node.env().spawn(gateway::spread(Weak::clone(&weak), epochs));
-    node.env().spawn(gateway::relay(Weak::clone(&weak)));
-    node.env().spawn(run(Weak::clone(&weak), retention));
-    node.env().compute(collect(weak, retention));
+    node.spawn_vital("the epoch announcer", gateway::spread(Weak::clone(&weak), epochs));
+    node.spawn_vital("the epoch relay", gateway::relay(Weak::clone(&weak)));
+    node.spawn_vital("the sequencer upkeep", run(Weak::clone(&weak), retention));
+    node.env().compute(node.watchdog().vital("garbage collection", collect(weak, retention)));
 }
 
 /// Sees to it for as long as the node lives.
@@ -106,6 +106,7 @@ impl Calvin {
         let why = format!("the copy on {here} has diverged from that on {other} as of {through}");
         if 2 * differing.len() > self.partitions.equals().count() {
             tracing::error!("{why}: it executes and serves nothing any more");
+            self.watchdog.task_failed(EXECUTOR, &why);
             let _ = self.diverged.set(why);
         } else {
             tracing::warn!("{why}");

@@ -161,8 +161,10 @@ impl Calvin {
         node: NodeId,
         question: &Question,
     ) -> Result<T, TxnError> {
-        let question = encode(question)?.into();
-        let answer = self.transport.call(node, copy::SERVICE, question, ANSWER).await;
+        let question = encode(question)?;
+        self.uncertainty.expect_transfer(question.len());
+        let deadline = ANSWER + self.uncertainty.transfers();
+        let answer = self.transport.call(node, copy::SERVICE, question.into(), deadline).await;
         let answer = answer.map_err(|error| unavailable(&error.to_string()))?;
         decode::<Result<T, TxnError>>(&answer)?
     }

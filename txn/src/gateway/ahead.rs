@@ -9,6 +9,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use meridian_replication::TabletDescriptor;
 use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::{EnvironmentExt, Timestamp};
+use tokio::sync::Semaphore;
 
 use super::Effect;
 use super::buffer::Changes;
@@ -20,6 +21,10 @@ use crate::locks::Mode;
 
 /// So many pieces are on their way to a tablet at a time.
 const ON_THEIR_WAY: usize = 4;
+
+/// So many bytes of a transaction are on their way at a time, to all tablets together, or one larger
+/// piece. More would only wait on the links, and run into deadlines.
+const WINDOW: u32 = 4 << 20;
 
 /// So long a client that has committed waits until all is written. It is committed anyway; but who reads
 /// it next would have to wait.
@@ -53,17 +58,25 @@ impl Transaction {
         &self,
         parts: BTreeMap<TabletId, Vec<Mutation>>,
     ) -> Result<BTreeMap<TabletId, PartOf>, TxnError> {
+        // What goes with the commit must reach all tablets while the first one's vote still holds.
+        let with_commit = self.node.piece() * ON_THEIR_WAY / parts.len().max(ON_THEIR_WAY);
+        let window = &Semaphore::new(WINDOW as usize);
         let sends = parts.into_iter().map(|(tablet, mutations)| async move {
-            if !is_large(&mutations, self.node.piece()) {
+            if !is_large(&mutations, with_commit) {
                 return Ok::<_, TxnError>((tablet, (mutations, None)));
             }
-            let ahead = self.send_to(tablet, mutations).await?;
+            let ahead = self.send_to(tablet, mutations, window).await?;
             Ok((tablet, (Vec::new(), Some(ahead))))
         });
         Ok(try_join_all(sends).await?.into_iter().collect())
     }
 
-    async fn send_to(&self, tablet: TabletId, mutations: Vec<Mutation>) -> Result<Ahead, TxnError> {
+    async fn send_to(
+        &self,
+        tablet: TabletId,
+        mutations: Vec<Mutation>,
+        window: &Semaphore,
+    ) -> Result<Ahead, TxnError> {
         let keys = || mutations.iter().map(Mutation::key);
         let (Some(first), Some(last)) = (keys().next(), keys().next_back()) else {
             return Err(TxnError::Internal("a large part without changes".to_owned()));
@@ -81,6 +94,9 @@ impl Transaction {
         let txn = self.stamp.id;
         let pieces = stream::iter((0_u64..).zip(cut(mutations, self.node.piece())));
         let sends = pieces.map(|(number, mutations)| async move {
+            let size: usize = mutations.iter().map(Mutation::size).sum();
+            let _room =
+                window.acquire_many(u32::try_from(size).unwrap_or(WINDOW).min(WINDOW)).await;
             let request = Request::Keep(Piece { tablet, txn, held, number, mutations });
             self.ask::<()>(tablet, request, Effect::Repeatable).await
         });

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use meridian_storage::TabletId;
-use meridian_truetime::{EnvironmentExt, Timestamp};
+use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
 
 use super::ahead::PartOf;
 use super::transaction::Transaction;
@@ -321,6 +321,9 @@ impl Transaction {
             match node.outcome_of(self.stamp.id, anchor).await {
                 Ok(Fate::Committed(at)) => {
                     return Ok(Committed::before(at));
+                }
+                Ok(Fate::Aborted) if mutants::is("forgotten-is-aborted") => {
+                    return Err(TxnError::Conflict);
                 }
                 // A coordinator that has forgotten a commit reports an abort.
                 Ok(Fate::Aborted) if !node.clock().before(expires.plus(REMEMBERED)) => break,

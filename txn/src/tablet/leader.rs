@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use meridian_replication::{
     ConfirmError, Generation, ProposeError, Replica, Submitted, TabletDescriptor, Uncertainty,
+    Watchdog,
 };
 use meridian_storage::{DataSnapshot, DataStore, KeyRange, NodeId, TabletId};
 use meridian_truetime::{
@@ -92,6 +93,7 @@ pub(crate) struct TabletParts {
     pub(crate) env: Env,
     pub(crate) clock: Arc<dyn TrueTime>,
     pub(crate) uncertainty: Arc<Uncertainty>,
+    pub(crate) watchdog: Watchdog,
     pub(crate) data: DataStore,
     pub(crate) replica: Replica,
     pub(crate) machine: Arc<TabletMachine>,
@@ -104,6 +106,7 @@ impl Tablet {
     /// Starts watching who leads, and serves whenever it is this replica.
     pub(crate) fn start(parts: TabletParts) -> Self {
         let TabletParts {
+            watchdog,
             env,
             clock,
             uncertainty,
@@ -134,7 +137,8 @@ impl Tablet {
         });
         let tablet = Self { inner };
         let follower = tablet.clone();
-        tablet.inner.env.spawn(async move { follower.follow_leadership().await });
+        let follow = async move { follower.follow_leadership().await };
+        tablet.inner.env.spawn(watchdog.vital("the leadership of a tablet", follow));
         tablet
     }
 

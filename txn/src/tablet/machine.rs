@@ -19,15 +19,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use meridian_replication::{Generation, Members, Position, StateMachine, TabletDescriptor};
-use meridian_storage::{DataSnapshot, KeyRange, TabletId, WriteBatch};
+use meridian_storage::{DataSnapshot, KeyRange, StorageError, TabletId, WriteBatch};
 use meridian_truetime::Timestamp;
 use tokio::sync::mpsc::UnboundedSender;
 
 use self::change::{Change, validate, write};
 use self::shape::{can_absorb, change_plan, freeze, hand_down, split};
-use super::state::{
-    Event, State, bear, is_stored, records, stage_record, stage_records, state_record,
-};
+use super::state::{Event, State, bear, records, stage_record, stage_records, state_record};
 use crate::command::{Command, Outcome, WriteRequest, decode, encode};
 use crate::error::TxnError;
 use crate::holdings::Holdings;
@@ -195,6 +193,73 @@ impl TabletMachine {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Applies a command. After an error the state in memory is undefined, and the store must stop.
+    fn execute(
+        &self,
+        command: Command,
+        view: &DataSnapshot,
+        batch: &mut WriteBatch,
+    ) -> Result<Outcome, StorageError> {
+        let mut versions = self.lock();
+        let States { next, events, .. } = &mut *versions;
+        let state = next.as_mut().expect("a log begins behind its group's birth");
+        let outcome = match command {
+            Command::Write { at, request } => {
+                let WriteRequest { reads, schema, mutations, .. } = request;
+                let change = Change { at, schema: &schema, mutations: &mutations };
+                let outcome = validate(state, &change, &reads, view)?;
+                if outcome.is_ok() {
+                    let foreign = self.holdings.foreign(&state.descriptor);
+                    write(state, at, (schema, mutations), &foreign, batch);
+                }
+                outcome
+            }
+            Command::Split { key, child, sticky } => match split(state, &key, child, sticky) {
+                Ok(new) => {
+                    record_split(self.id, new, (&key, child), view, batch, events)?;
+                    Ok(state.last_write)
+                }
+                Err(refused) => Err(refused),
+            },
+            Command::Place { .. } | Command::Move { .. } | Command::Prefer { .. } => {
+                change_plan(state, command, events)
+            }
+            Command::Freeze { into, unchanged } => freeze(state, into, unchanged, events),
+            Command::Thaw => {
+                state.frozen = None;
+                Ok(state.last_write)
+            }
+            Command::Stage { content, part, versions } => {
+                if part == 0 {
+                    let old = view.records(&stage_records(self.id));
+                    for record in old? {
+                        batch.delete_record(record?.0);
+                    }
+                }
+                let part = stage_record(self.id, content, part);
+                batch.put_record(part, encode(&versions).expect("versions can be encoded"));
+                Ok(state.last_write)
+            }
+            Command::Absorb(absorb) => {
+                let outcome = can_absorb(state, &absorb, view)?;
+                if outcome.is_ok() {
+                    self.absorb(state, absorb, view, batch)?;
+                    events.push(Event::Changed(self.id));
+                }
+                outcome
+            }
+            Command::Retire => {
+                state.retired = true;
+                Ok(state.last_write)
+            }
+            Command::Collect { horizon, range } => self.collect(state, horizon, &range, batch),
+            command => self.apply_to_transactions(state, command, view, batch)?,
+        };
+        let record = encode(state).expect("a state can be encoded");
+        batch.put_record(state_record(self.id), record);
+        Ok(outcome)
+    }
+
     /// Collects old versions.
     fn collect(
         &self,
@@ -215,6 +280,28 @@ impl TabletMachine {
     }
 }
 
+/// Writes the first records of a tablet that was just split off, if there is one.
+fn record_split(
+    parent: TabletId,
+    new: Option<State>,
+    (key, child): (&[u8], TabletId),
+    view: &DataSnapshot,
+    batch: &mut WriteBatch,
+    events: &mut Vec<Event>,
+) -> Result<(), StorageError> {
+    if let Some(new) = new {
+        // If it came here by an image before, it is ahead of its birth.
+        let is_here = view.record(&state_record(child))?.is_some();
+        hand_down(parent, (!is_here).then_some(child), key, view, batch)?;
+        if !is_here {
+            bear(&new, batch).expect("a state can be encoded");
+            events.push(Event::Born { parent, child: Box::new(new.descriptor) });
+        }
+    }
+    events.push(Event::Changed(parent));
+    Ok(())
+}
+
 fn record<T: serde::Serialize>(value: &T) -> Vec<u8> {
     encode(value).expect("a record can be encoded")
 }
@@ -229,75 +316,10 @@ impl StateMachine for TabletMachine {
     ) -> Bytes {
         // A replica that skipped what another applied would diverge: better that it stops.
         let command: Command = decode(command).expect("a replica understands its log");
-        let mut versions = self.lock();
-        let States { next, events, .. } = &mut *versions;
-        let state = next.as_mut().expect("a log begins behind its group's birth");
-        let outcome = match command {
-            Command::Write { at, request } => {
-                let WriteRequest { reads, schema, mutations, .. } = request;
-                let change = Change { at, schema: &schema, mutations: &mutations };
-                let outcome =
-                    validate(state, &change, &reads, view).expect("a replica can read its data");
-                if outcome.is_ok() {
-                    let foreign = self.holdings.foreign(&state.descriptor);
-                    write(state, at, (schema, mutations), &foreign, batch);
-                }
-                outcome
-            }
-            Command::Split { key, child, sticky } => split(state, &key, child, sticky).map(|new| {
-                let parent = state.descriptor.id;
-                // Unless it came here by an image before: then it is ahead of its birth.
-                let here = is_stored(view, child).expect("a replica can read its data");
-                if new.is_some() {
-                    hand_down(parent, (!here).then_some(child), &key, view, batch)
-                        .expect("a replica can read its data");
-                }
-                if let Some(new) = new.filter(|_| !here) {
-                    bear(&new, batch).expect("a state can be encoded");
-                    events.push(Event::Born { parent, child: Box::new(new.descriptor) });
-                }
-                events.push(Event::Changed(parent));
-                state.last_write
-            }),
-            Command::Place { .. } | Command::Move { .. } | Command::Prefer { .. } => {
-                change_plan(state, command, events)
-            }
-            Command::Freeze { into, unchanged } => freeze(state, into, unchanged, events),
-            Command::Thaw => {
-                state.frozen = None;
-                Ok(state.last_write)
-            }
-            Command::Stage { content, part, versions } => {
-                if part == 0 {
-                    let old = view.records(&stage_records(self.id));
-                    for record in old.expect("a replica can read its data") {
-                        batch.delete_record(record.expect("a replica can read its data").0);
-                    }
-                }
-                let part = stage_record(self.id, content, part);
-                batch.put_record(part, encode(&versions).expect("versions can be encoded"));
-                Ok(state.last_write)
-            }
-            Command::Absorb(absorb) => {
-                let outcome =
-                    can_absorb(state, &absorb, view).expect("a replica can read its data");
-                if outcome.is_ok() {
-                    self.absorb(state, absorb, view, batch).expect("a replica can read its data");
-                    events.push(Event::Changed(self.id));
-                }
-                outcome
-            }
-            Command::Retire => {
-                state.retired = true;
-                Ok(state.last_write)
-            }
-            Command::Collect { horizon, range } => self.collect(state, horizon, &range, batch),
-            command => self
-                .apply_to_transactions(state, command, view, batch)
-                .expect("a replica can read its data"),
-        };
-        let record = encode(state).expect("a state can be encoded");
-        batch.put_record(state_record(self.id), record);
+        let outcome = self.execute(command, view, batch).unwrap_or_else(|error| {
+            batch.fail(error.clone());
+            Err(error.into())
+        });
         encode(&outcome).expect("an outcome can be encoded").into()
     }
 

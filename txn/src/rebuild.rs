@@ -1,0 +1,324 @@
+//! Rebuilds a node whose files are damaged, from the copies on other nodes.
+//!
+//! All of a node's replicas share two files, so the whole node is rebuilt:
+//!
+//! 1. A read meets a damaged page and fails. The node keeps serving what it can still read.
+//! 2. It asks the other nodes what they hold. Each first reads all its own data, so that two damaged
+//!    copies never vouch for each other.
+//! 3. Once every replica has an intact copy elsewhere that is at least as recent, the node reports
+//!    a [`Failure`] and is stopped.
+//! 4. Before its next start, [`rebuild`] checks the same again and replaces the files by empty
+//!    ones that keep Raft safe ([`RaftSummary`]). The leaders then refill the replicas.
+//!
+//! # Caveats
+//!
+//! * A node that has the only copy of anything is never rebuilt.
+//! * If the Raft log cannot be read, every other node of the cluster must answer.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::future::join_all;
+use meridian_replication::net::{Service, ServiceError, Transport};
+use meridian_replication::raft::RaftSummary;
+use meridian_replication::{Failure, Position};
+use meridian_storage::{Disk, Health, NodeId, Storage, StorageError, TabletId};
+use meridian_truetime::{Env, EnvironmentExt, Moment};
+use serde::{Deserialize, Serialize};
+
+use crate::command::{decode, encode};
+use crate::error::TxnError;
+use crate::node::Node;
+
+const SERVICE: &str = "rebuild";
+
+/// How long another node may take to answer.
+const ANSWER: Duration = Duration::from_secs(3);
+
+/// Between two surveys of a damaged node.
+const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// For how long a node counts as intact after it has read all its data.
+const VERIFIED: Duration = Duration::from_mins(1);
+
+/// A verification lets other tasks run after so many rows, or bytes of the log.
+const ROWS_AT_ONCE: usize = 1_024;
+const BYTES_AT_ONCE: usize = 1 << 20;
+
+/// Why a node was not rebuilt.
+#[derive(Debug, thiserror::Error)]
+pub enum RebuildError {
+    /// The node's log is lost, so it has to hear from every other node.
+    #[error("its Raft log is lost and node {} does not answer", .0.get())]
+    Unreachable(NodeId),
+    /// Discarding the files could lose data.
+    #[error("no other node has confirmed an intact and current copy of {0}")]
+    NoCopy(String),
+    /// The files cannot be read or replaced.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    /// The new files' contents cannot be encoded.
+    #[error(transparent)]
+    Encoding(#[from] std::io::Error),
+}
+
+/// What a node tells a damaged one.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Report {
+    raft: RaftSummary,
+    /// It has recently read all its data and found no damage.
+    is_intact: bool,
+    /// It can give the asking node its rows. Under Calvin only a node of the same partition can.
+    has_rows: bool,
+    /// The groups of which the asking node should have a replica.
+    assigned: BTreeSet<TabletId>,
+    /// Those of the asking node's groups that were dropped or merged away.
+    gone: BTreeSet<TabletId>,
+}
+
+/// Replaces the files of a stopped node by empty ones, if the `others` can refill them.
+///
+/// # Errors
+/// [`RebuildError`]. The others verify their data when they are first asked, so a later attempt
+/// may succeed.
+pub async fn rebuild(
+    env: &Env,
+    disk: &dyn Disk,
+    transport: &dyn Transport,
+    (node, others): (NodeId, &[NodeId]),
+) -> Result<(), RebuildError> {
+    let own = match Storage::open_logs(env, disk) {
+        Ok(logs) => {
+            let own = RaftSummary::read(&logs, None).ok();
+            logs.release();
+            own
+        }
+        Err(error) if error.is_damage() => None,
+        Err(error) => return Err(error.into()),
+    };
+    let summary = survey(transport, others, own).await?;
+    Ok(Storage::rebuild(disk, summary.initial_contents(node)?)?)
+}
+
+/// Asks the other nodes, and [judges](judge) their reports.
+async fn survey(
+    transport: &dyn Transport,
+    others: &[NodeId],
+    own: Option<RaftSummary>,
+) -> Result<RaftSummary, RebuildError> {
+    let groups: Vec<TabletId> = own.iter().flat_map(|own| own.groups.keys().copied()).collect();
+    let request = Bytes::from(encode(&groups).map_err(std::io::Error::other)?);
+    let answers =
+        others.iter().map(|other| transport.call(*other, SERVICE, request.clone(), ANSWER));
+    let mut reports = Vec::new();
+    for (other, answer) in others.iter().zip(join_all(answers).await) {
+        match answer.ok().and_then(|answer| decode(&answer).ok()) {
+            Some(report) => reports.push(report),
+            None if own.is_none() => return Err(RebuildError::Unreachable(*other)),
+            None => {}
+        }
+    }
+    judge(own, &reports)
+}
+
+/// What the node must remember, if it can discard its files without losing data. `own` is `None`
+/// if its log is lost; then there must be a report from every other node.
+fn judge(own: Option<RaftSummary>, reports: &[Report]) -> Result<RaftSummary, RebuildError> {
+    let mut of_others = RaftSummary::default();
+    reports.iter().for_each(|report| of_others.include(&report.raft));
+    let needed: BTreeMap<TabletId, Option<Position>> = match &own {
+        Some(own) => {
+            let held = own.groups.iter().map(|(group, summary)| (*group, summary.held));
+            held.filter(|(_, held)| held.is_some()).collect()
+        }
+        None => {
+            let last = |group| of_others.groups.get(group).and_then(|it| it.acknowledged);
+            let assigned = reports.iter().flat_map(|report| &report.assigned);
+            assigned.map(|group| (*group, last(group))).collect()
+        }
+    };
+    let intact = || reports.iter().filter(|report| report.is_intact);
+    if !intact().any(|report| report.has_rows) {
+        return Err(RebuildError::NoCopy("its rows".to_owned()));
+    }
+    for (group, last) in needed {
+        let is_gone = reports.iter().any(|report| report.gone.contains(&group));
+        let mut copies = intact().filter_map(|report| report.raft.groups.get(&group)?.held);
+        if !is_gone && !copies.any(|held| Some(held) >= last) {
+            return Err(RebuildError::NoCopy(format!("tablet {}", group.get())));
+        }
+    }
+    Ok(match own {
+        Some(own) => RaftSummary { lease: of_others.lease, ..own },
+        None => of_others,
+    })
+}
+
+/// Starts answering damaged nodes, and watching for damage to this one.
+pub(crate) fn start(node: &Arc<Node>) {
+    let service = RebuildService { node: Arc::downgrade(node), verification: Arc::default() };
+    node.registry().register(SERVICE, Arc::new(service));
+    let watch = stop_when_rebuildable(Arc::downgrade(node), node.storage().health().clone());
+    node.spawn_vital("the damage monitor", watch);
+}
+
+async fn stop_when_rebuildable(node: Weak<Node>, health: Health) {
+    let damage = health.damaged().await;
+    for round in 0_u64.. {
+        let Some(node) = node.upgrade() else { return };
+        if round == 0 {
+            tracing::error!("node {}: {damage}", node.id().get());
+        }
+        let others = node.members().iter().map(|member| member.id);
+        let others: Vec<NodeId> = others.filter(|other| *other != node.id()).collect();
+        let own = RaftSummary::read(&node.storage().logs, None).ok();
+        match survey(&**node.transport(), &others, own).await {
+            Ok(_) => return node.watchdog().report(Failure::Storage(damage)),
+            Err(why) if round % 60 == 10 => {
+                tracing::warn!("node {} is damaged and cannot be rebuilt: {why}", node.id().get());
+            }
+            Err(_) => {}
+        }
+        let pause = node.env().sleep(SURVEY_INTERVAL);
+        drop(node);
+        pause.await;
+    }
+}
+
+impl Node {
+    /// Reads all rows, records and log entries of this node, so that damage to them is found.
+    ///
+    /// # Errors
+    /// The first read that fails.
+    pub async fn verify_storage(&self) -> Result<(), StorageError> {
+        let Storage { logs, .. } = self.storage();
+        for (count, step) in self.storage().verify()?.enumerate() {
+            step?;
+            if count.is_multiple_of(ROWS_AT_ONCE) {
+                tokio::task::yield_now().await;
+            }
+        }
+        for group in logs.groups() {
+            let (mut next, end) = (0, logs.bounds(group).map_or(0, |(_, last)| last + 1));
+            while let Some((last, _)) = logs.some_entries(group, next..end, BYTES_AT_ONCE)?.pop() {
+                next = last + 1;
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+enum Verification {
+    #[default]
+    Due,
+    Running,
+    Passed(Moment),
+}
+
+#[derive(Debug)]
+struct RebuildService {
+    node: Weak<Node>,
+    verification: Arc<Mutex<Verification>>,
+}
+
+fn lock(verification: &Mutex<Verification>) -> MutexGuard<'_, Verification> {
+    verification.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl RebuildService {
+    /// Whether the node was verified recently. If not, starts a verification.
+    fn is_intact(&self, node: &Arc<Node>) -> bool {
+        let mut state = lock(&self.verification);
+        match *state {
+            _ if node.storage().health().damage().is_some() => return false,
+            Verification::Passed(at) if node.env().moment().since(at) < VERIFIED => return true,
+            Verification::Running => return false,
+            Verification::Due | Verification::Passed(_) => *state = Verification::Running,
+        }
+        let (node, verification) = (Arc::clone(node), Arc::clone(&self.verification));
+        Arc::clone(node.env()).compute(async move {
+            // Reports should know the directory, but it may be unavailable without the asking node.
+            let _ = node.env().timeout(ANSWER, Box::pin(node.refresh_directory())).await;
+            let passed = node.verify_storage().await.is_ok();
+            let now = node.env().moment();
+            *lock(&verification) =
+                if passed { Verification::Passed(now) } else { Verification::Due };
+        });
+        false
+    }
+
+    fn report(&self, to: NodeId, groups: Vec<TabletId>) -> Result<Report, TxnError> {
+        let node =
+            self.node.upgrade().ok_or_else(|| TxnError::Internal("it has stopped".into()))?;
+        let (Storage { logs, data }, directory) = (node.storage(), node.directory());
+        let is_intact = self.is_intact(&node);
+        // A damaged node still tells its terms and how far its logs reach.
+        let view = data.snapshot().ok().filter(|_| is_intact);
+        let raft = RaftSummary::read(logs, view.as_ref());
+        let all = node.calvin().map_or_else(|| directory.all().to_vec(), |calvin| calvin.groups());
+        let assigned = all.iter().filter(|group| group.replicas().any(|member| member == to));
+        Ok(Report {
+            raft: raft.map_err(|error| TxnError::Internal(error.to_string()))?,
+            is_intact: view.is_some(),
+            has_rows: node.calvin().is_none_or(|calvin| calvin.has_rows_of(to)),
+            assigned: assigned.map(|group| group.id).collect(),
+            gone: groups.into_iter().filter(|group| directory.is_gone(*group)).collect(),
+        })
+    }
+}
+
+#[async_trait]
+impl Service for RebuildService {
+    async fn call(&self, from: NodeId, request: Bytes) -> Result<Bytes, ServiceError> {
+        let report = decode(&request).and_then(|groups| self.report(from, groups));
+        report.and_then(|report| encode(&report)).map(Bytes::from).map_err(ServiceError::new)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_replication::raft::GroupSummary;
+
+    use super::*;
+
+    const GROUP: TabletId = TabletId::new(5);
+
+    fn holding(term: u64, index: u64) -> RaftSummary {
+        let last = Some(Position { term, index });
+        let group = GroupSummary { term, acknowledged: last, held: last };
+        RaftSummary { groups: BTreeMap::from([(GROUP, group)]), ..RaftSummary::default() }
+    }
+
+    fn report(raft: RaftSummary, is_intact: bool) -> Report {
+        let assigned = BTreeSet::from([GROUP]);
+        Report { raft, is_intact, has_rows: true, assigned, ..Report::default() }
+    }
+
+    #[test]
+    fn files_are_discarded_only_if_an_intact_copy_is_as_recent() {
+        let allows = |reports: &[Report]| judge(Some(holding(2, 10)), reports).is_ok();
+        assert!(allows(&[report(holding(2, 10), true)]));
+        assert!(allows(&[report(holding(3, 8), true)]));
+        assert!(!allows(&[]));
+        assert!(!allows(&[report(holding(2, 9), true), report(holding(2, 10), false)]));
+        assert!(!allows(&[report(RaftSummary::default(), true)]), "the only replica");
+        assert!(!allows(&[Report { has_rows: false, ..report(holding(2, 10), true) }]));
+        let gone = BTreeSet::from([GROUP]);
+        assert!(allows(&[Report { gone, ..report(RaftSummary::default(), true) }]));
+    }
+
+    #[test]
+    fn without_its_log_a_node_assumes_the_most_that_any_other_knows() {
+        let mut candidate = holding(2, 7);
+        candidate.groups.entry(GROUP).and_modify(|group| group.term = 4);
+        let reports = [report(holding(2, 10), true), report(candidate, false)];
+        let group = judge(None, &reports).expect("there is a copy").groups[&GROUP];
+        assert_eq!((group.term, group.acknowledged), (4, Some(Position { term: 2, index: 10 })));
+        assert!(judge(None, &[report(RaftSummary::default(), true)]).is_err(), "the only replica");
+    }
+}
