@@ -11,8 +11,8 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use meridian_replication::Timing;
-use meridian_replication::net::{Registry, SimulatedNetwork, Topology, TopologyError};
+use meridian_replication::net::{Registry, SimulatedNetwork, Topology, TopologyError, Transport};
+use meridian_replication::{Failure, Timing};
 use meridian_sql::{Engine, SqlError};
 use meridian_storage::{
     Disk, FolderDisk, NodeId, SimulatedDisk, Storage, StorageError, StorageOptions,
@@ -27,7 +27,9 @@ use meridian_txn::{
 };
 
 use crate::config::{DataPlace, NodeConfig};
+use crate::recovery::{self, Recovery};
 
+mod supervision;
 pub(crate) mod view;
 
 /// What a cluster is made of.
@@ -132,6 +134,7 @@ pub enum ClusterError {
 struct Running {
     env: Arc<NodeEnvironment>,
     node: Arc<Node>,
+    storage: Storage,
     /// An [`Engine`]. With its type erased, the compiler need not inspect all of DataFusion's types
     /// for every future that holds the cluster (see `docs/development.md`).
     engine: Arc<dyn Any + Send + Sync>,
@@ -150,6 +153,8 @@ struct Slot {
     /// How often the node was started.
     incarnation: u64,
     running: Option<Running>,
+    recovery: Recovery,
+    failures: Vec<Failure>,
 }
 
 /// A cluster in one process.
@@ -195,7 +200,9 @@ impl Cluster {
                 DataPlace::Folder(_) => None,
             };
             let memory = memory.map(Arc::new);
-            slots.insert(number, Slot { place, clock, memory, incarnation: 0, running: None });
+            let (running, recovery, failures) = Default::default();
+            let slot = Slot { place, clock, memory, incarnation: 0, running, recovery, failures };
+            slots.insert(number, slot);
         }
         let env: Env = world.node(LABEL);
         let cluster = Arc::new_cyclic(|itself| Self {
@@ -207,16 +214,27 @@ impl Cluster {
             changing: tokio::sync::Mutex::new(()),
             itself: std::sync::Weak::clone(itself),
         });
+        let mut damage = None;
         for number in cluster.numbers() {
-            cluster.start_one(number).await?;
+            match cluster.start_one(number).await {
+                // It is rebuilt once the others run.
+                Err(ClusterError::Storage(error)) if error.is_damage() => damage = Some(error),
+                started => started?,
+            }
         }
         for number in cluster.numbers() {
-            cluster.claim(number).await?;
+            cluster.claim(number).await;
         }
-        if let Some((number, node)) = cluster.running().into_iter().next() {
-            node.ready().await.map_err(|error| ClusterError::Start { node: number, error })?;
+        let mut failure = None;
+        for (number, node) in cluster.running() {
+            let Err(error) = node.ready().await else { return Ok(cluster) };
+            failure = Some(ClusterError::Start { node: number, error });
+            // Another node can answer only if this one's own storage is the cause.
+            if cluster.failures(number).is_empty() && cluster.trouble(number).is_none() {
+                break;
+            }
         }
-        Ok(cluster)
+        damage.map(ClusterError::Storage).or(failure).map_or(Ok(cluster), Err)
     }
 
     /// The nodes' numbers.
@@ -294,12 +312,13 @@ impl Cluster {
     pub async fn crash_node(&self, number: u64, seed: u64) -> Result<(), ClusterError> {
         let _one_at_a_time = self.changing.lock().await;
         let memory = self.lock().get(&number).and_then(|slot| slot.memory.clone());
-        let Some(running) = self.take(number)? else { return Ok(()) };
+        let (has_failed, running) = (self.trouble(number).is_some(), self.take(number)?);
         self.network.stop_node(NodeId::new(number));
-        if let Some(disk) = &memory {
+        if let Some(disk) = memory.filter(|_| has_failed || running.is_some()) {
             // What was open is dead from here on.
             disk.crash(seed);
         }
+        let Some(running) = running else { return Ok(()) };
         running.env.halt();
         running.node.shutdown().await;
         Ok(())
@@ -315,7 +334,7 @@ impl Cluster {
             return Ok(false);
         }
         self.start_one(number).await?;
-        self.claim(number).await?;
+        self.claim(number).await;
         Ok(true)
     }
 
@@ -398,8 +417,12 @@ impl Cluster {
         running.collect()
     }
 
+    /// Takes a node out of service. One that has failed is not restarted any more.
     fn take(&self, number: u64) -> Result<Option<Running>, ClusterError> {
-        Ok(Self::find(&mut self.lock(), number)?.running.take())
+        let mut slots = self.lock();
+        let slot = Self::find(&mut slots, number)?;
+        slot.recovery = Recovery::default();
+        Ok(slot.running.take())
     }
 
     fn find(slots: &mut BTreeMap<u64, Slot>, number: u64) -> Result<&mut Slot, ClusterError> {
@@ -407,54 +430,64 @@ impl Cluster {
         slots.get_mut(&number).ok_or(ClusterError::NoSuchNode { node: number, nodes })
     }
 
-    async fn claim(&self, number: u64) -> Result<(), ClusterError> {
-        let Some(node) = self.node(number) else { return Ok(()) };
-        node.claim_leadership().await;
-        Ok(())
+    async fn claim(&self, number: u64) {
+        if let Some(node) = self.node(number) {
+            node.claim_leadership().await;
+        }
     }
 
     async fn start_one(&self, number: u64) -> Result<(), ClusterError> {
-        let (place, clock, memory, incarnation) = {
+        let (place, clock, incarnation, mut recovery) = {
             let mut slots = self.lock();
             let slot = Self::find(&mut slots, number)?;
             slot.incarnation += 1;
-            (slot.place.clone(), Arc::clone(&slot.clock), slot.memory.clone(), slot.incarnation)
+            (slot.place.clone(), Arc::clone(&slot.clock), slot.incarnation, slot.recovery.clone())
         };
         let env = self.world.node(number | (incarnation << 32));
-        let id = NodeId::new(number);
-        let opened = self.open_node(&env, id, &place, clock, memory).await;
-        let (node, engine) = opened.inspect_err(|_| {
-            // What has begun must not keep the disk.
-            self.network.stop_node(id);
-            env.halt();
-        })?;
-        if let Some(slot) = self.lock().get_mut(&number) {
-            let started = self.world.true_time();
-            slot.running = Some(Running { env, node, engine, started, pauses: 0 });
+        let as_env = Arc::clone(&env) as Env;
+        let opened = self.open_node(&as_env, &place, clock, &mut recovery).await;
+        if opened.is_ok() {
+            recovery.started(number);
         }
+        Self::find(&mut self.lock(), number)?.recovery = recovery;
+        let (node, storage, engine) = opened.inspect_err(|error| {
+            self.network.stop_node(NodeId::new(number));
+            env.halt();
+            match error {
+                ClusterError::Storage(error) if incarnation > 1 || error.is_damage() => {
+                    self.note_failure(number, Failure::Storage(error.clone()));
+                }
+                error if incarnation > 1 => {
+                    let (task, reason) = ("the start".to_owned(), error.to_string());
+                    self.note_failure(number, Failure::Task { task, reason });
+                }
+                _ => {}
+            }
+        })?;
+        let (watchdog, started) = (node.watchdog().clone(), self.world.true_time());
+        let running = Running { env, node, storage, engine, started, pauses: 0 };
+        Self::find(&mut self.lock(), number)?.running = Some(running);
+        self.supervise(&as_env, (number, incarnation), watchdog);
         Ok(())
     }
 
     async fn open_node(
         &self,
-        env: &Arc<NodeEnvironment>,
-        id: NodeId,
+        env: &Env,
         place: &NodeConfig,
         clock: Arc<SimulatedClock>,
-        memory: Option<Arc<SimulatedDisk>>,
-    ) -> Result<(Arc<Node>, Arc<Engine>), ClusterError> {
-        let number = id.get();
-        let as_env: Env = Arc::clone(env) as Env;
-        let storage = self.open_storage(&as_env, number, memory).await?;
-        let registry = Registry::new();
+        recovery: &mut Recovery,
+    ) -> Result<(Arc<Node>, Storage, Arc<Engine>), ClusterError> {
+        let (number, id, registry) = (place.number, NodeId::new(place.number), Registry::new());
         let region = self.region_of(place);
-        let transport = self.network.add_node(id, region, Arc::clone(&as_env), registry.clone())?;
+        let transport = self.network.add_node(id, region, Arc::clone(env), registry.clone())?;
+        let storage = self.open_storage(env, id, &*transport, recovery).await?;
         let options = NodeOptions {
             id,
             members: self.members(place),
-            env: Arc::clone(&as_env),
+            env: Arc::clone(env),
             clock: clock as Arc<dyn TrueTime>,
-            storage,
+            storage: storage.clone(),
             transport,
             registry,
             timing: self.timing(),
@@ -468,41 +501,53 @@ impl Cluster {
                 partitions: self.options.partitions,
             }),
         };
-        let started = Node::start(options).await;
-        let node = started.map_err(|error| ClusterError::Start { node: number, error })?;
+        let node = Node::start(options).await.map_err(|error| {
+            let cause = recovery::trouble(storage.health());
+            // What has begun must not keep the disk.
+            storage.release();
+            cause.map_or(ClusterError::Start { node: number, error }, ClusterError::Storage)
+        })?;
         let view = Arc::new(view::View::new(std::sync::Weak::clone(&self.itself)));
         let engine = Engine::new(Arc::clone(&node), view, self.options.protocol)
             .map_err(|error| ClusterError::Engine { node: number, error })?;
-        Ok((node, engine))
+        Ok((node, storage, engine))
     }
 
     async fn open_storage(
         &self,
         env: &Env,
-        number: u64,
-        memory: Option<Arc<SimulatedDisk>>,
-    ) -> Result<Storage, ClusterError> {
-        let give_up = env.moment().plus(RELEASE);
+        id: NodeId,
+        transport: &dyn Transport,
+        recovery: &mut Recovery,
+    ) -> Result<Storage, StorageError> {
+        let (number, give_up) = (id.get(), env.moment().plus(RELEASE));
+        let others = self.numbers().into_iter().filter(|other| *other != number);
+        let others: Vec<NodeId> = others.map(NodeId::new).collect();
         loop {
-            let disk: Result<Arc<dyn Disk>, StorageError> = match (&self.options.data, &memory) {
-                (DataPlace::Folder(folder), None) => {
-                    let disk = FolderDisk::open(folder.join(format!("node{number}")));
-                    disk.map(|disk| Arc::new(disk) as Arc<dyn Disk>)
-                }
-                (_, Some(disk)) => Ok(Arc::clone(disk) as Arc<dyn Disk>),
-                (_, None) => Ok(Arc::new(SimulatedDisk::new())),
+            let opened = async {
+                let disk = self.open_disk(number)?;
+                recovery.prepare(env, &*disk, transport, (id, &others)).await?;
+                recovery::migrate(&*disk)?;
+                Storage::open(Arc::clone(env), disk, StorageOptions::default())
             };
-            let options = StorageOptions::default();
-            let opened = disk.and_then(|disk| Storage::open(Arc::clone(env), disk, options));
-            match opened {
+            match opened.await {
                 Err(StorageError::InUse { .. })
                     if env.moment() < give_up && self.was_started_before(number) =>
                 {
                     env.sleep(Duration::from_millis(20)).await;
                 }
-                opened => return Ok(opened?),
+                opened => return opened,
             }
         }
+    }
+
+    fn open_disk(&self, number: u64) -> Result<Arc<dyn Disk>, StorageError> {
+        Ok(match (&self.options.data, self.disk(number)) {
+            (DataPlace::Folder(folder), None) => {
+                Arc::new(FolderDisk::open(folder.join(format!("node{number}")))?)
+            }
+            (_, disk) => disk.unwrap_or_default(),
+        })
     }
 
     /// Raft's timeouts, which follow from the topology that the cluster began with.

@@ -12,6 +12,7 @@ pub mod memory;
 pub mod node;
 pub mod pg;
 pub mod placement;
+mod recovery;
 pub mod sim;
 pub mod splits;
 pub mod status;

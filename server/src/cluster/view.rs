@@ -37,11 +37,9 @@ impl View {
 
     fn statuses(&self) -> Result<BTreeMap<TabletId, Vec<TabletStatus>>, SqlError> {
         let mut found: BTreeMap<TabletId, Vec<TabletStatus>> = BTreeMap::new();
-        for (number, node) in self.cluster()?.running() {
-            let statuses = node.replicas().map_err(|error| {
-                SqlError::internal(format!("node {number} can't say how it stands: {error}"))
-            })?;
-            for status in statuses {
+        for (_, node) in self.cluster()?.running() {
+            // `meridian.nodes` shows why a node cannot read its data.
+            for status in node.replicas().unwrap_or_default() {
                 found.entry(status.descriptor.id).or_default().push(status);
             }
         }
@@ -157,12 +155,12 @@ impl ClusterView for View {
             node: NodeId::new(*number),
             region: cluster.region_of(&slot.place).to_owned(),
             sql_address: Some(format!("127.0.0.1:{}", slot.place.port)),
-            state: match &slot.running {
-                None => "stopped",
-                Some(running) if running.env.is_paused() => "paused",
-                Some(_) => "running",
-            }
-            .into(),
+            state: match (&slot.running, slot.trouble()) {
+                (Some(running), _) if running.env.is_paused() => "paused".to_owned(),
+                (_, Some(trouble)) => trouble,
+                (Some(_), None) => "running".to_owned(),
+                (None, None) => "stopped".to_owned(),
+            },
             started: slot.running.as_ref().map(|running| running.started),
         });
         Ok(rows.collect())

@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::config::StartConfig;
+use super::run::Condition;
 
 /// The name of the service.
 pub(super) const SERVICE: ServiceName = "node";
@@ -33,6 +34,8 @@ pub(super) enum Question {
 pub(super) struct About {
     /// Where it serves clients.
     pub sql: String,
+    /// Whether it runs, or why not.
+    pub state: String,
     /// When its process started.
     pub started: Timestamp,
     /// `TT.now()`.
@@ -69,27 +72,20 @@ pub(super) async fn ask<T: DeserializeOwned>(
 
 /// Answers questions about a node.
 pub(super) struct NodeService {
-    config: Arc<StartConfig>,
-    clock: Arc<dyn TrueTime>,
-    started: Timestamp,
-    transport: GrpcTransport,
+    pub config: Arc<StartConfig>,
+    pub clock: Arc<dyn TrueTime>,
+    pub started: Timestamp,
+    pub transport: GrpcTransport,
+    pub condition: Arc<Condition>,
 }
 
 impl NodeService {
-    pub fn new(
-        config: Arc<StartConfig>,
-        clock: Arc<dyn TrueTime>,
-        started: Timestamp,
-        transport: GrpcTransport,
-    ) -> Self {
-        Self { config, clock, started, transport }
-    }
-
     fn about(&self) -> About {
         let now = self.clock.now();
         let sql = self.config.own().and_then(|own| own.sql.clone());
         About {
             sql: sql.unwrap_or_else(|| self.config.sql.clone()),
+            state: self.condition.state(),
             started: self.started,
             earliest: now.earliest,
             latest: now.latest,

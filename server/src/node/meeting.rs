@@ -154,6 +154,8 @@ async fn introduce(
             }
             // That one is not who it should be; it is told, too, and it is logged.
             Err(MeetError::Refused(Refusal { verdict: Verdict::Changed, .. })) => {}
+            // It is logged. During an upgrade the other node's turn may be next.
+            Err(MeetError::Refused(Refusal { verdict: Verdict::Version, .. })) => {}
             Err(MeetError::Refused(Refusal { verdict, reason })) => {
                 let cluster = config.cluster.clone();
                 return Err(Refused::Verdict { node: config.id, cluster, verdict, reason });

@@ -9,6 +9,8 @@
 //! ([`grpc::Passport`](meridian_replication::net::grpc::Passport)), and ends if one of them says
 //! that it is not who it claims to be, or later when one finds out.
 //!
+//! When its storage fails, the node restarts inside the process. Any other failure ends the process.
+//!
 //! **How a cluster begins.** The replicas of the system tablet must be the same on every node, and
 //! stay the same when the list of nodes grows. So a new node asks the others how the cluster began.
 //! If nobody knows, it waits until it has met all that would be the first voters, and then it has
@@ -18,31 +20,32 @@
 pub mod config;
 mod info;
 mod meeting;
+mod run;
 mod view;
 
+use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_replication::Timing;
+use meridian_replication::Failure;
 use meridian_replication::net::grpc::Passport;
-use meridian_replication::net::{GrpcTransport, Registry};
-use meridian_sql::{Engine, SqlError};
-use meridian_storage::{FolderDisk, Identity, NodeId, Storage, StorageError, StorageOptions};
+use meridian_sql::SqlError;
+use meridian_storage::{FolderDisk, Identity, NodeId, StorageError};
 use meridian_truetime::{Env, EnvironmentExt, SystemClock, TrueTime, World};
-use meridian_txn::{CalvinOptions, Node, NodeOptions, TxnError};
+use meridian_txn::{Node, TxnError};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use crate::config::fresh_seed;
 use crate::console::{StopSignals, say};
 use crate::pg::{FrontEnd, Limits, NodeSource};
+use crate::recovery::Recovery;
 
 use config::{ConfigError, StartConfig};
-use info::NodeService;
 use meeting::Refused;
-use view::View;
+use run::{Process, Run};
 
 /// How long sessions may take to end when the node stops.
 const DRAIN: Duration = Duration::from_secs(2);
@@ -91,6 +94,9 @@ pub enum StartError {
     /// Signals or the terminal don't work.
     #[error("{0}")]
     Io(#[from] io::Error),
+    /// A task without which the node cannot work has ended.
+    #[error("the node has stopped: {0}")]
+    Failed(Failure),
 }
 
 impl StartError {
@@ -105,6 +111,7 @@ impl StartError {
                 Some("It must be an address of this machine, or 0.0.0.0 with the port.".into())
             }
             Self::Storage(error) => error.hint().map(str::to_owned),
+            Self::Failed(_) => Some("Start the node again, and report this as a defect.".into()),
             Self::Refused(refused) => Some(refused.hint()),
             Self::Config(_) | Self::Start { .. } | Self::Engine { .. } | Self::Io(_) => None,
         }
@@ -120,132 +127,106 @@ pub async fn run(config: StartConfig, computing: Handle) -> Result<(), StartErro
     let mut stop = StopSignals::new()?;
     let peers = listen(&config.listen, "the other nodes").await?;
     let clients = listen(&config.sql, "clients").await?;
-    let world = World::real_with_computing(fresh_seed(), computing);
-    // The node's environment ends with the node, the process's with the process.
-    let (process, env): (Env, _) = (world.node(0), world.node(config.id.get()));
-    let as_env: Env = Arc::clone(&env) as Env;
-    let disk = Arc::new(FolderDisk::open(&config.data_dir)?);
-    let identity = Arc::new(Identity::open(&as_env, &*disk, &config.cluster, config.id)?);
-    let storage = Storage::open(Arc::clone(&as_env), disk, StorageOptions::default())?;
-    let registry = Registry::new();
-    let passport = Arc::new(Passport::new(identity, config.first_voters()));
-    let transport = GrpcTransport::with_passport(
-        Arc::clone(&passport),
-        config.peers(),
-        meeting::latencies(&config),
-        Arc::clone(&as_env),
-        registry.clone(),
-    );
+    let process = open(config, peers, computing)?;
     let (shutdown, stopping) = watch::channel(false);
-    let served = serve_peers(&transport, peers, &process, stopping.clone());
-    let config = Arc::new(config);
-    let running = async {
-        let voters = meeting::gather(&config, &passport, &transport, &as_env).await?;
-        start(&config, &voters, &as_env, storage, &transport, registry).await
+    let condition = Arc::clone(&process.condition);
+    let source: NodeSource = Arc::new(move || condition.engine());
+    let front_end = FrontEnd::new(Arc::clone(&process.env), source, Limits::default(), stopping);
+    let (accepting, accepting_ended) = oneshot::channel::<()>();
+    let accept = front_end.clone().serve(clients);
+    let accept = async move {
+        accept.await;
+        drop(accepting);
     };
-    let (node, engine) = tokio::select! {
-        running = running => running?,
-        refused = meeting::exposed(&passport) => return Err(refused.into()),
-        () = stop.next() => return Ok(()),
-    };
-    let source: NodeSource = {
-        let env = Arc::clone(&as_env);
-        Arc::new(move || Some((Arc::clone(&engine), Arc::clone(&env))))
-    };
-    let front_end = FrontEnd::new(Arc::clone(&process), source, Limits::default(), stopping);
-    process.spawn(front_end.clone().serve(clients));
-    say(&banner(&config))?;
-    process.spawn(announce(Arc::clone(&node), Arc::clone(&process)));
-    let refused = tokio::select! {
-        refused = meeting::exposed(&passport) => Some(refused),
+    let mut run = Run::new(&process, 0)?;
+    let failure = tokio::select! {
+        Err(error) = supervise(&process, &mut run, accept) => Some(error),
+        refused = meeting::exposed(&process.passport) => Some(refused.into()),
+        _ = accepting_ended => {
+            let (task, reason) = ("the listener for clients".into(), "it has ended".into());
+            Some(StartError::Failed(Failure::Task { task, reason }))
+        }
         () = stop.next() => None,
     };
-    if let Some(refused) = refused {
-        // It must not vote any more: no farewell.
-        env.halt();
-        return Err(refused.into());
+    if let Some(failure) = failure {
+        let _ = process.env.timeout(DRAIN, run.abort()).await;
+        return Err(failure);
     }
-    // Whoever asks twice isn't kept waiting.
-    process.spawn(async move {
+    // A second signal ends the process at once.
+    process.env.spawn(async move {
         stop.next().await;
         std::process::exit(130);
     });
     say("\nStopping.")?;
     shutdown.send_replace(true);
-    if process.timeout(DRAIN, front_end.drained()).await.is_err() {
+    if process.env.timeout(DRAIN, front_end.drained()).await.is_err() {
         tracing::warn!("some sessions didn't end in time");
     }
-    node.shutdown().await;
-    let _ = process.timeout(DRAIN, served).await;
-    env.halt();
+    run.stop(&process.env).await;
     Ok(())
+}
+
+/// Takes the data folder, and checks that it is this node's.
+fn open(config: StartConfig, peers: TcpListener, computing: Handle) -> Result<Process, StartError> {
+    let world = World::real_with_computing(fresh_seed(), computing);
+    let env: Env = world.node(0);
+    let disk = Arc::new(FolderDisk::open(&config.data_dir)?);
+    let identity = Arc::new(Identity::open(&env, &*disk, &config.cluster, config.id)?);
+    let clock: Arc<dyn TrueTime> = Arc::new(SystemClock::new(config.epsilon));
+    Ok(Process {
+        passport: Arc::new(Passport::new(identity, config.first_voters())),
+        config: Arc::new(config),
+        started: clock.now().earliest,
+        peers: peers.into_std()?,
+        condition: Arc::default(),
+        world,
+        env,
+        clock,
+        disk,
+    })
+}
+
+/// Starts the node, and starts it again whenever its storage fails. `accept` serves clients from
+/// the end of the first attempt on.
+async fn supervise(
+    process: &Process,
+    run: &mut Run,
+    accept: impl Future<Output = ()> + Send + 'static,
+) -> Result<Infallible, StartError> {
+    let (id, is_alone) = (process.config.id.get(), process.config.peers().is_empty());
+    let (mut recovery, mut accept) = (Recovery::default(), Some(accept));
+    let (mut has_served, mut runs) = (false, 0);
+    loop {
+        let started = match run.start(process, &mut recovery).await {
+            Ok(node) => Ok(node),
+            Err(StartError::Storage(error)) if error.is_damage() && !is_alone => Err(error),
+            Err(StartError::Storage(error)) if !error.is_damage() && runs > 0 => Err(error),
+            Err(error) => return Err(error),
+        };
+        accept.take().into_iter().for_each(|accept| process.env.spawn(accept));
+        let failure = match started {
+            Ok(node) => {
+                if !std::mem::replace(&mut has_served, true) {
+                    say(&banner(&process.config))?;
+                    node.env().spawn(announce(Arc::clone(&node), Arc::clone(&process.env)));
+                }
+                run.failed(&node).await
+            }
+            Err(error) => Failure::Storage(error),
+        };
+        process.condition.set_failed(failure.clone());
+        let Some(pause) = recovery.failed(id, failure.clone(), process.env.moment()) else {
+            return Err(StartError::Failed(failure));
+        };
+        runs += 1;
+        std::mem::replace(run, Run::new(process, runs)?).abort().await;
+        process.env.sleep(pause).await;
+    }
 }
 
 async fn listen(address: &str, whom: &'static str) -> Result<TcpListener, StartError> {
     let listener = TcpListener::bind(address).await;
     listener.map_err(|error| StartError::Listen { address: address.to_owned(), whom, error })
-}
-
-/// Serves the other nodes until the node stops; completes when it does no more.
-fn serve_peers(
-    transport: &GrpcTransport,
-    listener: TcpListener,
-    process: &Env,
-    mut stopping: watch::Receiver<bool>,
-) -> impl Future<Output = ()> + use<> {
-    let transport = transport.clone();
-    let (done, served) = tokio::sync::oneshot::channel::<()>();
-    process.spawn(async move {
-        let stop = async move {
-            let _ = stopping.wait_for(|stopping| *stopping).await;
-        };
-        if let Err(error) = transport.serve(listener, stop).await {
-            tracing::error!(%error, "the other nodes can't be served any more");
-        }
-        drop(done);
-    });
-    async move {
-        let _ = served.await;
-    }
-}
-
-async fn start(
-    config: &Arc<StartConfig>,
-    voters: &[NodeId],
-    env: &Env,
-    storage: Storage,
-    transport: &GrpcTransport,
-    registry: Registry,
-) -> Result<(Arc<Node>, Arc<Engine>), StartError> {
-    let id = config.id;
-    let failed = |error| StartError::Start { node: id, error };
-    let clock: Arc<dyn TrueTime> = Arc::new(SystemClock::new(config.epsilon));
-    let started = clock.now().earliest;
-    let options = NodeOptions {
-        id,
-        members: config.members(voters),
-        env: Arc::clone(env),
-        clock: Arc::clone(&clock),
-        storage,
-        transport: Arc::new(transport.clone()),
-        registry: registry.clone(),
-        timing: Timing::for_round_trip(config.max_round_trip),
-        voters: voters.len(),
-        placement: config.placement.clone(),
-        splits: config.splits,
-        retention: config.retention,
-        piece: meridian_txn::PIECE,
-        calvin: (!config.protocol.has_leaders())
-            .then_some(CalvinOptions { epoch: config.epoch, partitions: config.partitions }),
-    };
-    let node = Node::start(options).await.map_err(failed)?;
-    let view = View::new(Arc::clone(config), &node, transport.clone());
-    let service = NodeService::new(Arc::clone(config), clock, started, transport.clone());
-    registry.register(info::SERVICE, Arc::new(service));
-    let engine = Engine::new(Arc::clone(&node), Arc::new(view), config.protocol)
-        .map_err(|error| StartError::Engine { node: id, error })?;
-    node.claim_leadership().await;
-    Ok((node, engine))
 }
 
 /// Says when the cluster serves, and that it doesn't if that takes long.

@@ -83,12 +83,12 @@ impl ClusterView for View {
         let answers = self.about().await;
         let rows = answers.into_iter().zip(&self.config.nodes).map(|((node, about), entry)| {
             let started = about.as_ref().map(|about| about.started);
-            let state = if about.is_some() { "running" } else { "unreachable" };
+            let state = about.as_ref().map_or("unreachable", |about| &about.state).to_owned();
             NodeRow {
                 node,
                 region: entry.region.clone(),
                 sql_address: about.map(|about| about.sql).or_else(|| entry.sql.clone()),
-                state: state.into(),
+                state,
                 started,
             }
         });
