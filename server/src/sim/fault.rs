@@ -11,6 +11,7 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::plan::{Clocks, clock, one_of, up_to};
+use super::severe::Severe;
 use super::stage::Stage;
 
 /// Something that happens. What has a length ends after it, or with the simulation's first phase.
@@ -25,8 +26,7 @@ pub(super) enum Fault {
     Stop { node: u64, lasts: Duration },
     /// A node stands still.
     Pause { node: u64, lasts: Duration },
-    /// A disk fails, and its node goes on as well as it can; then somebody mends the one and starts the
-    /// other again.
+    /// A disk fails for a while. Its node must recover by itself.
     Disk { node: u64, failure: Failure, lasts: Duration },
     /// Nothing arrives from the first to the second.
     Partition { cut: Cut, lasts: Duration },
@@ -40,10 +40,11 @@ pub(super) enum Fault {
     Strobe { node: u64, settings: [ClockSettings; 2], every: Duration, times: usize },
     /// Somebody changes a tablet.
     Tablet { pick: u64, change: Change },
+    /// One of the rare kinds.
+    Severe(Severe),
 }
 
-/// What a disk does no longer. One that can't be read is no part of this: a replica that can't read
-/// what an entry applies to stops by a panic.
+/// How a disk fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Failure {
     /// It takes no writes.
@@ -52,6 +53,20 @@ pub(super) enum Failure {
     Syncs,
     /// It has so many bytes left.
     Full(u64),
+    /// It has no space even to overwrite.
+    Exhausted,
+    /// It cannot be read.
+    Reads,
+}
+
+impl Failure {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Writes | Self::Syncs => "a disk fails",
+            Self::Full(_) | Self::Exhausted => "a disk is full",
+            Self::Reads => "a disk cannot be read",
+        }
+    }
 }
 
 /// Who doesn't hear whom.
@@ -130,6 +145,12 @@ pub enum Kind {
     Clocks,
     /// Operators split, merge and move tablets.
     Tablets,
+    /// Pauses and partitions last up to four minutes.
+    Outages,
+    /// Bits are flipped, reads fail, disks are full, power is lost during catch-up.
+    Disks,
+    /// Large rows are written over links with a bandwidth.
+    Bulk,
 }
 
 /// Any of these is a fault.
@@ -146,6 +167,11 @@ impl Kind {
             58..63 | 103..105 => Self::Clocks,
             _ => Self::Tablets,
         }
+    }
+
+    /// Whether its faults are drawn apart from the others ([`severe`](super::severe)).
+    pub(super) fn is_severe(self) -> bool {
+        matches!(self, Self::Outages | Self::Disks | Self::Bulk)
     }
 
     /// Those of a run: what comes up first.
@@ -246,8 +272,8 @@ impl Fault {
             },
             Self::Stop { .. } => "a node is stopped",
             Self::Pause { .. } => "a node is paused",
-            Self::Disk { failure: Failure::Full(_), .. } => "a disk is full",
-            Self::Disk { .. } => "a disk fails",
+            Self::Disk { failure, .. } => failure.name(),
+            Self::Severe(severe) => severe.name(),
             Self::Partition { cut, .. } => match cut {
                 Cut::OneWay(..) => "a link is cut one way",
                 Cut::Two(..) => "a link is cut",
@@ -282,10 +308,10 @@ impl Fault {
         match self {
             Self::Crash { nodes, writes, lasts } => crash(stage, nodes, *writes, *lasts).await,
             Self::Stop { node, lasts } => {
-                let stopped = stage.expect("a node stops", stage.cluster.stop_node(*node).await);
+                let stopped = stage.stop(*node).await;
                 stage.pause(*lasts).await;
                 stage.start(*node).await;
-                stopped == Some(true)
+                stopped
             }
             Self::Pause { node, lasts } => {
                 let paused = stage.cluster.pause_node(*node, Some(*lasts));
@@ -321,6 +347,7 @@ impl Fault {
                 jumped
             }
             Self::Tablet { pick, change } => stage.change(*pick, *change).await,
+            Self::Severe(severe) => severe.happen(stage).await,
         }
     }
 }
@@ -355,24 +382,21 @@ async fn crash(stage: &Stage, nodes: &[u64], writes: Option<u64>, lasts: Duratio
     effective
 }
 
-async fn fail(stage: &Stage, node: u64, failure: Failure, lasts: Duration) -> bool {
+pub(super) async fn fail(stage: &Stage, node: u64, failure: Failure, lasts: Duration) -> bool {
     let Some(disk) = stage.cluster.disk(node) else { return false };
     let before = disk.failures();
     disk.set_faults(match failure {
         Failure::Writes => DiskFaults { fail_writes: true, ..DiskFaults::default() },
         Failure::Syncs => DiskFaults { fail_syncs: true, ..DiskFaults::default() },
+        Failure::Reads => DiskFaults { fail_reads: true, ..DiskFaults::default() },
+        Failure::Exhausted => DiskFaults { capacity: Some(0), ..DiskFaults::default() },
         Failure::Full(left) => {
             DiskFaults { capacity: Some(disk.used() + left), ..DiskFaults::default() }
         }
     });
     stage.pause(lasts).await;
     disk.set_faults(DiskFaults::default());
-    let failed = disk.failures() > before;
-    if failed {
-        stage.expect("a node stops", stage.cluster.stop_node(node).await);
-        stage.start(node).await;
-    }
-    failed
+    disk.failures() > before
 }
 
 fn set_clock(stage: &Stage, node: u64, settings: ClockSettings) -> bool {
@@ -387,7 +411,7 @@ fn pairs(stage: &Stage, wanted: impl Fn(u64, u64) -> bool) -> Vec<(u64, u64)> {
     pairs.filter(|(a, b)| a != b && wanted(*a, *b)).collect()
 }
 
-fn set(stage: &Stage, pairs: &[(u64, u64)], change: impl Fn(&mut LinkSettings)) {
+pub(super) fn set(stage: &Stage, pairs: &[(u64, u64)], change: impl Fn(&mut LinkSettings)) {
     for (from, to) in pairs {
         stage.cluster.network().update_link(NodeId::new(*from), NodeId::new(*to), &change);
     }
@@ -421,7 +445,7 @@ impl Trouble {
 
 impl Cut {
     /// From whom nothing arrives where.
-    fn pairs(&self, stage: &Stage) -> Vec<(u64, u64)> {
+    pub(super) fn pairs(&self, stage: &Stage) -> Vec<(u64, u64)> {
         let nodes = stage.cluster.numbers().len() as u64;
         let between = |apart: &dyn Fn(u64, u64) -> bool| pairs(stage, apart);
         let alone = |node: u64| between(&|a, b| a == node || b == node);
@@ -454,7 +478,7 @@ mod tests {
     #[test]
     fn faults_are_of_the_kinds_that_they_are_drawn_from() {
         let mut rng = StdRng::seed_from_u64(1);
-        for kind in Kind::value_variants() {
+        for kind in Kind::value_variants().iter().filter(|kind| !kind.is_severe()) {
             let (epsilon, clocks, kinds) = (Duration::from_millis(1), Clocks::Inside, vec![*kind]);
             let draw = Draw { nodes: 3, regions: 3, epsilon, clocks, kinds };
             for _ in 0..300 {
@@ -468,6 +492,7 @@ mod tests {
                         Kind::Clocks
                     }
                     Fault::Tablet { .. } => Kind::Tablets,
+                    Fault::Severe(_) => panic!("{fault:?} has a sequence of its own"),
                 };
                 assert_eq!(own, *kind, "{fault:?}");
             }

@@ -3,7 +3,7 @@
 //! A seed stands for a plan: how many nodes there are and where, how wrong their clocks are,
 //! which of the lab's workloads run, and what happens when: crashes that lose what wasn't synced,
 //! pauses, partitions, bad links, clocks that are set, tablets that are split, merged, moved and
-//! handed over. Half of the seeds also hold up whoever comes to certain steps of the protocols
+//! handed over. Some seeds add outages of minutes, damaged disks or large rows on slow links. Half of the seeds also hold up whoever comes to certain steps of the protocols
 //! ([`meridian_truetime::marks`]).
 //!
 //! ```text
@@ -23,16 +23,18 @@
 //!
 //! * A digest holds for one binary: another build may take its tasks in another order.
 //! * Clients speak SQL to a session in the same process; the wire protocol is outside.
-//! * Disks lose what wasn't synced, or take no more; but what they have is read as it was written.
+//! * Only one node's files are damaged in a run, so that an intact copy is always left.
 
 mod campaign;
 mod fault;
+mod large_rows;
 mod minimize;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod plan;
 mod report;
 mod sessions;
+mod severe;
 mod stage;
 mod story;
 

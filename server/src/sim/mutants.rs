@@ -27,6 +27,12 @@ const fn mutant(
     Mutant { name, what, protocol, within, kind: None }
 }
 
+impl Mutant {
+    const fn under(self, kind: Kind) -> Self {
+        Self { kind: Some(kind), ..self }
+    }
+}
+
 const ALL: &[Mutant] = &[
     mutant(
         "no-commit-wait",
@@ -50,13 +56,8 @@ const ALL: &[Mutant] = &[
     mutant("log-not-synced", "the Raft log isn't synced", TwoPhase, 100),
     mutant("applied-twice", "an entry of the log is applied twice", CommitWait, 100),
     mutant("done-twice", "a request that comes twice is carried out twice", CommitWait, 100),
-    Mutant {
-        name: "locks-survive-split",
-        what: "a split leaves the lock table as it is",
-        protocol: TwoPhase,
-        within: 400,
-        kind: Some(Kind::Tablets),
-    },
+    mutant("locks-survive-split", "a split leaves the lock table as it is", TwoPhase, 400)
+        .under(Kind::Tablets),
     mutant("doubt-ignored", "readers don't wait for transactions in doubt", TwoPhase, 100),
     mutant(
         "chance-executed",
@@ -72,6 +73,16 @@ const ALL: &[Mutant] = &[
         100,
     ),
     mutant("absences-not-validated", "nobody asks whether what was missing is there", Calvin, 100),
+    mutant("forgotten-is-aborted", "a forgotten outcome counts as an abort", CommitWait, 400)
+        .under(Kind::Outages),
+    mutant("purge-in-two-steps", "a log is purged by two writes, unrepaired", CommitWait, 400)
+        .under(Kind::Disks),
+    mutant("deadline-ignores-size", "an append gets a fixed time", CommitWait, 100)
+        .under(Kind::Bulk),
+    mutant("checksums-unverified", "pages are read without their checksums", CommitWait, 100)
+        .under(Kind::Disks),
+    mutant("failure-ignored", "a node whose disk has failed stays up", CommitWait, 100)
+        .under(Kind::Disks),
 ];
 
 /// Runs seeds with each until one has violations.

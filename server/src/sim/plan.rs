@@ -12,6 +12,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::fault::{Draw, Fault, Kind, Trouble};
+use super::severe::Severity;
 
 /// What a simulation's clocks may be.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -61,14 +62,18 @@ pub(super) struct Plan {
     pub piece: usize,
     /// Into how many partitions `calvin` divides rows.
     pub partitions: usize,
-    /// Whether nodes forget soon what others may have missed.
-    pub forgets: bool,
+    /// For how long nodes keep old versions and input, if not for the default time.
+    pub retention: Option<Duration>,
+    /// How many entries a log keeps, if only a few.
+    pub log_keep: Option<u64>,
     /// Whether somebody is held up at marked points.
     pub holds_up: bool,
     /// For how long clients go on, and accidents happen.
     pub lasts: Duration,
     /// Who the clients are.
     pub loads: Vec<Load>,
+    /// What its rare faults need.
+    pub severity: Severity,
     /// What happens, and when.
     pub faults: Vec<(Duration, Fault)>,
 }
@@ -81,6 +86,13 @@ const CHANGED_EPSILONS: [u64; 7] = [0, 4, 300, 600, 1_000, 3_000, 10_000];
 
 /// Distinguishes the random sequence that decides about large and changing uncertainties.
 const EPSILON_STREAM: u64 = 0x6570_7369_6c6f_6e00;
+
+/// Retention periods that a long outage exceeds, and that any crash may exceed.
+const SHORT_RETENTION: Duration = Duration::from_secs(40);
+const SHORTEST_RETENTION: Duration = Duration::from_secs(3);
+
+/// A replica that misses so many entries needs a snapshot.
+const SHORT_LOG: u64 = 10;
 
 /// One of these, evenly.
 pub(super) fn one_of<T: Copy>(rng: &mut StdRng, from: &[T]) -> T {
@@ -118,6 +130,18 @@ fn epsilon_changes(rng: &mut StdRng, nodes: u64, lasts: Duration) -> Vec<(Durati
         (up_to(rng, lasts), Fault::Epsilon { node, settings })
     };
     (0..count).map(change).collect()
+}
+
+/// Faults at random intervals for as long as the run lasts.
+fn usual_faults(rng: &mut StdRng, draw: &Draw, lasts: Duration) -> Vec<(Duration, Fault)> {
+    let pause = lasts / one_of(rng, &[4, 8, 16, 32]);
+    let mut faults = Vec::new();
+    let mut at = up_to(rng, 2 * pause);
+    while at < lasts && !draw.kinds.is_empty() {
+        faults.push((at, draw.fault(rng)));
+        at += up_to(rng, 2 * pause);
+    }
+    faults
 }
 
 impl Plan {
@@ -168,20 +192,15 @@ impl Plan {
         let regions = nodes.min(topology.regions().len() as u64);
         let may_change =
             clocks == Clocks::Inside && kinds.is_none_or(|it| it.contains(&Kind::Clocks));
-        let drawn = Kind::draw(rng);
-        let kinds = kinds.map_or(drawn, <[Kind]>::to_vec);
-        let draw = Draw { nodes, regions, epsilon, clocks, kinds };
-        let pause = lasts / one_of(rng, &[4, 8, 16, 32]);
-        let mut faults = Vec::new();
-        let mut at = up_to(rng, 2 * pause);
-        while at < lasts {
-            faults.push((at, draw.fault(rng)));
-            at += up_to(rng, 2 * pause);
-        }
+        let (severity, severe) = Severity::draw(seed, kinds, nodes, lasts);
+        let mut kinds = kinds.map_or(Kind::draw(rng), <[Kind]>::to_vec);
+        kinds.retain(|kind| !kind.is_severe());
+        let mut faults = usual_faults(rng, &Draw { nodes, regions, epsilon, clocks, kinds }, lasts);
+        faults.extend(severe);
         if may_change && epsilon_rng.random_ratio(1, 6) {
             faults.extend(epsilon_changes(epsilon_rng, nodes, lasts));
-            faults.sort_by_key(|(at, _)| *at);
         }
+        faults.sort_by_key(|(at, _)| *at);
         if rng.random_bool(0.25) {
             let (from, to, trouble) = (None, None, Trouble::Disorder);
             faults.insert(0, (Duration::ZERO, Fault::Links { from, to, trouble, lasts }));
@@ -200,11 +219,15 @@ impl Plan {
         };
         let holds_up = rng.random_bool(0.5);
         let piece = one_of(rng, &[meridian_txn::PIECE, meridian_txn::PIECE, 200, 50]);
+        // Calvin would cut a large row into a hundred thousand small pieces.
+        let piece = if severity.bandwidth.is_some() { meridian_txn::PIECE } else { piece };
         let per_region = usize::try_from(nodes / regions).unwrap_or(1);
         let partitions = if divides { per_region.min(3) } else { 1 };
         // Who reads what is old would miss it.
         let reads_back = loads.iter().any(|load| load.workload == "snapshots");
         let forgets = protocol == CommitProtocol::Calvin && !reads_back && rng.random_bool(0.3);
+        let short = (severity.has_short_retention && !reads_back).then_some(SHORT_RETENTION);
+        let retention = forgets.then_some(SHORTEST_RETENTION).or(short);
         Self {
             seed,
             protocol,
@@ -216,7 +239,9 @@ impl Plan {
             splits,
             piece,
             partitions,
-            forgets,
+            retention,
+            log_keep: (forgets || severity.has_short_logs).then_some(SHORT_LOG),
+            severity,
             holds_up,
             lasts,
             loads,

@@ -29,6 +29,8 @@ pub struct Anywhere {
     pub(super) dawdles: bool,
     /// The largest uncertainty of any clock during the run.
     pub(super) largest_epsilon: Duration,
+    /// Clients wait out the longest outage, to hear what a node says after it.
+    pub(super) longest_outage: Duration,
 }
 
 /// A client's session.
@@ -43,7 +45,7 @@ struct Connection {
 impl Anywhere {
     /// How long to wait for what takes at most `base` when clocks are good.
     pub(super) fn patience(&self, base: Duration) -> Duration {
-        base + self.largest_epsilon * PATIENCE_IN_EPSILONS
+        base + self.longest_outage + self.largest_epsilon * PATIENCE_IN_EPSILONS
     }
 
     fn open(&self) -> Result<Connection, ClientError> {

@@ -9,21 +9,26 @@ use meridian_lab::check::{Lease, Level, leases};
 use meridian_lab::record::Pace;
 use meridian_lab::trial::{Trial, Verdict};
 use meridian_lab::{ClientError, Environment, Outcome, workloads};
+use meridian_replication::Failure;
 use meridian_storage::{DiskFaults, TabletId};
 use meridian_truetime::marks::Leader;
 use meridian_truetime::{Env, EnvironmentExt, Moment, Timestamp, World};
 use meridian_txn::{CommitProtocol, TabletStatus, rest};
 
 use super::fault::Change;
+use super::large_rows::{self, LargeRows};
 use super::plan::{Load, Plan, up_to};
 use super::report::Report;
 use super::sessions::Anywhere;
 use super::story::Story;
-use crate::cluster::{Cluster, ClusterOptions};
+use crate::cluster::{Cluster, ClusterError, ClusterOptions};
 use crate::lab::{ClientTime, NodeTime};
 
 /// How long a cluster whose nodes all run and hear each other may take to come to rest.
 const REST: Duration = Duration::from_secs(120);
+
+/// Between two checks whether it has.
+const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
 /// Added to the 2ε by which two correct clocks can differ.
 const CLOCK_SLACK: Duration = Duration::from_millis(250);
@@ -40,7 +45,12 @@ pub(super) struct Stage {
     /// Time and chance of those who are no node's.
     pub env: Env,
     pub story: Story,
-    database: Anywhere,
+    pub database: Anywhere,
+    pub large_rows: LargeRows,
+    /// The node whose files may be damaged.
+    damaged: Option<u64>,
+    /// Whether a transaction may outlast the versions that it reads.
+    outlasts_retention: bool,
     /// When the faults are over.
     until: Moment,
     /// Where tables can be split.
@@ -72,10 +82,16 @@ impl Stage {
         let failures = || self.cluster.disk(node).map_or(0, |disk| disk.failures());
         let before = failures();
         let started = self.cluster.start_node(node).await;
-        if started.is_err() && failures() > before {
+        let is_damage = matches!(&started, Err(ClusterError::Storage(error)) if error.is_damage());
+        if started.is_err() && (is_damage || failures() > before) {
             return self.story.tell(&self.env, || format!("node {node} has no working disk"));
         }
         self.expect("a node starts", started);
+    }
+
+    /// Stops a node as an operator would. Whether it ran.
+    pub async fn stop(&self, node: u64) -> bool {
+        self.expect("a node stops", self.cluster.stop_node(node).await) == Some(true)
     }
 
     /// The tablets that hold tables' rows, as the nodes that run know them.
@@ -158,7 +174,7 @@ impl Stage {
         if let Err(error) = &asked {
             // It may make no sense any more, or not yet.
             let refused = error.sqlstate == "22023";
-            if !refused && !is_fault(error) {
+            if !refused && !is_fault(self, error) {
                 self.complain(format!("an operator was told of {call}: {error}"));
             }
         }
@@ -175,32 +191,54 @@ impl Stage {
         for disk in self.cluster.numbers().into_iter().filter_map(|node| self.cluster.disk(node)) {
             disk.set_faults(DiskFaults::default());
         }
+        // A node that has failed must come back by itself.
         for node in self.cluster.numbers() {
-            self.start(node).await;
+            if self.cluster.trouble(node).is_none() {
+                self.start(node).await;
+            }
         }
     }
 
-    /// Everything is where it should be, and all replicas are equal.
+    /// Waits until all nodes run undamaged, everything is in its place and all replicas are equal.
     async fn settle(&self) {
-        let numbers = self.cluster.numbers().into_iter();
-        let nodes: Vec<_> = numbers.filter_map(|node| self.cluster.node(node)).collect();
         let patience = self.database.patience(REST);
-        if let Err(why) = rest::settle(&nodes, patience).await {
-            self.complain(format!(
-                "healed for {patience:?}, the cluster has not come to rest: {why}"
-            ));
+        let give_up = self.env.moment().plus(patience);
+        while let Err(why) = self.check_rest().await {
+            if self.env.moment() > give_up {
+                return self.complain(format!(
+                    "healed for {patience:?}, the cluster has not come to rest: {why}"
+                ));
+            }
+            self.env.sleep(LOOK_AGAIN).await;
         }
+    }
+
+    async fn check_rest(&self) -> Result<(), String> {
+        if let Some(node) = self.damaged.and_then(|node| self.cluster.node(node)) {
+            node.verify_storage().await.map_err(|error| error.to_string())?;
+        }
+        let working = |number| match (self.cluster.node(number), self.cluster.trouble(number)) {
+            (Some(node), None) => Ok(node),
+            (_, trouble) => Err(format!("node {number}: {}", trouble.unwrap_or("stopped".into()))),
+        };
+        let nodes =
+            || self.cluster.numbers().into_iter().map(working).collect::<Result<Vec<_>, _>>();
+        rest::settle(&nodes()?, Duration::ZERO).await?;
+        // The comparison may have met damage.
+        nodes().map(drop)
     }
 }
 
-/// Whether faults explain that error: the client is to try again, nobody knows, or a node is ending or
-/// has lost its disk.
-fn is_fault(error: &ClientError) -> bool {
-    error.outcome != Outcome::Failed || ["57P01", "58030"].contains(&error.sqlstate.as_str())
+/// Whether faults explain that error: the client is to try again, the outcome is unknown, a node is
+/// ending or has lost its disk, or the plan has damage or an outage longer than the retention.
+pub(super) fn is_fault(stage: &Stage, error: &ClientError) -> bool {
+    match error.sqlstate.as_str() {
+        "57P01" | "58030" => true,
+        "XX001" => stage.damaged.is_some(),
+        "72000" => stage.outlasts_retention,
+        _ => error.outcome != Outcome::Failed,
+    }
 }
-
-/// For how long nodes keep things that forget soon, and how many entries of a log.
-const FORGETS: (Duration, u64) = (Duration::from_secs(3), 10);
 
 /// What a protocol promises.
 fn level(protocol: CommitProtocol) -> Level {
@@ -216,8 +254,7 @@ fn options(plan: &Plan) -> ClusterOptions {
     let options = ClusterOptions::in_memory(plan.topology.clone(), nodes, plan.epsilon);
     // Each region closes each epoch, and tells all nodes.
     let epoch = meridian_txn::EPOCH * u32::try_from(plan.regions().len()).unwrap_or(1);
-    let retention = if plan.forgets { FORGETS.0 } else { options.retention };
-    let log_keep = plan.forgets.then_some(FORGETS.1);
+    let (retention, log_keep) = (plan.retention.unwrap_or(options.retention), plan.log_keep);
     let partitions = plan.partitions;
     ClusterOptions { splits, protocol, retention, piece, epoch, partitions, log_keep, ..options }
 }
@@ -238,7 +275,8 @@ pub(super) fn play(plan: &Plan, story: Story) -> (Report, Vec<Arc<dyn Trial>>) {
         let named =
             |(at, load): (u64, &Load)| workloads::named(load.workload, plan.seed.wrapping_add(at));
         let trials: Vec<Arc<dyn Trial>> = (0..).zip(&plan.loads).filter_map(named).collect();
-        let largest_epsilon = plan.largest_epsilon();
+        let (largest_epsilon, longest_outage) =
+            (plan.largest_epsilon(), plan.severity.longest_outage);
         let mut stage = Stage {
             database: Anywhere {
                 cluster: Arc::clone(&cluster),
@@ -246,7 +284,11 @@ pub(super) fn play(plan: &Plan, story: Story) -> (Report, Vec<Arc<dyn Trial>>) {
                 story,
                 dawdles: false,
                 largest_epsilon,
+                longest_outage,
             },
+            large_rows: LargeRows::default(),
+            damaged: plan.severity.damaged,
+            outlasts_retention: plan.retention.is_some_and(|kept| longest_outage * 2 > kept),
             env: env(0),
             until: Moment::START,
             splits: trials.iter().flat_map(|trial| trial.splits()).collect(),
@@ -255,7 +297,7 @@ pub(super) fn play(plan: &Plan, story: Story) -> (Report, Vec<Arc<dyn Trial>>) {
             cluster,
             story,
         };
-        prepare(&stage, &trials).await;
+        prepare(&stage, plan, &trials).await;
         // Without commit wait, a clock that is behind sees what there is only when that has passed.
         stage.env.sleep(2 * largest_epsilon + CLOCK_SLACK).await;
         for (node, clock) in (1..).zip(&plan.clocks) {
@@ -283,6 +325,10 @@ pub(super) fn play(plan: &Plan, story: Story) -> (Report, Vec<Arc<dyn Trial>>) {
                 ));
             }
         }
+        if plan.severity.bandwidth.is_some() {
+            stage.large_rows.check(&stage).await;
+        }
+        judge_failures(&stage);
         for trial in &trials {
             judge(&stage, &mut report, &**trial, level(plan.protocol));
         }
@@ -298,8 +344,14 @@ pub(super) fn play(plan: &Plan, story: Story) -> (Report, Vec<Arc<dyn Trial>>) {
 }
 
 /// Creates the workloads' tables, and lets them lie apart, led from everywhere.
-async fn prepare(stage: &Stage, trials: &[Arc<dyn Trial>]) {
+async fn prepare(stage: &Stage, plan: &Plan, trials: &[Arc<dyn Trial>]) {
+    stage.cluster.network().set_bandwidth(plan.severity.bandwidth);
+    let disks = stage.cluster.numbers().into_iter().filter_map(|node| stage.cluster.disk(node));
+    for disk in disks.filter(|_| plan.severity.cuts_groups) {
+        disk.cut_groups(stage.env.random());
+    }
     let mut statements: Vec<String> = trials.iter().flat_map(|trial| trial.schema()).collect();
+    statements.extend(plan.severity.bandwidth.map(|_| large_rows::SCHEMA.to_owned()));
     let regions = stage.regions.iter().cycle().skip(1);
     for ((table, key), region) in stage.splits.iter().zip(regions) {
         if stage.env.random().is_multiple_of(2) {
@@ -353,6 +405,19 @@ async fn run(
     join_all(running).await.into_iter().flatten().collect()
 }
 
+/// Nodes have stopped by themselves only for what was done to their disks.
+fn judge_failures(stage: &Stage) {
+    for node in stage.cluster.numbers() {
+        let is_explained = |failure: &Failure| match failure {
+            Failure::Storage(error) => !error.is_damage() || stage.damaged == Some(node),
+            Failure::Task { .. } => false,
+        };
+        if let Some(failure) = stage.cluster.failures(node).iter().find(|it| !is_explained(it)) {
+            stage.complain(format!("node {node} has stopped: {failure}"));
+        }
+    }
+}
+
 /// No two leaders of a tablet could have acted at one time.
 fn judge_leaders(stage: &Stage, world: &World) {
     let lease = |(leader, (from, until)): (Leader, (Timestamp, Timestamp))| Lease {
@@ -373,7 +438,7 @@ fn judge(stage: &Stage, report: &mut Report, trial: &dyn Trial, level: Level) {
     report.failed += failed;
     report.unknown += unknown;
     for (count, error) in errors.values() {
-        if !is_fault(error) {
+        if !is_fault(stage, error) {
             stage.complain(format!("{} clients of {} were told: {error}", count, trial.name()));
         }
     }
