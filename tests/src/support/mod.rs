@@ -15,7 +15,7 @@ use meridian_truetime::{EnvironmentExt, Moment, NodeEnvironment, World};
 use tokio_postgres::{Client, NoTls};
 
 pub use processes::Processes;
-pub use psql::psql;
+pub use psql::{available as has_psql, psql};
 pub use raw::{Answer, Raw, cstr, field, frame, kinds};
 pub use results::Outcome;
 pub use server::{Server, Usage, free_ports, run_in, run_to_end};

@@ -62,9 +62,13 @@ pub struct Server {
 impl Server {
     /// Starts a cluster with data of its own, and waits until it says that it is up.
     pub async fn start(options: &[&str]) -> Self {
+        Self::start_from(TempDir::new().expect("a temporary folder"), options).await
+    }
+
+    /// The same with the data that is in the folder's subfolder `data`.
+    pub async fn start_from(folder: TempDir, options: &[&str]) -> Self {
         let options = options.iter().map(|option| (*option).to_owned()).collect();
-        let folder = Arc::new(TempDir::new().expect("a temporary folder"));
-        Self::start_in(folder, options).await
+        Self::start_in(Arc::new(folder), options).await
     }
 
     /// Three nodes in one place, without latency or clock uncertainty.

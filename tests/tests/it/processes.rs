@@ -297,3 +297,39 @@ async fn a_cluster_grows_by_a_longer_list() {
     let led = "SELECT count(*) FROM meridian.tablets WHERE leader = 4 AND table_name = 'public.u'";
     assert_eq!(fourth.query_one(led, &[]).await.expect("its own").get::<_, i64>(0), 1);
 }
+
+#[tokio::test]
+async fn a_process_with_a_changed_byte_never_serves_it_and_rebuilds_itself() {
+    const VALUE: &str = "the stored value";
+    let mut cluster = Processes::start(3).await;
+    let client = cluster.connect(1).await;
+    create_table(&client).await;
+    client.execute("INSERT INTO t VALUES (1, $1)", &[&VALUE]).await.expect("a row");
+    caught_up(&client, 3).await;
+    drop(client);
+    let file = cluster.data(1).join("data.redb");
+    let changed = |bytes: &[u8]| {
+        let letters = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(VALUE.as_bytes()));
+        letters.collect::<Vec<_>>()
+    };
+    assert_eq!(cluster.stop(1).await, Some(0));
+    let mut bytes = std::fs::read(&file).expect("it is there");
+    let places = changed(&bytes);
+    assert!(!places.is_empty(), "a stopped node's data file has the value");
+    places.into_iter().for_each(|at| bytes[at] ^= 0x20);
+    std::fs::write(&file, bytes).expect("written");
+
+    cluster.spawn(1);
+    let client = cluster.connect(2).await;
+    let old = cluster.data(1).join("data.redb.damaged");
+    eventually("the node is rebuilt", async || {
+        if let Ok(row) = client.query_one("SELECT v FROM t WHERE k = 1", &[]).await {
+            assert_eq!(row.get::<_, String>(0), VALUE);
+        }
+        if old.exists() { Ok(()) } else { Err("not yet") }
+    })
+    .await;
+    caught_up(&client, 3).await;
+    cluster.kill(3);
+    Rows { next: 1, acknowledged: vec![1] }.insert(&cluster.connect(1).await, 1).await;
+}
