@@ -96,9 +96,11 @@ impl TabletMachine {
     ) -> Result<(), StorageError> {
         let name = prepared_record(self.id, txn);
         let Some(bytes) = view.record(&name)? else { return Ok(()) };
-        let Prepared { schema, mutations, .. } =
+        let Prepared { min, schema, mutations, .. } =
             decode(&bytes).expect("a replica understands its records");
-        if let Some(at) = commit {
+        // A commit is never below a vote that it counted. This one then belongs to a late duplicate
+        // of the request to prepare, and writing again could revive a row that was collected.
+        if let Some(at) = commit.filter(|at| *at >= min) {
             let foreign = self.holdings.foreign(&state.descriptor);
             if !self.write_piece(state, (txn, at), &foreign, view, batch)? {
                 return Ok(());
@@ -176,5 +178,62 @@ impl TabletMachine {
     ) -> Result<Option<Decided>, TxnError> {
         let record = view.record(&outcome_record(self.id, txn))?;
         record.map(|bytes| decode(&bytes)).transpose()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use meridian_storage::{KeyRange, NodeId, SimulatedDisk, Storage, StorageOptions};
+    use meridian_truetime::{CostModel, Env, World};
+
+    use super::*;
+    use crate::directory::{SYSTEM_TABLET, system_tablet};
+    use crate::locks::{Age, Stamp};
+
+    #[test]
+    fn a_late_duplicate_of_a_prepare_does_not_revive_a_collected_row() {
+        World::run_virtual(1, CostModel::default(), |world| async move {
+            let (env, disk): (Env, _) = (world.node(1), Arc::new(SimulatedDisk::new()));
+            let data = Storage::open(env, disk, StorageOptions::default()).expect("it opens").data;
+            let view = || data.snapshot().expect("readable");
+            let (events, _) = tokio::sync::mpsc::unbounded_channel();
+            let machine = TabletMachine::open(SYSTEM_TABLET, &view(), Arc::default(), events);
+            let machine = machine.expect("it opens");
+            let mut state = State::born(system_tablet(vec![NodeId::new(1)]));
+            state.descriptor.range = KeyRange::all();
+            let (ts, txn) = (Timestamp::from_nanos, TxnId { gateway: NodeId::new(1), number: 1 });
+            // Prepares at `min` and commits at 10; whether the row exists afterwards.
+            let mut commit = |min| {
+                let prepared = Prepared {
+                    txn: Stamp { id: txn, age: Age { began: ts(1), first: txn } },
+                    min,
+                    coordinator: SYSTEM_TABLET,
+                    anchor: Vec::new(),
+                    schema: Vec::new(),
+                    mutations: vec![Mutation::Insert { key: b"k".to_vec(), value: Vec::new() }],
+                    ahead: None,
+                    alters: false,
+                    locks: Vec::new(),
+                };
+                let finish = Command::Finish { txn, commit: Some(ts(10)) };
+                for command in [Command::Prepare(prepared), finish] {
+                    let mut batch = WriteBatch::new();
+                    let done =
+                        machine.apply_to_transactions(&mut state, command, &view(), &mut batch);
+                    done.expect("readable").expect("accepted");
+                    data.commit(batch).expect("committed");
+                }
+                assert_eq!(state.prepared, 0);
+                view().get(b"k", Timestamp::MAX).expect("readable").is_some()
+            };
+            assert!(commit(ts(10)));
+            let mut batch = WriteBatch::new();
+            batch.put(b"k".to_vec(), ts(20), None);
+            batch.collect_garbage(KeyRange::all(), ts(30));
+            data.commit(batch).expect("committed");
+            assert!(!commit(ts(40)));
+        });
     }
 }
