@@ -112,12 +112,19 @@ impl Calvin {
         let partitions = share.others.len() + usize::from(share.here);
         let executed = Executed { at, epoch, ordered, held, remote, partitions, answer };
         // Before anybody can see that it is done: who waits would take it for lost, and send it again.
-        self.tell(input.id, outcome.map(|()| executed));
+        // An expired input may be a late duplicate of one that commits, so it proves nothing.
+        if !self.has_expired(&input, at) {
+            self.tell(input.id, outcome.map(|()| executed));
+        }
         drop(book);
         if share.here {
             self.env.held(held);
         }
         Ok(())
+    }
+
+    fn has_expired(&self, input: &Input, at: Timestamp) -> bool {
+        self.calendar.place(at).0 > input.expires
     }
 
     /// What all nodes make of an input; the outer error is this node's own.
@@ -129,7 +136,7 @@ impl Calvin {
     ) -> Result<Result<(), TxnError>, TxnError> {
         Ok(match &turn.input.task {
             // Whoever sent it has stopped waiting, and may have tried again.
-            _ if self.calendar.place(at).0 > turn.input.expires => Err(TxnError::Conflict),
+            _ if self.has_expired(&turn.input, at) => Err(TxnError::Conflict),
             Task::Change(change) => self.change(at, change, turn, effects).await?,
             Task::Remove(descriptor) => self.remove(at, descriptor, &mut effects.batch),
             Task::Collect(horizon) => {
