@@ -336,11 +336,13 @@ impl Tablet {
                 return Err(self.not_leader(inner.replica.probable_leader()));
             }
         }
+        // The last write to an idle tablet may be below the horizon.
+        let horizon = inner.machine.horizon();
         let at = {
             let mut oracle = leadership.oracle();
             match at {
-                ReadAt::Strong { min, .. } => oracle.strong_read(min),
-                ReadAt::Unconfirmed => oracle.strong_read(Timestamp::MIN),
+                ReadAt::Strong { min, .. } => oracle.strong_read(min.max(horizon)),
+                ReadAt::Unconfirmed => oracle.strong_read(horizon),
                 ReadAt::Exact(at) => {
                     if !mutants::is("read-raises-no-floor") {
                         oracle.promise(at);
@@ -361,8 +363,10 @@ impl Tablet {
         // is no business of this tablet's timestamps. (What was promised before the split is
         // inherited by the new tablet.)
         inner.machine.check(range)?;
-        if exact {
-            inner.machine.check_horizon(at)?;
+        match inner.machine.check_horizon(at) {
+            // The read was delayed after its timestamp was chosen. The gateway asks again.
+            Err(_) if !exact => return Err(self.not_leader(inner.replica.probable_leader())),
+            checked => checked?,
         }
         inner.machine.check_dropped(at)?;
         Ok(TabletRead { at, hold: None, lock_wait: Duration::ZERO, snapshot })

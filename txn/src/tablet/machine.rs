@@ -144,6 +144,11 @@ impl TabletMachine {
         state.check_dropped(at)
     }
 
+    /// The oldest timestamp that can be read.
+    pub(crate) fn horizon(&self) -> Timestamp {
+        self.lock().next.as_ref().map_or(Timestamp::MIN, |state| state.horizon)
+    }
+
     /// Refuses a read of versions that may be gone from any view that was opened before.
     pub(crate) fn check_horizon(&self, at: Timestamp) -> Result<(), TxnError> {
         // As of the batch that is being committed: the view may have it.
