@@ -218,8 +218,8 @@ impl Node {
             calvin,
             safe_time: SafeTime::default(),
             silent: Silent::default(),
-            readers: Arc::default(),
             once,
+            readers: Arc::new(Readers::new(retention)),
             events,
             tending: Mutex::default(),
             handing_over: tokio::sync::Mutex::default(),
@@ -516,11 +516,11 @@ impl Node {
     ) -> Result<TabletRead, TxnError> {
         if let Some(calvin) = &self.calvin {
             let at = match at {
-                ReadAt::Exact(at) => at,
+                ReadAt::Exact(at) => return self.sequenced_read(tablet, at, &[range], None).await,
                 ReadAt::Strong { min, .. } => self.sequenced_present().await?.max(min),
                 ReadAt::Unconfirmed => calvin.visible(),
             };
-            return self.sequenced_read(tablet, at, &[range], None).await;
+            return self.sequenced_read_from(tablet, at, range).await;
         }
         self.tablet(tablet)?.read(at, range).await
     }

@@ -30,7 +30,8 @@
 //! # Caveats
 //!
 //! * A gateway that doesn't answer puts collection off, but only once: a quarter of the retention period. A
-//!   read through one that was cut off for longer may be refused later.
+//!   read through one that was cut off for longer may be refused later; SQL reports that as a
+//!   serialization failure.
 //! * A timestamp that was older than the retention period when the read began is kept from the next question
 //!   on, if it is there still.
 //! * A lone read that leaves its timestamp to a leader has none to register until that has answered; what it
@@ -61,6 +62,8 @@ pub struct Readers {
     reading: Mutex<BTreeMap<Timestamp, usize>>,
     /// Nobody reads below it, as far as was found out here last.
     horizon: AtomicU64,
+    /// The node's retention period.
+    retention: Duration,
 }
 
 /// Somebody reads at a timestamp until this is dropped.
@@ -71,6 +74,16 @@ pub struct Reading {
 }
 
 impl Readers {
+    pub(crate) fn new(retention: Duration) -> Self {
+        Self { retention, ..Self::default() }
+    }
+
+    /// Whether a read at `at` is still young enough at `now` to hold back garbage collection.
+    #[must_use]
+    pub fn protects(&self, at: Timestamp, now: Timestamp) -> bool {
+        now.since(at) < self.retention.saturating_mul(LONGEST_READ)
+    }
+
     /// Somebody reads at this timestamp from here on.
     #[must_use]
     pub fn read_at(self: &Arc<Self>, at: Timestamp) -> Reading {

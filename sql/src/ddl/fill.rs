@@ -148,6 +148,7 @@ pub(super) async fn fill(session: &mut Session, index: u64) -> Result<(), SqlErr
                 // Added twice, an entry is the same.
                 let passes = [
                     SqlState::SERIALIZATION_FAILURE,
+                    SqlState::SNAPSHOT_TOO_OLD,
                     SqlState::TRANSACTION_RESOLUTION_UNKNOWN,
                     SqlState::STATEMENT_COMPLETION_UNKNOWN,
                 ];

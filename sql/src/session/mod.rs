@@ -9,6 +9,7 @@ pub(crate) mod cursors;
 mod forward;
 mod kept;
 mod locking;
+mod lost_snapshot;
 mod only_table;
 mod outcome;
 mod parameters;
@@ -243,7 +244,10 @@ impl Session {
         parameters: Vec<ScalarValue>,
         series: Series,
     ) -> BoxFuture<'a, Result<Outcome, SqlError>> {
-        Box::pin(self.execute_statement(prepared, parameters, series))
+        Box::pin(async move {
+            let result = self.execute_statement(prepared, parameters, series).await;
+            self.report_lost_snapshot(prepared, result)
+        })
     }
 
     async fn execute_statement(

@@ -63,6 +63,9 @@ pub(super) async fn select(
         }
         attempt += 1;
         match error.staleness {
+            // Outside of a transaction, the next attempt takes a new timestamp.
+            Staleness::No
+                if error.sql.sqlstate == SqlState::SNAPSHOT_TOO_OLD && session.block.is_none() => {}
             Staleness::No => return Err(error.sql),
             Staleness::Possible => {
                 if !session.refresh_if_older(catalog).await? {

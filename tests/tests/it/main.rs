@@ -16,6 +16,7 @@ mod lab;
 mod lab_inputs;
 mod latency;
 mod layering;
+mod lost_snapshot;
 mod migration;
 mod nodes;
 mod parameters;

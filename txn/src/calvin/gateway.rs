@@ -368,6 +368,22 @@ impl Node {
         }
     }
 
+    /// The same at `at`, or later if that is below the horizon. A node that was away can get
+    /// another node's rows and horizon after the timestamp was chosen.
+    pub(crate) async fn sequenced_read_from(
+        &self,
+        tablet: TabletId,
+        mut at: Timestamp,
+        range: &KeyRange,
+    ) -> Result<TabletRead, TxnError> {
+        loop {
+            match self.sequenced_read(tablet, at, &[range], None).await {
+                Err(TxnError::TooOld { horizon, .. }) => at = horizon,
+                read => return read,
+            }
+        }
+    }
+
     /// Whether everything that was read at a timestamp is so still, and means the same.
     pub(crate) async fn is_unchanged(&self, change: &Change) -> Result<bool, TxnError> {
         if change.reads.ranges.is_empty() && change.schema.is_empty() {
