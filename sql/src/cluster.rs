@@ -32,8 +32,8 @@ use meridian_storage::{DataSnapshot, Direction, KeyRange, KeyType, NodeId, Order
 use meridian_truetime::{Env, Timestamp, TtInterval};
 use meridian_txn::locks::{Age, Hold};
 use meridian_txn::{
-    CommitProtocol, Node, PlacementChange, ReadAt, ReadRanges, Readers, Row, ScanRequest,
-    ScanResult, TabletDescriptor, TabletRead, TxnError,
+    CommitProtocol, Node, PlacementChange, ReadAt, ReadRanges, Readers, ReplicaCheck, Row,
+    ScanRequest, ScanResult, TabletDescriptor, TabletRead, TxnError,
 };
 use serde::{Deserialize, Serialize};
 
@@ -443,6 +443,14 @@ impl Tablets for ClusterTablets {
 
     async fn safe_time_near(&self, tablets: &[TabletId]) -> Result<Timestamp, TxnError> {
         self.node.safe_time_near(tablets).await
+    }
+
+    async fn compare_replicas(
+        &self,
+        range: &KeyRange,
+        at: Timestamp,
+    ) -> Result<Vec<ReplicaCheck>, TxnError> {
+        self.node.compare_replicas(range, at).await
     }
 
     fn begin(

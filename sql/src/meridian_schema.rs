@@ -1,5 +1,6 @@
 //! The schema `meridian`: the cluster as tables, and the functions that change it.
 
+pub(crate) mod check;
 pub(crate) mod functions;
 mod locks;
 

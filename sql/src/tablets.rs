@@ -16,8 +16,8 @@ use meridian_storage::{KeyRange, KeyType, NodeId, Order, TabletId};
 use meridian_truetime::{Env, Timestamp, TtInterval};
 use meridian_txn::locks::{Age, Hold, Mode};
 use meridian_txn::{
-    Changes, CommitProtocol, CommitReport, PlacementChange, ReadAt, Readers, Row, Savepoint,
-    ScanRequest, ScanResult, TabletDescriptor, TxnError, Visits, Wait,
+    Changes, CommitProtocol, CommitReport, PlacementChange, ReadAt, Readers, ReplicaCheck, Row,
+    Savepoint, ScanRequest, ScanResult, TabletDescriptor, TxnError, Visits, Wait,
 };
 use serde::{Deserialize, Serialize};
 
@@ -232,6 +232,15 @@ pub trait Tablets: Debug + Send + Sync {
 
     /// Up to which timestamp the nearest replicas of all of these tablets can serve reads now.
     async fn safe_time_near(&self, tablets: &[TabletId]) -> Result<Timestamp, TxnError>;
+
+    /// Compares the replicas of a range's tablets at a timestamp; one result for each replica.
+    async fn compare_replicas(
+        &self,
+        _: &KeyRange,
+        _: Timestamp,
+    ) -> Result<Vec<ReplicaCheck>, TxnError> {
+        Ok(Vec::new())
+    }
 
     /// Begins a transaction, as old as `age` says if it is another attempt at one that has failed. Its
     /// commit timestamp will lie above `after`.

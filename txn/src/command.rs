@@ -480,6 +480,12 @@ pub(crate) enum Stale {
     SafeTime {
         tablet: TabletId,
     },
+    /// A checksum of the first rows of a range (`crate::compare`).
+    Digest {
+        tablet: TabletId,
+        range: KeyRange,
+        at: Timestamp,
+    },
 }
 
 /// For whom a read takes locks.

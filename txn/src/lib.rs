@@ -27,6 +27,7 @@ mod calvin;
 mod collect;
 mod command;
 mod commit;
+mod compare;
 mod directory;
 mod error;
 mod gateway;
@@ -55,6 +56,7 @@ pub use command::{
 };
 pub use commit::ahead::PIECE;
 pub use commit::{CommitProtocol, CommitReport, Phases};
+pub use compare::{ReplicaCheck, Verdict};
 pub use directory::{
     DirectoryRow, FIRST_USER_TABLE, SYSTEM_TABLET, directory_key, directory_put, first_tablet,
     new_table, table_range,

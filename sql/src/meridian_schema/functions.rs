@@ -1,7 +1,8 @@
 //! The functions of the schema `meridian`: their names, parameters and results.
 //!
 //! They change the cluster, so nothing here carries them out: a session recognizes a statement that
-//! is a call of one (`session::calls`), and PostgreSQL's catalogs list them.
+//! is a call of one (`session::calls`), and PostgreSQL's catalogs list them. The exception is
+//! [`check`](super::check), which is called in FROM.
 
 use std::fmt;
 
@@ -35,6 +36,7 @@ pub(crate) enum Call {
     Place,
     TransferLeader,
     MoveReplica,
+    Check,
 }
 
 /// What a function answers.
@@ -45,6 +47,8 @@ pub(crate) enum Returns {
     Tablet,
     /// A row for each.
     Tablets,
+    /// Rows of several columns.
+    Records,
 }
 
 impl Returns {
@@ -52,11 +56,12 @@ impl Returns {
         match self {
             Self::Changed => PgType::Bool,
             Self::Tablet | Self::Tablets => PgType::Int8,
+            Self::Records => PgType::Record,
         }
     }
 
     pub(crate) const fn is_set(self) -> bool {
-        matches!(self, Self::Tablets)
+        matches!(self, Self::Tablets | Self::Records)
     }
 }
 
@@ -169,6 +174,7 @@ const B: Parameter = needed("b", Kind::Place);
 
 /// All of them, by name.
 pub(crate) const FUNCTIONS: &[Function] = &[
+    Function { name: "check", call: Call::Check, parameters: &[TABLE], returns: Returns::Records },
     changes("heal", Call::Heal, &[]),
     changes("heal", Call::Heal, &[A, B]),
     Function { name: "merge", call: Call::Merge, parameters: &[TABLET], returns: Returns::Tablet },

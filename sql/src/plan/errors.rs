@@ -406,6 +406,9 @@ fn from_known_text(text: &str) -> Option<SqlError> {
 
 fn undefined_function(call: &str) -> SqlError {
     let name = call.split('(').next().and_then(|name| name.strip_prefix("meridian."));
+    if name == Some(crate::meridian_schema::check::NAME) {
+        return crate::meridian_schema::check::misplaced();
+    }
     if name.is_some_and(|name| Function::named(name).next().is_some()) {
         let name = name.unwrap_or_default();
         return SqlError::unsupported(format!("meridian.{name} is only called alone"))

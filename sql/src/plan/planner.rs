@@ -43,6 +43,7 @@ use crate::catalog::{CatalogSnapshot, PUBLIC, SequenceInfo, TableInfo, ViewInfo}
 use crate::engine::Engine;
 use crate::error::{SqlError, SqlState};
 use crate::functions;
+use crate::meridian_schema::{self, check};
 use crate::pg_catalog::quote_identifier;
 use crate::scan::ranges::MAX_RANGES;
 use crate::scan::{DividedAggregates, FirstByIndex, ReadsAsOf, TabletTable};
@@ -367,6 +368,9 @@ impl Scope {
     ) -> Option<Result<Arc<dyn TableProvider>, SqlError>> {
         match self.relations.table(schema, name) {
             Some(table) => Some(Ok(table)),
+            None if (schema, name) == (meridian_schema::SCHEMA, check::NAME) => {
+                Some(Ok(check::relation(self)))
+            }
             None => self.relations.view(schema, name).map(|view| views::expand(self, &view)),
         }
     }

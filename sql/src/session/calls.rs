@@ -19,13 +19,14 @@ use meridian_txn::PlacementChange;
 
 use self::arguments::{Arguments, Given, Matched, row};
 use self::keys::RootKey;
+pub(crate) use self::keys::table as table_named;
 use super::utility::rows;
 use super::{ColumnDescription, Inference, Outcome, Parameters, Session};
 use crate::catalog::TableInfo;
 use crate::cluster_view::{ClockChange, Effect, LinkChange};
 use crate::error::{SqlError, SqlState};
-use crate::meridian_schema::SCHEMA;
 use crate::meridian_schema::functions::{Call as Does, Function, Kind, Returns};
+use crate::meridian_schema::{SCHEMA, check};
 use crate::plan::errors::txn_error;
 use crate::plan::names::fold;
 use crate::plan::planner::Scope;
@@ -196,6 +197,7 @@ impl ClusterCall<'_> {
                 let number = |tablet: TabletId| i64::try_from(tablet.get()).unwrap_or(i64::MAX);
                 Arc::new(tablets.into_iter().map(number).collect::<Int64Array>())
             }
+            Returns::Records => return Err(check::misplaced()),
         };
         rows(vec![self.column_of(function)], vec![answer], "SELECT", true)
     }
@@ -309,8 +311,8 @@ async fn change(
             let moved = tablets.move_replica(arguments.tablet("tablet")?, from, to).await;
             moved.map(|()| Effect::from(true)).map_err(|e| txn_error(&e))
         }
-        Does::Split | Does::Merge | Does::Place => {
-            Err(SqlError::internal("a call that answers tablets"))
+        Does::Split | Does::Merge | Does::Place | Does::Check => {
+            Err(SqlError::internal("a call that answers rows"))
         }
     }
 }

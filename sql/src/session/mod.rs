@@ -23,7 +23,7 @@ mod transaction;
 mod utility;
 
 pub(crate) use again::Again;
-pub(crate) use calls::cluster_call;
+pub(crate) use calls::{cluster_call, table_named};
 pub(crate) use forward::{FORWARD, ForwardService};
 pub(crate) use locking::Locking;
 pub use outcome::{ColumnDescription, Notice, Outcome, TransactionStatus};

@@ -4,6 +4,7 @@ mod application;
 mod bad_input;
 mod builds;
 mod calvin;
+mod check;
 mod copy;
 mod crash;
 mod faults;

@@ -15,6 +15,9 @@ impl Node {
             Stale::Get { tablet, keys, at } => answer(self.serve_stale_get(tablet, keys, at).await),
             Stale::Scan { tablet, scan } => answer(self.serve_stale_scan(tablet, scan).await),
             Stale::SafeTime { tablet } => answer(self.fresh_safe_time(tablet)),
+            Stale::Digest { tablet, range, at } => {
+                answer(self.serve_digest(tablet, &range, at).await)
+            }
         }
     }
 

@@ -17,6 +17,7 @@ use datafusion::sql::sqlparser::ast::{
 
 use super::rows;
 use crate::functions::rows_of;
+use crate::meridian_schema::{SCHEMA, check};
 use crate::pg_catalog::build;
 use crate::plan::names::fold;
 use crate::plan::parse::parse_query;
@@ -96,11 +97,39 @@ impl VisitorMut for Tables {
     }
 
     fn post_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<()> {
-        if let Some(subquery) = Called::of(factor).and_then(Called::subquery) {
+        let subquery = check_call(factor).or_else(|| Called::of(factor)?.subquery());
+        if let Some(subquery) = subquery {
             *factor = subquery;
         }
         ControlFlow::Continue(())
     }
+}
+
+/// The subquery that replaces `meridian.check(...)`.
+fn check_call(factor: &TableFactor) -> Option<TableFactor> {
+    let TableFactor::Table { name, args: Some(args), alias, with_ordinality, .. } = factor else {
+        return None;
+    };
+    let parts: Vec<String> = name.0.iter().filter_map(|part| part.as_ident().map(fold)).collect();
+    if parts != [SCHEMA, check::NAME] {
+        return None;
+    }
+    let argument = match args.args.as_slice() {
+        _ if *with_ordinality => None,
+        [FunctionArg::Unnamed(FunctionArgExpr::Expr(argument))] => Some(argument),
+        [FunctionArg::Named { name, arg: FunctionArgExpr::Expr(argument), .. }] => {
+            (fold(name) == check::ARGUMENT).then_some(argument)
+        }
+        _ => None,
+    };
+    let mut query = parse_query(&check::query()).ok()?;
+    match (&mut selected(&mut query)?.selection, argument) {
+        (Some(Expr::BinaryOp { right, .. }), Some(argument)) => **right = argument.clone(),
+        // The scan reports that it has no argument.
+        (selection, _) => *selection = None,
+    }
+    let (name, arguments) = (check::NAME.to_owned(), argument.into_iter().cloned().collect());
+    Called { name, arguments, alias: alias.clone(), with_ordinality: false }.derived(query)
 }
 
 fn alias_of_value(factor: &TableFactor) -> Option<Ident> {

@@ -17,7 +17,7 @@ use crate::scan::TabletTable;
 use crate::types::{PgType, SessionFormat, assign, text};
 
 /// The table of that name, as `regclass` would read it, if tablets of its own hold it.
-pub(super) fn table(scope: &Scope, name: &str) -> Result<Arc<TableInfo>, SqlError> {
+pub(crate) fn table(scope: &Scope, name: &str) -> Result<Arc<TableInfo>, SqlError> {
     let parts = identifiers(name)?;
     let reference = match parts.as_slice() {
         [table] => TableReference::bare(table.as_str()),
@@ -27,7 +27,13 @@ pub(super) fn table(scope: &Scope, name: &str) -> Result<Arc<TableInfo>, SqlErro
         }
         _ => return Err(SqlError::new(SqlState::INVALID_NAME, "invalid name syntax")),
     };
-    let provider = scope.resolve(&reference)?;
+    let provider = match scope.resolve(&reference) {
+        // Inside a view, only the tables in the view's FROM clauses resolve.
+        Err(error) if error.sqlstate == SqlState::UNDEFINED_TABLE => {
+            return scope.table_named(&reference).ok_or(error);
+        }
+        provider => provider?,
+    };
     let Some(table) = provider.downcast_ref::<TabletTable>() else {
         let message = format!("\"{}\" is not a table", reference.table());
         return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
