@@ -265,7 +265,8 @@ impl RebuildService {
         Ok(Report {
             raft: raft.map_err(|error| TxnError::Internal(error.to_string()))?,
             is_intact: view.is_some(),
-            has_rows: node.calvin().is_none_or(|calvin| calvin.has_rows_of(to)),
+            has_rows: view
+                .is_some_and(|view| node.calvin().is_none_or(|it| it.has_rows_of(to, &view))),
             assigned: assigned.map(|group| group.id).collect(),
             gone: groups.into_iter().filter(|group| directory.is_gone(*group)).collect(),
         })

@@ -103,8 +103,8 @@ impl Model {
                 store.put_meta(id, *meta, value, done);
             }
             Step::Remove => {
-                let vote = group.meta.remove(&LogMeta::Vote);
-                let meta = vote.map(|vote| (LogMeta::Vote, vote)).into_iter().collect();
+                let mut meta = std::mem::take(&mut group.meta);
+                meta.retain(|meta, _| [LogMeta::Vote, LogMeta::Floor].contains(meta));
                 *group = ModelGroup { meta, ..ModelGroup::default() };
                 store.remove_group(id, done);
             }

@@ -77,7 +77,7 @@ fn a_migration_survives_a_power_loss_at_every_sync() {
         for name in FOLDERS {
             let folder = unpack(name);
             let expected = contents(&env, &over(folder.path()));
-            assert!(expected.len() > 1_000, "{name}");
+            assert!(expected.iter().map(Bytes::len).sum::<usize>() > 20_000, "{name}");
             let mut syncs = 0;
             loop {
                 let disk = over(folder.path());

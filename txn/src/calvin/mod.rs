@@ -38,7 +38,8 @@
 //! then. What comes after the last input up to which all was durably executed is executed again.
 //!
 //! Each node keeps the epochs that some other hasn't executed yet; but none that lie back further than old versions of rows
-//! are kept. A node that was away for longer takes a copy of another's rows ([`copy`]).
+//! are kept. A node that was away for longer takes a copy of another's rows ([`copy`]). While *all* nodes of a partition are
+//! away, there is no such copy, so input and old versions are kept without limit.
 //!
 //! # Caveats
 //!

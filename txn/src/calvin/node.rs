@@ -341,10 +341,13 @@ impl Calvin {
         self.sequencer(group).map(|sequencer| sequencer.descriptor.clone())
     }
 
-    /// Whether another node could take a copy of its rows from this one now.
-    pub(crate) fn has_rows_of(&self, other: NodeId) -> bool {
-        let is_usable = copy::is_complete(*self.copies.borrow()) && self.check().is_ok();
-        is_usable && self.partitions.equals().any(|equal| equal == other)
+    /// Whether this node has the same partition as another, and needs no copy itself.
+    pub(crate) fn has_rows_of(&self, other: NodeId, view: &DataSnapshot) -> bool {
+        let has_input = |place| sequencer::floor(view, place).is_ok_and(|gone| gone <= self.last());
+        copy::is_complete(*self.copies.borrow())
+            && self.check().is_ok()
+            && (0..self.sequencers.len()).all(has_input)
+            && self.partitions.equals().any(|equal| equal == other)
     }
 
     /// Refuses to go on if this copy has turned out to be another than the others'.

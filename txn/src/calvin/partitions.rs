@@ -97,6 +97,13 @@ impl Partitions {
         self.with(self.own).skip(1)
     }
 
+    /// The least `progress` of any other partition, each judged by its most advanced node.
+    pub(super) fn slowest_other(&self, progress: impl Fn(NodeId) -> Timestamp) -> Timestamp {
+        let others = (0..self.count).filter(|partition| *partition != self.own);
+        let best = others.filter_map(|partition| self.with(partition).map(&progress).max());
+        best.min().unwrap_or(Timestamp::MAX)
+    }
+
     /// Who takes part in a change, where tablets are as they are with it.
     pub(super) fn share(&self, change: &Change, tablets: &Tablets) -> Share {
         if self.is_whole() {

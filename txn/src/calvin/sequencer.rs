@@ -105,7 +105,7 @@ pub(super) fn kept(
 }
 
 /// The last input that a node has forgotten of a sequencer, and all before it.
-fn floor(view: &DataSnapshot, sequencer: usize) -> Result<Timestamp, TxnError> {
+pub(super) fn floor(view: &DataSnapshot, sequencer: usize) -> Result<Timestamp, TxnError> {
     let floor = view.record(&floor_record(sequencer))?;
     floor.map_or(Ok(Timestamp::MIN), |floor| decode(&floor))
 }

@@ -113,8 +113,17 @@ impl Calvin {
         }
     }
 
-    /// Forgets the epochs that every node has executed; and those that lie back so far that a node which hasn't is better
-    /// served with a copy of what came of them.
+    /// How far every other partition has executed on at least one of its nodes, if one lags. Such a
+    /// partition cannot take a copy from anywhere, so the input after that must be kept.
+    fn lagging_partition(&self) -> Option<Timestamp> {
+        let own = self.last();
+        let told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let progress = |node| told.get(&node).map_or(Timestamp::MIN, |told| told.0);
+        Some(self.partitions.slowest_other(progress)).filter(|slowest| *slowest < own)
+    }
+
+    /// Forgets the epochs that every node has executed, and those older than the retention, for
+    /// which a lagging node can take a copy from another of its partition.
     fn forget(&self, node: &Node, retention: Duration) -> Result<(), TxnError> {
         let told = self.told.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let others = node.members().iter().filter(|member| member.id != node.id());
@@ -122,6 +131,7 @@ impl Calvin {
             others.map(|member| told.get(&member.id).map_or(Timestamp::MIN, |told| told.0));
         let own = self.book().done.through;
         let through = others.min().unwrap_or(Timestamp::MAX).max(own.minus(retention)).min(own);
+        let through = through.min(self.lagging_partition().unwrap_or(Timestamp::MAX));
         if self.maps().has_past() && self.maps().since() <= through {
             let _ = self.events.send(Event::Moved);
         }
@@ -159,7 +169,8 @@ async fn collect(node: Weak<Node>, retention: Duration) {
             let book = calvin.book();
             (book.done, book.rules.horizon)
         };
-        if horizon > collected {
+        // A node that has yet to fetch moved rows needs their versions as they were at the move.
+        if horizon > collected && !calvin.maps().has_past() {
             match look(&node, horizon).await {
                 Ok(()) => collected = horizon,
                 Err(error) => tracing::debug!(%error, "old versions were not collected"),
@@ -170,7 +181,9 @@ async fn collect(node: Weak<Node>, retention: Duration) {
         }
         let Some(wanted) = due.filter(|_| calvin.is_first()) else { continue };
         let Some(horizon) = find_horizon(&node, retention, &mut silent).await else { continue };
-        let horizon = horizon.min(calvin.visible());
+        // A lagging partition will ask for votes, which are computed from the versions of its time.
+        let needed = calvin.lagging_partition().map(|through| through.minus(retention));
+        let horizon = horizon.min(calvin.visible()).min(needed.unwrap_or(Timestamp::MAX));
         match agree(&node, horizon).await {
             Ok(()) => {
                 // This was sequenced, too.

@@ -245,7 +245,8 @@ impl Node {
                     Err(
                         error @ (TxnError::Unavailable { .. }
                         | TxnError::Unknown { .. }
-                        | TxnError::Storage(_)),
+                        | TxnError::Storage(_)
+                        | TxnError::Damaged(_)),
                     ) => failed = error,
                     Err(TxnError::Moved { tablet, known }) => {
                         // Nobody reads what this node hasn't executed. So it knows, and has only to look.

@@ -169,6 +169,7 @@ impl Node {
                     | TxnError::NotLeader { .. }
                     | TxnError::Unavailable { .. }
                     | TxnError::Storage(_)
+                    | TxnError::Damaged(_)
                     | TxnError::NoSuchTablet { .. },
                 ) => {}
                 Err(error) => return Err(error),

@@ -321,3 +321,25 @@ fn a_partition_that_was_away_asks_how_others_have_voted() {
         equal(&cluster).await;
     });
 }
+
+#[test]
+fn a_whole_partition_returns_after_longer_than_the_retention() {
+    let retention = Duration::from_secs(5);
+    let setup = Setup { log_keep: Some(10), retention, ..halves() };
+    run_setup(setup, |cluster| async move {
+        // Tablet 2 lies in the partition of nodes 1 to 3, which are also the sequencers' voters.
+        cluster.create_tablet(1).await;
+        for node in 4..=6 {
+            cluster.crash(node, 7).await;
+        }
+        for number in 0..40 {
+            put(&cluster.node(1), number, "x").await.expect("committed");
+            cluster.node(1).env().sleep(Duration::from_millis(500)).await;
+        }
+        for node in 4..=6 {
+            cluster.restart(node).await;
+        }
+        equal(&cluster).await;
+        assert_eq!(all(&cluster.node(6)).await.len(), 40);
+    });
+}

@@ -31,8 +31,9 @@ async fn insist(cluster: &Cluster, sql: &str) -> i64 {
     panic!("{sql} never succeeds");
 }
 
-/// A split, two-phase commits, a snapshot for node 3, and a move to node 4.
-async fn script(cluster: &Arc<Cluster>, moved: &str) {
+/// A split, two-phase commits, a snapshot for node 3, and a move to node 4. Returns how many
+/// transfers had an unknown outcome.
+async fn script(cluster: &Cluster, moved: &str) -> i64 {
     insist(cluster, "SELECT meridian.split('t', 100)").await;
     let mut unknown = insist(cluster, TRANSFER).await;
     cluster.stop_node(3).await.expect("it exists");
@@ -44,18 +45,15 @@ async fn script(cluster: &Arc<Cluster>, moved: &str) {
     sleep(cluster, SECOND).await;
     insist(cluster, &format!("SELECT meridian.move_replica({moved}, 2, 4)")).await;
     sleep(cluster, SECOND).await;
+    unknown
+}
+
+/// Each transfer has happened wholly and once, or, if its outcome is `unknown`, not at all.
+async fn check(cluster: &Arc<Cluster>, unknown: i64) {
     settle(cluster).await;
-    let mut values = Vec::new();
-    for key in [1, 100] {
-        let read = format!("SELECT v FROM t WHERE k = {key}");
-        insist(cluster, &read).await;
-        values.push(send(cluster, 4, &read).await.ok().and_then(|it| it.numbers::<i64, 1>().ok()));
-    }
-    // The crash may come during these reads.
-    if let [Some(first), Some(second)] = &values[..] {
-        assert_eq!(first[0][0], -second[0][0]);
-        assert!((7..=7 + unknown).contains(&first[0][0]), "{first:?}, {unknown} unknown");
-    }
+    assert_eq!(run(cluster, 4, "SELECT sum(v) FROM t").await, "0");
+    let transfers = run(cluster, 4, "SELECT v FROM t WHERE k = 1").await.parse().expect("a number");
+    assert!((7..=7 + unknown).contains(&transfers), "{transfers}, {unknown} unknown");
 }
 
 /// Returns whether the node came to that sync.
@@ -82,16 +80,18 @@ fn crash_at(protocol: CommitProtocol, node: u64, syncs: u64) -> bool {
             let started = cluster.start_node(node).await;
             started.unwrap_or_else(|error| panic!("node {node}, {syncs} syncs: {error}"));
         };
-        match select(Box::pin(script(&cluster, &moved)), Box::pin(power_loss)).await {
-            Either::Left(_) => {
-                assert!(world.reached().contains_key(meridian_replication::points::INSTALLED));
-                false
-            }
-            Either::Right(((), rest)) => {
-                futures::join!(restart, rest);
-                true
-            }
-        }
+        let script = Box::pin(script(&cluster, &moved));
+        let unknown = match select(script, Box::pin(power_loss)).await {
+            Either::Left((unknown, _)) => unknown,
+            Either::Right(((), rest)) => futures::join!(restart, rest).1,
+        };
+        disk.set_faults(DiskFaults::default());
+        check(&cluster, unknown).await;
+        let has_crashed = disk.failures() > 0;
+        assert!(
+            has_crashed || world.reached().contains_key(meridian_replication::points::INSTALLED)
+        );
+        has_crashed
     })
 }
 

@@ -10,7 +10,9 @@ use super::{SECOND, run, send, settle, sleep};
 /// The gateway is cut off during commit wait, and paused while it asks what became of the commit.
 #[test]
 fn an_update_is_applied_once_however_long_its_gateway_is_paused() {
-    for (pause, expected) in [(10 * SECOND, None), (100 * SECOND, Some("08007"))] {
+    // The pause begins while the gateway waits for each of the replicas in turn.
+    let long = [7, 12, 17].map(|isolated| (isolated, 100 * SECOND, Some("08007")));
+    for (isolated, pause, expected) in [(7, 10 * SECOND, None)].into_iter().chain(long) {
         World::run_virtual(1, CostModel::default(), |world| async move {
             let cluster = start(world.clone(), "us-eu-3", Duration::from_millis(40)).await;
             run(&cluster, 1, "CREATE TABLE t (k int PRIMARY KEY, v int)").await;
@@ -28,7 +30,7 @@ fn an_update_is_applied_once_however_long_its_gateway_is_paused() {
             for other in [1, 2] {
                 cluster.network().cut(NodeId::new(3), NodeId::new(other));
             }
-            sleep(&cluster, 7 * SECOND).await;
+            sleep(&cluster, isolated * SECOND).await;
             cluster.pause_node(3, Some(pause)).expect("it runs");
             sleep(&cluster, pause).await;
             cluster.network().heal();
