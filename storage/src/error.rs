@@ -1,6 +1,7 @@
 //! What can go wrong with a node's disk.
 
 use std::io;
+use std::io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
 use std::sync::Arc;
 
 use crate::ids::TabletId;
@@ -145,7 +146,7 @@ impl StorageError {
         if let Some(own) = error.get_ref().and_then(|inner| inner.downcast_ref::<Self>()) {
             return own.clone();
         }
-        if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
+        if matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge) {
             return Self::Full { file: file.to_owned() };
         }
         Self::Io { file: file.to_owned(), error: Arc::new(error) }

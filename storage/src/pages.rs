@@ -305,7 +305,8 @@ impl redb::StorageBackend for PagedFile {
         }
         self.access(|file| file.sync())?;
         let mut state = self.state();
-        if std::mem::take(&mut state.needs_seal) {
+        // Recovery syncs the header before it knows whether the commit in it is whole.
+        if !state.is_recovering && std::mem::take(&mut state.needs_seal) {
             self.access(|file| file.write(0, &header_sector(&state.header, true)))?;
         }
         Ok(())

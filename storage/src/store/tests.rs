@@ -334,3 +334,26 @@ fn a_failure_is_reported_and_a_released_disk_opens_while_old_handles_exist() {
         assert_used(&new);
     });
 }
+
+#[test]
+fn a_crash_during_the_recovery_from_a_crash_is_not_taken_for_damage() {
+    in_virtual_time(|env, disk| async move {
+        let storage = open_on(&env, &disk).expect("new");
+        fill(&storage).await;
+        for (seed, syncs) in (0..24).flat_map(|seed| (1..3).map(move |syncs| (seed, syncs))) {
+            let copy = copy_of(&disk);
+            let storage = open_on(&env, &copy).expect("intact");
+            copy.fail_after_syncs(0);
+            let (done, appended) = completion();
+            storage.logs.append(TabletId::new(2), vec![(1, vec![7; 20_000].into())], done);
+            appended.await.expect_err("the power fails");
+            copy.crash(seed);
+            copy.set_faults(DiskFaults::default());
+            copy.fail_after_syncs(syncs);
+            drop(open_on(&env, &copy));
+            // A killed process loses nothing that it has written.
+            let again = open_on(&env, &copy_of(&copy)).and_then(|storage| read_all(&storage));
+            again.unwrap_or_else(|error| panic!("seed {seed}, {syncs} syncs: {error}"));
+        }
+    });
+}
