@@ -3,7 +3,7 @@
 //! | failure | before the next start |
 //! |---|---|
 //! | a full or failing disk | wait until the disk takes writes again |
-//! | damaged files | replace them, if other nodes can refill them ([`meridian_txn::rebuild`]) |
+//! | damaged or unreadable files | replace them, if other nodes can refill them ([`meridian_txn::rebuild`]) |
 //! | any other vital task | there is no next start: it is a defect, which would happen again |
 
 use std::time::Duration;
@@ -23,6 +23,10 @@ const STABLE: Duration = Duration::from_mins(1);
 /// After so many refused rebuilds a damaged node starts as it is, to serve what it can.
 const REBUILD_ATTEMPTS: u32 = 6;
 
+/// After so many I/O errors on a disk that otherwise works, a file counts as damaged: it probably
+/// has an unreadable sector.
+const UNEXPLAINED_ERRORS: u32 = 6;
+
 /// A migration of fewer bytes is too quick to report its progress.
 const LARGE_MIGRATION: u64 = 64 << 20;
 
@@ -34,6 +38,8 @@ pub(crate) struct Recovery {
     last_failure: Option<Moment>,
     pause: Duration,
     refused_rebuilds: u32,
+    /// How many recent I/O errors there were although the disk passed its probe afterwards.
+    unexplained_errors: u32,
 }
 
 impl Recovery {
@@ -42,6 +48,9 @@ impl Recovery {
     pub(crate) fn failed(&mut self, node: u64, failure: Failure, now: Moment) -> Option<Duration> {
         let is_first = self.last_failure.replace(now).is_none_or(|last| now.since(last) > STABLE);
         self.pause = if is_first { PAUSE.0 } else { (self.pause * 2).min(PAUSE.1) };
+        if is_first {
+            self.unexplained_errors = 0;
+        }
         let restarts = matches!(failure, Failure::Storage(_));
         if self.failure.as_ref().is_none_or(|last| last.to_string() != failure.to_string()) {
             let next = if restarts { "; it restarts as soon as it can" } else { "" };
@@ -73,10 +82,15 @@ impl Recovery {
     ) -> Result<(), StorageError> {
         let Some(Failure::Storage(error)) = &self.failure else { return Ok(()) };
         if !error.is_damage() {
-            return Storage::probe(disk);
+            Storage::probe(disk)?;
+            self.unexplained_errors += u32::from(matches!(error, StorageError::Io { .. }));
+            if self.unexplained_errors < UNEXPLAINED_ERRORS {
+                return Ok(());
+            }
         }
         match rebuild(env, disk, transport, (node, others)).await {
             Ok(()) => {
+                self.unexplained_errors = 0;
                 let (node, place) = (node.get(), disk.place());
                 tracing::warn!(
                     "node {node} copies its data from the other nodes; its old files are kept as \

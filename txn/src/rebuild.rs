@@ -65,16 +65,21 @@ pub enum RebuildError {
     Encoding(#[from] std::io::Error),
 }
 
+/// The request: the groups that the asking node's log knows, or `None` if that is lost.
+type Groups = Option<Vec<TabletId>>;
+
 /// What a node tells a damaged one.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Report {
+    /// Only voters count as holding a group: no other replica could lead and refill it.
     raft: RaftSummary,
     /// It has recently read all its data and found no damage.
     is_intact: bool,
     /// It can give the asking node its rows. Under Calvin only a node of the same partition can.
     has_rows: bool,
-    /// The groups of which the asking node should have a replica.
-    assigned: BTreeSet<TabletId>,
+    /// The groups of which the asking node should have a replica, if it has asked for them and the
+    /// directory could be read.
+    assigned: Option<BTreeSet<TabletId>>,
     /// Those of the asking node's groups that were dropped or merged away.
     gone: BTreeSet<TabletId>,
 }
@@ -96,7 +101,7 @@ pub async fn rebuild(
             logs.release();
             own
         }
-        Err(error) if error.is_damage() => None,
+        Err(StorageError::Damaged { .. } | StorageError::Io { .. }) => None,
         Err(error) => return Err(error.into()),
     };
     let summary = survey(transport, others, own).await?;
@@ -109,7 +114,7 @@ async fn survey(
     others: &[NodeId],
     own: Option<RaftSummary>,
 ) -> Result<RaftSummary, RebuildError> {
-    let groups: Vec<TabletId> = own.iter().flat_map(|own| own.groups.keys().copied()).collect();
+    let groups: Groups = own.as_ref().map(|own| own.groups.keys().copied().collect());
     let request = Bytes::from(encode(&groups).map_err(std::io::Error::other)?);
     let answers =
         others.iter().map(|other| transport.call(*other, SERVICE, request.clone(), ANSWER));
@@ -136,8 +141,9 @@ fn judge(own: Option<RaftSummary>, reports: &[Report]) -> Result<RaftSummary, Re
         }
         None => {
             let last = |group| of_others.groups.get(group).and_then(|it| it.acknowledged);
-            let assigned = reports.iter().flat_map(|report| &report.assigned);
-            assigned.map(|group| (*group, last(group))).collect()
+            let assigned = reports.iter().find_map(|report| report.assigned.as_ref());
+            let assigned = assigned.ok_or_else(|| RebuildError::NoCopy("the directory".into()))?;
+            assigned.iter().map(|group| (*group, last(group))).collect()
         }
     };
     let intact = || reports.iter().filter(|report| report.is_intact);
@@ -242,8 +248,6 @@ impl RebuildService {
         }
         let (node, verification) = (Arc::clone(node), Arc::clone(&self.verification));
         Arc::clone(node.env()).compute(async move {
-            // Reports should know the directory, but it may be unavailable without the asking node.
-            let _ = node.env().timeout(ANSWER, Box::pin(node.refresh_directory())).await;
             let passed = node.verify_storage().await.is_ok();
             let now = node.env().moment();
             *lock(&verification) =
@@ -252,31 +256,55 @@ impl RebuildService {
         false
     }
 
-    fn report(&self, to: NodeId, groups: Vec<TabletId>) -> Result<Report, TxnError> {
+    async fn report(&self, to: NodeId, groups: Groups) -> Result<Report, TxnError> {
         let node =
             self.node.upgrade().ok_or_else(|| TxnError::Internal("it has stopped".into()))?;
-        let (Storage { logs, data }, directory) = (node.storage(), node.directory());
-        let is_intact = self.is_intact(&node);
+        let assigned = if groups.is_none() { assigned(&node, to).await } else { None };
+        let Storage { logs, data } = node.storage();
         // A damaged node still tells its terms and how far its logs reach.
-        let view = data.snapshot().ok().filter(|_| is_intact);
+        let view = data.snapshot().ok().filter(|_| self.is_intact(&node));
         let raft = RaftSummary::read(logs, view.as_ref());
-        let all = node.calvin().map_or_else(|| directory.all().to_vec(), |calvin| calvin.groups());
-        let assigned = all.iter().filter(|group| group.replicas().any(|member| member == to));
+        let mut raft = raft.map_err(|error| TxnError::Internal(error.to_string()))?;
+        for (group, summary) in &mut raft.groups {
+            summary.held = summary.held.filter(|_| votes_in(&node, *group));
+        }
+        let gone = groups.into_iter().flatten().filter(|group| node.directory().is_gone(*group));
         Ok(Report {
-            raft: raft.map_err(|error| TxnError::Internal(error.to_string()))?,
+            raft,
             is_intact: view.is_some(),
             has_rows: view
                 .is_some_and(|view| node.calvin().is_none_or(|it| it.has_rows_of(to, &view))),
-            assigned: assigned.map(|group| group.id).collect(),
-            gone: groups.into_iter().filter(|group| directory.is_gone(*group)).collect(),
+            assigned,
+            gone: gone.collect(),
         })
     }
+}
+
+fn votes_in(node: &Node, group: TabletId) -> bool {
+    let descriptor = match node.calvin() {
+        Some(calvin) => calvin.descriptor(group),
+        None => node.tablet(group).ok().map(|tablet| tablet.descriptor()),
+    };
+    descriptor.is_some_and(|descriptor| descriptor.voters.contains(&node.id()))
+}
+
+/// The groups of which another node should have a replica now.
+async fn assigned(node: &Node, other: NodeId) -> Option<BTreeSet<TabletId>> {
+    let all = match node.calvin() {
+        Some(calvin) => calvin.groups(),
+        None => {
+            node.env().timeout(ANSWER / 2, Box::pin(node.refresh_directory())).await.ok()?.ok()?;
+            node.directory().all().to_vec()
+        }
+    };
+    let groups = all.iter().filter(|group| group.replicas().any(|member| member == other));
+    Some(groups.map(|group| group.id).collect())
 }
 
 #[async_trait]
 impl Service for RebuildService {
     async fn call(&self, from: NodeId, request: Bytes) -> Result<Bytes, ServiceError> {
-        let report = decode(&request).and_then(|groups| self.report(from, groups));
+        let report = self.report(from, decode(&request).map_err(ServiceError::new)?).await;
         report.and_then(|report| encode(&report)).map(Bytes::from).map_err(ServiceError::new)
     }
 }
@@ -296,7 +324,7 @@ mod tests {
     }
 
     fn report(raft: RaftSummary, is_intact: bool) -> Report {
-        let assigned = BTreeSet::from([GROUP]);
+        let assigned = Some(BTreeSet::from([GROUP]));
         Report { raft, is_intact, has_rows: true, assigned, ..Report::default() }
     }
 
@@ -319,7 +347,7 @@ mod tests {
         candidate.groups.entry(GROUP).and_modify(|group| group.term = 4);
         let reports = [report(holding(2, 10), true), report(candidate, false)];
         let group = judge(None, &reports).expect("there is a copy").groups[&GROUP];
-        assert_eq!((group.term, group.acknowledged), (4, Some(Position { term: 2, index: 10 })));
+        assert_eq!((group.term, group.acknowledged), (5, Some(Position { term: 2, index: 10 })));
         assert!(judge(None, &[report(RaftSummary::default(), true)]).is_err(), "the only replica");
     }
 }

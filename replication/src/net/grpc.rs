@@ -1,5 +1,5 @@
 //! The network of real clusters: gRPC between processes, three HTTP/2 connections to each peer, so
-//! that heartbeats and small requests never wait behind bulk data.
+//! that heartbeats never wait behind bulk data, and small requests only behind large answers.
 //!
 //! A node is a client of every other node (through [`GrpcTransport`], which connects when it first
 //! has something to send, and again whenever the connection is gone) and a server for all of them

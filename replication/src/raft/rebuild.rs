@@ -9,9 +9,10 @@
 //! * a *floor*: the last entry that it can have acknowledged. It votes as if its log reached the
 //!   floor, and does not stand for election until its log really does.
 //!
-//! Both come from its own log if that is intact. Otherwise they are the maxima over *all* other
-//! nodes: a candidate stores its term before it asks for votes, and an entry that this node helped
-//! to commit is also on another. Leaders then refill the replica like a new one.
+//! Both come from its own log if that is intact. Otherwise they follow from *all* other nodes: it
+//! has voted in no term beyond the next after theirs (when leadership is handed over, votes precede
+//! the candidacy), and an entry that it helped to commit is also on another node. Leaders then refill
+//! the replica like a new one.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -71,11 +72,12 @@ impl RaftSummary {
         Ok(summary)
     }
 
-    /// Raises the terms, the acknowledged entries and the lease to those of another node.
+    /// Raises the terms, the acknowledged entries and the lease to what a node can have reached
+    /// together with another that has this summary.
     pub fn include(&mut self, other: &Self) {
         for (group, theirs) in &other.groups {
             let own = self.groups.entry(*group).or_default();
-            own.term = own.term.max(theirs.term);
+            own.term = own.term.max(theirs.term + 1);
             own.acknowledged = own.acknowledged.max(theirs.acknowledged);
         }
         self.lease = self.lease.max(other.lease);

@@ -136,6 +136,8 @@ impl Service for RaftService {
             Opening::Snapshot { group, vote, meta, number } => {
                 let replica = self.replica(group)?;
                 let image = self.receive(&replica, number, incoming, &outgoing).await?;
+                // A lagging neighbor may have claimed the rows during the transfer.
+                replica.machine.offered(&image.records().map_err(malformed)?).map_err(malformed)?;
                 let snapshot = Snapshot { meta, snapshot: NumberedImage { number, image } };
                 let installed = replica.raft.install_full_snapshot(vote, snapshot).await;
                 outgoing.send(answer(&installed.map_err(malformed)?)?).await.map_err(malformed)

@@ -55,7 +55,7 @@ fn a_damaged_node_serves_nothing_wrong_and_is_rebuilt() {
                 match send(&cluster, 1, READ).await {
                     Ok(reply) => assert_eq!(reply.rows, [[Some(VALUE.to_owned())]]),
                     Err(error) => {
-                        assert!(["XX001", "08006"].contains(&&*error.sqlstate), "{error}")
+                        assert!(["XX001", "08006"].contains(&&*error.sqlstate), "{error}");
                     }
                 }
                 if let Some(node) = cluster.node(1).filter(|_| file == "log.redb") {
@@ -150,5 +150,20 @@ fn a_node_with_a_dead_vital_task_stops_and_says_why() {
         assert_eq!(run(&cluster, 2, READ).await, VALUE);
         assert!(cluster.start_node(1).await.expect("it starts"));
         settle(&cluster).await;
+    });
+}
+
+#[test]
+fn the_only_voter_of_a_tablet_is_not_rebuilt_from_a_read_only_replica() {
+    World::run_virtual(1, CostModel::default(), |world| async move {
+        let cluster = filled(world, CommitWait).await;
+        let region = run(&cluster, 1, "SELECT region FROM meridian.nodes WHERE node = 2").await;
+        let place = format!("SELECT meridian.place('t', voters => 1, read_only => '{{{region}}}')");
+        run(&cluster, 1, &place).await;
+        settle(&cluster).await;
+        damage(&cluster, 1, "data.redb").await;
+        sleep(&cluster, 30 * SECOND).await;
+        assert!(!was_rebuilt(&cluster, 1) && run(&cluster, 2, STATE).await.starts_with("damaged"));
+        assert_eq!(run(&cluster, 2, "SELECT v FROM t WHERE k = 1").await, "another one");
     });
 }
