@@ -12,6 +12,8 @@
 //! where own rows can be: a scan of a root table costs a seek per directory, however many rows lie
 //! below its own.
 
+pub(crate) mod filters;
+
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
@@ -27,7 +29,6 @@ use datafusion::logical_expr::Expr;
 use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
 use datafusion::logical_expr::utils::conjunction;
 use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
-use datafusion_proto::bytes::Serializeable;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use meridian_storage::KeyRange;
 use meridian_truetime::{Env, Timestamp, Work};
@@ -88,7 +89,8 @@ struct Wire {
     table: TableInfo,
     ranges: Vec<KeyRange>,
     projection: Vec<u32>,
-    filters: Vec<Vec<u8>>,
+    /// The pieces of each ([`filters`]).
+    filters: Vec<Vec<Vec<u8>>>,
     partial: Option<Vec<u8>>,
     limit: Option<u64>,
     reverse: bool,
@@ -104,7 +106,7 @@ impl Fragment {
         let filters: Result<Vec<_>, SqlError> = self
             .filters
             .iter()
-            .map(|filter| Ok(filter.to_bytes().map_err(|e| sql_error(&e))?.to_vec()))
+            .map(|filter| filters::encode(filter).map_err(|e| sql_error(&e)))
             .collect();
         let wire = Wire {
             table: TableInfo::clone(&self.table),
@@ -129,7 +131,7 @@ impl Fragment {
         let filters: Result<Vec<_>, SqlError> = wire
             .filters
             .iter()
-            .map(|filter| Expr::from_bytes_with_ctx(filter, functions).map_err(|e| sql_error(&e)))
+            .map(|filter| filters::decode(filter, functions).map_err(|e| sql_error(&e)))
             .collect();
         let columns = wire.table.columns.len();
         let projection: Vec<usize> = wire.projection.iter().map(|&p| p as usize).collect();

@@ -21,6 +21,7 @@ use super::exec::{Part, Scan, ScanExec};
 use super::path::{ReadsAsOf, Ways};
 use crate::catalog::TableInfo;
 use crate::codec;
+use crate::fragment::filters::has_shallow_types;
 use crate::tablets::{SYSTEM_TABLET, Tablets};
 
 /// A table of the catalog over its tablets.
@@ -209,6 +210,6 @@ impl TabletTable {
                 _ => false,
             })
         });
-        !filter.is_volatile() && matches!(foreign, Ok(false))
+        !filter.is_volatile() && matches!(foreign, Ok(false)) && has_shallow_types(filter)
     }
 }

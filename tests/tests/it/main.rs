@@ -17,6 +17,7 @@ mod lab;
 mod lab_inputs;
 mod latency;
 mod layering;
+mod limits;
 mod lost_snapshot;
 mod migration;
 mod nodes;
