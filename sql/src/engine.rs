@@ -18,6 +18,7 @@ use crate::cluster::{ClusterTablets, FragmentService, Repeating, SERVICE};
 use crate::cluster_view::ClusterView;
 use crate::ddl;
 use crate::error::SqlError;
+use crate::memory::NODE_MEMORY;
 use crate::meridian_schema;
 use crate::plan::cache::PlanCache;
 use crate::plan::errors::sql_error;
@@ -28,9 +29,6 @@ use crate::scan::{TabletTable, Ways};
 use crate::sequences::Sequences;
 use crate::session::{self, ForwardService, Session, SessionParameters};
 use crate::tablets::Tablets;
-
-/// The most memory that the operators of all queries of a node hold at once.
-const QUERY_MEMORY: usize = 1 << 30;
 
 /// The SQL engine of one node.
 pub struct Engine {
@@ -90,7 +88,7 @@ impl Engine {
     ) -> Result<Arc<Self>, SqlError> {
         let disk = DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled);
         let runtime = RuntimeEnvBuilder::new()
-            .with_memory_pool(Arc::new(GreedyMemoryPool::new(QUERY_MEMORY)))
+            .with_memory_pool(Arc::new(GreedyMemoryPool::new(NODE_MEMORY)))
             .with_disk_manager_builder(disk)
             .build_arc()
             .map_err(|e| sql_error(&e))?;

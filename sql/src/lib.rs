@@ -18,6 +18,7 @@ mod fake;
 pub mod fragment;
 mod functions;
 mod indexing;
+mod memory;
 mod meridian_schema;
 mod partial;
 pub mod pg_catalog;
@@ -39,7 +40,8 @@ pub use datafusion::common::ScalarValue;
 pub use engine::Engine;
 pub use error::{SqlError, SqlState};
 pub use pg_catalog::Backend;
-pub use plan::parse::{STACK, Statement};
+pub use plan::limits::STACK;
+pub use plan::parse::Statement;
 pub use session::{
     ColumnDescription, Notice, Outcome, Prepared, SERVER_VERSION, Series, Session,
     SessionParameters, TransactionStatus,

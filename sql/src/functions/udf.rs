@@ -17,7 +17,8 @@ use datafusion::logical_expr::{
 use super::call::Argument;
 use super::signature::{Given, Kind, Signature, resolve};
 use super::{Body, Call, Function, Value, value};
-use crate::error::SqlError;
+use crate::error::{SqlError, SqlState};
+use crate::memory::NODE_MEMORY;
 use crate::pg_catalog::World;
 use crate::plan::literals::external;
 use crate::types::{BaseType, PgType, SessionFormat, TimeZone, assign, text};
@@ -213,7 +214,15 @@ impl Function {
         let Body::Plain(body) = self.body else { return Ok(Vec::new()) };
         let compiled = RefCell::new(None);
         let mut answers = Vec::with_capacity(rows);
+        let mut size = 0;
         for row in 0..rows {
+            // A function has no access to the query's pool, and its results can be of any size.
+            size += answers.last().map_or(0, Value::size);
+            if size > NODE_MEMORY {
+                let name = self.signature.name;
+                let detail = format!("The results of {name} exceed {NODE_MEMORY} bytes.");
+                return Err(SqlError::new(SqlState::OUT_OF_MEMORY, "out of memory").detail(detail));
+            }
             let call = Call { arguments, row, format, compiled: &compiled };
             let is_null = self.strict && (0..arguments.len()).any(|at| call.is_null(at));
             answers.push(if is_null { Value::Null } else { body(&call)?.within(returns)? });

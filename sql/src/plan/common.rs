@@ -16,9 +16,11 @@ use datafusion::logical_expr::{
 };
 
 use super::cast::{self, Formats};
+use super::limits;
 use super::literals::{external, parsed, unknown_text};
 use super::numeric::{self, Operation};
 use super::operators::{category, compared};
+use super::unions;
 use crate::error::{SqlError, SqlState};
 use crate::functions;
 use crate::types::PgType;
@@ -253,13 +255,11 @@ pub(super) fn call(
             if !ordered.is_empty() {
                 // They have an order of their own.
                 let function = format!("{ordered}_{name}");
-                let both = |one, other| functions::call(&function, vec![one, other]);
-                let mut all = std::mem::take(&mut call.args).into_iter();
-                let first = all.next().unwrap_or_default();
-                let Some(chosen) = all.try_fold(first, both) else {
+                let both = |one, other| functions::call(&function, vec![one, other]).ok_or(());
+                let Ok(chosen) = limits::shallow(std::mem::take(&mut call.args), both) else {
                     return internal_err!("{function} is missing");
                 };
-                return Ok(Transformed::yes(chosen));
+                return Ok(Transformed::yes(chosen.unwrap_or_default()));
             }
             let of_numbers = match *name {
                 "greatest" => Some(Operation::Greatest),
@@ -270,11 +270,9 @@ pub(super) fn call(
             if let Some(operation) = of_numbers
                 && first.is_some_and(|(_, data_type)| numeric::is_free(&data_type))
             {
-                let mut all = std::mem::take(&mut call.args).into_iter();
-                let first = all.next().unwrap_or_default();
-                let chosen =
-                    all.fold(first, |one, other| numeric::call(operation, vec![one, other]));
-                return Ok(Transformed::yes(chosen));
+                let both = |one, other| Result::<_>::Ok(numeric::call(operation, vec![one, other]));
+                let chosen = limits::shallow(std::mem::take(&mut call.args), both)?;
+                return Ok(Transformed::yes(chosen.unwrap_or_default()));
             }
             if *name == "nullif"
                 && let Some(
@@ -284,6 +282,7 @@ pub(super) fn call(
                 && !value.is_volatile()
             {
                 // Zeros with another sign, or another scale, are equal, and so are a month and 30 days.
+                limits::plans::check_copy(value)?;
                 let (mut one, mut other) = (value.clone(), other.clone());
                 compared(&mut one, schema);
                 compared(&mut other, schema);
@@ -352,7 +351,7 @@ fn branches(
         "UNION" => branches[0].0.iter().map(|column| column.qualified_name().1).collect(),
         _ => Vec::new(),
     };
-    let mut changed = false;
+    let mut changed = vec![false; inputs.len()];
     for column in 0..count {
         let own = |(columns, _): &(Vec<Expr>, _)| bare(&columns[column]);
         let open: Vec<bool> = inputs.iter().map(|input| is_open(input, column)).collect();
@@ -364,7 +363,8 @@ fn branches(
         let Some(target) = common(what, &types)? else { continue };
         let quoted = branches.iter().any(|branch| unknown_text(&own(branch)).is_some());
         let free = need_own_scale(target, &types, quoted);
-        for ((branch, own_type), open) in branches.iter_mut().zip(&types).zip(open) {
+        let branches = branches.iter_mut().zip(&mut changed);
+        for (((branch, changed), own_type), open) in branches.zip(&types).zip(open) {
             let mut expr = own(branch);
             let (columns, input) = branch;
             let mut converted =
@@ -383,16 +383,21 @@ fn branches(
             if converted || wanted.is_some() {
                 let name = wanted.unwrap_or(&name);
                 columns[column] = expr.alias_qualified(relation, name);
-                changed = true;
+                *changed = true;
             }
         }
     }
-    if !changed {
+    if !changed.contains(&true) {
         return Ok(inputs);
     }
-    let branches = branches.into_iter();
-    let branches = branches.map(|(columns, input)| Projection::try_new(columns, input));
-    branches.map(|branch| branch.map(|branch| Arc::new(LogicalPlan::Projection(branch)))).collect()
+    let branch = |(((columns, below), input), changed): ((_, Arc<LogicalPlan>), bool)| {
+        // With a projection between its links, a chain of unions could not be flattened.
+        if !changed && what == "UNION" && unions::is_union(&input) {
+            return Ok(input);
+        }
+        Ok(Arc::new(LogicalPlan::Projection(Projection::try_new(columns, below)?)))
+    };
+    branches.into_iter().zip(inputs).zip(changed).map(branch).collect()
 }
 
 /// UNION; its own schema is as old as the plan.

@@ -36,7 +36,10 @@ pub(crate) fn sql_error(error: &DataFusionError) -> SqlError {
         DataFusionError::ResourcesExhausted(text) => {
             SqlError::new(SqlState::OUT_OF_MEMORY, "out of memory")
                 .detail(sentence(&first_line(text)))
-                .hint("All queries of a node share this memory. Ask for fewer rows at a time.")
+                .hint(
+                    "A query may use meridian.max_query_memory, and all queries of a node share \
+                     1 GB. Process fewer rows at a time.",
+                )
         }
         DataFusionError::ArrowError(error, _) => arrow_error(error),
         DataFusionError::Plan(text)

@@ -10,6 +10,8 @@
 //! `CREATE INDEX ... (...), INTERLEAVE IN t` become options, as if they stood in WITH (...).
 
 use std::any::TypeId;
+use std::cell::Cell;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use datafusion::sql::sqlparser::ast::helpers::attached_token::AttachedToken;
 use datafusion::sql::sqlparser::ast::{
@@ -21,13 +23,51 @@ use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 
+use super::limits;
 use crate::ddl::{INTERLEAVE_IN_PARENT, INTERLEAVE_ON_DELETE};
+use crate::error::SqlError;
 
 const INNER: PostgreSqlDialect = PostgreSqlDialect {};
 
 /// PostgreSQL's dialect, but for how named arguments are recognized.
-#[derive(Debug)]
-pub(super) struct Grammar;
+#[derive(Debug, Default)]
+pub(super) struct Grammar {
+    /// How many more operands and select lists the parser may begin to read.
+    budget: Cell<usize>,
+}
+
+/// Unwinds out of the parser. An error would only make it try its next alternative.
+struct Refused(SqlError);
+
+impl Grammar {
+    /// Runs `parse` with a grammar that allows work in proportion to the number of tokens.
+    ///
+    /// sqlparser tries one reading of a construct and backtracks to another if that fails. Where
+    /// such constructs nest, as in `CAST(CAST(...` with a mistake inside, the time is exponential.
+    pub(super) fn with_budget<T>(
+        tokens: usize,
+        parse: impl FnOnce(&Self) -> T,
+    ) -> Result<T, SqlError> {
+        let grammar = Self { budget: Cell::new(50_000 + 8 * tokens) };
+        catch_unwind(AssertUnwindSafe(|| parse(&grammar))).map_err(|payload| {
+            match payload.downcast::<Refused>() {
+                Ok(refused) => refused.0,
+                Err(panic) => resume_unwind(panic),
+            }
+        })
+    }
+
+    fn spend(&self, work: usize) {
+        match self.budget.get().checked_sub(work) {
+            Some(left) => self.budget.set(left),
+            None => refuse(limits::too_complex("Its nested constructs take too long to parse.")),
+        }
+    }
+}
+
+fn refuse(error: SqlError) -> ! {
+    resume_unwind(Box::new(Refused(error)))
+}
 
 macro_rules! forward {
     ($($method:ident)*) => {
@@ -107,11 +147,20 @@ pub(super) fn bare_trim(tokens: &mut Vec<TokenWithSpan>) {
 }
 
 /// `x [NOT] BETWEEN SYMMETRIC a AND b`: the bounds may stand in either order.
-fn symmetric(parser: &mut Parser, expr: &Expr, negated: bool) -> Result<Expr, ParserError> {
+fn symmetric(
+    grammar: &Grammar,
+    parser: &mut Parser,
+    expr: &Expr,
+    negated: bool,
+) -> Result<Expr, ParserError> {
     let precedence = INNER.prec_value(Precedence::Between);
     let low = parser.parse_subexpr(precedence)?;
     parser.expect_keyword_is(Keyword::AND)?;
     let high = parser.parse_subexpr(precedence)?;
+    // Each operand is copied, and may be such a condition itself.
+    for operand in [expr, &low, &high] {
+        grammar.spend(limits::syntax::check(operand).unwrap_or_else(|error| refuse(error)).nodes);
+    }
     let between = |low: &Expr, high: &Expr| {
         let (expr, low, high) = (expr.clone(), low.clone(), high.clone());
         let (expr, low, high) = (Box::new(expr), Box::new(low), Box::new(high));
@@ -418,6 +467,17 @@ impl Dialect for Grammar {
         None
     }
 
+    fn parse_prefix(&self, _: &mut Parser) -> Option<Result<Expr, ParserError>> {
+        self.spend(1);
+        None
+    }
+
+    /// The parser asks this at the start of each select list.
+    fn supports_empty_projections(&self) -> bool {
+        self.spend(1);
+        INNER.supports_empty_projections()
+    }
+
     fn parse_infix(
         &self,
         parser: &mut Parser,
@@ -425,10 +485,10 @@ impl Dialect for Grammar {
         _: u8,
     ) -> Option<Result<Expr, ParserError>> {
         if parser.parse_keywords(&[Keyword::BETWEEN, Keyword::SYMMETRIC]) {
-            return Some(symmetric(parser, expr, false));
+            return Some(symmetric(self, parser, expr, false));
         }
         if parser.parse_keywords(&[Keyword::NOT, Keyword::BETWEEN, Keyword::SYMMETRIC]) {
-            return Some(symmetric(parser, expr, true));
+            return Some(symmetric(self, parser, expr, true));
         }
         in_list(parser, expr)
     }
@@ -495,7 +555,6 @@ impl Dialect for Grammar {
         supports_comment_on
         supports_load_extension
         supports_named_fn_args_with_colon_operator
-        supports_empty_projections
         supports_nested_comments
         supports_string_escape_constant
         supports_numeric_literal_underscores

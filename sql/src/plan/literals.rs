@@ -5,6 +5,7 @@
 //! other side. [`PgExprPlanner`] settles that where an operator is planned; [`settle`] does the same for
 //! what no hook sees (IN, BETWEEN, CASE, ...) and for casts.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::DataType;
@@ -20,6 +21,7 @@ use datafusion::logical_expr::{
 };
 use datafusion::sql::sqlparser::ast::{BinaryOperator, DataType as SqlType};
 
+use super::limits::shallow;
 use super::{cast, common, groups, numeric, operators, reals};
 use crate::error::{SqlError, SqlState};
 use crate::functions;
@@ -37,8 +39,13 @@ impl ExprPlanner for PgExprPlanner {
         mut expr: RawBinaryExpr,
         schema: &DFSchema,
     ) -> Result<PlannerResult<RawBinaryExpr>> {
+        cast::uncast(&mut expr.left);
+        cast::uncast(&mut expr.right);
+        // Nothing below applies to these, and finding an operand's type walks all of it.
+        if matches!(expr.op, BinaryOperator::And | BinaryOperator::Or) {
+            return Ok(PlannerResult::Original(expr));
+        }
         for side in [&mut expr.left, &mut expr.right] {
-            cast::uncast(side);
             // Places and counts, of which DataFusion has some without a sign.
             if side.get_type(schema).is_ok_and(|own| own == DataType::UInt64) {
                 *side = operators::cast(std::mem::take(side), PgType::Int8);
@@ -381,7 +388,9 @@ fn compared_singly(needle: &Expr, list: Vec<Expr>, negated: bool) -> Expr {
         false => needle.clone().eq(item),
     };
     let both = |one: Expr, other| if negated { one.and(other) } else { one.or(other) };
-    list.into_iter().map(compare).reduce(both).unwrap_or(lit(negated))
+    let comparisons = list.into_iter().map(compare).collect();
+    let Ok(all) = shallow(comparisons, |one, other| Ok::<_, Infallible>(both(one, other)));
+    all.unwrap_or(lit(negated))
 }
 
 fn settle_unknown(item: &mut Expr, target: PgType, format: &SessionFormat) -> Result<bool> {

@@ -17,8 +17,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, Expr, Ident, JoinConstraint, JoinOperator, ObjectNamePart, Select, SelectItem,
-    TableFactor, TableWithJoins, Value, VisitMut, VisitorMut,
+    BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident,
+    JoinConstraint, JoinOperator, ObjectNamePart, Select, SelectItem, TableFactor, TableWithJoins,
+    Value, VisitMut, VisitorMut,
 };
 
 use super::names::{beside, fold, shown};
@@ -155,7 +156,7 @@ fn merge(
         let value = match side {
             Side::Left => one,
             Side::Right => other,
-            Side::Both => build::call("coalesce", vec![one, other]),
+            Side::Both => build::call("coalesce", [candidates(one), candidates(other)].concat()),
         };
         columns.push(Column { name, value, merged: true });
     }
@@ -165,6 +166,19 @@ fn merge(
     columns.extend(left);
     columns.extend(right);
     Ok(columns)
+}
+
+/// The columns that a merged column is the first non-null one of. Nested calls of `coalesce` would
+/// double in size with each full join.
+fn candidates(column: Expr) -> Vec<Expr> {
+    let Expr::Function(Function { args: FunctionArguments::List(list), .. }) = column else {
+        return vec![column];
+    };
+    let candidate = |argument| match argument {
+        FunctionArg::Unnamed(FunctionArgExpr::Expr(candidate)) => Some(candidate),
+        _ => None,
+    };
+    list.args.into_iter().filter_map(candidate).collect()
 }
 
 fn both(left: Expr, op: BinaryOperator, right: Expr) -> Expr {

@@ -19,6 +19,7 @@ mod groups;
 mod homonyms;
 mod keys;
 mod lateral;
+pub(crate) mod limits;
 pub(crate) mod literals;
 mod merged;
 pub(crate) mod names;
@@ -32,6 +33,7 @@ mod records;
 mod short;
 mod subqueries;
 pub(crate) mod template;
+mod unions;
 pub(crate) mod updatable;
 pub(crate) mod views;
 

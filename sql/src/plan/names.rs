@@ -60,7 +60,12 @@ pub(crate) fn name_branches(body: &mut SetExpr, first: bool) {
 
 /// Gives the column of a subquery that stands for a value a name that no other such subquery has.
 pub(crate) fn name_value(query: &mut ast::Query) {
-    let text = query.to_string();
+    let mut text = query.to_string();
+    // The text includes the names of inner subqueries, and would double at each level.
+    if text.len() > 1_000 {
+        let hasher = std::hash::BuildHasherDefault::<std::hash::DefaultHasher>::default();
+        text = format!("{:x}", std::hash::BuildHasher::hash_one(&hasher, &text));
+    }
     if let SetExpr::Select(select) = query.body.as_mut()
         && let [item @ SelectItem::UnnamedExpr(_)] = select.projection.as_mut_slice()
         && let SelectItem::UnnamedExpr(expr) = &*item

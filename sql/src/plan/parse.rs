@@ -1,8 +1,4 @@
-//! From text to statements: splitting, limits that keep the stack safe, PostgreSQL's messages.
-//!
-//! The parser, the planner and the drop of what they build all recurse as deep as the statement
-//! nests, and a chain of operators (`1 + 1 + ...`) nests as deep as it is long. So the depth is
-//! bounded on the tokens, before anything recursive sees them.
+//! From text to statements: splitting, checking the [`limits`], PostgreSQL's messages.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -17,21 +13,14 @@ use super::copying::{self, Copying};
 use super::cursor::{self, CursorStatement};
 use super::definition::{self, Definition};
 use super::grammar::{Grammar, arrows, bare_trim, plain_table};
-use super::place;
+use super::{limits, place};
 use crate::dml::Dml;
 use crate::error::{SqlError, SqlState};
 
 /// The longest text accepted at once, in bytes.
 pub const MAX_TEXT: usize = 64 << 20;
-/// The deepest nesting of operators and parentheses accepted.
-const MAX_DEPTH: usize = 300;
-/// The stack that a thread needs to parse, plan and run the deepest statement accepted, in bytes
-/// (unoptimized; less otherwise). Threads that run sessions must have that much.
-pub const STACK: usize = 8 * (8 << 20);
 /// How deep the parser itself may recurse (parentheses, subqueries, prefix operators).
 const MAX_RECURSION: usize = 64;
-
-const DIALECT: Grammar = Grammar;
 
 /// One statement, parsed.
 #[derive(Clone, Debug)]
@@ -167,14 +156,6 @@ pub(crate) fn parse_query(sql: &str) -> Result<ast::Query, SqlError> {
     }
 }
 
-/// How deep operators and parentheses nest in a text.
-///
-/// # Errors
-/// As [`parse`].
-pub(crate) fn depth(sql: &str) -> Result<usize, SqlError> {
-    check_depth(&tokenize(sql)?)
-}
-
 /// Whether there is a subquery in it.
 pub(crate) fn has_subquery<T: ast::Visit>(part: &T) -> bool {
     struct Subqueries;
@@ -209,15 +190,16 @@ pub(crate) fn parse_part<T>(
     mut tokens: Vec<TokenWithSpan>,
     part: impl FnOnce(&mut Parser<'_>) -> Result<T, ParserError>,
 ) -> Result<T, SqlError> {
-    check_depth(&tokens)?;
+    limits::tokens::check(&tokens)?;
     arrows(&mut tokens);
     bare_trim(&mut tokens);
-    let mut parser = parser(tokens);
-    let parsed = part(&mut parser).map_err(|e| syntax_error(sql, 0, &e))?;
-    match parser.peek_token().token {
-        Token::EOF => Ok(parsed),
-        other => Err(SqlError::syntax(format!("syntax error at or near \"{other}\""))),
-    }
+    with_parser(tokens, |parser| {
+        let parsed = part(parser).map_err(|e| syntax_error(sql, 0, &e))?;
+        match parser.peek_token().token {
+            Token::EOF => Ok(parsed),
+            other => Err(SqlError::syntax(format!("syntax error at or near \"{other}\""))),
+        }
+    })
 }
 
 /// Parses tokens of a text that are a statement, if there are any.
@@ -231,8 +213,15 @@ pub(crate) fn parse_tokens(
     parse_piece(sql, tokens, &Offsets::new(sql))
 }
 
-fn parser(tokens: Vec<TokenWithSpan>) -> Parser<'static> {
-    Parser::new(&DIALECT).with_recursion_limit(MAX_RECURSION).with_tokens_with_locations(tokens)
+/// Runs `read` on a parser of the tokens, with limits on its recursion and on its work.
+fn with_parser<T>(
+    tokens: Vec<TokenWithSpan>,
+    read: impl FnOnce(&mut Parser<'_>) -> Result<T, SqlError>,
+) -> Result<T, SqlError> {
+    Grammar::with_budget(tokens.len(), |grammar| {
+        let parser = Parser::new(grammar).with_recursion_limit(MAX_RECURSION);
+        read(&mut parser.with_tokens_with_locations(tokens))
+    })?
 }
 
 pub(crate) fn tokenize(sql: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
@@ -241,7 +230,7 @@ pub(crate) fn tokenize(sql: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
         return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
             .hint("Split it into several statements."));
     }
-    Tokenizer::new(&DIALECT, sql)
+    Tokenizer::new(&Grammar::default(), sql)
         .tokenize_with_location()
         .map_err(|e| syntax_error(sql, 0, &ParserError::TokenizerError(e.to_string())))
 }
@@ -257,7 +246,7 @@ fn parse_piece(
         return Ok(None);
     };
     let last = solid.next_back().unwrap_or(first);
-    check_depth(tokens)?;
+    limits::tokens::check(tokens)?;
     let start = offsets.byte(sql, first.span.start);
     let end = offsets.byte(sql, last.span.end).max(start);
     let located = |e: &ParserError| unread(tokens).unwrap_or_else(|| syntax_error(sql, end, e));
@@ -265,28 +254,20 @@ fn parse_piece(
     plain_table(&mut read);
     arrows(&mut read);
     bare_trim(&mut read);
-    let mut parser = parser(read);
-    let kind = if let Some(control) = control::parse(&mut parser).map_err(|e| located(&e))? {
-        Kind::Control(Arc::new(control))
-    } else if let Some(cursor) = cursor::parse(&mut parser).map_err(|e| located(&e))? {
-        Kind::Cursor(Arc::new(cursor))
-    } else if let Some(copying) = copying::parse(&mut parser).map_err(|e| located(&e))? {
-        Kind::Copy(Arc::new(copying))
-    } else if let Some(own) = definition::parse(&mut parser).map_err(|e| located(&e))? {
-        Kind::Definition(Arc::new(own))
-    } else {
-        let statement = parser.parse_statement().map_err(|e| located(&e))?;
-        match definition::select_into(&statement) {
-            Some(own) => Kind::Definition(Arc::new(own)),
-            None => Kind::Sql(Arc::new(statement)),
+    let kind = with_parser(read, |parser| {
+        let kind = parse_kind(parser).map_err(|e| located(&e))?;
+        let rest = parser.peek_token();
+        if rest.token != Token::EOF {
+            let position = offsets.character(sql, rest.span.start);
+            let message = format!("syntax error at or near \"{}\"", rest.token);
+            let error = || SqlError::syntax(message).position(position);
+            return Err(unread(tokens).unwrap_or_else(error));
         }
-    };
-    let rest = parser.peek_token();
-    if rest.token != Token::EOF {
-        let position = offsets.character(sql, rest.span.start);
-        let message = format!("syntax error at or near \"{}\"", rest.token);
-        let error = || SqlError::syntax(message).position(position);
-        return Err(unread(tokens).unwrap_or_else(error));
+        Ok(kind)
+    })?;
+    // The queries inside other kinds of statements are checked when they are planned.
+    if let Kind::Sql(statement) = &kind {
+        limits::syntax::check(statement.as_ref())?;
     }
     let text = sql.get(start..end).unwrap_or(sql);
     if as_of.is_some() && !reads(&kind) {
@@ -294,6 +275,24 @@ fn parse_piece(
     }
     let before = Some(offsets.character(sql, first.span.start) - 1);
     Ok(Some(Statement { sql: Arc::from(text), before, kind, as_of }))
+}
+
+fn parse_kind(parser: &mut Parser<'_>) -> Result<Kind, ParserError> {
+    Ok(if let Some(control) = control::parse(parser)? {
+        Kind::Control(Arc::new(control))
+    } else if let Some(cursor) = cursor::parse(parser)? {
+        Kind::Cursor(Arc::new(cursor))
+    } else if let Some(copying) = copying::parse(parser)? {
+        Kind::Copy(Arc::new(copying))
+    } else if let Some(own) = definition::parse(parser)? {
+        Kind::Definition(Arc::new(own))
+    } else {
+        let statement = parser.parse_statement()?;
+        match definition::select_into(&statement) {
+            Some(own) => Kind::Definition(Arc::new(own)),
+            None => Kind::Sql(Arc::new(statement)),
+        }
+    })
 }
 
 /// What PostgreSQL has and the parser doesn't know, if a statement that it couldn't read has that.
@@ -344,116 +343,6 @@ fn reads(kind: &Kind) -> bool {
     }
 }
 
-/// How deep the operators of one level of parentheses nest, as far as it was read: AND, OR and the
-/// set operations in a chain above their longest operand.
-#[derive(Clone, Copy, Default)]
-struct Level {
-    chain: usize,
-    operand: usize,
-    longest_operand: usize,
-}
-
-impl Level {
-    fn depth(&self) -> usize {
-        self.chain + self.longest_operand.max(self.operand)
-    }
-
-    fn link(&mut self) {
-        self.chain += 1;
-        self.longest_operand = self.longest_operand.max(self.operand);
-        self.operand = 0;
-    }
-}
-
-/// Refuses what would nest deeper than [`MAX_DEPTH`]; else says how deep it does. Operators of one level add up
-/// until a comma.
-fn check_depth(tokens: &[TokenWithSpan]) -> Result<usize, SqlError> {
-    let mut deepest = 0;
-    let mut outer: Vec<Level> = Vec::new();
-    let mut outer_depth = 0_usize;
-    let mut here = Level::default();
-    for token in tokens {
-        match &token.token {
-            token @ (Token::LParen | Token::LBracket | Token::LBrace) => {
-                // A subscript is an operator, and may be followed by another.
-                here.operand += usize::from(*token == Token::LBracket);
-                outer_depth += here.depth() + 1;
-                outer.push(here);
-                here = Level::default();
-            }
-            Token::RParen | Token::RBracket | Token::RBrace => {
-                here = outer.pop().unwrap_or_default();
-                outer_depth = outer_depth.saturating_sub(here.depth() + 1);
-            }
-            Token::Comma => here = Level::default(),
-            Token::Word(word) if word.quote_style.is_none() && is_link(word.keyword) => here.link(),
-            token if deepens(token) => here.operand += 1,
-            _ => {}
-        }
-        deepest = deepest.max(outer_depth + here.depth());
-        if deepest > MAX_DEPTH {
-            return Err(SqlError::new(SqlState::STATEMENT_TOO_COMPLEX, "statement is too complex")
-                .detail(format!("Operators and parentheses nest deeper than {MAX_DEPTH} levels."))
-                .hint("Use IN lists, or join with VALUES, in place of long chains."));
-        }
-    }
-    Ok(deepest)
-}
-
-fn is_link(keyword: Keyword) -> bool {
-    matches!(
-        keyword,
-        Keyword::AND | Keyword::OR | Keyword::UNION | Keyword::EXCEPT | Keyword::INTERSECT
-    )
-}
-
-fn deepens(token: &Token) -> bool {
-    match token {
-        Token::Word(word) => {
-            word.quote_style.is_none()
-                && matches!(
-                    word.keyword,
-                    Keyword::NOT
-                        | Keyword::IS
-                        | Keyword::IN
-                        | Keyword::LIKE
-                        | Keyword::ILIKE
-                        | Keyword::SIMILAR
-                        | Keyword::BETWEEN
-                        | Keyword::ANY
-                        | Keyword::ALL
-                        | Keyword::SOME
-                        | Keyword::CASE
-                        | Keyword::WHEN
-                        | Keyword::ELSE
-                        | Keyword::COLLATE
-                        | Keyword::AT
-                        | Keyword::INTERVAL
-                        | Keyword::JOIN
-                        | Keyword::EXPLAIN
-                        | Keyword::PREPARE
-                        | Keyword::OPERATOR
-                )
-        }
-        Token::EOF
-        | Token::Whitespace(_)
-        | Token::Number(..)
-        | Token::Char(_)
-        | Token::SingleQuotedString(_)
-        | Token::DollarQuotedString(_)
-        | Token::NationalStringLiteral(_)
-        | Token::EscapedStringLiteral(_)
-        | Token::UnicodeStringLiteral(_)
-        | Token::HexStringLiteral(_)
-        | Token::SingleQuotedByteStringLiteral(_)
-        | Token::DoubleQuotedString(_)
-        | Token::Placeholder(_)
-        | Token::Period
-        | Token::SemiColon => false,
-        _ => true,
-    }
-}
-
 /// Where each line begins, in bytes: the parser speaks of lines and columns.
 pub(super) struct Offsets(Vec<usize>);
 
@@ -484,8 +373,9 @@ impl Offsets {
 fn syntax_error(sql: &str, end: usize, error: &ParserError) -> SqlError {
     let text = match error {
         ParserError::RecursionLimitExceeded => {
-            return SqlError::new(SqlState::STATEMENT_TOO_COMPLEX, "statement is too complex")
-                .detail(format!("Expressions nest deeper than {MAX_RECURSION} levels."));
+            return limits::too_complex(format!(
+                "Parentheses, calls and subqueries nest deeper than {MAX_RECURSION} levels."
+            ));
         }
         ParserError::TokenizerError(text) | ParserError::ParserError(text) => text,
     };

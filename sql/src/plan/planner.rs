@@ -36,8 +36,8 @@ use super::errors::sql_error;
 use super::literals::{PgExprPlanner, PgTypePlanner, external, settle};
 use super::names::fold;
 use super::{
-    chance, checked, clock_functions, extremes, keys, lateral, numeric, reals, records, short,
-    subqueries, views,
+    chance, checked, clock_functions, extremes, keys, lateral, limits, numeric, reals, records,
+    short, subqueries, unions, views,
 };
 use crate::catalog::{CatalogSnapshot, PUBLIC, SequenceInfo, TableInfo, ViewInfo};
 use crate::engine::Engine;
@@ -452,6 +452,7 @@ impl Scope {
         let statement = ast::Statement::Query(Box::new(query));
         let plan = planner
             .sql_statement_to_plan_with_context(statement, &mut context)
+            .and_then(|plan| limits::plans::check_shape(&plan).map(|_| plan))
             .and_then(lateral::flatten)
             .and_then(keys::forgotten)
             .and_then(|plan| {
@@ -459,6 +460,10 @@ impl Scope {
             })
             .and_then(subqueries::unnest)
             .and_then(|plan| keys::hidden(plan, false))
+            .and_then(|plan| match limits::plans::check(&plan)? {
+                ..=unions::SHALLOW => Ok(plan),
+                _ => unions::flatten(plan),
+            })
             .map_err(|e| sql_error(&e))?;
         Ok(plan)
     }
@@ -470,6 +475,7 @@ impl Scope {
         schema: &DFSchema,
         parameters: &[Option<FieldRef>],
     ) -> Result<Expr, SqlError> {
+        limits::syntax::check(&expression)?;
         super::dialect::rewrite_expression(&mut expression);
         let planner = SqlToRel::new_with_options(self, parser_options());
         let mut context = PlannerContext::new().with_prepare_param_data_types(parameters.to_vec());

@@ -13,6 +13,7 @@ use datafusion::sql::sqlparser::ast;
 use super::cache::{CachedPlan, PlanKey};
 use super::dialect;
 use super::errors::sql_error;
+use super::limits;
 use super::names::name_columns;
 use super::planner::Scope;
 use crate::error::SqlError;
@@ -73,6 +74,7 @@ fn typed(field: &Field) -> (DataType, Option<String>) {
 
 /// The query as DataFusion understands it.
 pub(crate) fn rewritten(query: &ast::Query) -> Result<ast::Query, SqlError> {
+    limits::syntax::check(query)?;
     let mut query = query.clone();
     // Whoever runs it sees to them.
     query.locks.clear();

@@ -328,7 +328,7 @@ fn provider(
         conditions += 1;
     }
     query.order_by = None;
-    let inner = within(scope, view)?.placing((&source.schema, &source.name), below);
+    let inner = within(scope, view, &query)?.placing((&source.schema, &source.name), below);
     let plan = inner.plan_query(rewritten(&query)?, &[])?;
     let answered = plan.schema().columns();
     let first = answered.len() - behind.len();

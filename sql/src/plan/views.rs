@@ -24,7 +24,8 @@ use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast;
 
 use super::errors::sql_error;
-use super::parse::{self, parse_query};
+use super::limits::syntax;
+use super::parse::parse_query;
 use super::planner::{Relations, Scope, expr_planners};
 use super::template::rewritten;
 use crate::catalog::{CatalogSnapshot, ColumnInfo, ViewInfo, ViewSource};
@@ -32,10 +33,8 @@ use crate::error::{SqlError, SqlState};
 use crate::scan::tablet_provider;
 use crate::types::{SessionFormat, TimeZone};
 
-/// The deepest nesting of the views in a statement, each counted with its operators and parentheses.
-const MAX_DEPTH: usize = 100;
-/// What a view adds to that by itself.
-const OWN_DEPTH: usize = 4;
+/// The deepest nesting of views.
+const MAX_LEVELS: usize = 32;
 /// How often views are put into one statement.
 const MOST: usize = 1_000;
 
@@ -44,24 +43,39 @@ const MOST: usize = 1_000;
 pub(crate) struct Within {
     /// The relations around all of them, once there is one.
     around: Option<Arc<dyn Relations>>,
+    /// How many views it is in, and the depth of their queries together.
+    levels: usize,
     depth: usize,
     /// All that the statement has.
     count: Arc<AtomicUsize>,
+    /// The SELECTs in those.
+    selects: Arc<AtomicUsize>,
 }
 
 impl Within {
-    /// Inside of one more.
-    fn entering(&self, view: &ViewInfo, around: &Arc<dyn Relations>) -> Result<Self, SqlError> {
-        let depth = self.depth + OWN_DEPTH + parse::depth(&view.query)?;
-        if depth > MAX_DEPTH || self.count.fetch_add(1, Ordering::Relaxed) >= MOST {
+    /// Inside of one more, whose query is given.
+    fn entering(
+        &self,
+        view: &ViewInfo,
+        query: &ast::Query,
+        around: &Arc<dyn Relations>,
+    ) -> Result<Self, SqlError> {
+        let size = syntax::check(query)?;
+        let (levels, depth) = (self.levels + 1, self.depth + size.depth);
+        let count = self.count.fetch_add(1, Ordering::Relaxed) + 1;
+        let selects = self.selects.fetch_add(size.selects, Ordering::Relaxed) + size.selects;
+        let limits = [
+            (levels, MAX_LEVELS, "nested views"),
+            (depth, syntax::MAX_QUERY_DEPTH, "the depth of the queries of nested views"),
+            (count, MOST, "uses of views in a statement"),
+            (selects, syntax::MAX_SELECTS, "SELECTs in the views of a statement"),
+        ];
+        if let Some((_, limit, what)) = limits.iter().find(|(found, limit, _)| found > limit) {
             let message = format!("view \"{}\" is too complex", view.name);
-            return Err(SqlError::new(SqlState::STATEMENT_TOO_COMPLEX, message).detail(format!(
-                "Views nest at most {MAX_DEPTH} levels deep, operators and parentheses included, and a \
-                 statement has at most {MOST}."
-            )));
+            return Err(SqlError::new(SqlState::STATEMENT_TOO_COMPLEX, message)
+                .detail(format!("The limit for {what} is {limit}.")));
         }
-        let around = Some(Arc::clone(around));
-        Ok(Self { around, depth, count: Arc::clone(&self.count) })
+        Ok(Self { around: Some(Arc::clone(around)), levels, depth, ..self.clone() })
     }
 }
 
@@ -126,15 +140,20 @@ impl Relations for AsThen {
 
 /// The plan of a view's query, as it was written.
 pub(crate) fn plan(scope: &Scope, view: &ViewInfo) -> Result<LogicalPlan, SqlError> {
-    within(scope, view)?.plan_query(rewritten(&parse_query(&view.query)?)?, &[])
+    let query = parse_query(&view.query)?;
+    within(scope, view, &query)?.plan_query(rewritten(&query)?, &[])
 }
 
 /// What a view's query is planned in.
-pub(super) fn within(scope: &Scope, view: &ViewInfo) -> Result<Scope, SqlError> {
+pub(super) fn within(
+    scope: &Scope,
+    view: &ViewInfo,
+    query: &ast::Query,
+) -> Result<Scope, SqlError> {
     let mut inner = scope.clone();
     // What a view reads is found outside of the one that it stands in.
     let others = Arc::clone(scope.within.around.as_ref().unwrap_or(&scope.relations));
-    inner.within = scope.within.entering(view, &others)?;
+    inner.within = scope.within.entering(view, query, &others)?;
     let snapshot = Arc::clone(&scope.snapshot);
     inner.relations = Arc::new(AsThen { others, snapshot, view: view.clone() });
     inner.search_path = view.search_path.as_slice().into();

@@ -7,6 +7,8 @@ use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::common::DataFusionError;
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::execution::TaskContext;
+use datafusion::execution::memory_pool::MemoryConsumer;
+use datafusion::execution::runtime_env::RuntimeEnv;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::empty::EmptyExec;
 use datafusion::physical_plan::filter::FilterExec;
@@ -28,6 +30,7 @@ use super::{
     ColumnDescription, Outcome, Parameters, Session, catalog_may_lag, computing, panicked,
 };
 use crate::error::{SqlError, SqlState};
+use crate::memory;
 use crate::meridian_schema;
 use crate::plan::errors::{sql_error, txn_cause, txn_error};
 use crate::plan::planner::Scope;
@@ -173,8 +176,14 @@ pub(super) async fn answered(
     let first = batches.try_next().await?;
     if session.numbers.are_taken() {
         // It may want more of a sequence than there are at hand: nothing is sent before it has all.
-        let all: Vec<RecordBatch> = batches.try_collect().await?;
-        batches = futures::stream::iter(all.into_iter().map(Ok)).boxed();
+        let reserved = MemoryConsumer::new("Result").register(&session.query_runtime().memory_pool);
+        let mut all = Vec::new();
+        while let Some(batch) = batches.try_next().await? {
+            let size = memory::size_of_rows(&batch);
+            reserved.try_grow(size)?;
+            all.push((batch, reserved.split(size)));
+        }
+        batches = futures::stream::iter(all).map(|(batch, _reserved)| Ok(batch)).boxed();
     }
     let rest = futures::stream::iter(first.map(Ok)).chain(batches);
     let rest = AssertUnwindSafe(rest.map_err(|e: DataFusionError| sql_error(&e))).catch_unwind();
@@ -214,6 +223,11 @@ impl Session {
             (None, None) => self.lone_reads(survey()).await?,
         };
         Ok(self.statement(reads))
+    }
+
+    /// DataFusion's runtime for one query, with the session's limit on memory.
+    fn query_runtime(&self) -> Arc<RuntimeEnv> {
+        memory::limited(&self.engine.runtime, self.settings.max_query_memory())
     }
 
     /// What the scans of a statement share that reads like this.
@@ -312,7 +326,8 @@ pub(crate) fn start(
     statement: Arc<StatementContext>,
 ) -> Result<BoxStream<'static, Result<RecordBatch, DataFusionError>>, DataFusionError> {
     let config = scope.session.config().clone().with_extension(statement);
-    let (runtime, id) = (Arc::clone(&session.engine.runtime), String::new());
+    let (runtime, id) = (session.query_runtime(), String::new());
+    let physical = memory::meter_windows(physical, &runtime.memory_pool)?;
     // What runs has its functions with it.
     let (scalar, higher, aggregate, window) = Default::default();
     let context = TaskContext::new(None, id, config, scalar, higher, aggregate, window, runtime);

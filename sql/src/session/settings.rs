@@ -137,6 +137,13 @@ const SETTINGS: &[Setting] = &[
         "When the session's last commit was, and where its time went.",
     ),
     setting(
+        "meridian.max_query_memory",
+        "1073741824",
+        Kind::Size,
+        false,
+        "How many bytes the sorts, joins, aggregates and windows of a query may hold.",
+    ),
+    setting(
         "meridian.max_transaction_size",
         "268435456",
         Kind::Size,
@@ -341,6 +348,12 @@ impl Settings {
     fn timeout(&self, name: &str) -> Option<Duration> {
         let millis = self.get(name).ok()?.1.parse().ok()?;
         (millis > 0).then(|| Duration::from_millis(millis))
+    }
+
+    /// How many bytes the operators of a query may hold.
+    pub(crate) fn max_query_memory(&self) -> usize {
+        let size = self.get("meridian.max_query_memory").ok();
+        size.and_then(|(_, size)| size.parse().ok()).unwrap_or(usize::MAX)
     }
 
     /// How many bytes a transaction may write.

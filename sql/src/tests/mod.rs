@@ -8,6 +8,7 @@ mod explain;
 mod indexes;
 mod interleave;
 mod joins;
+mod limits;
 mod queries;
 mod sessions;
 mod transactions;

@@ -168,17 +168,19 @@ fn the_deepest_statements_neither_crash_nor_take_for_ever() {
 
 #[test]
 fn deeper_statements_are_refused() {
-    with_bench(|mut b| async move {
-        b.ok("create table t (a int primary key, b text)").await;
-        for sql in [
-            format!("select {}a from t", "a + ".repeat(5_000)),
-            format!("insert into t values ({}1, 'x')", "1 + ".repeat(5_000)),
-            format!("update t set b = {}'x'", "b || ".repeat(5_000)),
-            format!("{}select 1", "explain ".repeat(5_000)),
-            format!("create table u (a int primary key default {}1)", "1 + ".repeat(5_000)),
-        ] {
-            let output = b.run(&sql).await;
-            assert!(output.starts_with("ERROR 54001"), "{}...\n{output}", &sql[..60]);
-        }
+    with_stack(|| {
+        with_bench(|mut b| async move {
+            b.ok("create table t (a int primary key, b text)").await;
+            for sql in [
+                format!("select {}a from t", "a + ".repeat(5_000)),
+                format!("insert into t values ({}1, 'x')", "1 + ".repeat(5_000)),
+                format!("update t set b = {}'x'", "b || ".repeat(5_000)),
+                format!("{}select 1", "explain ".repeat(5_000)),
+                format!("create table u (a int primary key default {}1)", "1 + ".repeat(5_000)),
+            ] {
+                let output = b.run(&sql).await;
+                assert!(output.starts_with("ERROR 54001"), "{}...\n{output}", &sql[..60]);
+            }
+        });
     });
 }

@@ -136,8 +136,11 @@ fn joined(
     });
     let (left, right, on) = (Arc::new(left), Arc::new(right), JoinConstraint::On);
     let nulls = NullEquality::NullEqualsNothing;
-    Join::try_new(left, right, Vec::new(), condition, join_type, on, nulls, false)
-        .map(LogicalPlan::Join)
+    let join = Join::try_new(left, right, Vec::new(), condition, join_type, on, nulls, false)?;
+    let join = LogicalPlan::Join(join);
+    // Each subquery adds a join, and may read the joins before it a second time.
+    super::limits::plans::check_shape(&join)?;
+    Ok(join)
 }
 
 impl Unnesting {
