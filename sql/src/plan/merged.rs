@@ -144,15 +144,11 @@ fn merge(
             names.filter(|name| others.contains(&fold(name))).cloned().collect()
         }
     };
-    let (mut columns, mut condition) = (Vec::new(), None);
+    let (mut columns, mut conditions) = (Vec::new(), Vec::new());
     for name in names {
         let one = take(&mut left, &name, "left")?.value;
         let other = take(&mut right, &name, "right")?.value;
-        let same = both(one.clone(), BinaryOperator::Eq, other.clone());
-        condition = Some(match condition {
-            Some(condition) => both(condition, BinaryOperator::And, same),
-            None => same,
-        });
+        conditions.push(both(one.clone(), BinaryOperator::Eq, other.clone()));
         let value = match side {
             Side::Left => one,
             Side::Right => other,
@@ -160,6 +156,8 @@ fn merge(
         };
         columns.push(Column { name, value, merged: true });
     }
+    let and = |one, other| Ok::<_, SqlError>(both(one, BinaryOperator::And, other));
+    let condition = super::limits::shallow(conditions, and)?;
     // Without a common column, NATURAL joins all with all.
     let condition = condition.unwrap_or_else(|| Expr::value(Value::Boolean(true)));
     *constraint = JoinConstraint::On(condition);

@@ -25,6 +25,10 @@ pub(crate) const MAX_QUERY_DEPTH: usize = 2_000;
 pub(crate) const MAX_SELECTS: usize = 20_000;
 /// The most tables in one FROM clause.
 const MAX_TABLES: usize = 500;
+/// The most calls of window functions in one SELECT; each may add an operator to its plan.
+const MAX_WINDOWS: usize = 2_000;
+/// The most elements of a ROLLUP, which has a grouping set for each prefix of them.
+const MAX_ROLLUP: usize = 500;
 /// The most elements of a CUBE, which has a grouping set for each subset of them.
 const MAX_CUBE: usize = 16;
 /// A string counts as one more node for so many bytes.
@@ -73,6 +77,8 @@ struct OpenQuery {
     /// The tables of the current SELECT, and the most that any of its SELECTs had.
     tables: usize,
     most_tables: usize,
+    /// The calls of window functions in the current SELECT.
+    windows: usize,
     /// The names of its WITH queries that are still to be visited, last first. They are visited
     /// before any other query in it.
     pending: Vec<String>,
@@ -159,7 +165,7 @@ impl Visitor for Measure {
     }
 
     fn pre_visit_select(&mut self, _: &Select) -> ControlFlow<SqlError> {
-        self.query.tables = 0;
+        (self.query.tables, self.query.windows) = (0, 0);
         self.query.size.selects = self.query.size.selects.saturating_add(1);
         self.written_selects += 1;
         at_most(self.written_selects, MAX_SELECTS, SELECTS)
@@ -177,8 +183,14 @@ impl Visitor for Measure {
     }
 
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<SqlError> {
-        if let Expr::Cube(elements) = expr {
-            at_most(elements.len(), MAX_CUBE, "elements of a CUBE")?;
+        match expr {
+            Expr::Cube(elements) => at_most(elements.len(), MAX_CUBE, "elements of a CUBE")?,
+            Expr::Rollup(elements) => at_most(elements.len(), MAX_ROLLUP, "elements of a ROLLUP")?,
+            Expr::Function(call) if call.over.is_some() => {
+                self.query.windows += 1;
+                at_most(self.query.windows, MAX_WINDOWS, "window functions in a SELECT")?;
+            }
+            _ => {}
         }
         let (levels, nodes, copies) = (levels(expr), nodes(expr), self.query.next_copies());
         self.written_nodes += nodes;

@@ -333,7 +333,7 @@ impl<'u> Around<'u> {
             Arc::new(left),
             Arc::new(right),
             on,
-            datafusion::logical_expr::utils::conjunction(conditions),
+            super::conjunction(conditions),
             join.join_type,
             join.join_constraint,
             join.null_equality,

@@ -32,18 +32,20 @@ mod expressions;
 mod only;
 mod peel;
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, JoinConstraint, JoinType, NullEquality, Result, Spans};
 use datafusion::logical_expr::expr::{Exists, InSubquery};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
-use datafusion::logical_expr::utils::{conjunction, split_conjunction_owned};
+use datafusion::logical_expr::utils::split_conjunction_owned;
 use datafusion::logical_expr::{
     Expr, Filter, Join, LogicalPlan, LogicalPlanBuilder, Projection, Subquery, SubqueryAlias,
     Union, Values, lit,
 };
 
+use super::limits;
 use super::operators::compared;
 use around::Around;
 use peel::{looks_outside, peel};
@@ -117,6 +119,13 @@ fn restored(plan: LogicalPlan, columns: Vec<Column>) -> Result<LogicalPlan> {
     Projection::try_new(columns, Arc::new(plan)).map(LogicalPlan::Projection)
 }
 
+/// All of the conditions, of which there may be too many for a chain.
+fn conjunction(conditions: impl IntoIterator<Item = Expr>) -> Option<Expr> {
+    let both = |one: Expr, other| Ok::<_, Infallible>(one.and(other));
+    let Ok(all) = limits::shallow(conditions.into_iter().collect(), both);
+    all
+}
+
 fn filtered(plan: LogicalPlan, conditions: impl IntoIterator<Item = Expr>) -> Result<LogicalPlan> {
     match conjunction(conditions) {
         Some(condition) => Filter::try_new(condition, Arc::new(plan)).map(LogicalPlan::Filter),
@@ -139,7 +148,7 @@ fn joined(
     let join = Join::try_new(left, right, Vec::new(), condition, join_type, on, nulls, false)?;
     let join = LogicalPlan::Join(join);
     // Each subquery adds a join, and may read the joins before it a second time.
-    super::limits::plans::check_shape(&join)?;
+    limits::plans::check_shape(&join)?;
     Ok(join)
 }
 
