@@ -18,6 +18,9 @@ use crate::plan::literals::external;
 const MAX_DEPTH: usize = 5_000;
 /// The most operators of a plan.
 const MAX_OPERATORS: usize = 100_000;
+/// The most operators of a plan, each counted twice for every subquery around it that did not
+/// become a join. DataFusion's check of a plan visits it that often.
+const MAX_VISITS: usize = 4_000_000;
 /// The deepest expression, with columns replaced by what computes them.
 const MAX_EXPRESSION_DEPTH: usize = 1_500;
 /// The most operands of one AND or OR, however they are nested.
@@ -106,11 +109,21 @@ struct Totals {
     written: usize,
     /// Nodes of its conditions after they are pushed down.
     expanded: usize,
+    /// The subqueries around the current operator.
+    nesting: u32,
+    /// See [`MAX_VISITS`].
+    visits: usize,
 }
 
 impl Totals {
     fn plan(&mut self, plan: &LogicalPlan) -> Result<Output> {
+        self.visits += 1 << self.nesting;
+        if self.visits > MAX_VISITS {
+            return Err(external(too_complex("Its subqueries are nested too deeply.")));
+        }
+        self.nesting += 1;
         plan.apply_subqueries(|subquery| self.plan(subquery).map(|_| TreeNodeRecursion::Continue))?;
+        self.nesting -= 1;
         let inputs = plan.inputs();
         let outputs = inputs.iter().map(|input| self.plan(input)).collect::<Result<Vec<_>>>()?;
         if matches!(plan, LogicalPlan::Union(_) | LogicalPlan::SubqueryAlias(_)) {
