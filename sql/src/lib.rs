@@ -4,6 +4,7 @@
 #![recursion_limit = "256"]
 
 pub mod catalog;
+mod checksum;
 mod cluster;
 pub mod cluster_view;
 mod codec;

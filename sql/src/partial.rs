@@ -24,6 +24,7 @@ use datafusion_proto::bytes::{physical_plan_from_bytes, physical_plan_to_bytes};
 use futures::StreamExt;
 use futures::stream::BoxStream;
 
+use crate::checksum;
 use crate::error::SqlError;
 use crate::plan::errors::{sql_error, txn_cause};
 use crate::tablets::ReadError;
@@ -50,11 +51,12 @@ impl Partial {
     /// As bytes, for another node.
     pub(crate) fn encode(&self) -> Result<Vec<u8>, SqlError> {
         let bytes = physical_plan_to_bytes(Arc::clone(&self.plan)).map_err(|e| sql_error(&e))?;
-        Ok(bytes.to_vec())
+        Ok(checksum::seal(bytes.to_vec()))
     }
 
     /// From another node's bytes; `context` knows the functions.
     pub(crate) fn decode(bytes: &[u8], context: &Arc<TaskContext>) -> Result<Self, SqlError> {
+        let bytes = checksum::verify(bytes)?;
         let plan = physical_plan_from_bytes(bytes, context).map_err(|e| sql_error(&e))?;
         Ok(Self { plan, context: Arc::clone(context) })
     }

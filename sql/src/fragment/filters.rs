@@ -12,6 +12,9 @@ use datafusion::logical_expr::Expr;
 use datafusion::logical_expr::expr::Placeholder;
 use datafusion_proto::bytes::Serializeable;
 
+use crate::checksum;
+use crate::plan::literals::external;
+
 /// The most levels of an expression in one piece.
 const PIECE_DEPTH: usize = 16;
 /// The most levels of a type that fit below those.
@@ -23,7 +26,7 @@ const PIECE: &str = "#";
 pub(super) fn encode(filter: &Expr) -> Result<Vec<Vec<u8>>> {
     let mut pieces = Vec::new();
     let (root, _) = cut(filter.clone(), &mut pieces)?;
-    pieces.push(root.to_bytes()?.to_vec());
+    pieces.push(checksum::seal(root.to_bytes()?.to_vec()));
     Ok(pieces)
 }
 
@@ -34,7 +37,7 @@ fn cut(expr: Expr, pieces: &mut Vec<Vec<u8>>) -> Result<(Expr, usize)> {
         let (mut operand, mut depth) = cut(operand, pieces)?;
         if depth == PIECE_DEPTH {
             let id = format!("{PIECE}{}", pieces.len());
-            pieces.push(operand.to_bytes()?.to_vec());
+            pieces.push(checksum::seal(operand.to_bytes()?.to_vec()));
             (operand, depth) = (Expr::Placeholder(Placeholder { id, field: None }), 1);
         }
         deepest = deepest.max(depth);
@@ -48,6 +51,7 @@ pub(super) fn decode(pieces: &[Vec<u8>], functions: &TaskContext) -> Result<Expr
     let missing = || internal_datafusion_err!("a piece of a filter is missing");
     let mut decoded: Vec<Option<Expr>> = Vec::with_capacity(pieces.len());
     for piece in pieces {
+        let piece = checksum::verify(piece).map_err(external)?;
         let whole = Expr::from_bytes_with_ctx(piece, functions)?.transform_up(|expr| {
             let Expr::Placeholder(Placeholder { id, .. }) = &expr else {
                 return Ok(Transformed::no(expr));

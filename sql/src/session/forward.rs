@@ -53,6 +53,7 @@ use serde::{Deserialize, Serialize};
 
 use super::prepare::PreparedInner;
 use super::{ColumnDescription, Outcome, Parameters, Prepared, Series, Session, SessionParameters};
+use crate::checksum;
 use crate::cluster::{decode, encode, read_batch, write_batch};
 use crate::dml::{self, Dml};
 use crate::engine::Engine;
@@ -269,12 +270,12 @@ fn row_of(values: &[ScalarValue]) -> Result<Option<Vec<u8>>, SqlError> {
     };
     let columns = values.iter().enumerate().map(column).collect::<Result<Vec<_>, SqlError>>()?;
     let row = RecordBatch::try_from_iter(columns).map_err(|error| sql_error(&error.into()))?;
-    write_batch(&row).map(Some)
+    write_batch(&row).map(checksum::seal).map(Some)
 }
 
 fn values_of(row: Option<&[u8]>) -> Result<Vec<ScalarValue>, SqlError> {
     let Some(row) = row else { return Ok(Vec::new()) };
-    let row = read_batch(row)?;
+    let row = read_batch(checksum::verify(row)?)?;
     let values = row.columns().iter().map(|column| ScalarValue::try_from_array(column, 0));
     values.collect::<Result<_, _>>().map_err(|error| sql_error(&error))
 }
