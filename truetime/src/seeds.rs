@@ -72,7 +72,7 @@ fn parse(text: &str) -> Range<u64> {
 fn run_elsewhere(test: &str, seed: u64) -> bool {
     let command = std::env::current_exe().and_then(|binary| {
         Command::new(binary)
-            .args(["--exact", test, "--nocapture", "--test-threads=1"])
+            .args(["--exact", test, "--include-ignored", "--nocapture", "--test-threads=1"])
             .env(SEED, seed.to_string())
             .output()
     });
@@ -88,7 +88,8 @@ fn run_elsewhere(test: &str, seed: u64) -> bool {
     }
     println!(
         "seed {seed} failed: {}\n{text}{}\nTo repeat it:\n    \
-         {SEEDS}={seed}..{} cargo test --workspace --test it {test} -- --exact --nocapture\n",
+         {SEEDS}={seed}..{} cargo test --workspace --test it {test} -- \
+         --exact --include-ignored --nocapture\n",
         output.status,
         String::from_utf8_lossy(&output.stderr),
         seed + 1

@@ -60,6 +60,11 @@ impl Raw {
         let _ = self.0.write_all(bytes).await;
     }
 
+    /// Tells the server that nothing more will be sent. Its answers can still be read.
+    pub async fn finish(&mut self) {
+        let _ = self.0.shutdown().await;
+    }
+
     /// Sends a message of a session.
     pub async fn message(&mut self, kind: u8, body: &[u8]) {
         self.send(&frame(kind, body)).await;

@@ -10,6 +10,7 @@ mod crash;
 mod faults;
 mod forward;
 mod front_door;
+mod fuzz;
 mod hermitage;
 mod interleave;
 mod killed;
