@@ -18,6 +18,9 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// and a failover.
 const PATIENCE_IN_EPSILONS: u32 = 30;
 
+/// The message of a node that has found a wrong checksum.
+const DAMAGE_REFUSED: &str = "a replica holds damaged data";
+
 /// Where clients connect: any node that runs, another one each time.
 #[derive(Clone, Debug)]
 pub struct Anywhere {
@@ -31,6 +34,8 @@ pub struct Anywhere {
     pub(super) largest_epsilon: Duration,
     /// Clients wait out the longest outage, to hear what a node says after it.
     pub(super) longest_outage: Duration,
+    /// Whether the plan damages a node's files.
+    pub(super) expects_damage: bool,
 }
 
 /// A client's session.
@@ -39,6 +44,7 @@ struct Connection {
     env: Env,
     story: Story,
     dawdles: bool,
+    expects_damage: bool,
     session: Inside,
 }
 
@@ -58,7 +64,7 @@ impl Anywhere {
         let session =
             Inside::open(&self.cluster, node, Arc::clone(&self.env), self.patience(PATIENCE))?;
         let (env, story, dawdles) = (Arc::clone(&self.env), self.story, self.dawdles);
-        Ok(Connection { node, env, story, dawdles, session })
+        Ok(Connection { node, env, story, dawdles, expects_damage: self.expects_damage, session })
     }
 
     /// Runs one statement in a session of its own, for no longer than that.
@@ -93,6 +99,10 @@ impl Client for Connection {
             };
             format!("at {}, {:.1} ms: {sql}: {outcome}", self.node, took.as_secs_f64() * 1e3)
         });
-        result
+        // To a workload XX001 means a wrong answer. A refusal to serve damage is a disk failure.
+        result.map_err(|error| match self.expects_damage && error.message == DAMAGE_REFUSED {
+            true => ClientError::new("58030", &error.message),
+            false => error,
+        })
     }
 }

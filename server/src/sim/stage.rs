@@ -230,11 +230,10 @@ impl Stage {
 }
 
 /// Whether faults explain that error: the client is to try again, the outcome is unknown, a node is
-/// ending or has lost its disk, or the plan has damage or an outage longer than the retention.
+/// ending or has lost its disk, or the plan has an outage longer than the retention.
 pub(super) fn is_fault(stage: &Stage, error: &ClientError) -> bool {
     match error.sqlstate.as_str() {
         "57P01" | "58030" => true,
-        "XX001" => stage.damaged.is_some(),
         "72000" => stage.outlasts_retention,
         _ => error.outcome != Outcome::Failed,
     }
@@ -285,6 +284,7 @@ pub(super) fn play(plan: &Plan, story: Story) -> (Report, Vec<Arc<dyn Trial>>) {
                 dawdles: false,
                 largest_epsilon,
                 longest_outage,
+                expects_damage: plan.severity.damaged.is_some(),
             },
             large_rows: LargeRows::default(),
             damaged: plan.severity.damaged,
