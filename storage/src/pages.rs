@@ -14,7 +14,7 @@
 //! The header is one sector, which disks write atomically. It holds redb's header, its checksum, and
 //! a *seal*: a flag that is set after the sync. A bad page under a sealed header is damage. Under an
 //! unsealed one it may belong to an interrupted commit, so recovery sees it as empty and falls back
-//! to the commit before.
+//! to the commit before. A two-phase commit needs no seal: its pages are durable before its header.
 //!
 //! # Caveats
 //!
@@ -44,6 +44,9 @@ const SUMS_PER_BLOCK: usize = PAGE / 4;
 const SECTOR: usize = 512;
 /// The part of the first sector that belongs to redb. The seal and the checksum follow.
 pub(crate) const HEADER: usize = SECTOR - 5;
+
+/// Where redb's header has its flags, and the flag that says that the last commit had two phases.
+const TWO_PHASE_FLAG: (usize, u8) = (9, 0b100);
 
 thread_local! {
     /// Whether this thread is inside [`reading`].
@@ -124,7 +127,7 @@ fn checksum(page: usize, bytes: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-fn header_sector(header: &[u8], is_sealed: bool) -> Vec<u8> {
+pub(crate) fn header_sector(header: &[u8], is_sealed: bool) -> Vec<u8> {
     let mut sector = [header, &[u8::from(is_sealed)]].concat();
     sector.extend(checksum(0, &sector).to_le_bytes());
     sector
@@ -180,7 +183,8 @@ impl PagedFile {
             file.read(sums_offset(block), &mut bytes).map_err(failed)?;
             sums.extend(bytes.as_chunks().0.iter().copied().map(u32::from_le_bytes));
         }
-        let (is_recovering, dirty) = (!is_sealed, BTreeSet::new());
+        let is_two_phase = header[TWO_PHASE_FLAG.0] & TWO_PHASE_FLAG.1 != 0;
+        let (is_recovering, dirty) = (!is_sealed && !is_two_phase, BTreeSet::new());
         let state = State { pages, header, needs_seal: false, is_recovering, sums, dirty };
         let (file, state) = (RwLock::new(Some(file)), Mutex::new(state));
         Ok(Self(Arc::new(Shared { name: name.to_owned(), health, file, state })))

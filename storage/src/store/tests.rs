@@ -2,6 +2,7 @@ use meridian_truetime::{CostModel, Timestamp, World};
 
 use super::*;
 use crate::disk::{DiskFaults, FolderDisk, SimulatedDisk};
+use crate::pages;
 use crate::writer::completion;
 
 const G: TabletId = TabletId::new(1);
@@ -259,6 +260,30 @@ fn a_flipped_bit_in_any_page_is_reported_or_harmless() {
             }
             assert!(reported >= 10, "{file}: {reported}");
         }
+    });
+}
+
+/// redb trusts a two-phase commit, and would panic on a page that is presented as empty.
+#[test]
+fn damage_after_a_power_loss_is_reported_as_a_wrong_checksum() {
+    in_virtual_time(|env, disk| async move {
+        let storage = open_on(&env, &disk).expect("new");
+        fill(&storage).await;
+        let (mut pages, mut reported) = (0, 0);
+        disk.damage(DATA_FILE, |bytes| pages = bytes.len() / 4_096);
+        for page in 2..pages {
+            let copy = copy_of(&disk);
+            copy.damage(DATA_FILE, |bytes| {
+                let unsealed = pages::header_sector(&bytes[..pages::HEADER], false);
+                bytes[..unsealed.len()].copy_from_slice(&unsealed);
+                bytes[page * 4_096] ^= 1;
+            });
+            if let Err(error) = open_on(&env, &copy).and_then(|storage| read_all(&storage)) {
+                assert!(error.to_string().contains("wrong checksum"), "page {page}: {error}");
+                reported += 1;
+            }
+        }
+        assert!(reported >= 10, "{reported}");
     });
 }
 
