@@ -32,7 +32,6 @@ fn an_update_is_applied_once_however_long_its_gateway_is_paused() {
             }
             sleep(&cluster, isolated * SECOND).await;
             cluster.pause_node(3, Some(pause)).expect("it runs");
-            sleep(&cluster, pause).await;
             cluster.network().heal();
 
             let sqlstate = update.await.err().map(|error| error.sqlstate);
