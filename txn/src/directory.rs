@@ -126,6 +126,14 @@ pub enum DirectoryRow {
 }
 
 impl DirectoryRow {
+    /// The tablet that the row is about.
+    pub(crate) fn tablet(&self) -> TabletId {
+        match self {
+            Self::Live(descriptor) | Self::Planned { descriptor, .. } => descriptor.id,
+            Self::Gone { tablet, .. } => *tablet,
+        }
+    }
+
     /// A row's value as it is stored.
     ///
     /// # Errors

@@ -4,14 +4,16 @@
 //! follows. Whoever did the first may die before the second, and a node may sleep through both, so
 //! every node looks now and then: it opens replicas that the directory gives it and removes those
 //! of tablets that are gone or have moved away, if their leaders agree. What the directory doesn't
-//! know (yet) it leaves alone.
+//! know (yet) it does not remove, and asks the other members to open.
 //!
 //! The node that leads the system tablet gives up tablets that were planned for tables of which nothing
 //! came: their rows are locked by no transaction any more.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::future::join_all;
 use meridian_storage::TabletId;
 use meridian_truetime::{EnvironmentExt, Timestamp};
 
@@ -89,6 +91,7 @@ async fn give_up_plans(
 async fn reconcile(node: &Arc<Node>) -> Result<(), TxnError> {
     let rows = node.directory_rows().await?;
     give_up_plans(node, &rows).await?;
+    let listed = rows.iter().map(|(_, row)| row.tablet()).collect();
     node.directory().learn(rows.into_iter().map(|(_, row)| row));
     if node.calvin().is_some() {
         return Ok(());
@@ -110,5 +113,25 @@ async fn reconcile(node: &Arc<Node>) -> Result<(), TxnError> {
             }
         }
     }
+    announce_unlisted(node, &listed).await;
     Ok(())
+}
+
+/// Asks the other voters to open the tablets that were split off here and are not in the directory.
+///
+/// Only its leader enters a tablet into the directory. A node that was rebuilt, or got the parent by
+/// a snapshot, has not seen the split, and without that node there may be no majority to elect one.
+async fn announce_unlisted(node: &Node, listed: &BTreeSet<TabletId>) {
+    let states = node.open_tablets().into_iter().filter_map(|tablet| tablet.machine().state());
+    let unlisted: Vec<_> = states
+        .filter(|state| state.parent.is_some() && !state.retired)
+        .map(|state| state.descriptor)
+        .filter(|descriptor| !listed.contains(&descriptor.id))
+        .collect();
+    let requests = unlisted.iter().flat_map(|descriptor| {
+        let others = descriptor.voters.iter().filter(|voter| **voter != node.id());
+        others.map(move |voter| node.ask_to_open(*voter, descriptor))
+    });
+    // What fails is asked again in the next round.
+    join_all(requests.collect::<Vec<_>>()).await;
 }

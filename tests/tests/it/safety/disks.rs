@@ -6,6 +6,7 @@ use meridian_storage::{Disk, DiskFaults};
 use meridian_tests::virtual_cluster::start_with;
 use meridian_truetime::{CostModel, World};
 use meridian_txn::CommitProtocol::{self, Calvin, CommitWait};
+use meridian_txn::points;
 
 use super::{SECOND, run, send, settle, sleep};
 
@@ -165,5 +166,29 @@ fn the_only_voter_of_a_tablet_is_not_rebuilt_from_a_read_only_replica() {
         sleep(&cluster, 30 * SECOND).await;
         assert!(!was_rebuilt(&cluster, 1) && run(&cluster, 2, STATE).await.starts_with("damaged"));
         assert_eq!(run(&cluster, 2, "SELECT v FROM t WHERE k = 1").await, "another one");
+    });
+}
+
+/// The rebuilt nodes get the parent by a snapshot, so they never see the split.
+#[test]
+fn a_tablet_that_was_just_split_off_survives_the_rebuild_of_its_other_replicas() {
+    World::run_virtual(1, CostModel::default(), |world| async move {
+        let cluster = filled(world.clone(), CommitWait).await;
+        let split = send(&cluster, 1, "SELECT meridian.split('t', 500)");
+        while !world.reached().contains_key(points::SPLIT) {
+            sleep(&cluster, SECOND / 10_000).await;
+        }
+        for node in [2, 3] {
+            cluster.crash_node(node, 0).await.expect("it exists");
+        }
+        sleep(&cluster, SECOND).await;
+        for node in [2, 3] {
+            cluster.disk(node).expect("in memory").damage("data.redb", |bytes| bytes[20] ^= 1);
+            cluster.start_node(node).await.expect_err("its header is damaged");
+        }
+        drop(split.await);
+        settle(&cluster).await;
+        assert!(was_rebuilt(&cluster, 2) && was_rebuilt(&cluster, 3));
+        assert_eq!(run(&cluster, 2, READ).await, VALUE);
     });
 }
