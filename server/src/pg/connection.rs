@@ -120,6 +120,9 @@ where
             }
             if simple {
                 self.ready().await?;
+            } else if skipping {
+                // The client may wait for the error before it sends Sync, and its Flush is skipped.
+                self.wire.flush().await?;
             } else {
                 self.wire.flush_if_long().await?;
             }

@@ -49,6 +49,7 @@ async fn messages_come_as_in_postgresql() {
     simple_queries(&mut raw).await;
     portals(&mut raw).await;
     errors_skip_to_sync(&mut raw).await;
+    errors_arrive_before_sync(&mut raw).await;
     names(&mut raw).await;
     what_else_there_is(&mut raw).await;
     raw.message(b'X', b"").await;
@@ -152,6 +153,23 @@ async fn portals(raw: &mut Raw) {
     raw.message(b'S', b"").await;
     let answers = raw.until(b'Z').await;
     assert_eq!((kinds(&answers).as_str(), codes(&answers)), ("12CEZ", vec!["55000".to_owned()]));
+}
+
+/// Pipelining clients wait for the answers so far before they send Sync.
+async fn errors_arrive_before_sync(raw: &mut Raw) {
+    for (sql, parameter, expected) in [
+        ("SELEC $1", "1", "E"),
+        ("SELECT k FROM t WHERE k = $1", "x", "1E"),
+        ("INSERT INTO t (k) VALUES ($1), ($1)", "77", "12E"),
+    ] {
+        raw.message(b'P', &parse("", sql)).await;
+        raw.message(b'B', &bind("", "", &[parameter])).await;
+        raw.message(b'E', &execute("", 0)).await;
+        raw.message(b'H', b"").await;
+        assert_eq!(kinds(&raw.until(b'E').await), expected, "{sql}");
+        raw.message(b'S', b"").await;
+        assert_eq!(kinds(&raw.until(b'Z').await), "Z");
+    }
 }
 
 async fn errors_skip_to_sync(raw: &mut Raw) {
