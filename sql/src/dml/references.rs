@@ -124,10 +124,16 @@ pub(super) async fn settle(work: &Work<'_>, changes: &mut Changes) -> Result<(),
     while let Some(lost) = changes.next_lost() {
         for (child, key) in snapshot.references_to(lost.table.id) {
             let action = if lost.new.is_some() { key.on_update } else { key.on_delete };
-            let follow = Follow::new(work, child, key, &lost)?;
+            let mut follow = Follow::new(work, child, key, &lost)?;
             match action {
                 // What else the statement does may take those rows away.
                 ReferentialAction::NoAction | ReferentialAction::Restrict => forbidden.push(follow),
+                ReferentialAction::SetDefault => {
+                    follow.act(work, action, changes).await?;
+                    // The default may be the lost key itself, so check as NO ACTION does.
+                    follow.target.key.on_update = ReferentialAction::NoAction;
+                    forbidden.push(follow);
+                }
                 action => follow.act(work, action, changes).await?,
             }
         }
