@@ -13,7 +13,7 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, CastKind, DataType, Expr, Fetch, Function, FunctionArg, FunctionArgExpr,
     FunctionArguments, GroupByExpr, Interval, LimitClause, ObjectName, Query, Select, SetExpr,
-    TableFactor, UnaryOperator, Value, VisitMut, VisitorMut,
+    TableFactor, Value, VisitMut, VisitorMut,
 };
 
 pub(super) use order::by_number;
@@ -137,16 +137,6 @@ fn is_constant(expr: &Expr) -> bool {
     }
 }
 
-/// The power of what is less than nothing, for minus a power.
-fn minus_first(mut power: Expr) -> Expr {
-    let mut at = &mut power;
-    while let Expr::BinaryOp { left, op: BinaryOperator::PGExp, .. } = at {
-        at = left;
-    }
-    *at = Expr::UnaryOp { op: UnaryOperator::Minus, expr: Box::new(at.clone()) };
-    power
-}
-
 /// What is written otherwise for DataFusion.
 struct Expressions;
 
@@ -214,12 +204,6 @@ impl VisitorMut for Expressions {
                     array: false,
                     format: None,
                 };
-            }
-            // Its minus binds more closely than its power.
-            Expr::UnaryOp { op: UnaryOperator::Minus, expr: inner }
-                if matches!(inner.as_ref(), Expr::BinaryOp { op: BinaryOperator::PGExp, .. }) =>
-            {
-                *expr = minus_first(inner.as_ref().clone());
             }
             Expr::SimilarTo { negated, expr: text, pattern, escape_char } => {
                 let op = if *negated {

@@ -23,13 +23,13 @@ use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use super::limits;
+use super::{limits, precedence};
 use crate::ddl::{INTERLEAVE_IN_PARENT, INTERLEAVE_ON_DELETE};
 use crate::error::SqlError;
 
 const INNER: PostgreSqlDialect = PostgreSqlDialect {};
 
-/// PostgreSQL's dialect, but for how named arguments are recognized.
+/// sqlparser's dialect for PostgreSQL, with the corrections of this module and of [`precedence`].
 #[derive(Debug, Default)]
 pub(super) struct Grammar {
     /// How many more operands and select lists the parser may begin to read.
@@ -62,6 +62,12 @@ impl Grammar {
             Some(left) => self.budget.set(left),
             None => refuse(limits::too_complex("Its nested constructs take too long to parse.")),
         }
+    }
+
+    /// Copies an operand, which may hold copies itself, within the budget.
+    fn copy(&self, operand: &Expr) -> Box<Expr> {
+        self.spend(limits::syntax::check(operand).unwrap_or_else(|error| refuse(error)).nodes);
+        Box::new(operand.clone())
     }
 }
 
@@ -467,9 +473,9 @@ impl Dialect for Grammar {
         None
     }
 
-    fn parse_prefix(&self, _: &mut Parser) -> Option<Result<Expr, ParserError>> {
+    fn parse_prefix(&self, parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
         self.spend(1);
-        None
+        precedence::prefix(parser)
     }
 
     /// The parser asks this at the start of each select list.
@@ -490,7 +496,7 @@ impl Dialect for Grammar {
         if parser.parse_keywords(&[Keyword::NOT, Keyword::BETWEEN, Keyword::SYMMETRIC]) {
             return Some(symmetric(self, parser, expr, true));
         }
-        in_list(parser, expr)
+        precedence::is_test(parser, || self.copy(expr)).or_else(|| in_list(parser, expr))
     }
 
     fn parse_column_option(
@@ -534,7 +540,7 @@ impl Dialect for Grammar {
     }
 
     fn get_next_precedence(&self, parser: &Parser<'_>) -> Option<Result<u8, ParserError>> {
-        INNER.get_next_precedence(parser)
+        precedence::of_next(parser).map(Ok).or_else(|| INNER.get_next_precedence(parser))
     }
 
     fn prec_value(&self, precedence: Precedence) -> u8 {

@@ -28,6 +28,7 @@ mod operators;
 pub mod parse;
 mod place;
 pub(crate) mod planner;
+mod precedence;
 mod reals;
 mod records;
 mod short;

@@ -236,13 +236,27 @@ fn real(expr: Expr) -> Expr {
     }
 }
 
-/// `@ x`, `|/ x` and `||/ x`.
+/// `~ x`, `@ x`, `|/ x` and `||/ x`.
 pub(super) fn unary(op: UnaryOperator, expr: &mut Expr) -> Option<Expr> {
     let name = match op {
         UnaryOperator::PGAbs => return Some(build::call("abs", vec![build::take(expr)])),
+        UnaryOperator::BitwiseNot => return Some(complement(build::take(expr))),
         UnaryOperator::PGSquareRoot => "sqrt",
         UnaryOperator::PGCubeRoot => "cbrt",
         _ => return None,
     };
     Some(build::call(name, vec![real(build::take(expr))]))
+}
+
+/// `x # -1`, in which the smallest integer type leaves the type of `x` as it is.
+fn complement(operand: Expr) -> Expr {
+    let ones = Expr::Cast {
+        kind: CastKind::DoubleColon,
+        expr: Box::new(Expr::value(Value::SingleQuotedString("-1".to_owned()))),
+        data_type: DataType::SmallInt(None),
+        array: false,
+        format: None,
+    };
+    let (left, right) = (Box::new(Expr::Nested(Box::new(operand))), Box::new(ones));
+    Expr::Nested(Box::new(Expr::BinaryOp { left, op: BinaryOperator::PGBitwiseXor, right }))
 }
