@@ -1,6 +1,7 @@
 //! Arithmetic that fails where it would wrap: DataFusion's wraps unless each expression is told.
 //!
-//! What is constant the optimizer calculates before that, so it gets functions in place of operators.
+//! Projections and filters are told in the physical plan. Constants, which the optimizer computes
+//! before that, and the expressions of other operators get functions in place of `+`, `-` and `*`.
 
 use std::sync::{Arc, LazyLock};
 
@@ -12,10 +13,13 @@ use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::expr::ScalarFunction;
+use datafusion::logical_expr::expr_rewriter::NamePreserver;
+use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
-    ColumnarValue, Expr, Operator, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
-    Volatility,
+    ColumnarValue, Expr, ExprSchemable, LogicalPlan, Operator, ScalarFunctionArgs, ScalarUDF,
+    ScalarUDFImpl, Signature, Volatility,
 };
+use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_expr::expressions::BinaryExpr;
 use datafusion::physical_expr::projection::ProjectionExpr;
@@ -31,7 +35,7 @@ pub(crate) fn checked(expression: Arc<dyn PhysicalExpr>) -> Result<Arc<dyn Physi
             let Some(binary) = expression.downcast_ref::<BinaryExpr>() else {
                 return Ok(Transformed::no(expression));
             };
-            if !matches!(binary.op(), Operator::Plus | Operator::Minus | Operator::Multiply) {
+            if !can_overflow(*binary.op()) {
                 return Ok(Transformed::no(expression));
             }
             let (left, right) = (Arc::clone(binary.left()), Arc::clone(binary.right()));
@@ -41,7 +45,7 @@ pub(crate) fn checked(expression: Arc<dyn PhysicalExpr>) -> Result<Arc<dyn Physi
         .data()
 }
 
-/// Applies [`checked`] to the projections and filters of a plan, where nearly all arithmetic is.
+/// Applies [`checked`] to the projections and filters of a plan.
 #[derive(Debug)]
 pub(crate) struct CheckedArithmetic;
 
@@ -85,6 +89,56 @@ impl PhysicalOptimizerRule for CheckedArithmetic {
     }
 }
 
+/// Makes integer arithmetic fail on overflow in aggregates, windows, sorts and joins.
+#[derive(Debug)]
+pub(crate) struct CheckedOperands;
+
+impl OptimizerRule for CheckedOperands {
+    fn name(&self) -> &'static str {
+        "checked_operands"
+    }
+
+    fn apply_order(&self) -> Option<ApplyOrder> {
+        Some(ApplyOrder::BottomUp)
+    }
+
+    fn rewrite(
+        &self,
+        plan: LogicalPlan,
+        _: &dyn OptimizerConfig,
+    ) -> Result<Transformed<LogicalPlan>> {
+        use LogicalPlan::{Aggregate, Join, Sort, Window};
+        if !matches!(plan, Aggregate(_) | Window(_) | Sort(_) | Join(_)) {
+            return Ok(Transformed::no(plan));
+        }
+        let (schema, names) = (merge_schema(&plan.inputs()), NamePreserver::new(&plan));
+        let is_integer = |operand: &Expr| {
+            let found = operand.get_type(&schema);
+            matches!(found, Ok(DataType::Int16 | DataType::Int32 | DataType::Int64))
+        };
+        let replace = |expr| match expr {
+            Expr::BinaryExpr(it)
+                if can_overflow(it.op) && is_integer(&it.left) && is_integer(&it.right) =>
+            {
+                Ok(Transformed::yes(call(it.op, *it.left, *it.right)))
+            }
+            other => Ok(Transformed::no(other)),
+        };
+        let rewrite = |expr: Expr| {
+            let name = names.save(&expr);
+            Ok(expr.transform_up(replace)?.update_data(|expr| name.restore(expr)))
+        };
+        plan.map_expressions(|expr| match expr {
+            Expr::GroupingSet(_) => expr.map_children(rewrite),
+            _ => rewrite(expr),
+        })
+    }
+}
+
+fn can_overflow(op: Operator) -> bool {
+    matches!(op, Operator::Plus | Operator::Minus | Operator::Multiply)
+}
+
 static FUNCTIONS: LazyLock<[Arc<ScalarUDF>; 3]> = LazyLock::new(|| {
     [Operator::Plus, Operator::Minus, Operator::Multiply].map(|op| {
         let signature = Signature::any(2, Volatility::Immutable);
@@ -92,20 +146,19 @@ static FUNCTIONS: LazyLock<[Arc<ScalarUDF>; 3]> = LazyLock::new(|| {
     })
 });
 
-/// The functions that [`constant`] calls.
+/// The functions that [`call`] uses.
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     FUNCTIONS.to_vec()
 }
 
-/// `+`, `-` or `*` of integers that are known while planning.
-pub(super) fn constant(op: Operator, left: Expr, right: Expr) -> Expr {
+/// `+`, `-` or `*` of integers, as a function that fails on overflow.
+pub(super) fn call(op: Operator, left: Expr, right: Expr) -> Expr {
     let place = match op {
         Operator::Plus => 0,
         Operator::Minus => 1,
         _ => 2,
     };
-    let call = ScalarFunction::new_udf(Arc::clone(&FUNCTIONS[place]), vec![left, right]);
-    Expr::ScalarFunction(call)
+    Expr::ScalarFunction(ScalarFunction::new_udf(Arc::clone(&FUNCTIONS[place]), vec![left, right]))
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]

@@ -225,7 +225,7 @@ pub(super) fn settled(
         && is_constant(&left)
         && is_constant(&right)
     {
-        return Ok(Transformed::yes(checked::constant(op, *left, *right)));
+        return Ok(Transformed::yes(checked::call(op, *left, *right)));
     }
     unchanged(left, right)
 }

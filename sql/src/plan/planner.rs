@@ -209,6 +209,7 @@ pub(crate) fn base_state(runtime: Arc<RuntimeEnv>, env: &Env) -> SessionState {
         };
         *rule = Arc::new(Sparing { rule: Arc::clone(rule), spares });
     }
+    rules.push(Arc::new(checked::CheckedOperands));
     SessionStateBuilder::new()
         .with_config(config)
         .with_optimizer_rules(rules)
