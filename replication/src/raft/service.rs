@@ -192,12 +192,14 @@ impl RaftService {
         outgoing: &Outgoing,
     ) -> Result<Image, ServiceError> {
         let group = replica.group;
-        let partial = self.partial().remove(&group).filter(|(of, _)| *of == number);
+        // A copy: attempts that the leader has abandoned may arrive beside the one that counts.
+        let partial = self.partial().get(&group).filter(|(of, _)| *of == number).cloned();
         let mut chunks = partial.map(|(_, chunks)| chunks).unwrap_or_default();
         if !chunks.is_empty() {
             tracing::info!(tablet = %group, chunks = chunks.len(), "goes on with an image");
         }
-        outgoing.send(answer(&(chunks.len() as u64))?).await.map_err(malformed)?;
+        let held = chunks.len();
+        outgoing.send(answer(&(held as u64))?).await.map_err(malformed)?;
         let broken = loop {
             match incoming.next().await {
                 Some(Ok(chunk)) => {
@@ -211,11 +213,15 @@ impl RaftService {
                 }
                 Some(Err(error)) => break malformed(error),
                 None if chunks.last().is_some_and(|last| Image::ends_with(last)) => {
+                    self.partial().remove(&group);
                     return Ok(Image::Received(chunks));
                 }
                 None => break ServiceError::new("an image ends too early"),
             }
         };
+        if chunks.len() == held {
+            return Err(broken);
+        }
         self.partial().insert(group, (number, chunks));
         let (env, partial) = (Arc::clone(&self.env), Arc::clone(&self.partial));
         self.env.spawn(async move {
