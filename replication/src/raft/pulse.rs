@@ -28,7 +28,7 @@ pub(crate) struct Pulse {
     pub(super) bulk: AtomicU64,
     /// How many wait for a majority to confirm this leader.
     pub(super) confirming: AtomicUsize,
-    /// The replica is restless, and a task sees to that it stands for election.
+    /// The replica has lost contact with its leader, and a task is running to start an election.
     pub(super) restless: AtomicBool,
     /// Since when the replica leads, in which term.
     pub(super) leads: Mutex<Option<(u64, Moment)>>,
