@@ -25,6 +25,19 @@ const CANCEL: Duration = Duration::from_secs(2);
 /// A coordinator decides nothing later than so long after the commit was asked for.
 const EXPIRES: Duration = Duration::from_secs(10);
 
+/// The longest key that a transaction can write. The log entry of its vote may repeat a key three
+/// times, beside its locks, and must fit into one message.
+const MAX_KEY_BYTES: usize = 12 << 20;
+
+fn check_keys(parts: &BTreeMap<TabletId, Vec<Mutation>>) -> Result<(), TxnError> {
+    match parts.values().flatten().map(|mutation| mutation.key().len()).max() {
+        Some(size) if size > MAX_KEY_BYTES => {
+            Err(TxnError::TooLarge { size, limit: MAX_KEY_BYTES })
+        }
+        _ => Ok(()),
+    }
+}
+
 impl Transaction {
     /// Commits; the commit timestamp. It is [`Timestamp::MIN`] if nothing was written.
     ///
@@ -68,7 +81,7 @@ impl Transaction {
         let held = self.held.granted();
         let mut parts: BTreeMap<TabletId, Vec<Mutation>> =
             held.keys().map(|tablet| (*tablet, Vec::new())).collect();
-        let sent = match self.divide(writes, &mut parts).await {
+        let sent = match self.divide(writes, &mut parts).await.and_then(|()| check_keys(&parts)) {
             Ok(()) => self.send_ahead(parts).await,
             Err(error) => Err(error),
         };

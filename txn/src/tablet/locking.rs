@@ -12,6 +12,8 @@ use crate::locks::{Effect, Hold, Lock, LockTable, Mode, Patience, RequestId, Sta
 
 /// A vote is logged with so many locks at most.
 const MOST_LOGGED: usize = 1_000;
+/// The most bytes that the keys of those locks may have.
+const MOST_LOGGED_BYTES: usize = 26 << 20;
 
 /// The locks of one leadership. They end with it.
 #[derive(Debug)]
@@ -182,7 +184,10 @@ impl Locks {
 
     /// What a transaction has locked; `None` if that is more than the log should be told.
     pub(crate) fn held_by(&self, txn: TxnId) -> Option<Vec<(KeyRange, Mode)>> {
-        self.lock().table.held_by(txn, MOST_LOGGED)
+        let locks = self.lock().table.held_by(txn, MOST_LOGGED)?;
+        let size = |range: &KeyRange| range.start.len() + range.end.as_ref().map_or(0, Vec::len);
+        let bytes: usize = locks.iter().map(|(range, _)| size(range)).sum();
+        (bytes <= MOST_LOGGED_BYTES).then_some(locks)
     }
 
     /// Since when those have lived who have locked what lies on both sides of a key.

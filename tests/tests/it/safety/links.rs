@@ -7,7 +7,7 @@ use meridian_tests::virtual_cluster::start_with;
 use meridian_truetime::{CostModel, World};
 use meridian_txn::CommitProtocol;
 
-use super::{PROTOCOLS, run, settle};
+use super::{PROTOCOLS, run, send, settle};
 
 const TERMS: &str = "SELECT sum(raft_term) FROM meridian.replicas";
 
@@ -64,5 +64,19 @@ fn a_large_transaction_over_many_tablets_commits_over_slow_links() {
         let insert = "INSERT INTO t SELECT k, repeat('x', 250000) FROM generate_series(0, 149) k";
         run(&cluster, 2, &format!("BEGIN; {insert}; COMMIT")).await;
         assert_eq!(run(&cluster, 3, "SELECT sum(length(v)) FROM t").await, "37500000");
+    });
+}
+
+/// Its vote would not fit into a message, and would block the tablet for good.
+#[test]
+fn a_key_that_is_too_long_is_refused_and_blocks_nothing() {
+    World::run_virtual(1, CostModel::default(), |world| async move {
+        let cluster = start_with(world, "local", Duration::ZERO, CommitProtocol::CommitWait).await;
+        run(&cluster, 1, "CREATE TABLE t (k text PRIMARY KEY)").await;
+        let refused = send(&cluster, 1, "INSERT INTO t VALUES (repeat('x', 13000000))").await;
+        let error = refused.expect_err("too long").to_string();
+        assert!(error.contains("54000"), "{error}");
+        run(&cluster, 1, "INSERT INTO t VALUES ('x')").await;
+        assert_eq!(run(&cluster, 2, "SELECT count(*) FROM t").await, "1");
     });
 }
