@@ -1,12 +1,12 @@
 //! One client's session: messages in, results out, in the order in which they came.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::BytesMut;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use meridian_sql::arrow::array::RecordBatch;
-use meridian_sql::types::{SessionFormat, TimeZone};
 use meridian_sql::{
     ColumnDescription, Outcome, Prepared, ScalarValue, Series, Session, SqlError, SqlState,
 };
@@ -52,6 +52,8 @@ pub struct Connection<R, W> {
     pub(super) session: Session,
     pub(super) cancel: Arc<Cancel>,
     pub(super) portals: Portals,
+    /// The values of settings as the client last heard them.
+    reported: BTreeMap<String, String>,
     longest_message: usize,
 }
 
@@ -67,7 +69,8 @@ where
         cancel: Arc<Cancel>,
         longest_message: usize,
     ) -> Self {
-        Self { wire, session, cancel, portals: Portals::default(), longest_message }
+        let reported = session.reported_parameters().into_iter().collect();
+        Self { wire, session, cancel, portals: Portals::default(), reported, longest_message }
     }
 
     /// Serves the client to the end of its session.
@@ -119,6 +122,7 @@ where
                 }
             }
             if simple {
+                self.end_of_series();
                 self.ready().await?;
             } else if skipping {
                 // The client may wait for the error before it sends Sync, and its Flush is skipped.
@@ -144,11 +148,10 @@ where
         })
     }
 
-    /// Tells the client of an error, and the session: its transaction has failed, and with it end the
-    /// portals that belong to it.
+    /// Reports an error to the client, and fails the session's transaction.
     fn report_error(&mut self, error: &SqlError) {
         self.session.fail(error);
-        self.forget_portals();
+        self.fail_portals();
         self.report_notices();
         encode_error(Severity::Error, error, &mut self.wire.output);
     }
@@ -163,9 +166,10 @@ where
 
     /// Runs the statements of a simple query, up to the first that fails.
     async fn query(&mut self, sql: &str) -> Result<(), Failure> {
-        self.forget_unnamed();
+        self.session.forget("");
         let statements = self.session.parse(sql)?;
         if statements.is_empty() {
+            self.finish_series().await?;
             return self.put(Backend::EmptyQueryResponse(EmptyQueryResponse::new()));
         }
         let series = if statements.len() == 1 { Series::Alone } else { Series::Part };
@@ -179,7 +183,10 @@ where
                 return Err(error.into());
             }
             let last = place + 1 == statements.len();
-            self.simple_statement(&prepared.untold(), series, last).await?;
+            let prepared = prepared.untold();
+            self.drop_unnamed_portal();
+            let outcome = self.simple_statement(&prepared, series, last).await;
+            outcome.inspect_err(|_| self.keep_failed("", &prepared))?;
         }
         Ok(())
     }
@@ -204,7 +211,10 @@ where
             Outcome::CopyOut { columns, batches, writer } => {
                 self.copy_out(&columns, batches, writer).await?
             }
-            Outcome::Done { tag } => tag,
+            Outcome::Done { tag } => {
+                self.end_portals_after(&tag);
+                tag
+            }
             Outcome::Empty => {
                 return self.put(Backend::EmptyQueryResponse(EmptyQueryResponse::new()));
             }
@@ -236,7 +246,7 @@ where
         formats: &[Format],
         limit: Option<u64>,
     ) -> Result<bool, Failure> {
-        let session_format = self.session_format()?;
+        let session_format = self.session.format();
         source.sent = 0;
         while limit.is_none_or(|limit| source.sent < limit) {
             let Some((batch, row)) = &mut source.current else {
@@ -271,21 +281,20 @@ where
         Ok(())
     }
 
-    /// How values are written as text.
-    pub(super) fn session_format(&self) -> Result<SessionFormat, SqlError> {
-        Ok(SessionFormat { time_zone: TimeZone::parse(self.session.setting("TimeZone")?)? })
-    }
-
     fn report_notices(&mut self) {
         for notice in self.session.take_notices() {
             encode_notice(&notice, &mut self.wire.output);
         }
     }
 
-    /// Tells the client that it has the word, and sends everything.
+    /// Sends `ReadyForQuery` and everything before it.
     async fn ready(&mut self) -> Result<(), End> {
         self.report_notices();
-        for (name, value) in self.session.take_parameter_changes() {
+        let latest: BTreeMap<_, _> = self.session.take_parameter_changes().into_iter().collect();
+        for (name, value) in latest {
+            if self.reported.insert(name.clone(), value.clone()).as_ref() == Some(&value) {
+                continue;
+            }
             let status = ParameterStatus::new(name, value);
             put(Backend::ParameterStatus(status), &mut self.wire.output).map_err(End::Fatal)?;
         }

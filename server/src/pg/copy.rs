@@ -62,7 +62,7 @@ where
         mut batches: BoxStream<'static, Result<RecordBatch, SqlError>>,
         mut writer: CopyWriter,
     ) -> Result<String, Failure> {
-        let session_format = self.session_format()?;
+        let session_format = self.session.format();
         let mut line = BytesMut::new();
         writer.header(columns, &mut line)?;
         let binary = writer.is_binary();

@@ -35,6 +35,8 @@ pub struct Portals(BTreeMap<String, Portal>);
 struct Portal {
     statement: Prepared,
     formats: Vec<Format>,
+    /// How many savepoints the transaction had when the portal was made.
+    savepoints: usize,
     state: State,
 }
 
@@ -59,15 +61,7 @@ where
             Message::Bind(bind) => self.bind(bind),
             Message::Describe(Target::Statement(name)) => self.describe_statement(&name),
             Message::Describe(Target::Portal(name)) => self.describe_portal(&name),
-            Message::Execute { portal, limit } => {
-                let before = self.session.transaction_status();
-                self.execute_portal(&portal, limit).await?;
-                if before != TransactionStatus::Idle {
-                    // With a transaction end its portals.
-                    self.end_of_series();
-                }
-                Ok(())
-            }
+            Message::Execute { portal, limit } => self.execute_portal(&portal, limit).await,
             Message::Close(target) => {
                 match target {
                     Target::Statement(name) => self.session.forget(&name),
@@ -88,15 +82,40 @@ where
         }
     }
 
-    /// A transaction has failed: what it was about to send is gone.
-    pub(super) fn forget_portals(&mut self) {
-        self.portals.0.clear();
+    /// After an error, the portals made since the last savepoint can never run again. They give up
+    /// their rows, but keep their names until the transaction is rolled back.
+    pub(super) fn fail_portals(&mut self) {
+        let savepoints = self.session.savepoint_count();
+        for portal in self.portals.0.values_mut().filter(|it| it.savepoints >= savepoints) {
+            portal.state = State::Done;
+        }
+        self.end_of_series();
     }
 
-    /// A simple query ends what has no name.
-    pub(super) fn forget_unnamed(&mut self) {
-        self.session.forget("");
+    /// Drops the portals that a statement with this command tag has ended.
+    pub(super) fn end_portals_after(&mut self, tag: &str) {
+        let savepoints = self.session.savepoint_count();
+        match tag {
+            "COMMIT" | "ROLLBACK" => self.portals.0.retain(|_, it| it.savepoints < savepoints),
+            "RELEASE" => {
+                for portal in self.portals.0.values_mut() {
+                    portal.savepoints = portal.savepoints.min(savepoints);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Each statement of a simple query runs in the unnamed portal.
+    pub(super) fn drop_unnamed_portal(&mut self) {
         self.portals.0.remove("");
+    }
+
+    /// A portal that has failed keeps its name until the transaction is rolled back.
+    pub(super) fn keep_failed(&mut self, name: &str, statement: &Prepared) {
+        let (statement, savepoints) = (statement.clone(), self.session.savepoint_count());
+        let portal = Portal { statement, formats: Vec::new(), savepoints, state: State::Done };
+        self.portals.0.insert(name.to_owned(), portal);
     }
 
     async fn parse(&mut self, name: String, sql: &str, types: &[u32]) -> Result<(), Failure> {
@@ -116,6 +135,8 @@ where
 
     fn bind(&mut self, bind: Bind) -> Result<(), Failure> {
         let statement = self.session.kept(&bind.statement)?.clone();
+        check_count(&bind, statement.parameters())?;
+        self.session.check_may_run(statement.statement())?;
         if !bind.portal.is_empty() && self.portals.0.contains_key(&bind.portal) {
             return Err(SqlError::new(
                 SqlState::DUPLICATE_CURSOR,
@@ -124,11 +145,12 @@ where
             .into());
         }
         full(self.portals.0.len())?;
-        let parameters = self.decode_parameters(&bind, statement.parameters())?;
+        let parameters = self.decode_parameters(&bind, statement.parameters());
+        let parameters = parameters.inspect_err(|_| self.keep_failed(&bind.portal, &statement))?;
         let columns = statement.columns().map_or(0, |columns| columns.len());
         let formats = Format::spread(&bind.result_formats, columns, "result")?;
-        let state = State::Bound(parameters);
-        self.portals.0.insert(bind.portal, Portal { statement, formats, state });
+        let (state, savepoints) = (State::Bound(parameters), self.session.savepoint_count());
+        self.portals.0.insert(bind.portal, Portal { statement, formats, savepoints, state });
         self.put(Backend::BindComplete(BindComplete::new()))
     }
 
@@ -137,21 +159,9 @@ where
         bind: &Bind,
         types: &[PgType],
     ) -> Result<Vec<ScalarValue>, SqlError> {
-        if bind.parameters.len() != types.len() {
-            return Err(SqlError::new(
-                SqlState::PROTOCOL_VIOLATION,
-                format!(
-                    "bind message supplies {} parameters, but prepared statement \"{}\" requires \
-                     {}",
-                    bind.parameters.len(),
-                    bind.statement,
-                    types.len()
-                ),
-            ));
-        }
         let formats = Format::spread(&bind.parameter_formats, types.len(), "parameter")?;
         let values = bind.parameters.iter().zip(types).zip(formats).enumerate();
-        let session = self.session_format()?;
+        let session = self.session.format();
         let decode =
             |(i, ((value, pg_type), format)): (usize, ((&Option<Bytes>, &PgType), Format))| {
                 decode_value(value.as_deref(), *pg_type, format, &session).map_err(
@@ -163,6 +173,9 @@ where
 
     fn describe_statement(&mut self, name: &str) -> Result<(), Failure> {
         let statement = self.session.kept(name)?.clone();
+        if statement.columns().is_some() {
+            self.session.check_may_run(statement.statement())?;
+        }
         let oids = statement.parameters().iter().map(|pg_type| pg_type.oid()).collect();
         self.put(Backend::ParameterDescription(ParameterDescription::new(oids)))?;
         self.describe_columns(&statement, &[])
@@ -171,6 +184,9 @@ where
     fn describe_portal(&mut self, name: &str) -> Result<(), Failure> {
         let portal = self.portals.0.get(name).ok_or_else(|| no_portal(name))?;
         let (statement, formats) = (portal.statement.clone(), portal.formats.clone());
+        if statement.columns().is_some() {
+            self.session.check_may_run(statement.statement())?;
+        }
         self.describe_columns(&statement, &formats)
     }
 
@@ -186,19 +202,29 @@ where
     }
 
     async fn execute_portal(&mut self, name: &str, limit: i32) -> Result<(), Failure> {
-        // Taken out while it runs: a portal that fails is gone.
         let mut portal = self.portals.0.remove(name).ok_or_else(|| no_portal(name))?;
-        self.run_portal(name, &mut portal, u64::try_from(limit).ok().filter(|n| *n > 0)).await?;
+        let limit = u64::try_from(limit).ok().filter(|rows| *rows > 0);
+        let outcome = self.run_portal(name, &mut portal, limit).await;
         self.portals.0.insert(name.to_owned(), portal);
+        if let Some(tag) = outcome? {
+            self.end_portals_after(&tag);
+            self.complete(tag)?;
+        }
         Ok(())
     }
 
+    /// Returns the command tag if the statement is complete.
     async fn run_portal(
         &mut self,
         name: &str,
         portal: &mut Portal,
         limit: Option<u64>,
-    ) -> Result<(), Failure> {
+    ) -> Result<Option<String>, Failure> {
+        if portal.statement.statement().is_empty() {
+            self.put(Backend::EmptyQueryResponse(EmptyQueryResponse::new()))?;
+            return Ok(None);
+        }
+        self.session.check_may_run(portal.statement.statement())?;
         if let State::Bound(parameters) = &mut portal.state {
             let parameters = std::mem::take(parameters);
             portal.state = State::Done;
@@ -210,26 +236,25 @@ where
                     portal.state = State::Rows(Box::new(source));
                 }
                 Outcome::CopyIn { columns, binary } => {
-                    let tag = self.copy_in(columns, binary).await?;
-                    return self.complete(tag);
+                    return self.copy_in(columns, binary).await.map(Some);
                 }
                 Outcome::CopyOut { columns, batches, writer } => {
-                    let tag = self.copy_out(&columns, batches, writer).await?;
-                    return self.complete(tag);
+                    return self.copy_out(&columns, batches, writer).await.map(Some);
                 }
-                Outcome::Done { tag } => return self.complete(tag),
+                Outcome::Done { tag } => return Ok(Some(tag)),
                 Outcome::Empty => {
-                    return self.put(Backend::EmptyQueryResponse(EmptyQueryResponse::new()));
+                    self.put(Backend::EmptyQueryResponse(EmptyQueryResponse::new()))?;
+                    return Ok(None);
                 }
             }
         }
         match &mut portal.state {
             State::Rows(source) => {
                 if self.send_rows(source, &portal.formats, limit).await? {
-                    self.complete(source.tag())
-                } else {
-                    self.put(Backend::PortalSuspended(PortalSuspended::new()))
+                    return Ok(Some(source.tag()));
                 }
+                self.put(Backend::PortalSuspended(PortalSuspended::new()))?;
+                Ok(None)
             }
             State::Bound(_) | State::Done => Err(SqlError::new(
                 SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
@@ -238,6 +263,22 @@ where
             .into()),
         }
     }
+}
+
+fn check_count(bind: &Bind, types: &[PgType]) -> Result<(), SqlError> {
+    if bind.parameters.len() != types.len() {
+        return Err(SqlError::new(
+            SqlState::PROTOCOL_VIOLATION,
+            format!(
+                "bind message supplies {} parameters, but prepared statement \"{}\" requires \
+                     {}",
+                bind.parameters.len(),
+                bind.statement,
+                types.len()
+            ),
+        ));
+    }
+    Ok(())
 }
 
 fn no_portal(name: &str) -> SqlError {

@@ -150,13 +150,13 @@ pub struct Bind {
     pub result_formats: Vec<i16>,
 }
 
-/// Whether the client has sent a Sync already, with nothing before it that runs a statement.
+/// Whether the client has sent a Sync already, with nothing before it that could fail.
 pub fn sync_follows(mut input: &[u8]) -> bool {
     while let [kind, a, b, c, d, ..] = *input {
         match kind {
             b'S' => return true,
-            // Close, Describe, Flush.
-            b'C' | b'D' | b'H' => {}
+            // Close and Flush.
+            b'C' | b'H' => {}
             _ => return false,
         }
         let length = usize::try_from(u32::from_be_bytes([a, b, c, d])).unwrap_or(usize::MAX);

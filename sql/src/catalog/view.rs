@@ -29,7 +29,7 @@ pub struct ViewInfo {
     pub sources: Vec<ViewSource>,
     /// Where the query's names were looked for.
     pub search_path: Vec<String>,
-    /// The zone in which its constants are read.
+    /// The format in which its constants are read, as [`crate::types::SessionFormat`] displays it.
     pub time_zone: String,
     /// Which rows may not be written through it.
     pub check: Option<CheckOption>,

@@ -116,6 +116,7 @@ fn check_condition(
     let schema = DFSchema::try_from_qualified_schema(table.name.as_str(), &schema);
     let schema = schema.map_err(|error| sql_error(&error))?;
     let planned = scope.plan_expression(condition.clone(), &schema, &[])?;
+    crate::dml::check_date_style(scope, condition, &schema)?;
     let (_, field) = planned.to_field(&schema).map_err(|error| sql_error(&error))?;
     let pg_type = PgType::of_field(&field);
     if !matches!(pg_type, PgType::Bool | PgType::Unknown) {

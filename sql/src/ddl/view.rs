@@ -141,7 +141,7 @@ fn describe(
         query,
         sources: sources(&scope, &create.query)?,
         search_path: scope.search_path.to_vec(),
-        time_zone: scope.format.time_zone.name().to_owned(),
+        time_zone: scope.format.to_string(),
         check: check_option(&create.options)?,
     };
     if view.check.is_some()

@@ -30,7 +30,7 @@ pub(super) async fn verify(
     let name = [&table.schema, &table.name].map(|name| ast::Ident::with_quote('"', name));
     let from = reading::from(&ast::ObjectName::from(name.to_vec()), None)?;
     let query = reading::select(None, conditions?, vec![from], None)?;
-    let scope = rows::written(work.scope, table, written)?;
+    let scope = rows::written(&work.scope.for_stored_expressions(), table, written)?;
     let none = Parameters::default();
     let plan = reading_plan(&scope, &query, &none)?;
     let limit = work.session.max_transaction_size();

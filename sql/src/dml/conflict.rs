@@ -5,33 +5,38 @@
 //! keep others from adding those that aren't. DO UPDATE is an UPDATE of the rows found, in which each also has
 //! the columns of the row that was proposed: `excluded`.
 
+mod upsert;
+
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use datafusion::arrow::array::{Array, ArrayRef, BooleanArray};
-use datafusion::arrow::datatypes::{Field, Schema, SchemaRef};
+use datafusion::arrow::array::{Array, ArrayRef};
+use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::sql::sqlparser::ast;
 use meridian_txn::locks::Mode;
 
-use super::changes::part;
 use super::target::Target;
 use super::update::{self, Assigning};
 use super::{Changes, LOOKUPS, Stored, Work, check_nulls, checks, reading, rows, target};
 use crate::catalog::{CatalogSnapshot, IndexInfo, TableInfo};
 use crate::codec;
 use crate::error::{SqlError, SqlState};
-use crate::plan::errors::sql_error;
+use crate::indexing::Entries;
 use crate::plan::names::fold;
 use crate::plan::parse::has_subquery;
 use crate::plan::planner::Scope;
 use crate::session::{Inference, Parameters, QueryError};
+use upsert::Upsert;
 
 /// What the columns of the proposed row are called among those of the row that is there.
 fn excluded(column: &str) -> String {
     format!("\u{1}excluded.{column}")
 }
+
+/// The column with the number of the proposed row.
+const NUMBER: &str = "\u{1}number";
 
 /// ON CONFLICT, checked against its table.
 pub(super) struct Conflicts<'a> {
@@ -47,6 +52,12 @@ enum Arbiter {
     PrimaryKey,
     /// The unique index with that id.
     Index(u64),
+}
+
+impl Arbiter {
+    fn index(self, stored: &Stored) -> Option<&Entries> {
+        stored.indexes().iter().find(|index| self == Self::Index(index.index.id))
+    }
 }
 
 /// What a proposed row meets.
@@ -145,12 +156,14 @@ impl<'a> Conflicts<'a> {
         from: ast::TableWithJoins,
         update: &'u ast::DoUpdate,
     ) -> Assigning<'u> {
+        let number = ast::Expr::Identifier(ast::Ident::with_quote('"', NUMBER));
+        let number = ast::SelectItem::UnnamedExpr(number);
         let (assignments, selection) = (&update.assignments, update.selection.as_ref());
-        let (target, from, joined) = (&self.target, vec![from], Vec::new());
+        let (target, from, joined) = (&self.target, vec![from], vec![number]);
         Assigning { target, assignments, from, selection, with: None, joined }
     }
 
-    /// The columns of a row that is there, and of the one that was proposed.
+    /// The columns of a row that is there, those of the one that was proposed, and its number.
     pub(super) fn schema(&self) -> SchemaRef {
         let own = codec::schema(&self.target.table);
         let proposed = own.fields().iter().map(|field| {
@@ -158,7 +171,9 @@ impl<'a> Conflicts<'a> {
             let name = excluded(field.name());
             Arc::new(field.with_name(name))
         });
-        Arc::new(Schema::new(own.fields().iter().cloned().chain(proposed).collect::<Vec<_>>()))
+        let number = Arc::new(Field::new(NUMBER, DataType::Int64, false));
+        let all = own.fields().iter().cloned().chain(proposed).chain([number]);
+        Arc::new(Schema::new(all.collect::<Vec<_>>()))
     }
 
     /// Adds the proposed rows, or updates those that are there; how many, and the rows written.
@@ -175,46 +190,30 @@ impl<'a> Conflicts<'a> {
             check_nulls(&self.target.table, columns)?;
         }
         checks::verify(work, &self.target.table, &proposed).await?;
-        let update = self.update()?;
-        let (mut count, mut written, mut found) = (0, Vec::new(), Vec::new());
-        let mut seen = BTreeSet::new();
+        let mut upsert = Upsert::new(self, (work, stored), parameters)?;
+        let mut written = Vec::new();
         for columns in proposed {
             let met = self.look(work, stored, &columns).await?;
-            // What is added, and what was proposed in vain.
-            let (mut new, mut old, mut there) = (Vec::new(), Vec::new(), Vec::new());
-            for Met { places, row } in met {
-                let first = places.iter().all(|place| !seen.contains(place));
-                // One that isn't added is in nobody's way.
-                if update.is_some() || first && row.is_none() {
-                    seen.extend(places);
-                }
-                if !first && update.is_some() {
-                    return Err(affected_twice().into());
-                }
-                new.push(first && row.is_none());
-                old.push(row.is_some());
-                there.extend(row);
-            }
-            let added = part(&columns, &BooleanArray::from(new))?;
-            stored.add(&added, changes)?;
-            count += added.first().map_or(0, Array::len) as u64;
-            written.push(added);
-            if update.is_some() {
-                let vain = part(&columns, &BooleanArray::from(old))?;
-                let there = self.rows(work, stored, there).await?;
-                let columns = there.columns().iter().cloned().chain(vain).collect();
-                let both = RecordBatch::try_new(self.schema(), columns);
-                found.push(both.map_err(|error| sql_error(&error.into()))?);
-            }
+            written.push(upsert.write(&columns, met, changes).await?);
         }
-        if let Some((from, update)) = update {
-            let scope = rows::replace(work.scope, &self.target.table, self.schema(), found)?;
-            let updated =
-                self.assigning(from, &update).run(work, &scope, parameters, changes).await?;
-            count += updated.0;
-            written.extend(updated.1);
-        }
-        Ok((count, written))
+        let count = written.iter().filter_map(|columns| columns.first()).map(Array::len);
+        Ok((count.sum::<usize>() as u64, written))
+    }
+
+    /// Where rows would lie according to an arbiter; nowhere if they have a NULL in its columns.
+    fn places(
+        stored: &Stored,
+        arbiter: Arbiter,
+        columns: &[ArrayRef],
+    ) -> Result<Vec<Option<Vec<u8>>>, SqlError> {
+        let keys = stored.keys(columns)?;
+        let Some(index) = arbiter.index(stored) else {
+            return Ok(keys.into_iter().map(Some).collect());
+        };
+        let entries = index.of(columns, &keys)?.into_iter().enumerate();
+        Ok(entries
+            .map(|(row, (place, _))| (!index.has_null(columns, row)).then_some(place))
+            .collect())
     }
 
     /// What each of the proposed rows meets, by the first arbiter that finds something.
@@ -224,25 +223,14 @@ impl<'a> Conflicts<'a> {
         stored: &Stored,
         columns: &[ArrayRef],
     ) -> Result<Vec<Met>, QueryError> {
-        let keys = stored.keys(columns)?;
-        let mut met: Vec<Met> = keys.iter().map(|_| Met::default()).collect();
-        for arbiter in &self.arbiters {
-            let index = match arbiter {
-                Arbiter::PrimaryKey => None,
-                Arbiter::Index(id) => stored.indexes().iter().find(|index| index.index.id == *id),
-            };
-            let places = match index {
-                None => keys.clone(),
-                Some(index) => {
-                    index.of(columns, &keys)?.into_iter().map(|(place, _)| place).collect()
-                }
-            };
-            // A row with a NULL there is like no other.
-            let asked: Vec<usize> = (0..places.len())
-                .filter(|&row| index.is_none_or(|index| !index.has_null(columns, row)))
-                .collect();
-            for rows in asked.chunks(LOOKUPS) {
-                let places: Vec<_> = rows.iter().map(|&row| places[row].clone()).collect();
+        let rows = columns.first().map_or(0, Array::len);
+        let mut met: Vec<Met> = (0..rows).map(|_| Met::default()).collect();
+        for &arbiter in &self.arbiters {
+            let index = arbiter.index(stored);
+            let places = Self::places(stored, arbiter, columns)?.into_iter().enumerate();
+            let asked: Vec<_> = places.filter_map(|(row, place)| Some((row, place?))).collect();
+            for asked in asked.chunks(LOOKUPS) {
+                let (rows, places): (Vec<usize>, Vec<Vec<u8>>) = asked.iter().cloned().unzip();
                 let wait = work.session.lock_wait();
                 let there = work.txn.get(places.clone(), Mode::Update, wait).await;
                 let there = there.map_err(QueryError::from)?;
@@ -339,12 +327,4 @@ fn arbiters(
         )
         .hint("For example, ON CONFLICT (column_name).")),
     }
-}
-
-fn affected_twice() -> SqlError {
-    let message = "ON CONFLICT DO UPDATE command cannot affect row a second time";
-    SqlError::new(SqlState::CARDINALITY_VIOLATION, message).hint(
-        "Ensure that no rows proposed for insertion within the same command have duplicate \
-         constrained values.",
-    )
 }

@@ -1,6 +1,7 @@
 //! INSERT.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use datafusion::arrow::array::{Array, ArrayRef};
@@ -12,7 +13,7 @@ use datafusion::sql::sqlparser::ast;
 use super::conflict::Conflicts;
 use super::returning::{Joined, Returning};
 use super::target::Target;
-use super::values::{Defaults, Evaluator, is_default};
+use super::values::{Defaults, Evaluator, Given, is_default, is_literal};
 use super::{Work, Write, reading, reading_plan, refuse_identity, target};
 use crate::catalog::TableInfo;
 use crate::error::SqlError;
@@ -86,21 +87,25 @@ async fn proposed(
     let table = &*target.table;
     let evaluator = Evaluator::new(scope, parameters);
     let defaults = Defaults::new(&evaluator, table)?;
-    match source(insert, with)? {
-        Source::Defaults => Ok(vec![value_columns(table, &evaluator, &defaults, &[], &[&[]])?]),
+    match source(insert, with) {
+        Source::Defaults => {
+            let column = |position| defaults.array(table, position, 1);
+            Ok(vec![(0..table.columns.len()).map(column).collect::<Result<_, _>>()?])
+        }
         Source::Rows(rows) => {
             let targets = &columns(target, insert, width(rows)?)?;
             let given = |source: usize| !rows.iter().all(|row| is_default(&row.content[source]));
             refuse_given(scope, table, targets, given)?;
-            let rows: Vec<&[ast::Expr]> = rows.iter().map(|row| row.content.as_slice()).collect();
-            Ok(vec![value_columns(table, &evaluator, &defaults, targets, &rows)?])
+            let read = read_subqueries(work, &target.table, (rows, with), parameters).await?;
+            Ok(vec![value_columns(table, (&evaluator, &defaults), targets, rows, read)?])
         }
         Source::Query(query) => {
             let plan = reading_plan(scope, &query, parameters)?;
             let targets = &columns(target, insert, plan.schema().fields().len())?;
             refuse_given(scope, table, targets, |_| true)?;
-            let types: Vec<PgType> =
+            let mut types: Vec<PgType> =
                 plan.schema().fields().iter().map(|field| PgType::of_field(field)).collect();
+            untype_literals(&query.body, &mut types);
             let limit = session.max_transaction_size();
             let reading = Reading::run(session, scope, &plan, work.under(table), limit).await?;
             let whole = |batch: &RecordBatch| {
@@ -134,25 +139,93 @@ fn refuse_given(
     })
 }
 
+/// A quoted literal in the select list takes the type of the column that it is inserted into.
+fn untype_literals(body: &ast::SetExpr, types: &mut [PgType]) {
+    let select = match body {
+        ast::SetExpr::Select(select) => select,
+        ast::SetExpr::Query(query) => return untype_literals(&query.body, types),
+        _ => return,
+    };
+    let literal = |item: &ast::SelectItem| match item {
+        ast::SelectItem::UnnamedExpr(expr) | ast::SelectItem::ExprWithAlias { expr, .. } => {
+            Some(is_literal(expr))
+        }
+        _ => None,
+    };
+    let untype = |(literal, own): (bool, &mut PgType)| {
+        if literal && *own == PgType::Text {
+            *own = PgType::Unknown;
+        }
+    };
+    // A wildcard stands for any number of columns, so positions are counted from both ends.
+    let items = &select.projection;
+    items.iter().map_while(literal).zip(types.iter_mut()).for_each(untype);
+    items.iter().rev().map_while(literal).zip(types.iter_mut().rev()).for_each(untype);
+}
+
+/// Whether a value has a subquery.
+fn reads(expr: &ast::Expr) -> bool {
+    !matches!(expr, ast::Expr::Value(_)) && has_subquery(expr)
+}
+
+/// The row and column numbers of the values that have subqueries.
+fn reading_places(rows: &[Row]) -> impl Iterator<Item = (usize, usize)> {
+    rows.iter().enumerate().flat_map(|(row, values)| {
+        let values = values.content.iter().enumerate();
+        values.filter(|(_, expr)| reads(expr)).map(move |(column, _)| (row, column))
+    })
+}
+
+/// A query for one row with all those values, if there are any.
+fn subqueries(rows: &[Row], with: Option<&ast::With>) -> Result<Option<ast::Query>, SqlError> {
+    let item = |(row, column): (usize, usize)| {
+        ast::SelectItem::UnnamedExpr(rows[row].content[column].clone())
+    };
+    let items: Vec<_> = reading_places(rows).map(item).collect();
+    (!items.is_empty()).then(|| reading::select(with, items, Vec::new(), None)).transpose()
+}
+
+/// Computes the values that have subqueries, before any row is written.
+async fn read_subqueries(
+    work: &Work<'_>,
+    table: &Arc<TableInfo>,
+    (rows, with): (&[Row], Option<&ast::With>),
+    parameters: &Parameters,
+) -> Result<BTreeMap<(usize, usize), Given>, QueryError> {
+    let Some(query) = subqueries(rows, with)? else { return Ok(BTreeMap::new()) };
+    let plan = reading_plan(work.scope, &query, parameters)?;
+    let limit = work.session.max_transaction_size();
+    let read = Reading::run(work.session, work.scope, &plan, work.under(table), limit).await?;
+    let row = read.batches.iter().find(|batch| batch.num_rows() > 0);
+    let row = row.ok_or_else(|| SqlError::internal("the subqueries of VALUES gave no row"))?;
+    let mut values = BTreeMap::new();
+    for (at, place) in reading_places(rows).enumerate() {
+        let value = ScalarValue::try_from_array(row.column(at), 0)?;
+        values.insert(place, Given::Value(value, PgType::of_field(plan.schema().field(at))));
+    }
+    Ok(values)
+}
+
 /// The columns of rows of expressions; those that aren't given have their defaults.
 fn value_columns(
     table: &TableInfo,
-    evaluator: &Evaluator<'_>,
-    defaults: &Defaults<'_>,
+    (evaluator, defaults): (&Evaluator<'_>, &Defaults<'_>),
     targets: &[usize],
-    rows: &[&[ast::Expr]],
+    rows: &[Row],
+    mut read: BTreeMap<(usize, usize), Given>,
 ) -> Result<Vec<ArrayRef>, SqlError> {
-    let value = |position: usize, source: usize, row: &&[ast::Expr]| match row.get(source) {
-        Some(expr) if is_default(expr) => defaults.value(table, position),
-        Some(expr) => evaluator.value(expr, &table.columns[position]),
-        None => Err(SqlError::internal("a row of VALUES is too short")),
-    };
     let column = |position: usize| {
         let Some(source) = targets.iter().position(|&target| target == position) else {
             return defaults.array(table, position, rows.len());
         };
-        let values: Result<Vec<_>, _> =
-            rows.iter().map(|row| value(position, source, row)).collect();
+        let column = &table.columns[position];
+        let value =
+            |(at, row): (usize, &Row)| match (read.remove(&(at, source)), &row.content[source]) {
+                (Some(given), _) => given.assign(column, evaluator.format()),
+                (None, expr) if is_default(expr) => defaults.value(table, position),
+                (None, expr) => evaluator.value(expr, column),
+            };
+        let values: Result<Vec<_>, _> = rows.iter().enumerate().map(value).collect();
         ScalarValue::iter_to_array(values?).map_err(|e| sql_error(&e))
     };
     (0..table.columns.len()).map(column).collect()
@@ -166,34 +239,27 @@ pub(super) fn reading(
 ) -> Result<(Arc<TableInfo>, Option<LogicalPlan>), SqlError> {
     refuse(insert)?;
     let table = Target::of(scope, target::name(insert)?, "INSERT")?.table;
-    let plan = match source(insert, with)? {
+    let plan = match source(insert, with) {
         Source::Query(query) => Some(reading_plan(scope, &query, parameters)?),
-        Source::Rows(_) | Source::Defaults => None,
+        Source::Rows(rows) => {
+            let query = subqueries(rows, with)?;
+            query.map(|query| reading_plan(scope, &query, parameters)).transpose()?
+        }
+        Source::Defaults => None,
     };
     Ok((table, plan))
 }
 
-fn source<'a>(insert: &'a ast::Insert, with: Option<&ast::With>) -> Result<Source<'a>, SqlError> {
+fn source<'a>(insert: &'a ast::Insert, with: Option<&ast::With>) -> Source<'a> {
     let Some(query) = &insert.source else {
-        return Ok(Source::Defaults);
+        return Source::Defaults;
     };
     let plain = query.with.is_none() && query.order_by.is_none() && query.limit_clause.is_none();
-    Ok(match query.body.as_ref() {
-        // One that has to read something is a query for one row.
-        ast::SetExpr::Values(values)
-            if plain
-                && let [row] = values.rows.as_slice()
-                && !row.content.iter().any(is_default)
-                && has_subquery(&row.content) =>
-        {
-            let items = row.content.iter().cloned().map(ast::SelectItem::UnnamedExpr).collect();
-            let query = reading::select(with, items, Vec::new(), None)?;
-            Source::Query(Cow::Owned(Box::new(query)))
-        }
-        ast::SetExpr::Values(values) if plain && with.is_none() => Source::Rows(&values.rows),
+    match query.body.as_ref() {
+        ast::SetExpr::Values(values) if plain => Source::Rows(&values.rows),
         _ if with.is_some() => Source::Query(Cow::Owned(Box::new(reading::under(with, query)))),
         _ => Source::Query(Cow::Borrowed(query)),
-    })
+    }
 }
 
 /// Where the columns are in the table that the statement gives so many values for: the first ones in their order,
@@ -262,7 +328,7 @@ pub(super) fn infer(
     refuse(insert)?;
     let target = Target::of(scope, target::name(insert)?, "INSERT")?;
     let table = &target.table;
-    match source(insert, with)? {
+    match source(insert, with) {
         Source::Defaults => {}
         Source::Rows(rows) => {
             let columns = columns(&target, insert, width(rows)?)?;
@@ -271,10 +337,12 @@ pub(super) fn infer(
                     inference.expect(expr, table.columns[position].pg_type);
                 }
             }
+            if let Some(query) = subqueries(rows, with)? {
+                inference.learn(&scope.plan_query(rewritten(&query)?, &inference.fields())?)?;
+            }
             let schema = datafusion::common::DFSchema::empty();
-            for expr in
-                rows.iter().flat_map(|row| &row.content).filter(|expr| has_placeholder(expr))
-            {
+            let values = rows.iter().flat_map(|row| &row.content);
+            for expr in values.filter(|expr| has_placeholder(expr) && !reads(expr)) {
                 let planned = scope.plan_expression(expr.clone(), &schema, &inference.fields())?;
                 inference.learn_expr(&planned).map_err(|e| sql_error(&e))?;
             }

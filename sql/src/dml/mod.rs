@@ -30,6 +30,7 @@ pub(crate) use copying::{copied_columns, copy, lock_copied, readable_columns};
 pub(crate) use leader::only_leader;
 pub(crate) use values::next_of;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use datafusion::arrow::array::{Array, ArrayRef};
@@ -551,7 +552,10 @@ impl<'a> Dml<'a> {
 
     fn returning(&self) -> Result<Option<Returning<'a>>, SqlError> {
         match self.write {
-            Verb::Insert(insert) => insert::returning(insert),
+            Verb::Insert(insert) => {
+                let with_queries = |clause| Returning { with: self.with, ..clause };
+                Ok(insert::returning(insert)?.map(with_queries))
+            }
             Verb::Update(update) => Ok(update::returning_of_update(update, self.with)),
             Verb::Delete(delete) => update::returning_of_delete(delete, self.with),
             Verb::Copy(..) | Verb::Truncate(_) => Ok(None),
@@ -592,7 +596,38 @@ pub(crate) fn check_default(
             &column.name,
         );
     }
-    values::Evaluator::new(scope, &none).value(&expr, column).map(|_| ())
+    let value = |scope| values::Evaluator::new(scope, &none).value(&expr, column);
+    let now = value(scope)?;
+    if let Cow::Owned(stored) = scope.for_stored_expressions()
+        && values::is_literal(&expr)
+        && value(&stored).ok() != Some(now)
+    {
+        return Err(depends_on_date_style());
+    }
+    check_date_style(scope, &expr, &datafusion::common::DFSchema::empty())
+}
+
+/// Refuses to store an expression whose constants would later be read as other dates.
+pub(crate) fn check_date_style(
+    scope: &Scope,
+    expr: &ast::Expr,
+    schema: &datafusion::common::DFSchema,
+) -> Result<(), SqlError> {
+    let Cow::Owned(stored) = scope.for_stored_expressions() else { return Ok(()) };
+    let planned = |scope: &Scope| {
+        let planned = scope.plan_expression(expr.clone(), schema, &[]).ok()?;
+        // Only the constants are read differently.
+        crate::plan::literals::settle_expression(planned, schema, (&scope.format, &stored.format))
+            .ok()
+    };
+    if planned(scope) == planned(&stored) { Ok(()) } else { Err(depends_on_date_style()) }
+}
+
+fn depends_on_date_style() -> SqlError {
+    SqlError::unsupported(
+        "a date that depends on DateStyle is not supported in a table's definition",
+    )
+    .hint("Write it as YYYY-MM-DD.")
 }
 
 /// The value of an expression without columns, as one of that type.
@@ -602,6 +637,10 @@ pub(crate) fn evaluate(
     parameters: &Parameters,
     pg_type: crate::types::PgType,
 ) -> Result<ScalarValue, SqlError> {
+    if pg_type.is_array() {
+        // Unlike a column, it may have several dimensions.
+        return values::Evaluator::new(scope, parameters).array(expr, pg_type);
+    }
     let name = "parameter".to_owned();
     let column = ColumnInfo { id: 0, name, pg_type, nullable: true, default: None };
     values::Evaluator::new(scope, parameters).value(expr, &column)

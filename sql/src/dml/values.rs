@@ -23,7 +23,7 @@ use crate::plan::planner::Scope;
 use crate::plan::template::bind;
 use crate::procedures::undetermined;
 use crate::session::{Parameters, placeholder};
-use crate::types::assign::{assign, assign_array};
+use crate::types::assign::{self, assign, assign_array};
 use crate::types::{PgType, SessionFormat, text};
 
 /// A value of a row that is to be written, and its type; quoted literals have none.
@@ -46,6 +46,10 @@ impl<'s> Evaluator<'s> {
         Self { scope, parameters, fields: parameters.fields() }
     }
 
+    pub(super) fn format(&self) -> &SessionFormat {
+        &self.scope.format
+    }
+
     /// The value of an expression, ready for its column.
     pub(super) fn value(
         &self,
@@ -57,6 +61,19 @@ impl<'s> Evaluator<'s> {
             None => self.general(expr)?,
         };
         given.assign(column, &self.scope.format)
+    }
+
+    /// The value of an expression as an array of any number of dimensions.
+    pub(super) fn array(&self, expr: &ast::Expr, target: PgType) -> Result<ScalarValue, SqlError> {
+        let format = &self.scope.format;
+        match self.constant(expr)?.map_or_else(|| self.general(expr), Ok)? {
+            Given::Text(written) => text::parse(target, &written, format),
+            Given::Value(value, source) => {
+                let source = if value.data_type().is_null() { PgType::Unknown } else { source };
+                assign::check(source, target, "parameter")?;
+                assign::cast(&value, source, target, format)
+            }
+        }
     }
 
     /// A constant or a parameter.
@@ -243,13 +260,14 @@ fn constant(expr: &ast::Expr, format: &SessionFormat) -> Result<Option<Given>, S
             },
             _ => None,
         },
-        ast::Expr::TypedString(typed) => match typed.value.clone().into_string() {
-            Some(text) => {
-                let pg_type = PgType::from_sql(&typed.data_type)?;
-                Some(Given::Value(text::parse(pg_type, &text, format)?, pg_type))
+        ast::Expr::TypedString(typed) => {
+            match (typed.value.clone().into_string(), PgType::from_sql(&typed.data_type)) {
+                (Some(text), Ok(pg_type)) => {
+                    Some(Given::Value(text::parse(pg_type, &text, format)?, pg_type))
+                }
+                _ => None,
             }
-            None => None,
-        },
+        }
         _ => None,
     })
 }
@@ -387,7 +405,10 @@ impl<'e> Defaults<'e> {
     ) -> Result<ScalarValue, SqlError> {
         let column = &table.columns[position];
         match &self.defaults[position] {
-            Value::Of(expr) => self.evaluator.value(expr, column),
+            Value::Of(expr) => {
+                let Evaluator { scope, parameters, .. } = *self.evaluator;
+                Evaluator::new(&scope.for_stored_expressions(), parameters).value(expr, column)
+            }
             Value::Next(_) => {
                 let one = self.array(table, position, 1)?;
                 ScalarValue::try_from_array(&one, 0).map_err(|e| sql_error(&e))
@@ -397,6 +418,11 @@ impl<'e> Defaults<'e> {
             }
         }
     }
+}
+
+/// Whether the expression is a quoted literal, which has no type of its own.
+pub(super) fn is_literal(expr: &ast::Expr) -> bool {
+    matches!(constant(expr, &SessionFormat::default()), Ok(Some(Given::Text(_))))
 }
 
 /// Whether the expression is the keyword DEFAULT.

@@ -6,6 +6,7 @@ use bigdecimal::BigDecimal;
 
 use super::{Call, Functions, Outcome, Value, of, patterns, spans};
 use crate::error::{SqlError, SqlState};
+use crate::types::BaseType;
 
 /// As btrees order values of one type: NULL behind all others, and NaN behind all other numbers.
 pub(super) fn compare(one: &Value, other: &Value) -> Ordering {
@@ -57,6 +58,14 @@ fn flat(value: Value) -> Vec<Value> {
     }
 }
 
+/// All elements of an argument. Those of an array of records are not taken apart.
+fn elements(call: &Call<'_>, argument: usize) -> Vec<Value> {
+    match call.pg_type(argument).base() {
+        BaseType::Record => call.list(argument),
+        _ => flat(call.value(argument)),
+    }
+}
+
 fn length(call: &Call<'_>) -> Option<usize> {
     let place = usize::try_from(call.int(1)).ok()?.checked_sub(1)?;
     dimensions(&call.value(0)).get(place).copied()
@@ -93,6 +102,29 @@ fn incompatible() -> SqlError {
         .detail("Arrays with differing dimensions are not compatible for concatenation.")
 }
 
+/// The elements of the first argument, for a function that knows one dimension only.
+fn line(call: &Call<'_>) -> Result<Vec<Value>, SqlError> {
+    let items = call.list(0);
+    if matches!(items.first(), Some(Value::List(_))) && call.pg_type(0).base() != BaseType::Record {
+        return Err(SqlError::unsupported(
+            "this function does not support multidimensional arrays",
+        ));
+    }
+    Ok(items)
+}
+
+/// An array that was built from arrays, if they all have the same dimensions.
+fn rectangular(call: &Call<'_>) -> Outcome {
+    let items = call.list(0);
+    let shapes: Vec<_> = items.iter().map(dimensions).collect();
+    if shapes.iter().any(|shape| *shape != shapes[0]) {
+        let message =
+            "multidimensional arrays must have array expressions with matching dimensions";
+        return Err(SqlError::new(SqlState::ARRAY_SUBSCRIPT_ERROR, message));
+    }
+    Ok(Value::List(if shapes.iter().all(Vec::is_empty) { Vec::new() } else { items }))
+}
+
 fn append(call: &Call<'_>) -> Outcome {
     concatenated(call.value(0), Value::List(vec![call.value(1)]))
 }
@@ -106,19 +138,24 @@ fn has(items: &[Value], wanted: &Value) -> bool {
     *wanted != Value::Null && items.iter().any(|item| same(item, wanted))
 }
 
-fn contains(whole: Value, part: Value) -> Value {
-    let whole = flat(whole);
-    flat(part).iter().all(|item| has(&whole, item)).into()
+fn contains(whole: &[Value], part: &[Value]) -> Value {
+    part.iter().all(|item| has(whole, item)).into()
 }
 
-fn positions(call: &Call<'_>) -> impl Iterator<Item = usize> {
-    let (items, wanted) = (call.list(0), call.value(1));
-    items.into_iter().enumerate().filter(move |(_, item)| same(item, &wanted)).map(|(at, _)| at + 1)
+fn positions(call: &Call<'_>) -> Result<impl Iterator<Item = usize>, SqlError> {
+    let (items, wanted) = (line(call)?.into_iter().enumerate(), call.value(1));
+    Ok(items.filter(move |(_, item)| same(item, &wanted)).map(|(at, _)| at + 1))
 }
 
 fn position(call: &Call<'_>) -> Outcome {
+    if call.len() > 2 && call.is_null(2) && !call.list(0).is_empty() {
+        return Err(SqlError::new(
+            SqlState::NULL_VALUE_NOT_ALLOWED,
+            "initial position must not be null",
+        ));
+    }
     let from = usize::try_from(call.given_int(2).unwrap_or(1)).unwrap_or(0);
-    Ok(positions(call).find(|at| *at >= from).into())
+    Ok(positions(call)?.find(|at| *at >= from).into())
 }
 
 fn fill(call: &Call<'_>) -> Outcome {
@@ -175,7 +212,10 @@ fn subscripts(call: &Call<'_>) -> Outcome {
 /// `x < ANY (array)`, by the operator's name: what is known of one element, or of `all`.
 fn quantified(call: &Call<'_>, all: bool) -> Outcome {
     let (operator, value) = (call.text(0).to_owned(), call.value(1));
-    let items = flat(call.value(2));
+    if call.is_null(2) {
+        return Ok(Value::Null);
+    }
+    let items = elements(call, 2);
     let mut unknown = value == Value::Null && !items.is_empty();
     for item in &items {
         if *item == Value::Null || value == Value::Null {
@@ -201,17 +241,11 @@ fn quantified(call: &Call<'_>, all: bool) -> Outcome {
 
 fn comparisons() -> Vec<Functions> {
     vec![
-        of("=(array, array) bool", |c| Ok(same(&c.value(0), &c.value(1)).into())),
-        of("<>(array, array) bool", |c| Ok((!same(&c.value(0), &c.value(1))).into())),
-        of("<(array, array) bool", |c| Ok(compare(&c.value(0), &c.value(1)).is_lt().into())),
-        of("<=(array, array) bool", |c| Ok(compare(&c.value(0), &c.value(1)).is_le().into())),
-        of(">(array, array) bool", |c| Ok(compare(&c.value(0), &c.value(1)).is_gt().into())),
-        of(">=(array, array) bool", |c| Ok(compare(&c.value(0), &c.value(1)).is_ge().into())),
-        of("@>(array, array) bool", |c| Ok(contains(c.value(0), c.value(1)))),
-        of("<@(array, array) bool", |c| Ok(contains(c.value(1), c.value(0)))),
+        of("@>(array, array) bool", |c| Ok(contains(&elements(c, 0), &elements(c, 1)))),
+        of("<@(array, array) bool", |c| Ok(contains(&elements(c, 1), &elements(c, 0)))),
         of("&&(array, array) bool", |c| {
-            let whole = flat(c.value(0));
-            Ok(flat(c.value(1)).iter().any(|item| has(&whole, item)).into())
+            let whole = elements(c, 0);
+            Ok(elements(c, 1).iter().any(|item| has(&whole, item)).into())
         }),
         of("any_of(text, element, array) bool", |c| quantified(c, false)).lenient(),
         of("all_of(text, element, array) bool", |c| quantified(c, true)).lenient(),
@@ -225,7 +259,7 @@ pub(super) fn functions() -> Vec<Functions> {
             Ok(length(c).into())
         }),
         of("array_lower(array, int4) int4", |c| Ok(length(c).map(|_| 1).into())),
-        of("cardinality(array) int4", |c| Ok(flat(c.value(0)).len().into())),
+        of("cardinality(array) int4", |c| Ok(elements(c, 0).len().into())),
         of("array_ndims(array) int4", |c| {
             let dimensions = dimensions(&c.value(0)).len();
             Ok((dimensions > 0).then_some(dimensions).into())
@@ -246,7 +280,7 @@ pub(super) fn functions() -> Vec<Functions> {
                 return Ok(Value::Null);
             }
             let gone = c.value(1);
-            Ok(c.list(0).into_iter().filter(|item| !same(item, &gone)).collect())
+            Ok(line(c)?.into_iter().filter(|item| !same(item, &gone)).collect())
         })
         .lenient(),
         of("array_replace(array, element, element) array", |c| {
@@ -255,7 +289,7 @@ pub(super) fn functions() -> Vec<Functions> {
             }
             let (from, to) = (c.value(1), c.value(2));
             let replaced = |item| if same(&item, &from) { to.clone() } else { item };
-            Ok(c.list(0).into_iter().map(replaced).collect())
+            Ok(line(c)?.into_iter().map(replaced).collect())
         })
         .lenient(),
         of("array_position(array, element) int4; array_position(array, element, int4) int4", |c| {
@@ -263,10 +297,11 @@ pub(super) fn functions() -> Vec<Functions> {
         })
         .lenient(),
         of("array_positions(array, element) int4[]", |c| {
-            if c.is_null(0) { Ok(Value::Null) } else { Ok(positions(c).collect()) }
+            if c.is_null(0) { Ok(Value::Null) } else { Ok(positions(c)?.collect()) }
         })
         .lenient(),
         of("array_fill(element, int4[]) array", fill).lenient(),
+        of("rectangular(array) array", rectangular),
         of("trim_array(array, int4) array", trimmed),
         of("array_subscript(array, int4) item", subscript),
         of("array_part(array, int4, int4) array", slice),

@@ -1,9 +1,9 @@
 //! The arguments of one call of a function.
 
+use std::borrow::Cow;
 use std::cell::RefCell;
 
 use bigdecimal::BigDecimal;
-use bigdecimal::num_traits::ToPrimitive;
 use datafusion::arrow::array::types::IntervalMonthDayNano;
 use datafusion::arrow::array::{Array, ArrayRef, AsArray};
 
@@ -66,6 +66,15 @@ impl<'a> Call<'a> {
         text.map_or("", |(texts, row)| texts.value(row))
     }
 
+    /// A text with the trailing blanks that it has if it is a `char(n)`.
+    pub(super) fn padded(&self, at: usize) -> Cow<'a, str> {
+        let text = self.text(at);
+        let PgType::Char(Some(length)) = self.given_type(at) else { return text.into() };
+        let missing =
+            usize::try_from(length).unwrap_or_default().saturating_sub(text.chars().count());
+        (text.to_owned() + &" ".repeat(missing)).into()
+    }
+
     pub(super) fn bytes(&self, at: usize) -> &'a [u8] {
         let bytes = self.at(at).and_then(|(array, row)| Some((array.as_binary_opt::<i32>()?, row)));
         bytes.map_or(&[], |(bytes, row)| bytes.value(row))
@@ -87,7 +96,7 @@ impl<'a> Call<'a> {
         match self.value(at) {
             Value::Float(value) => value,
             Value::Int(value) => value as f64,
-            Value::Number(value) => value.to_f64().unwrap_or(f64::NAN),
+            Value::Number(value) => value.to_string().parse().unwrap_or(f64::NAN),
             _ => 0.0,
         }
     }

@@ -1,7 +1,5 @@
 //! `jsonb`: what is in it, what it is made of, and how it changes.
 
-use std::cmp::Ordering;
-
 use datafusion::arrow::array::{Array, AsArray};
 
 use super::{Call, Functions, Outcome, Value, of};
@@ -73,26 +71,6 @@ fn json_of(
     }
 }
 
-/// Of two documents the one that compares so with the other, or the only one.
-fn chosen(call: &Call<'_>, wanted: Ordering) -> Outcome {
-    let first = match (call.raw(0), call.raw(1)) {
-        (None, None) => return Ok(Value::Null),
-        (Some(_), Some(_)) => jsonb::compare(call.text(0), call.text(1))? != wanted.reverse(),
-        (first, _) => first.is_some(),
-    };
-    Ok(call.text(usize::from(!first)).to_owned().into())
-}
-
-/// `nullif`
-fn unless(call: &Call<'_>) -> Outcome {
-    let same = match (call.raw(0), call.raw(1)) {
-        (None, _) => true,
-        (Some(_), None) => false,
-        (Some(_), Some(_)) => jsonb::compare(call.text(0), call.text(1))?.is_eq(),
-    };
-    Ok(if same { Value::Null } else { call.text(0).to_owned().into() })
-}
-
 impl Call<'_> {
     pub(super) fn json(&self, at: usize) -> Result<String, SqlError> {
         match self.raw(at) {
@@ -103,6 +81,12 @@ impl Call<'_> {
 
     pub(super) fn name_of_member(&self, at: usize) -> Result<String, SqlError> {
         match self.value(at) {
+            value
+                if matches!(value, Value::List(_))
+                    || matches!(self.pg_type(at), PgType::Json | PgType::Jsonb) =>
+            {
+                Err(invalid("key value must be scalar, not array, composite, or json"))
+            }
             Value::Bool(value) => jsonb::quoted(&value.to_string()),
             _ => jsonb::quoted(&self.shown(at)?.unwrap_or_default()),
         }
@@ -177,7 +161,26 @@ impl Call<'_> {
     }
 
     fn changed(&self, change: &Change) -> Outcome {
-        document(jsonb::changed(self.text(0), &self.texts(1), change))
+        if let Some(path) = self.path(1) {
+            return document(jsonb::changed(self.text(0), &path, change));
+        }
+        // A NULL in the path is an error only if the steps before it lead somewhere.
+        let steps = self.list(1).iter().take_while(|step| **step != Value::Null).count();
+        let before = &self.texts(1)[..steps];
+        let unchanged = jsonb::changed(self.text(0), &[], &Change::Delete)?;
+        jsonb::changed(self.text(0), before, &Change::Delete)?;
+        let skipped = matches!(self.text(0), "[]" | "{}")
+            && matches!(change, Change::Delete | Change::Set { create: false, .. });
+        if skipped || self.get_path(before, false)? == Value::Null {
+            return document(Ok(unchanged));
+        }
+        let message = format!("path element at position {} is null", steps + 1);
+        Err(SqlError::new(SqlState::NULL_VALUE_NOT_ALLOWED, message))
+    }
+
+    /// The steps of a path, unless one of them is NULL.
+    pub(super) fn path(&self, at: usize) -> Option<Vec<String>> {
+        (!self.list(at).contains(&Value::Null)).then(|| self.texts(at))
     }
 }
 
@@ -240,8 +243,12 @@ fn operators() -> Vec<Functions> {
     vec![
         of("->(jsonb, text) jsonb; ->(jsonb, int4) jsonb", |c| c.get(false)),
         of("->>(jsonb, text) text; ->>(jsonb, int4) text", |c| c.get(true)),
-        of("#>(jsonb, text[]) jsonb", |c| c.get_path(&c.texts(1), false)),
-        of("#>>(jsonb, text[]) text", |c| c.get_path(&c.texts(1), true)),
+        of("#>(jsonb, text[]) jsonb", |c| {
+            c.path(1).map_or(Ok(Value::Null), |path| c.get_path(&path, false))
+        }),
+        of("#>>(jsonb, text[]) text", |c| {
+            c.path(1).map_or(Ok(Value::Null), |path| c.get_path(&path, true))
+        }),
         of("@>(jsonb, jsonb) bool", |c| boolean(jsonb::contains(c.text(0), c.text(1)))),
         of("<@(jsonb, jsonb) bool", |c| boolean(jsonb::contains(c.text(1), c.text(0)))),
         of("?(jsonb, text) bool", |c| boolean(jsonb::exists(c.text(0), c.text(1)))),
@@ -260,20 +267,16 @@ fn operators() -> Vec<Functions> {
         of("-(jsonb, text[]) jsonb", |c| {
             let mut names = c.texts(1).into_iter().map(Step::Named);
             let rest = c.text(0).to_owned();
+            // A scalar is refused even if there is nothing to delete.
+            jsonb::changed(&rest, &[], &Change::Delete)?;
             document(names.try_fold(rest, |rest, name| jsonb::without(&rest, &name)))
         }),
         of("#-(jsonb, text[]) jsonb; jsonb_delete_path(jsonb, text[]) jsonb", |c| {
             c.changed(&Change::Delete)
         }),
-        of("jsonb_greatest(jsonb, jsonb) jsonb", |c| chosen(c, Ordering::Greater)).lenient(),
-        of("jsonb_least(jsonb, jsonb) jsonb", |c| chosen(c, Ordering::Less)).lenient(),
-        of("jsonb_nullif(jsonb, jsonb) jsonb", unless).lenient(),
-        of("=(jsonb, jsonb) bool", |c| Ok(jsonb::compare(c.text(0), c.text(1))?.is_eq().into())),
-        of("<>(jsonb, jsonb) bool", |c| Ok(jsonb::compare(c.text(0), c.text(1))?.is_ne().into())),
-        of("<(jsonb, jsonb) bool", |c| Ok(jsonb::compare(c.text(0), c.text(1))?.is_lt().into())),
-        of("<=(jsonb, jsonb) bool", |c| Ok(jsonb::compare(c.text(0), c.text(1))?.is_le().into())),
-        of(">(jsonb, jsonb) bool", |c| Ok(jsonb::compare(c.text(0), c.text(1))?.is_gt().into())),
-        of(">=(jsonb, jsonb) bool", |c| Ok(jsonb::compare(c.text(0), c.text(1))?.is_ge().into())),
+        of("jsonb_subscript(jsonb, text) jsonb; jsonb_subscript(jsonb, int4) jsonb", |c| {
+            c.get_path(&[c.shown(1)?.unwrap_or_default()], false)
+        }),
     ]
 }
 

@@ -4,6 +4,7 @@ use super::{Call, Functions, Outcome, Value, of};
 use crate::error::{SqlError, SqlState};
 use crate::pg_catalog::quote_identifier;
 use crate::types::calendar::MICROS_PER_DAY;
+use crate::types::calendar::{TIMESTAMP_INFINITY, TIMESTAMP_NEGATIVE_INFINITY};
 use crate::types::datetime::timestamp_to_timestamptz;
 use crate::types::formatting::{datetime, number};
 use crate::types::{PgType, interval};
@@ -12,6 +13,14 @@ use crate::types::{PgType, interval};
 fn to_char(call: &Call<'_>) -> Outcome {
     let format = call.text(1);
     let shown = match call.pg_type(0) {
+        PgType::Timestamp | PgType::Timestamptz
+            if [TIMESTAMP_INFINITY, TIMESTAMP_NEGATIVE_INFINITY].contains(&call.int(0)) =>
+        {
+            return Ok(Value::Null);
+        }
+        PgType::Timestamp | PgType::Timestamptz | PgType::Interval if format.is_empty() => {
+            return Ok(Value::Null);
+        }
         PgType::Timestamptz => {
             let (micros, zone) = (call.int(0), &call.format.time_zone);
             let (offset, name) = (zone.offset_at(micros), zone.abbreviation_at(micros));

@@ -3,20 +3,32 @@
 mod units;
 
 use bigdecimal::BigDecimal;
-use bigdecimal::num_traits::ToPrimitive;
 
 use super::{Call, Functions, Outcome, Value, of};
 use crate::error::{SqlError, SqlState};
 use crate::types::calendar::{
-    MICROS_PER_DAY, MICROS_PER_SECOND, TIMESTAMP_INFINITY, TIMESTAMP_NEGATIVE_INFINITY,
-    civil_from_days, date_from_days, days_from_civil, days_in_month, timestamp_from_parts,
+    DATE_INFINITY, DATE_NEGATIVE_INFINITY, MICROS_PER_DAY, MICROS_PER_SECOND, TIMESTAMP_INFINITY,
+    TIMESTAMP_NEGATIVE_INFINITY, check_timestamp, civil_from_days, date_from_days, days_from_civil,
+    days_in_month, timestamp_from_parts,
 };
-use crate::types::datetime::{timestamp_to_timestamptz, timestamptz_to_timestamp};
+use crate::types::datetime::{timestamp_to_timestamptz, timestamptz_to_timestamp, utc_offset};
 use crate::types::{PgType, TimeZone, interval};
 use units::Unit;
 
 pub(super) fn is_infinite(micros: i64) -> bool {
     matches!(micros, TIMESTAMP_INFINITY | TIMESTAMP_NEGATIVE_INFINITY)
+}
+
+pub(super) fn is_infinite_date(days: i64) -> bool {
+    matches!(i32::try_from(days), Ok(DATE_INFINITY | DATE_NEGATIVE_INFINITY))
+}
+
+/// A timestamp for a calculation that has no infinite result.
+pub(super) fn finite(micros: i64) -> Result<i64, SqlError> {
+    if is_infinite(micros) {
+        return Err(SqlError::unsupported("an infinite timestamp is not supported here"));
+    }
+    Ok(micros)
 }
 
 pub(super) fn out_of_range(what: &str) -> SqlError {
@@ -35,16 +47,16 @@ impl Call<'_> {
     }
 }
 
-/// A part of a value, with the digits behind the point that PostgreSQL gives it.
-fn extracted(call: &Call<'_>, of: PgType) -> Result<BigDecimal, SqlError> {
-    let unit = Unit::parse(call.text(0), of)?;
-    match of {
+/// A part of a finite value, with the scale that PostgreSQL gives it.
+fn extracted(call: &Call<'_>, unit: Unit, of: PgType) -> Result<BigDecimal, SqlError> {
+    let zoned = matches!(unit, Unit::Timezone | Unit::TimezoneHour | Unit::TimezoneMinute);
+    match call.pg_type(1) {
         PgType::Interval => unit.of_interval(call.interval(1)),
         PgType::Time => Ok(unit.of_time(call.int(1))),
-        PgType::Date if unit.is_of_time() => Err(Unit::unsupported(call.text(0), of)),
-        PgType::Date => unit.of_instant(call.int(1) * MICROS_PER_DAY, 0),
-        _ if is_infinite(call.int(1)) => {
-            Err(SqlError::unsupported("parts of an infinite timestamp are not supported"))
+        PgType::Date | PgType::Timestamp if zoned => Ok(None),
+        PgType::Date => {
+            let midnight = timestamp_from_parts(call.int(1), 0).ok_or_else(|| out_of_range("date"));
+            unit.of_instant(midnight?, 0)
         }
         PgType::Timestamp => unit.of_instant(call.int(1), 0),
         _ => unit.of_instant(call.local(1)?, call.format.time_zone.offset_at(call.int(1))),
@@ -52,37 +64,69 @@ fn extracted(call: &Call<'_>, of: PgType) -> Result<BigDecimal, SqlError> {
     .and_then(|part| part.ok_or_else(|| Unit::unsupported(call.text(0), of)))
 }
 
+/// Whether the value to extract from is infinite.
+fn has_no_parts(call: &Call<'_>) -> bool {
+    match call.pg_type(1) {
+        PgType::Date => is_infinite_date(call.int(1)),
+        PgType::Timestamp | PgType::Timestamptz => is_infinite(call.int(1)),
+        _ => false,
+    }
+}
+
 fn extract(call: &Call<'_>) -> Outcome {
-    let part = extracted(call, call.pg_type(1))?;
-    let is_whole_epoch = call.pg_type(1) == PgType::Date;
-    Ok(if is_whole_epoch { part.with_scale(0) } else { part }.into())
+    let of = call.pg_type(1);
+    let unit = Unit::parse(call.text(0), of)?;
+    if of == PgType::Date && unit.is_of_time() {
+        return Err(Unit::unsupported(call.text(0), of));
+    }
+    if has_no_parts(call) {
+        let error =
+            SqlError::unsupported("numeric infinity is not supported").hint("Use date_part.");
+        return if unit.grows() { Err(error) } else { Ok(Value::Null) };
+    }
+    let part = extracted(call, unit, of)?;
+    Ok(if of == PgType::Date { part.with_scale(0) } else { part }.into())
 }
 
 fn date_part(call: &Call<'_>) -> Outcome {
     // To this function a date is its midnight.
     let of = if call.pg_type(1) == PgType::Date { PgType::Timestamp } else { call.pg_type(1) };
-    let part = match call.pg_type(1) {
-        PgType::Date => {
-            let unit = Unit::parse(call.text(0), of)?;
-            let part = unit.of_instant(call.int(1) * MICROS_PER_DAY, 0)?;
-            part.ok_or_else(|| Unit::unsupported(call.text(0), of))?
+    let unit = Unit::parse(call.text(0), of)?;
+    if has_no_parts(call) {
+        let infinity = if call.int(1) > 0 { f64::INFINITY } else { f64::NEG_INFINITY };
+        return Ok(unit.grows().then_some(infinity).into());
+    }
+    Ok(extracted(call, unit, of)?.to_string().parse::<f64>().ok().into())
+}
+
+/// A value rounded to so many digits of a second, as a cast to `timestamp(3)` does.
+fn round_seconds(call: &Call<'_>) -> Outcome {
+    /// PostgreSQL rounds a timestamp away from 2000-01-01.
+    const ORIGIN: i64 = 10_957 * MICROS_PER_DAY;
+    let unit = 10_i64.pow(u32::try_from(6 - call.int(1).clamp(0, 6)).unwrap_or_default());
+    let round =
+        |micros: i64| micros.signum() * (micros.abs().saturating_add(unit / 2) / unit * unit);
+    Ok(match call.value(0) {
+        Value::Interval(span) => {
+            interval::from_parts(span.months, span.days, round(interval::micros(span)))?.into()
         }
-        _ => extracted(call, of)?,
-    };
-    Ok(part.to_f64().into())
+        Value::Int(micros) if call.pg_type(0) == PgType::Time => round(micros).into(),
+        Value::Int(micros) if !is_infinite(micros) => (round(micros - ORIGIN) + ORIGIN).into(),
+        infinite => infinite,
+    })
 }
 
 fn date_trunc(call: &Call<'_>) -> Outcome {
     let of = call.pg_type(1);
+    if of != PgType::Interval && is_infinite(call.int(1)) {
+        return Ok(call.int(1).into());
+    }
     let unit = Unit::parse(call.text(0), of)?;
     let refused = || Unit::unsupported(call.text(0), of);
     if of == PgType::Interval {
         return Ok(unit.floor_of_interval(call.interval(1)).ok_or_else(refused)??.into());
     }
     let micros = call.int(1);
-    if is_infinite(micros) {
-        return Ok(micros.into());
-    }
     if of == PgType::Timestamp {
         return Ok(unit.floor(micros).ok_or_else(refused)?.into());
     }
@@ -113,7 +157,8 @@ fn date_bin(call: &Call<'_>) -> Outcome {
         return Err(SqlError::new(SqlState::DATETIME_FIELD_OVERFLOW, message));
     }
     let since = time.checked_sub(origin).ok_or_else(interval::out_of_range)?;
-    Ok((time - since.rem_euclid(stride)).into())
+    let start = check_timestamp(i128::from(time) - i128::from(since.rem_euclid(stride)));
+    start.map(Value::Int).ok_or_else(|| out_of_range("timestamp"))
 }
 
 fn make_date(call: &Call<'_>) -> Result<i64, SqlError> {
@@ -151,14 +196,22 @@ fn make_timestamp(call: &Call<'_>) -> Result<i64, SqlError> {
 }
 
 fn make_timestamptz(call: &Call<'_>) -> Outcome {
-    let zone =
-        if call.len() > 6 { TimeZone::at(call.text(6))? } else { call.format.time_zone.clone() };
-    let instant = timestamp_to_timestamptz(make_timestamp(call)?, &zone);
+    let local = make_timestamp(call)?;
+    let zone = match call.text(6).as_bytes() {
+        _ if call.len() <= 6 => call.format.time_zone.clone(),
+        // Here a bare offset counts east, as in a literal.
+        [b'+' | b'-' | b'0'..=b'9', ..] => TimeZone::east(utc_offset(call.text(6))?),
+        _ => TimeZone::at(call.text(6))?,
+    };
+    let instant = timestamp_to_timestamptz(local, &zone);
     instant.map(Value::Int).ok_or_else(|| out_of_range("timestamp"))
 }
 
 /// `timezone(zone, time)`, which is what AT TIME ZONE stands for.
 fn timezone(call: &Call<'_>) -> Outcome {
+    if is_infinite(call.int(1)) {
+        return Ok(call.int(1).into());
+    }
     let zone = match call.pg_type(0) {
         PgType::Interval => {
             let span = call.interval(0);
@@ -183,12 +236,19 @@ fn timezone(call: &Call<'_>) -> Outcome {
 
 /// `(a, b) OVERLAPS (c, d)`: whether two periods, whose ends don't belong to them, have a time in common.
 fn overlaps(call: &Call<'_>) -> Outcome {
-    let period = |at: usize| {
-        let (one, other) = (call.int(at), call.int(at + 1));
-        (one.min(other), one.max(other))
+    // A period with one unknown end starts at the other one.
+    let period = |at: usize| match (call.given_int(at), call.given_int(at + 1)) {
+        (Some(one), Some(other)) => Some((one.min(other), Some(one.max(other)))),
+        (one, other) => one.or(other).map(|start| (start, None)),
     };
-    let ((a, b), (c, d)) = (period(0), period(2));
-    Ok((a == c || if a < c { c < b } else { a < d }).into())
+    let (Some(one), Some(other)) = (period(0), period(2)) else { return Ok(Value::Null) };
+    let ((start, end), (later, later_end)) =
+        if one.0 <= other.0 { (one, other) } else { (other, one) };
+    Ok(match (end, later_end) {
+        (Some(end), _) if start < later && later < end => true.into(),
+        (Some(_), Some(_)) => (start == later).into(),
+        _ => Value::Null,
+    })
 }
 
 pub(super) fn functions() -> Vec<Functions> {
@@ -230,9 +290,20 @@ pub(super) fn functions() -> Vec<Functions> {
         of("isfinite(timestamp) bool; isfinite(timestamptz) bool", |c| {
             Ok((!is_infinite(c.int(0))).into())
         }),
-        of("isfinite(date) bool", |c| {
-            Ok((i32::try_from(c.int(0)).is_ok_and(|days| days != i32::MAX && days != i32::MIN))
-                .into())
+        of("isfinite(date) bool", |c| Ok((!is_infinite_date(c.int(0))).into())),
+        of(
+            "round_seconds(timestamp, int4) timestamp; round_seconds(timestamptz, int4) timestamptz; \
+             round_seconds(time, int4) time; round_seconds(interval, int4) interval",
+            round_seconds,
+        ),
+        // The ordering expressions of RANGE frames.
+        of("finite_instant(timestamp) timestamp; finite_instant(timestamptz) timestamptz", |c| {
+            finite(c.int(0)).map(Value::Int)
+        }),
+        of("instant_micros(timestamp) numeric; instant_micros(timestamptz) numeric", |c| {
+            // No offset reaches from a finite timestamp to an infinite one.
+            let stretch = if is_infinite(c.int(0)) { 1 << 20 } else { 1 };
+            Ok(BigDecimal::from(i128::from(c.int(0)) * stretch).into())
         }),
         of("isfinite(interval) bool", |_| Ok(true.into())),
         of(
@@ -240,8 +311,13 @@ pub(super) fn functions() -> Vec<Functions> {
              timezone(interval, timestamp) timestamptz; timezone(interval, timestamptz) timestamp",
             timezone,
         ),
-        of("overlaps(timestamptz, timestamptz, timestamptz, timestamptz) bool", overlaps),
-        of("overlaps(timestamp, timestamp, timestamp, timestamp) bool", overlaps),
+        of(
+            "overlaps(timestamptz, timestamptz, timestamptz, timestamptz) bool; \
+             overlaps(timestamp, timestamp, timestamp, timestamp) bool; \
+             overlaps(time, time, time, time) bool",
+            overlaps,
+        )
+        .lenient(),
     ]
 }
 

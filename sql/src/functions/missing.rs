@@ -43,7 +43,8 @@ impl ScalarUDFImpl for Missing {
     }
 
     fn return_field_from_args(&self, args: ReturnFieldArgs) -> Result<FieldRef> {
-        if is_postgresqls(&self.name) {
+        // DataFusion takes these for calls where they are nested in GROUPING SETS.
+        if is_postgresqls(&self.name) || matches!(self.name.as_str(), "rollup" | "cube") {
             let message = format!("the function {} is not supported", self.name);
             return Err(external(SqlError::unsupported(message)));
         }

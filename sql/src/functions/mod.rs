@@ -48,7 +48,6 @@ pub(crate) use call::Call;
 pub(crate) use missing::missing;
 pub(crate) use operators::planner;
 pub(crate) use settled::settle;
-pub(crate) use spans::compare as compare_spans;
 pub(crate) use value::Value;
 
 use crate::error::SqlError;

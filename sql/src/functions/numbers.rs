@@ -7,6 +7,7 @@ use bigdecimal::{BigDecimal, RoundingMode};
 
 use super::{Call, Functions, Outcome, Value, of};
 use crate::error::{SqlError, SqlState};
+use crate::types::{PgType, free};
 
 /// The greatest number whose factorial has 38 digits.
 const MAX_FACTORIAL: i64 = 33;
@@ -80,8 +81,7 @@ fn width_bucket(call: &Call<'_>) -> Outcome {
     if low == high {
         return refused("lower bound cannot equal upper bound");
     }
-    let within = (&value - &low) / (&high - &low);
-    let place = (within * count).with_scale_round(0, RoundingMode::Floor);
+    let place = ((&value - &low) * count / (&high - &low)).with_scale_round(0, RoundingMode::Floor);
     let place = place.max(BigDecimal::from(-1)).min(BigDecimal::from(count));
     let place: i64 = place.to_plain_string().parse().unwrap_or(-1);
     Ok((place + 1).into())
@@ -90,8 +90,38 @@ fn width_bucket(call: &Call<'_>) -> Outcome {
 /// How many bounds, which are in order, are at or below a value.
 fn width_bucket_of(call: &Call<'_>) -> Outcome {
     let (value, bounds) = (call.value(0), call.list(1));
-    let below = |bound: &&Value| super::arrays::compare(bound, &value).is_le();
-    Ok(bounds.iter().take_while(below).count().into())
+    if bounds.iter().any(|bound| matches!(bound, Value::List(_))) {
+        let message = "thresholds must be one-dimensional array";
+        return Err(SqlError::new(SqlState::ARRAY_SUBSCRIPT_ERROR, message));
+    }
+    if bounds.contains(&Value::Null) {
+        let message = "thresholds array must not contain NULLs";
+        return Err(SqlError::new(SqlState::NULL_VALUE_NOT_ALLOWED, message));
+    }
+    // The same probes as PostgreSQL's, which matters if the thresholds are not sorted.
+    let (mut left, mut right) = (0, bounds.len());
+    while left < right {
+        let middle = left.midpoint(right);
+        match super::arrays::compare(&value, &bounds[middle]).is_lt() {
+            true => right = middle,
+            false => left = middle + 1,
+        }
+    }
+    Ok(left.into())
+}
+
+/// A shift as C does it: the count wraps around, and so does the result.
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "both wrap around")]
+fn shifted(call: &Call<'_>, left: bool) -> Outcome {
+    let (value, count) = (call.int(0), call.int(1) as u32);
+    let narrow =
+        if left { (value as i32).wrapping_shl(count) } else { (value as i32).wrapping_shr(count) };
+    Ok(match call.pg_type(0) {
+        PgType::Int2 => i32::from(narrow as i16).into(),
+        PgType::Int4 => narrow.into(),
+        _ if left => value.wrapping_shl(count).into(),
+        _ => value.wrapping_shr(count).into(),
+    })
 }
 
 fn signum(call: &Call<'_>) -> Outcome {
@@ -108,6 +138,11 @@ pub(super) fn functions() -> Vec<Functions> {
         }),
         of("abs(float4) float4; abs(float8) float8", |c| Ok(c.float(0).abs().into())),
         of("abs(numeric) numeric", |c| Ok(c.number(0).abs().into())),
+        of("<<(int2, int4) int2; <<(int4, int4) int4; <<(int8, int4) int8", |c| shifted(c, true)),
+        of(">>(int2, int4) int2; >>(int4, int4) int4; >>(int8, int4) int8", |c| shifted(c, false)),
+        // A count of type bigint, which PostgreSQL does not take.
+        of("<<(int8, int8) int8", |c| shifted(c, true)),
+        of(">>(int8, int8) int8", |c| shifted(c, false)),
         of("sign(numeric) numeric", signum),
         of("sign(float8) float8", |c| {
             let number = c.float(0);
@@ -133,7 +168,9 @@ pub(super) fn functions() -> Vec<Functions> {
         of("ceil(float8) float8; ceiling(float8) float8", |c| Ok(c.float(0).ceil().into())),
         of("floor(float8) float8", |c| Ok(c.float(0).floor().into())),
         of("mod(int2, int2) int2; mod(int4, int4) int4; mod(int8, int8) int8", modulo),
-        of("mod(numeric, numeric) numeric", |c| Ok((c.number(0) % divisor(c)?).into())),
+        of("mod(numeric, numeric) numeric", |c| {
+            Ok(free::remainder(&c.number(0), &divisor(c)?).into())
+        }),
         of("div(numeric, numeric) numeric", |c| {
             let quotient = c.number(0) / divisor(c)?;
             Ok(quotient.with_scale_round(0, RoundingMode::Down).into())
@@ -171,11 +208,20 @@ pub(super) fn functions() -> Vec<Functions> {
         of("width_bucket(numeric, numeric, numeric, int4) int4", width_bucket),
         of("width_bucket(float8, float8, float8, int4) int4", |c| {
             let (value, low, high, count) = (c.float(0), c.float(1), c.float(2), c.int(3));
+            if value.is_nan() || !low.is_finite() || !high.is_finite() {
+                let message = "the operand cannot be NaN, and the bounds must be finite";
+                return Err(SqlError::new(SqlState::INVALID_ARGUMENT_FOR_WIDTH_BUCKET, message));
+            }
             if count <= 0 || low.partial_cmp(&high).is_none_or(Ordering::is_eq) {
-                return width_bucket(c);
+                let message = if count <= 0 {
+                    "count must be greater than zero"
+                } else {
+                    "lower bound cannot equal upper bound"
+                };
+                return Err(SqlError::new(SqlState::INVALID_ARGUMENT_FOR_WIDTH_BUCKET, message));
             }
             #[expect(clippy::cast_precision_loss, reason = "a few parts")]
-            let place = ((value - low) / (high - low) * count as f64).floor();
+            let place = (count as f64 * (value - low) / (high - low)).floor();
             #[expect(clippy::cast_possible_truncation, reason = "an integer within the count")]
             #[expect(clippy::cast_precision_loss, reason = "a few parts")]
             Ok((place.clamp(-1.0, count as f64) as i64 + 1).into())

@@ -47,6 +47,8 @@ fn function(op: &BinaryOperator) -> Option<&'static str> {
         Op::Question => "?",
         Op::QuestionPipe => "?|",
         Op::QuestionAnd => "?&",
+        Op::PGBitwiseShiftLeft => "<<",
+        Op::PGBitwiseShiftRight => ">>",
         Op::PGExp => "power",
         Op::PGRegexMatch => "textregexeq",
         Op::PGRegexIMatch => "texticregexeq",
@@ -87,7 +89,7 @@ fn chosen(symbol: &'static str, left: Given, right: Given) -> Result<Option<&'st
             if either(|of| of == P::Json) {
                 return Err(external(undefined(symbol, &[left, right])));
             }
-            (is_structure(left.pg_type) || is_structure(right.pg_type)).then_some(symbol)
+            None
         }
         other => Some(other),
     })
@@ -124,10 +126,10 @@ impl ExprPlanner for Operators {
         let of = given(&expr.expr, schema).map(|given| given.pg_type);
         let (name, arguments) = match &expr.field_access {
             GetFieldAccess::ListIndex { key } if of == Some(PgType::Jsonb) => {
-                ("->", vec![key.as_ref().clone()])
+                ("jsonb_subscript", vec![key.as_ref().clone()])
             }
             GetFieldAccess::NamedStructField { name } if of == Some(PgType::Jsonb) => {
-                ("->", vec![Expr::Literal(name.clone(), None)])
+                ("jsonb_subscript", vec![Expr::Literal(name.clone(), None)])
             }
             GetFieldAccess::ListIndex { key } => ("array_subscript", vec![key.as_ref().clone()]),
             GetFieldAccess::ListRange { start, stop, .. } => {

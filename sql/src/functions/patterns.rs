@@ -44,9 +44,19 @@ impl Call<'_> {
         Ok((self.regex(self.text(1), options)?, options))
     }
 
+    /// The same for a function that decides by itself how many matches it uses.
+    fn single_pattern(&self, options: usize) -> Result<Regex, SqlError> {
+        match self.pattern(options)? {
+            (_, Options { global: true, .. }) => {
+                Err(invalid("this function does not support the \"global\" option"))
+            }
+            (regex, _) => Ok(regex),
+        }
+    }
+
     fn is_match(&self, ignore_case: bool) -> Result<bool, SqlError> {
         let options = Options { ignore_case, ..Options::default() };
-        Ok(self.regex(self.text(1), options)?.is_match(self.text(0)))
+        Ok(self.regex(self.text(1), options)?.is_match(&self.padded(0)))
     }
 
     /// A number from 1 on, or what holds without it.
@@ -59,18 +69,16 @@ impl Call<'_> {
     }
 }
 
-/// The matches from a character on (from 1), none of nothing right behind another.
+/// The matches from a character on (from 1).
 fn matches<'t>(regex: &Regex, text: &'t str, start: usize) -> Vec<Captures<'t>> {
-    let mut at = text.char_indices().nth(start - 1).map_or(text.len(), |(at, _)| at);
-    let (mut found, mut last) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut starts = text.char_indices().map(|(at, _)| at).chain([text.len()]);
+    let Some(mut at) = starts.nth(start - 1) else { return found };
     while let Some(captures) = regex.captures_at(text, at) {
         let Some(whole) = captures.get(0) else { break };
         let (range, length) =
             (whole.range(), text[whole.end()..].chars().next().map(char::len_utf8));
-        if !range.is_empty() || last != Some(range.end) {
-            found.push(captures);
-        }
-        last = Some(range.end);
+        found.push(captures);
         at = range.end;
         if range.is_empty() {
             // On from the next character.
@@ -164,7 +172,7 @@ fn regexp_replace_from(call: &Call<'_>) -> Outcome {
 
 /// The parts between the matches, which aren't empty.
 fn parts(call: &Call<'_>) -> Outcome {
-    let (regex, _) = call.pattern(2)?;
+    let regex = call.single_pattern(2)?;
     let (text, mut parts, mut end) = (call.text(0), Vec::new(), 0);
     for found in matches(&regex, text, 1) {
         if let Some(whole) = found.get(0)
@@ -181,7 +189,7 @@ fn parts(call: &Call<'_>) -> Outcome {
 
 /// The match that the arguments from `first` on choose: a start, which one, ..., options, a group.
 fn chosen(call: &Call<'_>, options: usize) -> Result<Option<std::ops::Range<usize>>, SqlError> {
-    let (regex, _) = call.pattern(options)?;
+    let regex = call.single_pattern(options)?;
     let (start, nth) = (call.ordinal(2, "start", 1, 1)?, call.ordinal(3, "n", 1, 1)?);
     let group = call.ordinal(options + 1, "subexpr", 0, 0)?;
     let found = matches(&regex, call.text(0), start);
@@ -190,6 +198,9 @@ fn chosen(call: &Call<'_>, options: usize) -> Result<Option<std::ops::Range<usiz
 
 fn regexp_instr(call: &Call<'_>) -> Outcome {
     let at_end = call.ordinal(4, "endoption", 0, 0)?;
+    if at_end > 1 {
+        return Err(invalid(format!("invalid value for parameter \"endoption\": {at_end}")));
+    }
     let place = |range: std::ops::Range<usize>| {
         let at = if at_end == 0 { range.start } else { range.end };
         call.text(0)[..at].chars().count() + 1
@@ -237,7 +248,7 @@ pub(super) fn functions() -> Vec<Functions> {
         of("texticregexeq(text, text) bool", |c| Ok(c.is_match(true)?.into())),
         of("texticregexne(text, text) bool", |c| Ok((!c.is_match(true)?).into())),
         of("regexp_like(text, text) bool; regexp_like(text, text, text) bool", |c| {
-            Ok(c.pattern(2)?.0.is_match(c.text(0)).into())
+            Ok(c.single_pattern(2)?.is_match(c.text(0)).into())
         }),
         of("regexp_match(text, text) text[]; regexp_match(text, text, text) text[]", regexp_match),
         of(
@@ -263,7 +274,7 @@ pub(super) fn functions() -> Vec<Functions> {
             "regexp_count(text, text) int4; regexp_count(text, text, int4) int4; \
              regexp_count(text, text, int4, text) int4",
             |c| {
-                let (regex, _) = c.pattern(3)?;
+                let regex = c.single_pattern(3)?;
                 Ok(matches(&regex, c.text(0), c.ordinal(2, "start", 1, 1)?).len().into())
             },
         ),

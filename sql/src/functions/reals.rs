@@ -40,6 +40,9 @@ fn within(result: f64, inputs: &[f64]) -> Outcome {
     if result.is_infinite() && inputs.iter().all(|input| input.is_finite()) {
         return refused("overflow");
     }
+    if result == 0.0 && inputs.iter().all(|input| input.is_finite()) && inputs[0] != 0.0 {
+        return refused("underflow");
+    }
     Ok(result.into())
 }
 
@@ -82,16 +85,21 @@ fn ln(number: &BigDecimal) -> Result<BigDecimal, SqlError> {
     Ok((near + step + LN_10.clone() * magnitude).with_prec(PRECISION))
 }
 
-/// How many digits a logarithm has before its point, but for one.
-fn weight(logarithm: &BigDecimal) -> i64 {
-    let logarithm = logarithm.abs().to_f64().unwrap_or(1.0);
+/// The estimated order of magnitude of a number's natural logarithm.
+fn weight(number: &BigDecimal) -> i64 {
+    // Near 1, PostgreSQL estimates the logarithm by the distance from 1.
+    let distance = number - BigDecimal::one();
+    if distance.abs() * 10 <= BigDecimal::one() {
+        return if distance.is_zero() { 0 } else { distance.order_of_magnitude() };
+    }
     #[expect(clippy::cast_possible_truncation, reason = "a few digits")]
-    if logarithm == 0.0 { 0 } else { logarithm.log10() as i64 }
+    let digits = number.to_f64().map_or(0.0, |number| number.ln().abs().log10()) as i64;
+    digits
 }
 
 fn ln_of(call: &Call<'_>) -> Outcome {
     let (number, logarithm) = (call.number(0), ln(&call.number(0))?);
-    finished(&logarithm, (DIGITS - weight(&logarithm)).max(number.fractional_digit_count()))
+    finished(&logarithm, (DIGITS - weight(&number)).max(number.fractional_digit_count()))
 }
 
 fn log(base: &BigDecimal, number: &BigDecimal) -> Outcome {
@@ -99,7 +107,7 @@ fn log(base: &BigDecimal, number: &BigDecimal) -> Outcome {
     if ln_base.is_zero() {
         return Err(super::numbers::division_by_zero());
     }
-    let scale = DIGITS - (weight(&ln_number) - weight(&ln_base));
+    let scale = DIGITS - (weight(number) - weight(base));
     let least = number.fractional_digit_count().max(base.fractional_digit_count());
     finished(&(ln_number / ln_base), scale.max(least))
 }
@@ -137,6 +145,11 @@ fn power(call: &Call<'_>) -> Outcome {
         let raised = if times == 0 { BigDecimal::one() } else { base.powi(times.into()) };
         return finished(&raised, DIGITS.max(base.fractional_digit_count()));
     }
+    if base.is_negative() && exponent.is_integer() {
+        return Err(SqlError::unsupported(
+            "a negative number to such a large power is not supported",
+        ));
+    }
     if base.is_negative() {
         return Err(of_power(
             "a negative number raised to a non-integer power yields a complex result",
@@ -153,7 +166,7 @@ fn power_of_reals(call: &Call<'_>) -> Outcome {
     if base == 0.0 && exponent < 0.0 {
         return Err(of_power("zero raised to a negative power is undefined"));
     }
-    if base < 0.0 && exponent.fract() != 0.0 {
+    if base < 0.0 && exponent.is_finite() && exponent.fract() != 0.0 {
         return Err(of_power(
             "a negative number raised to a non-integer power yields a complex result",
         ));
@@ -196,8 +209,8 @@ pub(super) fn functions() -> Vec<Functions> {
         of("exp(float8) float8", |c| within(c.float(0).exp(), &[c.float(0)])),
         of("power(float8, float8) float8; pow(float8, float8) float8", power_of_reals),
         of("pi() float8", |_| Ok(PI.into())),
-        of("degrees(float8) float8", |c| Ok((c.float(0) / (PI / 180.0)).into())),
-        of("radians(float8) float8", |c| Ok((c.float(0) * (PI / 180.0)).into())),
+        of("degrees(float8) float8", |c| within(c.float(0) / (PI / 180.0), &[c.float(0)])),
+        of("radians(float8) float8", |c| within(c.float(0) * (PI / 180.0), &[c.float(0)])),
         of("sin(float8) float8", |c| bounded(c.float(0), c.float(0).is_finite(), f64::sin)),
         of("cos(float8) float8", |c| bounded(c.float(0), c.float(0).is_finite(), f64::cos)),
         of("tan(float8) float8", |c| bounded(c.float(0), c.float(0).is_finite(), f64::tan)),

@@ -10,7 +10,7 @@ use datafusion::logical_expr::{Cast, Expr, ExprSchemable, ScalarUDF};
 use super::signature::{Given, Kind};
 use super::udf::{Udf, given};
 use crate::plan::literals::{external, literal};
-use crate::types::{PgType, SessionFormat, text};
+use crate::types::{BaseType, PgType, SessionFormat, text};
 
 /// Gives the arguments of a freshly planned call the types that its function takes, as far as that is done once:
 /// literals are read, integers widened, parameters without a type get one. What the call means doesn't change
@@ -26,7 +26,19 @@ pub(crate) fn settle(
     let constants: Vec<_> = call.args.iter().map(literal_of).collect();
     let given = given(&fields, &constants);
     let function = udf.resolve(&given).map_err(external)?;
-    let targets: Vec<Kind> = (0..given.len()).map(|at| function.signature.parameter(at)).collect();
+    let element = function.signature.element(&given).filter(|own| *own != PgType::Unknown);
+    let target = |(at, given): (usize, &Given)| {
+        let open = element.filter(|_| given.pg_type == PgType::Unknown).map(|own| match own {
+            PgType::Varchar(_) => BaseType::Text,
+            own => own.base(),
+        });
+        match (function.signature.parameter(at), open) {
+            (Kind::Element, Some(element)) => Kind::Is(element.plain()),
+            (Kind::Array, Some(element)) => Kind::Is(PgType::Array(element)),
+            (other, _) => other,
+        }
+    };
+    let targets: Vec<Kind> = given.iter().enumerate().map(target).collect();
     let func = Arc::new(ScalarUDF::from(udf.settled(function)));
     for ((arg, given), target) in call.args.iter_mut().zip(&given).zip(targets) {
         settle_argument(arg, *given, target, format)?;
@@ -55,7 +67,11 @@ fn settle_argument(
     format: &SessionFormat,
 ) -> Result<()> {
     if let Expr::Placeholder(Placeholder { field: field @ None, .. }) = arg {
-        let target = if let Kind::Is(target) = target { target } else { PgType::Text };
+        let target = match target {
+            Kind::Is(target) => target,
+            Kind::Array => PgType::Array(BaseType::Text),
+            _ => PgType::Text,
+        };
         *field = Some(Arc::new(target.field("", true)));
         return Ok(());
     }
@@ -67,7 +83,7 @@ fn settle_argument(
     }
     let Kind::Is(target) = target else { return Ok(()) };
     if let Expr::Literal(ScalarValue::Utf8(Some(written)), None) = arg {
-        if !target.is_string() && !target.is_oid() && !target.is_array() {
+        if !target.is_string() && !target.is_oid() {
             let value = text::parse(target, written, format).map_err(external)?;
             *arg = literal(value, target);
         }

@@ -183,6 +183,13 @@ fn rank(pg_type: PgType) -> Option<u8> {
 }
 
 fn in_common(one: PgType, other: PgType) -> Option<PgType> {
+    // Of `text` and `varchar`, which convert to each other, the first stays.
+    if matches!(
+        (one, other),
+        (PgType::Text | PgType::Varchar(_), PgType::Text | PgType::Varchar(_))
+    ) {
+        return Some(one);
+    }
     if one == PgType::Unknown || same(one, other) || implicit(one, other) {
         return Some(other);
     }

@@ -4,10 +4,10 @@ use std::cmp::Ordering;
 
 use datafusion::arrow::array::types::IntervalMonthDayNano;
 
-use super::instants::{is_infinite, out_of_range};
+use super::instants::{finite, is_infinite, is_infinite_date, out_of_range};
 use super::numbers::division_by_zero;
 use super::{Call, Functions, Outcome, Value, of};
-use crate::error::SqlError;
+use crate::error::{SqlError, SqlState};
 use crate::types::calendar::{
     MICROS_PER_DAY, check_timestamp, civil_from_days, date_from_days, days_from_civil,
     days_in_month,
@@ -15,7 +15,7 @@ use crate::types::calendar::{
 use crate::types::datetime::{
     date_to_timestamp, timestamp_to_timestamptz, timestamptz_to_timestamp,
 };
-use crate::types::{PgType, TimeZone, interval, spans, text};
+use crate::types::{PgType, TimeZone, interval, order, spans, text};
 
 /// The units of the arguments of `make_interval`.
 const PARTS: [&str; 7] = ["years", "months", "weeks", "days", "hours", "mins", "secs"];
@@ -28,16 +28,6 @@ fn negated(span: IntervalMonthDayNano) -> Result<IntervalMonthDayNano, SqlError>
     let (months, days) = (span.months.checked_neg(), span.days.checked_neg());
     match (months, days, interval::micros(span).checked_neg()) {
         (Some(months), Some(days), Some(time)) => interval::from_parts(months, days, time),
-        _ => Err(interval::out_of_range()),
-    }
-}
-
-fn sum(one: IntervalMonthDayNano, other: IntervalMonthDayNano) -> Outcome {
-    let months = one.months.checked_add(other.months);
-    let days = one.days.checked_add(other.days);
-    let time = interval::micros(one).checked_add(interval::micros(other));
-    match (months, days, time) {
-        (Some(months), Some(days), Some(time)) => span(interval::from_parts(months, days, time)),
         _ => Err(interval::out_of_range()),
     }
 }
@@ -97,44 +87,43 @@ fn shifted_time(call: &Call<'_>, at: usize, by: IntervalMonthDayNano) -> Outcome
     Ok((call.int(at) + by).rem_euclid(MICROS_PER_DAY).into())
 }
 
-fn date(days: i64) -> Outcome {
-    date_from_days(days).map(Value::from).ok_or_else(|| out_of_range("date"))
+fn days_after(date: i64, days: i64) -> Outcome {
+    if is_infinite_date(date) {
+        return Ok(date.into());
+    }
+    date_from_days(date + days).map(Value::from).ok_or_else(|| out_of_range("date"))
+}
+
+fn days_between(call: &Call<'_>) -> Outcome {
+    if is_infinite_date(call.int(0)) || is_infinite_date(call.int(1)) {
+        let message = "cannot subtract infinite dates";
+        return Err(SqlError::new(SqlState::DATETIME_FIELD_OVERFLOW, message));
+    }
+    Ok((call.int(0) - call.int(1)).into())
 }
 
 fn between(call: &Call<'_>) -> Outcome {
     let (to, from) = (call.int(0), call.int(1));
     if is_infinite(to) || is_infinite(from) {
         let message = "cannot subtract infinite timestamps";
-        return Err(SqlError::new(crate::error::SqlState::DATETIME_FIELD_OVERFLOW, message));
+        return Err(SqlError::new(SqlState::DATETIME_FIELD_OVERFLOW, message));
     }
     let micros = to.checked_sub(from).ok_or_else(interval::out_of_range)?;
     let days = i32::try_from(micros / MICROS_PER_DAY).map_err(|_| interval::out_of_range())?;
     span(interval::from_parts(0, days, micros % MICROS_PER_DAY))
 }
 
-/// As [`crate::plan`] compares intervals, with 30 days to the month and 24 hours to the day.
-pub(crate) fn compare(one: IntervalMonthDayNano, other: IntervalMonthDayNano) -> Ordering {
-    let length = |span: IntervalMonthDayNano| {
-        let days = i128::from(span.months) * 30 + i128::from(span.days);
-        days * i128::from(MICROS_PER_DAY) + i128::from(interval::micros(span))
-    };
-    length(one).cmp(&length(other))
-}
-
-/// Of two intervals the one that compares so with the other, or the only one.
-fn chosen(call: &Call<'_>, wanted: Ordering) -> Outcome {
-    let first = match (call.is_null(0), call.is_null(1)) {
-        (true, true) => return Ok(Value::Null),
-        (false, false) => compare(call.interval(0), call.interval(1)) != wanted.reverse(),
-        (none, _) => !none,
-    };
-    Ok(call.interval(usize::from(!first)).into())
+pub(super) fn compare(one: IntervalMonthDayNano, other: IntervalMonthDayNano) -> Ordering {
+    order::length(one).cmp(&order::length(other))
 }
 
 fn make_interval(call: &Call<'_>) -> Outcome {
     let part = |at: usize| Ok(format!("{} {}", call.shown(at)?.unwrap_or_default(), PARTS[at]));
     let parts = (0..call.len()).map(part).collect::<Result<Vec<_>, SqlError>>()?;
-    match text::parse(PgType::Interval, &parts.join(" "), call.format)? {
+    let span = text::parse(PgType::Interval, &parts.join(" "), call.format);
+    match span
+        .map_err(|_| SqlError::new(SqlState::DATETIME_FIELD_OVERFLOW, "interval out of range"))?
+    {
         datafusion::common::ScalarValue::IntervalMonthDayNano(span) => Ok(span.into()),
         _ => Err(SqlError::internal("an interval that is none")),
     }
@@ -142,13 +131,14 @@ fn make_interval(call: &Call<'_>) -> Outcome {
 
 fn arithmetic() -> Vec<Functions> {
     vec![
-        of("+(date, int4) date", |c| date(c.int(0).saturating_add(c.int(1)))),
-        of("+(int4, date) date", |c| date(c.int(0).saturating_add(c.int(1)))),
-        of("-(date, int4) date", |c| date(c.int(0).saturating_sub(c.int(1)))),
-        of("-(date, date) int4", |c| Ok((c.int(0) - c.int(1)).into())),
+        of("+(date, int4) date", |c| days_after(c.int(0), c.int(1))),
+        of("+(int4, date) date", |c| days_after(c.int(1), c.int(0))),
+        of("-(date, int4) date", |c| days_after(c.int(0), -c.int(1))),
+        of("-(date, date) int4", days_between),
         of("+(date, time) timestamp; +(time, date) timestamp", |c| {
             let (date, time) = if c.pg_type(0) == PgType::Date { (0, 1) } else { (1, 0) };
-            Ok(midnight(c, date)?.saturating_add(c.int(time)).into())
+            later(midnight(c, date)?, interval::from_parts(0, 0, c.int(time))?, None)
+                .map(Value::Int)
         }),
         of("+(date, interval) timestamp", |c| shifted_date(c, 0, c.interval(1))),
         of("+(interval, date) timestamp", |c| shifted_date(c, 1, c.interval(0))),
@@ -165,8 +155,10 @@ fn arithmetic() -> Vec<Functions> {
         of("+(interval, time) time", |c| shifted_time(c, 1, c.interval(0))),
         of("-(time, interval) time", |c| shifted_time(c, 0, negated(c.interval(1))?)),
         of("-(time, time) interval", |c| span(interval::from_parts(0, 0, c.int(0) - c.int(1)))),
-        of("+(interval, interval) interval", |c| sum(c.interval(0), c.interval(1))),
-        of("-(interval, interval) interval", |c| sum(c.interval(0), negated(c.interval(1))?)),
+        of("+(interval, interval) interval", |c| span(spans::sum(c.interval(0), c.interval(1)))),
+        of("-(interval, interval) interval", |c| {
+            span(spans::sum(c.interval(0), negated(c.interval(1))?))
+        }),
         of("*(interval, float8) interval", |c| {
             let by = c.float(1);
             span(spans::scaled(c.interval(0), |part| part * by))
@@ -185,18 +177,17 @@ fn arithmetic() -> Vec<Functions> {
 pub(super) fn functions() -> Vec<Functions> {
     let mut functions = arithmetic();
     functions.extend([
-        of("age(timestamp, timestamp) interval", |c| span(spans::age(c.int(0), c.int(1)))),
+        of("age(timestamp, timestamp) interval", |c| {
+            span(spans::age(finite(c.int(0))?, finite(c.int(1))?))
+        }),
         of("age(timestamptz, timestamptz) interval", |c| {
-            span(spans::age(c.local(0)?, c.local(1)?))
+            span(spans::age(finite(c.local(0)?)?, finite(c.local(1)?)?))
         })
         .stable(),
         of("justify_hours(interval) interval", |c| span(spans::justify_hours(c.interval(0)))),
         of("justify_days(interval) interval", |c| span(spans::justify_days(c.interval(0)))),
         of("justify_interval(interval) interval", |c| span(spans::justify(c.interval(0)))),
         of("make_interval(int4, int4, int4, int4, int4, int4, float8) interval", make_interval),
-        of("interval_greatest(interval, interval) interval", |c| chosen(c, Ordering::Greater))
-            .lenient(),
-        of("interval_least(interval, interval) interval", |c| chosen(c, Ordering::Less)).lenient(),
     ]);
     functions
 }

@@ -102,8 +102,11 @@ fn overlay(call: &Call<'_>) -> Outcome {
     if from <= 0 {
         return part(from, Some(-1), |_, _| Value::Null);
     }
+    if i32::try_from(from + length).is_err() {
+        return Err(SqlError::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "integer out of range"));
+    }
     let before = split(text, size(from - 1)).0;
-    let after = split(text, size(from.saturating_add(length) - 1)).1;
+    let after = split(text, size(from + length - 1)).1;
     Ok(format!("{before}{new}{after}").into())
 }
 
@@ -174,6 +177,7 @@ fn joined(call: &Call<'_>, from: usize, separator: &str) -> Outcome {
 fn concat_op(call: &Call<'_>) -> Outcome {
     let shown = |at| match call.value(at) {
         Value::Bool(value) => Ok(value.to_string()),
+        Value::Text(text) => Ok(text.into_owned()),
         _ => call.shown(at).map(Option::unwrap_or_default),
     };
     Ok((shown(0)? + &shown(1)?).into())
@@ -206,7 +210,8 @@ pub(super) fn functions() -> Vec<Functions> {
             Ok(split(c.text(0), kept(c.text(0), c.int(1))).0.to_owned().into())
         }),
         of("right(text, int4) text", |c| {
-            Ok(split(c.text(0), kept(c.text(0), -c.int(1))).1.to_owned().into())
+            let skipped = if c.int(1) == 0 { usize::MAX } else { kept(c.text(0), -c.int(1)) };
+            Ok(split(c.text(0), skipped).1.to_owned().into())
         }),
         of("lpad(text, int4) text; lpad(text, int4, text) text", |c| {
             padding(c).map(|(padding, text)| (padding + text).into())
@@ -235,7 +240,8 @@ pub(super) fn functions() -> Vec<Functions> {
         of("length(text) int4; char_length(text) int4; character_length(text) int4", |c| {
             Ok(c.text(0).chars().count().into())
         }),
-        of("octet_length(text) int4", |c| Ok(c.text(0).len().into())),
+        of("octet_length(text) int4", |c| Ok(c.padded(0).len().into())),
+        of("with_padding(text) text", |c| Ok(c.padded(0).into_owned().into())),
         of("bit_length(text) int4", |c| Ok((c.text(0).len() * 8).into())),
         of("concat(any...) text", |c| joined(c, 0, "")).lenient().stable(),
         of("concat_ws(text, any...) text", |c| {

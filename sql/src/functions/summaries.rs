@@ -1,12 +1,8 @@
-//! What aggregates make of all values in order, or of their count and sums: the planner writes
+//! What aggregates make of all values in order: the planner writes
 //! `mode() WITHIN GROUP (ORDER BY x)` as `mode_of(array_agg(x ORDER BY x))`.
-
-use bigdecimal::num_traits::{Signed, Zero};
-use bigdecimal::{BigDecimal, RoundingMode};
 
 use super::{Call, Functions, Outcome, Value, arrays, of};
 use crate::error::{SqlError, SqlState};
-use crate::types::free;
 
 fn known(call: &Call<'_>) -> Vec<Value> {
     let mut values = call.list(0);
@@ -73,49 +69,11 @@ fn continuous_each(call: &Call<'_>) -> Outcome {
     Ok(Value::List(each.collect::<Result<_, _>>()?))
 }
 
-/// The variance out of how many there are, their sum, and that of their squares; or the deviation, its root.
-///
-/// Source: `numeric_stddev_internal` in `src/backend/utils/adt/numeric.c`.
-fn spread(call: &Call<'_>, of_sample: bool, root: bool) -> Outcome {
-    let count = BigDecimal::from(call.int(0));
-    if call.int(0) <= i64::from(of_sample) {
-        return Ok(Value::Null);
-    }
-    let (sum, squares) = (call.number(1), call.number(2));
-    let numerator = &count * squares - sum.square();
-    if !numerator.is_positive() {
-        return Ok(BigDecimal::zero().into());
-    }
-    let variance = free::quotient(&numerator, &(&count * (&count - i32::from(of_sample))))?;
-    let digits = variance.fractional_digit_count();
-    let answer = if root { variance.sqrt().unwrap_or_default() } else { variance };
-    Ok(answer.with_scale_round(digits, RoundingMode::HalfUp).into())
-}
-
 pub(super) fn functions() -> Vec<Functions> {
     vec![
         of("mode_of(array) element", mode),
         of("percentile_disc_of(array, float8) element", discrete),
         of("percentile_cont_of(float8[], float8) float8", continuous),
         of("percentile_cont_of(float8[], float8[]) float8[]", continuous_each),
-        // Of reals the last argument is the answer, as DataFusion has it.
-        of("var_samp_of(int8, numeric, numeric, float8) numeric", |c| spread(c, true, false)),
-        of("var_pop_of(int8, numeric, numeric, float8) numeric", |c| spread(c, false, false)),
-        of("stddev_samp_of(int8, numeric, numeric, float8) numeric", |c| spread(c, true, true)),
-        of("stddev_pop_of(int8, numeric, numeric, float8) numeric", |c| spread(c, false, true)),
-        of(
-            "var_samp_of(int8, float8, float8, float8) float8; \
-             var_pop_of(int8, float8, float8, float8) float8; \
-             stddev_samp_of(int8, float8, float8, float8) float8; \
-             stddev_pop_of(int8, float8, float8, float8) float8",
-            |c| Ok(c.value(3)),
-        ),
-        of("square_of(int2) numeric; square_of(int4) numeric; square_of(int8) numeric", |c| {
-            Ok(c.number(0).square().into())
-        }),
-        of("square_of(numeric) numeric", |c| Ok(c.number(0).square().into())),
-        of("square_of(float4) float8; square_of(float8) float8", |c| {
-            Ok((c.float(0) * c.float(0)).into())
-        }),
     ]
 }

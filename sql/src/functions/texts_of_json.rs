@@ -43,7 +43,8 @@ fn get(call: &Call<'_>, as_text: bool) -> Outcome {
 }
 
 fn get_path(call: &Call<'_>, as_text: bool) -> Outcome {
-    let names = if call.pg_type(1).is_array() { call.texts(1) } else { call.names() };
+    let names = if call.pg_type(1).is_array() { call.path(1) } else { Some(call.names()) };
+    let Some(names) = names else { return Ok(Value::Null) };
     let mut value = call.text(0);
     for name in names {
         match step(value, &Step::Named(name), true)? {

@@ -20,8 +20,8 @@ use super::{Body, Call, Function, Value, value};
 use crate::error::{SqlError, SqlState};
 use crate::memory::NODE_MEMORY;
 use crate::pg_catalog::World;
-use crate::plan::literals::external;
-use crate::types::{BaseType, PgType, SessionFormat, TimeZone, assign, text};
+use crate::plan::literals::{external, session_format};
+use crate::types::{BaseType, PgType, SessionFormat, assign, text};
 
 /// The functions of one name.
 #[derive(Clone)]
@@ -132,6 +132,7 @@ impl ScalarUDFImpl for Udf {
                 });
                 let item =
                     item.map_or(Field::new("", DataType::Null, true), |item| item.as_ref().clone());
+                let item = told(item, given.first().map(|array| array.pg_type.base()));
                 return Ok(Arc::new(item.with_name(self.name).with_nullable(true)));
             }
             Kind::Rows(pg_type) => {
@@ -157,8 +158,7 @@ impl ScalarUDFImpl for Udf {
         let constants: Vec<_> = args.args.iter().map(constant).collect();
         let given = given(&args.arg_fields, &constants);
         let function = self.resolve(&given).map_err(external)?;
-        let zone = args.config_options.execution.time_zone.as_deref().unwrap_or("UTC");
-        let format = SessionFormat { time_zone: TimeZone::parse(zone).map_err(external)? };
+        let format = session_format(&args.config_options)?;
         let is_scalar = args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)))
             && function.volatility != Volatility::Volatile;
         let rows = if is_scalar { 1 } else { args.number_rows };
@@ -249,6 +249,18 @@ fn of_session(
     (0..rows).map(answer).collect()
 }
 
+/// The field of an array's elements, with the type that only the array's own field tells.
+fn told(element: Field, base: Option<BaseType>) -> Field {
+    match base.map(BaseType::plain) {
+        Some(own @ (PgType::Json | PgType::Jsonb | PgType::Varchar(_) | PgType::Char(_)))
+            if element.data_type() == &DataType::Utf8 && element.metadata().is_empty() =>
+        {
+            own.field(element.name(), true)
+        }
+        _ => element,
+    }
+}
+
 /// The innermost elements of a list.
 fn innermost(field: &FieldRef) -> &FieldRef {
     match field.data_type() {
@@ -267,7 +279,7 @@ fn element(signature: &Signature, given: &[Given], fields: &[FieldRef]) -> Field
         {
             continue;
         }
-        let own = innermost(field);
+        let own = &Arc::new(told(innermost(field).as_ref().clone(), Some(given.pg_type.base())));
         let same = PgType::of_field(own).base() == common.base()
             && found.as_ref().is_none_or(|found| found.data_type() == own.data_type());
         // Of different numbers each keeps its scale.
@@ -353,7 +365,7 @@ fn converted(
     if as_it_is || numbers {
         return argument(array);
     }
-    if target.is_array() {
+    if target.is_array() && (!source.is_array() || element_type.is_oid()) {
         return argument(cast(&array, &list_like(data_type, own.as_ref().unwrap_or(element)))?);
     }
     argument(assign::cast_array(&array, source, target, format).map_err(external)?)

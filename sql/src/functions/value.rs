@@ -9,11 +9,11 @@ use datafusion::arrow::array::types::IntervalMonthDayNano;
 use datafusion::arrow::array::{
     Array, ArrayRef, BinaryArray, BooleanArray, Date32Array, Decimal128Array, Decimal256Array,
     FixedSizeBinaryArray, Float32Array, Float64Array, Int16Array, Int32Array, Int64Array,
-    IntervalMonthDayNanoArray, ListArray, StringArray, Time64MicrosecondArray,
+    IntervalMonthDayNanoArray, ListArray, StringArray, StructArray, Time64MicrosecondArray,
     TimestampMicrosecondArray, UInt32Array, new_null_array,
 };
 use datafusion::arrow::buffer::OffsetBuffer;
-use datafusion::arrow::datatypes::{DataType, IntervalUnit, TimeUnit};
+use datafusion::arrow::datatypes::{DataType, FieldRef, IntervalUnit, TimeUnit};
 
 use crate::error::{SqlError, SqlState};
 use crate::types::cell::Cell;
@@ -297,6 +297,25 @@ pub(crate) fn array<'a>(
             let valid = lists.iter().map(|list| matches!(list, Value::List(_)));
             Arc::new(ListArray::new(item.clone(), offsets, items, Some(valid.collect())))
         }
+        DataType::Struct(fields) => {
+            let records: Vec<&Value> = values.collect();
+            let column = |(at, field): (usize, &FieldRef)| {
+                let cell = |record: &&'a Value| match record {
+                    Value::List(cells) => cells.get(at).unwrap_or(&Value::Null),
+                    _ => &Value::Null,
+                };
+                array(field.data_type(), records.iter().map(cell).collect::<Vec<_>>().into_iter())
+            };
+            let columns = fields.iter().enumerate().map(column).collect();
+            let valid = records.iter().map(|record| matches!(record, Value::List(_))).collect();
+            let made = StructArray::try_new_with_length(
+                fields.clone(),
+                columns,
+                Some(valid),
+                records.len(),
+            );
+            made.map_or_else(|_| new_null_array(data_type, records.len()), |it| Arc::new(it) as _)
+        }
         DataType::Utf8 => Arc::new(values.map(Value::as_str).collect::<StringArray>()),
         DataType::Binary => Arc::new(values.map(bytes).collect::<BinaryArray>()),
         DataType::FixedSizeBinary(size) => {
@@ -321,7 +340,8 @@ fn integers<'a, T: TryFrom<i64>>(
 #[expect(clippy::cast_precision_loss, reason = "as PostgreSQL does")]
 fn real(value: &Value) -> Option<f64> {
     match value {
-        Value::Float(value) => Some(*value),
+        // A NaN with a sign would sort before all numbers.
+        Value::Float(value) => Some(if value.is_nan() { f64::NAN } else { *value }),
         Value::Int(value) => Some(*value as f64),
         _ => None,
     }

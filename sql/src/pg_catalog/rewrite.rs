@@ -106,7 +106,9 @@ impl VisitorMut for Dialect {
                 unqualify(&mut function.name);
                 let name = catalog_name(&function.name);
                 let rewritten = match (name.as_deref(), &function.args) {
-                    (Some("array"), FunctionArguments::Subquery(query)) => arrays::array_of(query),
+                    (Some("array"), FunctionArguments::Subquery(query)) => {
+                        arrays::array_of(query).or_else(|| arrays::array_of_any(query))
+                    }
                     (Some("generate_subscripts"), args) => arrays::subscripts_of(args),
                     _ => None,
                 };

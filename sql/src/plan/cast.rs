@@ -1,11 +1,11 @@
 //! Conversions between types as PostgreSQL makes them.
 //!
-//! Arrow converts numbers and the like as PostgreSQL does. Where text is on one side (and for
-//! `varchar(n)`, which cuts), it doesn't, and the cast becomes a call of [`function`], which goes
-//! through PostgreSQL's text forms.
+//! Arrow does the few conversions for which it agrees with PostgreSQL, such as widening an integer.
+//! Any other cast becomes a call of [`function`], which uses [`assign`].
 
 use std::sync::Arc;
 
+use datafusion::arrow::array::new_empty_array;
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::metadata::FieldMetadata;
 use datafusion::common::tree_node::{Transformed, TransformedResult};
@@ -17,13 +17,14 @@ use datafusion::logical_expr::{
 };
 
 use super::literals::{external, literal};
+use super::operators::category;
 use crate::error::SqlError;
-use crate::types::{BaseType, PG_TYPE_KEY, PgType, SessionFormat, TimeZone, assign, text};
+use crate::types::{BaseType, PG_TYPE_KEY, PgType, SessionFormat, assign, text};
 
 const NAME: &str = "meridian_cast";
 
 /// How a statement's constants are read, and how it reads and writes everything else.
-pub(super) type Formats<'f> = (&'f SessionFormat, &'f SessionFormat);
+pub(crate) type Formats<'f> = (&'f SessionFormat, &'f SessionFormat);
 
 /// An expression of another type, as an implicit cast makes it.
 pub(super) fn to(
@@ -120,16 +121,19 @@ pub(super) fn settle(
             return Ok(Transformed::yes(Expr::Cast(Cast { expr: Box::new(inner), field })));
         }
     }
-    if !needs_text(from, target, format) {
+    if arrow_agrees(from, target) {
         return Ok(Transformed::no(Expr::Cast(Cast { expr: Box::new(inner), field })));
     }
+    // A cast that does not exist is refused even if there are no rows.
+    assign::cast_array(&new_empty_array(&from.arrow_type()), from, target, format)
+        .map_err(external)?;
     if let Expr::Literal(value, _) = &inner {
         let value = assign::cast(value, from, target, format).map_err(external)?;
         let told = target == PgType::Text;
         let literal = if told { told_as(value, target) } else { literal(value, target) };
         return Ok(Transformed::yes(literal));
     }
-    let zone = Expr::Literal(ScalarValue::from(format.time_zone.name()), None);
+    let zone = Expr::Literal(ScalarValue::from(format.to_string()), None);
     let arguments = vec![inner, named(from), named(target), zone];
     let call = ScalarFunction::new_udf(function(), arguments);
     Ok(Transformed::yes(Expr::ScalarFunction(call)))
@@ -138,7 +142,9 @@ pub(super) fn settle(
 /// An expression of that type, where DataFusion would only know that it is a string.
 pub(super) fn told(expr: Expr, pg_type: PgType) -> Expr {
     match pg_type.base() {
-        BaseType::Jsonb | BaseType::Varchar | BaseType::Char => itself(expr, pg_type),
+        BaseType::Json | BaseType::Jsonb | BaseType::Varchar | BaseType::Char => {
+            itself(expr, pg_type)
+        }
         _ => expr,
     }
 }
@@ -154,33 +160,23 @@ fn named(pg_type: PgType) -> Expr {
     Expr::Literal(ScalarValue::Utf8(Some(pg_type.to_string())), None)
 }
 
-/// Whether Arrow's own conversion differs from PostgreSQL's.
-fn needs_text(from: PgType, target: PgType, format: &SessionFormat) -> bool {
-    if target.is_oid() || from.is_oid() || target.is_array() || from.is_array() {
-        return false;
+/// Whether Arrow converts as PostgreSQL does.
+fn arrow_agrees(from: PgType, target: PgType) -> bool {
+    use PgType::{Float4, Float8, Int2, Int4, Int8, Name, Numeric, Text, Varchar};
+    let of_catalogs = |own: PgType| own.base().plain().is_oid() || category(own).is_none();
+    match (from, target) {
+        (Int2 | Int4 | Int8, Int2 | Int4 | Int8 | Float4 | Float8 | Numeric { .. })
+        | (Float4, Float8) => true,
+        (_, Text | Varchar(None) | Name) if from.is_string() => true,
+        _ if from.is_oid() || target.is_oid() => true,
+        _ if from.is_array() || target.is_array() => {
+            let vector = |own| matches!(own, PgType::Int2Vector | PgType::OidVector);
+            vector(from)
+                || vector(target)
+                || target.is_array() && of_catalogs(target) && target.base() != BaseType::Json
+        }
+        _ => from == target,
     }
-    let cuts = matches!(target, PgType::Varchar(Some(_)) | PgType::Char(_));
-    let rounds = matches!(target, PgType::Int2 | PgType::Int4 | PgType::Int8)
-        && matches!(
-            from,
-            PgType::Float4 | PgType::Float8 | PgType::Numeric { .. } | PgType::UnboundedNumeric
-        );
-    let is_real = |own| matches!(own, PgType::Float4 | PgType::Float8);
-    let is_numeric = |own| matches!(own, PgType::Numeric { .. } | PgType::UnboundedNumeric);
-    let inexact = is_numeric(from) && is_real(target) || is_real(from) && is_numeric(target);
-    let zoned = (from == PgType::Timestamptz) != (target == PgType::Timestamptz)
-        && format.time_zone.name() != "UTC";
-    let of_day = matches!(
-        (from, target),
-        (PgType::Time, PgType::Interval) | (PgType::Interval, PgType::Time)
-    );
-    cuts || rounds
-        || inexact
-        || zoned
-        || of_day
-        || (from.is_string() != target.is_string())
-        || from == PgType::Jsonb
-        || target == PgType::Jsonb
 }
 
 /// The function that casts.
@@ -195,7 +191,7 @@ fn explicit(text: &str, target: PgType, format: &SessionFormat) -> Result<Scalar
     assign::cast(&value, PgType::Unknown, target, format)
 }
 
-/// `meridian_cast(value, 'from', 'to', 'zone')`: with the session's zone, so that a leader
+/// `meridian_cast(value, 'from', 'to', 'format')`: with the session's format, so that a leader
 /// elsewhere comes to the same result.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct CastFunction {
@@ -224,7 +220,8 @@ impl ScalarUDFImpl for CastFunction {
 
     fn return_field_from_args(&self, args: ReturnFieldArgs) -> Result<FieldRef> {
         let target = type_argument(args.scalar_arguments.get(2).copied().flatten())?;
-        Ok(Arc::new(target.field(NAME, true)))
+        let given = args.arg_fields.first().map_or(&DataType::Null, |field| field.data_type());
+        Ok(Arc::new(target.field(NAME, true).with_data_type(target.arrow_type_like(given))))
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
@@ -233,11 +230,10 @@ impl ScalarUDFImpl for CastFunction {
             _ => internal_err!("{NAME} needs the names of two types"),
         };
         let (from, target) = (scalar(1)?, scalar(2)?);
-        let Some(ColumnarValue::Scalar(ScalarValue::Utf8(Some(zone)))) = args.args.get(3) else {
-            return internal_err!("{NAME} needs a time zone");
+        let Some(ColumnarValue::Scalar(ScalarValue::Utf8(Some(format)))) = args.args.get(3) else {
+            return internal_err!("{NAME} needs the session's format");
         };
-        let time_zone = TimeZone::parse(zone).map_err(external)?;
-        let format = SessionFormat { time_zone };
+        let format = SessionFormat::parse(format).map_err(external)?;
         match args.args.first() {
             Some(ColumnarValue::Scalar(value)) => {
                 let value = assign::cast(value, from, target, &format).map_err(external)?;

@@ -1,7 +1,7 @@
 //! Arithmetic that fails where it would wrap: DataFusion's wraps unless each expression is told.
 //!
-//! Projections and filters are told in the physical plan. Constants, which the optimizer computes
-//! before that, and the expressions of other operators get functions in place of `+`, `-` and `*`.
+//! Projections and filters are told in the physical plan. The expressions of other operators get
+//! functions in place of `+`, `-` and `*`.
 
 use std::sync::{Arc, LazyLock};
 
@@ -28,13 +28,17 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::filter::{FilterExec, FilterExecBuilder};
 use datafusion::physical_plan::projection::ProjectionExec;
 
-/// The same expression with `+`, `-` and `*` that fail on overflow.
+/// The same expression with `+`, `-` and `*` that fail on overflow, and with AND and OR that
+/// guard their operands.
 pub(crate) fn checked(expression: Arc<dyn PhysicalExpr>) -> Result<Arc<dyn PhysicalExpr>> {
     expression
         .transform_up(|expression| {
             let Some(binary) = expression.downcast_ref::<BinaryExpr>() else {
                 return Ok(Transformed::no(expression));
             };
+            if let Some(lazy) = super::guards::short_circuit(binary) {
+                return Ok(Transformed::yes(lazy));
+            }
             if !can_overflow(*binary.op()) {
                 return Ok(Transformed::no(expression));
             }
@@ -152,7 +156,7 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
 }
 
 /// `+`, `-` or `*` of integers, as a function that fails on overflow.
-pub(super) fn call(op: Operator, left: Expr, right: Expr) -> Expr {
+fn call(op: Operator, left: Expr, right: Expr) -> Expr {
     let place = match op {
         Operator::Plus => 0,
         Operator::Minus => 1,

@@ -10,9 +10,9 @@ use datafusion::logical_expr::{
     Volatility,
 };
 
-use super::literals::external;
+use super::literals::{external, session_format};
+use crate::types::PgType;
 use crate::types::assign::cast;
-use crate::types::{PgType, SessionFormat, TimeZone};
 
 /// All of them.
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
@@ -72,11 +72,9 @@ impl ScalarUDFImpl for ClockFunction {
             return Ok(ExprSimplifyResult::Original(args));
         };
         let micros = now.timestamp_micros();
-        let zone = info.config_options().execution.time_zone.as_deref().unwrap_or("UTC");
-        let time_zone = TimeZone::parse(zone).map_err(external)?;
+        let format = session_format(info.config_options())?;
         let instant = ScalarValue::TimestampMicrosecond(Some(micros), Some(Arc::from("UTC")));
-        let value = cast(&instant, PgType::Timestamptz, self.answers, &SessionFormat { time_zone })
-            .map_err(external)?;
+        let value = cast(&instant, PgType::Timestamptz, self.answers, &format).map_err(external)?;
         Ok(ExprSimplifyResult::Simplified(Expr::Literal(value, None)))
     }
 }

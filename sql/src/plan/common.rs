@@ -5,25 +5,27 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::{DataType, IntervalUnit};
+use datafusion::arrow::datatypes::DataType;
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{Column, DFSchema, NullEquality, Result, ScalarValue, internal_err};
 use datafusion::functions_window::expr_fn::row_number;
-use datafusion::logical_expr::expr::{Case, Placeholder, ScalarFunction};
+use datafusion::logical_expr::expr::{Case, Placeholder, ScalarFunction, Unnest};
 use datafusion::logical_expr::{
     Distinct, Expr, ExprFunctionExt, ExprSchemable, Join, JoinType, LogicalPlan, Projection,
-    SubqueryAlias, Union, Window, cast, when,
+    SubqueryAlias, Union, Window,
 };
 
 use super::cast::{self, Formats};
+use super::comparison::{self, Kind, to_common_keys, to_key};
 use super::limits;
 use super::literals::{external, parsed, unknown_text};
 use super::numeric::{self, Operation};
-use super::operators::{category, compared};
+use super::operators::{self, category};
 use super::unions;
 use crate::error::{SqlError, SqlState};
 use crate::functions;
-use crate::types::PgType;
+use crate::types::order::key_type;
+use crate::types::{BaseType, PgType};
 
 /// The functions whose arguments have one type, and the names that errors give them.
 const FUNCTIONS: [(&str, &str); 5] = [
@@ -38,37 +40,72 @@ const FUNCTIONS: [(&str, &str); 5] = [
 /// it means while it plans, when the types of their parts are known.
 pub(crate) const TYPED: &str = "its own type";
 
-/// What [`TYPED`] makes of what is before it. DataFusion takes a document for a text, unless it is told, and
-/// would look for the functions of texts.
-pub(crate) fn typed(expr: Expr, schema: &DFSchema) -> Expr {
-    if let Expr::Cast(cast) = &expr {
-        let own = PgType::of_field(&cast.field);
-        return cast::itself(expr, own);
-    }
-    let is_a = |part: &Expr, wanted| known(part, schema).is_some_and(|own| own.0 == wanted);
-    let is_document = |part: &Expr| is_a(part, PgType::Jsonb);
-    let mut expr = expr;
-    if let Expr::ScalarFunction(call) = &mut expr
-        && call.args.iter().any(|part| is_a(part, PgType::Interval))
-    {
-        // DataFusion has no function for an interval and a text.
-        for part in call.args.iter_mut().filter(|part| unknown_text(part).is_some()) {
-            *part = cast(std::mem::take(part), DataType::Interval(IntervalUnit::MonthDayNano));
+/// What [`TYPED`] makes of the expression before it. To DataFusion a `jsonb` or a `char(n)` that
+/// passes through CASE or one of its functions is a text, unless it is told the type.
+pub(crate) fn typed(mut expr: Expr, schema: &DFSchema) -> Expr {
+    let own = |part: &Expr| known(part, schema);
+    let element = |(own, _): (PgType, DataType)| own.base();
+    let result = match &mut expr {
+        Expr::Cast(cast) => {
+            let target = PgType::of_field(&cast.field);
+            return cast::itself(expr, target);
         }
-    }
-    let found = match &expr {
         Expr::Case(case) => {
             let results = case.when_then_expr.iter().map(|(_, then)| then);
-            results.chain(&case.else_expr).any(|part| is_document(part))
+            shared_type(case.else_expr.iter().chain(results).filter_map(|it| own(it)))
         }
-        Expr::ScalarFunction(call) => call.args.iter().any(is_document),
-        _ => false,
+        Expr::ScalarFunction(call) if FUNCTIONS.iter().any(|(name, _)| *name == call.name()) => {
+            // DataFusion's functions do not take such a value together with a text.
+            let mut types = call.args.iter().filter_map(own).map(|(own, _)| own);
+            if let Some(target) = types.find(|own| *own == PgType::Interval || own.is_array()) {
+                for part in call.args.iter_mut().filter(|part| unknown_text(part).is_some()) {
+                    *part = operators::cast(std::mem::take(part), target);
+                }
+            }
+            let shared = shared_type(call.args.iter().filter_map(own));
+            match call.name() {
+                "make_array" => shared.map(|own| PgType::Array(own.base())),
+                "nullif" => shared.filter(|own| !matches!(own, PgType::Varchar(_))),
+                _ => shared,
+            }
+        }
+        Expr::AggregateFunction(call) => {
+            call.params.args.first().and_then(own).map(element).map(PgType::Array)
+        }
+        Expr::WindowFunction(call) => {
+            call.params.args.first().and_then(own).map(element).map(PgType::Array)
+        }
+        Expr::Unnest(unnest) => {
+            let Some((array, mut data_type)) = own(&unnest.expr) else { return expr };
+            // All dimensions are taken apart.
+            while let DataType::List(item) = data_type
+                && let inner @ DataType::List(_) = item.data_type()
+            {
+                data_type = inner.clone();
+                expr = Expr::Unnest(Unnest::new(expr));
+            }
+            Some(array.base().plain())
+        }
+        _ => None,
     };
-    if found { cast::told(expr, PgType::Jsonb) } else { expr }
+    let builds_array = !matches!(expr, Expr::Case(_) | Expr::Unnest(_));
+    if builds_array
+        && matches!(expr.get_type(schema), Ok(DataType::List(item)) if matches!(item.data_type(), DataType::List(_)))
+    {
+        expr = functions::call("rectangular", vec![expr]).unwrap_or_default();
+    }
+    cast::told(expr, result.unwrap_or(PgType::Unknown))
+}
+
+/// The one type of all, if they have one, but for lengths.
+fn shared_type(types: impl Iterator<Item = (PgType, DataType)>) -> Option<PgType> {
+    let mut types = types.map(|(own, _)| without_modifier(own));
+    let first = types.next()?;
+    types.all(|own| own == first).then_some(first).filter(|own| !own.is_string())
 }
 
 /// An expression's type, if it has one of its own.
-fn known(expr: &Expr, schema: &DFSchema) -> Option<(PgType, DataType)> {
+pub(super) fn known(expr: &Expr, schema: &DFSchema) -> Option<(PgType, DataType)> {
     match expr {
         Expr::Literal(ScalarValue::Null, _)
         | Expr::Placeholder(Placeholder { field: None, .. }) => None,
@@ -76,7 +113,12 @@ fn known(expr: &Expr, schema: &DFSchema) -> Option<(PgType, DataType)> {
         expr => {
             let field = expr.to_field(schema).ok()?.1;
             let own = PgType::of_field(&field);
-            (!field.data_type().is_null()).then(|| (own, field.data_type().clone()))
+            // An empty array has no type either.
+            let untyped = match field.data_type() {
+                DataType::List(item) => item.data_type().is_null() && field.metadata().is_empty(),
+                other => other.is_null(),
+            };
+            (!untyped).then(|| (own, field.data_type().clone()))
         }
     }
 }
@@ -90,6 +132,7 @@ fn rank(pg_type: PgType) -> u8 {
         PgType::Numeric { .. } | PgType::UnboundedNumeric => 3,
         PgType::Float4 => 4,
         PgType::Float8 => 5,
+        PgType::Array(element) => rank(element.plain()),
         _ => 0,
     }
 }
@@ -98,11 +141,23 @@ fn without_modifier(pg_type: PgType) -> PgType {
     if pg_type.is_array() { pg_type } else { pg_type.base().plain() }
 }
 
-/// What all become; nothing if DataFusion may find out.
+/// [`common_type`] of the expressions that have a type. Values of one `char(n)` keep their length.
 fn common(what: &str, types: &[Option<(PgType, DataType)>]) -> Result<Option<PgType>> {
+    let known = || types.iter().flatten().map(|(own, _)| *own);
+    match known().next() {
+        Some(first @ PgType::Char(_)) if known().all(|own| own == first) => Ok(Some(first)),
+        _ => common_type(what, known()),
+    }
+}
+
+/// The type that all are converted to; `None` if DataFusion may choose it.
+pub(super) fn common_type(
+    what: &str,
+    types: impl IntoIterator<Item = PgType>,
+) -> Result<Option<PgType>> {
     let mut found: Option<PgType> = None;
-    for (own, _) in types.iter().flatten() {
-        let own = without_modifier(*own);
+    for own in types {
+        let own = without_modifier(own);
         let Some(before) = found else {
             found = Some(own);
             continue;
@@ -157,7 +212,14 @@ fn convert(
         }
         return Ok(free);
     }
-    if without_modifier(*own) == target || own.is_string() && target.is_string() {
+    let same = match (without_modifier(*own), target) {
+        // The elements may differ in their scales.
+        (_, PgType::Array(BaseType::Numeric)) => false,
+        (PgType::Char(_), _) => true,
+        (_, PgType::Char(_)) => false,
+        (own, target) => own == target || own.is_string() && target.is_string(),
+    };
+    if same {
         return Ok(false);
     }
     *expr = cast::to(std::mem::take(expr), target, schema, formats)?;
@@ -177,7 +239,7 @@ fn need_own_scale(target: PgType, types: &[Option<(PgType, DataType)>], quoted: 
 }
 
 /// What several expressions have become.
-struct Unified {
+pub(super) struct Unified {
     changed: bool,
     /// Their type, if it is known.
     own: Option<PgType>,
@@ -186,7 +248,7 @@ struct Unified {
 }
 
 /// Gives several expressions one type.
-fn unify(
+pub(super) fn unify(
     what: &str,
     exprs: &mut [&mut Expr],
     schema: &DFSchema,
@@ -197,13 +259,15 @@ fn unify(
         return Ok(Unified { changed: false, own: None, mixed: false });
     };
     let quoted = exprs.iter().any(|expr| unknown_text(expr).is_some());
+    // A literal is not padded to the length of the others.
+    let target = if quoted { without_modifier(target) } else { target };
     let free = need_own_scale(target, &types, quoted);
     let mut changed = false;
     for (expr, own) in exprs.iter_mut().zip(&types) {
         changed |= convert(expr, own.as_ref(), (target, free), schema, formats)?;
     }
-    let mixed = target.is_string()
-        && types.iter().flatten().any(|(own, _)| without_modifier(*own) != target);
+    let mixed =
+        target.is_string() && types.iter().flatten().any(|(own, _)| own.oid() != target.oid());
     Ok(Unified { changed, own: Some(target), mixed })
 }
 
@@ -231,7 +295,14 @@ pub(super) fn case(
     if let Some(operand) = case.expr.as_deref_mut() {
         let mut compared = vec![operand];
         compared.extend(case.when_then_expr.iter_mut().map(|(when, _)| when.as_mut()));
-        unified.changed |= unify("CASE/WHEN", &mut compared, schema, formats)?.changed;
+        to_common_keys("CASE/WHEN", compared, schema, formats)?;
+        unified.changed = true;
+    } else {
+        let mut conditions = case.when_then_expr.iter().filter_map(|(when, _)| known(when, schema));
+        if let Some((own, _)) = conditions.find(|(own, _)| *own != PgType::Bool) {
+            let message = format!("argument of CASE/WHEN must be type boolean, not type {own}");
+            return Err(external(SqlError::new(SqlState::DATATYPE_MISMATCH, message)));
+        }
     }
     Ok(of_type(Expr::Case(case), unified))
 }
@@ -247,48 +318,21 @@ pub(super) fn call(
         Some((name, what)) => {
             let mut all: Vec<&mut Expr> = call.args.iter_mut().collect();
             let Unified { changed, own, mixed } = unify(what, &mut all, schema, formats)?;
-            let ordered = match own {
-                Some(PgType::Jsonb) if ["greatest", "least", "nullif"].contains(name) => "jsonb",
-                Some(PgType::Interval) if ["greatest", "least"].contains(name) => "interval",
-                _ => "",
-            };
-            if !ordered.is_empty() {
-                // They have an order of their own.
-                let function = format!("{ordered}_{name}");
-                let both = |one, other| functions::call(&function, vec![one, other]).ok_or(());
-                let Ok(chosen) = limits::shallow(std::mem::take(&mut call.args), both) else {
-                    return internal_err!("{function} is missing");
-                };
-                return Ok(Transformed::yes(chosen.unwrap_or_default()));
-            }
-            let of_numbers = match *name {
-                "greatest" => Some(Operation::Greatest),
-                "least" => Some(Operation::Least),
+            let kind = match *name {
+                "greatest" => Some(Kind::Greatest),
+                "least" => Some(Kind::Least),
+                "nullif" => Some(Kind::NullIf),
                 _ => None,
             };
-            let first = call.args.first().and_then(|arg| known(arg, schema));
-            if let Some(operation) = of_numbers
-                && first.is_some_and(|(_, data_type)| numeric::is_free(&data_type))
+            let jsonb = own.is_some_and(|own| own.base() == BaseType::Jsonb);
+            let mut types = call.args.iter().filter_map(|arg| known(arg, schema));
+            if let Some(kind) = kind
+                && types.any(|(_, data_type)| key_type(&data_type, jsonb).is_some())
             {
-                let both = |one, other| Result::<_>::Ok(numeric::call(operation, vec![one, other]));
-                let chosen = limits::shallow(std::mem::take(&mut call.args), both)?;
-                return Ok(Transformed::yes(chosen.unwrap_or_default()));
-            }
-            if *name == "nullif"
-                && let Some(
-                    PgType::Float4 | PgType::Float8 | PgType::UnboundedNumeric | PgType::Interval,
-                ) = own
-                && let [value, other] = call.args.as_slice()
-                && !value.is_volatile()
-            {
-                // Zeros with another sign, or another scale, are equal, and so are a month and 30 days.
-                limits::plans::check_copy(value)?;
-                let (mut one, mut other) = (value.clone(), other.clone());
-                compared(&mut one, schema);
-                compared(&mut other, schema);
-                let none = ScalarValue::try_from(&value.get_type(schema)?)?;
-                let mut case = when(one.eq(other), Expr::Literal(none, None));
-                return case.otherwise(value.clone()).map(Transformed::yes);
+                let both =
+                    |one, other| Result::<_>::Ok(comparison::call(kind, jsonb, vec![one, other]));
+                let chosen = limits::shallow(call.args, both)?.unwrap_or_default();
+                return Ok(Transformed::yes(cast::told(chosen, own.unwrap_or(PgType::Unknown))));
             }
             let own = match own {
                 // Texts are compared as texts, and one of these is the answer.
@@ -430,8 +474,8 @@ pub(super) fn set_operation(mut join: Join, formats: Formats<'_>) -> Result<Logi
         return internal_err!("a join of less than two");
     };
     for (one, other) in &mut join.on {
-        compared(one, left.schema());
-        compared(other, right.schema());
+        to_key(one, left.schema());
+        to_key(other, right.schema());
     }
     let joined = Join::try_new(
         left,
@@ -452,7 +496,8 @@ pub(super) fn set_operation(mut join: Join, formats: Formats<'_>) -> Result<Logi
 const NUMBER: &str = "__number";
 
 fn numbered(input: Arc<LogicalPlan>) -> Result<Arc<LogicalPlan>> {
-    let columns = input.schema().columns().into_iter().map(Expr::Column).collect();
+    let mut columns: Vec<_> = input.schema().columns().into_iter().map(Expr::Column).collect();
+    columns.iter_mut().for_each(|column| to_key(column, input.schema()));
     let number = row_number().partition_by(columns).build()?.alias(NUMBER);
     Ok(Arc::new(LogicalPlan::Window(Window::try_new(vec![number], input)?)))
 }

@@ -2,24 +2,27 @@
 
 mod averages;
 mod calls;
+mod clauses;
 mod numbers;
 mod order;
 mod rows;
 mod tables;
 mod values;
+mod windows;
 
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, CastKind, DataType, Expr, Fetch, Function, FunctionArg, FunctionArgExpr,
-    FunctionArguments, GroupByExpr, Interval, LimitClause, ObjectName, Query, Select, SetExpr,
-    TableFactor, Value, VisitMut, VisitorMut,
+    AccessExpr, BinaryOperator, CastKind, DataType, Expr, Fetch, Function, FunctionArg,
+    FunctionArgExpr, FunctionArguments, GroupByExpr, Interval, LimitClause, ObjectName, Query,
+    Select, SetExpr, Subscript, TableFactor, TypedString, UnaryOperator, Value, VisitMut,
+    VisitorMut,
 };
 
 pub(super) use order::by_number;
 
 use super::common::TYPED;
-use super::names::{name_branches, name_inner_columns, name_value};
+use super::names::{name_branches, name_inner_columns, name_outer_columns, name_value};
 use crate::error::SqlError;
 use crate::pg_catalog::build;
 
@@ -83,23 +86,31 @@ fn typed(expr: &mut Expr) {
     *expr = Expr::BinaryOp { left, op: BinaryOperator::Custom(TYPED.to_owned()), right };
 }
 
-/// In a query with GROUP BY, `x` and `x::text` have one name for DataFusion, unless the cast is in a call; and
-/// so have subqueries that answer columns of one name.
-fn tell_casts_apart(query: &mut Query) {
-    struct Casts;
-    impl VisitorMut for Casts {
-        type Break = ();
+fn cast_to(expr: &mut Expr, data_type: DataType) {
+    let (kind, inner) = (CastKind::DoubleColon, Box::new(build::take(expr)));
+    *expr = Expr::Cast { kind, expr: inner, data_type, array: false, format: None };
+}
 
-        fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
-            if matches!(expr, Expr::Cast { .. }) {
-                typed(expr);
-            }
-            if let Expr::Subquery(query) = expr {
-                name_value(query);
-            }
-            ControlFlow::Continue(())
+/// To DataFusion `x` and `x::text` have one name, unless the cast is in a call; and so have
+/// subqueries whose columns have one name.
+struct Casts;
+
+impl VisitorMut for Casts {
+    type Break = ();
+
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+        if matches!(expr, Expr::Cast { .. }) {
+            typed(expr);
         }
+        if let Expr::Subquery(query) = expr {
+            name_value(query);
+        }
+        ControlFlow::Continue(())
     }
+}
+
+/// Groups are referred to by their names.
+fn tell_casts_apart(query: &mut Query) {
     let SetExpr::Select(select) = query.body.as_mut() else { return };
     let GroupByExpr::Expressions(by, _) = &mut select.group_by else { return };
     if by.is_empty() {
@@ -111,30 +122,59 @@ fn tell_casts_apart(query: &mut Query) {
     let _ = query.order_by.visit(&mut Casts);
 }
 
-/// `sum(1)` and `sum(1::bigint)` have one name for DataFusion, too.
-fn tell_constants_apart(call: &mut Function) {
-    let summarizes = ["avg", "count", "max", "min", "sum"];
+/// So are aggregates and window functions.
+fn tell_arguments_apart(call: &mut Function) {
+    let aggregates = ["array_agg", "avg", "count", "max", "min", "string_agg", "sum"];
     let FunctionArguments::List(list) = &mut call.args else { return };
-    if !summarizes.iter().any(|wanted| is_called(&call.name, wanted)) {
-        return;
-    }
-    for argument in &mut list.args {
-        if let FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) = argument
-            && matches!(expr, Expr::Cast { expr: inner, .. } if is_constant(inner))
-        {
-            typed(expr);
+    if call.over.is_some() || aggregates.iter().any(|name| is_called(&call.name, name)) {
+        let values =
+            if is_called(&call.name, "string_agg") || call.over.is_some() { 1 } else { usize::MAX };
+        for argument in list.args.iter_mut().take(values) {
+            let _ = argument.visit(&mut Casts);
         }
+        let _ = list.clauses.visit(&mut Casts);
     }
 }
 
-fn is_constant(expr: &Expr) -> bool {
-    match expr {
-        Expr::Value(_) | Expr::TypedString(_) | Expr::Interval(_) => true,
-        Expr::Nested(inner)
-        | Expr::Cast { expr: inner, .. }
-        | Expr::UnaryOp { expr: inner, .. } => is_constant(inner),
-        _ => false,
+/// `x::timestamp(3)` rounds a value of the type without a precision.
+fn round_cast(expr: &mut Expr) {
+    let precision = match expr {
+        Expr::Cast { data_type, .. } | Expr::TypedString(TypedString { data_type, .. }) => {
+            match data_type {
+                DataType::Time(precision, _)
+                | DataType::Timestamp(precision, _)
+                | DataType::Interval { precision, .. } => precision.take(),
+                DataType::Custom(name, modifiers) if is_called(name, "timestamptz") => {
+                    let digits = modifiers.first().and_then(|digits| digits.parse().ok());
+                    digits.inspect(|_| modifiers.clear())
+                }
+                _ => None,
+            }
+        }
+        _ => None,
+    };
+    if let Some(digits @ ..6) = precision.and_then(|digits| u32::try_from(digits).ok()) {
+        *expr = build::call("round_seconds", vec![build::take(expr), build::number(digits)]);
     }
+}
+
+/// Rewrites the clauses of a query that involve its SELECT.
+fn rewrite_clauses(query: &mut Query) -> Result<(), SqlError> {
+    if let Some(with) = query.with.as_mut().filter(|with| with.recursive) {
+        for table in &mut with.cte_tables {
+            // VALUES may become a union.
+            type_values(&mut table.query.body);
+            clauses::recursive(table)?;
+        }
+    }
+    if let SetExpr::Select(select) = query.body.as_ref() {
+        windows::Named::of(select)?.write_out(&mut query.order_by)?;
+    }
+    clauses::distinct_on(query)
+}
+
+fn stop_on(result: Result<(), SqlError>) -> ControlFlow<SqlError> {
+    result.err().map_or(ControlFlow::Continue(()), ControlFlow::Break)
 }
 
 /// What is written otherwise for DataFusion.
@@ -149,6 +189,7 @@ impl VisitorMut for Expressions {
         name_branches(&mut query.body, true);
         tell_casts_apart(query);
         by_number(query)?;
+        stop_on(rewrite_clauses(query))?;
         for table in query.with.iter_mut().flat_map(|with| &mut with.cte_tables) {
             name_inner_columns(&mut table.query);
         }
@@ -172,23 +213,58 @@ impl VisitorMut for Expressions {
         calls::name_columns(select);
         averages::name_columns(select);
         if let Some(condition) = &mut select.selection {
+            clauses::condition(condition);
             rows::in_subqueries(condition);
         }
-        ControlFlow::Continue(())
+        clauses::grouping(select);
+        stop_on(windows::Named::of(select).and_then(|mut named| {
+            select.named_window.clear();
+            named.write_out(&mut select.distinct)?;
+            named.write_out(&mut select.projection)
+        }))
     }
 
     /// The columns of a query in FROM have PostgreSQL's names, which others may use.
     fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<SqlError> {
-        if let TableFactor::Derived { subquery, .. } = factor {
-            name_inner_columns(subquery);
+        match factor {
+            TableFactor::Derived { subquery, lateral, .. } => {
+                name_inner_columns(subquery);
+                name_outer_columns(subquery, *lateral);
+            }
+            TableFactor::Table { sample: Some(_), .. } => {
+                return ControlFlow::Break(SqlError::unsupported("TABLESAMPLE is not supported"));
+            }
+            _ => {}
         }
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
+        in_array(expr);
         ControlFlow::Continue(())
     }
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
         match expr {
-            Expr::AnyOp { compare_op: BinaryOperator::Eq, .. }
-            | Expr::AllOp { compare_op: BinaryOperator::NotEq, .. } => in_array(expr),
+            Expr::AnyOp { compare_op: BinaryOperator::Eq, right, .. }
+            | Expr::AllOp { compare_op: BinaryOperator::NotEq, right, .. }
+                if build::list_literal(right).is_some() => {}
+            Expr::Cast { .. } | Expr::TypedString(_) => round_cast(expr),
+            Expr::Array(array) if !array.elem.is_empty() => typed(expr),
+            Expr::InSubquery { expr: row, subquery, negated } => {
+                if let Some(found) = rows::in_subquery(row, subquery, *negated) {
+                    *expr = found;
+                }
+            }
+            Expr::BinaryOp { left, op: BinaryOperator::And | BinaryOperator::Or, right } => {
+                clauses::condition(left);
+                clauses::condition(right);
+            }
+            Expr::UnaryOp { op: UnaryOperator::Not, expr: inner }
+            | Expr::IsTrue(inner)
+            | Expr::IsNotTrue(inner)
+            | Expr::IsFalse(inner)
+            | Expr::IsNotFalse(inner) => clauses::condition(inner),
             Expr::AtTimeZone { timestamp, time_zone } => {
                 let arguments = vec![time_zone.as_ref().clone(), timestamp.as_ref().clone()];
                 *expr = build::call("timezone", arguments);
@@ -221,19 +297,9 @@ impl VisitorMut for Expressions {
                     *expr = call;
                 }
             }
-            Expr::BinaryOp { left, op: BinaryOperator::PGStartsWith, right } => {
-                let arguments = vec![build::take(left), build::take(right)];
-                *expr = build::call("starts_with", arguments);
-            }
-            Expr::BinaryOp { left, op: BinaryOperator::Overlaps, right } => {
-                if let (Some(mut periods), Some(other)) = (rows::items(left), rows::items(right)) {
-                    periods.extend(other);
-                    *expr = build::call("overlaps", periods);
-                }
-            }
             Expr::BinaryOp { left, op, right } => {
-                if let Some(compared) = rows::compared(left, op, right) {
-                    *expr = compared;
+                if let Some(other) = binary(left, op, right) {
+                    *expr = other;
                 }
             }
             Expr::IsNull(inner) | Expr::IsNotNull(inner) if rows::is_row(inner) => {
@@ -244,36 +310,23 @@ impl VisitorMut for Expressions {
                     *expr = found;
                 }
             }
-            // Until today, at midnight.
-            Expr::Function(call) if call.name.to_string().eq_ignore_ascii_case("age") => {
-                if let FunctionArguments::List(list) = &mut call.args
-                    && list.args.len() == 1
-                {
-                    let today = build::call("current_date", Vec::new());
-                    list.args.insert(0, FunctionArg::Unnamed(FunctionArgExpr::Expr(today)));
+            Expr::Case { operand, conditions, .. } => {
+                if operand.is_none() {
+                    conditions.iter_mut().for_each(|when| clauses::condition(&mut when.condition));
                 }
+                typed(expr);
             }
-            Expr::Case { .. } => typed(expr),
-            Expr::Function(call) if has_parts_type(&call.name) => typed(expr),
-            Expr::Function(call) if call.over.is_some() && is_called(&call.name, "ntile") => {
-                *expr = Expr::Cast {
-                    kind: CastKind::DoubleColon,
-                    expr: Box::new(build::take(expr)),
-                    data_type: DataType::Integer(None),
-                    array: false,
-                    format: None,
-                };
-            }
-            Expr::Function(call) => {
-                tell_constants_apart(call);
-                let other = averages::rewritten(call)
-                    .or_else(|| calls::rewritten(call))
-                    .or_else(|| tables::taken_apart(call));
-                if let Some(other) = other {
-                    *expr = other;
-                }
-            }
+            Expr::Function(_) => rewrite_call(expr),
             Expr::CompoundFieldAccess { access_chain, .. } => {
+                let slices = |access: &AccessExpr| {
+                    matches!(access, AccessExpr::Subscript(Subscript::Slice { .. }))
+                };
+                let subscripts =
+                    access_chain.iter().filter(|it| matches!(it, AccessExpr::Subscript(_)));
+                if subscripts.count() > 1 && access_chain.iter().any(slices) {
+                    let message = "slices of multidimensional arrays are not supported";
+                    return ControlFlow::Break(SqlError::unsupported(message));
+                }
                 access_chain.iter_mut().for_each(calls::bounded);
             }
             _ => {
@@ -283,6 +336,59 @@ impl VisitorMut for Expressions {
             }
         }
         ControlFlow::Continue(())
+    }
+}
+
+/// What an operator becomes, if DataFusion lacks it or gives it another meaning.
+fn binary(left: &mut Expr, op: &BinaryOperator, right: &mut Expr) -> Option<Expr> {
+    use BinaryOperator as Op;
+    match op {
+        Op::PGLikeMatch | Op::PGNotLikeMatch | Op::PGILikeMatch | Op::PGNotILikeMatch => {
+            let negated = matches!(op, Op::PGNotLikeMatch | Op::PGNotILikeMatch);
+            let (expr, pattern) = (Box::new(build::take(left)), Box::new(build::take(right)));
+            let (any, escape_char) = (false, None);
+            Some(match op {
+                Op::PGLikeMatch | Op::PGNotLikeMatch => {
+                    Expr::Like { negated, any, expr, pattern, escape_char }
+                }
+                _ => Expr::ILike { negated, any, expr, pattern, escape_char },
+            })
+        }
+        Op::PGStartsWith => {
+            Some(build::call("starts_with", vec![build::take(left), build::take(right)]))
+        }
+        Op::Overlaps => {
+            Some(build::call("overlaps", [rows::items(left)?, rows::items(right)?].concat()))
+        }
+        _ => rows::compared(left, op, right),
+    }
+}
+
+fn rewrite_call(expr: &mut Expr) {
+    let Expr::Function(call) = expr else { return };
+    if is_called(&call.name, "age") {
+        // With one argument it counts until today, at midnight.
+        if let FunctionArguments::List(list) = &mut call.args
+            && list.args.len() == 1
+        {
+            let today = build::call("current_date", Vec::new());
+            list.args.insert(0, FunctionArg::Unnamed(FunctionArgExpr::Expr(today)));
+        }
+    } else if is_called(&call.name, "unnest") || has_parts_type(&call.name) {
+        typed(expr);
+    } else if call.over.is_some() && is_called(&call.name, "ntile") {
+        cast_to(expr, DataType::Integer(None));
+    } else {
+        tell_arguments_apart(call);
+        let collects = is_called(&call.name, "array_agg");
+        let other = averages::rewritten(call)
+            .or_else(|| calls::rewritten(call))
+            .or_else(|| tables::taken_apart(call));
+        if let Some(other) = other {
+            *expr = other;
+        } else if collects {
+            typed(expr);
+        }
     }
 }
 
@@ -313,12 +419,12 @@ fn quantified(expr: &Expr) -> Option<Expr> {
 /// `x = ANY (ARRAY[...])` and `x <> ALL (ARRAY[...])` as a list, in which NULLs are minded, and which reads by key.
 fn in_array(expr: &mut Expr) {
     let (left, right, negated) = match expr {
-        Expr::AnyOp { left, right, .. } => (left, right, false),
-        Expr::AllOp { left, right, .. } => (left, right, true),
+        Expr::AnyOp { left, right, compare_op: BinaryOperator::Eq, .. } => (left, right, false),
+        Expr::AllOp { left, right, compare_op: BinaryOperator::NotEq } => (left, right, true),
         _ => return,
     };
     if let Expr::Array(array) = right.as_mut()
-        && !array.elem.is_empty()
+        && array.elem.first().is_some_and(|first| !matches!(first, Expr::Array(_)))
     {
         let list = std::mem::take(&mut array.elem);
         *expr = Expr::InList { expr: Box::new(build::take(left)), list, negated };

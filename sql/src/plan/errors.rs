@@ -113,7 +113,7 @@ pub(crate) fn txn_error(error: &TxnError) -> SqlError {
         TxnError::TooLarge { size, limit } => {
             let message = format!("the write of {size} bytes is larger than {limit} bytes");
             SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
-                .hint("Split the statement into several.")
+                .hint("A row can have 60 MiB, and a primary key or an index entry 12 MiB.")
         }
         TxnError::Refused { message, hint } => {
             let error = SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message.clone());
@@ -309,10 +309,37 @@ fn unsupported(text: &str) -> SqlError {
 
 fn from_text(text: &str) -> SqlError {
     from_known_text(text).unwrap_or_else(|| {
-        let code = SqlState::SYNTAX_ERROR_OR_ACCESS_RULE_VIOLATION;
-        SqlError::new(code, lower_first(&first_line(text)))
+        // What DataFusion refuses for a reason that is not listed is a limit of DataFusion.
+        unsupported(text)
     })
 }
+
+/// Parts of DataFusion's messages, and the codes that PostgreSQL has for the same mistakes.
+const CODES: [(&str, SqlState); 23] = [
+    ("non-boolean predicate", SqlState::DATATYPE_MISMATCH),
+    ("requires a boolean expression", SqlState::DATATYPE_MISMATCH),
+    ("for logical boolean operation", SqlState::DATATYPE_MISMATCH),
+    ("Incompatible inputs for Union", SqlState::DATATYPE_MISMATCH),
+    ("in CASE WHEN expression", SqlState::DATATYPE_MISMATCH),
+    ("LIMIT must be >=", SqlState::INVALID_ROW_COUNT_IN_LIMIT_CLAUSE),
+    ("OFFSET must be >=", SqlState::INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE),
+    ("GROUPS requires an ORDER BY", SqlState::WINDOWING_ERROR),
+    ("RANGE requires exactly one ORDER BY", SqlState::WINDOWING_ERROR),
+    ("cannot be larger than end bound", SqlState::WINDOWING_ERROR),
+    ("bound cannot be UNBOUNDED", SqlState::WINDOWING_ERROR),
+    ("indow function calls cannot be nested", SqlState::WINDOWING_ERROR),
+    ("ggregate function calls cannot", SqlState::GROUPING_ERROR),
+    ("ggregate functions are not allowed", SqlState::GROUPING_ERROR),
+    ("is not in grouping columns", SqlState::GROUPING_ERROR),
+    ("WITHIN GROUP is only supported", SqlState::WRONG_OBJECT_TYPE),
+    ("annot find column with position", SqlState::INVALID_COLUMN_REFERENCE),
+    ("must appear in argument list", SqlState::INVALID_COLUMN_REFERENCE),
+    ("names given as column alias", SqlState::INVALID_COLUMN_REFERENCE),
+    ("should only return one column", SqlState::SYNTAX_ERROR),
+    ("nconsistent data length across values", SqlState::SYNTAX_ERROR),
+    ("in LIKE expression", SqlState::UNDEFINED_FUNCTION),
+    ("common type for bitwise operation", SqlState::UNDEFINED_FUNCTION),
+];
 
 /// The texts of DataFusion and Arrow that stand for an error with a code of its own.
 fn from_known_text(text: &str) -> Option<SqlError> {
@@ -320,6 +347,9 @@ fn from_known_text(text: &str) -> Option<SqlError> {
         let (_, rest) = text.split_once(start)?;
         Some(rest.split_once(end)?.0)
     };
+    if let Some((_, code)) = CODES.iter().find(|(part, _)| text.contains(part)) {
+        return Some(SqlError::new(*code, lower_first(&first_line(text))));
+    }
     if text.contains("Divide by zero") || text.contains("divide by zero") {
         return Some(division_by_zero());
     }

@@ -21,8 +21,9 @@ use datafusion::sql::sqlparser::ast::{
 use datafusion::sql::sqlparser::dialect::{Dialect, PostgreSqlDialect, Precedence};
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
-use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
+use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 
+use super::operands::{begins_query, in_list, precise_interval};
 use super::{limits, precedence};
 use crate::ddl::{INTERLEAVE_IN_PARENT, INTERLEAVE_ON_DELETE};
 use crate::error::SqlError;
@@ -111,16 +112,20 @@ pub(super) fn plain_table(tokens: &mut Vec<TokenWithSpan>) {
     }
 }
 
-/// Takes the minus of `x->-1` for that of the number, as PostgreSQL does: no arrow ends with one.
-pub(super) fn arrows(tokens: &mut Vec<TokenWithSpan>) {
+/// Splits the signs off an operator, as in `x>-1` or `x->-1`. In PostgreSQL an operator can end with
+/// a sign only if it has a character that SQL's own operators do not have.
+pub(super) fn split_signs(tokens: &mut Vec<TokenWithSpan>) {
     for at in (0..tokens.len()).rev() {
-        let arrow = match &tokens[at].token {
-            Token::CustomBinaryOperator(operator) if operator == "->-" => Token::Arrow,
-            Token::CustomBinaryOperator(operator) if operator == "->>-" => Token::LongArrow,
-            _ => continue,
-        };
+        let Token::CustomBinaryOperator(operator) = &tokens[at].token else { continue };
+        let (head, signs) = operator.split_at(operator.trim_end_matches(['+', '-']).len());
+        if signs.is_empty() || head.contains(|c| "~!@#%^&|`?".contains(c)) {
+            continue;
+        }
+        let Ok(head) = Tokenizer::new(&INNER, head).tokenize() else { continue };
+        let signs = signs.chars().map(|sign| if sign == '-' { Token::Minus } else { Token::Plus });
         let span = tokens[at].span;
-        let apart = [arrow, Token::Minus].map(|token| TokenWithSpan::new(token, span));
+        let apart: Vec<_> =
+            head.into_iter().chain(signs).map(|token| TokenWithSpan::new(token, span)).collect();
         drop(tokens.splice(at..=at, apart));
     }
 }
@@ -175,61 +180,6 @@ fn symmetric(
     let op = if negated { BinaryOperator::And } else { BinaryOperator::Or };
     let (left, right) = (between(&low, &high), between(&high, &low));
     Ok(Expr::Nested(Box::new(Expr::BinaryOp { left, op, right })))
-}
-
-/// `x IN ((SELECT 1), 2)`: a list that begins with a subquery, which sqlparser takes for the only one. What comes
-/// behind that tells; to try both would take twice as long for each such list inside of another.
-fn in_list(parser: &mut Parser, expr: &Expr) -> Option<Result<Expr, ParserError>> {
-    let negated = parser.peek_keyword(Keyword::NOT);
-    let at = |place| &parser.peek_nth_token_ref(usize::from(negated) + place).token;
-    let begins = matches!(at(0), Token::Word(word) if word.keyword == Keyword::IN)
-        && *at(1) == Token::LParen
-        && *at(2) == Token::LParen
-        && matches!(at(3), Token::Word(word) if word.keyword == Keyword::SELECT);
-    if !begins || !goes_on_as_list(parser) {
-        return None;
-    }
-    let list = |parser: &mut Parser| {
-        let _ = parser.parse_keyword(Keyword::NOT);
-        parser.expect_keyword_is(Keyword::IN)?;
-        parser.expect_token(&Token::LParen)?;
-        let list = parser.parse_comma_separated(Parser::parse_expr)?;
-        parser.expect_token(&Token::RParen)?;
-        Ok(Expr::InList { expr: Box::new(expr.clone()), list, negated })
-    };
-    Some(list(parser))
-}
-
-/// Whether the second parenthesis from here ends where a value does: a query ends there, or goes on.
-fn goes_on_as_list(parser: &Parser) -> bool {
-    let (mut depth, mut ended) = (0, false);
-    for place in 0.. {
-        match parser.peek_nth_token_no_skip(place).token {
-            Token::EOF => return false,
-            Token::Whitespace(_) => {}
-            Token::RParen if ended => return false,
-            Token::Word(word) if ended => {
-                return ![
-                    Keyword::UNION,
-                    Keyword::INTERSECT,
-                    Keyword::EXCEPT,
-                    Keyword::ORDER,
-                    Keyword::LIMIT,
-                    Keyword::OFFSET,
-                    Keyword::FETCH,
-                ]
-                .contains(&word.keyword);
-            }
-            _ if ended => return true,
-            Token::LParen => depth += 1,
-            Token::RParen => {
-                depth -= 1;
-                ended = depth == 1;
-            }
-            _ => {}
-        }
-    }
-    false
 }
 
 /// The options of a sequence, which PostgreSQL takes in any order.
@@ -475,7 +425,10 @@ impl Dialect for Grammar {
 
     fn parse_prefix(&self, parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
         self.spend(1);
-        precedence::prefix(parser)
+        if begins_query(parser) {
+            return Some(parser.parse_query().map(Expr::Subquery));
+        }
+        precise_interval(parser).or_else(|| precedence::prefix(parser))
     }
 
     /// The parser asks this at the start of each select list.
@@ -544,7 +497,11 @@ impl Dialect for Grammar {
     }
 
     fn prec_value(&self, precedence: Precedence) -> u8 {
-        INNER.prec_value(precedence)
+        match precedence {
+            // A subscript can be any expression.
+            Precedence::Colon => INNER.prec_unknown(),
+            other => INNER.prec_value(other),
+        }
     }
 
     forward! {

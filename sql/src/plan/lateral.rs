@@ -12,19 +12,8 @@ use datafusion::logical_expr::{
     Expr, Join, JoinType, LogicalPlan, LogicalPlanBuilder, Projection, Subquery, SubqueryAlias,
 };
 
-/// The plan with such joins taken apart.
-pub(super) fn flatten(plan: LogicalPlan) -> Result<LogicalPlan> {
-    plan.transform_up_with_subqueries(|node| {
-        let flat = match &node {
-            LogicalPlan::Join(join) => flat(join)?,
-            _ => None,
-        };
-        Ok(flat.map_or_else(|| Transformed::no(node), Transformed::yes))
-    })
-    .data()
-}
-
-fn flat(join: &Join) -> Result<Option<LogicalPlan>> {
+/// The plan that replaces such a join.
+pub(super) fn flatten(join: &Join) -> Result<Option<LogicalPlan>> {
     let always = Expr::Literal(ScalarValue::Boolean(Some(true)), None);
     let joins_all = join.on.is_empty() && join.filter.as_ref().is_none_or(|on| *on == always);
     let keeps_left = join.join_type == JoinType::Left;

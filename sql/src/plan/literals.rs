@@ -5,24 +5,23 @@
 //! other side. [`PgExprPlanner`] settles that where an operator is planned; [`settle`] does the same for
 //! what no hook sees (IN, BETWEEN, CASE, ...) and for casts.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::DataType;
+use datafusion::common::config::ConfigOptions;
 use datafusion::common::metadata::FieldMetadata;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, DataFusionError, ExprSchema, Result, ScalarValue};
-use datafusion::logical_expr::expr::{InList, Placeholder};
+use datafusion::logical_expr::expr::Placeholder;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr, TypePlanner};
 use datafusion::logical_expr::utils::merge_schema;
-use datafusion::logical_expr::{
-    Between, BinaryExpr, Cast, Expr, ExprSchemable, LogicalPlan, Operator, lit,
-};
+use datafusion::logical_expr::{BinaryExpr, Cast, Expr, ExprSchemable, LogicalPlan, Operator, lit};
 use datafusion::sql::sqlparser::ast::{BinaryOperator, DataType as SqlType};
 
-use super::limits::shallow;
-use super::{cast, common, groups, numeric, operators, reals};
+use super::{
+    aggregates, cast, common, comparison, groups, guards, operators, reals, recursion, windows,
+};
 use crate::error::{SqlError, SqlState};
 use crate::functions;
 use crate::types::{self, BaseType, PG_TYPE_KEY, PgType, SessionFormat};
@@ -71,11 +70,8 @@ impl ExprPlanner for PgExprPlanner {
         {
             return Ok(PlannerResult::Planned(call));
         }
-        if let (Some(left), Some(right)) = types
-            && let Some(planned) =
-                operators::planned(&expr.op, (&expr.left, &expr.right), (left, right))?
-        {
-            return Ok(PlannerResult::Planned(planned));
+        if let (Some(left), Some(right)) = types {
+            operators::check_operands(&expr.op, left, right)?;
         }
         Ok(PlannerResult::Original(expr))
     }
@@ -157,10 +153,15 @@ fn resolve_parameter(op: &BinaryOperator, operand: &mut Expr, other: Option<PgTy
 
 /// The literal that `text` is as that type; `None` where a string will do.
 pub(super) fn parsed(text: &str, target: PgType, format: &SessionFormat) -> Result<Option<Expr>> {
-    if target.is_string() || matches!(target, PgType::Unknown | PgType::Array(_)) || target.is_oid()
-    {
-        return Ok(None);
-    }
+    let target = match target {
+        // Its trailing blanks do not count.
+        PgType::Char(_) => PgType::Char(None),
+        PgType::Int2Vector => PgType::Array(BaseType::Int2),
+        PgType::OidVector => PgType::Array(BaseType::Oid),
+        PgType::Array(_) => target,
+        _ if target.is_string() || target == PgType::Unknown || target.is_oid() => return Ok(None),
+        _ => target,
+    };
     let value = types::text::parse(compared(target), text, format).map_err(external)?;
     Ok(Some(literal(value, target)))
 }
@@ -234,6 +235,11 @@ impl TypePlanner for PgTypePlanner {
     }
 }
 
+/// The format of the session for which a function is called.
+pub(crate) fn session_format(options: &ConfigOptions) -> Result<SessionFormat> {
+    SessionFormat::parse(options.execution.time_zone.as_deref().unwrap_or("UTC")).map_err(external)
+}
+
 pub(crate) fn external(error: SqlError) -> DataFusionError {
     DataFusionError::External(Box::new(error))
 }
@@ -249,29 +255,42 @@ pub(crate) fn settle(
         let node = match node {
             LogicalPlan::Union(union) => common::union(union, (constants, format))?,
             LogicalPlan::Join(join) => common::set_operation(join, (constants, format))?,
+            LogicalPlan::RecursiveQuery(query) => {
+                LogicalPlan::RecursiveQuery(recursion::typed(query, (constants, format))?)
+            }
             node => node,
         };
         let schema = merge_schema(&node.inputs());
         let names = NamePreserver::new(&node);
         let limits = matches!(node, LogicalPlan::Limit(_));
         let sorts = matches!(node, LogicalPlan::Sort(_));
-        let node = node.map_expressions(|expr| {
-            if limits && let Expr::Placeholder(Placeholder { id, field: None }) = expr {
-                let field = Some(Arc::new(PgType::Int8.field("", true)));
-                return Ok(Transformed::yes(Expr::Placeholder(Placeholder { id, field })));
-            }
+        let formats = (constants, format);
+        let settled = |expr: Expr| {
             let name = names.save(&expr);
-            let settled =
-                expr.transform_up(|expr| settle_expr(expr, &schema, (constants, format)))?;
+            let mut expr = settle_expression(expr, &schema, formats)?;
             if sorts {
-                return Ok(settled.update_data(|expr| operators::ordered(expr, &schema)));
+                comparison::to_key(&mut expr, &schema);
             }
-            Ok(settled.update_data(|expr| name.restore(expr)))
+            Ok(Transformed::yes(name.restore(expr)))
+        };
+        let node = node.map_expressions(|expr| match expr {
+            Expr::GroupingSet(_) => expr.map_children(settled),
+            _ if limits => settled(operators::cast(expr, PgType::Int8)),
+            _ => settled(expr),
         })?;
         // An input's types may have changed below.
         groups::merged(node.data.recompute_schema()?).map(Transformed::yes)
     })?;
     Ok(settled.data)
+}
+
+/// Settles an expression that stands alone.
+pub(crate) fn settle_expression(
+    expr: Expr,
+    schema: &DFSchema,
+    formats: cast::Formats<'_>,
+) -> Result<Expr> {
+    Ok(expr.transform_up(|expr| settle_expr(expr, schema, formats))?.data)
 }
 
 fn settle_expr(
@@ -280,37 +299,16 @@ fn settle_expr(
     (constants, format): cast::Formats<'_>,
 ) -> Result<Transformed<Expr>> {
     match expr {
-        Expr::InList(InList { expr: mut needle, mut list, negated }) => {
-            let mut changed = false;
-            if let Some(target) = type_of(&needle, schema) {
-                for item in &mut list {
-                    changed |= settle_unknown(item, target, constants)?;
-                }
-            }
-            for expr in list.iter_mut().chain([needle.as_mut()]) {
-                changed |= operators::compared(expr, schema);
-            }
-            let varies = |item: &Expr| {
-                !matches!(item, Expr::Column(_))
-                    && (item.any_column_refs() || item.contains_outer())
-            };
-            if !needle.is_volatile() && list.iter().any(varies) {
-                return Ok(Transformed::yes(compared_singly(&needle, list, negated)));
-            }
-            let expr = Expr::InList(InList { expr: needle, list, negated });
-            Ok(if changed { Transformed::yes(expr) } else { Transformed::no(expr) })
+        Expr::InList(list) => {
+            comparison::in_list(list, schema, (constants, format)).map(Transformed::yes)
         }
-        Expr::Between(Between { expr: mut needle, negated, mut low, mut high }) => {
-            let mut changed = false;
-            if let Some(target) = type_of(&needle, schema) {
-                changed |= settle_unknown(&mut low, target, constants)?;
-                changed |= settle_unknown(&mut high, target, constants)?;
-            }
-            for expr in [needle.as_mut(), low.as_mut(), high.as_mut()] {
-                changed |= operators::compared(expr, schema);
-            }
-            let expr = Expr::Between(Between { expr: needle, negated, low, high });
-            Ok(if changed { Transformed::yes(expr) } else { Transformed::no(expr) })
+        Expr::Between(between) => {
+            comparison::between(between, schema, (constants, format)).map(Transformed::yes)
+        }
+        // A pattern sees the blanks of a `char(n)`.
+        Expr::Like(mut like) if matches!(type_of(&like.expr, schema), Some(PgType::Char(_))) => {
+            *like.expr = functions::call("with_padding", vec![*like.expr]).unwrap_or_default();
+            Ok(Transformed::yes(Expr::Like(like)))
         }
         Expr::Cast(Cast { expr: inner, field }) => {
             let target = PgType::of_field(&field);
@@ -321,22 +319,6 @@ fn settle_expr(
             }
             cast::settle(*inner, (target, field), schema, (constants, format))
         }
-        // `x = ANY ($1)`: an array of what it is compared with.
-        Expr::ScalarFunction(mut call) if call.func.name() == "array_has" => {
-            let [array, element] = call.args.as_mut_slice() else {
-                return Ok(Transformed::no(Expr::ScalarFunction(call)));
-            };
-            let element = type_of(element, schema).map(|element| match element {
-                text if text.is_string() => PgType::Array(BaseType::Text),
-                other => PgType::Array(other.base()),
-            });
-            if let (Expr::Placeholder(Placeholder { field: field @ None, .. }), Some(own)) =
-                (array, element)
-            {
-                *field = Some(Arc::new(own.field("", true)));
-            }
-            Ok(Transformed::yes(Expr::ScalarFunction(call)))
-        }
         Expr::ScalarFunction(call) => {
             let call = functions::settle(call, schema, constants)?;
             common::call(call, schema, (constants, format)).map(|call| Transformed::yes(call.data))
@@ -344,23 +326,21 @@ fn settle_expr(
         Expr::Case(case) => common::case(case, schema, (constants, format)),
         Expr::BinaryExpr(binary) => operators::settled(binary, schema, (constants, format)),
         Expr::AggregateFunction(mut call) => {
-            numeric::summed(call.func.name(), &mut call.params.args, schema);
-            if call.params.distinct {
-                let counts = call.func.name() == "count";
-                let plain = if counts { operators::compared } else { operators::plain };
-                call.params.args.iter_mut().for_each(|arg| {
-                    plain(arg, schema);
-                });
+            let params = &mut call.params;
+            guards::filter_arguments(&mut params.args, params.filter.as_deref(), schema);
+            for by in &mut params.order_by {
+                let key = std::slice::from_mut(&mut by.expr);
+                guards::filter_arguments(key, params.filter.as_deref(), schema);
             }
-            operators::sorted(&mut call.params.order_by, schema);
+            aggregates::settle_arguments(&call.func, &mut params.args, schema)?;
+            if params.distinct && call.func.name() == "count" {
+                params.args.iter_mut().for_each(|argument| comparison::to_key(argument, schema));
+            }
+            comparison::to_sort_keys(&mut params.order_by, schema);
             Ok(Transformed::yes(Expr::AggregateFunction(call)))
         }
         Expr::WindowFunction(mut call) => {
-            numeric::summed(call.fun.name(), &mut call.params.args, schema);
-            call.params.partition_by.iter_mut().for_each(|by| {
-                operators::compared(by, schema);
-            });
-            operators::sorted(&mut call.params.order_by, schema);
+            windows::settle(&mut call, schema, (constants, format))?;
             Ok(Transformed::yes(Expr::WindowFunction(call)))
         }
         Expr::Negative(inner) => match type_of(&inner, schema) {
@@ -377,31 +357,5 @@ fn settle_expr(
             }),
         },
         other => Ok(Transformed::no(other)),
-    }
-}
-
-/// `x IN (a, b)` as `x = a OR x = b`. DataFusion finds out whether a list is constant by computing it for no row at
-/// all, where a CASE is NULL whatever it consists of.
-fn compared_singly(needle: &Expr, list: Vec<Expr>, negated: bool) -> Expr {
-    let compare = |item| match negated {
-        true => needle.clone().not_eq(item),
-        false => needle.clone().eq(item),
-    };
-    let both = |one: Expr, other| if negated { one.and(other) } else { one.or(other) };
-    let comparisons = list.into_iter().map(compare).collect();
-    let Ok(all) = shallow(comparisons, |one, other| Ok::<_, Infallible>(both(one, other)));
-    all.unwrap_or(lit(negated))
-}
-
-fn settle_unknown(item: &mut Expr, target: PgType, format: &SessionFormat) -> Result<bool> {
-    let Some(text) = unknown_text(item) else {
-        return Ok(false);
-    };
-    match parsed(text, target, format)? {
-        Some(literal) => {
-            *item = literal;
-            Ok(true)
-        }
-        None => Ok(false),
     }
 }

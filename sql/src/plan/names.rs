@@ -36,6 +36,40 @@ pub(crate) fn name_inner_columns(query: &mut ast::Query) {
     name_first(&mut query.body, Apart::None);
 }
 
+/// Gives an alias to the columns in a select list that may be those of an outer query, which
+/// DataFusion would call `outer_ref(t.a)`.
+pub(crate) fn name_outer_columns(query: &mut ast::Query, lateral: bool) {
+    let sorted = query.order_by.is_some();
+    let mut body = query.body.as_mut();
+    while let SetExpr::SetOperation { left, .. } = body {
+        body = left;
+    }
+    let select = match body {
+        SetExpr::Select(select) => select,
+        SetExpr::Query(inner) => return name_outer_columns(inner, lateral),
+        _ => return,
+    };
+    let tables = select.from.iter().flat_map(|from| {
+        std::iter::once(&from.relation).chain(from.joins.iter().map(|join| &join.relation))
+    });
+    let own: Vec<_> =
+        tables.map(|table| super::records::alias(table).map(|it| fold(&it))).collect();
+    for item in &mut select.projection {
+        let SelectItem::UnnamedExpr(expr) = item else { continue };
+        let alias = match &*expr {
+            Expr::Identifier(name) if own.is_empty() || lateral && !sorted => name.clone(),
+            Expr::CompoundIdentifier(names) => match names.as_slice() {
+                [table, name] if !own.contains(&Some(fold(table))) && !own.contains(&None) => {
+                    name.clone()
+                }
+                _ => continue,
+            },
+            _ => continue,
+        };
+        *item = SelectItem::ExprWithAlias { expr: expr.clone(), alias };
+    }
+}
+
 /// Takes the tables' names from the columns of all branches of a set operation but the first: DataFusion calls
 /// some of them like those of the first one, and may find two of one name.
 pub(crate) fn name_branches(body: &mut SetExpr, first: bool) {
@@ -187,6 +221,8 @@ fn figure(expr: &Expr, depth: usize) -> Option<(String, bool)> {
         }
         Expr::Substring { shorthand: true, .. } => "substr".to_owned(),
         Expr::Substring { .. } => "substring".to_owned(),
+        Expr::Trim { trim_where: Some(ast::TrimWhereField::Leading), .. } => "ltrim".to_owned(),
+        Expr::Trim { trim_where: Some(ast::TrimWhereField::Trailing), .. } => "rtrim".to_owned(),
         Expr::Trim { .. } => "btrim".to_owned(),
         Expr::Ceil { .. } => "ceil".to_owned(),
         Expr::Floor { .. } => "floor".to_owned(),
@@ -199,6 +235,7 @@ fn figure(expr: &Expr, depth: usize) -> Option<(String, bool)> {
                 SelectItem::ExprWithAlias { alias, .. } => fold(alias),
                 _ => return None,
             },
+            SetExpr::Values(_) => "column1".to_owned(),
             _ => return None,
         },
         _ => return None,
@@ -207,8 +244,13 @@ fn figure(expr: &Expr, depth: usize) -> Option<(String, bool)> {
 }
 
 fn type_name(data_type: &ast::DataType) -> String {
-    crate::types::PgType::from_sql(data_type)
-        .map_or_else(|_| data_type.to_string().to_lowercase(), crate::types::PgType::typname)
+    if matches!(data_type, ast::DataType::Interval { .. }) {
+        return "interval".to_owned();
+    }
+    crate::types::PgType::from_sql(data_type).map_or_else(
+        |_| data_type.to_string().to_lowercase(),
+        |own| own.base().facts().name.to_owned(),
+    )
 }
 
 /// An identifier as PostgreSQL folds it.

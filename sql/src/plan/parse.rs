@@ -12,7 +12,7 @@ use super::control::{self, Control};
 use super::copying::{self, Copying};
 use super::cursor::{self, CursorStatement};
 use super::definition::{self, Definition};
-use super::grammar::{Grammar, arrows, bare_trim, plain_table};
+use super::grammar::{Grammar, bare_trim, plain_table, split_signs};
 use super::{limits, place};
 use crate::dml::Dml;
 use crate::error::{SqlError, SqlState};
@@ -20,7 +20,7 @@ use crate::error::{SqlError, SqlState};
 /// The longest text accepted at once, in bytes.
 pub const MAX_TEXT: usize = 64 << 20;
 /// How deep the parser itself may recurse (parentheses, subqueries, prefix operators).
-const MAX_RECURSION: usize = 64;
+pub(super) const MAX_RECURSION: usize = 64;
 
 /// One statement, parsed.
 #[derive(Clone, Debug)]
@@ -191,7 +191,7 @@ pub(crate) fn parse_part<T>(
     part: impl FnOnce(&mut Parser<'_>) -> Result<T, ParserError>,
 ) -> Result<T, SqlError> {
     limits::tokens::check(&tokens)?;
-    arrows(&mut tokens);
+    split_signs(&mut tokens);
     bare_trim(&mut tokens);
     with_parser(tokens, |parser| {
         let parsed = part(parser).map_err(|e| syntax_error(sql, 0, &e))?;
@@ -252,7 +252,7 @@ fn parse_piece(
     let located = |e: &ParserError| unread(tokens).unwrap_or_else(|| syntax_error(sql, end, e));
     let (mut read, as_of) = control::without_time(tokens);
     plain_table(&mut read);
-    arrows(&mut read);
+    split_signs(&mut read);
     bare_trim(&mut read);
     let kind = with_parser(read, |parser| {
         let kind = parse_kind(parser).map_err(|e| located(&e))?;
@@ -307,6 +307,18 @@ fn unread(tokens: &[TokenWithSpan]) -> Option<SqlError> {
     let has = |feature: &[&str]| words.windows(feature.len()).any(|words| words == feature);
     let features = [
         ["ALTER", "SEQUENCE"],
+        ["EXCLUDE", "CURRENT"],
+        ["EXCLUDE", "GROUP"],
+        ["EXCLUDE", "NO"],
+        ["EXCLUDE", "TIES"],
+        ["SETS", "GROUPING"],
+        ["SETS", "ROLLUP"],
+        ["SETS", "CUBE"],
+        ["LIKE", "ALL"],
+        ["ILIKE", "ALL"],
+        ["BREADTH", "FIRST"],
+        ["DEPTH", "FIRST"],
+        ["BY", "DISTINCT"],
         ["OVERRIDING", "SYSTEM"],
         ["OVERRIDING", "USER"],
         ["RECURSIVE", "VIEW"],

@@ -8,24 +8,23 @@ use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 use datafusion::arrow::datatypes::{DataType, FieldRef, SchemaRef};
-use datafusion::catalog::cte_worktable::CteWorkTable;
 use datafusion::catalog::{TableFunctionArgs, TableProvider};
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::common::{DFSchema, NullEquality, Result, ScalarValue, TableReference};
+use datafusion::common::{DFSchema, Result, ScalarValue, TableReference};
 use datafusion::config::SqlParserOptions;
 use datafusion::datasource::{ViewTable, provider_as_source};
 use datafusion::execution::session_state::{SessionState, SessionStateBuilder};
 use datafusion::execution::{SessionStateDefaults, runtime_env::RuntimeEnv};
+use datafusion::logical_expr::execution_props::ExecutionProps;
 use datafusion::logical_expr::planner::{ContextProvider, ExprPlanner, TypePlanner};
 use datafusion::logical_expr::simplify::SimplifyContext;
 use datafusion::logical_expr::{
     AggregateUDF, Expr, HigherOrderUDF, LogicalPlan, LogicalPlanBuilder, ScalarUDF, TableSource,
     WindowUDF, cast,
 };
-use datafusion::optimizer::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_planner::{DefaultPhysicalPlanner, PhysicalPlanner};
 use datafusion::prelude::SessionConfig;
 use datafusion::sql::planner::{NullOrdering, ParserOptions, PlannerContext, SqlToRel};
 use datafusion::sql::sqlparser::ast;
@@ -35,9 +34,10 @@ use super::cache::Variant;
 use super::errors::sql_error;
 use super::literals::{PgExprPlanner, PgTypePlanner, external, settle};
 use super::names::fold;
+use super::normalize::normalize;
 use super::{
-    chance, checked, clock_functions, extremes, keys, lateral, limits, numeric, reals, records,
-    short, subqueries, unions, views,
+    aggregates, chance, checked, clock_functions, comparison, keys, limits, numeric, optimizer,
+    reals, records, recursion, shared, short, subqueries, unions, views,
 };
 use crate::catalog::{CatalogSnapshot, PUBLIC, SequenceInfo, TableInfo, ViewInfo};
 use crate::engine::Engine;
@@ -46,10 +46,10 @@ use crate::functions;
 use crate::meridian_schema::{self, check};
 use crate::pg_catalog::quote_identifier;
 use crate::scan::ranges::MAX_RANGES;
-use crate::scan::{DividedAggregates, FirstByIndex, ReadsAsOf, TabletTable};
+use crate::scan::{ReadsAsOf, TabletTable};
 use crate::sequences::Numbers;
 use crate::session::settings::with_system;
-use crate::types::SessionFormat;
+use crate::types::{DateOrder, SessionFormat};
 
 /// Finds tables that aren't the catalog's own rows.
 pub(crate) trait Relations: Send + Sync {
@@ -171,6 +171,8 @@ pub(crate) fn base_state(runtime: Arc<RuntimeEnv>, env: &Env) -> SessionState {
         .with_round_robin_repartition(false)
         .set_bool("datafusion.sql_parser.parse_float_as_decimal", true)
         .set_bool("datafusion.sql_parser.map_string_types_to_utf8view", false)
+        // The ORDER BY of a subquery decides the order in which aggregates and LIMIT see its rows.
+        .set_bool("datafusion.sql_parser.enable_subquery_sort_elimination", false)
         // What a join has met is told to its other side as values, not as bounds, if it is no more than
         // what becomes ranges of keys.
         .set_usize("datafusion.optimizer.hash_join_inlist_pushdown_max_distinct_values", MAX_RANGES)
@@ -188,85 +190,21 @@ pub(crate) fn base_state(runtime: Arc<RuntimeEnv>, env: &Env) -> SessionState {
     functions.push(keys::function());
     functions.extend(functions::all());
     functions.extend(checked::functions());
+    functions.extend(comparison::functions());
     functions.extend(reals::functions());
     functions.extend(numeric::functions());
     let mut aggregates = SessionStateDefaults::default_aggregate_functions();
-    aggregates.push(numeric::sum());
-    aggregates.extend(extremes::functions());
-    let mut rules = Optimizer::new().rules;
-    // NULLs in place of an empty table's columns have lost the types that Arrow doesn't know.
-    rules.retain(|rule| rule.name() != "propagate_empty_relation");
-    for rule in &mut rules {
-        let spares: fn(&LogicalPlan) -> bool = match rule.name() {
-            // It leaves out columns of ORDER BY, see `keys`.
-            "eliminate_duplicated_expr" => |plan| matches!(plan, LogicalPlan::Sort(_)),
-            "extract_equijoin_predicate" => equates_nulls,
-            "eliminate_cross_join" => |plan| {
-                plan.exists(|node| Ok(equates_nulls(node) || has_constant_key(node)))
-                    .unwrap_or(true)
-            },
-            _ => continue,
-        };
-        *rule = Arc::new(Sparing { rule: Arc::clone(rule), spares });
-    }
-    rules.push(Arc::new(checked::CheckedOperands));
+    aggregates.extend(aggregates::functions());
     SessionStateBuilder::new()
         .with_config(config)
-        .with_optimizer_rules(rules)
+        .with_optimizer_rules(optimizer::logical_rules())
         .with_runtime_env(runtime)
         .with_default_features()
         .with_type_planner(Arc::new(PgTypePlanner))
         .with_scalar_functions(functions)
         .with_aggregate_functions(aggregates)
-        .with_physical_optimizer_rules(super::appended::rules())
-        .with_physical_optimizer_rule(Arc::new(FirstByIndex))
-        .with_physical_optimizer_rule(Arc::new(checked::CheckedArithmetic))
-        .with_physical_optimizer_rule(Arc::new(DividedAggregates))
+        .with_physical_optimizer_rules(optimizer::physical_rules())
         .build()
-}
-
-/// Whether NULL equals NULL in a join. A rule that makes keys of its conditions would have it so for them, too.
-fn equates_nulls(plan: &LogicalPlan) -> bool {
-    matches!(plan, LogicalPlan::Join(join) if join.null_equality == NullEquality::NullEqualsNull)
-}
-
-/// Whether a key of a join is constant on one side. Who looks for the tables that a key belongs to would lose it.
-fn has_constant_key(plan: &LogicalPlan) -> bool {
-    let is_constant = |key: &Expr| !key.any_column_refs();
-    match plan {
-        LogicalPlan::Join(join) => {
-            join.on.iter().any(|(left, right)| is_constant(left) || is_constant(right))
-        }
-        _ => false,
-    }
-}
-
-/// A rule that leaves some plans alone.
-#[derive(Debug)]
-struct Sparing {
-    rule: Arc<dyn OptimizerRule + Send + Sync>,
-    spares: fn(&LogicalPlan) -> bool,
-}
-
-impl OptimizerRule for Sparing {
-    fn name(&self) -> &str {
-        self.rule.name()
-    }
-
-    fn apply_order(&self) -> Option<ApplyOrder> {
-        self.rule.apply_order()
-    }
-
-    fn rewrite(
-        &self,
-        plan: LogicalPlan,
-        config: &dyn OptimizerConfig,
-    ) -> Result<Transformed<LogicalPlan>> {
-        match (self.spares)(&plan) {
-            true => Ok(Transformed::no(plan)),
-            false => self.rule.rewrite(plan, config),
-        }
-    }
 }
 
 /// The planners of expressions for a session's settings.
@@ -315,6 +253,16 @@ impl Scope {
             }
             _ => Cow::Borrowed(self),
         }
+    }
+
+    /// The same, for defaults and CHECK constraints. They are stored as text, which must mean the
+    /// same under every `DateStyle`.
+    pub(crate) fn for_stored_expressions(&self) -> Cow<'_, Self> {
+        if self.format.date_order() == DateOrder::Mdy {
+            return Cow::Borrowed(self);
+        }
+        let format = self.format.clone().with_date_order(DateOrder::Mdy);
+        Cow::Owned(Self { planners: expr_planners(&format), format, seen: None, ..self.clone() })
     }
 
     /// The same, for a statement that reads as of a time, or a later one.
@@ -448,18 +396,19 @@ impl Scope {
     ) -> Result<LogicalPlan, SqlError> {
         refuse_locks(&query)?;
         records::rewrite(self, &mut query)?;
+        let shares = shared::mark(self, &mut query);
+        let formats = (self.constants.as_ref().unwrap_or(&self.format), &self.format);
         let planner = SqlToRel::new_with_options(self, parser_options());
         let mut context = PlannerContext::new().with_prepare_param_data_types(parameters.to_vec());
         let statement = ast::Statement::Query(Box::new(query));
         let plan = planner
             .sql_statement_to_plan_with_context(statement, &mut context)
             .and_then(|plan| limits::plans::check_shape(&plan).map(|_| plan))
-            .and_then(lateral::flatten)
+            .and_then(normalize)
             .and_then(keys::forgotten)
-            .and_then(|plan| {
-                settle(plan, self.constants.as_ref().unwrap_or(&self.format), &self.format)
-            })
-            .and_then(subqueries::unnest)
+            .and_then(|plan| settle(plan, formats.0, formats.1))
+            .and_then(|plan| if shares { shared::share_marked(plan) } else { Ok(plan) })
+            .and_then(|plan| subqueries::unnest(plan, formats))
             .and_then(|plan| keys::hidden(plan, false))
             .and_then(|plan| match limits::plans::check(&plan)? {
                 ..=unions::SHALLOW => Ok(plan),
@@ -491,9 +440,16 @@ impl Scope {
     /// What runs an optimized plan.
     pub(crate) async fn physical(&self, plan: &LogicalPlan) -> Result<Arc<dyn ExecutionPlan>> {
         let began = self.engine.tablets.env().moment();
-        let physical = match short::physical(plan, self.past).await? {
+        // Functions find the session's time zone there.
+        let mut props = ExecutionProps::new();
+        props.config_options = Some(Arc::clone(self.session.config_options()));
+        let physical = match short::physical(plan, self.past, &props).await? {
             Some(short) => Ok(short),
-            None => self.state().query_planner().create_physical_plan(plan, self.state()).await,
+            None => {
+                let shared = Arc::new(shared::SharedPlanner::default());
+                let planner = DefaultPhysicalPlanner::with_extension_planners(vec![shared]);
+                planner.create_physical_plan(plan, self.state()).await
+            }
         };
         self.spent_since(began);
         physical
@@ -607,7 +563,7 @@ impl ContextProvider for Scope {
     }
 
     fn create_cte_work_table(&self, name: &str, schema: SchemaRef) -> Result<Arc<dyn TableSource>> {
-        Ok(provider_as_source(Arc::new(CteWorkTable::new(name, schema))))
+        Ok(recursion::work_table(name, &schema))
     }
 
     fn get_expr_planners(&self) -> &[Arc<dyn ExprPlanner>] {

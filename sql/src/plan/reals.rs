@@ -116,7 +116,7 @@ impl Real {
     }
 }
 
-fn calculate<F: Float>(op: Operator, left: F, right: F) -> Result<F, SqlError> {
+pub(super) fn calculate<F: Float>(op: Operator, left: F, right: F) -> Result<F, SqlError> {
     let out_of_range = |what: &str| {
         let message = format!("value out of range: {what}");
         Err(SqlError::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, message))

@@ -101,6 +101,14 @@ impl VisitorMut for Records<'_> {
             .filter_map(|(name, factor)| Some((name, self.columns(factor)?)))
             .collect();
         let (joined, records, inside) = (factors.len() > 1, &*self, Vec::new());
+        for item in &mut select.projection {
+            if let SelectItem::UnnamedExpr(expr @ Expr::Identifier(name)) = &*item
+                && tables.iter().any(|(table, _)| fold(table) == fold(name))
+                && !tables.iter().flat_map(|(_, columns)| columns).any(|it| fold(it) == fold(name))
+            {
+                *item = SelectItem::ExprWithAlias { expr: expr.clone(), alias: name.clone() };
+            }
+        }
         let _: ControlFlow<()> = select.visit(&mut Whole { tables, joined, records, inside });
         ControlFlow::Continue(())
     }
@@ -252,6 +260,18 @@ struct Whole<'r, 's> {
 }
 
 impl Whole<'_, '_> {
+    /// In `ROW(t.*)`, the wildcard stands for the columns one by one.
+    fn spread(&self, argument: FunctionArg) -> Vec<FunctionArg> {
+        let FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(name)) = &argument else {
+            return vec![argument];
+        };
+        let name = last(name).map(fold);
+        let found = self.tables.iter().find(|(table, _)| Some(fold(table)) == name);
+        let Some((table, columns)) = found else { return vec![argument] };
+        let value = |column: &Ident| Expr::CompoundIdentifier(vec![table.clone(), column.clone()]);
+        columns.iter().map(|it| FunctionArg::Unnamed(FunctionArgExpr::Expr(value(it)))).collect()
+    }
+
     fn record(&self, name: &Ident) -> Option<Expr> {
         let (table, columns) = self.tables.iter().find(|(table, _)| fold(table) == fold(name))?;
         let value = |column: &Ident| Expr::CompoundIdentifier(vec![table.clone(), column.clone()]);
@@ -310,7 +330,12 @@ impl VisitorMut for Whole<'_, '_> {
                     *expr = record;
                 }
             }
-            Expr::Function(call) if !call.name.to_string().eq_ignore_ascii_case("count") => {
+            Expr::Function(call) if call.name.to_string().eq_ignore_ascii_case("row") => {
+                if let FunctionArguments::List(list) = &mut call.args {
+                    list.args = list.args.drain(..).flat_map(|it| self.spread(it)).collect();
+                }
+            }
+            Expr::Function(call) => {
                 let FunctionArguments::List(list) = &mut call.args else {
                     return ControlFlow::Continue(());
                 };

@@ -29,6 +29,7 @@ type Physical = Arc<dyn ExecutionPlan>;
 pub(super) async fn physical(
     plan: &LogicalPlan,
     past: Option<Timestamp>,
+    props: &ExecutionProps,
 ) -> Result<Option<Physical>> {
     Ok(match plan {
         LogicalPlan::TableScan(scan) => {
@@ -38,16 +39,16 @@ pub(super) async fn physical(
             let scan = provider.read(scan.projection.as_ref(), &filters, scan.fetch, past).await?;
             Some(Arc::new(scan))
         }
-        LogicalPlan::SubqueryAlias(alias) => Box::pin(physical(&alias.input, past)).await?,
+        LogicalPlan::SubqueryAlias(alias) => Box::pin(physical(&alias.input, past, props)).await?,
         LogicalPlan::Projection(projection) if projection.expr.iter().all(is_simple) => {
-            let input = Box::pin(physical(&projection.input, past)).await?;
-            input.map(|input| project(projection, input)).transpose()?
+            let input = Box::pin(physical(&projection.input, past, props)).await?;
+            input.map(|input| project(projection, input, props)).transpose()?
         }
-        LogicalPlan::Sort(sort) => match Box::pin(physical(&sort.input, past)).await? {
-            Some(input) => in_order(sort, input.as_ref())?,
+        LogicalPlan::Sort(sort) => match Box::pin(physical(&sort.input, past, props)).await? {
+            Some(input) => in_order(sort, input.as_ref(), props)?,
             None => None,
         },
-        LogicalPlan::Limit(limit) => match Box::pin(physical(&limit.input, past)).await? {
+        LogicalPlan::Limit(limit) => match Box::pin(physical(&limit.input, past, props)).await? {
             Some(input) => first(limit, input)?,
             None => None,
         },
@@ -73,11 +74,11 @@ fn is_simple(expr: &Expr) -> bool {
     matches!(expr.exists(|expr| Ok(other(expr))), Ok(false))
 }
 
-fn project(projection: &Projection, input: Physical) -> Result<Physical> {
-    let (props, context) = (ExecutionProps::new(), PhysicalPlanningContext::default());
+fn project(projection: &Projection, input: Physical, props: &ExecutionProps) -> Result<Physical> {
+    let context = PhysicalPlanningContext::default();
     let (schema, output): (&DFSchema, _) = (projection.input.schema(), &projection.schema);
     let expressions = projection.expr.iter().zip(output.fields()).map(|(expr, field)| {
-        let expr = checked(create_physical_expr(expr, schema, &props, &context)?)?;
+        let expr = checked(create_physical_expr(expr, schema, props, &context)?)?;
         Ok(ProjectionExpr { expr, alias: field.name().clone() })
     });
     let expressions = expressions.collect::<Result<Vec<_>>>()?;
@@ -86,10 +87,14 @@ fn project(projection: &Projection, input: Physical) -> Result<Physical> {
 }
 
 /// The same rows in that order, if they come so without sorting.
-fn in_order(sort: &Sort, input: &dyn ExecutionPlan) -> Result<Option<Physical>> {
+fn in_order(
+    sort: &Sort,
+    input: &dyn ExecutionPlan,
+    props: &ExecutionProps,
+) -> Result<Option<Physical>> {
     let Some(scan) = input.downcast_ref::<ScanExec>() else { return Ok(None) };
-    let (props, context) = (ExecutionProps::new(), PhysicalPlanningContext::default());
-    let order = create_physical_sort_exprs(&sort.expr, sort.input.schema(), &props, &context)?;
+    let context = PhysicalPlanningContext::default();
+    let order = create_physical_sort_exprs(&sort.expr, sort.input.schema(), props, &context)?;
     Ok(match scan.try_pushdown_sort(&order)? {
         SortOrderPushdownResult::Exact { inner } if sort.fetch.is_some() => {
             inner.with_fetch(sort.fetch)

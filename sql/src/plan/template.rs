@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::Array;
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
+use datafusion::common::metadata::{FieldMetadata, ScalarAndMetadata};
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{ParamValues, Result, ScalarValue};
-use datafusion::logical_expr::expr_rewriter::NamePreserver;
-use datafusion::logical_expr::{Expr, LogicalPlan, Volatility, lit};
+use datafusion::logical_expr::simplify::SimplifyContext;
+use datafusion::logical_expr::{Expr, LogicalPlan, Volatility};
 use datafusion::sql::sqlparser::ast;
 
 use super::cache::{CachedPlan, PlanKey};
@@ -15,6 +15,7 @@ use super::dialect;
 use super::errors::sql_error;
 use super::limits;
 use super::names::name_columns;
+use super::optimizer::simplify::{input_schema, simplify};
 use super::planner::Scope;
 use crate::error::SqlError;
 use crate::pg_catalog;
@@ -32,7 +33,11 @@ pub(crate) fn plan(
     let began = scope.engine.tablets.env().moment();
     let CachedPlan { plan, optimized } = template(scope, sql, query, &parameters.fields())?;
     let plan = bind(LogicalPlan::clone(&plan), &parameters.values)?;
-    let plan = if optimized { Ok(plan) } else { scope.optimize(&plan) };
+    let plan = match optimized {
+        true if parameters.values.is_empty() => Ok(plan),
+        true => simplify_bound(scope, plan).map_err(|e| sql_error(&e)),
+        false => scope.optimize(&plan),
+    };
     scope.spent_since(began);
     plan
 }
@@ -91,55 +96,47 @@ pub(crate) fn bind(plan: LogicalPlan, values: &[ScalarValue]) -> Result<LogicalP
     if values.is_empty() {
         return Ok(plan);
     }
-    let values = ParamValues::from(values.to_vec());
-    let plan = plan.replace_params_with_values(&values).and_then(|plan| {
-        plan.transform_up_with_subqueries(|node| {
-            let names = NamePreserver::new(&node);
-            node.map_expressions(|expr| {
-                let name = names.save(&expr);
-                Ok(expr.transform_up(bound)?.update_data(|expr| name.restore(expr)))
-            })
-        })
+    // A text that stands for a `jsonb` or a `char(n)` must stay one.
+    let is_text =
+        |value: &ScalarValue| matches!(value, ScalarValue::Utf8(_) | ScalarValue::List(_));
+    let fields = values.iter().any(is_text).then(|| plan.get_parameter_fields().ok());
+    let fields = fields.flatten().unwrap_or_default();
+    let typed = values.iter().enumerate().map(|(place, value)| {
+        let field = is_text(value).then(|| fields.get(&format!("${}", place + 1))).flatten();
+        let field = field.and_then(Option::as_deref).filter(|it| !it.metadata().is_empty());
+        ScalarAndMetadata::new(value.clone(), field.map(FieldMetadata::from))
     });
-    plan.map(|plan| plan.data).map_err(|e| sql_error(&e))
+    plan.replace_params_with_values(&ParamValues::List(typed.collect())).map_err(|e| sql_error(&e))
 }
 
-/// What only looks like a constant now that parameters have values: the optimizer is through.
-fn bound(expr: Expr) -> Result<Transformed<Expr>> {
-    match expr {
-        // `x = ANY ($1)`, which reads by key like any list.
-        Expr::ScalarFunction(mut call)
-            if call.func.name() == "array_has"
-                && matches!(call.args.first(), Some(Expr::Literal(ScalarValue::List(_), _))) =>
-        {
-            let Some(Expr::Literal(ScalarValue::List(list), _)) = call.args.first() else {
-                return Ok(Transformed::no(Expr::ScalarFunction(call)));
-            };
-            if list.is_null(0) {
-                return Ok(Transformed::yes(lit(ScalarValue::Boolean(None))));
-            }
-            let items = list.value(0);
-            if items.is_empty() {
-                return Ok(Transformed::yes(lit(false)));
-            }
-            let items = (0..items.len()).map(|at| ScalarValue::try_from_array(&items, at).map(lit));
-            let items = items.collect::<Result<Vec<_>>>()?;
-            let element = call.args.pop().unwrap_or_default();
-            Ok(Transformed::yes(element.in_list(items, false)))
+/// Simplifies the conditions and limits of an optimized plan again, now that its parameters are
+/// constants. A scan is narrowed only by a column that is compared with a plain constant.
+fn simplify_bound(scope: &Scope, plan: LogicalPlan) -> Result<LogicalPlan> {
+    // Nothing can be done for these, and they are all that most statements have.
+    let is_plain = |expr: &Expr| match expr {
+        Expr::BinaryExpr(it) => {
+            let is_exact =
+                |value: &ScalarValue| !value.is_null() && !value.data_type().is_floating();
+            it.left.try_as_col().is_some() && it.right.as_literal().is_some_and(is_exact)
         }
-        // Else a key that it is compared with wouldn't be read by it.
-        Expr::Cast(cast) if cast.field.metadata().is_empty() => {
-            let value = match cast.expr.as_ref() {
-                Expr::Literal(value, _) => value.cast_to(cast.field.data_type()).ok(),
-                _ => None,
-            };
-            Ok(match value {
-                Some(value) => Transformed::yes(lit(value)),
-                None => Transformed::no(Expr::Cast(cast)),
-            })
+        other => other.as_literal().is_some(),
+    };
+    let simplified = plan.transform_up_with_subqueries(|node| {
+        let wanted = match &node {
+            LogicalPlan::TableScan(scan) => !scan.filters.iter().all(is_plain),
+            LogicalPlan::Filter(_) | LogicalPlan::Limit(_) => true,
+            _ => false,
+        };
+        if !wanted {
+            return Ok(Transformed::no(node));
         }
-        other => Ok(Transformed::no(other)),
-    }
+        let context = SimplifyContext::builder()
+            .with_schema(Arc::new(input_schema(&node)?))
+            .with_config_options(Arc::clone(scope.session.config_options()))
+            .build();
+        node.map_expressions(|expr| simplify(expr, &context))
+    });
+    Ok(simplified?.data)
 }
 
 /// Whether the plan calls functions whose value is the statement's.

@@ -31,7 +31,7 @@ use super::template::rewritten;
 use crate::catalog::{CatalogSnapshot, ColumnInfo, ViewInfo, ViewSource};
 use crate::error::{SqlError, SqlState};
 use crate::scan::tablet_provider;
-use crate::types::{SessionFormat, TimeZone};
+use crate::types::SessionFormat;
 
 /// The deepest nesting of views.
 const MAX_LEVELS: usize = 32;
@@ -157,7 +157,7 @@ pub(super) fn within(
     let snapshot = Arc::clone(&scope.snapshot);
     inner.relations = Arc::new(AsThen { others, snapshot, view: view.clone() });
     inner.search_path = view.search_path.as_slice().into();
-    let constants = SessionFormat { time_zone: TimeZone::parse(&view.time_zone)? };
+    let constants = SessionFormat::parse(&view.time_zone)?;
     inner.planners = expr_planners(&constants);
     inner.constants = Some(constants);
     Ok(inner)
@@ -174,23 +174,9 @@ pub(super) fn expand(scope: &Scope, view: &ViewInfo) -> Result<Arc<dyn TableProv
         Ok(Expr::Column(answer).alias(&column.name))
     };
     let columns: Vec<Expr> = view.columns.iter().map(column).collect::<Result<_, SqlError>>()?;
-    let sorted = is_sorted(&plan);
-    let mut all = LogicalPlanBuilder::from(plan);
-    if sorted {
-        // Without a limit, even one that lets everything pass, DataFusion would forget the order.
-        all = all.limit(0, None).map_err(|e| sql_error(&e))?;
-    }
-    let plan =
-        all.project(columns).and_then(LogicalPlanBuilder::build).map_err(|e| sql_error(&e))?;
+    let plan = LogicalPlanBuilder::from(plan).project(columns).and_then(LogicalPlanBuilder::build);
+    let plan = plan.map_err(|e| sql_error(&e))?;
     Ok(Arc::new(ViewTable::new(plan, None)))
-}
-
-fn is_sorted(plan: &LogicalPlan) -> bool {
-    match plan {
-        LogicalPlan::Sort(_) => true,
-        LogicalPlan::Projection(projection) => is_sorted(&projection.input),
-        _ => false,
-    }
 }
 
 /// What is read by each of the views that a statement names, and by those that these read.

@@ -82,7 +82,9 @@ impl Session {
                     return Err(SqlError::syntax(format!("syntax error at or near \"{word}\""))
                         .detail("Only SELECT, INSERT, UPDATE, DELETE and VALUES are prepared."));
                 }
-                let types = data_types.iter().map(|given| PgType::from_sql(given).map(Some));
+                // A parameter has no length or precision.
+                let plain = |own: PgType| if own.is_array() { own } else { own.base().plain() };
+                let types = data_types.iter().map(|it| PgType::from_sql(it).map(plain).map(Some));
                 let types = types.collect::<Result<Vec<_>, _>>()?;
                 let statement = Statement::of(Arc::new(ast::Statement::clone(statement)));
                 let prepared = self.prepare(&statement, &types).await?;

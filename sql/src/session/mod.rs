@@ -76,11 +76,12 @@ use crate::procedures::{self, Program, Programs, undetermined};
 use crate::scan::HighWater;
 use crate::sequences::Numbers;
 use crate::tablets::Transaction;
-use crate::types::{SessionFormat, TimeZone};
+use crate::types::SessionFormat;
 use crate::{ddl, dml, explain, meridian_schema};
 
 /// The settings that say what a statement means.
-const PLANNING: [&str; 3] = ["TimeZone", "search_path", "meridian.max_transaction_size"];
+const PLANNING: [&str; 5] =
+    ["TimeZone", "DateStyle", "extra_float_digits", "search_path", "meridian.max_transaction_size"];
 
 /// What a client says of itself when it connects.
 #[derive(Clone, Debug, Default)]
@@ -578,14 +579,12 @@ impl Session {
                 register(&mut state, ScalarUDF::clone(&function));
             }
         }
-        let zone = Some(self.settings.time_zone().to_owned());
-        state.config_mut().options_mut().execution.time_zone = zone;
-        let relations = self.engine.relations(Arc::clone(snapshot), postgres.schemas());
         let (format, search_path) = (self.format(), self.settings.search_path(&self.user));
+        state.config_mut().options_mut().execution.time_zone = Some(format.to_string());
+        let relations = self.engine.relations(Arc::clone(snapshot), postgres.schemas());
         // Plans have functions in them.
         let determined = if self.determined { " determined" } else { "" };
-        let zone = self.settings.time_zone();
-        let settings = format!("{:?} {search_path:?} {zone}{determined}", self.database);
+        let settings = format!("{:?} {search_path:?} {format}{determined}", self.database);
         let fresh = PreparedState {
             catalog: snapshot.version,
             epoch: self.epoch,
@@ -604,9 +603,7 @@ impl Session {
     /// How values are written for the client.
     #[must_use]
     pub fn format(&self) -> SessionFormat {
-        let time_zone = TimeZone::parse(self.settings.time_zone());
-        // A zone that doesn't parse is refused when it is set.
-        SessionFormat { time_zone: time_zone.unwrap_or_else(|_| TimeZone::utc()) }
+        self.settings.format()
     }
 
     fn info(&self) -> SessionInfo {

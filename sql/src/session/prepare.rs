@@ -100,11 +100,8 @@ impl Session {
         statement: &Statement,
         parameter_types: &[Option<PgType>],
     ) -> Result<Prepared, SqlError> {
-        match statement.kind() {
-            Kind::Control(_) | Kind::Empty => {}
-            Kind::Sql(_) | Kind::Copy(_) | Kind::Cursor(_) | Kind::Definition(_) => {
-                self.check_not_failed()?;
-            }
+        if !statement.is_empty() {
+            self.check_may_run(statement)?;
         }
         let past = self.as_of(statement)?;
         let scope = match past {

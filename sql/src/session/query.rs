@@ -15,7 +15,6 @@ use datafusion::physical_plan::filter::FilterExec;
 use datafusion::physical_plan::limit::{GlobalLimitExec, LocalLimitExec};
 use datafusion::physical_plan::placeholder_row::PlaceholderRowExec;
 use datafusion::physical_plan::projection::ProjectionExec;
-use datafusion::physical_plan::recursive_query::RecursiveQueryExec;
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use datafusion::sql::sqlparser::ast;
 use futures::stream::{BoxStream, StreamExt, TryStreamExt};
@@ -34,6 +33,7 @@ use crate::memory;
 use crate::meridian_schema;
 use crate::plan::errors::{sql_error, txn_cause, txn_error};
 use crate::plan::planner::Scope;
+use crate::plan::recursion::RecursionExec;
 use crate::plan::template::plan;
 use crate::plan::views;
 use crate::scan::exec::Part;
@@ -312,7 +312,7 @@ impl Survey {
             // Which tablets those are, a join will tell.
             self.repeats |= !scan.joined_by().is_empty();
         }
-        self.repeats |= plan.is::<RecursiveQueryExec>();
+        self.repeats |= plan.is::<RecursionExec>();
         for child in plan.children() {
             self.look_at(child.as_ref());
         }

@@ -8,7 +8,7 @@ use meridian_txn::CommitProtocol;
 use super::staleness::ReadStaleness;
 use crate::error::{SqlError, SqlState};
 use crate::pg_catalog::split_identifiers;
-use crate::types::TimeZone;
+use crate::types::{SessionFormat, TimeZone};
 
 /// The version of PostgreSQL whose catalogs and behaviour clients find.
 pub const SERVER_VERSION: &str = "15.10 (Meridian)";
@@ -30,12 +30,14 @@ enum Kind {
     Size,
     /// A time zone.
     Zone,
-    /// `ISO`, with the order of day and month kept and meaningless.
+    /// `ISO`, and the order in which day, month and year are read.
     DateStyle,
     /// How old reads may be.
     Staleness,
     /// Schemas.
     Path,
+    /// Changes results in PostgreSQL, and is supported only at its default.
+    Fixed,
     /// Can't be changed.
     ReadOnly,
 }
@@ -67,7 +69,9 @@ const ISOLATION: Kind =
 /// All settings, by name.
 const SETTINGS: &[Setting] = &[
     setting("application_name", "", Kind::Text, true, "The client's name for itself."),
-    setting("bytea_output", "hex", Kind::Choice(&["hex"]), false, "How bytea is written."),
+    setting("array_nulls", "on", Kind::Fixed, false, "NULL in an array literal is a null."),
+    setting("backslash_quote", "safe_encoding", Kind::Fixed, false, "Whether \\' is a quote."),
+    setting("bytea_output", "hex", Kind::Fixed, false, "How bytea is written."),
     setting(
         "client_encoding",
         "UTF8",
@@ -84,7 +88,7 @@ const SETTINGS: &[Setting] = &[
         false,
         "Which messages the client is sent.",
     ),
-    setting("DateStyle", "ISO, MDY", Kind::DateStyle, true, "How dates are written."),
+    setting("DateStyle", "ISO, MDY", Kind::DateStyle, true, "How dates are read and written."),
     setting("default_table_access_method", "heap", Kind::Text, false, "Accepted."),
     setting("default_tablespace", "", Kind::Text, false, "Accepted; there is one place only."),
     setting("default_transaction_isolation", "serializable", ISOLATION, false, "As asked for."),
@@ -100,7 +104,7 @@ const SETTINGS: &[Setting] = &[
         "1",
         Kind::Integer(-15, 3),
         false,
-        "Floats are always written so that they are read back exactly.",
+        "Above 0, floats are written exactly; otherwise they are rounded.",
     ),
     setting(
         "idle_in_transaction_session_timeout",
@@ -111,13 +115,7 @@ const SETTINGS: &[Setting] = &[
     ),
     setting("in_hot_standby", "off", Kind::ReadOnly, true, "Whether the server only reads."),
     setting("integer_datetimes", "on", Kind::ReadOnly, true, "Times are integers."),
-    setting(
-        "IntervalStyle",
-        "postgres",
-        Kind::Choice(&["postgres"]),
-        true,
-        "How intervals are written.",
-    ),
+    setting("IntervalStyle", "postgres", Kind::Fixed, true, "How intervals are written."),
     setting("is_superuser", "on", Kind::ReadOnly, true, "Whether the user may do everything."),
     setting("lc_collate", "C", Kind::ReadOnly, false, "How text sorts: by its bytes."),
     setting("lock_timeout", "0", Kind::Duration, false, "The longest wait for a lock."),
@@ -164,6 +162,7 @@ const SETTINGS: &[Setting] = &[
         false,
         "How old what is only read may be: strong, exact 10s, max 10s.",
     ),
+    setting("quote_all_identifiers", "off", Kind::Fixed, false, "Names are quoted if needed."),
     setting("row_security", "on", Kind::Bool, false, "Accepted."),
     setting("search_path", "\"$user\", public", Kind::Path, false, "Where names are looked for."),
     setting("server_encoding", "UTF8", Kind::ReadOnly, true, "The server's character set."),
@@ -173,13 +172,14 @@ const SETTINGS: &[Setting] = &[
     setting(
         "standard_conforming_strings",
         "on",
-        Kind::Choice(&["on"]),
+        Kind::Fixed,
         true,
         "Backslashes in strings mean themselves.",
     ),
     setting("statement_timeout", "0", Kind::Duration, false, "The longest time of a statement."),
     setting("synchronous_commit", "on", Kind::Text, false, "Always on."),
     setting("TimeZone", "UTC", Kind::Zone, true, "The zone in which timestamptz is written."),
+    setting("timezone_abbreviations", "Default", Kind::Fixed, false, "Which ones are known."),
     setting("transaction_isolation", "serializable", ISOLATION, false, "Always serializable."),
     setting(
         "transaction_read_only",
@@ -188,6 +188,7 @@ const SETTINGS: &[Setting] = &[
         false,
         "Whether the transaction only reads.",
     ),
+    setting("transform_null_equals", "off", Kind::Fixed, false, "x = NULL is always null."),
     setting("xmloption", "content", Kind::Text, false, "Accepted."),
 ];
 
@@ -219,7 +220,7 @@ impl Settings {
         if let Some(setting) = find(name)
             && !matches!(setting.kind, Kind::ReadOnly)
         {
-            let value = normalized(setting, value)?;
+            let value = normalized(setting, value, self.value(setting))?;
             self.check_protocol(setting, &value)?;
             self.initial.insert(setting.name, value);
         }
@@ -266,7 +267,7 @@ impl Settings {
             let message = format!("parameter \"{}\" cannot be changed", setting.name);
             return Err(SqlError::new(SqlState::CANT_CHANGE_RUNTIME_PARAM, message));
         }
-        let value = normalized(setting, value)?;
+        let value = normalized(setting, value, self.value(setting))?;
         self.check_protocol(setting, &value)?;
         if local {
             self.local.insert(setting.name, value.clone());
@@ -319,8 +320,11 @@ impl Settings {
         reported.map(|s| (s.name.to_owned(), self.value(s).to_owned())).collect()
     }
 
-    pub(crate) fn time_zone(&self) -> &str {
-        self.get("TimeZone").map_or("UTC", |(_, zone)| zone)
+    pub(crate) fn format(&self) -> SessionFormat {
+        let value = |name| self.get(name).map_or("", |(_, value)| value);
+        // SET has refused values that do not parse.
+        SessionFormat::new(value("TimeZone"), value("DateStyle"), value("extra_float_digits"))
+            .unwrap_or_default()
     }
 
     /// The transaction is over: what was set for it is forgotten.
@@ -416,7 +420,7 @@ fn unknown(name: &str) -> SqlError {
     SqlError::new(SqlState::UNDEFINED_OBJECT, message)
 }
 
-fn normalized(setting: &Setting, value: &str) -> Result<String, SqlError> {
+fn normalized(setting: &Setting, value: &str, current: &str) -> Result<String, SqlError> {
     let invalid = || {
         let message = format!("invalid value for parameter \"{}\": \"{value}\"", setting.name);
         SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
@@ -429,6 +433,11 @@ fn normalized(setting: &Setting, value: &str) -> Result<String, SqlError> {
             Err(_) => Err(invalid().detail("List syntax is invalid.")),
         },
         Kind::ReadOnly => Err(invalid()),
+        Kind::Fixed if value.eq_ignore_ascii_case(setting.default) => Ok(setting.default.into()),
+        Kind::Fixed => Err(SqlError::unsupported(format!(
+            "parameter \"{}\" supports only the value \"{}\"",
+            setting.name, setting.default
+        ))),
         Kind::Bool => match lower.as_str() {
             "on" | "true" | "yes" | "1" | "t" | "y" => Ok("on".to_owned()),
             "off" | "false" | "no" | "0" | "f" | "n" => Ok("off".to_owned()),
@@ -451,7 +460,12 @@ fn normalized(setting: &Setting, value: &str) -> Result<String, SqlError> {
             Ok(size.to_string())
         }
         Kind::Choice(choices) => {
-            let found = choices.iter().find(|choice| choice.eq_ignore_ascii_case(&lower));
+            // asyncpg sends the name of its encoding in quotes, which PostgreSQL ignores.
+            let given = match setting.name {
+                "client_encoding" => lower.trim_matches('\''),
+                _ => &lower,
+            };
+            let found = choices.iter().find(|choice| choice.eq_ignore_ascii_case(given));
             let found = found.ok_or_else(invalid)?;
             Ok(match (setting.name, *found) {
                 ("client_encoding", _) => "UTF8",
@@ -461,17 +475,24 @@ fn normalized(setting: &Setting, value: &str) -> Result<String, SqlError> {
             .to_owned())
         }
         Kind::DateStyle => {
-            let known = ["iso", "mdy", "dmy", "ymd", "us", "european", "noneuropean"];
-            let mut parts = lower.split(',').map(str::trim);
-            if !parts.clone().all(|part| known.contains(&part)) {
-                return Err(invalid());
+            let mut order = None;
+            for part in lower.split(',').map(str::trim) {
+                let given = match part {
+                    "iso" => continue,
+                    "dmy" | "euro" | "european" => "DMY",
+                    "ymd" => "YMD",
+                    "mdy" | "us" | "noneuro" | "noneuropean" => "MDY",
+                    "german" | "postgres" | "sql" => {
+                        return Err(SqlError::unsupported("only DateStyle ISO is supported"));
+                    }
+                    _ => return Err(invalid()),
+                };
+                if order.replace(given).is_some_and(|before| before != given) {
+                    return Err(invalid().detail("Conflicting \"datestyle\" specifications."));
+                }
             }
-            let order = match parts.find(|part| *part != "iso") {
-                Some("dmy" | "european") => "DMY",
-                Some("ymd") => "YMD",
-                _ => "MDY",
-            };
-            Ok(format!("ISO, {order}"))
+            // Without an order, the current one stays.
+            Ok(order.map_or_else(|| current.to_owned(), |order| format!("ISO, {order}")))
         }
         Kind::Zone => {
             let value = value.trim_matches('\'');

@@ -43,6 +43,7 @@ use crate::ddl;
 use crate::error::{SqlError, SqlState};
 use crate::plan::control::{Control, Modes};
 use crate::plan::errors::txn_error;
+use crate::plan::parse::{Kind, Statement};
 use crate::scan::Reads;
 use crate::tablets::Transaction;
 
@@ -140,6 +141,29 @@ impl Session {
         }
     }
 
+    /// Checks that a statement may run in the transaction's present state.
+    ///
+    /// # Errors
+    /// `25P02` if the transaction has failed and the statement does not end or roll it back.
+    pub fn check_may_run(&self, statement: &Statement) -> Result<(), SqlError> {
+        let exits = |control: &Control| {
+            matches!(
+                control,
+                Control::Commit { .. } | Control::RollBack { .. } | Control::RollBackTo(_)
+            )
+        };
+        match statement.kind() {
+            Kind::Control(control) if exits(control) => Ok(()),
+            _ => self.check_not_failed(),
+        }
+    }
+
+    /// How many savepoints the transaction has.
+    #[must_use]
+    pub fn savepoint_count(&self) -> usize {
+        self.block.as_ref().map_or(0, |block| block.savepoints.len())
+    }
+
     /// A message failed. What it belongs to is undone: all of a series of statements, and in a block
     /// everything, unless it has a savepoint to go back to.
     pub fn fail(&mut self, error: &SqlError) {
@@ -154,9 +178,12 @@ impl Session {
             self.roll_back();
         } else {
             block.stage = Stage::Failed;
+            let before = block.savepoints.last().map_or(&block.settings, |point| &point.settings);
+            let before = before.clone();
             if block.savepoints.is_empty() {
                 self.give_up_work();
             }
+            self.restore(before);
         }
     }
 

@@ -60,7 +60,6 @@ fn deep_and_exponential_statements_are_refused() {
         format!("{} SELECT 1", chain(40, doubled)),
         format!("{} SELECT * FROM last WHERE a = 0", chain(40, "SELECT a + a AS a FROM @")),
         format!("SELECT {} FROM t", nested("coalesce(", "a", ", 1)", 40)),
-        format!("SELECT {} FROM t", nested("nullif(", "a::float8", ", 2)", 40)),
         format!("SELECT {}", nested("(", "true", " BETWEEN SYMMETRIC true AND false)", 40)),
         format!("SELECT {}", nested("(SELECT ", "1", ")", 28)),
         format!("SELECT {}", nested("CAST(", "1", " AS)", 40)),

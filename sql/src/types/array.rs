@@ -3,10 +3,10 @@
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
 
+use super::format::SessionFormat;
 use super::number::is_space;
 use super::pg_type::{BaseType, MAX_NUMERIC_PRECISION, PgType};
 use super::text;
-use super::zone::SessionFormat;
 use crate::error::{SqlError, SqlState};
 
 /// The dimensions of an array at most, as in PostgreSQL.

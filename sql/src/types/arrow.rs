@@ -58,6 +58,16 @@ impl PgType {
         }
     }
 
+    /// [`Self::arrow_type`]; for an array type, with as many dimensions as `other` has.
+    pub(crate) fn arrow_type_like(self, other: &DataType) -> DataType {
+        match other {
+            DataType::List(item) if self.is_array() && is_list(item) => {
+                list_of(self.arrow_type_like(item.data_type()))
+            }
+            _ => self.arrow_type(),
+        }
+    }
+
     /// A field that holds values of the type and tells so.
     #[must_use]
     pub fn field(self, name: &str, nullable: bool) -> Field {
@@ -150,6 +160,10 @@ impl PgType {
             | DataType::Map(..) => Self::Text,
         }
     }
+}
+
+fn is_list(field: &Field) -> bool {
+    matches!(field.data_type(), DataType::List(_))
 }
 
 fn list_of(element: DataType) -> DataType {

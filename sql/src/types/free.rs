@@ -134,6 +134,17 @@ fn first_digit(number: &BigDecimal) -> (i64, i64) {
     (weight, first.to_i64().unwrap_or(i64::MAX))
 }
 
+/// The product, with the scales added up, as PostgreSQL has it: the library drops zeros where one factor is 1.
+pub(crate) fn product(left: &BigDecimal, right: &BigDecimal) -> BigDecimal {
+    let ((l, left), (r, right)) = (left.as_bigint_and_scale(), right.as_bigint_and_scale());
+    BigDecimal::new(l.as_ref() * r.as_ref(), left + right)
+}
+
+/// The remainder, with the larger scale of the two. The divisor is not zero.
+pub(crate) fn remainder(left: &BigDecimal, right: &BigDecimal) -> BigDecimal {
+    (left % right).with_scale(left.fractional_digit_count().max(right.fractional_digit_count()))
+}
+
 /// The quotient, with as many digits as PostgreSQL gives it.
 ///
 /// Source: `select_div_scale` in `src/backend/utils/adt/numeric.c`.

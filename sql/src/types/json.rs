@@ -3,7 +3,7 @@
 //! PostgreSQL stores `jsonb` as a tree and prints it in one way: a blank after `,` and `:`, keys
 //! ordered by length and then by bytes, of equal keys the last, numbers as `numeric` prints them
 //! (`1e2` is `100`, `1.50` stays), only the escapes that are needed. A value is brought into that
-//! form when it comes in and kept as text, so that equal values are equal strings.
+//! form when it comes in and kept as text, in which equal values differ only in the scale of numbers.
 
 use std::fmt::Write as _;
 

@@ -1,9 +1,5 @@
 //! What is in a `jsonb` value.
 
-use std::cmp::Ordering;
-
-use bigdecimal::BigDecimal;
-
 use super::json::{Json, parse, print};
 use crate::error::{SqlError, SqlState};
 
@@ -80,48 +76,6 @@ pub(crate) fn members(
             members.into_iter().map(member).collect::<Result<_, _>>().map(Ok)
         }
         other => Ok(Err(kind(&other))),
-    }
-}
-
-/// The order of PostgreSQL's btrees: null, strings, numbers, booleans, arrays, objects; of the last two the longer
-/// ones are greater.
-pub(crate) fn compare(one: &str, other: &str) -> Result<Ordering, SqlError> {
-    Ok(in_order(&parse(one)?, &parse(other)?))
-}
-
-fn first_difference(mut pairs: impl Iterator<Item = Ordering>) -> Ordering {
-    pairs.find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
-}
-
-fn in_order(one: &Json, other: &Json) -> Ordering {
-    let rank = |value: &Json| match value {
-        Json::Plain(plain) => match plain.as_str() {
-            "null" => 0,
-            "true" | "false" => 3,
-            _ => 2,
-        },
-        Json::Text(_) => 1,
-        Json::Array(_) => 4,
-        Json::Object(_) => 5,
-    };
-    match (one, other) {
-        _ if rank(one) != rank(other) => rank(one).cmp(&rank(other)),
-        (Json::Plain(one), Json::Plain(other)) => {
-            match (one.parse::<BigDecimal>(), other.parse::<BigDecimal>()) {
-                (Ok(one), Ok(other)) => one.cmp(&other),
-                _ => one.cmp(other),
-            }
-        }
-        (Json::Text(one), Json::Text(other)) => one.cmp(other),
-        (Json::Array(one), Json::Array(other)) => one
-            .len()
-            .cmp(&other.len())
-            .then_with(|| first_difference(one.iter().zip(other).map(|(a, b)| in_order(a, b)))),
-        (Json::Object(one), Json::Object(other)) => one.len().cmp(&other.len()).then_with(|| {
-            let pairs = one.iter().zip(other);
-            first_difference(pairs.map(|(a, b)| a.0.cmp(&b.0).then_with(|| in_order(&a.1, &b.1))))
-        }),
-        _ => Ordering::Equal,
     }
 }
 
@@ -350,7 +304,10 @@ pub(crate) fn changed(value: &str, path: &[String], with: &Change) -> Result<Str
         let verb = if matches!(with, Change::Delete) { "delete path" } else { "set path" };
         return Err(invalid(format!("cannot {verb} in scalar")));
     }
-    change(&mut json, path, 0, with)?;
+    let adds = matches!(with, Change::Set { create: true, .. } | Change::Insert { .. });
+    if adds || !matches!(&json, Json::Array(elements) if elements.is_empty()) {
+        change(&mut json, path, 0, with)?;
+    }
     print(&json)
 }
 

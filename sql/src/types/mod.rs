@@ -44,6 +44,7 @@ pub(crate) mod calendar;
 pub(crate) mod cell;
 pub(crate) mod datetime;
 mod decimal;
+mod format;
 pub(crate) mod formatting;
 pub(crate) mod free;
 pub(crate) mod interval;
@@ -51,15 +52,18 @@ pub(crate) mod json;
 pub(crate) mod jsonb;
 mod names;
 mod number;
+pub(crate) mod order;
 mod pg_type;
 pub(crate) mod spans;
 pub mod text;
 mod zone;
 
 pub use arrow::PG_TYPE_KEY;
+pub(crate) use format::DateOrder;
+pub use format::SessionFormat;
 pub use json::normalize as normalize_json;
 pub use pg_type::{BaseType, MAX_NUMERIC_PRECISION, PgType, TypeFacts};
-pub use zone::{SessionFormat, TimeZone};
+pub use zone::TimeZone;
 
 #[cfg(test)]
 pub(crate) mod tests;

@@ -198,6 +198,28 @@ pub(super) fn write_float4(value: f32, out: &mut BytesMut) {
     }
 }
 
+/// Writes a float with so many significant digits, as C's `%g` does.
+pub(super) fn write_rounded(value: f64, digits: i8, out: &mut BytesMut) {
+    if write_special(value.is_nan(), value.is_infinite(), value.is_sign_negative(), out) {
+        return;
+    }
+    let last = i32::from(digits.max(1)) - 1;
+    let places = |count: i32| usize::try_from(count).unwrap_or_default();
+    let scientific = format!("{value:.*e}", places(last));
+    let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
+    let exponent: i32 = exponent.parse().unwrap_or_default();
+    let (number, suffix) = match (-4..=last).contains(&exponent) {
+        true => (format!("{value:.*}", places(last - exponent)), String::new()),
+        false => (mantissa.to_owned(), format!("e{exponent:+03}")),
+    };
+    let number = match number.contains('.') {
+        true => number.trim_end_matches('0').trim_end_matches('.'),
+        false => &number,
+    };
+    out.put_slice(number.as_bytes());
+    out.put_slice(suffix.as_bytes());
+}
+
 fn write_special(nan: bool, infinite: bool, negative: bool, out: &mut BytesMut) -> bool {
     let text: &[u8] = match (nan, infinite, negative) {
         (true, ..) => b"NaN",

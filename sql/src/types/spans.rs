@@ -12,6 +12,16 @@ fn narrow(value: i64) -> Result<i32, SqlError> {
     i32::try_from(value).map_err(|_| out_of_range())
 }
 
+/// The sum of two intervals, part by part.
+pub(crate) fn sum(
+    one: IntervalMonthDayNano,
+    other: IntervalMonthDayNano,
+) -> Result<IntervalMonthDayNano, SqlError> {
+    let months = narrow(i64::from(one.months) + i64::from(other.months))?;
+    let days = narrow(i64::from(one.days) + i64::from(other.days))?;
+    from_parts(months, days, micros(one) + micros(other))
+}
+
 /// The years, months, days and time from one local time to another.
 pub(crate) fn age(to: i64, from: i64) -> Result<IntervalMonthDayNano, SqlError> {
     let (later, earlier, negative) = if to >= from { (to, from, false) } else { (from, to, true) };

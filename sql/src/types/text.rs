@@ -8,8 +8,8 @@ use datafusion::common::ScalarValue;
 use super::assign::assign;
 use super::cell::Cell;
 use super::decimal::{self, Decimal};
+use super::format::SessionFormat;
 use super::pg_type::PgType;
-use super::zone::SessionFormat;
 use super::{array, bytea, calendar, datetime, free, interval, json, number};
 use crate::error::{SqlError, SqlState};
 
@@ -66,13 +66,13 @@ pub fn parse(
         PgType::UnboundedNumeric => Decimal::parse(text)?.to_scalar()?,
         PgType::Bytea => ScalarValue::Binary(Some(bytea::parse_bytea(text)?)),
         PgType::Uuid => ScalarValue::FixedSizeBinary(16, Some(bytea::parse_uuid(text)?.to_vec())),
-        PgType::Date => ScalarValue::Date32(Some(datetime::parse_date(text)?)),
-        PgType::Time => ScalarValue::Time64Microsecond(Some(datetime::parse_time(text)?)),
+        PgType::Date => ScalarValue::Date32(Some(datetime::parse_date(text, session)?)),
+        PgType::Time => ScalarValue::Time64Microsecond(Some(datetime::parse_time(text, session)?)),
         PgType::Timestamp => {
-            ScalarValue::TimestampMicrosecond(Some(datetime::parse_timestamp(text)?), None)
+            ScalarValue::TimestampMicrosecond(Some(datetime::parse_timestamp(text, session)?), None)
         }
         PgType::Timestamptz => {
-            let micros = datetime::parse_timestamptz(text, &session.time_zone)?;
+            let micros = datetime::parse_timestamptz(text, session)?;
             ScalarValue::TimestampMicrosecond(Some(micros), Some("UTC".into()))
         }
         PgType::Interval => ScalarValue::IntervalMonthDayNano(Some(interval::parse(text)?)),
@@ -139,7 +139,7 @@ pub(super) fn fit_string(text: &str, target: PgType, excess: Excess) -> Result<&
 }
 
 /// `"char"`: the first byte, which may be written as `\ooo`, and is if it isn't ASCII.
-fn internal_char(text: &str) -> String {
+pub(super) fn internal_char(text: &str) -> String {
     let byte = match text.as_bytes() {
         [] => return String::new(),
         [b'\\', octal @ ..] if octal.len() == 3 => {
@@ -147,7 +147,11 @@ fn internal_char(text: &str) -> String {
         }
         [first, ..] => *first,
     };
-    if byte.is_ascii() { String::from(char::from(byte)) } else { format!("\\{byte:03o}") }
+    match byte {
+        0 => String::new(),
+        1..0x80 => String::from(char::from(byte)),
+        _ => format!("\\{byte:03o}"),
+    }
 }
 
 /// An identifier holds 63 bytes; more are cut off.
@@ -234,8 +238,14 @@ pub(super) fn write(
         Cell::Bool(value) => out.put_u8(if *value { b't' } else { b'f' }),
         Cell::Int(value) => number::write_integer(*value, out),
         Cell::Unsigned(value) => number::write_unsigned(*value, 1, out),
-        Cell::Float4(value) => number::write_float4(*value, out),
-        Cell::Float8(value) => number::write_float8(*value, out),
+        Cell::Float4(value) => match session.extra_float_digits() {
+            Some(extra) => number::write_rounded(f64::from(*value), 6 + extra, out),
+            None => number::write_float4(*value, out),
+        },
+        Cell::Float8(value) => match session.extra_float_digits() {
+            Some(extra) => number::write_rounded(*value, 15 + extra, out),
+            None => number::write_float8(*value, out),
+        },
         Cell::Decimal(value, scale) => decimal::write_decimal128(*value, *scale, out),
         Cell::WideDecimal(value, scale) => {
             Decimal::from_unscaled(&value.to_string(), *scale).write(out);
@@ -341,7 +351,7 @@ fn write_record(
         if index > 0 {
             out.put_u8(b',');
         }
-        if column.is_null(row) {
+        if column.is_null(row) || column.data_type().is_null() {
             continue;
         }
         let mut text = BytesMut::new();

@@ -1,4 +1,4 @@
-//! Time zones, and what else of a session decides how values are read and printed.
+//! Time zones.
 
 use std::str::FromStr;
 use std::sync::Arc;
@@ -10,21 +10,15 @@ use datafusion::arrow::array::timezone::Tz;
 use super::calendar::{
     MICROS_PER_SECOND, SECONDS_PER_DAY, civil_from_days, days_from_civil, days_in_month,
 };
+use super::format::Style;
 use crate::error::{SqlError, SqlState};
-
-/// A session's settings that text formats depend on. `DateStyle` is `ISO, MDY`, `IntervalStyle`
-/// `postgres`, `bytea_output` `hex`, `extra_float_digits` at least 1.
-#[derive(Debug, Clone, PartialEq, Default)]
-pub struct SessionFormat {
-    /// The setting `TimeZone`.
-    pub time_zone: TimeZone,
-}
 
 /// A time zone: UTC, an offset, or a name of the IANA database.
 #[derive(Debug, Clone)]
 pub struct TimeZone {
     name: Arc<str>,
     rule: Rule,
+    pub(super) style: Style,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -36,13 +30,13 @@ enum Rule {
 
 impl PartialEq for TimeZone {
     fn eq(&self, other: &Self) -> bool {
-        self.name == other.name
+        self.name == other.name && self.style == other.style
     }
 }
 
 impl Default for TimeZone {
     fn default() -> Self {
-        Self { name: Arc::from("UTC"), rule: Rule::Fixed(0) }
+        Self::new("UTC", Rule::Fixed(0))
     }
 }
 
@@ -72,7 +66,6 @@ const ABBREVIATIONS: &[(&str, i32)] = &[
     ("mdt", -21_600),
     ("mest", 7200),
     ("met", 3600),
-    ("msk", 10_800),
     ("mst", -25_200),
     ("nzdt", 46_800),
     ("nzst", 43_200),
@@ -87,15 +80,24 @@ const ABBREVIATIONS: &[(&str, i32)] = &[
     ("zulu", 0),
 ];
 
-/// The offset of an abbreviation in lower case, in seconds east.
-pub(super) fn abbreviation(name: &str) -> Option<i32> {
-    ABBREVIATIONS.iter().find(|(known, _)| *known == name).map(|(_, offset)| *offset)
+/// The zone of an abbreviation in lower case.
+pub(super) fn abbreviation(name: &str) -> Option<TimeZone> {
+    // Moscow's standard time has had several offsets.
+    if name == "msk" {
+        return known("Europe/Moscow".to_owned());
+    }
+    let found = ABBREVIATIONS.iter().find(|(known, _)| *known == name);
+    found.map(|(_, offset)| TimeZone::east(*offset))
 }
 
 /// The greatest displacement of a POSIX zone, exclusive: 168 hours.
 const MAX_POSIX_SECONDS: i32 = 168 * 3600;
 
 impl TimeZone {
+    fn new(name: &str, rule: Rule) -> Self {
+        Self { name: Arc::from(name), rule, style: Style::default() }
+    }
+
     /// UTC.
     #[must_use]
     pub fn utc() -> Self {
@@ -137,8 +139,7 @@ impl TimeZone {
     /// # Errors
     /// `22023`.
     pub(crate) fn at(text: &str) -> Result<Self, SqlError> {
-        let offset = abbreviation(&text.to_ascii_lowercase());
-        offset.map(Self::east).or_else(|| Self::named(text)).ok_or_else(|| {
+        abbreviation(&text.to_ascii_lowercase()).or_else(|| Self::named(text)).ok_or_else(|| {
             let message = format!("time zone \"{text}\" not recognized");
             SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
         })
@@ -155,7 +156,7 @@ impl TimeZone {
     pub(crate) fn east(seconds: i32) -> Self {
         // As PostgreSQL names it, in POSIX's form, which counts west.
         let (east, west) = (signed_hours(seconds), signed_hours(-seconds));
-        Self { name: Arc::from(format!("<{east}>{west}")), rule: Rule::Fixed(seconds) }
+        Self::new(&format!("<{east}>{west}"), Rule::Fixed(seconds))
     }
 
     fn posix(text: &str) -> Option<Self> {
@@ -180,7 +181,7 @@ impl TimeZone {
         if parts != digits.split(':').count() || seconds >= MAX_POSIX_SECONDS {
             return None;
         }
-        Some(Self { name: Arc::from(text), rule: Rule::Fixed(sign * seconds) })
+        Some(Self::new(text, Rule::Fixed(sign * seconds)))
     }
 
     /// As `SHOW TimeZone` prints it.
@@ -190,7 +191,7 @@ impl TimeZone {
     }
 
     /// Its offset if it has only one: seconds east.
-    pub(super) fn fixed(&self) -> Option<i32> {
+    pub(crate) fn fixed(&self) -> Option<i32> {
         match self.rule {
             Rule::Fixed(offset) => Some(offset),
             Rule::Named(_) => None,
@@ -275,7 +276,7 @@ fn signed_hours(seconds: i32) -> String {
 
 fn known(name: String) -> Option<TimeZone> {
     let rule = Rule::Named(Tz::from_str(&name).ok()?);
-    Some(TimeZone { name: Arc::from(name), rule })
+    Some(TimeZone::new(&name, rule))
 }
 
 /// The database's names are case-sensitive, PostgreSQL's are not: as written, all capitals, and the

@@ -1,6 +1,6 @@
 //! The protocol's finer points, message by message.
 
-use meridian_tests::support::{Raw, Server, cstr, field, kinds};
+use meridian_tests::support::{Raw, Server, cstr, field, frame, kinds};
 
 fn parse(name: &str, sql: &str) -> Vec<u8> {
     [cstr(name), cstr(sql), vec![0, 0]].concat()
@@ -50,6 +50,8 @@ async fn messages_come_as_in_postgresql() {
     portals(&mut raw).await;
     errors_skip_to_sync(&mut raw).await;
     errors_arrive_before_sync(&mut raw).await;
+    a_late_error_undoes_the_writes_before_it(&mut raw).await;
+    a_portal_outlives_a_later_savepoint(&mut raw).await;
     names(&mut raw).await;
     what_else_there_is(&mut raw).await;
     raw.message(b'X', b"").await;
@@ -233,4 +235,35 @@ async fn what_else_there_is(raw: &mut Raw) {
     // PostgreSQL would look for the function.
     raw.message(b'F', &[0; 10]).await;
     assert_eq!(codes(&raw.until(b'Z').await), ["0A000"]);
+}
+
+async fn a_late_error_undoes_the_writes_before_it(raw: &mut Raw) {
+    let messages = [
+        frame(b'P', &parse("", "INSERT INTO t VALUES (900, 'undone')")),
+        frame(b'B', &bind("", "", &[])),
+        frame(b'E', &execute("", 0)),
+        frame(b'D', &cstr("Smissing")),
+        frame(b'S', b""),
+    ];
+    raw.send(&messages.concat()).await;
+    assert_eq!(codes(&raw.until(b'Z').await), ["26000"]);
+    raw.message(b'Q', &cstr("SELECT count(*) FROM t WHERE k = 900")).await;
+    assert_eq!(values(&raw.until(b'Z').await), ["0"]);
+}
+
+async fn a_portal_outlives_a_later_savepoint(raw: &mut Raw) {
+    raw.message(b'Q', &cstr("BEGIN")).await;
+    raw.until(b'Z').await;
+    raw.message(b'P', &parse("", "SELECT generate_series(1, 2)")).await;
+    raw.message(b'B', &bind("early", "", &[])).await;
+    raw.message(b'E', &execute("early", 1)).await;
+    raw.message(b'Q', &cstr("SAVEPOINT s; SELECT 1 / 0")).await;
+    assert_eq!(values(&raw.until(b'Z').await), ["1"]);
+    for (then, expected) in [("ROLLBACK TO s", "EZ"), ("ROLLBACK", "DsZ")] {
+        raw.message(b'E', &execute("early", 1)).await;
+        raw.message(b'S', b"").await;
+        assert_eq!(kinds(&raw.until(b'Z').await), expected);
+        raw.message(b'Q', &cstr(then)).await;
+        raw.until(b'Z').await;
+    }
 }

@@ -7,7 +7,7 @@ use super::taken_apart;
 use crate::error::{SqlError, SqlState};
 use crate::types::calendar::{MICROS_PER_DAY, MICROS_PER_SECOND, days_from_civil};
 use crate::types::formatting::datetime::iso_week;
-use crate::types::{PgType, interval};
+use crate::types::{PgType, free, interval};
 
 const MINUTE: i64 = 60 * MICROS_PER_SECOND;
 const HOUR: i64 = 60 * MINUTE;
@@ -104,6 +104,13 @@ impl Unit {
             || matches!(self, U::Timezone | U::TimezoneHour | U::TimezoneMinute)
     }
 
+    /// Whether it grows without bound, so that it is infinite for an infinite timestamp.
+    pub(super) fn grows(self) -> bool {
+        use Unit as U;
+        matches!(self, U::Year | U::Decade | U::Century | U::Millennium)
+            || matches!(self, U::Epoch | U::Isoyear | U::Julian)
+    }
+
     /// What a time of day and an interval have in common.
     fn of_clock(self, micros: i64) -> Option<BigDecimal> {
         Some(match self {
@@ -150,8 +157,9 @@ impl Unit {
                 whole(if year > 0 { year } else { year - 1 })
             }
             Self::Julian => {
-                let fraction = whole(time) / whole(MICROS_PER_DAY);
-                (whole(days + JULIAN_EPOCH) + fraction).with_scale(20)
+                let fraction = free::quotient(&behind_point(time, 0), &whole(MICROS_PER_DAY))?;
+                let scale = fraction.fractional_digit_count();
+                (whole(days + JULIAN_EPOCH) + fraction).with_scale(scale)
             }
             Self::Timezone => whole(offset),
             Self::TimezoneHour => whole(offset / 3600),

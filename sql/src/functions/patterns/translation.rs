@@ -36,6 +36,10 @@ impl Options {
                 't' => this.expanded = false,
                 'q' => this.literal = true,
                 'e' => {}
+                'b' => {
+                    let message = "basic regular expressions are not supported";
+                    return Err(SqlError::unsupported(message));
+                }
                 other => {
                     let message = format!("invalid regular expression option: \"{other}\"");
                     return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));

@@ -3,13 +3,14 @@
 use datafusion::sql::sqlparser::ast::{
     DuplicateTreatment, Expr, FunctionArg, FunctionArgExpr, FunctionArgumentClause,
     FunctionArgumentList, FunctionArguments, LambdaFunction, LambdaFunctionParameter, LambdaSyntax,
-    OneOrManyWithParens, OrderByExpr, OrderByKind, Query, Select, SelectItem, TableFactor,
+    OneOrManyWithParens, OrderByExpr, OrderByKind, Query, Select, SelectItem, SetExpr, TableFactor,
     TableWithJoins, Value,
 };
 
 use super::super::definition;
 use super::subqueries::{aggregates, decorrelate, is_grouped, only_select, with_body};
 use super::{build, catalog_name};
+use crate::plan::parse::parse_query;
 
 /// `ARRAY(SELECT x FROM ... ORDER BY y)` as `(SELECT array_agg(x ORDER BY y) FROM ...)`, or an empty
 /// array where that is NULL.
@@ -54,6 +55,17 @@ pub(super) fn array_of(query: &Query) -> Option<Expr> {
     let query = with_body(&plain, select);
     let aggregate = decorrelate(&query).unwrap_or_else(|| Expr::Subquery(Box::new(query)));
     Some(or_empty(aggregate))
+}
+
+/// `ARRAY(query)` for any other query: `array_agg` over it, which keeps its order.
+pub(super) fn array_of_any(query: &Query) -> Option<Expr> {
+    let mut outer = parse_query("SELECT array_agg(item) FROM (SELECT 1) AS items (item)").ok()?;
+    let SetExpr::Select(select) = outer.body.as_mut() else { return None };
+    let TableFactor::Derived { subquery, .. } = &mut select.from.first_mut()?.relation else {
+        return None;
+    };
+    **subquery = query.clone();
+    Some(or_empty(Expr::Subquery(Box::new(outer))))
 }
 
 /// `SELECT f(x) FROM unnest(a) x` as `array_transform(a, x -> f(x))`, or an empty array.

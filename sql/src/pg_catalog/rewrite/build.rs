@@ -14,7 +14,7 @@ pub(crate) fn call(name: &str, args: Vec<Expr>) -> Expr {
 }
 
 /// `count(*)`
-pub(super) fn count() -> Expr {
+pub(crate) fn count() -> Expr {
     call_with("count", vec![FunctionArg::Unnamed(FunctionArgExpr::Wildcard)])
 }
 
@@ -68,7 +68,7 @@ fn string(text: &str) -> Expr {
 }
 
 /// The items of such a literal, each as a string, whose type the context gives.
-pub(super) fn list_literal(expr: &Expr) -> Option<Vec<Expr>> {
+pub(crate) fn list_literal(expr: &Expr) -> Option<Vec<Expr>> {
     Some(items(expr)?.into_iter().map(string).collect())
 }
 

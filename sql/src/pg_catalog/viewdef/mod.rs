@@ -16,7 +16,7 @@ mod typed;
 use super::world::{World, quote_identifier};
 use crate::catalog::ViewInfo;
 use crate::plan::parse::parse_query;
-use crate::types::{SessionFormat, TimeZone};
+use crate::types::SessionFormat;
 
 use names::Names;
 use query::Reader;
@@ -35,7 +35,7 @@ pub(super) fn definition(world: &World, view: &ViewInfo, pretty: bool) -> String
 }
 
 fn read(world: &World, view: &ViewInfo) -> Result<Vec<text::Part>, Unknown> {
-    let zone = |name: &str| TimeZone::parse(name).map(|time_zone| SessionFormat { time_zone });
+    let zone = SessionFormat::parse;
     let now = world.session.settings.get("timezone").map_or("UTC", String::as_str);
     let then = zone(&view.time_zone).map_err(|_| Unknown)?;
     let formats = Formats { then, now: zone(now).map_err(|_| Unknown)? };

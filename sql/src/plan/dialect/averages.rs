@@ -37,5 +37,5 @@ pub(super) fn rewritten(function: &Function) -> Option<Expr> {
         count_rows(&mut part);
         Expr::Function(part)
     };
-    Some(build::call("meridian_mean", vec![part("sum"), part("count")]))
+    Some(build::call("meridian_mean", vec![part("sum_for_avg"), part("count")]))
 }

@@ -14,7 +14,7 @@ use crate::plan::names::fold;
 use super::tables::named_rows;
 
 /// The functions that are others here.
-const REWRITTEN: [&str; 15] = [
+const REWRITTEN: [&str; 9] = [
     "every",
     "json_agg",
     "json_object_agg",
@@ -24,12 +24,6 @@ const REWRITTEN: [&str; 15] = [
     "mode",
     "percentile_cont",
     "percentile_disc",
-    "stddev",
-    "stddev_pop",
-    "stddev_samp",
-    "var_pop",
-    "var_samp",
-    "variance",
 ];
 
 /// The parameters of `make_interval`, in their order.
@@ -133,10 +127,6 @@ pub(super) fn rewritten(function: &mut Function) -> Option<Expr> {
             rename(function, "bool_and");
             return None;
         }
-        ("stddev" | "stddev_samp", 1) => return Some(spread(function, "stddev_samp", "stddev")),
-        ("stddev_pop", 1) => return Some(spread(function, "stddev_pop", "stddev_pop")),
-        ("variance" | "var_samp", 1) => return Some(spread(function, "var_samp", "var")),
-        ("var_pop", 1) => return Some(spread(function, "var_pop", "var_pop")),
         ("json_agg", 1) => ("json_of_items", "json_item"),
         ("json_object_agg", 2) => ("json_of_members", "json_member"),
         ("jsonb_agg", 1) => ("jsonb_of_items", "jsonb_item"),
@@ -150,29 +140,6 @@ pub(super) fn rewritten(function: &mut Function) -> Option<Expr> {
     list.args = vec![FunctionArg::Unnamed(FunctionArgExpr::Expr(build::call(value, arguments)))];
     rename(function, "array_agg");
     Some(build::call(kind, vec![Expr::Function(function.clone())]))
-}
-
-/// `stddev(x)`: of exact numbers out of their count, sum and sum of squares; of reals DataFusion's.
-fn spread(function: &Function, name: &str, of_reals: &str) -> Expr {
-    let part = |name: &str, change: fn(Expr) -> Expr| {
-        let mut part = function.clone();
-        rename(&mut part, name);
-        if let FunctionArguments::List(list) = &mut part.args {
-            for arg in &mut list.args {
-                if let FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) = arg {
-                    *expr = change(build::take(expr));
-                }
-            }
-        }
-        Expr::Function(part)
-    };
-    let parts = vec![
-        part("count", |value| value),
-        part("sum", |value| value),
-        part("sum", |value| build::call("square_of", vec![value])),
-        part(of_reals, real),
-    ];
-    build::call(&format!("{name}_of"), parts)
 }
 
 /// `mode() WITHIN GROUP (ORDER BY x)`: a function of all values in order.

@@ -143,6 +143,12 @@ impl VisitorMut for Numbers {
         if let Expr::Tuple(items) = expr {
             *expr = build::call("row", std::mem::take(items));
         }
+        // DataFusion plans the elements of ARRAY[...] without parameter types and outer columns.
+        if let Expr::Array(array) = expr
+            && !array.elem.is_empty()
+        {
+            *expr = build::call("make_array", std::mem::take(&mut array.elem));
+        }
         ControlFlow::Continue(())
     }
 }

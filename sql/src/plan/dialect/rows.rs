@@ -1,8 +1,9 @@
 //! Rows in comparisons, `(a, b) = (c, d)`, which DataFusion compares column by column only.
 
+use datafusion::sql::sqlparser::ast::helpers::attached_token::AttachedToken;
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Query, SetExpr,
-    TableAliasColumnDef, TableFactor, UnaryOperator,
+    BinaryOperator, CaseWhen, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Query,
+    SetExpr, TableAliasColumnDef, TableFactor, UnaryOperator, Value,
 };
 
 use crate::plan::parse::parse_query;
@@ -114,13 +115,26 @@ pub(super) fn in_subqueries(condition: &mut Expr) {
     }
 }
 
+/// `(a, b) IN (SELECT ...)` anywhere else: unknown if no row is equal but one may be.
+pub(super) fn in_subquery(row: &Expr, subquery: &Query, negated: bool) -> Option<Expr> {
+    let row = items(row)?;
+    let truth = |value| Expr::value(Value::Boolean(value));
+    let conditions = vec![
+        CaseWhen { condition: found_in(&row, subquery, false)?, result: truth(!negated) },
+        CaseWhen { condition: found_in(&row, subquery, true)?, result: truth(negated) },
+    ];
+    let (case_token, end_token) = (AttachedToken::empty(), AttachedToken::empty());
+    Some(Expr::Case { case_token, end_token, operand: None, conditions, else_result: None })
+}
+
+/// The condition that `row IN (subquery)` is true, or that `row NOT IN (subquery)` is.
 fn found_in(row: &[Expr], subquery: &Query, negated: bool) -> Option<Expr> {
     let name = |place: usize| Ident::with_quote('"', format!("\u{5}{place}"));
     let equal = row.iter().enumerate();
     let equal =
         equal.map(|(place, item)| pair(&Expr::Identifier(name(place)), BinaryOperator::Eq, item));
     let mut equal = joined(equal.collect(), &BinaryOperator::And)?;
-    // What can't be told apart from a row isn't known to be missing.
+    // A row that may be equal is not known to be missing.
     if negated {
         equal = Expr::IsNotFalse(Box::new(equal));
     }

@@ -48,7 +48,10 @@ fn rows_out(array: Expr) -> Expr {
         Expr::Function(call) => name_of(&call.name).and_then(|name| rows_of(&name)),
         _ => None,
     };
-    let rows = build::call("unnest", vec![array]);
+    let mut rows = build::call("unnest", vec![array]);
+    if of.is_none() {
+        super::typed(&mut rows);
+    }
     match of {
         Some(PgType::Json) => build::call("json_known", vec![rows]),
         Some(PgType::Jsonb) => build::call("jsonb_known", vec![rows]),

@@ -11,7 +11,7 @@ use datafusion::common::Result;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator};
 
-use super::{MAX_COPIED, check_growth, too_complex};
+use super::{check_growth, too_complex};
 use crate::plan::literals::external;
 
 /// The deepest plan.
@@ -61,12 +61,6 @@ pub(crate) fn check_shape(plan: &LogicalPlan) -> Result<usize> {
         Ok(deepest)
     }
     walk(plan, 1, &mut 0)
-}
-
-/// Checks an expression that a rewrite is about to copy, which nested rewrites would do again.
-pub(crate) fn check_copy(expr: &Expr) -> Result<()> {
-    let nodes = Totals::default().expression(expr, &BTreeMap::new())?.nodes;
-    at_most(nodes, MAX_COPIED / 50, "the nodes of an operand that is evaluated twice")
 }
 
 /// The size of an expression, with columns replaced by what computes them.

@@ -272,10 +272,6 @@ fn repeated(expr: &Expr) -> Repeated {
                     | "percentile_disc",
                     _,
                 ) => (usize::MAX, 2),
-                (
-                    "stddev" | "stddev_pop" | "stddev_samp" | "variance" | "var_pop" | "var_samp",
-                    _,
-                ) => (usize::MAX, 4),
                 _ => (0, 1),
             }
         }

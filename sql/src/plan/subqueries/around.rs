@@ -6,23 +6,31 @@
 
 use std::sync::Arc;
 
+use datafusion::arrow::datatypes::DataType;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
-use datafusion::common::{Column, JoinType, Result};
+use datafusion::common::{Column, ExprSchema, JoinType, Result};
+use datafusion::functions::core::expr_fn::coalesce;
 use datafusion::functions_window::expr_fn::row_number;
 use datafusion::logical_expr::expr::WindowFunction;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::{
-    Aggregate, Distinct, DistinctOn, Expr, ExprFunctionExt, Join, Limit, LogicalPlan, Projection,
-    Sort, SortExpr, SubqueryAlias, Union, Window, lit,
+    Aggregate, Distinct, Expr, ExprFunctionExt, Join, Limit, LogicalPlan, LogicalPlanBuilder,
+    Projection, Sort, SortExpr, SubqueryAlias, Union, Window, cast, lit,
 };
 
+use super::peel::looks_outside;
 use super::{Unnesting, filtered, joined, restored, same, unsupported};
+use crate::plan::{grouping_sets, guards, shared};
 
 /// The columns of the rows around a query that it names, and their combinations.
-pub(super) struct Around<'u> {
-    unnesting: &'u mut Unnesting,
+pub(super) struct Around<'u, 'f> {
+    unnesting: &'u mut Unnesting<'f>,
     pub(super) columns: Vec<Column>,
     combinations: LogicalPlan,
+    /// Only the rows that reach the query have a combination.
+    guarded: bool,
+    /// Each row has its own combination.
+    per_row: bool,
 }
 
 /// The columns of `input` that a query names.
@@ -45,33 +53,88 @@ fn named_outside(
     query.inputs().into_iter().try_for_each(|below| named_outside(below, input, columns))
 }
 
-fn is_volatile(plan: &LogicalPlan) -> bool {
-    plan.expressions().iter().any(Expr::is_volatile) || plan.inputs().into_iter().any(is_volatile)
+/// Adds each floating-point column as text. `0` and `-0` are equal, but are different combinations.
+fn tell_zeros_apart(
+    unnesting: &mut Unnesting<'_>,
+    columns: &mut Vec<Column>,
+    input: &mut LogicalPlan,
+) -> Result<()> {
+    let is_float =
+        |column: &&Column| input.schema().data_type(column).is_ok_and(DataType::is_floating);
+    let floats: Vec<Column> = columns.iter().filter(is_float).cloned().collect();
+    if floats.is_empty() {
+        return Ok(());
+    }
+    let mut all: Vec<_> = input.schema().columns().into_iter().map(Expr::Column).collect();
+    for float in floats {
+        let text = Column::new_unqualified(unnesting.name("written"));
+        all.push(cast(Expr::Column(float), DataType::Utf8).alias(&text.name));
+        columns.push(text);
+    }
+    *input = LogicalPlan::Projection(Projection::try_new(all, Arc::new(input.clone()))?);
+    Ok(())
 }
 
-impl<'u> Around<'u> {
-    /// What a query names of the rows of `input`; nothing if it names none of their columns.
+/// Whether a node computes something that can raise an error.
+fn node_can_fail(plan: &LogicalPlan) -> bool {
+    !matches!(plan, LogicalPlan::Limit(_)) && plan.expressions().iter().any(guards::can_fail)
+}
+
+/// Whether running a plan can raise an error.
+pub(super) fn can_fail(plan: &LogicalPlan) -> bool {
+    plan.exists(|node| Ok(node_can_fail(node))).unwrap_or(true)
+}
+
+impl<'u, 'f> Around<'u, 'f> {
+    /// What a query names of the rows of `input`; nothing if it is the same for all of them.
+    ///
+    /// `input` gains a column that says whether a row reaches the query, if that is guarded, and one
+    /// that numbers the rows, if the query is volatile and has to run for each.
     pub(super) fn of(
-        unnesting: &'u mut Unnesting,
+        unnesting: &'u mut Unnesting<'f>,
         query: &LogicalPlan,
-        input: &LogicalPlan,
+        input: &mut LogicalPlan,
     ) -> Result<Option<Self>> {
         let mut columns = Vec::new();
         named_outside(query, input, &mut columns)?;
-        if columns.is_empty() {
+        let guard =
+            unnesting.guard.clone().filter(|_| !columns.is_empty() || !looks_outside(query));
+        if columns.is_empty() && guard.is_none() {
             return Ok(None);
         }
-        if is_volatile(input) {
-            return unsupported("a correlated subquery beside a volatile function");
+        tell_zeros_apart(unnesting, &mut columns, input)?;
+        let per_row = !columns.is_empty() && shared::is_volatile(query) && shared::can_share(input);
+        if per_row {
+            let name = unnesting.name("row");
+            let numbered =
+                Window::try_new(vec![row_number().alias(&name)], Arc::new(input.clone()))?;
+            *input = LogicalPlan::Window(numbered);
+            columns.push(Column::new_unqualified(name));
+        }
+        if per_row || shared::is_volatile(input) {
+            if !shared::can_share(input) {
+                return unsupported("a correlated subquery beside a volatile function");
+            }
+            *input = shared::share(input.clone());
+        }
+        let mut rows = input.clone();
+        let guarded = guard.is_some();
+        if let Some(guard) = guard {
+            let reached = Column::new_unqualified(unnesting.name("reached"));
+            let mut all: Vec<_> = input.schema().columns().into_iter().map(Expr::Column).collect();
+            all.push(guard.alias(&reached.name));
+            *input = LogicalPlan::Projection(Projection::try_new(all, Arc::new(rows))?);
+            rows = filtered(input.clone(), [Expr::Column(reached.clone())])?;
+            columns.push(reached);
         }
         let name = unnesting.name("around");
         let named = columns.iter().enumerate();
         let named = named
             .map(|(place, column)| Expr::Column(column.clone()).alias(format!("{name}_{place}")));
-        let combinations = Projection::try_new(named.collect(), Arc::new(input.clone()))?;
+        let combinations = Projection::try_new(named.collect(), Arc::new(rows))?;
         let combinations = Arc::new(LogicalPlan::Projection(combinations));
         let combinations = LogicalPlan::Distinct(Distinct::All(combinations));
-        Ok(Some(Self { unnesting, columns, combinations }))
+        Ok(Some(Self { unnesting, columns, combinations, guarded, per_row }))
     }
 
     /// The columns with the combination, which are the last of a rewritten plan.
@@ -80,11 +143,14 @@ impl<'u> Around<'u> {
         all.split_off(all.len() - self.columns.len()).into_iter().map(Expr::Column).collect()
     }
 
-    /// The combinations under a name that no other use of them has.
+    /// The combinations under column names that no other use of them has.
     fn combinations(&mut self) -> Result<LogicalPlan> {
         let name = self.unnesting.name("around");
-        let combinations = Arc::new(self.combinations.clone());
-        SubqueryAlias::try_new(combinations, name).map(LogicalPlan::SubqueryAlias)
+        let columns = self.combinations.schema().columns().into_iter().enumerate();
+        let columns = columns.map(|(place, it)| Expr::Column(it).alias(format!("{name}_{place}")));
+        let renamed = Projection::try_new(columns.collect(), Arc::new(self.combinations.clone()))?;
+        SubqueryAlias::try_new(Arc::new(LogicalPlan::Projection(renamed)), name)
+            .map(LogicalPlan::SubqueryAlias)
     }
 
     fn is_named_in(&self, expr: &Expr) -> bool {
@@ -97,6 +163,17 @@ impl<'u> Around<'u> {
     fn is_named_below(&self, plan: &LogicalPlan) -> bool {
         plan.expressions().iter().any(|expr| self.is_named_in(expr))
             || plan.inputs().into_iter().any(|below| self.is_named_below(below))
+    }
+
+    /// Whether a plan that names no outer column is still computed for each combination: because it
+    /// is volatile, or could fail although no row reaches it.
+    fn must_wait(&self, plan: &LogicalPlan) -> bool {
+        use LogicalPlan::{Aggregate, Limit, Projection, Sort, SubqueryAlias};
+        let volatile = || plan.expressions().iter().any(Expr::is_volatile);
+        matches!(plan, Aggregate(_) | Limit(_) | Projection(_) | Sort(_) | SubqueryAlias(_))
+            && (self.guarded && node_can_fail(plan)
+                || self.per_row && volatile()
+                || plan.inputs().into_iter().any(|below| self.must_wait(below)))
     }
 
     /// An expression with columns in place of those outside, and the name that it had.
@@ -137,7 +214,7 @@ impl<'u> Around<'u> {
 
     /// The plan for all combinations, whose columns are the last ones.
     pub(super) fn plan(&mut self, plan: &LogicalPlan) -> Result<LogicalPlan> {
-        if !self.is_named_below(plan) {
+        if !self.is_named_below(plan) && !self.must_wait(plan) {
             return joined(plan.clone(), self.combinations()?, JoinType::Inner, []);
         }
         Ok(match plan {
@@ -164,12 +241,10 @@ impl<'u> Around<'u> {
             LogicalPlan::Distinct(Distinct::All(input)) => {
                 LogicalPlan::Distinct(Distinct::All(Arc::new(self.plan(input)?)))
             }
-            LogicalPlan::Distinct(Distinct::On(on)) => self.distinct_on(on)?,
-            LogicalPlan::Union(union) => {
-                let inputs = union.inputs.iter().map(|input| self.plan(input).map(Arc::new));
-                let inputs = inputs.collect::<Result<Vec<_>>>()?;
-                LogicalPlan::Union(Union::try_new_with_loose_types(inputs)?)
-            }
+            LogicalPlan::Unnest(unnest) => LogicalPlanBuilder::from(self.plan(&unnest.input)?)
+                .unnest_columns_with_options(unnest.exec_columns.clone(), unnest.options.clone())?
+                .build()?,
+            LogicalPlan::Union(union) => self.united(union)?,
             LogicalPlan::Aggregate(aggregate) => self.aggregated(aggregate, plan)?,
             LogicalPlan::Window(window) => self.windowed(window, plan)?,
             LogicalPlan::Join(join) => self.joined(join, plan)?,
@@ -188,22 +263,20 @@ impl<'u> Around<'u> {
         Projection::try_new(columns, Arc::new(input)).map(LogicalPlan::Projection)
     }
 
-    fn distinct_on(&mut self, on: &DistinctOn) -> Result<LogicalPlan> {
-        let input = self.plan(&on.input)?;
-        let own = self.own(&input);
-        let (mut by, mut columns) = (own.clone(), self.expressions(&on.select_expr, &own)?);
-        by.extend(self.expressions(&on.on_expr, &own)?);
-        columns.extend(own.iter().cloned());
-        let order = match &on.sort_expr {
-            None => None,
-            Some(order) => {
-                let mut all: Vec<_> = own.iter().map(|own| own.clone().sort(true, false)).collect();
-                all.extend(self.sorts(order, &own)?);
-                Some(all)
-            }
-        };
-        let on = DistinctOn::try_new(by, columns, order, Arc::new(input))?;
-        Ok(LogicalPlan::Distinct(Distinct::On(on)))
+    /// DataFusion expects the columns of all branches to have the same names.
+    fn united(&mut self, union: &Union) -> Result<LogicalPlan> {
+        let name = self.unnesting.name("around");
+        let mut branches = Vec::new();
+        for input in &union.inputs {
+            let rows = self.plan(input)?;
+            let own = self.own(&rows).into_iter().enumerate();
+            let own = own.map(|(place, column)| column.alias(format!("{name}_{place}")));
+            let columns = rows.schema().columns().into_iter().take(union.schema.fields().len());
+            let columns = columns.map(Expr::Column).chain(own).collect();
+            let branch = Projection::try_new(columns, Arc::new(rows))?;
+            branches.push(Arc::new(LogicalPlan::Projection(branch)));
+        }
+        Union::try_new_with_loose_types(branches).map(LogicalPlan::Union)
     }
 
     /// The first rows of each combination, in the order of the next ORDER BY below.
@@ -221,7 +294,8 @@ impl<'u> Around<'u> {
             other => (self.plan(other)?, Vec::new()),
         };
         let columns = rows.schema().columns();
-        let place = row_number().partition_by(self.own(&rows));
+        let own = self.own(&rows);
+        let place = row_number().partition_by(own.clone());
         let place = match order.is_empty() {
             true => place.build()?,
             false => place.order_by(order).build()?,
@@ -229,22 +303,23 @@ impl<'u> Around<'u> {
         let name = self.unnesting.name("place");
         let window = Window::try_new(vec![place.alias(name.clone())], Arc::new(rows))?;
         let place = Expr::Column(Column::new_unqualified(name));
-        let skip = limit.skip.as_deref();
-        let mut conditions: Vec<_> =
-            skip.map(|skip| place.clone().gt(skip.clone())).into_iter().collect();
+        let place = cast(place, DataType::Int64);
+        let skip = limit.skip.as_deref().map(|skip| self.condition(skip, &own)).transpose()?;
+        let place =
+            skip.into_iter().fold(place, |place, skip| place - coalesce(vec![skip, lit(0_i64)]));
+        let mut conditions = vec![place.clone().gt(lit(0_i64))];
         if let Some(fetch) = limit.fetch.as_deref() {
-            let last = match skip {
-                Some(skip) => fetch.clone() + skip.clone(),
-                None => fetch.clone(),
-            };
-            conditions.push(last.clone().is_null().or(place.lt_eq(last)));
+            conditions.push(place.lt_eq(self.condition(fetch, &own)?).is_not_false());
         }
         restored(filtered(LogicalPlan::Window(window), conditions)?, columns)
     }
 
     fn aggregated(&mut self, aggregate: &Aggregate, plan: &LogicalPlan) -> Result<LogicalPlan> {
         if aggregate.group_expr.iter().any(|expr| matches!(expr, Expr::GroupingSet(_))) {
-            return unsupported("a correlated subquery with GROUPING SETS");
+            let one_set = |input, groups, calls| {
+                Aggregate::try_new(input, groups, calls).map(LogicalPlan::Aggregate)
+            };
+            return self.plan(&grouping_sets::expand(aggregate, one_set)?);
         }
         let mut input = self.plan(&aggregate.input)?;
         let mut own = self.own(&input);
@@ -303,6 +378,7 @@ impl<'u> Around<'u> {
             JoinType::Inner => (left || !right, right),
             JoinType::Left | JoinType::LeftSemi | JoinType::LeftAnti => (true, right),
             JoinType::Right => (left, true),
+            JoinType::Full => (true, true),
             _ => return unsupported("a correlated subquery with this kind of join"),
         };
         let side = |around: &mut Self, plan: &LogicalPlan, named: bool| match named {
@@ -339,7 +415,17 @@ impl<'u> Around<'u> {
             join.null_equality,
             join.null_aware,
         )?;
-        Self::arranged(LogicalPlan::Join(joined), plan, own)
+        if join.join_type != JoinType::Full {
+            return Self::arranged(LogicalPlan::Join(joined), plan, own);
+        }
+        // A row without a match has the combination on its own side only.
+        let name = self.unnesting.name("around");
+        let either = of_left.into_iter().zip(of_right).enumerate().map(|(place, (left, right))| {
+            coalesce(vec![left, right]).alias(format!("{name}_{place}"))
+        });
+        let columns = plan.schema().columns().into_iter().map(Expr::Column).chain(either);
+        Projection::try_new(columns.collect(), Arc::new(LogicalPlan::Join(joined)))
+            .map(LogicalPlan::Projection)
     }
 }
 

@@ -6,18 +6,20 @@ use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{Column, ExprSchema, JoinType, Result, ScalarValue};
 use datafusion::functions::core::expr_fn::coalesce;
 use datafusion::functions_aggregate::expr_fn::count;
-use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison, SetQuantifier};
+use datafusion::logical_expr::expr::{
+    Case, Exists, InSubquery, ScalarFunction, SetComparison, SetQuantifier,
+};
 use datafusion::logical_expr::{
     Aggregate, BinaryExpr, Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, Operator,
-    Projection, binary_expr, lit, not, when,
+    Projection, lit, not, when,
 };
 
-use super::around::Around;
+use super::around::{Around, can_fail};
 use super::only::only;
 use super::peel::{always_has_a_row, has_one_row, looks_outside, peel, through, unlimited};
-use super::{Unnesting, filtered, joined, same, subquery_of};
+use super::{Unnesting, contains_subquery, filtered, joined, same, subquery_of};
 use crate::plan::cast::{itself, told};
-use crate::plan::operators::compared;
+use crate::plan::{comparison, shared};
 use crate::types::PgType;
 
 /// An aggregate of all rows.
@@ -73,33 +75,108 @@ fn into_outside(expr: Expr, around: &LogicalPlan) -> Result<Option<Expr>> {
     Ok((!moved.data.contains_outer()).then_some(moved.data))
 }
 
-impl Unnesting {
+impl Unnesting<'_> {
     /// An expression without subqueries that look outside, over more columns.
     pub(super) fn expression(&mut self, expr: Expr, input: &mut LogicalPlan) -> Result<Expr> {
-        let rewritten = expr.transform_up(|expr| {
-            let expr = match expr {
-                Expr::ScalarSubquery(subquery) => {
-                    let query = self.plan(Arc::unwrap_or_clone(subquery.subquery))?;
-                    self.scalar(query, input)?
-                }
-                Expr::Exists(Exists { subquery, negated }) => {
-                    let query = self.plan(Arc::unwrap_or_clone(subquery.subquery))?;
-                    self.exists(query, negated, input)?
-                }
-                Expr::InSubquery(InSubquery { expr, subquery, negated }) => {
-                    let query = self.plan(Arc::unwrap_or_clone(subquery.subquery))?;
-                    self.contains(*expr, query, negated, input)?
-                }
-                Expr::SetComparison(comparison) => self.compares(comparison, input)?,
-                other => return Ok(Transformed::no(other)),
-            };
-            Ok(Transformed::yes(expr))
-        })?;
-        Ok(rewritten.data)
+        if !contains_subquery(&expr) {
+            return Ok(expr);
+        }
+        let expr = match expr {
+            Expr::Case(case) => return self.case(case, input),
+            Expr::ScalarFunction(call) if call.name() == "coalesce" => {
+                return self.coalesce(call, input);
+            }
+            other => {
+                other.map_children(|it| self.expression(it, input).map(Transformed::yes))?.data
+            }
+        };
+        match expr {
+            Expr::ScalarSubquery(subquery) => {
+                let query = self.plan(Arc::unwrap_or_clone(subquery.subquery))?;
+                let fails = !has_one_row(&query) || can_fail(&query);
+                self.guarded_if(fails, |this| this.scalar(query, input))
+            }
+            Expr::Exists(Exists { subquery, negated }) => {
+                let query = self.plan(Arc::unwrap_or_clone(subquery.subquery))?;
+                self.guarded_if(can_fail(&query), |this| this.exists(query, negated, input))
+            }
+            Expr::InSubquery(InSubquery { expr, subquery, negated }) => {
+                let query = self.plan(Arc::unwrap_or_clone(subquery.subquery))?;
+                self.guarded_if(can_fail(&query), |this| {
+                    this.contains(*expr, query, negated, input)
+                })
+            }
+            Expr::SetComparison(comparison) => {
+                let fails = can_fail(&comparison.subquery.subquery);
+                self.guarded_if(fails, |this| this.compares(comparison, input))
+            }
+            other => Ok(other),
+        }
+    }
+
+    /// Rewrites a subquery without the guard, which costs a second read of the input, unless it can
+    /// fail.
+    fn guarded_if(
+        &mut self,
+        can_fail: bool,
+        rewrite: impl FnOnce(&mut Self) -> Result<Expr>,
+    ) -> Result<Expr> {
+        let guard = self.guard.take_if(|guard| !can_fail || guard.is_volatile());
+        let rewritten = rewrite(self);
+        self.guard = guard.or(self.guard.take());
+        rewritten
+    }
+
+    /// Rewrites an expression that a row reaches only if none of the conditions `before` is true, and
+    /// `condition` is.
+    fn branch(
+        &mut self,
+        expr: Expr,
+        (before, condition): (&[Expr], Expr),
+        input: &mut LogicalPlan,
+    ) -> Result<Expr> {
+        if !contains_subquery(&expr) || before.is_empty() && condition == lit(true) {
+            return self.expression(expr, input);
+        }
+        let outer = self.guard.take();
+        let missed = outer.iter().map(|guard| not(guard.clone())).chain(before.iter().cloned());
+        let missed = missed.map(|it| (Box::new(it), Box::new(lit(false))));
+        let branches = missed.chain([(Box::new(condition), Box::new(lit(true)))]).collect();
+        self.guard = Some(Expr::Case(Case::new(None, branches, Some(Box::new(lit(false))))));
+        let rewritten = self.expression(expr, input);
+        self.guard = outer;
+        rewritten
+    }
+
+    fn case(&mut self, case: Case, input: &mut LogicalPlan) -> Result<Expr> {
+        let operand = case.expr.map(|operand| self.expression(*operand, input)).transpose()?;
+        let (mut before, mut branches) = (Vec::new(), Vec::new());
+        for (when, then) in case.when_then_expr {
+            let when = self.branch(*when, (&before, lit(true)), input)?;
+            let condition = operand.iter().fold(when.clone(), |when, it| it.clone().eq(when));
+            let then = self.branch(*then, (&before, condition.clone()), input)?;
+            branches.push((Box::new(when), Box::new(then)));
+            before.push(condition);
+        }
+        let otherwise = case.else_expr.map(|it| self.branch(*it, (&before, lit(true)), input));
+        let otherwise = otherwise.transpose()?.map(Box::new);
+        Ok(Expr::Case(Case::new(operand.map(Box::new), branches, otherwise)))
+    }
+
+    fn coalesce(&mut self, mut call: ScalarFunction, input: &mut LogicalPlan) -> Result<Expr> {
+        let mut before = Vec::new();
+        for argument in &mut call.args {
+            *argument = self.branch(std::mem::take(argument), (&before, lit(true)), input)?;
+            before.push(argument.clone().is_not_null());
+        }
+        Ok(Expr::ScalarFunction(call))
     }
 
     /// The value of a subquery with one row at the most.
     fn scalar(&mut self, query: LogicalPlan, input: &mut LogicalPlan) -> Result<Expr> {
+        if self.guard.is_some() {
+            return self.by_row(query, input);
+        }
         if !looks_outside(&query) {
             // Of no row it is NULL, whatever is known of its column, now or when that is simplified.
             let field = query.schema().field(0);
@@ -177,7 +254,7 @@ impl Unnesting {
         }
         let aggregates = aggregates.into_iter().map(known).collect::<Result<Vec<_>>>()?;
         let all = conditions.iter().chain(&aggregates).chain([&value]);
-        if own.is_empty() || all.into_iter().any(Expr::contains_outer) {
+        if own.is_empty() || all.into_iter().any(|it| it.contains_outer() || it.is_volatile()) {
             return Ok(None);
         }
 
@@ -255,11 +332,10 @@ impl Unnesting {
         negated: bool,
         input: &mut LogicalPlan,
     ) -> Result<Expr> {
-        let (mut value, mut own) = (Expr::Column(value_of(&query)), expr.clone());
-        compared(&mut value, query.schema());
-        compared(&mut own, input.schema());
+        let (query, expr) = (once(query), self.computed_once(expr, input)?);
+        let value = Expr::Column(value_of(&query));
         let certain = !query.schema().field(0).is_nullable() && !expr.nullable(input.schema())?;
-        let equal = value.clone().eq(from_outside(own, input)?);
+        let equal = self.compared(expr.clone(), Operator::Eq, &query, input)?;
         let found = self.exists(filtered(query.clone(), [equal])?, false, input)?;
         if certain {
             return Ok(if negated { not(found) } else { found });
@@ -268,6 +344,30 @@ impl Unnesting {
         let any = self.exists(query, false, input)?;
         let unknown = nulls.or(expr.is_null().and(any));
         three_valued(found, unknown, negated)
+    }
+
+    /// The comparison of an expression over `input` with the column of a subquery, inside of that.
+    fn compared(
+        &self,
+        expr: Expr,
+        op: Operator,
+        query: &LogicalPlan,
+        input: &LogicalPlan,
+    ) -> Result<Expr> {
+        let (outer, own) = (from_outside(expr, input)?, Expr::Column(value_of(query)));
+        comparison::binary(outer, op, own, query.schema(), self.formats)
+    }
+
+    /// An operand that is about to be copied. If it is volatile, it becomes a column of the input.
+    fn computed_once(&mut self, operand: Expr, input: &mut LogicalPlan) -> Result<Expr> {
+        if !operand.is_volatile() {
+            return Ok(operand);
+        }
+        let name = self.name("operand");
+        let mut all: Vec<_> = input.schema().columns().into_iter().map(Expr::Column).collect();
+        all.push(operand.alias(&name));
+        *input = LogicalPlan::Projection(Projection::try_new(all, Arc::new(input.clone()))?);
+        Ok(Expr::Column(Column::new_unqualified(name)))
     }
 
     /// `expr < ANY (query)` and the like.
@@ -281,14 +381,21 @@ impl Unnesting {
             _ => {}
         }
         // All of them do if there is none that doesn't.
-        let (mut value, mut own) = (Expr::Column(value_of(&query)), *expr);
-        compared(&mut value, query.schema());
-        compared(&mut own, input.schema());
-        let holds = binary_expr(from_outside(own, input)?, op, value);
+        let (query, expr) = (once(query), self.computed_once(*expr, input)?);
+        let holds = self.compared(expr, op, &query, input)?;
         let deciding = if all { not(holds.clone()) } else { holds.clone() };
         let found = self.exists(filtered(query.clone(), [deciding])?, false, input)?;
         let unknown = self.exists(filtered(query, [holds.is_null()])?, false, input)?;
         three_valued(found, unknown, all)
+    }
+}
+
+/// A query that is about to be copied.
+fn once(query: LogicalPlan) -> LogicalPlan {
+    if shared::is_volatile(&query) && shared::can_share(&query) {
+        shared::share(query)
+    } else {
+        query
     }
 }
 

@@ -24,8 +24,8 @@
 //! IN, ANY and ALL in other places ask up to three times whether there is a row: one that fits, one that
 //! might (NULL), and any at all. What looks at nothing around it stays a value that is computed once.
 //!
-//! The caveat: `o` above is read twice. What is computed from the clock or from chance in there would differ, so
-//! that is refused.
+//! `o` above is read twice; if it calls a volatile function, it is shared. A subquery inside CASE or
+//! `coalesce` that can fail is run only for the rows that reach it.
 
 mod around;
 mod expressions;
@@ -41,26 +41,28 @@ use datafusion::logical_expr::expr::{Exists, InSubquery};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::split_conjunction_owned;
 use datafusion::logical_expr::{
-    Expr, Filter, Join, LogicalPlan, LogicalPlanBuilder, Projection, Subquery, SubqueryAlias,
-    Union, Values, lit,
+    Expr, Filter, Join, LogicalPlan, LogicalPlanBuilder, Operator, Projection, Subquery,
+    SubqueryAlias, Union, Values, binary_expr, lit,
 };
 
+use super::cast::Formats;
+use super::comparison;
 use super::limits;
-use super::operators::compared;
 use around::Around;
+pub(super) use peel::through;
 use peel::{looks_outside, peel};
 
 /// Rewrites a fresh plan so that no subquery in it looks at the rows around it.
 ///
 /// # Errors
 /// `0A000` for what can't be rewritten.
-pub(crate) fn unnest(plan: LogicalPlan) -> Result<LogicalPlan> {
+pub(crate) fn unnest(plan: LogicalPlan, formats: Formats<'_>) -> Result<LogicalPlan> {
     let mut found = false;
     plan.apply_with_subqueries(|node| {
         found |= matches!(node, LogicalPlan::Subquery(_)) || holds_subquery(node);
         Ok(TreeNodeRecursion::Continue)
     })?;
-    if found { Unnesting::default().plan(plan) } else { Ok(plan) }
+    if found { Unnesting { names: 0, formats, guard: None }.plan(plan) } else { Ok(plan) }
 }
 
 fn is_subquery(expr: &Expr) -> bool {
@@ -75,12 +77,30 @@ fn contains_subquery(expr: &Expr) -> bool {
     expr.exists(|expr| Ok(is_subquery(expr))).unwrap_or(true)
 }
 
+/// Whether an expression has a subquery or a column of an outer query.
+pub(super) fn depends_on_query(expr: &Expr) -> bool {
+    expr.contains_outer() || contains_subquery(expr)
+}
+
+/// Whether a fresh plan may name a column of a query around it.
+pub(super) fn is_correlated(plan: &LogicalPlan) -> bool {
+    looks_outside(plan)
+        || plan.all_out_ref_exprs().iter().any(|outer| match outer {
+            Expr::OuterReferenceColumn(_, column) => !provides(plan, column),
+            _ => false,
+        })
+}
+
+fn provides(plan: &LogicalPlan, column: &Column) -> bool {
+    plan.exists(|node| Ok(node.schema().has_column(column))).unwrap_or(false)
+}
+
 fn holds_subquery(node: &LogicalPlan) -> bool {
     node.expressions().iter().any(contains_subquery)
 }
 
 /// The columns that a condition names, its subqueries included.
-fn named_columns(condition: &Expr) -> Result<Vec<Column>> {
+pub(super) fn named_columns(condition: &Expr) -> Result<Vec<Column>> {
     let mut found = Vec::new();
     condition.apply(|expr| {
         let subquery = match expr {
@@ -105,9 +125,11 @@ fn named_columns(condition: &Expr) -> Result<Vec<Column>> {
 }
 
 /// One plan's rewriting, which gives names that nothing else has.
-#[derive(Default)]
-struct Unnesting {
+struct Unnesting<'f> {
     names: usize,
+    formats: Formats<'f>,
+    /// Is true for the rows that reach the expression being rewritten, unless all do.
+    guard: Option<Expr>,
 }
 
 /// A query without the columns that its rewriting has added.
@@ -152,7 +174,7 @@ fn joined(
     Ok(join)
 }
 
-impl Unnesting {
+impl Unnesting<'_> {
     fn name(&mut self, what: &str) -> String {
         self.names += 1;
         format!("__{what}_{}", self.names)
@@ -174,7 +196,10 @@ impl Unnesting {
     }
 
     fn plan(&mut self, plan: LogicalPlan) -> Result<LogicalPlan> {
-        Ok(plan.transform_up(|node| self.node(node).map(Transformed::yes))?.data)
+        let guard = self.guard.take();
+        let plan = plan.transform_up(|node| self.node(node).map(Transformed::yes))?.data;
+        self.guard = guard;
+        Ok(plan)
     }
 
     /// One node, whose inputs are rewritten already.
@@ -216,14 +241,6 @@ impl Unnesting {
         };
         let query = self.plan(Arc::unwrap_or_clone(subquery.subquery))?;
         let outside = looks_outside(&query);
-        if negated
-            && !outside
-            && let Some(expr) = value
-        {
-            // DataFusion has a join for this one, which knows NULL.
-            let subquery = subquery_of(query);
-            return Ok(Some(Expr::InSubquery(InSubquery { expr, subquery, negated })));
-        }
         let peeled = match (&value, negated) {
             (Some(_), true) => None,
             (None, _) if !outside => None,
@@ -265,11 +282,11 @@ impl Unnesting {
             .map(|moved| moved.data)
         };
         let mut conditions = tying.into_iter().map(moved).collect::<Result<Vec<_>>>()?;
-        if let (Some(mut value), Some(output)) = (value, peeled.output.into_iter().next()) {
-            let mut output = moved(output)?;
-            compared(&mut value, input.schema());
-            compared(&mut output, found.schema());
-            conditions.push((*value).eq(output));
+        if let (Some(value), Some(output)) = (value, peeled.output.into_iter().next()) {
+            let both = input.schema().join(found.schema())?;
+            let equal =
+                comparison::binary(*value, Operator::Eq, moved(output)?, &both, self.formats);
+            conditions.push(equal?);
         }
         let how = if negated { JoinType::LeftAnti } else { JoinType::LeftSemi };
         *input = joined(input.clone(), found, how, conditions)?;
@@ -392,8 +409,8 @@ impl Unnesting {
         let query = subquery.subquery.as_ref().clone();
         let mut conditions: Vec<Expr> = join.filter.into_iter().collect();
         conditions.extend(join.on.into_iter().map(|(left, right)| left.eq(right)));
-        let left = Arc::unwrap_or_clone(join.left);
-        let around = Around::of(self, &query, &left)?;
+        let mut left = Arc::unwrap_or_clone(join.left);
+        let around = Around::of(self, &query, &mut left)?;
         let (mut right, keys) = match around {
             Some(mut around) => (around.plan(&query)?, around.columns),
             None => (query, Vec::new()),
@@ -419,7 +436,6 @@ fn is_lateral(right: &LogicalPlan) -> bool {
 
 /// Whether two columns have the same value, or none.
 fn same(left: Column, right: Column) -> Expr {
-    use datafusion::logical_expr::{Operator, binary_expr};
     binary_expr(Expr::Column(left), Operator::IsNotDistinctFrom, Expr::Column(right))
 }
 

@@ -19,7 +19,7 @@ pub(super) fn looks_outside(plan: &LogicalPlan) -> bool {
 }
 
 /// An expression over a node's columns, as one over those of its input.
-pub(super) fn through(expr: Expr, schema: &DFSchema, columns: &[Expr]) -> Result<Expr> {
+pub(in crate::plan) fn through(expr: Expr, schema: &DFSchema, columns: &[Expr]) -> Result<Expr> {
     let inlined = expr.transform_up(|expr| {
         Ok(match &expr {
             Expr::Column(column) => match schema.maybe_index_of_column(column) {

@@ -9,21 +9,22 @@ use datafusion::arrow::array::types::{
     Time64MicrosecondType, TimestampMicrosecondType, UInt32Type,
 };
 use datafusion::arrow::array::{
-    Array, ArrayRef, BinaryBuilder, BooleanBuilder, FixedSizeBinaryBuilder, ListArray,
+    Array, ArrayRef, AsArray, BinaryBuilder, BooleanBuilder, FixedSizeBinaryBuilder, ListArray,
     PrimitiveBuilder, StringArray, StringBuilder, new_null_array,
 };
 use datafusion::arrow::buffer::OffsetBuffer;
+use datafusion::arrow::compute::concat;
 use datafusion::arrow::datatypes::{DataType, Field, i256};
-use datafusion::common::ScalarValue;
+use datafusion::common::{DataFusionError, ScalarValue};
 
 use super::super::calendar::{MICROS_PER_DAY, TIMESTAMP_INFINITY, TIMESTAMP_NEGATIVE_INFINITY};
 use super::super::cell::Cell;
 use super::super::decimal::{self, Decimal};
+use super::super::format::SessionFormat;
 use super::super::number::Integer;
 use super::super::pg_type::{MAX_NUMERIC_PRECISION, PgType};
 use super::super::text::{Excess, fit_string};
-use super::super::zone::SessionFormat;
-use super::super::{bytea, datetime, free, interval, json, number, text};
+use super::super::{bytea, datetime, free, interval, json, jsonb, number, text};
 use crate::error::{SqlError, SqlState};
 
 pub(super) struct Cast<'a> {
@@ -35,12 +36,19 @@ pub(super) struct Cast<'a> {
 
 impl Cast<'_> {
     pub fn array(&self, values: &ArrayRef) -> Result<ArrayRef, SqlError> {
-        let arrow_type = self.target.arrow_type();
-        if values.null_count() == values.len() {
+        let arrow_type = match self.excess {
+            Excess::Cut => self.target.arrow_type_like(values.data_type()),
+            Excess::Refused => self.target.arrow_type(),
+        };
+        if values.logical_null_count() == values.len() {
             return Ok(new_null_array(&arrow_type, values.len()));
         }
         if self.source == self.target && *values.data_type() == arrow_type {
             return Ok(Arc::clone(values));
+        }
+        if self.source == PgType::Jsonb && (self.target.is_number() || self.target == PgType::Bool)
+        {
+            return self.json_scalars(values);
         }
         let padded;
         let values = if matches!(self.source, PgType::Char(_)) && !self.target.is_string() {
@@ -92,50 +100,61 @@ impl Cast<'_> {
             target if target.is_oid() => {
                 primitive::<UInt32Type, _>(values, &arrow_type, |c| self.oid(c))?
             }
-            // What is cast to its own type may have several dimensions.
-            PgType::Array(element)
-                if self.excess == Excess::Refused
-                    || self.source.is_array() && self.source != self.target =>
-            {
-                self.arrays(values, element.plain())?
-            }
+            PgType::Array(element) => self.arrays(values, element.plain())?,
             _ => self.others(values, &arrow_type)?,
         };
         Ok(array)
     }
 
-    /// Arrays for a column, which holds such of one dimension.
+    /// Converts arrays element by element. Only an explicit cast of an array keeps several dimensions.
     fn arrays(&self, values: &dyn Array, element: PgType) -> Result<ArrayRef, SqlError> {
-        let none = ScalarValue::try_from(&self.target.arrow_type());
-        let none = none.map_err(|error| SqlError::internal(error.to_string()))?;
-        let mut converted = Vec::with_capacity(values.len());
-        for row in 0..values.len() {
-            let value = match Cell::of(values, row)? {
-                Cell::Null => {
-                    converted.push(none.clone());
-                    continue;
+        let internal = |error: DataFusionError| SqlError::internal(error.to_string());
+        let several =
+            || SqlError::unsupported("arrays of several dimensions are not supported here");
+        let Some(lists) = values.as_list_opt::<i32>() else {
+            let parsed = Cast { source: self.target, excess: Excess::Refused, ..*self };
+            let convert = |row| match Cell::of(values, row)? {
+                Cell::Null => Ok(new_null_array(&self.target.arrow_type(), 1)),
+                Cell::Text(text) => {
+                    let array = text::parse(self.target, text, self.session)?;
+                    parsed.array(&array.to_array().map_err(internal)?)
                 }
-                Cell::Text(text) => text::parse(self.target, text, self.session)?,
-                _ => ScalarValue::try_from_array(values, row)
-                    .map_err(|error| SqlError::internal(error.to_string()))?,
+                _ => self.mismatch(),
             };
-            let ScalarValue::List(list) = value else { return self.mismatch() };
-            let elements = list.value(0);
-            if matches!(elements.data_type(), DataType::List(_)) {
-                let message = "arrays of several dimensions in a table are not supported";
-                return Err(SqlError::unsupported(message));
+            let rows = (0..values.len()).map(convert).collect::<Result<Vec<_>, SqlError>>()?;
+            let rows: Vec<&dyn Array> = rows.iter().map(AsRef::as_ref).collect();
+            return concat(&rows).map_err(|error| internal(error.into()));
+        };
+        // The lists may be a slice of more.
+        let offsets = OffsetBuffer::<i32>::from_lengths(lists.offsets().lengths());
+        let start = usize::try_from(lists.offsets()[0]).unwrap_or_default();
+        let elements = lists.values().slice(start, offsets.lengths().sum());
+        let elements = match elements.data_type() {
+            DataType::List(_) if self.excess == Excess::Refused => return Err(several()),
+            DataType::List(_) => self.array(&elements)?,
+            _ => Cast { source: self.source.base().plain(), target: element, ..*self }
+                .array(&elements)?,
+        };
+        let field = Arc::new(Field::new_list_field(elements.data_type().clone(), true));
+        Ok(Arc::new(ListArray::new(field, offsets, elements, lists.nulls().cloned())))
+    }
+
+    /// A `jsonb` number or boolean as text that the target type reads.
+    fn json_scalars(&self, values: &ArrayRef) -> Result<ArrayRef, SqlError> {
+        let wanted = if self.target == PgType::Bool { "boolean" } else { "number" };
+        for document in values.as_string_opt::<i32>().into_iter().flatten().flatten() {
+            let kind = jsonb::type_of(document)?;
+            if kind != wanted {
+                let kind = if kind == "number" { "numeric" } else { kind };
+                let message =
+                    format!("cannot cast jsonb {kind} to type {}", self.target.display_name());
+                return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
             }
-            let source = match self.source {
-                PgType::Array(own) => own.plain(),
-                _ => element,
-            };
-            let elements = Cast { source, target: element, ..*self }.array(&elements)?;
-            let field = Arc::new(Field::new_list_field(elements.data_type().clone(), true));
-            let offsets = OffsetBuffer::from_lengths([elements.len()]);
-            let list = ListArray::new(field, offsets, elements, None);
-            converted.push(ScalarValue::List(Arc::new(list)));
         }
-        ScalarValue::iter_to_array(converted).map_err(|error| SqlError::internal(error.to_string()))
+        let source =
+            if self.target == PgType::Bool { PgType::Bool } else { PgType::UnboundedNumeric };
+        let scalars = Cast { source: PgType::Text, target: source, ..*self }.array(values)?;
+        Cast { source, ..*self }.array(&scalars)
     }
 
     fn mismatch<T>(&self) -> Result<T, SqlError> {
@@ -278,7 +297,7 @@ impl Cast<'_> {
             Cell::Date(days) => Ok(*days),
             Cell::Timestamp(micros) => datetime::timestamp_to_date(self.local(*micros)?)
                 .ok_or_else(|| moment("date out of range")),
-            Cell::Text(text) => datetime::parse_date(text),
+            Cell::Text(text) => datetime::parse_date(text, self.session),
             _ => self.mismatch(),
         }
     }
@@ -290,7 +309,7 @@ impl Cast<'_> {
             Cell::Timestamp(TIMESTAMP_INFINITY | TIMESTAMP_NEGATIVE_INFINITY) => Ok(None),
             Cell::Timestamp(micros) => Ok(Some(self.local(*micros)?.rem_euclid(MICROS_PER_DAY))),
             Cell::Interval(value) => Ok(Some(interval::micros(*value).rem_euclid(MICROS_PER_DAY))),
-            Cell::Text(text) => datetime::parse_time(text).map(Some),
+            Cell::Text(text) => datetime::parse_time(text, self.session).map(Some),
             _ => self.mismatch(),
         }
     }
@@ -308,8 +327,8 @@ impl Cast<'_> {
         let zone = &self.session.time_zone;
         let zoned = self.target == PgType::Timestamptz;
         let local = match cell {
-            Cell::Text(text) if zoned => return datetime::parse_timestamptz(text, zone),
-            Cell::Text(text) => return datetime::parse_timestamp(text),
+            Cell::Text(text) if zoned => return datetime::parse_timestamptz(text, self.session),
+            Cell::Text(text) => return datetime::parse_timestamp(text, self.session),
             Cell::Timestamp(micros) if self.source == self.target => return Ok(*micros),
             Cell::Timestamp(micros) => self.local(*micros)?,
             Cell::Date(days) => datetime::date_to_timestamp(*days)
@@ -389,6 +408,10 @@ impl Cast<'_> {
                     builder.append_value(text);
                     continue;
                 }
+                Cell::Text(text) if self.target == PgType::InternalChar => {
+                    builder.append_value(text::internal_char(text));
+                    continue;
+                }
                 Cell::Text(text) => text,
                 Cell::Bool(value) => {
                     if *value {
@@ -439,7 +462,7 @@ impl Cast<'_> {
         Ok(Arc::new(builder.finish()))
     }
 
-    /// Arrays and the catalogs' types, which are rare: one value after the other.
+    /// The catalogs' types, which are rare: one value after the other.
     fn others(&self, values: &dyn Array, arrow_type: &DataType) -> Result<ArrayRef, SqlError> {
         let mut converted = Vec::with_capacity(values.len());
         for row in 0..values.len() {

@@ -15,9 +15,9 @@ use datafusion::arrow::array::ArrayRef;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
 
+use super::format::SessionFormat;
 use super::pg_type::PgType;
 use super::text::Excess;
-use super::zone::SessionFormat;
 use crate::error::{SqlError, SqlState};
 
 use convert::Cast;
@@ -34,9 +34,9 @@ fn strength(source: PgType, target: PgType) -> Option<Strength> {
     use PgType as P;
     let assignment = Some(Strength::Assignment);
     let explicit = Some(Strength::Explicit);
-    if source == P::Unknown || source.base() == target.base() {
-        let same = source == P::Unknown || source.is_array() == target.is_array();
-        return if same { assignment } else { None };
+    let same = source.base() == target.base() && source.is_array() == target.is_array();
+    if source == P::Unknown || same {
+        return assignment;
     }
     if let (P::Array(source), P::Array(target)) = (source, target) {
         return strength(source.plain(), target.plain());
@@ -59,7 +59,8 @@ fn strength(source: PgType, target: PgType) -> Option<Strength> {
         | (P::Time, P::Interval)
         | (P::Interval, P::Time) => assignment,
         (P::Json, P::Jsonb) | (P::Jsonb, P::Json) => assignment,
-        (P::Int4, P::Bool) | (P::Bool, P::Int4) => explicit,
+        (P::Int4 | P::Jsonb, P::Bool) | (P::Bool, P::Int4) => explicit,
+        (P::Jsonb, _) if target.is_number() => explicit,
         _ => None,
     }
 }

@@ -3,7 +3,7 @@
 //! The grammar is what PostgreSQL's `datetime.c` does: the text is cut into fields by their first
 //! characters ([`fields`]), then each field is understood in the light of what has been found so
 //! far. The order of a date of numbers alone is year-month-day if the first has three digits or
-//! more, else month-day-year (`DateStyle` is `ISO, MDY`).
+//! more, else as `DateStyle` says.
 //!
 //! Not understood: `now`, `today`, `tomorrow`, `yesterday`, which would need the transaction's time
 //! (use `now()`, `current_date`), and `DST` after a zone.
@@ -16,6 +16,7 @@ use super::calendar::{
     TIMESTAMP_INFINITY, TIMESTAMP_NEGATIVE_INFINITY, check_timestamp, date_from_days,
     timestamp_from_parts,
 };
+use super::format::{DateOrder, SessionFormat};
 use super::zone::TimeZone;
 use crate::error::{SqlError, SqlState};
 
@@ -25,14 +26,14 @@ pub(super) use parts::clock;
 use parts::{DATE, Parts, Special, TIME, Zone};
 
 /// Reads a text with a date (`DecodeDateTime`).
-fn decode(text: &str) -> Result<Parts, Fault> {
-    let parts = Parts::read(text, false)?;
+fn decode(text: &str, session: &SessionFormat) -> Result<Parts, Fault> {
+    let parts = Parts::read(text, false, session.date_order())?;
     if parts.has(DATE) { Ok(parts) } else { Err(Fault::Format) }
 }
 
 /// Parses a `date`.
-pub(super) fn parse_date(text: &str) -> Result<i32, SqlError> {
-    let parts = decode(text).map_err(|fault| fault.error("date", text))?;
+pub(super) fn parse_date(text: &str, session: &SessionFormat) -> Result<i32, SqlError> {
+    let parts = decode(text, session).map_err(|fault| fault.error("date", text))?;
     match parts.special {
         Some(Special::Epoch) => Ok(0),
         Some(Special::Infinity) => Ok(DATE_INFINITY),
@@ -42,12 +43,12 @@ pub(super) fn parse_date(text: &str) -> Result<i32, SqlError> {
 }
 
 /// Parses a `time`; a date and a zone are accepted and ignored, as in PostgreSQL.
-pub(super) fn parse_time(text: &str) -> Result<i64, SqlError> {
-    decode_time(text).map_err(|fault| fault.error("time", text))
+pub(super) fn parse_time(text: &str, session: &SessionFormat) -> Result<i64, SqlError> {
+    decode_time(text, session.date_order()).map_err(|fault| fault.error("time", text))
 }
 
-fn decode_time(text: &str) -> Result<i64, Fault> {
-    let parts = Parts::read(text, true)?;
+fn decode_time(text: &str, order: DateOrder) -> Result<i64, Fault> {
+    let parts = Parts::read(text, true, order)?;
     if parts.time_overflows() {
         return Err(Fault::Overflow);
     }
@@ -63,8 +64,8 @@ fn decode_time(text: &str) -> Result<i64, Fault> {
 }
 
 /// Parses a `timestamp`; a zone is accepted and ignored, as in PostgreSQL.
-pub(super) fn parse_timestamp(text: &str) -> Result<i64, SqlError> {
-    let parts = decode(text).map_err(|fault| fault.error("timestamp", text))?;
+pub(super) fn parse_timestamp(text: &str, session: &SessionFormat) -> Result<i64, SqlError> {
+    let parts = decode(text, session).map_err(|fault| fault.error("timestamp", text))?;
     match parts.special {
         Some(special) => Ok(special_timestamp(special)),
         None => timestamp_from_parts(parts.days(), parts.time_micros())
@@ -73,14 +74,24 @@ pub(super) fn parse_timestamp(text: &str) -> Result<i64, SqlError> {
 }
 
 /// Parses a `timestamptz`; without a zone of its own it is in the session's.
-pub(super) fn parse_timestamptz(text: &str, session: &TimeZone) -> Result<i64, SqlError> {
-    let parts = decode(text).map_err(|fault| fault.error("timestamp with time zone", text))?;
+pub(super) fn parse_timestamptz(text: &str, session: &SessionFormat) -> Result<i64, SqlError> {
+    let parts =
+        decode(text, session).map_err(|fault| fault.error("timestamp with time zone", text))?;
     if let Some(special) = parts.special {
         return Ok(special_timestamp(special));
     }
     let local =
         i128::from(parts.days()) * i128::from(MICROS_PER_DAY) + i128::from(parts.time_micros());
-    utc_from_local(local, parts.zone, session).ok_or_else(|| out_of_range("timestamp", text))
+    utc_from_local(local, parts.zone, &session.time_zone)
+        .ok_or_else(|| out_of_range("timestamp", text))
+}
+
+/// Parses an offset such as `+05:30`, in seconds east.
+pub(crate) fn utc_offset(text: &str) -> Result<i32, SqlError> {
+    parts::displacement(text).map_err(|_| {
+        let message = format!("invalid numeric time zone: \"{text}\"");
+        SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
+    })
 }
 
 fn utc_from_local(local: i128, zone: Option<Zone>, session: &TimeZone) -> Option<i64> {

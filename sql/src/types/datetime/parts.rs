@@ -1,6 +1,7 @@
 //! A date and time being put together, field by field.
 
 use super::super::calendar::{MICROS_PER_DAY, MICROS_PER_SECOND, days_from_civil, days_in_month};
+use super::super::format::DateOrder;
 use super::super::zone::{TimeZone, abbreviation};
 use super::fields::{Fault, Field, Shape, Word, fields, lookup};
 
@@ -56,6 +57,7 @@ pub(super) struct Parts {
     expected: Option<Word>,
     /// Whether a time alone is wanted, so that numbers are times.
     time_only: bool,
+    order: DateOrder,
 }
 
 /// Leading digits as C's `strtol` reads them into an int, and what follows. Nothing is zero.
@@ -90,7 +92,7 @@ fn digits_at(text: &str, range: std::ops::Range<usize>) -> Result<i64, Fault> {
 }
 
 /// `+05`, `-0800`, `+05:30:15` in seconds east (`DecodeTimezone`).
-fn displacement(text: &str) -> Result<i32, Fault> {
+pub(super) fn displacement(text: &str) -> Result<i32, Fault> {
     let overflow = |_| Fault::Displacement;
     let (sign, digits) = match text.as_bytes().first() {
         Some(b'+') => (1, &text[1..]),
@@ -119,9 +121,9 @@ fn displacement(text: &str) -> Result<i32, Fault> {
 
 impl Parts {
     /// Understands a text that has a date, or needs only a time.
-    pub fn read(text: &str, time_only: bool) -> Result<Self, Fault> {
+    pub fn read(text: &str, time_only: bool, order: DateOrder) -> Result<Self, Fault> {
         let all = fields(text)?;
-        let mut parts = Self { time_only, ..Self::default() };
+        let mut parts = Self { time_only, order, ..Self::default() };
         for at in 0..all.len() {
             parts.field(at, &all)?;
         }
@@ -302,10 +304,11 @@ impl Parts {
         let long = length >= 3;
         let part = match (found, self.text_month) {
             (DATE, _) => return self.number_run(text),
-            (0, _) if long => YEAR,
+            (0, _) if long || self.order == DateOrder::Ymd => YEAR,
+            (0, _) if self.order == DateOrder::Dmy => DAY,
             (0, _) => MONTH,
             (YEAR | DAY, _) => MONTH,
-            (MONTH, true) if long => YEAR,
+            (MONTH, true) if long || self.order == DateOrder::Ymd => YEAR,
             (MONTH, _) => DAY,
             (mask, true) if mask == YEAR | MONTH && long && self.two_digit_year => {
                 // What was taken for a year of two digits is the day.
@@ -378,8 +381,10 @@ impl Parts {
 
     fn word(&mut self, at: usize, all: &[Field]) -> Result<(), Fault> {
         let text = &all[at].text;
-        if let Some(offset) = abbreviation(text) {
-            self.zone = Some(Zone::Offset(offset));
+        if let Some(zone) = abbreviation(text) {
+            // A time without a date takes the zone's offset at the epoch.
+            let fixed = zone.fixed().or_else(|| self.time_only.then(|| zone.offset_at(0)));
+            self.zone = Some(fixed.map_or(Zone::Named(zone), Zone::Offset));
             return self.add(ZONE);
         }
         match lookup(text) {

@@ -146,6 +146,9 @@ impl Parts<'_> {
         let number = |value: i64, width: usize| Ok((value, width));
         let text =
             |text: String, width: usize| Err(if fill { text } else { format!("{text:<width$}") });
+        // The months of a negative interval count back from December.
+        let roman =
+            name(&ROMAN, (month - i64::from(month > 0 || year >= 0 && month == 0)).rem_euclid(12));
         let half = if hour < 12 { "AM" } else { "PM" };
         let era = if year > 0 { "AD" } else { "BC" };
         let dotted = |short: &str| format!("{}.{}.", &short[..1], &short[1..]);
@@ -201,8 +204,9 @@ impl Parts<'_> {
             "WW" => number((day_of_year - 1) / 7 + 1, 2),
             "W" => number((day - 1) / 7 + 1, 1),
             "Q" => number((month + 2) / 3, 1),
-            "RM" => text(name(&ROMAN, month - 1), 4),
-            "rm" => text(name(&ROMAN, month - 1).to_lowercase(), 4),
+            "RM" | "rm" if span && month == 0 && year == 0 => Err(String::new()),
+            "RM" => text(roman, 4),
+            "rm" => text(roman.to_lowercase(), 4),
             "J" => number(days + 2_440_588, 1),
             "TZ" => Err(zone.to_owned()),
             "tz" => Err(zone.to_lowercase()),

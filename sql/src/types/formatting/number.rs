@@ -102,8 +102,10 @@ impl Shape {
                 }
                 other if other.is_ascii_alphabetic() || other == '.' => {
                     let begun = this.before + this.behind > 0;
+                    // Unlike `SG`, `S` moves up to the first digit.
+                    let anchored = !matches!(chars.clone().next(), Some('G' | 'g'));
                     match word(other, &mut chars) {
-                        Some(Piece::Signed("+", "-")) if !begun => {
+                        Some(Piece::Signed("+", "-")) if !begun && anchored => {
                             this.sign = Sign::Both;
                             continue;
                         }
@@ -230,6 +232,7 @@ pub(crate) fn to_char(number: &str, format: &str) -> Result<String, SqlError> {
                 }
                 behind = Some(at + 1);
             }
+            (Piece::Point, _) if shape.fill && shape.behind == 0 => behind = Some(0),
             (Piece::Point, _) => {
                 out.push('.');
                 behind = Some(0);
@@ -255,6 +258,9 @@ pub(crate) fn to_char(number: &str, format: &str) -> Result<String, SqlError> {
 /// A number in a text that is written by patterns.
 pub(crate) fn read(text: &str, format: &str) -> Result<BigDecimal, SqlError> {
     let shape = Shape::of(format)?;
+    if shape.pieces.contains(&Piece::Literal(' ')) && text.trim().contains(' ') {
+        return Err(SqlError::unsupported("reading a number with blanks in it is not supported"));
+    }
     let mut rest = text.trim_start().chars().peekable();
     let (mut digits, mut negative) = (String::new(), false);
     let mut sign = |rest: &mut std::iter::Peekable<Chars<'_>>| {

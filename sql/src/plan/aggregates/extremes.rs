@@ -1,12 +1,12 @@
-//! `min` and `max`: DataFusion's, but that these know of infinity, which DataFusion's way with groups takes for the
-//! greatest number there is, and of the length of intervals.
+//! `min` and `max`. DataFusion's are used for the types that Arrow orders correctly; the others are
+//! compared by their keys.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-use datafusion::arrow::array::types::{IntervalMonthDayNano, IntervalMonthDayNanoType};
-use datafusion::arrow::array::{ArrayRef, AsArray};
-use datafusion::arrow::datatypes::{DataType, FieldRef, IntervalUnit};
+use datafusion::arrow::array::{Array, ArrayRef, make_comparator};
+use datafusion::arrow::compute::SortOptions;
+use datafusion::arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::functions_aggregate::min_max::{max_udaf, min_udaf};
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
@@ -16,38 +16,49 @@ use datafusion::logical_expr::{
     Signature, StatisticsArgs,
 };
 
-use crate::functions;
+use crate::plan::literals::external;
+use crate::types::order::{holds_jsonb, key_type, keys};
+use crate::types::{BaseType, PgType};
 
 pub(super) fn functions() -> [Arc<AggregateUDF>; 2] {
     [min_udaf(), max_udaf()].map(|inner| Arc::new(AggregateUDF::from(Extreme(inner))))
 }
 
-const SPAN: DataType = DataType::Interval(IntervalUnit::MonthDayNano);
-
-/// The longest interval, or the shortest.
+/// The extreme value so far, and its key. Of equal values the last one is kept, as in PostgreSQL.
 #[derive(Debug)]
-struct Longest {
+struct ByKey {
     wanted: Ordering,
-    found: Option<IntervalMonthDayNano>,
+    jsonb: bool,
+    value: ScalarValue,
+    key: Option<ScalarValue>,
 }
 
-impl Accumulator for Longest {
+fn has_keys(args: &AccumulatorArgs<'_>) -> bool {
+    key_type(args.return_field.data_type(), holds_jsonb(&args.return_field)).is_some()
+}
+
+impl Accumulator for ByKey {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         let [values] = values else { return internal_err!("one column is compared") };
-        for span in values.as_primitive::<IntervalMonthDayNanoType>().iter().flatten() {
-            if self.found.is_none_or(|found| functions::compare_spans(span, found) == self.wanted) {
-                self.found = Some(span);
-            }
+        let keys = keys(values, self.jsonb).map_err(external)?;
+        let compare = make_comparator(&keys, &keys, SortOptions::default())?;
+        let loses = self.wanted.reverse();
+        let rows = (0..keys.len()).filter(|row| keys.is_valid(*row));
+        let best = rows.reduce(|best, row| if compare(row, best) == loses { best } else { row });
+        let Some(best) = best else { return Ok(()) };
+        let key = ScalarValue::try_from_array(&keys, best)?;
+        if self.key.as_ref().is_none_or(|known| key.partial_cmp(known) != Some(loses)) {
+            (self.value, self.key) = (ScalarValue::try_from_array(values, best)?, Some(key));
         }
         Ok(())
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
-        Ok(ScalarValue::IntervalMonthDayNano(self.found))
+        Ok(self.value.clone())
     }
 
     fn size(&self) -> usize {
-        size_of_val(self)
+        size_of_val(self) + self.value.size()
     }
 
     fn state(&mut self) -> Result<Vec<ScalarValue>> {
@@ -79,21 +90,35 @@ impl AggregateUDFImpl for Extreme {
         self.0.return_type(types)
     }
 
+    fn return_field(&self, fields: &[FieldRef]) -> Result<FieldRef> {
+        let field = self.0.return_field(fields)?;
+        let own = fields.first().map_or(PgType::Unknown, |field| PgType::of_field(field));
+        Ok(Arc::new(match own {
+            PgType::Char(_)
+            | PgType::Jsonb
+            | PgType::Array(BaseType::Varchar | BaseType::Jsonb) => {
+                own.field(field.name(), true).with_data_type(field.data_type().clone())
+            }
+            _ => field.as_ref().clone(),
+        }))
+    }
+
     fn state_fields(&self, args: StateFieldsArgs<'_>) -> Result<Vec<FieldRef>> {
         self.0.state_fields(args)
     }
 
     fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
-        if args.return_field.data_type() == &SPAN {
+        if has_keys(&args) {
             let wanted = if self.name() == "max" { Ordering::Greater } else { Ordering::Less };
-            return Ok(Box::new(Longest { wanted, found: None }));
+            let value = ScalarValue::try_new_null(args.return_field.data_type())?;
+            let jsonb = holds_jsonb(&args.return_field);
+            return Ok(Box::new(ByKey { wanted, jsonb, value, key: None }));
         }
         self.0.accumulator(args)
     }
 
     fn groups_accumulator_supported(&self, args: AccumulatorArgs<'_>) -> bool {
-        let own = args.return_field.data_type();
-        !own.is_floating() && own != &SPAN && self.0.groups_accumulator_supported(args)
+        !has_keys(&args) && self.0.groups_accumulator_supported(args)
     }
 
     fn create_groups_accumulator(
@@ -115,7 +140,8 @@ impl AggregateUDFImpl for Extreme {
     }
 
     fn value_from_stats(&self, statistics: &StatisticsArgs<'_>) -> Option<ScalarValue> {
-        self.0.value_from_stats(statistics)
+        let plain = key_type(statistics.return_type, false).is_none();
+        self.0.value_from_stats(statistics).filter(|_| plain)
     }
 
     fn order_sensitivity(&self) -> AggregateOrderSensitivity {

@@ -15,12 +15,9 @@ use datafusion::common::Result;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
-use datafusion::physical_expr::{EquivalenceProperties, Partitioning, PhysicalExpr};
+use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
-use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
-use datafusion::physical_plan::execution_plan::{
-    Boundedness, EmissionType, replace_children_if_necessary,
-};
+use datafusion::physical_plan::execution_plan::replace_children_if_necessary;
 use datafusion::physical_plan::filter_pushdown::{
     ChildPushdownResult, FilterDescription, FilterPushdownPhase, FilterPushdownPropagation,
 };
@@ -32,55 +29,14 @@ use datafusion::physical_plan::{
 };
 use futures::StreamExt;
 
-use super::homonyms::Homonyms;
+use crate::plan::single_partition;
 
 /// So many parts are begun before the rows of the first one are read.
 const AT_ONCE: usize = 16;
 
-type Rule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
-
-/// DataFusion's rules, which see the rows' order from the beginning.
-pub(super) fn rules() -> Vec<Rule> {
-    let optional = |rule: Rule| match rule.name() {
-        "ProjectionPushdown" => Arc::new(Optional(rule)) as Rule,
-        _ => rule,
-    };
-    let mut rules: Vec<Rule> =
-        PhysicalOptimizer::default().rules.into_iter().map(optional).collect();
-    let last = rules.iter().rposition(|rule| rule.name().starts_with("FilterPushdown"));
-    rules.insert(last.unwrap_or(rules.len()), Arc::new(Homonyms));
-    rules.insert(0, Arc::new(Appended));
-    rules
-}
-
-/// A rule that a plan can do without, and that may fail.
-///
-/// A projection above a filter that has one of its own, and no column in its condition, is taken for one of the
-/// filter's input (`FilterExec::try_swapping_with_projection` in `datafusion-physical-plan`).
-#[derive(Debug)]
-struct Optional(Rule);
-
-impl PhysicalOptimizerRule for Optional {
-    fn optimize(
-        &self,
-        plan: Arc<dyn ExecutionPlan>,
-        config: &ConfigOptions,
-    ) -> Result<Arc<dyn ExecutionPlan>> {
-        Ok(self.0.optimize(Arc::clone(&plan), config).unwrap_or(plan))
-    }
-
-    fn name(&self) -> &str {
-        self.0.name()
-    }
-
-    fn schema_check(&self) -> bool {
-        self.0.schema_check()
-    }
-}
-
 /// Has the parts of a union come one after the other.
 #[derive(Debug)]
-struct Appended;
+pub(super) struct Appended;
 
 impl PhysicalOptimizerRule for Appended {
     fn optimize(
@@ -138,13 +94,7 @@ struct AppendExec {
 
 impl AppendExec {
     fn new(schema: SchemaRef, parts: Vec<Arc<dyn ExecutionPlan>>) -> Self {
-        let properties = PlanProperties::new(
-            EquivalenceProperties::new(schema),
-            Partitioning::UnknownPartitioning(1),
-            EmissionType::Incremental,
-            Boundedness::Bounded,
-        );
-        Self { parts, properties: Arc::new(properties) }
+        Self { parts, properties: single_partition(schema) }
     }
 }
 

@@ -1,0 +1,125 @@
+//! Aggregates over a moving window frame, computed anew for each row.
+//!
+//! Subtracting the rows that leave the frame is wrong for floats, whose sum stays NaN or loses small
+//! terms, and impossible for most other aggregates. PostgreSQL recomputes these as well.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use datafusion::arrow::array::ArrayRef;
+use datafusion::arrow::datatypes::{DataType, FieldRef, Schema};
+use datafusion::common::{Result, ScalarValue, internal_err};
+use datafusion::logical_expr::function::AccumulatorArgs;
+use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, Signature};
+use datafusion::physical_expr::PhysicalExpr;
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(super) struct Recomputed(pub(super) Arc<AggregateUDF>);
+
+impl AggregateUDFImpl for Recomputed {
+    fn name(&self) -> &str {
+        self.0.name()
+    }
+
+    fn signature(&self) -> &Signature {
+        self.0.signature()
+    }
+
+    fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
+        self.0.coerce_types(types)
+    }
+
+    fn return_type(&self, types: &[DataType]) -> Result<DataType> {
+        self.0.return_type(types)
+    }
+
+    fn return_field(&self, fields: &[FieldRef]) -> Result<FieldRef> {
+        self.0.return_field(fields)
+    }
+
+    fn default_value(&self, data_type: &DataType) -> Result<ScalarValue> {
+        self.0.default_value(data_type)
+    }
+
+    fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
+        Ok(Box::new(Frame {
+            function: Arc::clone(&self.0),
+            return_field: args.return_field,
+            schema: args.schema.clone(),
+            arguments: args.exprs.to_vec(),
+            fields: args.expr_fields.to_vec(),
+            rows: VecDeque::new(),
+        }))
+    }
+}
+
+/// The rows in the frame, and what is needed to make an accumulator for them.
+#[derive(Debug)]
+struct Frame {
+    function: Arc<AggregateUDF>,
+    return_field: FieldRef,
+    schema: Schema,
+    arguments: Vec<Arc<dyn PhysicalExpr>>,
+    fields: Vec<FieldRef>,
+    /// The arguments, in batches.
+    rows: VecDeque<Vec<ArrayRef>>,
+}
+
+fn count(columns: &[ArrayRef]) -> usize {
+    columns.first().map_or(0, |column| column.len())
+}
+
+impl Accumulator for Frame {
+    fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
+        self.rows.push_back(values.to_vec());
+        Ok(())
+    }
+
+    fn retract_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
+        let mut leaving = count(values);
+        while leaving > 0
+            && let Some(oldest) = self.rows.pop_front()
+        {
+            let rows = count(&oldest);
+            if rows > leaving {
+                let rest = oldest.iter().map(|column| column.slice(leaving, rows - leaving));
+                self.rows.push_front(rest.collect());
+            }
+            leaving = leaving.saturating_sub(rows);
+        }
+        Ok(())
+    }
+
+    fn supports_retract_batch(&self) -> bool {
+        true
+    }
+
+    fn evaluate(&mut self) -> Result<ScalarValue> {
+        let mut accumulator = self.function.accumulator(AccumulatorArgs {
+            return_field: Arc::clone(&self.return_field),
+            schema: &self.schema,
+            ignore_nulls: false,
+            order_bys: &[],
+            is_reversed: false,
+            name: self.function.name(),
+            is_distinct: false,
+            exprs: &self.arguments,
+            expr_fields: &self.fields,
+        })?;
+        self.rows.iter().try_for_each(|batch| accumulator.update_batch(batch))?;
+        accumulator.evaluate()
+    }
+
+    fn size(&self) -> usize {
+        // The window operator owns the rows.
+        size_of_val(self)
+    }
+
+    fn state(&mut self) -> Result<Vec<ScalarValue>> {
+        internal_err!("a window frame has no partial state")
+    }
+
+    fn merge_batch(&mut self, _: &[ArrayRef]) -> Result<()> {
+        internal_err!("a window frame has no partial state")
+    }
+}

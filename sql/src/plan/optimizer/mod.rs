@@ -1,0 +1,186 @@
+//! The optimizer's rules, listed one by one.
+//!
+//! A rule of DataFusion is listed only if it keeps three-valued logic, the order of rows and the
+//! number of calls of volatile functions. A new release of DataFusion adds no rule by itself.
+//!
+//! | rule that is left out | reason |
+//! |---|---|
+//! | `SimplifyExpressions` | unsound; see [`simplify`], which replaces it |
+//! | `RewriteSetComparison`, `DecorrelatePredicateSubquery`, `ScalarSubqueryToJoin`, `DecorrelateLateralJoin` | [`super::subqueries`] has removed what they rewrite; their NOT IN ignores NULL unless its left side is a column |
+//! | `UnionsToFilter` | drops computed columns (<https://github.com/apache/datafusion/issues/25071>) |
+//! | `EliminateJoin` | relies on keys that DataFusion tracks wrongly; see [`super::keys`] |
+//! | `PropagateEmptyRelation` | its NULL columns lose the types that Arrow does not have |
+//! | `SingleDistinctToGroupBy` | regroups with DataFusion's own `sum`, whose types differ from ours |
+//! | `EliminateGroupByConstant`, `FilterNullJoinKeys`, `ExtractLeafExpressions`, `PushDownLeafProjections` | no gain for these plans |
+//! | `TopKAggregation`, `WindowTopN`, `LimitPushPastWindows` | discard rows early; not verified for NULL and NaN |
+//! | `HashJoinBuffering`, `TopKRepartition` | plans have one partition |
+
+mod appended;
+mod homonyms;
+mod ordering;
+pub(super) mod simplify;
+mod subtotals;
+
+use std::sync::Arc;
+
+use datafusion::common::config::ConfigOptions;
+use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::{NullEquality, Result};
+use datafusion::logical_expr::{Expr, LogicalPlan};
+use datafusion::optimizer::{self as logical, ApplyOrder, OptimizerConfig, OptimizerRule};
+use datafusion::physical_optimizer::{self as physical, PhysicalOptimizerRule};
+use datafusion::physical_plan::ExecutionPlan;
+
+use super::checked::{CheckedArithmetic, CheckedOperands};
+use super::recursion::Recursion;
+use crate::scan::{DividedAggregates, FirstByIndex};
+
+type LogicalRule = Arc<dyn OptimizerRule + Send + Sync>;
+type PhysicalRule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
+
+/// The rules for logical plans, in order.
+pub(super) fn logical_rules() -> Vec<LogicalRule> {
+    vec![
+        Arc::new(logical::optimize_unions::OptimizeUnions::new()),
+        Arc::new(simplify::Simplify),
+        Arc::new(logical::replace_distinct_aggregate::ReplaceDistinctWithAggregate::new()),
+        // It would let NULL equal NULL in the keys that it adds.
+        except(logical::extract_equijoin_predicate::ExtractEquijoinPredicate::new(), equates_nulls),
+        // It drops columns of ORDER BY that seem to follow from a key.
+        except(logical::eliminate_duplicated_expr::EliminateDuplicatedExpr::new(), |plan| {
+            matches!(plan, LogicalPlan::Sort(_))
+        }),
+        Arc::new(logical::eliminate_filter::EliminateFilter::new()),
+        // It loses keys that are constant on one side, and how a join treats NULL.
+        except(logical::eliminate_cross_join::EliminateCrossJoin::new(), |plan| {
+            plan.exists(|node| Ok(equates_nulls(node) || has_constant_key(node))).unwrap_or(true)
+        }),
+        Arc::new(logical::eliminate_limit::EliminateLimit::new()),
+        Arc::new(logical::eliminate_outer_join::EliminateOuterJoin::new()),
+        Arc::new(logical::push_down_limit::PushDownLimit::new()),
+        except(logical::push_down_filter::PushDownFilter::new(), filters_barrier),
+        Arc::new(logical::common_subexpr_eliminate::CommonSubexprEliminate::new()),
+        Arc::new(logical::optimize_projections::OptimizeProjections::new()),
+        Arc::new(CheckedOperands),
+    ]
+}
+
+/// The rules for physical plans, in order.
+pub(super) fn physical_rules() -> Vec<PhysicalRule> {
+    use physical::filter_pushdown::FilterPushdown;
+    use physical::output_requirements::OutputRequirements;
+    let projections = || Optional(physical::projection_pushdown::ProjectionPushdown::new());
+    vec![
+        Arc::new(Recursion),
+        Arc::new(subtotals::Subtotals),
+        Arc::new(appended::Appended),
+        Arc::new(OutputRequirements::new_add_mode()),
+        Arc::new(physical::aggregate_statistics::AggregateStatistics::new()),
+        Arc::new(physical::join_selection::JoinSelection::new()),
+        Arc::new(physical::limited_distinct_aggregation::LimitedDistinctAggregation::new()),
+        Arc::new(FilterPushdown::new()),
+        Arc::new(ordering::KeepOrder(physical::ensure_requirements::EnsureRequirements::new())),
+        Arc::new(physical::combine_partial_final_agg::CombinePartialFinalAggregate::new()),
+        Arc::new(physical::update_aggr_exprs::OptimizeAggregateOrder::new()),
+        Arc::new(projections()),
+        Arc::new(OutputRequirements::new_remove_mode()),
+        Arc::new(physical::limit_pushdown::LimitPushdown::new()),
+        Arc::new(projections()),
+        Arc::new(physical::pushdown_sort::PushdownSort::new()),
+        Arc::new(physical::ensure_coop::EnsureCooperative::new()),
+        Arc::new(homonyms::Homonyms),
+        Arc::new(FilterPushdown::new_post_optimization()),
+        Arc::new(physical::sanity_checker::SanityCheckPlan::new()),
+        Arc::new(FirstByIndex),
+        Arc::new(CheckedArithmetic),
+        Arc::new(DividedAggregates),
+    ]
+}
+
+/// Whether NULL equals NULL in a join.
+fn equates_nulls(plan: &LogicalPlan) -> bool {
+    matches!(plan, LogicalPlan::Join(join) if join.null_equality == NullEquality::NullEqualsNull)
+}
+
+fn has_constant_key(plan: &LogicalPlan) -> bool {
+    let is_constant = |key: &Expr| !key.any_column_refs();
+    let LogicalPlan::Join(join) = plan else { return false };
+    join.on.iter().any(|(left, right)| is_constant(left) || is_constant(right))
+}
+
+/// Whether a filter lies on a node that it must not pass: a shared query, whose readers have
+/// different filters, or an aggregate that returns a row even if its input has none.
+fn filters_barrier(plan: &LogicalPlan) -> bool {
+    let LogicalPlan::Filter(filter) = plan else { return false };
+    let mut input = filter.input.as_ref();
+    while let LogicalPlan::Filter(below) = input {
+        input = &below.input;
+    }
+    match input {
+        LogicalPlan::Extension(_) => true,
+        LogicalPlan::Aggregate(aggregate) => {
+            matches!(aggregate.group_expr.as_slice(), [] | [Expr::GroupingSet(_)])
+        }
+        _ => false,
+    }
+}
+
+/// A rule that is not applied to the nodes for which `skips` is true.
+fn except(
+    rule: impl OptimizerRule + Send + Sync + 'static,
+    skips: fn(&LogicalPlan) -> bool,
+) -> LogicalRule {
+    Arc::new(Except { rule: Arc::new(rule), skips })
+}
+
+#[derive(Debug)]
+struct Except {
+    rule: LogicalRule,
+    skips: fn(&LogicalPlan) -> bool,
+}
+
+impl OptimizerRule for Except {
+    fn name(&self) -> &str {
+        self.rule.name()
+    }
+
+    fn apply_order(&self) -> Option<ApplyOrder> {
+        self.rule.apply_order()
+    }
+
+    fn rewrite(
+        &self,
+        plan: LogicalPlan,
+        config: &dyn OptimizerConfig,
+    ) -> Result<Transformed<LogicalPlan>> {
+        match (self.skips)(&plan) {
+            true => Ok(Transformed::no(plan)),
+            false => self.rule.rewrite(plan, config),
+        }
+    }
+}
+
+/// A rule that is skipped if it fails.
+///
+/// `ProjectionPushdown` fails on a projection above a filter that has its own projection and no
+/// column in its condition (`FilterExec::try_swapping_with_projection`).
+#[derive(Debug)]
+struct Optional<R>(R);
+
+impl<R: PhysicalOptimizerRule> PhysicalOptimizerRule for Optional<R> {
+    fn optimize(
+        &self,
+        plan: Arc<dyn ExecutionPlan>,
+        config: &ConfigOptions,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        Ok(self.0.optimize(Arc::clone(&plan), config).unwrap_or(plan))
+    }
+
+    fn name(&self) -> &str {
+        self.0.name()
+    }
+
+    fn schema_check(&self) -> bool {
+        self.0.schema_check()
+    }
+}
