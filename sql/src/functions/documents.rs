@@ -168,7 +168,7 @@ impl Call<'_> {
         let steps = self.list(1).iter().take_while(|step| **step != Value::Null).count();
         let before = &self.texts(1)[..steps];
         let unchanged = jsonb::changed(self.text(0), &[], &Change::Delete)?;
-        jsonb::changed(self.text(0), before, &Change::Delete)?;
+        jsonb::changed(self.text(0), before, change)?;
         let skipped = matches!(self.text(0), "[]" | "{}")
             && matches!(change, Change::Delete | Change::Set { create: false, .. });
         if skipped || self.get_path(before, false)? == Value::Null {
@@ -218,7 +218,7 @@ fn values(call: &Call<'_>, as_text: bool) -> Outcome {
 }
 
 fn set_lax(call: &Call<'_>) -> Outcome {
-    if call.is_null(0) || call.is_null(1) {
+    if call.is_null(0) || call.is_null(1) || call.len() > 3 && call.is_null(3) {
         return Ok(Value::Null);
     }
     let create = call.len() < 4 || call.bool(3);

@@ -39,6 +39,10 @@ fn to_char(call: &Call<'_>) -> Outcome {
 /// `to_timestamp(seconds)`
 fn of_seconds(call: &Call<'_>) -> Outcome {
     let seconds = call.float(0);
+    if seconds.is_infinite() {
+        let end = if seconds > 0.0 { TIMESTAMP_INFINITY } else { TIMESTAMP_NEGATIVE_INFINITY };
+        return Ok(end.into());
+    }
     #[expect(clippy::cast_possible_truncation, reason = "checked right here")]
     if seconds.abs() < 9e12 {
         Ok(((seconds * 1e6).round() as i64).into())
@@ -197,6 +201,9 @@ pub(super) fn functions() -> Vec<Functions> {
         of("to_char(numeric, text) text", to_char),
         of("to_char(float4, text) text; to_char(float8, text) text", to_char),
         of("to_number(text, text) numeric", |c| {
+            if c.text(1).is_empty() {
+                return Ok(Value::Null);
+            }
             number::read(c.text(0), c.text(1)).map(Value::from)
         }),
         of("to_timestamp(text, text) timestamptz", to_timestamp).stable(),

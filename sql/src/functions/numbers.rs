@@ -188,10 +188,10 @@ pub(super) fn functions() -> Vec<Functions> {
         ),
         of("lcm(numeric, numeric) numeric", |c| {
             let (one, other) = (c.number(0), c.number(1));
-            if one.is_zero() || other.is_zero() {
-                return Ok(BigDecimal::zero().into());
-            }
             let scale = one.fractional_digit_count().max(other.fractional_digit_count());
+            if one.is_zero() || other.is_zero() {
+                return Ok(BigDecimal::zero().with_scale(scale).into());
+            }
             let shared = gcd_of_numbers(one.clone(), other.clone());
             Ok((one / shared * other).abs().with_scale(scale).into())
         }),

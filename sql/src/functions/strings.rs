@@ -210,7 +210,12 @@ pub(super) fn functions() -> Vec<Functions> {
             Ok(split(c.text(0), kept(c.text(0), c.int(1))).0.to_owned().into())
         }),
         of("right(text, int4) text", |c| {
-            let skipped = if c.int(1) == 0 { usize::MAX } else { kept(c.text(0), -c.int(1)) };
+            let skipped = match c.int(1) {
+                0 => usize::MAX,
+                // PostgreSQL cannot negate it, and skips nothing.
+                count if count == i64::from(i32::MIN) => 0,
+                count => kept(c.text(0), -count),
+            };
             Ok(split(c.text(0), skipped).1.to_owned().into())
         }),
         of("lpad(text, int4) text; lpad(text, int4, text) text", |c| {

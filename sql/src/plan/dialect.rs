@@ -20,6 +20,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 
 pub(super) use order::by_number;
+pub(super) use rows::name_fields;
 
 use super::common::TYPED;
 use super::names::{name_branches, name_inner_columns, name_outer_columns, name_value};
@@ -99,7 +100,7 @@ impl VisitorMut for Casts {
     type Break = ();
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
-        if matches!(expr, Expr::Cast { .. }) {
+        if matches!(expr, Expr::Cast { .. } | Expr::TypedString(_)) {
             typed(expr);
         }
         if let Expr::Subquery(query) = expr {
@@ -416,14 +417,20 @@ fn quantified(expr: &Expr) -> Option<Expr> {
     calls::quantified(name, &op, left, right)
 }
 
-/// `x = ANY (ARRAY[...])` and `x <> ALL (ARRAY[...])` as a list, in which NULLs are minded, and which reads by key.
+/// `x = ANY (ARRAY[...])` and `x <> ALL (ARRAY[...])` as IN, which can read by key. A
+/// row that is compared with a subquery becomes IN as well.
 fn in_array(expr: &mut Expr) {
     let (left, right, negated) = match expr {
         Expr::AnyOp { left, right, compare_op: BinaryOperator::Eq, .. } => (left, right, false),
         Expr::AllOp { left, right, compare_op: BinaryOperator::NotEq } => (left, right, true),
         _ => return,
     };
-    if let Expr::Array(array) = right.as_mut()
+    if let Expr::Subquery(query) = right.as_ref()
+        && rows::is_row(left)
+    {
+        let subquery = query.clone();
+        *expr = Expr::InSubquery { expr: Box::new(build::take(left)), subquery, negated };
+    } else if let Expr::Array(array) = right.as_mut()
         && array.elem.first().is_some_and(|first| !matches!(first, Expr::Array(_)))
     {
         let list = std::mem::take(&mut array.elem);

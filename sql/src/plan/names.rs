@@ -78,6 +78,18 @@ pub(crate) fn name_branches(body: &mut SetExpr, first: bool) {
             name_branches(left, first);
             name_branches(right, false);
         }
+        // Its own ORDER BY may use the names, unless it has only positions.
+        SetExpr::Query(query) if !first => {
+            let positions = query.order_by.iter().all(|order| match &order.kind {
+                OrderByKind::Expressions(by) => {
+                    by.iter().all(|by| matches!(by.expr, Expr::Value(_)))
+                }
+                OrderByKind::All(_) => false,
+            });
+            if positions {
+                name_branches(&mut query.body, false);
+            }
+        }
         SetExpr::Select(select) if !first => {
             for (position, item) in select.projection.iter_mut().enumerate() {
                 if let SelectItem::UnnamedExpr(expr) = item

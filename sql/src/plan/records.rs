@@ -15,7 +15,7 @@ use datafusion::sql::sqlparser::ast::{
     TableAliasColumnDef, TableFactor, Value, Visit, VisitMut, Visitor, VisitorMut,
 };
 
-use super::dialect::by_number;
+use super::dialect::{by_number, name_fields};
 use super::merged;
 use super::names::{fold, name_of, shown};
 use super::planner::Scope;
@@ -334,6 +334,7 @@ impl VisitorMut for Whole<'_, '_> {
                 if let FunctionArguments::List(list) = &mut call.args {
                     list.args = list.args.drain(..).flat_map(|it| self.spread(it)).collect();
                 }
+                name_fields(expr);
             }
             Expr::Function(call) => {
                 let FunctionArguments::List(list) = &mut call.args else {

@@ -23,7 +23,7 @@ pub(super) fn functions() -> Vec<Arc<AggregateUDF>> {
 
 /// Whether the planner has to remove duplicates for an aggregate.
 pub(super) fn ignores_distinct(function: &AggregateUDF) -> bool {
-    function.inner().is::<moments::Statistic>()
+    function.inner().is::<moments::Statistic>() || function.name() == "bit_xor"
 }
 
 /// Converts the arguments of a fresh call.

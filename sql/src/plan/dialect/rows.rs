@@ -6,6 +6,7 @@ use datafusion::sql::sqlparser::ast::{
     SetExpr, TableAliasColumnDef, TableFactor, UnaryOperator, Value,
 };
 
+use crate::pg_catalog::build;
 use crate::plan::parse::parse_query;
 
 /// The columns of `(a, b)` or `ROW(a, b)`.
@@ -22,6 +23,18 @@ pub(super) fn items(expr: &Expr) -> Option<Vec<Expr>> {
             list.args.iter().map(item).collect()
         }
         _ => None,
+    }
+}
+
+/// Turns `ROW(a, b)` into a record whose fields have PostgreSQL's names.
+pub(in crate::plan) fn name_fields(expr: &mut Expr) {
+    if matches!(expr, Expr::Function(_))
+        && let Some(items) = items(expr)
+    {
+        let named = items.into_iter().enumerate().flat_map(|(at, item)| {
+            [Expr::value(Value::SingleQuotedString(format!("f{}", at + 1))), item]
+        });
+        *expr = build::call("record_of", named.collect());
     }
 }
 

@@ -88,14 +88,7 @@ impl VisitorMut for Tables {
 
     /// What is left of rows, whose columns have names as in PostgreSQL.
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
-        if matches!(expr, Expr::Function(_))
-            && let Some(items) = rows::items(expr)
-        {
-            let named = items.into_iter().enumerate().flat_map(|(at, item)| {
-                [Expr::value(Value::SingleQuotedString(format!("f{}", at + 1))), item]
-            });
-            *expr = build::call("record_of", named.collect());
-        }
+        rows::name_fields(expr);
         ControlFlow::Continue(())
     }
 

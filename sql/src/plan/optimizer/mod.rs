@@ -12,6 +12,7 @@
 //! | `PropagateEmptyRelation` | its NULL columns lose the types that Arrow does not have |
 //! | `SingleDistinctToGroupBy` | regroups with DataFusion's own `sum`, whose types differ from ours |
 //! | `EliminateGroupByConstant`, `FilterNullJoinKeys`, `ExtractLeafExpressions`, `PushDownLeafProjections` | no gain for these plans |
+//! | `AggregateStatistics` | takes an inner aggregate's answer for that of an outer one with a FILTER |
 //! | `TopKAggregation`, `WindowTopN`, `LimitPushPastWindows` | discard rows early; not verified for NULL and NaN |
 //! | `HashJoinBuffering`, `TopKRepartition` | plans have one partition |
 
@@ -75,7 +76,6 @@ pub(super) fn physical_rules() -> Vec<PhysicalRule> {
         Arc::new(subtotals::Subtotals),
         Arc::new(appended::Appended),
         Arc::new(OutputRequirements::new_add_mode()),
-        Arc::new(physical::aggregate_statistics::AggregateStatistics::new()),
         Arc::new(physical::join_selection::JoinSelection::new()),
         Arc::new(physical::limited_distinct_aggregation::LimitedDistinctAggregation::new()),
         Arc::new(FilterPushdown::new()),

@@ -26,6 +26,8 @@ use crate::plan::{grouping_sets, guards, shared};
 pub(super) struct Around<'u, 'f> {
     unnesting: &'u mut Unnesting<'f>,
     pub(super) columns: Vec<Column>,
+    /// The floating-point columns among them, with the position of each one's text.
+    written: Vec<(Column, usize)>,
     combinations: LogicalPlan,
     /// Only the rows that reach the query have a combination.
     guarded: bool,
@@ -53,17 +55,19 @@ fn named_outside(
     query.inputs().into_iter().try_for_each(|below| named_outside(below, input, columns))
 }
 
-/// Adds each floating-point column as text. `0` and `-0` are equal, but are different combinations.
+/// Adds each floating-point column as text, because DISTINCT would turn `-0` into `0`. Returns the
+/// positions of the texts in `columns`.
 fn tell_zeros_apart(
     unnesting: &mut Unnesting<'_>,
     columns: &mut Vec<Column>,
     input: &mut LogicalPlan,
-) -> Result<()> {
+) -> Result<Vec<(Column, usize)>> {
     let is_float =
         |column: &&Column| input.schema().data_type(column).is_ok_and(DataType::is_floating);
     let floats: Vec<Column> = columns.iter().filter(is_float).cloned().collect();
+    let written = floats.iter().cloned().zip(columns.len()..).collect();
     if floats.is_empty() {
-        return Ok(());
+        return Ok(written);
     }
     let mut all: Vec<_> = input.schema().columns().into_iter().map(Expr::Column).collect();
     for float in floats {
@@ -72,7 +76,7 @@ fn tell_zeros_apart(
         columns.push(text);
     }
     *input = LogicalPlan::Projection(Projection::try_new(all, Arc::new(input.clone()))?);
-    Ok(())
+    Ok(written)
 }
 
 /// Whether a node computes something that can raise an error.
@@ -102,7 +106,7 @@ impl<'u, 'f> Around<'u, 'f> {
         if columns.is_empty() && guard.is_none() {
             return Ok(None);
         }
-        tell_zeros_apart(unnesting, &mut columns, input)?;
+        let written = tell_zeros_apart(unnesting, &mut columns, input)?;
         let per_row = !columns.is_empty() && shared::is_volatile(query) && shared::can_share(input);
         if per_row {
             let name = unnesting.name("row");
@@ -134,7 +138,7 @@ impl<'u, 'f> Around<'u, 'f> {
         let combinations = Projection::try_new(named.collect(), Arc::new(rows))?;
         let combinations = Arc::new(LogicalPlan::Projection(combinations));
         let combinations = LogicalPlan::Distinct(Distinct::All(combinations));
-        Ok(Some(Self { unnesting, columns, combinations, guarded, per_row }))
+        Ok(Some(Self { unnesting, columns, written, combinations, guarded, per_row }))
     }
 
     /// The columns with the combination, which are the last of a rewritten plan.
@@ -180,9 +184,12 @@ impl<'u, 'f> Around<'u, 'f> {
     fn expression(&self, expr: &Expr, own: &[Expr]) -> Result<Expr> {
         let name = NamePreserver::new_for_projection().save(expr);
         let inside = expr.clone().transform_up(|expr| {
-            let Expr::OuterReferenceColumn(_, column) = &expr else {
+            let Expr::OuterReferenceColumn(field, column) = &expr else {
                 return Ok(Transformed::no(expr));
             };
+            if let Some((_, text)) = self.written.iter().find(|(float, _)| float == column) {
+                return Ok(Transformed::yes(cast(own[*text].clone(), field.data_type().clone())));
+            }
             Ok(match self.columns.iter().position(|outer| outer == column) {
                 Some(place) => Transformed::yes(own[place].clone()),
                 None => Transformed::no(expr),

@@ -261,6 +261,9 @@ fn shown(parts: &Parts<'_>, format: &str) -> Result<String, SqlError> {
             }
             Piece::Field(pattern, fill, ordinal) => (pattern, fill, ordinal),
         };
+        if parts.span && pattern.starts_with(['I', 'i']) {
+            return Err(SqlError::unsupported("ISO week fields of an interval are not supported"));
+        }
         match parts.show(pattern, fill)? {
             Ok((number, width)) => {
                 let width = if fill { 0 } else { width };

@@ -167,7 +167,8 @@ pub(crate) fn to_char(number: &str, format: &str) -> Result<String, SqlError> {
         return Err(SqlError::unsupported(format!("formatting {number} is not supported")));
     }
     let (negative, whole, fraction) = rounded(number, shape.behind);
-    let negative = negative && (whole != "0" || fraction.bytes().any(|digit| digit != b'0'));
+    let zero = whole == "0" && fraction.bytes().all(|digit| digit == b'0');
+    let negative = negative && !zero || number == "-0";
     // What doesn't fit is shown as such.
     let fits = whole.len() <= shape.before;
     let blanks = if fits { shape.before - whole.len() } else { 0 };
