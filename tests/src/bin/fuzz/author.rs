@@ -1,37 +1,60 @@
-//! Who writes statements: the tables, what can be named at the moment, and the next choices.
+//! The state of writing one statement: the tables, the names in scope, and the next choices.
 
 use std::mem;
 
 use crate::chance::Chance;
-use crate::schema::{Kind, Table};
+use crate::forms::Forms;
+use crate::schema::Table;
+use crate::types::{self, Kind, quoted};
 
 /// The first choice of an INSERT.
-pub const INSERT: usize = 12;
+pub const INSERT: usize = 60;
 
-/// A statement, and what is certain about its rows.
-#[derive(Clone, Debug)]
-pub struct Statement {
-    pub text: String,
+/// After this many names a statement gets no further subqueries.
+pub const MOST_NAMES: usize = 4;
+
+/// Encloses the number of a constant until the statement is complete.
+const MARK: char = '\u{1}';
+
+/// Statements that control the session. They are sent whether or not they fit its state.
+const CONTROL: &str = "COMMIT; BEGIN; ROLLBACK; COMMIT; SAVEPOINT s; ROLLBACK TO s; RELEASE s; \
+    SET TimeZone = 'America/New_York'; SET TimeZone = 'UTC'; SET DateStyle = 'ISO, DMY'; \
+    SET DateStyle = 'ISO, MDY'; SET DateStyle = 'German'; SET IntervalStyle = 'iso_8601'; \
+    SET extra_float_digits = 0; SET extra_float_digits = 1; SET bytea_output = 'escape'; \
+    SET transform_null_equals = on; SET array_nulls = off";
+
+/// What SQL determines about the result of a statement.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Certainty {
     /// Its rows have an order.
     pub ordered: bool,
-    /// It writes one row. Of the faults of several, PostgreSQL tells the first that it meets.
-    pub single: bool,
-    /// What it was written from; nothing for those that can't be written in another way.
+    /// It can show any one of several equal values, such as `1.0` and `1.00`, or a floating-point
+    /// result that depends on the order of the rows.
+    pub chooses: bool,
+    /// It evaluates every expression for every row, so both servers must meet the same faults.
+    pub strict: bool,
+}
+
+/// A statement.
+#[derive(Clone, Debug, Default)]
+pub struct Statement {
+    pub text: String,
+    /// The text with parameters in the place of constants.
+    pub template: String,
+    /// The type and the value of each parameter. Type 0 leaves the type to the server.
+    pub parameters: Vec<(u32, &'static str)>,
+    pub certainty: Certainty,
+    /// It changes nothing.
+    pub reads: bool,
+    /// The choices that it was written from.
     pub choices: Vec<usize>,
 }
 
-impl Statement {
-    /// A statement that is as it is.
-    pub fn fixed(text: String) -> Self {
-        Self { text, ordered: false, single: false, choices: Vec::new() }
-    }
-}
-
-/// Something in FROM.
+/// An item of FROM.
 #[derive(Clone, Debug)]
 pub struct Source {
     pub columns: Vec<(String, Kind)>,
-    /// What tells its rows apart; nothing if that isn't known.
+    /// The columns that identify its rows; none if they are not known.
     pub keys: Vec<String>,
 }
 
@@ -40,38 +63,84 @@ pub struct Source {
 pub struct Author<'t> {
     pub chance: Chance,
     pub tables: &'t [Table],
+    pub forms: &'t Forms,
     /// What expressions can name.
     pub scope: Vec<Source>,
-    /// WITH.
+    /// The queries of WITH.
     pub common: Vec<String>,
-    /// Names that were given.
+    /// How many names were given.
     pub names: usize,
-    /// [`Statement::single`]
-    pub single: bool,
+    pub certainty: Certainty,
+    /// Each constant as a literal and as a parameter.
+    constants: Vec<(String, (u32, &'static str))>,
 }
 
 impl<'t> Author<'t> {
-    /// Writes a statement of whatever sort.
-    pub fn write(tables: &'t [Table], chance: Chance) -> Statement {
-        let (scope, common) = (Vec::new(), Vec::new());
-        let mut author = Self { chance, tables, scope, common, names: 0, single: false };
-        let (text, ordered) = match author.chance.below(20) {
-            0..12 => author.query(),
-            12..15 => (author.insert(), false),
-            15..17 => (author.update(), false),
-            17 => (author.delete(), false),
-            18 => (author.control(), false),
-            _ => (author.chance.pick(tables).index(&mut author.chance), false),
+    /// Writes a statement of any sort.
+    pub fn write(tables: &'t [Table], forms: &'t Forms, chance: Chance) -> Statement {
+        let mut author = Self {
+            chance,
+            tables,
+            forms,
+            scope: Vec::new(),
+            common: Vec::new(),
+            names: 0,
+            certainty: Certainty::default(),
+            constants: Vec::new(),
         };
-        let with = match author.common.is_empty() {
-            true => String::new(),
-            false => format!("WITH {} ", author.common.join(", ")),
+        let sort = author.chance.below(72);
+        let text = match sort {
+            0..INSERT => author.query(),
+            INSERT..65 => author.insert(),
+            65..68 => author.update(),
+            68 => author.delete(),
+            69 | 70 => author.one_of(CONTROL, 0),
+            _ => author.chance.pick(tables).index(&mut author.chance),
         };
-        let (single, choices) = (author.single, author.chance.made());
-        Statement { text: with + &text, ordered, single, choices }
+        let text = match author.common.is_empty() {
+            true => text,
+            false => format!("WITH RECURSIVE {} {text}", author.common.join(", ")),
+        };
+        let mut statement =
+            Statement { certainty: author.certainty, reads: sort < INSERT, ..Statement::default() };
+        for (place, part) in text.split(MARK).enumerate() {
+            let constant = part.parse().ok().filter(|_| place % 2 == 1);
+            let Some((literal, parameter)) = constant.map(|n: usize| &author.constants[n]) else {
+                statement.text += part;
+                statement.template += part;
+                continue;
+            };
+            statement.text += literal;
+            statement.parameters.push(*parameter);
+            statement.template += &format!("${}", statement.parameters.len());
+        }
+        statement.choices = author.chance.made();
+        statement
     }
 
-    /// A column of a type that can be named here.
+    /// A constant of a type.
+    pub fn constant(&mut self, kind: Kind) -> String {
+        let known = types::named(kind);
+        let value = known.value(&mut self.chance);
+        // A parameter has no length, so it would not be padded.
+        if kind == "char" {
+            return known.literal(value);
+        }
+        self.mark(known.literal(value), (known.oid, value))
+    }
+
+    /// A constant that takes its type from its context.
+    pub fn untyped(&mut self, kind: Kind) -> String {
+        let value = types::named(kind).value(&mut self.chance);
+        self.mark(quoted(value), (0, value))
+    }
+
+    fn mark(&mut self, literal: String, parameter: (u32, &'static str)) -> String {
+        self.constants.push((literal, parameter));
+        format!("{MARK}{}{MARK}", self.constants.len() - 1)
+    }
+
+    /// A column of a type that is in scope.
     pub fn column(&mut self, kind: Kind) -> Option<String> {
         let columns = self.scope.iter().flat_map(|source| &source.columns);
         let fit: Vec<_> =
@@ -85,7 +154,7 @@ impl<'t> Author<'t> {
         format!("{prefix}{}", self.names)
     }
 
-    /// Writes something that can't name what is in scope here.
+    /// Writes something that cannot name what is in scope here.
     pub fn apart<T>(&mut self, write: impl FnOnce(&mut Self) -> T) -> T {
         let outside = mem::take(&mut self.scope);
         let written = write(self);
@@ -93,9 +162,21 @@ impl<'t> Author<'t> {
         written
     }
 
-    /// BEGIN and the like. Nobody looks whether it fits.
-    fn control(&mut self) -> String {
-        let all = ["COMMIT", "BEGIN", "ROLLBACK", "SAVEPOINT s", "ROLLBACK TO s", "RELEASE s"];
-        (*self.chance.pick(&all)).to_owned()
+    /// Writes something that can name what is in scope here, and whose own names end with it.
+    pub fn nested<T>(&mut self, write: impl FnOnce(&mut Self) -> T) -> T {
+        let outside = self.scope.clone();
+        // Inside, an unqualified name would mean a column of the inner table.
+        for source in &mut self.scope {
+            source.columns.retain(|(name, _)| name.contains('.'));
+        }
+        let written = write(self);
+        self.scope = outside;
+        written
+    }
+
+    /// The columns that identify the rows of everything in scope.
+    pub fn keys(&self) -> Option<Vec<String>> {
+        let known = self.scope.iter().all(|source| !source.keys.is_empty());
+        known.then(|| self.scope.iter().flat_map(|source| source.keys.clone()).collect())
     }
 }

@@ -1,136 +1,115 @@
 //! Expressions of a wanted type.
 
-use crate::author::Author;
-use crate::schema::{Kind, VALUES, typed_value};
-
-/// Ways to make a value of each type. `$int` is another expression of that type, `$same` one of the wanted
-/// type, and `$any` one of any.
-const FORMS: &[(Kind, &str)] = &[
-    (
-        "int",
-        "$int + $int; $int - $int; $int * $int; $int / $int; $int % $int; - $int; \
-         $int + $int * $int; abs($int); length($text); position($text in $text); \
-         $numeric::int; $float8::int; $boolean::int; $date - $date; ascii($text)",
-    ),
-    (
-        "bigint",
-        "$bigint + $int; $int - $bigint; $bigint * $bigint; $bigint / $int; $int::bigint; \
-         $numeric::bigint; $bigint % $int",
-    ),
-    (
-        "numeric",
-        "$numeric + $numeric; $numeric - $int; $numeric * $numeric; $bigint * $numeric; \
-         $int::numeric; round($numeric, 1); round($numeric); trunc($numeric); ceil($numeric); \
-         floor($numeric); abs($numeric); - $numeric; extract(year from $date); \
-         extract(epoch from $interval); extract(hour from $timestamp)",
-    ),
-    (
-        "float8",
-        "$float8 + $float8; $float8 * $numeric; $float8 - $int; $int::float8; abs($float8); \
-         $numeric::float8; floor($float8); round($float8); - $float8",
-    ),
-    (
-        "text",
-        "$text || $text; $text || $int; upper($text); lower($text); substr($text, 2); \
-         substring($text from 1 for 2); replace($text, 'a', $text); trim($text); \
-         left($text, 1); right($text, -1); concat($text, $any); $int::text; $bigint::text; \
-         $numeric::text; $float8::text; $boolean::text; $date::text; $timestamp::text; \
-         $timestamptz::text; $interval::text; $jsonb::text; $jsonb ->> 'a'; \
-         lpad($text, 3, '*'); split_part($text, ' ', 1); repeat($text, 2); \
-         to_char($timestamp, 'YYYY-MM-DD HH24:MI'); $text::varchar(2)",
-    ),
-    (
-        "boolean",
-        "$int = $int; $int < $int; $int <> $bigint; $numeric >= $int; $numeric > $float8; \
-         $text = $text; $text < $text; $text LIKE 'a%'; $text ILIKE '%B%'; \
-         $text NOT LIKE $text; $date < $date; $date >= $timestamp; $timestamp < $timestamp; \
-         $timestamptz > $timestamptz; $interval > $interval; $jsonb = $jsonb; \
-         $jsonb @> $jsonb; $jsonb ? 'a'; $text ~ '^a'; $any IS NULL; $any IS NOT NULL; \
-         $int IS DISTINCT FROM $int; NOT $boolean; $boolean AND $boolean; \
-         $boolean OR $boolean; $boolean IS TRUE; $boolean IS NOT FALSE; \
-         $int BETWEEN $int AND $int; $int IN (1, $int, NULL); $text IN ('a', 'b', $text); \
-         $int NOT IN ($int, 7); $boolean = $boolean; ($int, $text) = ($int, $text); \
-         ($int, $text) < ($int, $text); $int = ANY (ARRAY[1, 2, $int])",
-    ),
-    ("date", "$date + 1; $date - $int; $timestamp::date; $timestamptz::date"),
-    (
-        "timestamp",
-        "$timestamp + $interval; $timestamp - $interval; $date + $interval; $date::timestamp; \
-         date_trunc('month', $timestamp); $timestamptz::timestamp; \
-         $timestamptz AT TIME ZONE 'UTC'; $date + time '01:02:03'",
-    ),
-    (
-        "timestamptz",
-        "$timestamptz + $interval; $timestamptz - $interval; $timestamp::timestamptz; \
-         date_trunc('day', $timestamptz); $timestamp AT TIME ZONE 'America/New_York'; \
-         $date::timestamptz",
-    ),
-    (
-        "interval",
-        "$interval + $interval; $interval - $interval; $interval * 2; - $interval; \
-         $timestamp - $timestamp; $timestamptz - $timestamptz; $int * interval '1 day'; \
-         justify_hours($interval); $interval / 2",
-    ),
-    (
-        "jsonb",
-        "$jsonb -> 'a'; $jsonb -> 0; $jsonb || $jsonb; to_jsonb($int); to_jsonb($text::text); \
-         jsonb_build_object('k', $any); jsonb_build_array($int, $boolean); $jsonb #> '{a,b}'",
-    ),
-];
-
-/// What there is of every type.
-const COMMON: &str = "coalesce($same, $same); CASE WHEN $boolean THEN $same ELSE $same END; \
-    CASE WHEN $boolean THEN $same END; CASE $int WHEN 1 THEN $same WHEN $int THEN $same END; \
-    nullif($same, $same); greatest($same, $same); least($same, $same)";
+use crate::author::{Author, MOST_NAMES};
+use crate::forms::{self, COMPARING, CONDITIONAL};
+use crate::precedence::Level;
+use crate::types::{self, Kind, TYPES, UNORDERED};
 
 impl Author<'_> {
-    /// An expression of a type, of so many levels at most, over what is in scope.
+    /// An expression of a type, at most `depth` levels deep, over what is in scope.
     pub fn expression(&mut self, kind: Kind, depth: usize) -> String {
-        match self.chance.below(if depth == 0 { 16 } else { 32 }) {
-            0..11 => self.column(kind).unwrap_or_else(|| typed_value(&mut self.chance, kind)),
-            11..15 => typed_value(&mut self.chance, kind),
-            15 => format!("NULL::{kind}"),
-            16 => self.scalar(kind, depth - 1),
-            17..20 => format!("({})", self.form(COMMON, kind, depth - 1)),
+        self.term(kind, depth).0
+    }
+
+    /// An expression that can stand beside an operator of the given level.
+    pub fn operand(&mut self, kind: Kind, depth: usize, beside: Level) -> String {
+        let (text, level) = self.term(kind, depth);
+        if beside.encloses(level, false) { format!("({text})") } else { text }
+    }
+
+    fn term(&mut self, kind: Kind, depth: usize) -> (String, Level) {
+        match self.chance.below(if depth == 0 { 16 } else { 40 }) {
+            0..11 => match self.column(kind) {
+                Some(column) => (column, Level::Operand),
+                None => (self.constant(kind), Level::Cast),
+            },
+            11..15 => (self.constant(kind), Level::Cast),
+            15 => (format!("NULL::{}", types::named(kind).name), Level::Cast),
+            16 | 17 if self.names <= MOST_NAMES => (self.subquery(kind, depth - 1), Level::Operand),
             _ => {
-                let forms = FORMS.iter().find(|(known, _)| *known == kind);
-                let forms = forms.map_or(COMMON, |(_, forms)| forms);
-                format!("({})", self.form(forms, kind, depth - 1))
+                let form = self.form_of(kind);
+                (self.fill(&form, kind, depth - 1), Level::of(&form))
             }
         }
     }
 
-    /// An expression of any type, rather of one that there are columns of.
+    /// A form that returns a type.
+    pub fn form_of(&mut self, kind: Kind) -> String {
+        let mut forms = match self.chance.below(8) {
+            0..3 => forms::syntax(kind),
+            3..5 if kind == "boolean" => forms::syntax(kind),
+            3..6 => self.forms.calls(kind),
+            6 if kind != UNORDERED => COMPARING.split("; ").collect(),
+            _ => CONDITIONAL.split("; ").collect(),
+        };
+        if forms.is_empty() {
+            forms = self.forms.calls(kind);
+            forms.extend(CONDITIONAL.split("; "));
+        }
+        (*self.chance.pick(&forms)).to_owned()
+    }
+
+    /// An expression of any type.
     pub fn anything(&mut self, depth: usize) -> String {
         let kind = self.any();
         self.expression(kind, depth)
     }
 
-    fn any(&mut self) -> Kind {
+    /// A type, most often that of a column in scope.
+    pub fn any(&mut self) -> Kind {
         let columns = self.scope.iter().flat_map(|source| &source.columns);
         let kinds: Vec<_> = columns.map(|column| column.1).collect();
         if kinds.is_empty() || self.chance.one_in(4) {
-            return self.chance.pick(VALUES).0;
+            return self.chance.pick(TYPES).kind;
         }
         self.chance.pick::<Kind>(&kinds)
     }
 
-    /// One of some forms, with expressions in its places.
-    pub fn form(&mut self, forms: &str, kind: Kind, depth: usize) -> String {
-        let forms: Vec<_> = forms.split("; ").collect();
-        let mut parts = self.chance.pick(&forms).split('$');
+    /// A type that has equality and an order.
+    pub fn comparable(&mut self) -> Kind {
+        Some(self.any()).filter(|kind| *kind != UNORDERED).unwrap_or("int")
+    }
+
+    /// One of several forms that are separated by semicolons, filled.
+    pub fn one_of(&mut self, forms: &str, depth: usize) -> String {
+        let form = *self.chance.pick(&forms.split("; ").collect::<Vec<_>>());
+        self.fill(form, "int", depth)
+    }
+
+    /// A form with expressions in its places.
+    pub fn fill(&mut self, form: &str, kind: Kind, depth: usize) -> String {
+        let level = Level::of(form);
+        let like = if form.contains("$like") { self.comparable() } else { kind };
+        let mut parts = form.split('$');
         let mut text = parts.next().unwrap_or_default().to_owned();
+        let mut open = brackets(&text);
         for part in parts {
             let end = part.find(|c: char| !c.is_alphanumeric()).unwrap_or(part.len());
             let (hole, rest) = part.split_at(end);
             let wanted = match hole {
                 "same" => kind,
+                "like" => like,
                 "any" => self.any(),
-                _ => VALUES.iter().find(|(known, _)| *known == hole).map_or("int", |known| known.0),
+                _ => types::named(hole).kind,
             };
-            text += &self.expression(wanted, depth);
+            let (operand, inner) = self.term(wanted, depth);
+            let enclosed = if rest.starts_with("::") {
+                inner < Level::Cast
+            } else if rest.starts_with(" AND") && operand.contains(" AT TIME ") {
+                // The lower bound of BETWEEN has a narrower grammar.
+                true
+            } else {
+                open == 0 && level.encloses(inner, text.is_empty())
+            };
+            text += &if enclosed { format!("({operand})") } else { operand };
             text += rest;
+            open += brackets(rest);
         }
         text
     }
+}
+
+/// How many more brackets a text opens than it closes.
+fn brackets(text: &str) -> i32 {
+    text.chars().map(|c| i32::from("([".contains(c)) - i32::from(")]".contains(c))).sum()
 }

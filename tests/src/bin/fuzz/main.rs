@@ -1,32 +1,39 @@
-//! Random statements on Meridian and on PostgreSQL, whose answers must be the same.
+//! Runs random statements on Meridian and on PostgreSQL, whose answers must be the same.
 //!
-//! A seed stands for some tables and a script of statements over them. The first statement that is answered
-//! in two ways ends it; the script is then made as small as it gets, and printed for psql. What Meridian
-//! refuses with 0A000 is no difference, but counted; neither is it one if only one of them has met a fault in
-//! the data (class 22), for SQL leaves open which expressions are evaluated, and for which rows. What must
-//! fail is said in tests/sql. `.ci/fuzz` starts all that is needed.
+//! A seed stands for some tables and a script of statements over them. A statement with two answers
+//! is made as small as possible and printed for psql. What Meridian refuses with 0A000 is counted,
+//! but is no difference. [`compare`] says which other answers may differ. `.ci/fuzz` starts both
+//! servers.
 
 mod author;
 mod chance;
+mod compare;
 mod expressions;
+mod forms;
+mod messages;
+mod precedence;
 mod queries;
 mod schema;
 mod servers;
 mod shrink;
+mod sources;
+mod summaries;
+mod types;
 mod writes;
 
 use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::Parser;
-use meridian_tests::support::Outcome;
+use meridian_tests::support::{Outcome, Raw};
 use meridian_truetime::{NodeEnvironment, World};
 
 use author::{Author, Statement};
 use chance::Chance;
+use forms::Forms;
 use schema::Table;
 use servers::{Counts, Servers};
-use shrink::Shrinker;
+use shrink::{Shrinker, Stage};
 
 /// Compares Meridian's answers with PostgreSQL's.
 #[derive(Debug, Parser)]
@@ -37,80 +44,141 @@ struct Args {
     /// How many seeds
     #[arg(long, value_name = "N", default_value_t = 100)]
     count: u64,
-    /// Tell of differences as they are found, and don't make the scripts smaller
+    /// How many statements a script has
+    #[arg(long, value_name = "N", default_value_t = 1_000)]
+    length: usize,
+    /// Print every differing statement of a script, without the statements before it
     #[arg(long)]
     quick: bool,
-    /// Print the scripts, and run nothing
+    /// Print the scripts instead of running them
     #[arg(long)]
     print: bool,
+    /// Send random protocol messages instead of random statements
+    #[arg(long, conflicts_with_all = ["quick", "print"])]
+    messages: bool,
     /// Where PostgreSQL listens
     #[arg(long, value_name = "PORT", env = "MERIDIAN_TEST_POSTGRES")]
     postgres: u16,
 }
 
-/// How many statements a script has, but for those that make its tables.
-const LENGTH: usize = 100;
+/// A script begins with INSERTs, and has more of them after each such number of statements.
+const REFILL: usize = 300;
+
+/// How many of those INSERTs there are for each table.
+const INSERTS: usize = 5;
 
 /// The tables and statements of a seed.
-fn script(source: &Arc<NodeEnvironment>) -> (Vec<Table>, Vec<Statement>) {
+fn script(
+    source: &Arc<NodeEnvironment>,
+    forms: &Forms,
+    length: usize,
+) -> (Vec<Table>, Vec<Statement>) {
     let chance = |first| Chance::new(first, Some(Arc::clone(source)));
     let tables = schema::draw(&mut chance(Vec::new()));
-    let mut script: Vec<_> = tables.iter().map(|t| Statement::fixed(t.create())).collect();
-    for number in 0..LENGTH {
-        // First some rows.
-        let first = if number < 4 * tables.len() { vec![author::INSERT] } else { Vec::new() };
-        script.push(Author::write(&tables, chance(first)));
-    }
+    let statement = |number| {
+        let inserts = number % REFILL < INSERTS * tables.len();
+        let first = if inserts { vec![author::INSERT] } else { Vec::new() };
+        Author::write(&tables, forms, chance(first))
+    };
+    let script = (0..length).map(statement).collect();
     (tables, script)
 }
 
 #[tokio::main]
 async fn main() -> ExitCode {
     let args = Args::parse();
-    let world = World::real(0);
-    let seeds = args.seed..args.seed + args.count;
-    if args.print {
-        for seed in seeds {
-            print(&script(&world.node(seed)).1);
-        }
-        return ExitCode::SUCCESS;
-    }
     let servers = Servers::start(args.postgres).await;
-    let (mut counts, mut differences) = (Counts::default(), 0);
-    for seed in seeds {
-        let (tables, script) = script(&world.node(seed));
-        let Some(difference) = servers.play(&script, &mut counts).await else { continue };
-        differences += 1;
-        let mut shrinker = Shrinker::new(&servers, &tables, script, difference);
-        if args.quick {
-            shrinker.script.drain(..shrinker.script.len() - 1);
-        } else {
-            shrinker.shrink().await;
-        }
-        let Shrinker { script, difference, .. } = shrinker;
-        println!("\n-- seed {seed}: another {}", difference.what);
-        print(&script);
-        println!("-- Meridian:   {}", shown(&difference.meridian));
-        println!("-- PostgreSQL: {}", shown(&difference.postgres));
-    }
-    report(&counts, differences)
-}
-
-fn report(counts: &Counts, differences: usize) -> ExitCode {
-    let Counts { statements, undecided, .. } = counts;
-    println!("\n{statements} statements, {differences} differences, {undecided} undecided");
-    for (title, counts) in [("errors", &counts.errors), ("not supported", &counts.refused)] {
-        println!("{title}:");
-        for (name, count) in counts {
-            println!("{count:7} {name}");
-        }
-    }
+    let differences = match args.messages {
+        true => send_messages(&args, &servers).await,
+        false => run_scripts(&args, &servers).await,
+    };
     if differences == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn print(script: &[Statement]) {
-    for statement in script {
-        println!("{};", statement.text);
+/// Returns the number of seeds with a difference.
+async fn send_messages(args: &Args, servers: &Servers) -> usize {
+    let world = World::real(0);
+    let (mut messages, mut differences) = (0, 0);
+    for seed in args.seed..args.seed + args.count {
+        match messages::play(servers, Chance::new(Vec::new(), Some(world.node(seed)))).await {
+            Ok(count) => messages += count,
+            Err(report) => {
+                differences += 1;
+                println!("\n-- seed {seed}\n{report}");
+            }
+        }
+    }
+    println!("\n{messages} messages, {differences} differences");
+    differences
+}
+
+/// Returns the number of differences.
+async fn run_scripts(args: &Args, servers: &Servers) -> usize {
+    let (mut postgres, _) = Raw::session(servers.postgres).await;
+    let (mut meridian, _) = Raw::session(servers.meridian.port).await;
+    let forms = &Forms::read(&mut postgres, &mut meridian).await;
+    println!("-- {} functions, operators and casts", forms.count());
+    let world = World::real(0);
+    let (mut counts, mut differences) = (Counts::default(), 0);
+    for seed in args.seed..args.seed + args.count {
+        let (tables, script) = &script(&world.node(seed), forms, args.length);
+        if args.print {
+            print(tables, script);
+            continue;
+        }
+        let mut sessions = servers.sessions(tables).await;
+        for (at, statement) in script.iter().enumerate() {
+            if sessions.diverged {
+                break;
+            }
+            let Some(difference) = sessions.run(statement, &mut counts).await else { continue };
+            differences += 1;
+            let (stage, last) = (Stage::Running(&mut sessions), vec![statement.clone()]);
+            let mut shrinker =
+                Shrinker { stage, tables, forms, script: last, difference, attempts: 0 };
+            if statement.reads {
+                shrinker.shrink().await;
+            }
+            if args.quick {
+                report(seed, &shrinker, &[]);
+                continue;
+            }
+            let Shrinker { script: last, difference, .. } = shrinker;
+            drop(sessions);
+            let writes = script[..at].iter().filter(|statement| !statement.reads).cloned();
+            let (stage, script) = (Stage::Fresh(servers), writes.chain(last).collect());
+            let mut shrinker = Shrinker { stage, tables, forms, script, difference, attempts: 0 };
+            shrinker.shrink().await;
+            report(seed, &shrinker, tables);
+            break;
+        }
+    }
+    summarize(&counts, differences);
+    differences
+}
+
+fn report(seed: u64, shrinker: &Shrinker<'_>, tables: &[Table]) {
+    let Shrinker { script, difference, .. } = shrinker;
+    println!("\n-- seed {seed}, {} session: different {}", difference.session, difference.what);
+    print(tables, script);
+    println!("-- Meridian:   {}", shown(&difference.meridian));
+    println!("-- PostgreSQL: {}", shown(&difference.postgres));
+}
+
+fn summarize(counts: &Counts, differences: usize) {
+    let Counts { statements, undecided, .. } = counts;
+    println!("\n{statements} statements, {differences} differences, {undecided} undecided");
+    for (title, counts) in [("by SQLSTATE", &counts.errors), ("not supported", &counts.refused)] {
+        println!("{title}:");
+        for (name, count) in counts {
+            println!("{count:7} {}", if name.is_empty() { "00000" } else { name });
+        }
+    }
+}
+
+fn print(tables: &[Table], script: &[Statement]) {
+    for sql in tables.iter().map(Table::create).chain(script.iter().map(|s| s.text.clone())) {
+        println!("{sql};");
     }
 }
 
@@ -120,7 +188,7 @@ fn shown(outcome: &Outcome) -> String {
         return format!("{code}: {message}");
     }
     let names = outcome.columns.iter().flatten().map(|(name, oid)| format!("{name}:{oid}"));
-    let rows = outcome.rows.iter().take(8).map(|row| {
+    let rows = outcome.rows.iter().take(12).map(|row| {
         let values = row.iter().map(|value| value.as_deref().unwrap_or("NULL"));
         format!(" ({})", values.collect::<Vec<_>>().join(", "))
     });
@@ -133,14 +201,14 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_seed_is_a_script_and_its_choices_a_statement() {
-        let world = World::real(0);
-        let texts = |seed| script(&world.node(seed)).1.into_iter().map(|s| s.text);
+    async fn a_seed_determines_a_script_and_choices_determine_a_statement() {
+        let (world, forms) = (World::real(0), Forms::default());
+        let texts = |seed| script(&world.node(seed), &forms, 200).1.into_iter().map(|s| s.text);
         assert!(texts(1).eq(texts(1)));
         assert!(!texts(1).eq(texts(2)));
-        let (tables, script) = script(&world.node(3));
-        for statement in script.into_iter().filter(|statement| !statement.choices.is_empty()) {
-            let again = Author::write(&tables, Chance::new(statement.choices, None));
+        let (tables, script) = script(&world.node(3), &forms, 200);
+        for statement in script {
+            let again = Author::write(&tables, &forms, Chance::new(statement.choices, None));
             assert_eq!(again.text, statement.text);
         }
     }

@@ -1,47 +1,63 @@
 //! SELECT.
 
-use crate::author::{Author, Source};
-use crate::schema::{EXACT, Kind};
+use crate::author::Author;
+use crate::types::{Kind, TYPES};
 
-/// Aggregates; sums of floating point numbers only of such that are exact in any order.
-const AGGREGATES: &str = "count(*); count($any); sum($int); min($int); max($text); avg($int); sum($numeric); \
-    count(DISTINCT $int); count(DISTINCT $text); sum($bigint); avg($numeric); sum($float8); \
-    max($numeric); min($float8); min($date); max($timestamp); min($timestamptz); \
-    bool_and($boolean); bool_or($boolean); every($boolean); sum($int * $numeric); \
-    count(*) FILTER (WHERE $boolean); sum($int) FILTER (WHERE $int > 1); max($bigint); \
-    string_agg(DISTINCT $text, ','); sum(CASE WHEN $boolean THEN 1 ELSE 0 END); avg($float8); \
-    coalesce(sum($int), 0); max($int) - min($int); sum($interval); sum($numeric) / count(*)";
+/// Expressions that fail for some rows unless their guard holds. `#` is an integer column.
+const GUARDED: &str = "CASE WHEN # <> 0 THEN 100 / # END; CASE WHEN # = 0 THEN 0 ELSE 7 % # END; \
+    coalesce(#, 1 / (# - #)); sum(100 / #) FILTER (WHERE # <> 0); \
+    CASE WHEN # <> 0 THEN 100 / # ELSE 0 END + CASE WHEN # <> 0 THEN 100 / # ELSE 1 END; \
+    CASE WHEN # <> # THEN (SELECT 1 UNION ALL SELECT 2) END; \
+    CASE WHEN # <> 0 THEN (SELECT 100 / #) END";
 
-/// Window functions whose value doesn't depend on how equal rows are ordered.
-const WINDOWS: &str = "row_number(); rank(); dense_rank(); count(*); sum($int); lag($int); lead($text::text); \
-    lag($int, 2, 0); first_value($text::text); last_value($int); nth_value($int, 2); ntile(3); \
-    min($numeric); avg($int); percent_rank(); cume_dist(); max($date); sum($numeric)";
-
-const FRAMES: &[&str] = &[
-    "",
-    " ROWS BETWEEN 1 PRECEDING AND CURRENT ROW",
-    " ROWS UNBOUNDED PRECEDING",
-    " ROWS BETWEEN UNBOUNDED PRECEDING AND UNBOUNDED FOLLOWING",
-    " ROWS BETWEEN 1 FOLLOWING AND 2 FOLLOWING",
+/// Queries that count the rows for which two uses of a volatile value agree.
+const VOLATILE: &[&str] = &[
+    "WITH r AS (SELECT k, random() AS v FROM #) SELECT count(*) FROM r, r AS o WHERE r.v = o.v",
+    "WITH r AS (SELECT random() AS v FROM #) SELECT count(*) FROM (TABLE r UNION TABLE r) AS u",
+    "SELECT count(*) FROM (SELECT random() AS v FROM #) AS r WHERE v = v AND v - v = 0",
+    "SELECT count(*) FROM (SELECT random() AS a, random() AS b FROM #) AS r WHERE a = b",
 ];
 
-/// The column that USING makes of two.
-const MERGED: &str = "k";
-
 impl Author<'_> {
-    /// A query, and whether its rows have an order.
-    pub fn query(&mut self) -> (String, bool) {
-        match self.chance.below(10) {
-            0..5 => self.rows(),
-            5..7 => self.groups(),
-            7 => self.windows(),
-            8 => self.distinct(),
-            _ => self.union(),
+    /// A query of any sort.
+    pub fn query(&mut self) -> String {
+        match self.chance.below(56) {
+            0..8 | 40.. => self.call(),
+            8..20 => self.rows(),
+            20..27 => self.groups(),
+            27..31 => self.windows(),
+            31..33 => self.distinct(),
+            33 | 34 => self.distinct_on(),
+            35..38 => {
+                let kinds = self.kinds();
+                let text = self.set_operation(&kinds);
+                text + &self.order_of_all(kinds.len())
+            }
+            38 => {
+                self.certainty.strict = true;
+                let from = self.table();
+                let column = self.column("int").unwrap_or_default();
+                format!("SELECT {} FROM {from}", self.one_of(GUARDED, 0).replace('#', &column))
+            }
+            _ => self.chance.pick(VOLATILE).replace('#', &self.chance.pick(self.tables).name),
         }
     }
 
-    /// Rows as they are found.
-    fn rows(&mut self) -> (String, bool) {
+    /// One function or operator, applied to constants or to the columns of one table.
+    fn call(&mut self) -> String {
+        self.certainty.strict = true;
+        let from =
+            if self.chance.one_in(3) { format!(" FROM {}", self.table()) } else { String::new() };
+        let calls = TYPES.iter().flat_map(|known| {
+            let forms = self.forms.calls(known.kind).into_iter();
+            forms.chain(crate::forms::syntax(known.kind)).map(|form| (form, known.kind))
+        });
+        let (form, kind) = *self.chance.pick(&calls.collect::<Vec<_>>());
+        format!("SELECT {}{from}", self.fill(form, kind, 0))
+    }
+
+    /// Rows without grouping.
+    fn rows(&mut self) -> String {
         let from = self.from();
         let mut columns = Vec::new();
         if self.chance.one_in(6) {
@@ -51,9 +67,12 @@ impl Author<'_> {
             let alias = if self.chance.one_in(4) { self.name(" AS c") } else { String::new() };
             columns.push(self.anything(3) + &alias);
         }
-        let order = self.order();
-        let ordered = order.is_some();
-        (format!("SELECT {} {from}{}", columns.join(", "), order.unwrap_or_default()), ordered)
+        let mut text = format!("SELECT {} {from}", columns.join(", "));
+        if let Some(order) = self.total_order().filter(|_| !self.chance.one_in(2)) {
+            self.certainty.ordered = true;
+            text += &format!(" ORDER BY {order}{}", self.limit());
+        }
+        text
     }
 
     /// Rows of these types, in no order.
@@ -68,217 +87,92 @@ impl Author<'_> {
             return format!("VALUES {}", rows.join(", "));
         }
         let from = self.from();
-        format!("SELECT {} {from}", row(self, 2))
+        format!("SELECT {} {from}", row(self, 1))
     }
 
-    /// FROM and WHERE; what is in them is in scope from now on.
-    pub fn from(&mut self) -> String {
-        let outside = self.scope.len();
-        let mut text = format!("FROM {}", self.source());
-        for _ in 0..self.chance.below(5).saturating_sub(2) {
-            text += &self.join(outside);
-        }
-        if self.chance.one_in(2) {
-            text += &format!(" WHERE {}", self.expression("boolean", 2));
-        }
-        text
-    }
-
-    /// Another table, joined by one of its keys. FROM began when so many sources were in scope.
-    fn join(&mut self, began: usize) -> String {
-        let joins = ["JOIN", "LEFT JOIN", "RIGHT JOIN", "FULL JOIN"];
-        let join = *self.chance.pick(&joins);
-        let outside = self.scope.len();
-        let left = self.column("int");
-        let source = self.source();
-        // Tables have keys of the same name.
-        if outside == began + 1
-            && self.scope[began..].iter().all(|source| !source.keys.is_empty())
-            && self.chance.one_in(4)
-        {
-            self.scope[outside].columns.push((MERGED.to_owned(), "int"));
-            return match self.chance.one_in(3) {
-                true => format!(" NATURAL {join} {source}"),
-                false => format!(" {join} {source} USING (k)"),
-            };
-        }
-        let before: Vec<_> = self.scope.drain(..outside).collect();
-        let right = self.column("int");
-        self.scope.splice(0..0, before);
-        let (Some(left), Some(right)) = (left, right) else {
-            return format!(" CROSS JOIN {source}");
-        };
-        let mut text = format!(" {join} {source} ON {left} = {right}");
-        // PostgreSQL has no others of this kind.
-        if join != "FULL JOIN" && self.chance.one_in(4) {
-            text += &format!(" AND {}", self.expression("boolean", 1));
-        }
-        text
-    }
-
-    /// A table, or a query in its place.
-    fn source(&mut self) -> String {
-        let name = self.name("s");
-        if self.names > 4 || self.chance.below(6) < 4 {
-            let table = self.chance.pick(self.tables);
-            let qualified = |column: &str| format!("{name}.{column}");
-            let columns = table.columns.iter().map(|c| (qualified(&c.name), c.kind)).collect();
-            let keys = table.key().into_iter().map(qualified).collect();
-            self.scope.push(Source { columns, keys });
-            return format!("{} AS {name}", table.name);
-        }
-        let kinds = self.kinds();
-        let query = self.apart(|author| author.rows_of(&kinds));
-        let names: Vec<_> = (1..=kinds.len()).map(|number| format!("c{number}")).collect();
-        let columns = names.iter().map(|column| format!("{name}.{column}")).zip(kinds).collect();
-        self.scope.push(Source { columns, keys: Vec::new() });
-        let names = names.join(", ");
-        if self.chance.one_in(2) {
-            self.common.push(format!("{name} ({names}) AS ({query})"));
-            return name;
-        }
-        format!("({query}) AS {name} ({names})")
-    }
-
-    /// One to three types whose equal values look the same.
+    /// One to three types that have an order.
     fn kinds(&mut self) -> Vec<Kind> {
-        (0..=self.chance.below(3)).map(|_| *self.chance.pick(EXACT)).collect()
+        (0..=self.chance.below(3)).map(|_| self.comparable()).collect()
     }
 
-    /// What tells the rows of all that is in scope apart.
-    fn keys(&self) -> Option<Vec<String>> {
-        let known = self.scope.iter().all(|source| !source.keys.is_empty());
-        known.then(|| self.scope.iter().flat_map(|source| source.keys.clone()).collect())
+    /// A column with a direction, for ORDER BY.
+    pub fn sort_key(&mut self) -> Option<String> {
+        let kind = self.comparable();
+        let direction = *self.chance.pick(&["", " DESC", " NULLS FIRST", " DESC NULLS LAST"]);
+        self.column(kind).map(|column| column + direction)
     }
 
-    /// ORDER BY that leaves no choice, and perhaps LIMIT.
-    fn order(&mut self) -> Option<String> {
+    /// A list for ORDER BY in which no two rows in scope are equal.
+    pub fn total_order(&mut self) -> Option<String> {
         let mut by = self.keys()?;
         if self.chance.one_in(2) {
-            return None;
+            by.splice(0..0, self.sort_key());
         }
-        if self.chance.one_in(2) {
-            let kind = *self.chance.pick(EXACT);
-            if let Some(column) = self.column(kind) {
-                let how = self.chance.pick(&["", " DESC", " NULLS FIRST", " DESC NULLS LAST"]);
-                by.insert(0, column + how);
-            }
-        }
-        Some(format!(" ORDER BY {}{}", by.join(", "), self.limit()))
+        Some(by.join(", "))
     }
 
-    fn limit(&mut self) -> &'static str {
-        let limits = ["", "", "", " LIMIT 3", " LIMIT 2 OFFSET 1", " OFFSET 2", " LIMIT 0"];
+    /// LIMIT and OFFSET, or nothing.
+    pub fn limit(&mut self) -> &'static str {
+        let limits = [
+            "",
+            "",
+            " LIMIT 3",
+            " LIMIT 1",
+            " LIMIT 2 OFFSET 1",
+            " OFFSET 2",
+            " LIMIT 0",
+            " LIMIT NULL OFFSET 1",
+            " FETCH FIRST 2 ROWS ONLY",
+        ];
         self.chance.pick::<&str>(&limits)
     }
 
-    /// GROUP BY, or aggregates of all rows.
-    fn groups(&mut self) -> (String, bool) {
+    /// ORDER BY all columns of the statement, of whose equal values it may show any.
+    fn order_of_all(&mut self, count: usize) -> String {
+        (self.certainty.ordered, self.certainty.chooses) = (true, true);
+        format!(" ORDER BY {}{}", positions(count), self.limit())
+    }
+
+    fn distinct(&mut self) -> String {
         let from = self.from();
-        let mut by = Vec::new();
-        for _ in 0..self.chance.below(3) {
-            let kind = *self.chance.pick(EXACT);
-            let depth = self.chance.below(2);
-            by.extend(if depth == 0 { self.column(kind) } else { Some(self.expression(kind, 1)) });
-        }
-        let mut columns = by.clone();
-        for _ in 0..=self.chance.below(3) {
-            columns.push(self.aggregate());
-        }
-        let mut text = format!("SELECT {} {from}", columns.join(", "));
-        if by.is_empty() {
-            return (text, false);
-        }
-        let numbers: Vec<_> = (1..=by.len()).map(|number| number.to_string()).collect();
-        let numbers = numbers.join(", ");
-        text += &format!(" GROUP BY {numbers}");
-        if self.chance.one_in(3) {
-            text += &format!(" HAVING {} > 1", self.chance.pick(&["count(*)", "sum(2)"]));
-        }
-        text += &format!(" ORDER BY {numbers}{}", self.limit());
-        (text, true)
-    }
-
-    fn aggregate(&mut self) -> String {
-        self.form(AGGREGATES, "int", 0)
-    }
-
-    fn windows(&mut self) -> (String, bool) {
-        let from = self.from();
-        let Some(keys) = self.keys() else {
-            return (format!("SELECT count(*) OVER () {from}"), false);
-        };
-        let mut columns = keys.clone();
-        for _ in 0..=self.chance.below(2) {
-            let function = self.form(WINDOWS, "int", 0);
-            let partition = match self.chance.one_in(2) {
-                true => self.column("text").or_else(|| self.column("int")),
-                false => None,
-            };
-            let partition = partition.map(|column| format!("PARTITION BY {column} "));
-            let frame = self.chance.pick(FRAMES);
-            let (partition, order) = (partition.unwrap_or_default(), keys.join(", "));
-            columns.push(format!("{function} OVER ({partition}ORDER BY {order}{frame})"));
-        }
-        (format!("SELECT {} {from}", columns.join(", ")), false)
-    }
-
-    fn distinct(&mut self) -> (String, bool) {
         let kinds = self.kinds();
-        let from = self.from();
         let columns: Vec<_> = kinds.iter().map(|kind| self.expression(kind, 2)).collect();
-        let order = order_of_all(&kinds) + self.limit();
-        (format!("SELECT DISTINCT {} {from}{order}", columns.join(", ")), true)
+        format!("SELECT DISTINCT {} {from}{}", columns.join(", "), self.order_of_all(kinds.len()))
     }
 
-    fn union(&mut self) -> (String, bool) {
-        let kinds = self.kinds();
-        let mut text = self.apart(|author| author.rows_of(&kinds));
-        for _ in 0..=self.chance.below(2) {
-            let ways = ["UNION ALL", "UNION", "EXCEPT", "INTERSECT", "EXCEPT ALL"];
-            text += &format!(" {} ", self.chance.pick(&ways));
-            text += &self.apart(|author| author.rows_of(&kinds));
-        }
-        (text + &order_of_all(&kinds) + self.limit(), true)
-    }
-
-    /// A subquery with one value, over all that is in scope.
-    pub fn scalar(&mut self, kind: Kind, depth: usize) -> String {
-        let outside = self.scope.len();
-        // Inside, these are the columns of the table there.
-        let joined = self.scope.clone();
-        for source in &mut self.scope {
-            source.columns.retain(|(name, _)| name != MERGED);
-        }
-        let table = self.chance.pick(self.tables);
-        let name = self.name("s");
-        let qualified = |column: &str| format!("{name}.{column}");
-        let keys: Vec<_> = table.key().into_iter().map(qualified).collect();
-        let columns = table.columns.iter().map(|c| (qualified(&c.name), c.kind)).collect();
-        // The key's values first: they may be those of rows outside.
-        let found = keys.iter().map(|key| format!("{key} = {}", self.expression("int", 0)));
-        let found = found.collect::<Vec<_>>().join(" AND ");
-        self.scope.push(Source { columns, keys });
-        let from = format!("FROM {} AS {name} WHERE", table.name);
-        let text = match (kind, self.chance.below(4)) {
-            ("boolean", 0) => format!("EXISTS (SELECT 1 {from} {})", self.expression(kind, depth)),
-            ("boolean", 1) => {
-                let query = format!("SELECT {name}.k {from} {}", self.expression(kind, depth));
-                self.scope.truncate(outside);
-                format!("({} IN ({query}))", self.expression("int", 0))
-            }
-            ("bigint", 0..2) => {
-                format!("(SELECT count(*) {from} {})", self.expression("boolean", depth))
-            }
-            _ => format!("(SELECT {} {from} {found})", self.expression(kind, depth)),
+    fn distinct_on(&mut self) -> String {
+        let from = self.from();
+        let kind = self.comparable();
+        let (Some(on), Some(order)) = (self.column(kind), self.total_order()) else {
+            return format!("SELECT count(*) {from}");
         };
-        self.scope = joined;
+        self.certainty.ordered = true;
+        let (first, second, limit) = (self.anything(1), self.anything(0), self.limit());
+        format!("SELECT DISTINCT ON ({on}) {first}, {second} {from} ORDER BY {on}, {order}{limit}")
+    }
+
+    /// UNION, INTERSECT or EXCEPT of queries with columns of these types.
+    pub fn set_operation(&mut self, kinds: &[Kind]) -> String {
+        let operators =
+            ["UNION ALL", "UNION", "EXCEPT", "INTERSECT", "EXCEPT ALL", "INTERSECT ALL"];
+        let mut text = self.branch(kinds);
+        for _ in 0..=self.chance.below(2) {
+            let operator = *self.chance.pick(&operators);
+            text += &format!(" {operator} {}", self.branch(kinds));
+        }
         text
+    }
+
+    fn branch(&mut self, kinds: &[Kind]) -> String {
+        let rows = self.nested(|author| author.rows_of(kinds));
+        match self.chance.one_in(4) {
+            true => format!("({rows} ORDER BY {}{})", positions(kinds.len()), self.limit()),
+            false => rows,
+        }
     }
 }
 
-/// ORDER BY all columns.
-pub fn order_of_all(kinds: &[Kind]) -> String {
-    let numbers: Vec<_> = (1..=kinds.len()).map(|number| number.to_string()).collect();
-    format!(" ORDER BY {}", numbers.join(", "))
+/// `1, 2, 3`, for ORDER BY or GROUP BY.
+pub fn positions(count: usize) -> String {
+    (1..=count).map(|number| number.to_string()).collect::<Vec<_>>().join(", ")
 }

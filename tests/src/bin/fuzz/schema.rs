@@ -1,63 +1,11 @@
-//! Tables as applications have them, and values for them.
+//! Tables as applications have them.
 
+use crate::author::Source;
 use crate::chance::Chance;
+use crate::types::{Kind, TYPES, UNORDERED, quoted};
 
-/// A type, by its name in PostgreSQL.
-pub type Kind = &'static str;
-
-/// The types of columns, and values of each: simple ones first, then what lies at an edge. No two of a type
-/// are equal and look different, for nobody says which of them a GROUP BY shows.
-pub const VALUES: &[(Kind, &[&str])] = &[
-    ("int", &["1", "0", "2", "-3", "7", "100", "2147483647", "-2147483648"]),
-    ("text", &["a", "b", "", "Abc", "a b", "€🦀", "%", "12", "it's"]),
-    ("boolean", &["true", "false"]),
-    ("bigint", &["1", "0", "-5", "5000000000", "9223372036854775807"]),
-    ("numeric", &["1.50", "0.00", "-2.25", "100.00", "99999.99", "0.01"]),
-    ("float8", &["1.5", "0", "-0.25", "1024", "NaN", "Infinity", "-Infinity"]),
-    ("date", &["2024-02-29", "2023-12-31", "1970-01-01", "1999-01-01"]),
-    ("timestamp", &["2024-02-29 12:34:56", "2023-12-31 23:59:59.999999", "1969-07-20 20:17:40"]),
-    (
-        "timestamptz",
-        &["2024-03-31 01:30:00+00", "2023-12-31 23:59:59.5-08", "2000-01-01 00:00:00+00"],
-    ),
-    ("interval", &["1 day", "01:30:00", "1 mon", "-3 days", "2 years 3 mons 4 days 05:06:07.8"]),
-    (
-        "jsonb",
-        &[r#"{"a": 1}"#, "[1, 2, null]", r#"{"a": {"b": "x"}, "c": 2.50}"#, "null", r#""a""#, "7"],
-    ),
-];
-
-/// Types whose equal values look the same, whatever they were computed from.
-pub const EXACT: &[Kind] =
-    &["int", "text", "boolean", "bigint", "date", "timestamp", "timestamptz"];
-
-/// A value where its type is known.
-pub fn value(chance: &mut Chance, kind: Kind) -> String {
-    let known = VALUES.iter().find(|(known, _)| *known == kind);
-    let value = *chance.pick(known.map_or(&["1"], |(_, values)| values));
-    match (kind, value.parse::<f64>()) {
-        ("boolean", _) => value.to_owned(),
-        ("int" | "bigint" | "numeric" | "float8", Ok(number)) if number.is_finite() => {
-            value.to_owned()
-        }
-        _ => quoted(value),
-    }
-}
-
-/// A value that says its type.
-pub fn typed_value(chance: &mut Chance, kind: Kind) -> String {
-    let value = value(chance, kind);
-    match kind {
-        "text" | "boolean" | "numeric" => value,
-        "int" if !value.starts_with('-') => value,
-        "date" | "timestamp" | "timestamptz" | "interval" => format!("{kind} {value}"),
-        _ => format!("({value})::{kind}"),
-    }
-}
-
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
-}
+/// What a foreign key does when its parent row is deleted or gets another key.
+const ACTIONS: &[&str] = &["NO ACTION", "CASCADE", "SET NULL", "SET DEFAULT", "RESTRICT"];
 
 /// A column.
 #[derive(Clone, Debug)]
@@ -83,8 +31,12 @@ impl Column {
 
     /// A foreign key.
     fn reference(chance: &mut Chance, name: String, parent: &Table) -> Self {
-        let actions = ["", " ON DELETE CASCADE", " ON DELETE SET NULL", " ON DELETE RESTRICT"];
-        let declaration = format!("int REFERENCES {}{}", parent.name, chance.pick(&actions));
+        let (delete, update) = (chance.pick(ACTIONS), chance.pick(ACTIONS));
+        let declaration = format!(
+            "int DEFAULT {} REFERENCES {} ON DELETE {delete} ON UPDATE {update}",
+            chance.below(3),
+            parent.name
+        );
         Self { name, kind: "int", declaration, required: false, small: true, unique: false }
     }
 
@@ -92,25 +44,22 @@ impl Column {
         if chance.one_in(8) {
             name = format!("\"{} x\"", name.to_uppercase());
         }
-        let kind = chance.pick(VALUES).0;
-        let mut declaration = match kind {
-            "numeric" => "numeric(8,2)".to_owned(),
-            "text" if chance.one_in(4) => "varchar(8)".to_owned(),
-            _ => kind.to_owned(),
-        };
-        let required = chance.one_in(4);
+        let of = if chance.one_in(5) { &TYPES[0] } else { chance.pick(TYPES) };
+        let kind = of.kind;
+        let mut declaration = (*chance.pick(of.columns)).to_owned();
+        let required = chance.one_in(8);
         if required {
             declaration += " NOT NULL";
         }
         if chance.one_in(4) {
-            declaration += &format!(" DEFAULT {}", value(chance, kind));
+            declaration += &format!(" DEFAULT {}", quoted(of.value(chance)));
         }
-        let unique = kind != "boolean" && chance.one_in(8);
+        let unique = ["int", "text", "float8"].contains(&kind) && chance.one_in(6);
         if unique {
             declaration += " UNIQUE";
         }
-        if chance.one_in(8) {
-            declaration += &format!(" CHECK ({name} <> {})", value(chance, kind));
+        if kind != UNORDERED && chance.one_in(16) {
+            declaration += &format!(" CHECK ({name} <> {})", quoted(of.value(chance)));
         }
         Self { name, kind, declaration, required, small: false, unique }
     }
@@ -135,7 +84,7 @@ impl Table {
             let parent = chance.pick(&parents);
             columns.push(Column::reference(chance, format!("{name}_parent"), parent));
         }
-        for number in 0..2 + chance.below(5) {
+        for number in 0..3 + chance.below(6) {
             columns.push(Column::draw(chance, format!("{name}_{number}")));
         }
         Self { name, keys, columns }
@@ -154,11 +103,29 @@ impl Table {
         self.columns[..self.keys].iter().map(|column| column.name.as_str()).collect()
     }
 
+    /// The table as an item of FROM.
+    pub fn source(&self, name: &str) -> Source {
+        let qualified = |column: &str| format!("{name}.{column}");
+        Source {
+            columns: self.columns.iter().map(|c| (qualified(&c.name), c.kind)).collect(),
+            keys: self.key().into_iter().map(qualified).collect(),
+        }
+    }
+
+    /// Statements that give the table an index on each column and several tablets.
+    pub fn rearrange(&self) -> Vec<String> {
+        let indexes = self.columns[1..].iter().map(|column| &column.name);
+        let indexes = indexes.map(|name| format!("CREATE INDEX ON {} ({name})", self.name));
+        let splits = [3, 6].map(|key| format!("SELECT meridian.split('{}', {key})", self.name));
+        indexes.chain(splits).collect()
+    }
+
     /// CREATE INDEX.
     pub fn index(&self, chance: &mut Chance) -> String {
         let mut columns = Vec::new();
         for _ in 0..=chance.below(2) {
-            let column = &chance.pick(&self.columns).name;
+            let column = Some(chance.pick(&self.columns)).filter(|c| c.kind != UNORDERED);
+            let column = column.map_or("k", |column| &column.name);
             columns.push(format!("{column}{}", chance.pick(&["", " DESC"])));
         }
         format!("CREATE INDEX ON {} ({})", self.name, columns.join(", "))

@@ -1,151 +1,173 @@
-//! One script on two servers.
+//! Runs a script on PostgreSQL and twice on Meridian.
+//!
+//! The *plain* session of Meridian gets the same statements as PostgreSQL. The *rearranged* session
+//! has the same tables in another schema, with an index on every column and several tablets. It is
+//! connected to another node, and sends constants as parameters.
 
 use std::collections::BTreeMap;
 
-use meridian_tests::support::{Outcome, Raw, Server, cstr};
+use meridian_tests::support::{Outcome, Raw, Server, cstr, frame};
 
 use crate::author::Statement;
+use crate::compare::{Verdict, code, compare};
+use crate::schema::Table;
+
+const NOT_SUPPORTED: &str = "0A000";
 
 /// Meridian, and the port of a PostgreSQL server.
 pub struct Servers {
-    meridian: Server,
-    postgres: u16,
+    pub meridian: Server,
+    pub postgres: u16,
 }
 
 /// Two answers that should be the same.
 #[derive(Debug)]
 pub struct Difference {
-    /// Where in the script.
-    pub at: usize,
-    /// In what they differ.
+    /// The part in which they differ.
     pub what: &'static str,
+    /// The session of Meridian that answered.
+    pub session: &'static str,
     pub meridian: Outcome,
     pub postgres: Outcome,
 }
 
-/// What came of statements.
+/// The outcomes of statements.
 #[derive(Debug, Default)]
 pub struct Counts {
     pub statements: usize,
-    /// Only one of them has met a fault in the data.
+    /// [`Verdict::Undecided`]
     pub undecided: usize,
+    /// By SQLSTATE.
     pub errors: BTreeMap<String, usize>,
-    /// What Meridian has refused (0A000), by its words.
+    /// What Meridian refused as not supported, by the message.
     pub refused: BTreeMap<String, usize>,
 }
 
 impl Servers {
     pub async fn start(postgres: u16) -> Self {
-        Self {
-            meridian: Server::start(&[
-                "--topology",
-                "local",
-                "--epsilon",
-                "0ms",
-                "--retention",
-                "10s",
-            ])
-            .await,
-            postgres,
-        }
+        let options = ["--topology", "local", "--epsilon", "0ms", "--retention", "10s"];
+        Self { meridian: Server::start(&options).await, postgres }
     }
 
-    /// Runs a script from the beginning, up to the first difference.
-    pub async fn play(&self, script: &[Statement], counts: &mut Counts) -> Option<Difference> {
-        let (mut meridian, _) = Raw::session(self.meridian.port).await;
-        let (mut postgres, _) = Raw::session(self.postgres).await;
-        for server in [&mut meridian, &mut postgres] {
-            let dropped = ask(server, "DROP TABLE IF EXISTS t3, t2, t1, t0 CASCADE").await;
-            if let Some((code, message)) = dropped.error {
-                println!("\nthe last script's tables can't be dropped: {code}: {message}");
+    /// New sessions, with these tables and no rows.
+    pub async fn sessions(&self, tables: &[Table]) -> Sessions {
+        let mut sessions = Sessions {
+            postgres: Raw::session(self.postgres).await.0,
+            plain: Raw::session(self.meridian.port).await.0,
+            rearranged: Raw::session(self.meridian.port_of(2)).await.0,
+            diverged: false,
+        };
+        ask(&mut sessions.rearranged, "CREATE SCHEMA IF NOT EXISTS rearranged").await;
+        ask(&mut sessions.rearranged, "SET search_path = rearranged").await;
+        let drop = "DROP TABLE IF EXISTS t3, t2, t1, t0 CASCADE".to_owned();
+        for sql in [drop].into_iter().chain(tables.iter().map(Table::create)) {
+            for session in sessions.all() {
+                let error = ask(session, &sql).await.error;
+                assert!(error.is_none(), "{sql}: {error:?}");
             }
         }
-        for (at, statement) in script.iter().enumerate() {
-            let answer = ask(&mut meridian, &statement.text).await;
-            counts.statements += 1;
-            let code = answer.error.as_ref().map(|error| error.0.clone());
-            if let (Some("0A000"), Some((_, message))) = (code.as_deref(), &answer.error) {
-                *counts.refused.entry(message.clone()).or_default() += 1;
-                // If that was in a transaction, it has failed in both.
-                ask(&mut postgres, "SELECT 1/0").await;
-                continue;
-            }
-            let right = ask(&mut postgres, &statement.text).await;
-            if !statement.single && is_faulty(&answer) != is_faulty(&right) {
-                counts.undecided += 1;
-                let done = if answer.error.is_none() { &answer.tag } else { &right.tag };
-                if !done.starts_with("SELECT") {
-                    // From here on they have different rows.
-                    return None;
-                }
-                for server in [&mut meridian, &mut postgres] {
-                    ask(server, "ROLLBACK").await;
-                }
-                continue;
-            }
-            let updates = statement.text.contains("UPDATE ");
-            if updates && is_early(&right) && answer.error.is_none() {
-                counts.undecided += 1;
-                return None;
-            }
-            if let Some(what) = difference(&answer, &right, statement) {
-                return Some(Difference { at, what, meridian: answer, postgres: right });
-            }
-            *counts.errors.entry(code.unwrap_or_default()).or_default() += 1;
+        for sql in tables.iter().flat_map(Table::rearrange) {
+            // Some types cannot be indexed.
+            ask(&mut sessions.rearranged, &sql).await;
         }
-        None
+        sessions
     }
 }
 
-async fn ask(server: &mut Raw, sql: &str) -> Outcome {
+/// The three sessions of a script.
+pub struct Sessions {
+    postgres: Raw,
+    plain: Raw,
+    rearranged: Raw,
+    /// A write had different outcomes, so the tables differ from now on.
+    pub diverged: bool,
+}
+
+impl Sessions {
+    fn all(&mut self) -> [&mut Raw; 3] {
+        [&mut self.postgres, &mut self.plain, &mut self.rearranged]
+    }
+
+    /// Runs a statement in all sessions.
+    pub async fn run(&mut self, statement: &Statement, counts: &mut Counts) -> Option<Difference> {
+        counts.statements += 1;
+        let plain = ask(&mut self.plain, &statement.text).await;
+        if counts.is_refused(&plain) {
+            self.roll_back().await;
+            return None;
+        }
+        let (postgres, mut rearranged) = futures::join!(
+            ask(&mut self.postgres, &statement.text),
+            ask_with_parameters(&mut self.rearranged, statement)
+        );
+        *counts.errors.entry(code(&postgres).to_owned()).or_default() += 1;
+        // A parameter and a literal give their column different names.
+        let columns = rearranged.columns.iter_mut().flatten();
+        for (column, right) in columns.zip(postgres.columns.iter().flatten()) {
+            column.0.clone_from(&right.0);
+        }
+        let failed = [&postgres, &plain, &rearranged].map(|outcome| outcome.error.is_some());
+        let (mut difference, mut undecided) = (None, false);
+        for (session, meridian) in [("rearranged", rearranged), ("plain", plain)] {
+            if counts.is_refused(&meridian) {
+                continue;
+            }
+            match compare(statement, (&meridian, &postgres), &mut self.postgres).await {
+                Verdict::Same => {}
+                Verdict::Undecided => undecided = true,
+                Verdict::Different(what) => {
+                    let postgres = postgres.clone();
+                    difference = Some(Difference { what, session, meridian, postgres });
+                }
+            }
+        }
+        counts.undecided += usize::from(undecided);
+        let split = failed.contains(&!failed[0]);
+        self.diverged |= !statement.reads && (split || difference.is_some());
+        if split || failed[0] && statement.reads {
+            self.roll_back().await;
+        }
+        difference
+    }
+
+    async fn roll_back(&mut self) {
+        for session in self.all() {
+            ask(session, "ROLLBACK").await;
+        }
+    }
+}
+
+impl Counts {
+    /// Counts an outcome if it is a refusal.
+    fn is_refused(&mut self, outcome: &Outcome) -> bool {
+        let Some((_, message)) = outcome.error.as_ref().filter(|e| e.0 == NOT_SUPPORTED) else {
+            return false;
+        };
+        let words = message.chars().filter(|c| !c.is_ascii_digit()).take(80);
+        *self.refused.entry(words.collect()).or_default() += 1;
+        true
+    }
+}
+
+/// Runs a simple query.
+pub async fn ask(server: &mut Raw, sql: &str) -> Outcome {
     server.message(b'Q', &cstr(sql)).await;
     Outcome::of(&server.until(b'Z').await)
 }
 
-/// Whether it has met something that can't be computed.
-fn is_faulty(outcome: &Outcome) -> bool {
-    outcome.error.as_ref().is_some_and(|error| error.0.starts_with("22"))
-}
-
-/// Whether PostgreSQL has met two equal rows, perhaps before a statement was through with them.
-fn is_early(outcome: &Outcome) -> bool {
-    outcome.error.as_ref().is_some_and(|error| error.0 == "23505")
-}
-
-fn difference(
-    meridian: &Outcome,
-    postgres: &Outcome,
-    statement: &Statement,
-) -> Option<&'static str> {
-    let code = |outcome: &Outcome| outcome.error.as_ref().map(|error| error.0.clone());
-    // What may be wrong with data.
-    let faulty = |outcome: &Outcome| {
-        code(outcome).is_some_and(|code| ["21", "22", "23"].contains(&&code[..2]))
-    };
-    // Of several faults, each tells the first that it meets: in RETURNING, or in the constraints.
-    let several = !statement.single || statement.text.contains(" RETURNING ");
-    let both = several && faulty(meridian) && faulty(postgres);
-    // Nor is it a difference which of two mistakes is named, if one is a table that neither server has.
-    let absent = code(meridian).as_deref() == Some("42P01")
-        && code(postgres).is_some_and(|code| code.starts_with("42"));
-    if code(meridian) != code(postgres) && !both && !absent {
-        return Some("SQLSTATE");
+/// Runs a statement with the extended protocol.
+async fn ask_with_parameters(server: &mut Raw, statement: &Statement) -> Outcome {
+    let count = u16::try_from(statement.parameters.len()).expect("few parameters").to_be_bytes();
+    let mut parse = [&[0][..], &cstr(&statement.template), &count].concat();
+    let mut bind = [&[0; 4][..], &count].concat();
+    for (oid, value) in &statement.parameters {
+        parse.extend(oid.to_be_bytes());
+        bind.extend(u32::try_from(value.len()).expect("a short value").to_be_bytes());
+        bind.extend(value.as_bytes());
     }
-    if meridian.error.is_some() {
-        return None;
-    }
-    if meridian.columns != postgres.columns {
-        return Some("columns");
-    }
-    let rows = |outcome: &Outcome| {
-        let mut rows = outcome.rows.clone();
-        if !statement.ordered {
-            rows.sort();
-        }
-        rows
-    };
-    if rows(meridian) != rows(postgres) {
-        return Some("rows");
-    }
-    (meridian.tag != postgres.tag).then_some("tag")
+    bind.extend([0, 0]);
+    let messages =
+        [(b'P', &parse[..]), (b'B', &bind), (b'D', b"P\0"), (b'E', &[0; 5]), (b'S', &[])];
+    server.send(&messages.map(|(kind, body)| frame(kind, body)).concat()).await;
+    Outcome::of(&server.until(b'Z').await)
 }

@@ -1,61 +1,70 @@
-//! What of a script does a difference need?
+//! Reduces a script to what its difference needs.
 
 use crate::author::{Author, Statement};
 use crate::chance::Chance;
+use crate::compare::code;
+use crate::forms::Forms;
 use crate::schema::Table;
-use crate::servers::{Counts, Difference, Servers};
+use crate::servers::{Counts, Difference, Servers, Sessions};
 
-/// So many runs at most.
-const PATIENCE: usize = 250;
+/// The most attempts to make one script smaller.
+const MOST_ATTEMPTS: usize = 200;
+
+/// Where a smaller script is tried.
+pub enum Stage<'s> {
+    /// From the beginning, in new sessions.
+    Fresh(&'s Servers),
+    /// In sessions that already have the rows. The script is one query.
+    Running(&'s mut Sessions),
+}
 
 /// A script whose last statement has two answers.
 pub struct Shrinker<'s> {
-    servers: &'s Servers,
-    tables: &'s [Table],
+    pub stage: Stage<'s>,
+    pub tables: &'s [Table],
+    pub forms: &'s Forms,
     pub script: Vec<Statement>,
     pub difference: Difference,
-    runs: usize,
+    pub attempts: usize,
 }
 
-impl<'s> Shrinker<'s> {
-    pub fn new(
-        servers: &'s Servers,
-        tables: &'s [Table],
-        mut script: Vec<Statement>,
-        difference: Difference,
-    ) -> Self {
-        script.truncate(difference.at + 1);
-        Self { servers, tables, script, difference, runs: 0 }
-    }
-
-    /// Leaves out what isn't needed, and then makes what is left simpler.
+impl Shrinker<'_> {
+    /// Leaves out the statements that are not needed, and makes the others simpler.
     pub async fn shrink(&mut self) {
         self.fewer_statements().await;
         for at in (0..self.script.len()).rev() {
-            if !self.script[at].choices.is_empty() {
-                self.fewer_choices(at).await;
-                self.smaller_choices(at).await;
-            }
+            self.smaller_choices(at).await;
+            self.fewer_choices(at).await;
         }
         self.fewer_statements().await;
     }
 
-    /// Takes another script if that ends in the same way.
+    /// Takes another script if it ends with the same kind of difference.
     async fn take(&mut self, script: Vec<Statement>) -> bool {
-        self.runs += 1;
-        if self.runs > PATIENCE {
+        self.attempts += 1;
+        if self.attempts > MOST_ATTEMPTS {
             return false;
         }
-        let found = self.servers.play(&script, &mut Counts::default()).await;
-        let code = |d: &Difference| {
-            [&d.meridian, &d.postgres].map(|o| o.error.as_ref().map(|error| error.0.clone()))
+        let mut fresh;
+        let sessions = match &mut self.stage {
+            Stage::Fresh(servers) => {
+                fresh = servers.sessions(self.tables).await;
+                &mut fresh
+            }
+            Stage::Running(_) if !script[0].reads => return false,
+            Stage::Running(sessions) => sessions,
         };
-        let same = |d: &Difference| {
-            d.at + 1 == script.len()
-                && d.what == self.difference.what
-                && code(d) == code(&self.difference)
+        let mut found = None;
+        for statement in &script {
+            if sessions.diverged {
+                return false;
+            }
+            found = sessions.run(statement, &mut Counts::default()).await;
+        }
+        let kind = |d: &Difference| [d.what, code(&d.meridian), code(&d.postgres)].join(" ");
+        let Some(found) = found.filter(|found| kind(found) == kind(&self.difference)) else {
+            return false;
         };
-        let Some(found) = found.filter(same) else { return false };
         (self.script, self.difference) = (script, found);
         true
     }
@@ -78,7 +87,7 @@ impl<'s> Shrinker<'s> {
 
     /// Writes a statement again, from other choices.
     async fn rewrite(&mut self, at: usize, choices: Vec<usize>) -> bool {
-        let written = Author::write(self.tables, Chance::new(choices, None));
+        let written = Author::write(self.tables, self.forms, Chance::new(choices, None));
         if written.text == self.script[at].text {
             self.script[at] = written;
             return true;

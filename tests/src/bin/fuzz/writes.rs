@@ -1,8 +1,10 @@
 //! INSERT, UPDATE and DELETE.
 
-use crate::author::{Author, Source};
-use crate::queries::order_of_all;
-use crate::schema::{Column, Table, value};
+use crate::author::Author;
+use crate::precedence::Level;
+use crate::queries::positions;
+use crate::schema::{Column, Table};
+use crate::types::UNORDERED;
 
 impl Author<'_> {
     /// INSERT of some rows, or of what a query finds.
@@ -12,15 +14,22 @@ impl Author<'_> {
             table.columns.iter().filter(|c| c.required || !self.chance.one_in(3)).collect();
         let names: Vec<_> = columns.iter().map(|column| column.name.as_str()).collect();
         let mut text = format!("INSERT INTO {} ({})", table.name, names.join(", "));
-        if self.chance.one_in(6) {
-            let kinds: Vec<_> = columns.iter().map(|column| column.kind).collect();
-            // Of rows with one key the first is taken.
-            let (rows, order) = (self.apart(|author| author.rows_of(&kinds)), order_of_all(&kinds));
-            text += &format!(" {rows}{order}");
-        } else {
-            let count = 1 + self.chance.below(3);
-            self.single = count == 1;
-            text += &format!(" VALUES {}", self.values(&columns, count));
+        match self.chance.below(12) {
+            0..10 => {
+                let count = 1 + self.chance.below(3);
+                text += &format!(" VALUES {}", self.values(&columns, count));
+            }
+            10 => {
+                let values: Vec<_> = columns.iter().map(|column| self.given(column)).collect();
+                text += &format!(" SELECT {} WHERE true", values.join(", "));
+            }
+            _ => {
+                let from = self.table();
+                let values: Vec<_> = columns.iter().map(|c| self.expression(c.kind, 1)).collect();
+                let order = self.total_order().unwrap_or_else(|| positions(1));
+                // Of several rows with one key, DO NOTHING keeps the first.
+                text += &format!(" SELECT {} FROM {from} ORDER BY {order}", values.join(", "));
+            }
         }
         text + &self.conflict(table) + &self.returning(table, &table.name)
     }
@@ -28,8 +37,9 @@ impl Author<'_> {
     fn values(&mut self, columns: &[&Column], count: usize) -> String {
         let row = |_| {
             let values = columns.iter().map(|column| match self.chance.below(12) {
-                10 if !column.required => "NULL".to_owned(),
+                8 | 10 if !column.required => "NULL".to_owned(),
                 11 if !column.small => "DEFAULT".to_owned(),
+                9 if !column.small && self.chance.one_in(3) => self.expression(column.kind, 1),
                 _ => self.given(column),
             });
             format!("({})", values.collect::<Vec<_>>().join(", "))
@@ -40,8 +50,9 @@ impl Author<'_> {
     /// A value for a column.
     fn given(&mut self, column: &Column) -> String {
         match column.small {
+            true if column.name == "l" => self.chance.below(2).to_string(),
             true => self.chance.below(10).to_string(),
-            false => value(&mut self.chance, column.kind),
+            false => self.untyped(column.kind),
         }
     }
 
@@ -61,7 +72,12 @@ impl Author<'_> {
                     ),
                     _ => self.given(column),
                 };
-                format!(" ON CONFLICT ({key}) DO UPDATE SET {} = {new}", column.name)
+                let mut text =
+                    format!(" ON CONFLICT ({key}) DO UPDATE SET {} = {new}", column.name);
+                if column.kind != UNORDERED && self.chance.one_in(2) {
+                    text += &format!(" WHERE excluded.{0} > {1}.{0}", column.name, table.name);
+                }
+                text
             }
         }
     }
@@ -71,7 +87,7 @@ impl Author<'_> {
             0 | 1 => String::new(),
             2 => " RETURNING *".to_owned(),
             _ => {
-                self.scope = vec![of(table, name)];
+                self.scope = vec![table.source(name)];
                 format!(" RETURNING {}, {}", self.anything(1), self.anything(2))
             }
         }
@@ -79,9 +95,10 @@ impl Author<'_> {
 
     pub fn update(&mut self) -> String {
         let table = self.chance.pick(self.tables);
-        self.scope.push(of(table, &table.name));
+        self.scope.push(table.source(&table.name));
         let other = self.chance.one_in(4).then(|| self.other());
-        let column = self.chance.pick(&table.columns[table.keys..]);
+        let first = if self.chance.one_in(6) { 0 } else { table.keys };
+        let column = self.chance.pick(&table.columns[first..]);
         let new = match self.chance.below(4) {
             0 => self.given(column),
             1 => "DEFAULT".to_owned(),
@@ -89,18 +106,22 @@ impl Author<'_> {
             _ => self.expression(column.kind, 2),
         };
         let mut text = format!("UPDATE {} SET {} = {new}", table.name, column.name);
+        let second = self.chance.pick(&table.columns[table.keys..]);
+        if second.name != column.name && !second.unique && self.chance.one_in(3) {
+            text += &format!(", {} = {}", second.name, self.expression(second.kind, 0));
+        }
         let (from, joined) = other.unwrap_or_default();
         if !from.is_empty() {
             text += &format!(" FROM {from}");
         }
-        // Which row is first to take a value that only one may have, nobody says.
+        // SQL leaves open which row takes a unique value first.
         text += &self.which(table, &joined, column.unique);
         text + &self.returning(table, &table.name)
     }
 
     pub fn delete(&mut self) -> String {
         let table = self.chance.pick(self.tables);
-        self.scope.push(of(table, &table.name));
+        self.scope.push(table.source(&table.name));
         let mut text = format!("DELETE FROM {}", table.name);
         let mut joined = String::new();
         if self.chance.one_in(4) {
@@ -122,7 +143,7 @@ impl Author<'_> {
             format!("{name}.{key} = {with}")
         });
         let same = same.collect::<Vec<_>>().join(" AND ");
-        self.scope.push(of(table, &name));
+        self.scope.push(table.source(&name));
         (format!("{} AS {name}", table.name), same)
     }
 
@@ -130,26 +151,18 @@ impl Author<'_> {
     fn which(&mut self, table: &Table, joined: &str, one: bool) -> String {
         let mut conditions: Vec<_> =
             (!joined.is_empty()).then(|| joined.to_owned()).into_iter().collect();
-        if one || self.chance.one_in(2) {
+        if one || self.chance.one_in(3) {
             for key in table.key() {
                 conditions.push(format!("{}.{key} = {}", table.name, self.chance.below(10)));
             }
-        } else if self.chance.one_in(2) {
-            conditions.push(self.expression("boolean", 2));
+        } else if !self.chance.one_in(8) {
+            let beside = if conditions.is_empty() { Level::Operand } else { Level::And };
+            conditions.push(self.operand("boolean", 3, beside));
         }
         if conditions.is_empty() {
             String::new()
         } else {
             format!(" WHERE {}", conditions.join(" AND "))
         }
-    }
-}
-
-/// A table under a name.
-pub fn of(table: &Table, name: &str) -> Source {
-    let qualified = |column: &str| format!("{name}.{column}");
-    Source {
-        columns: table.columns.iter().map(|c| (qualified(&c.name), c.kind)).collect(),
-        keys: table.key().into_iter().map(qualified).collect(),
     }
 }
