@@ -127,10 +127,20 @@ async fn run_scripts(args: &Args, servers: &Servers) -> usize {
             continue;
         }
         let mut sessions = servers.sessions(tables).await;
-        for (at, statement) in script.iter().enumerate() {
+        // The statements that have made the present rows.
+        let mut writes: Vec<Statement> = Vec::new();
+        for statement in script {
             if sessions.diverged {
-                break;
+                // Start again from the first rows, without the write on which the servers differed.
+                writes.truncate(writes.len().saturating_sub(1).min(INSERTS * tables.len()));
+                drop(sessions);
+                sessions = servers.sessions(tables).await;
+                for write in &writes {
+                    sessions.run(write, &mut Counts::default()).await;
+                }
             }
+            let before = writes.len();
+            writes.extend((!statement.reads).then(|| statement.clone()));
             let Some(difference) = sessions.run(statement, &mut counts).await else { continue };
             differences += 1;
             let (stage, last) = (Stage::Running(&mut sessions), vec![statement.clone()]);
@@ -145,7 +155,7 @@ async fn run_scripts(args: &Args, servers: &Servers) -> usize {
             }
             let Shrinker { script: last, difference, .. } = shrinker;
             drop(sessions);
-            let writes = script[..at].iter().filter(|statement| !statement.reads).cloned();
+            let writes = writes.into_iter().take(before);
             let (stage, script) = (Stage::Fresh(servers), writes.chain(last).collect());
             let mut shrinker = Shrinker { stage, tables, forms, script, difference, attempts: 0 };
             shrinker.shrink().await;

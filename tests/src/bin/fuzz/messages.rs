@@ -134,7 +134,7 @@ fn sequence(chance: &mut Chance) -> Vec<Message> {
                 messages.push(parse(statement, sql));
                 messages.push(bind(chance, portal, statement, parameters));
                 messages.push(execute(chance, portal));
-                // PostgreSQL 15 can crash if an empty portal is executed in a failed transaction.
+                // An empty statement and its portal are used only once.
                 if sql.is_empty() {
                     messages.extend([about(b'C', "P", portal), about(b'C', "S", statement)]);
                 }
