@@ -348,6 +348,8 @@ impl RowSource {
         tag: &'static str,
         counted: bool,
     ) -> Self {
+        // A client may execute a portal again after its last row.
+        let batches = batches.fuse().boxed();
         Self { columns, batches, tag, counted, current: None, sent: 0 }
     }
 

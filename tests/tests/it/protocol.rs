@@ -52,6 +52,7 @@ async fn messages_come_as_in_postgresql() {
     errors_arrive_before_sync(&mut raw).await;
     a_late_error_undoes_the_writes_before_it(&mut raw).await;
     a_portal_outlives_a_later_savepoint(&mut raw).await;
+    a_finished_portal_has_no_more_rows(&mut raw).await;
     names(&mut raw).await;
     what_else_there_is(&mut raw).await;
     raw.message(b'X', b"").await;
@@ -266,4 +267,16 @@ async fn a_portal_outlives_a_later_savepoint(raw: &mut Raw) {
         raw.message(b'Q', &cstr(then)).await;
         raw.until(b'Z').await;
     }
+}
+
+/// The timeout wraps the rows in a stream that must not be polled after its end.
+async fn a_finished_portal_has_no_more_rows(raw: &mut Raw) {
+    raw.message(b'Q', &cstr("SET statement_timeout = '1h'")).await;
+    raw.until(b'Z').await;
+    raw.message(b'P', &parse("", "SELECT generate_series(1, 2)")).await;
+    raw.message(b'B', &bind("", "", &[])).await;
+    raw.message(b'E', &execute("", 0)).await;
+    raw.message(b'E', &execute("", 0)).await;
+    raw.message(b'Q', &cstr("RESET statement_timeout")).await;
+    assert_eq!(tags(&raw.until(b'Z').await), ["SELECT 2", "SELECT 0", "RESET"]);
 }
