@@ -271,7 +271,7 @@ fn check_count(bind: &Bind, types: &[PgType]) -> Result<(), SqlError> {
             SqlState::PROTOCOL_VIOLATION,
             format!(
                 "bind message supplies {} parameters, but prepared statement \"{}\" requires \
-                     {}",
+                 {}",
                 bind.parameters.len(),
                 bind.statement,
                 types.len()

@@ -20,7 +20,7 @@ const READ_AT_ONCE: usize = 8 * 1024;
 const READ_AHEAD: usize = 64 * 1024;
 /// How much of what a client still sends is read after the server's last word, so that the client
 /// can read that word: closing on unread bytes resets the connection.
-const LINGER: (usize, Duration) = (1 << 30, Duration::from_secs(5));
+const LINGER: (usize, Duration) = (64 << 20, Duration::from_secs(2));
 
 /// A connection.
 pub struct Wire<R, W> {
