@@ -1,4 +1,4 @@
-//! Aggregates over a moving window frame, computed anew for each row.
+//! Aggregates over a moving window frame, recomputed for each row.
 //!
 //! Subtracting the rows that leave the frame is wrong for floats, whose sum stays NaN or loses small
 //! terms, and impossible for most other aggregates. PostgreSQL recomputes these as well.

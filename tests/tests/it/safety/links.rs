@@ -67,7 +67,7 @@ fn a_large_transaction_over_many_tablets_commits_over_slow_links() {
     });
 }
 
-/// Its vote would not fit into a message, and would block the tablet for good.
+/// Its vote would not fit into a message, and would block the tablet permanently.
 #[test]
 fn a_key_that_is_too_long_is_refused_and_blocks_nothing() {
     World::run_virtual(1, CostModel::default(), |world| async move {
