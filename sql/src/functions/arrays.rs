@@ -125,6 +125,24 @@ fn rectangular(call: &Call<'_>) -> Outcome {
     Ok(Value::List(if shapes.iter().all(Vec::is_empty) { Vec::new() } else { items }))
 }
 
+/// The same for `array_agg` of arrays, none of which may be NULL or empty.
+fn accumulated(call: &Call<'_>) -> Outcome {
+    let items = call.list(0);
+    let first = items.first().map(dimensions);
+    for item in &items {
+        let (state, what) = match dimensions(item) {
+            _ if *item == Value::Null => (SqlState::NULL_VALUE_NOT_ALLOWED, "null arrays"),
+            own if Some(&own) != first.as_ref() => {
+                (SqlState::ARRAY_SUBSCRIPT_ERROR, "arrays of different dimensionality")
+            }
+            own if own.is_empty() => (SqlState::ARRAY_SUBSCRIPT_ERROR, "empty arrays"),
+            _ => continue,
+        };
+        return Err(SqlError::new(state, format!("cannot accumulate {what}")));
+    }
+    Ok(Value::List(items))
+}
+
 fn append(call: &Call<'_>) -> Outcome {
     concatenated(call.value(0), Value::List(vec![call.value(1)]))
 }
@@ -302,6 +320,7 @@ pub(super) fn functions() -> Vec<Functions> {
         .lenient(),
         of("array_fill(element, int4[]) array", fill).lenient(),
         of("rectangular(array) array", rectangular),
+        of("accumulated(array) array", accumulated),
         of("trim_array(array, int4) array", trimmed),
         of("array_subscript(array, int4) item", subscript),
         of("array_part(array, int4, int4) array", slice),

@@ -168,7 +168,10 @@ impl Call<'_> {
         let steps = self.list(1).iter().take_while(|step| **step != Value::Null).count();
         let before = &self.texts(1)[..steps];
         let unchanged = jsonb::changed(self.text(0), &[], &Change::Delete)?;
-        jsonb::changed(self.text(0), before, change)?;
+        // The steps before it can fail as well, but they insert nothing.
+        let replace = Change::Set { value: "null".to_owned(), create: true };
+        let inserts = matches!(change, Change::Insert { .. });
+        jsonb::changed(self.text(0), before, if inserts { &replace } else { change })?;
         let skipped = matches!(self.text(0), "[]" | "{}")
             && matches!(change, Change::Delete | Change::Set { create: false, .. });
         if skipped || self.get_path(before, false)? == Value::Null {
@@ -222,7 +225,7 @@ fn set_lax(call: &Call<'_>) -> Outcome {
         return Ok(Value::Null);
     }
     let create = call.len() < 4 || call.bool(3);
-    if !call.is_null(2) {
+    if !(call.is_null(2) || call.len() > 4 && call.is_null(4)) {
         return call.changed(&Change::Set { value: call.text(2).to_owned(), create });
     }
     match if call.len() > 4 { call.text(4) } else { "use_json_null" } {

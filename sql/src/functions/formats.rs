@@ -31,6 +31,8 @@ fn to_char(call: &Call<'_>) -> Outcome {
             let span = call.interval(0);
             datetime::span_to_char((span.months, span.days, interval::micros(span)), format)
         }
+        PgType::Float4 => number::float_to_char(call.float(0), f32::DIGITS as usize, format),
+        PgType::Float8 => number::float_to_char(call.float(0), f64::DIGITS as usize, format),
         _ => number::to_char(&call.shown(0)?.unwrap_or_default(), format),
     };
     shown.map(Value::from)

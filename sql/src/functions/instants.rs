@@ -141,15 +141,18 @@ fn date_trunc(call: &Call<'_>) -> Outcome {
     timestamp_to_timestamptz(floor, &zone).map(Value::Int).ok_or_else(|| out_of_range("timestamp"))
 }
 
-/// The start of the interval that a time is in, of those that lie between here and an origin.
+/// The start of the bin that holds a time. Bins are one stride long, and one starts at the origin.
 fn date_bin(call: &Call<'_>) -> Outcome {
     let (stride, time, origin) = (call.interval(0), call.int(1), call.int(2));
+    if is_infinite(time) {
+        return Ok(time.into());
+    }
+    if is_infinite(origin) {
+        return Err(out_of_range("origin"));
+    }
     if stride.months != 0 {
         let message = "timestamps cannot be binned into intervals containing months or years";
         return Err(SqlError::unsupported(message));
-    }
-    if is_infinite(time) {
-        return Ok(time.into());
     }
     let stride = interval::micros(stride) + i64::from(stride.days) * MICROS_PER_DAY;
     if stride <= 0 {

@@ -293,7 +293,7 @@ pub(super) fn functions() -> Vec<Functions> {
         ),
         of("substring(text, text) text", |c| part(c, c.text(1))),
         of("substring(text, text, text) text", |c| {
-            part(c, &translation::similar(c.text(1), c.text(2))?)
+            part(c, &translation::similar_with_group(c.text(1), c.text(2))?)
         }),
         of("similar_to_escape(text) text; similar_to_escape(text, text) text", |c| {
             let escape = if c.len() > 1 { c.text(1) } else { "\\" };

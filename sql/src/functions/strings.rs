@@ -50,11 +50,11 @@ fn initcap(call: &Call<'_>) -> Outcome {
 /// What makes a text as long as it should be.
 fn padding<'a>(call: &Call<'a>) -> Result<(String, &'a str), SqlError> {
     let (text, length) = (call.text(0), size(call.int(1)));
-    if length > MAX_LENGTH {
+    let fill = if call.len() > 2 { call.text(2) } else { " " };
+    if length > MAX_LENGTH && !fill.is_empty() {
         return Err(too_long());
     }
     let (text, _) = split(text, length);
-    let fill = if call.len() > 2 { call.text(2) } else { " " };
     let missing = length - text.chars().count();
     Ok((fill.chars().cycle().take(missing).collect(), text))
 }

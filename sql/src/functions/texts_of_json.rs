@@ -132,7 +132,8 @@ fn makers() -> Vec<Functions> {
         // What json_agg and json_object_agg are made of: structures begin a line.
         of("json_item(any) text", |c| {
             let structured = c.pg_type(0).is_array() || c.pg_type(0) == PgType::Record;
-            Ok(format!("{}{}", if structured { "\n " } else { "" }, c.json(0)?).into())
+            let line = if structured && !c.is_null(0) { "\n " } else { "" };
+            Ok(format!("{line}{}", c.json(0)?).into())
         })
         .lenient()
         .stable(),

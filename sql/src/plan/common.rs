@@ -92,7 +92,11 @@ pub(crate) fn typed(mut expr: Expr, schema: &DFSchema) -> Expr {
     if builds_array
         && matches!(expr.get_type(schema), Ok(DataType::List(item)) if matches!(item.data_type(), DataType::List(_)))
     {
-        expr = functions::call("rectangular", vec![expr]).unwrap_or_default();
+        let check = match expr {
+            Expr::ScalarFunction(_) => "rectangular",
+            _ => "accumulated",
+        };
+        expr = functions::call(check, vec![expr]).unwrap_or_default();
     }
     cast::told(expr, result.unwrap_or(PgType::Unknown))
 }
@@ -295,6 +299,7 @@ pub(super) fn case(
     if let Some(operand) = case.expr.as_deref_mut() {
         let mut compared = vec![operand];
         compared.extend(case.when_then_expr.iter_mut().map(|(when, _)| when.as_mut()));
+        compare_as_text(&mut compared, schema);
         to_common_keys("CASE/WHEN", compared, schema, formats)?;
         unified.changed = true;
     } else {
@@ -307,6 +312,17 @@ pub(super) fn case(
     Ok(of_type(Expr::Case(case), unified))
 }
 
+/// Converts a `char(n)` to `text` if `=` compares it with one. Their common type would be `char(n)`.
+fn compare_as_text(operands: &mut [&mut Expr], schema: &DFSchema) {
+    let own = |operand: &Expr| known(operand, schema).map(|(own, _)| own);
+    if let [first, others @ ..] = operands
+        && matches!(own(first), Some(PgType::Char(_)))
+        && others.iter().any(|other| own(other) == Some(PgType::Text))
+    {
+        **first = cast::itself(std::mem::take(*first), PgType::Text);
+    }
+}
+
 /// The functions that take several values of one type.
 pub(super) fn call(
     mut call: ScalarFunction,
@@ -317,6 +333,9 @@ pub(super) fn call(
     let unified = match listed {
         Some((name, what)) => {
             let mut all: Vec<&mut Expr> = call.args.iter_mut().collect();
+            if *name == "nullif" {
+                compare_as_text(&mut all, schema);
+            }
             let Unified { changed, own, mixed } = unify(what, &mut all, schema, formats)?;
             let kind = match *name {
                 "greatest" => Some(Kind::Greatest),

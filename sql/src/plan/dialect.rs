@@ -13,10 +13,10 @@ mod windows;
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    AccessExpr, BinaryOperator, CastKind, DataType, Expr, Fetch, Function, FunctionArg,
+    AccessExpr, Array, BinaryOperator, CastKind, DataType, Expr, Fetch, Function, FunctionArg,
     FunctionArgExpr, FunctionArguments, GroupByExpr, Interval, LimitClause, ObjectName, Query,
     Select, SetExpr, Subscript, TableFactor, TypedString, UnaryOperator, Value, VisitMut,
-    VisitorMut,
+    VisitorMut, visit_expressions,
 };
 
 pub(super) use order::by_number;
@@ -81,7 +81,7 @@ fn has_parts_type(name: &ObjectName) -> bool {
 }
 
 /// Has the planner look at an expression's type ([`TYPED`]).
-fn typed(expr: &mut Expr) {
+pub(crate) fn typed(expr: &mut Expr) {
     let left = Box::new(build::take(expr));
     let right = Box::new(Expr::value(Value::Null));
     *expr = Expr::BinaryOp { left, op: BinaryOperator::Custom(TYPED.to_owned()), right };
@@ -298,6 +298,13 @@ impl VisitorMut for Expressions {
                     *expr = call;
                 }
             }
+            Expr::BinaryOp { left, right, .. }
+                if rows::is_row(left) && matches!(right.as_ref(), Expr::Subquery(_)) =>
+            {
+                let error =
+                    SqlError::unsupported("comparing a row with a subquery is not supported");
+                return ControlFlow::Break(error.hint("Use (a, b) IN (SELECT ...)."));
+            }
             Expr::BinaryOp { left, op, right } => {
                 if let Some(other) = binary(left, op, right) {
                     *expr = other;
@@ -432,8 +439,21 @@ fn in_array(expr: &mut Expr) {
         *expr = Expr::InSubquery { expr: Box::new(build::take(left)), subquery, negated };
     } else if let Expr::Array(array) = right.as_mut()
         && array.elem.first().is_some_and(|first| !matches!(first, Expr::Array(_)))
+        && !has_trailing_space(array)
     {
         let list = std::mem::take(&mut array.elem);
         *expr = Expr::InList { expr: Box::new(build::take(left)), list, negated };
     }
+}
+
+/// Whether an array has a literal that ends with a space. Beside a `char(n)`, that space counts in a
+/// `text[]` but not in an IN list.
+fn has_trailing_space(array: &Array) -> bool {
+    let found = visit_expressions(&array.elem, |expr| match expr {
+        Expr::Value(text) if text.clone().into_string().is_some_and(|it| it.ends_with(' ')) => {
+            ControlFlow::Break(())
+        }
+        _ => ControlFlow::Continue(()),
+    });
+    found.is_break()
 }

@@ -157,6 +157,24 @@ pub(super) fn bare_trim(tokens: &mut Vec<TokenWithSpan>) {
     }
 }
 
+/// Rewrites `substring(x SIMILAR p ESCAPE e)` as the equivalent `substring(x FROM p FOR e)`.
+pub(super) fn substring_similar(tokens: &mut [TokenWithSpan]) {
+    let is = |token: &TokenWithSpan, keyword| matches!(&token.token, Token::Word(word) if word.keyword == keyword);
+    let mut similar = None;
+    for at in 0..tokens.len() {
+        if is(&tokens[at], Keyword::SIMILAR) {
+            similar = Some(at);
+        } else if is(&tokens[at], Keyword::TO) {
+            similar = None;
+        } else if is(&tokens[at], Keyword::ESCAPE)
+            && let Some(similar) = similar.take()
+        {
+            tokens[similar].token = Token::make_keyword("FROM");
+            tokens[at].token = Token::make_keyword("FOR");
+        }
+    }
+}
+
 /// `x [NOT] BETWEEN SYMMETRIC a AND b`: the bounds may stand in either order.
 fn symmetric(
     grammar: &Grammar,

@@ -12,7 +12,7 @@ use super::control::{self, Control};
 use super::copying::{self, Copying};
 use super::cursor::{self, CursorStatement};
 use super::definition::{self, Definition};
-use super::grammar::{Grammar, bare_trim, plain_table, split_signs};
+use super::grammar::{Grammar, bare_trim, plain_table, split_signs, substring_similar};
 use super::{limits, place};
 use crate::dml::Dml;
 use crate::error::{SqlError, SqlState};
@@ -193,6 +193,7 @@ pub(crate) fn parse_part<T>(
     limits::tokens::check(&tokens)?;
     split_signs(&mut tokens);
     bare_trim(&mut tokens);
+    substring_similar(&mut tokens);
     with_parser(tokens, |parser| {
         let parsed = part(parser).map_err(|e| syntax_error(sql, 0, &e))?;
         match parser.peek_token().token {
@@ -254,6 +255,7 @@ fn parse_piece(
     plain_table(&mut read);
     split_signs(&mut read);
     bare_trim(&mut read);
+    substring_similar(&mut read);
     let kind = with_parser(read, |parser| {
         let kind = parse_kind(parser).map_err(|e| located(&e))?;
         let rest = parser.peek_token();
@@ -328,16 +330,30 @@ fn unread(tokens: &[TokenWithSpan]) -> Option<SqlError> {
     if let Some(feature) = features.iter().find(|feature| has(*feature)) {
         return Some(SqlError::unsupported(format!("{} is not supported", feature.join(" "))));
     }
+    let target = words.iter().skip_while(|word| *word != "CONFLICT");
+    if has(&["ON", "CONFLICT"]) && target.take_while(|word| *word != "DO").any(|it| it == "WHERE") {
+        return Some(SqlError::unsupported("ON CONFLICT (...) WHERE is not supported"));
+    }
     let solid = tokens.iter().map(|token| &token.token);
     let solid: Vec<_> = solid.filter(|token| !matches!(token, Token::Whitespace(_))).collect();
-    let sets_element = solid.windows(3).any(|of| match of {
-        [Token::Word(set), Token::Word(_), Token::LBracket] => set.keyword == Keyword::SET,
-        _ => false,
-    });
-    sets_element.then(|| {
-        SqlError::unsupported("setting one element of an array is not supported")
-            .hint("Set the whole array.")
-    })
+    let is = |token: &Token, keyword| matches!(token, Token::Word(word) if word.keyword == keyword);
+    let (message, hint) = solid.windows(3).find_map(|three| match *three {
+        [set, Token::Word(_), Token::LBracket] if is(set, Keyword::SET) => {
+            Some(("setting one element of an array", "Set the whole array."))
+        }
+        [set, value, Token::LParen]
+            if is(set, Keyword::SET)
+                && (is(value, Keyword::NULL) || is(value, Keyword::DEFAULT))
+                && has(&["ON", "DELETE", "SET"]) =>
+        {
+            Some(("a column list after SET NULL or SET DEFAULT", "Leave out the list."))
+        }
+        [Token::RParen, Token::Period, Token::Mul] => {
+            Some(("expanding a row with (...).*", "Name the columns, or write table.*."))
+        }
+        _ => None,
+    })?;
+    Some(SqlError::unsupported(format!("{message} is not supported")).hint(hint))
 }
 
 /// Whether a statement does nothing but read.

@@ -1,5 +1,7 @@
 //! Window calls in a fresh plan: their arguments, keys and frames as PostgreSQL has them.
 
+use std::cmp::Ordering;
+
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::{DFSchema, DataFusionError, Result, ScalarValue};
 use datafusion::logical_expr::expr::WindowFunction;
@@ -47,6 +49,7 @@ pub(super) fn settle(
     {
         settle_offsets(&mut by.expr, frame, schema, formats)?;
     }
+    replace_reversed_frame(frame)?;
     to_sort_keys(&mut params.order_by, schema);
     // Without offsets GROUPS means the same, and DataFusion allows it for all types.
     let first = params.order_by.first().map(|by| by.expr.get_type(schema)).transpose()?;
@@ -59,6 +62,32 @@ pub(super) fn settle(
         let (start, end) = (frame.start_bound.clone(), frame.end_bound.clone());
         *frame = WindowFrame::new_bounds(WindowFrameUnits::Groups, start, end);
     }
+    Ok(())
+}
+
+/// A frame such as `ROWS BETWEEN 1 PRECEDING AND 2 PRECEDING` is empty. DataFusion rejects it, so it
+/// becomes a frame beyond the end of any partition.
+fn replace_reversed_frame(frame: &mut WindowFrame) -> Result<()> {
+    use WindowFrameBound::{CurrentRow, Following, Preceding};
+    let invalid = |message| Err(external(SqlError::new(SqlState::WINDOWING_ERROR, message)));
+    let (near, far) = match (&frame.start_bound, &frame.end_bound) {
+        (CurrentRow, Preceding(_)) => {
+            return invalid("frame starting from current row cannot have preceding rows");
+        }
+        (Following(_), Preceding(_) | CurrentRow) => {
+            return invalid("frame starting from following row cannot have preceding rows");
+        }
+        (Preceding(near), Preceding(far)) | (Following(far), Following(near)) => (near, far),
+        _ => return Ok(()),
+    };
+    if near.is_null() || near.partial_cmp(far) != Some(Ordering::Less) {
+        return Ok(());
+    }
+    if frame.units == WindowFrameUnits::Range {
+        return Err(unsupported("a RANGE frame that starts after its end is not supported"));
+    }
+    let beyond = Following(ScalarValue::UInt64(Some(1 << 48)));
+    *frame = WindowFrame::new_bounds(WindowFrameUnits::Rows, beyond.clone(), beyond);
     Ok(())
 }
 

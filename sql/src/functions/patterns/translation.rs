@@ -123,11 +123,17 @@ fn escape(chars: &mut Peekable<Chars<'_>>, out: &mut String) -> Result<(), SqlEr
         'e' => out.push_str("\\x1B"),
         'b' => out.push_str("\\x08"),
         'B' => out.push_str("\\\\"),
+        'c' => {
+            let letter = chars.next().ok_or_else(|| invalid("invalid escape \\ sequence"))?;
+            out.push_str(&format!("\\x{:02X}", u32::from(letter) & 0x1F));
+        }
         '0' => out.push_str("\\x00"),
         '1'..='9' => return Err(unsupported("back references")),
         'A' | 'd' | 'D' | 's' | 'S' | 'w' | 'W' | 't' | 'n' | 'r' | 'f' | 'v' | 'a' | 'x' | 'u'
         | 'U' => out.extend(['\\', next]),
-        other if other.is_alphanumeric() => return Err(invalid("invalid escape \\ sequence")),
+        other if other.is_ascii_alphanumeric() => {
+            return Err(invalid("invalid escape \\ sequence"));
+        }
         other => out.push_str(&regex::escape(&other.to_string())),
     }
     Ok(())
@@ -204,8 +210,12 @@ pub(super) fn like(pattern: &str) -> Result<String, SqlError> {
     Ok(out + "$")
 }
 
-/// A pattern of SIMILAR TO as a regular expression. What stands between two `#"` (`#` is the escape) is a group,
-/// and what is before it as short as it can be.
+/// Ends the part of a SIMILAR TO pattern before its marked group. That part matches as little as it
+/// can.
+const FIRST_MARK: &str = "){1,1}?(";
+
+/// A pattern of SIMILAR TO as PostgreSQL's regular expression. The text between two `#"` (where `#`
+/// is the escape character) becomes a group.
 ///
 /// Source: `similar_escape_internal` in `src/backend/utils/adt/regexp.c`.
 pub(super) fn similar(pattern: &str, escape: &str) -> Result<String, SqlError> {
@@ -223,8 +233,8 @@ pub(super) fn similar(pattern: &str, escape: &str) -> Result<String, SqlError> {
                 Some('"') if !in_class => {
                     marks += 1;
                     out.push_str(match marks {
-                        1 => ")(",
-                        2 => ")(?:",
+                        1 => FIRST_MARK,
+                        2 => "){1,1}(?:",
                         _ => {
                             let message = "SQL regular expression may not contain more than two \
                                            escape-double-quote separators";
@@ -233,8 +243,6 @@ pub(super) fn similar(pattern: &str, escape: &str) -> Result<String, SqlError> {
                         }
                     });
                 }
-                // All that could have a meaning behind a backslash.
-                Some(next) if next.is_alphanumeric() => out.push(next),
                 next => out.extend(next.into_iter().flat_map(|next| ['\\', next])),
             },
             '\\' if in_class => out.push_str("\\\\"),
@@ -253,10 +261,14 @@ pub(super) fn similar(pattern: &str, escape: &str) -> Result<String, SqlError> {
             other => out.push(other),
         }
     }
-    if marks > 0 {
-        out.replace_range(1..4, "(?U:");
-    }
     Ok(out + ")$")
+}
+
+/// The same for `substring`. In the crate `regex`, a lazy quantifier after a group does not make
+/// the quantifiers inside it lazy.
+pub(super) fn similar_with_group(pattern: &str, escape: &str) -> Result<String, SqlError> {
+    let regex = similar(pattern, escape)?;
+    Ok(if regex.contains(FIRST_MARK) { regex.replacen("(?:", "(?U:", 1) } else { regex })
 }
 
 #[cfg(test)]
@@ -299,7 +311,8 @@ mod tests {
     #[test]
     fn patterns_of_sql_become_regular_expressions() {
         assert_eq!(similar("%(b|d)_", "\\").unwrap(), "^(?:.*(?:b|d).)$");
-        assert_eq!(similar("%#\"o_b#\"%", "#").unwrap(), "^(?U:.*)(o.b)(?:.*)$");
+        assert_eq!(similar("%#\"o_b#\"%", "#").unwrap(), "^(?:.*){1,1}?(o.b){1,1}(?:.*)$");
+        assert_eq!(similar("#d+", "#").unwrap(), r"^(?:\d+)$");
         assert!(similar("a", "ab").is_err());
     }
 }

@@ -10,6 +10,7 @@ use datafusion::sql::sqlparser::ast::{
 use super::super::definition;
 use super::subqueries::{aggregates, decorrelate, is_grouped, only_select, with_body};
 use super::{build, catalog_name};
+use crate::plan::dialect;
 use crate::plan::parse::parse_query;
 
 /// `ARRAY(SELECT x FROM ... ORDER BY y)` as `(SELECT array_agg(x ORDER BY y) FROM ...)`, or an empty
@@ -105,7 +106,8 @@ fn each_of(select: &Select, item: &Expr) -> Option<Expr> {
 }
 
 /// An array, empty for NULL.
-fn or_empty(array: Expr) -> Expr {
+fn or_empty(mut array: Expr) -> Expr {
+    dialect::typed(&mut array);
     build::call("coalesce", vec![array, build::call("make_array", vec![])])
 }
 

@@ -17,6 +17,7 @@
 //! | `HashJoinBuffering`, `TopKRepartition` | plans have one partition |
 
 mod appended;
+mod dynamic_filters;
 mod homonyms;
 mod ordering;
 pub(super) mod simplify;
@@ -90,6 +91,7 @@ pub(super) fn physical_rules() -> Vec<PhysicalRule> {
         Arc::new(physical::ensure_coop::EnsureCooperative::new()),
         Arc::new(homonyms::Homonyms),
         Arc::new(FilterPushdown::new_post_optimization()),
+        Arc::new(dynamic_filters::OnlyInScans),
         Arc::new(physical::sanity_checker::SanityCheckPlan::new()),
         Arc::new(FirstByIndex),
         Arc::new(CheckedArithmetic),

@@ -247,6 +247,12 @@ pub(crate) fn span_to_char(
     shown(&Parts { year, month, day, days, seconds, fraction, offset, zone, span }, format)
 }
 
+/// Whether a pattern has no meaning for an interval.
+fn needs_calendar(pattern: &str) -> bool {
+    let patterns = "MONTH MON DAY DY D ID BC AD B.C. A.D. TZ TZH TZM OF";
+    patterns.split(' ').any(|known| known.eq_ignore_ascii_case(pattern))
+}
+
 fn shown(parts: &Parts<'_>, format: &str) -> Result<String, SqlError> {
     let mut out = String::new();
     for piece in pieces(format) {
@@ -261,6 +267,11 @@ fn shown(parts: &Parts<'_>, format: &str) -> Result<String, SqlError> {
             }
             Piece::Field(pattern, fill, ordinal) => (pattern, fill, ordinal),
         };
+        if parts.span && needs_calendar(pattern) {
+            let message = "invalid format specification for an interval value";
+            return Err(SqlError::new(SqlState::INVALID_DATETIME_FORMAT, message)
+                .hint("Intervals are not tied to specific calendar dates."));
+        }
         if parts.span && pattern.starts_with(['I', 'i']) {
             return Err(SqlError::unsupported("ISO week fields of an interval are not supported"));
         }

@@ -41,6 +41,8 @@ enum Piece {
     Point,
     Group,
     Literal(char),
+    /// `L`
+    Currency,
     /// What stands for a positive number, and for a negative one.
     Signed(&'static str, &'static str),
     /// `TH`, in upper case or not.
@@ -59,7 +61,7 @@ fn word(first: char, rest: &mut Chars<'_>) -> Option<Piece> {
         ('T', 'H') => Piece::Ending(first == 'T'),
         ('S', _) => return Some(Piece::Signed("+", "-")),
         // The locale C has no currency.
-        ('L', _) => return Some(Piece::Literal(' ')),
+        ('L', _) => return Some(Piece::Currency),
         _ => return None,
     };
     *rest = after;
@@ -131,6 +133,24 @@ impl Shape {
         }
         Ok(this)
     }
+
+    /// Removes the decimals that a number with `whole` digits before the point has no precision for.
+    fn limit_decimals(&mut self, whole: usize, precision: usize) {
+        let most = precision.saturating_sub(whole);
+        if self.behind <= most {
+            return;
+        }
+        let mut digits = 0;
+        self.pieces.retain(|piece| {
+            digits += usize::from(matches!(piece, Piece::Digit(_)));
+            match piece {
+                Piece::Digit(_) => digits <= self.before + most,
+                Piece::Point => most > 0 || whole > self.before,
+                _ => true,
+            }
+        });
+        (self.behind, self.zeros_to) = (most, self.zeros_to.min(self.before + most));
+    }
 }
 
 /// A number, given by its sign and the digits before and behind the point, rounded half away from zero.
@@ -160,15 +180,31 @@ fn rounded(number: &str, behind: usize) -> (bool, String, String) {
     (negative, whole.to_owned(), text(&all[length..]))
 }
 
-/// A number, as `numeric` prints it, by patterns.
+/// Formats an integer or a `numeric`, given as text.
 pub(crate) fn to_char(number: &str, format: &str) -> Result<String, SqlError> {
     let shape = Shape::of(format)?;
-    if !number.bytes().all(|byte| byte.is_ascii_digit() || matches!(byte, b'-' | b'.')) {
-        return Err(SqlError::unsupported(format!("formatting {number} is not supported")));
-    }
     let (negative, whole, fraction) = rounded(number, shape.behind);
     let zero = whole == "0" && fraction.bytes().all(|digit| digit == b'0');
-    let negative = negative && !zero || number == "-0";
+    Ok(written(&shape, (negative && !zero, whole, fraction)))
+}
+
+/// Formats a floating-point number whose type has `precision` significant digits. It is rounded
+/// half to even, keeps its sign when it rounds to zero, and gets no decimals beyond the precision.
+pub(crate) fn float_to_char(
+    number: f64,
+    precision: usize,
+    format: &str,
+) -> Result<String, SqlError> {
+    let mut shape = Shape::of(format)?;
+    if !number.is_finite() {
+        return Err(SqlError::unsupported("formatting NaN and infinity is not supported"));
+    }
+    shape.limit_decimals(format!("{:.0}", number.abs()).len(), precision);
+    let decimals = shape.behind;
+    Ok(written(&shape, rounded(&format!("{number:.decimals$}"), decimals)))
+}
+
+fn written(shape: &Shape, (negative, whole, fraction): (bool, String, String)) -> String {
     // What doesn't fit is shown as such.
     let fits = whole.len() <= shape.before;
     let blanks = if fits { shape.before - whole.len() } else { 0 };
@@ -233,7 +269,7 @@ pub(crate) fn to_char(number: &str, format: &str) -> Result<String, SqlError> {
                 }
                 behind = Some(at + 1);
             }
-            (Piece::Point, _) if shape.fill && shape.behind == 0 => behind = Some(0),
+            (Piece::Point, _) if shape.fill && shape.behind == 0 && fits => behind = Some(0),
             (Piece::Point, _) => {
                 out.push('.');
                 behind = Some(0);
@@ -241,6 +277,7 @@ pub(crate) fn to_char(number: &str, format: &str) -> Result<String, SqlError> {
             (Piece::Group, _) if begun => out.push(','),
             (Piece::Group, _) if shape.fill => {}
             (Piece::Group, _) => out.push(' '),
+            (Piece::Currency, _) => out.push(' '),
             (Piece::Literal(literal), _) => out.push(*literal),
             (Piece::Signed(positive, below), _) => {
                 let shown = if negative { below } else { positive };
@@ -253,35 +290,47 @@ pub(crate) fn to_char(number: &str, format: &str) -> Result<String, SqlError> {
             (Piece::Ending(_), _) => {}
         }
     }
-    Ok(out)
+    out
 }
 
-/// A number in a text that is written by patterns.
+/// Reads a number by patterns. A digit pattern or a literal consumes one character, whatever that
+/// is; the other patterns never consume a digit.
 pub(crate) fn read(text: &str, format: &str) -> Result<BigDecimal, SqlError> {
     let shape = Shape::of(format)?;
-    if shape.pieces.contains(&Piece::Literal(' ')) && text.trim().contains(' ') {
-        return Err(SqlError::unsupported("reading a number with blanks in it is not supported"));
-    }
-    let mut rest = text.trim_start().chars().peekable();
-    let (mut digits, mut negative) = (String::new(), false);
-    let mut sign = |rest: &mut std::iter::Peekable<Chars<'_>>| {
-        if let Some(sign) = rest.next_if(|next| matches!(next, '-' | '+' | '<' | '>')) {
-            negative |= matches!(sign, '-' | '<');
-        }
-    };
+    let has_point = shape.pieces.contains(&Piece::Point);
+    let is_sign =
+        |next: &char| "+-".contains(*next) || *next == '<' && shape.sign == Sign::Brackets;
+    let is_filler = |next: &char| !next.is_ascii_digit() && !".,+-".contains(*next);
+    let mut rest = text.chars().peekable();
+    let (mut digits, mut sign) = (String::new(), None);
     for piece in &shape.pieces {
-        if digits.is_empty() {
-            sign(&mut rest);
-        }
         match piece {
-            Piece::Digit(_) => digits.extend(rest.next_if(char::is_ascii_digit)),
-            Piece::Point => digits.extend(rest.next_if_eq(&'.')),
+            Piece::Digit(_) | Piece::Point => {
+                rest.next_if_eq(&' ');
+                if digits.is_empty() && *piece != Piece::Point {
+                    sign = sign.or_else(|| rest.next_if(is_sign));
+                }
+                let decimals = digits.split_once('.').map(|(_, decimals)| decimals.len());
+                match rest.next() {
+                    Some(digit @ '0'..='9') if decimals != Some(shape.behind) => digits.push(digit),
+                    Some('.') if has_point && decimals.is_none() => digits.push('.'),
+                    Some(last @ ('+' | '-')) if matches!(shape.sign, Sign::Apart) => {
+                        sign = sign.or(Some(last));
+                    }
+                    _ => {}
+                }
+            }
             Piece::Group => drop(rest.next_if_eq(&',')),
-            Piece::Signed(..) => sign(&mut rest),
-            Piece::Literal(_) => drop(rest.next_if(|next| !next.is_ascii_digit())),
-            Piece::Ending(_) => while rest.next_if(char::is_ascii_alphabetic).is_some() {},
+            Piece::Signed(..) => match rest.next_if(is_sign) {
+                Some(found) => sign = sign.or(Some(found)),
+                None => drop(rest.next_if(is_filler)),
+            },
+            Piece::Currency => drop(rest.next_if(is_filler)),
+            Piece::Ending(_) => drop((rest.next_if(is_filler), rest.next_if(is_filler))),
+            Piece::Literal(_) => drop(rest.next()),
         }
     }
+    let negative = matches!(sign, Some('-' | '<'));
     let number: BigDecimal = digits.trim_end_matches('.').parse().map_err(|_| {
         let message = format!("invalid input syntax for type numeric: \"{text}\"");
         SqlError::new(SqlState::INVALID_TEXT_REPRESENTATION, message)
