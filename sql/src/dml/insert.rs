@@ -18,6 +18,7 @@ use super::{Work, Write, reading, reading_plan, refuse_identity, target};
 use crate::catalog::TableInfo;
 use crate::error::SqlError;
 use crate::plan::errors::sql_error;
+use crate::plan::literals::settle_expression;
 use crate::plan::parse::has_subquery;
 use crate::plan::planner::Scope;
 use crate::plan::template::rewritten;
@@ -345,6 +346,9 @@ pub(super) fn infer(
             for expr in values.filter(|expr| has_placeholder(expr) && !reads(expr)) {
                 let planned = scope.plan_expression(expr.clone(), &schema, &inference.fields())?;
                 inference.learn_expr(&planned).map_err(|e| sql_error(&e))?;
+                // `coalesce($1, 0)` gives the parameter its type only now.
+                let settled = settle_expression(planned, &schema, (&scope.format, &scope.format));
+                settled.and_then(|it| inference.learn_expr(&it)).map_err(|e| sql_error(&e))?;
             }
         }
         Source::Query(query) => {

@@ -2,7 +2,9 @@
 
 use datafusion::sql::sqlparser::ast;
 
+use super::target::Target;
 use crate::error::SqlError;
+use crate::plan::names::fold;
 use crate::plan::parse::parse_query;
 
 /// `SELECT items FROM tables WHERE condition`
@@ -19,6 +21,25 @@ pub(super) fn select(
         select.selection = selection;
     }
     query.with = with.cloned();
+    Ok(query)
+}
+
+/// Qualifies the first table of a query with its schema if a WITH query has its name. The target of a
+/// write is never a WITH query.
+pub(super) fn of_target(mut query: ast::Query, target: &Target) -> Result<ast::Query, SqlError> {
+    if let (Some(with), ast::SetExpr::Select(select)) = (&query.with, query.body.as_mut())
+        && let Some(ast::TableFactor::Table { name, .. }) =
+            select.from.first_mut().map(|from| &mut from.relation)
+        && let [ast::ObjectNamePart::Identifier(own)] = name.0.as_slice()
+        && with.cte_tables.iter().any(|table| fold(&table.alias.name) == fold(own))
+    {
+        if target.is_view() {
+            let message = "a WITH query with the name of the view that is written is not supported";
+            return Err(SqlError::unsupported(message));
+        }
+        let schema = ast::Ident::with_quote('"', &*target.table.schema);
+        name.0.insert(0, ast::ObjectNamePart::Identifier(schema));
+    }
     Ok(query)
 }
 

@@ -62,7 +62,8 @@ impl Joined {
         target: &Target,
         parameters: &[Option<FieldRef>],
     ) -> Result<Self, SqlError> {
-        let Some(Returning { others, with, .. }) = returning.filter(|r| !r.others.is_empty())
+        let Some(Returning { items, others, with, .. }) =
+            returning.filter(|r| !r.others.is_empty())
         else {
             return Ok(Self::default());
         };
@@ -79,6 +80,13 @@ impl Joined {
                 Some((_, fields)) => fields.push(Arc::clone(field)),
                 None => tables.push((table.cloned(), vec![Arc::clone(field)])),
             }
+        }
+        // USING and NATURAL can put a column between those of another table, or into none.
+        let in_order = tables.iter().flat_map(|(_, fields)| fields).eq(plan.schema().fields());
+        let wants_all = items.iter().any(|item| matches!(item, ast::SelectItem::Wildcard(_)));
+        if tables.iter().any(|(table, _)| table.is_none()) || wants_all && !in_order {
+            let message = "RETURNING of a right or full join with USING is not supported";
+            return Err(SqlError::unsupported(message).hint("Use JOIN ... ON instead of USING."));
         }
         Ok(Self(tables))
     }

@@ -92,7 +92,7 @@ impl<'a> Assigning<'a> {
         }
         let selection = self.selection.cloned();
         let query = reading::select(self.with, items, self.from.clone(), selection)?;
-        Ok((assignments, query))
+        Ok((assignments, reading::of_target(query, self.target)?))
     }
 
     /// Reads in `scope`, and changes what was found; how many rows, and what they are now, with what they were
@@ -351,6 +351,7 @@ fn delete_parts(
     };
     let from = [std::slice::from_ref(from), delete.using.as_deref().unwrap_or_default()].concat();
     let query = reading::select(with, items, from, delete.selection.clone())?;
+    let query = reading::of_target(query, &target)?;
     Ok((target, query))
 }
 

@@ -13,7 +13,7 @@ mod windows;
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    AccessExpr, Array, BinaryOperator, CastKind, DataType, Expr, Fetch, Function, FunctionArg,
+    AccessExpr, Array, BinaryOperator, CastKind, DataType, Expr, Fetch, FunctionArg,
     FunctionArgExpr, FunctionArguments, GroupByExpr, Interval, LimitClause, ObjectName, Query,
     Select, SetExpr, Subscript, TableFactor, TypedString, UnaryOperator, Value, VisitMut,
     VisitorMut, visit_expressions,
@@ -123,20 +123,6 @@ fn tell_casts_apart(query: &mut Query) {
     let _ = query.order_by.visit(&mut Casts);
 }
 
-/// So are aggregates and window functions.
-fn tell_arguments_apart(call: &mut Function) {
-    let aggregates = ["array_agg", "avg", "count", "max", "min", "string_agg", "sum"];
-    let FunctionArguments::List(list) = &mut call.args else { return };
-    if call.over.is_some() || aggregates.iter().any(|name| is_called(&call.name, name)) {
-        let values =
-            if is_called(&call.name, "string_agg") || call.over.is_some() { 1 } else { usize::MAX };
-        for argument in list.args.iter_mut().take(values) {
-            let _ = argument.visit(&mut Casts);
-        }
-        let _ = list.clauses.visit(&mut Casts);
-    }
-}
-
 /// `x::timestamp(3)` rounds a value of the type without a precision.
 fn round_cast(expr: &mut Expr) {
     let precision = match expr {
@@ -167,6 +153,7 @@ fn rewrite_clauses(query: &mut Query) -> Result<(), SqlError> {
             type_values(&mut table.query.body);
             clauses::recursive(table)?;
         }
+        clauses::in_dependency_order(&mut with.cte_tables)?;
     }
     if let SetExpr::Select(select) = query.body.as_ref() {
         windows::Named::of(select)?.write_out(&mut query.order_by)?;
@@ -188,6 +175,7 @@ impl VisitorMut for Expressions {
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<SqlError> {
         type_values(&mut query.body);
         name_branches(&mut query.body, true);
+        order::without_parentheses(query);
         tell_casts_apart(query);
         by_number(query)?;
         stop_on(rewrite_clauses(query))?;
@@ -227,6 +215,7 @@ impl VisitorMut for Expressions {
 
     /// The columns of a query in FROM have PostgreSQL's names, which others may use.
     fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<SqlError> {
+        tables::named_join(factor);
         match factor {
             TableFactor::Derived { subquery, lateral, .. } => {
                 name_inner_columns(subquery);
@@ -387,7 +376,6 @@ fn rewrite_call(expr: &mut Expr) {
     } else if call.over.is_some() && is_called(&call.name, "ntile") {
         cast_to(expr, DataType::Integer(None));
     } else {
-        tell_arguments_apart(call);
         let collects = is_called(&call.name, "array_agg");
         let other = averages::rewritten(call)
             .or_else(|| calls::rewritten(call))

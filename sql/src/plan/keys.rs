@@ -149,12 +149,15 @@ fn without_keys(plan: LogicalPlan) -> Result<LogicalPlan> {
     Projection::try_new(columns.collect(), Arc::new(plan)).map(LogicalPlan::Projection)
 }
 
+/// The name of the function that returns its first argument.
+pub(super) const SAME: &str = "meridian_same";
+
 static FUNCTION: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
-    let signature = Signature::any(1, Volatility::Immutable);
+    let signature = Signature::variadic_any(Volatility::Immutable);
     Arc::new(ScalarUDF::from(Same { signature }))
 });
 
-/// Answers its argument.
+/// Returns its first argument. A second one only changes the name of the call.
 pub(super) fn function() -> Arc<ScalarUDF> {
     Arc::clone(&FUNCTION)
 }
@@ -166,7 +169,7 @@ struct Same {
 
 impl ScalarUDFImpl for Same {
     fn name(&self) -> &'static str {
-        "meridian_same"
+        SAME
     }
 
     fn signature(&self) -> &Signature {
@@ -175,22 +178,22 @@ impl ScalarUDFImpl for Same {
 
     fn return_type(&self, types: &[DataType]) -> Result<DataType> {
         match types {
-            [own] => Ok(own.clone()),
-            _ => internal_err!("{} takes one argument", self.name()),
+            [own, ..] => Ok(own.clone()),
+            _ => internal_err!("{} takes an argument", self.name()),
         }
     }
 
     fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef> {
         match args.arg_fields {
-            [own] => Ok(Arc::clone(own)),
-            _ => internal_err!("{} takes one argument", self.name()),
+            [own, ..] => Ok(Arc::clone(own)),
+            _ => internal_err!("{} takes an argument", self.name()),
         }
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         match args.args.into_iter().next() {
             Some(value) => Ok(value),
-            None => internal_err!("{} takes one argument", self.name()),
+            None => internal_err!("{} takes an argument", self.name()),
         }
     }
 }

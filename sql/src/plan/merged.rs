@@ -60,7 +60,8 @@ fn constraint(operator: &mut JoinOperator) -> Option<(Side, &mut JoinConstraint)
         .then_some((side, constraint))
 }
 
-fn merges(table: &mut TableWithJoins) -> bool {
+/// Whether a join has USING or NATURAL.
+pub(super) fn merges(table: &mut TableWithJoins) -> bool {
     table.joins.iter_mut().any(|join| {
         constraint(&mut join.join_operator).is_some() || factor_merges(&mut join.relation)
     }) || factor_merges(&mut table.relation)
@@ -213,7 +214,9 @@ pub(super) fn write_out<'r, 's>(
             };
             if select.from.iter_mut().any(outer) {
                 let message = "USING of a function's columns in an outer join is not supported";
-                return Err(SqlError::unsupported(message).hint("Say ON what they are joined."));
+                return Err(
+                    SqlError::unsupported(message).hint("Use JOIN ... ON instead of USING.")
+                );
             }
             return Ok(None);
         };

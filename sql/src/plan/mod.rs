@@ -1,6 +1,7 @@
 //! From a parsed statement to a plan that runs.
 
 mod aggregates;
+mod aliases;
 pub(crate) mod cache;
 pub(crate) mod cast;
 pub(crate) mod chance;
@@ -36,9 +37,11 @@ mod precedence;
 mod reals;
 mod records;
 pub(crate) mod recursion;
+mod schemas;
 mod shared;
 mod short;
 mod subqueries;
+mod tags;
 pub(crate) mod template;
 mod unions;
 pub(crate) mod updatable;

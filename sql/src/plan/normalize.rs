@@ -6,8 +6,8 @@ use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, Tr
 use datafusion::common::{Column, DataFusionError, Result};
 use datafusion::functions_window::expr_fn::row_number;
 use datafusion::logical_expr::{
-    Distinct, DistinctOn, Expr, ExprFunctionExt, LogicalPlan, LogicalPlanBuilder, Projection, Sort,
-    SortExpr, lit,
+    Aggregate, Distinct, DistinctOn, Expr, ExprFunctionExt, GroupingSet, LogicalPlan,
+    LogicalPlanBuilder, Projection, Sort, SortExpr, lit,
 };
 
 use super::literals::external;
@@ -26,6 +26,7 @@ pub(super) fn normalize(plan: LogicalPlan) -> Result<LogicalPlan> {
                 Some(LogicalPlan::RecursiveQuery(recursion::prepared(query.clone())?))
             }
             LogicalPlan::Aggregate(aggregate) => {
+                refuse_dependent_sets(aggregate)?;
                 aggregate.aggr_expr.iter().try_for_each(|it| refuse_outer(it, &aggregate.input))?;
                 None
             }
@@ -34,6 +35,31 @@ pub(super) fn normalize(plan: LogicalPlan) -> Result<LogicalPlan> {
         Ok(rewritten.map_or_else(|| Transformed::no(node), Transformed::yes))
     })
     .data()
+}
+
+/// DataFusion adds the columns that depend on a grouped key to every grouping set, also those that
+/// only some sets should have. Those then occur twice in a set.
+fn refuse_dependent_sets(aggregate: &Aggregate) -> Result<()> {
+    let [Expr::GroupingSet(GroupingSet::GroupingSets(sets))] = aggregate.group_expr.as_slice()
+    else {
+        return Ok(());
+    };
+    let input = aggregate.input.schema();
+    let columns = input.columns();
+    let count = |set: &[Expr], at: usize| {
+        set.iter().filter(|group| group.try_as_col() == columns.get(at)).count()
+    };
+    let everywhere = |at: &usize| sets.iter().all(|set| count(set, *at) > 0);
+    let keys = input.functional_dependencies().iter();
+    let mut dependent = keys
+        .filter(|key| key.source_indices.iter().all(everywhere))
+        .flat_map(|key| key.target_indices.iter().filter(|at| !key.source_indices.contains(at)));
+    if dependent.any(|at| everywhere(at) && sets.iter().any(|set| count(set, *at) > 1)) {
+        let message = "a grouping set of a column that depends on a grouped key is not supported";
+        let error = SqlError::unsupported(message).hint("List the sets with GROUPING SETS.");
+        return Err(external(error));
+    }
+    Ok(())
 }
 
 /// In SQL, an aggregate that names only outer columns belongs to the outer query.

@@ -324,6 +324,7 @@ fn unread(tokens: &[TokenWithSpan]) -> Option<SqlError> {
         ["OVERRIDING", "SYSTEM"],
         ["OVERRIDING", "USER"],
         ["RECURSIVE", "VIEW"],
+        ["ROWS", "FROM"],
         ["SCHEMA", "CREATE"],
         ["WITH", "SECURITY_BARRIER"],
     ];

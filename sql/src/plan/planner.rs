@@ -39,7 +39,7 @@ use super::names::fold;
 use super::normalize::normalize;
 use super::{
     aggregates, chance, checked, clock_functions, comparison, keys, limits, numeric, optimizer,
-    reals, records, recursion, shared, short, subqueries, unions, views,
+    reals, records, recursion, schemas, shared, short, subqueries, tags, unions, views,
 };
 use crate::catalog::{CatalogSnapshot, PUBLIC, SequenceInfo, TableInfo, ViewInfo};
 use crate::engine::Engine;
@@ -332,7 +332,11 @@ impl Scope {
     }
 
     /// Where users have created what a name stands for.
-    fn schema_with<'n>(&'n self, schema: Option<&'n str>, name: &str) -> Option<&'n str> {
+    pub(super) fn schema_with<'n>(
+        &'n self,
+        schema: Option<&'n str>,
+        name: &str,
+    ) -> Option<&'n str> {
         let is_there = |schema: &&str| self.snapshot.is_taken(schema, name);
         schema.or_else(|| self.search_path.iter().map(String::as_str).find(is_there))
     }
@@ -397,7 +401,9 @@ impl Scope {
         parameters: &[Option<FieldRef>],
     ) -> Result<LogicalPlan, SqlError> {
         refuse_locks(&query)?;
+        schemas::qualify(self, &mut query);
         records::rewrite(self, &mut query)?;
+        tags::add(self, &mut query);
         let shares = shared::mark(self, &mut query);
         let formats = (self.constants.as_ref().unwrap_or(&self.format), &self.format);
         let planner = SqlToRel::new_with_options(self, parser_options());

@@ -16,9 +16,9 @@ use datafusion::sql::sqlparser::ast::{
 };
 
 use super::dialect::{by_number, name_fields};
-use super::merged;
-use super::names::{fold, name_of, shown};
+use super::names::{beside, fold, name_of, shown};
 use super::planner::Scope;
+use super::{aliases, merged};
 use crate::error::SqlError;
 use crate::pg_catalog::build;
 
@@ -26,7 +26,12 @@ type Columns = Vec<Ident>;
 
 /// Puts records in the place of tables' names, and completes what aliases name.
 pub(super) fn rewrite(scope: &Scope, query: &mut Query) -> Result<(), SqlError> {
-    match query.visit(&mut Records { scope, queries: BTreeMap::new(), outermost: true }) {
+    match query.visit(&mut Records {
+        scope,
+        queries: BTreeMap::new(),
+        outermost: true,
+        around: Vec::new(),
+    }) {
         ControlFlow::Continue(()) => Ok(()),
         ControlFlow::Break(error) => Err(error),
     }
@@ -39,6 +44,8 @@ pub(super) struct Records<'s> {
     queries: BTreeMap<String, Columns>,
     /// Whether no query was met yet: the first one is around all others.
     outermost: bool,
+    /// The FROM clauses of the SELECTs around the present place.
+    around: Vec<Vec<TableFactor>>,
 }
 
 impl VisitorMut for Records<'_> {
@@ -47,11 +54,15 @@ impl VisitorMut for Records<'_> {
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<SqlError> {
         for table in query.with.iter_mut().flat_map(|with| &mut with.cte_tables) {
             if let Some(columns) = self.of_query(&table.query, Some(&table.alias)) {
-                complete(&mut table.alias, &columns);
+                let renamed = self.unhide(&mut table.query, false);
+                complete(&mut table.alias, &columns, renamed);
                 self.queries.insert(fold(&table.alias.name), columns);
             }
         }
         let outermost = std::mem::take(&mut self.outermost);
+        if outermost {
+            self.unhide(query, false);
+        }
         if let SetExpr::Select(select) = query.body.as_mut() {
             match merged::write_out(self, select) {
                 Ok(None) => {}
@@ -70,12 +81,31 @@ impl VisitorMut for Records<'_> {
     }
 
     fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<SqlError> {
-        if named_columns(factor).is_some_and(|alias| !alias.columns.is_empty())
+        let is_derived = matches!(factor, TableFactor::Derived { .. });
+        if named_columns(factor).is_some_and(|alias| is_derived || !alias.columns.is_empty())
             && let Some(columns) = self.columns(factor)
-            && let Some(alias) = named_columns(factor)
         {
-            complete(alias, &columns);
+            let renamed = match factor {
+                TableFactor::Derived { subquery, .. } => self.unhide(subquery, false),
+                _ => false,
+            };
+            named_columns(factor).into_iter().for_each(|alias| complete(alias, &columns, renamed));
         }
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
+        if let Expr::Subquery(subquery)
+        | Expr::InSubquery { subquery, .. }
+        | Expr::Exists { subquery, .. } = expr
+        {
+            self.unhide(subquery, true);
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_select(&mut self, _: &mut Select) -> ControlFlow<SqlError> {
+        self.around.pop();
         ControlFlow::Continue(())
     }
 
@@ -84,10 +114,8 @@ impl VisitorMut for Records<'_> {
         if let Err(error) = merged::write_out(self, select) {
             return ControlFlow::Break(error);
         }
-        let factors = select.from.iter().flat_map(|from| {
-            std::iter::once(&from.relation).chain(from.joins.iter().map(|join| &join.relation))
-        });
-        let factors: Vec<TableFactor> = factors.cloned().collect();
+        self.around.push(aliases::factors(select).cloned().collect());
+        let factors = self.around.last().map_or(&[][..], Vec::as_slice);
         let named: Vec<(Ident, &TableFactor)> =
             factors.iter().filter_map(|factor| Some((alias(factor)?, factor))).collect();
         let mut wanted =
@@ -127,7 +155,13 @@ fn renamed(columns: Columns, alias: Option<&TableAlias>) -> Columns {
     let given = alias.map(|alias| alias.columns.as_slice()).unwrap_or_default();
     let name =
         |(at, column): (usize, Ident)| given.get(at).map_or(column, |given| given.name.clone());
-    columns.into_iter().enumerate().map(name).collect()
+    let mut taken = BTreeSet::new();
+    // DataFusion would add a visible suffix to a name that is repeated.
+    let unique = |(at, name): (usize, Ident)| match taken.insert(fold(&name)) {
+        true => name,
+        false => Ident::with_quote('"', format!("{}{at}", beside(&name).value)),
+    };
+    columns.into_iter().enumerate().map(name).enumerate().map(unique).collect()
 }
 
 fn named_columns(factor: &mut TableFactor) -> Option<&mut TableAlias> {
@@ -139,9 +173,10 @@ fn named_columns(factor: &mut TableFactor) -> Option<&mut TableAlias> {
     }
 }
 
-/// Gives an alias that names some columns the names of the others.
-fn complete(alias: &mut TableAlias, columns: &[Ident]) {
-    if alias.columns.is_empty() {
+/// Lists all columns in an alias that names only some, or whose query gives them other names.
+fn complete(alias: &mut TableAlias, columns: &[Ident], renamed: bool) {
+    let marked = columns.iter().any(|name| shown(&name.value) != name.value);
+    if alias.columns.is_empty() && !renamed && !marked {
         return;
     }
     let others = columns.iter().skip(alias.columns.len()).cloned();
@@ -150,6 +185,15 @@ fn complete(alias: &mut TableAlias, columns: &[Ident]) {
 }
 
 impl Records<'_> {
+    /// See [`aliases::unhide`]. A `correlated` query also sees the columns of those around it.
+    fn unhide(&self, query: &mut Query, correlated: bool) -> bool {
+        aliases::unhide(query, |select| {
+            let outer = self.around.iter().flatten().filter(|_| correlated);
+            let columns = aliases::factors(select).chain(outer).filter_map(|it| self.columns(it));
+            columns.flatten().map(|name| fold(&name)).collect()
+        })
+    }
+
     /// The columns of a query, if they can be told from its text.
     fn of_query(&self, query: &Query, alias: Option<&TableAlias>) -> Option<Columns> {
         Some(renamed(self.of_body(&query.body)?, alias))
@@ -300,11 +344,8 @@ impl VisitorMut for Whole<'_, '_> {
     type Break = ();
 
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
-        let factors = select.from.iter().flat_map(|from| {
-            std::iter::once(&from.relation).chain(from.joins.iter().map(|join| &join.relation))
-        });
         let mut names = BTreeSet::new();
-        for factor in factors {
+        for factor in aliases::factors(select) {
             let columns = self.records.columns(factor);
             names.extend(columns.iter().flatten().map(fold));
             // A subquery has tables of its own.

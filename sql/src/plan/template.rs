@@ -7,7 +7,7 @@ use datafusion::common::metadata::{FieldMetadata, ScalarAndMetadata};
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{ParamValues, Result, ScalarValue};
 use datafusion::logical_expr::simplify::SimplifyContext;
-use datafusion::logical_expr::{Expr, LogicalPlan, Volatility};
+use datafusion::logical_expr::{EmptyRelation, Expr, FetchType, LogicalPlan, Volatility};
 use datafusion::sql::sqlparser::ast;
 
 use super::cache::{CachedPlan, PlanKey};
@@ -134,7 +134,16 @@ fn simplify_bound(scope: &Scope, plan: LogicalPlan) -> Result<LogicalPlan> {
             .with_schema(Arc::new(input_schema(&node)?))
             .with_config_options(Arc::clone(scope.session.config_options()))
             .build();
-        node.map_expressions(|expr| simplify(expr, &context))
+        node.map_expressions(|expr| simplify(expr, &context))?.map_data(|node| match &node {
+            // A sort cannot be limited to no rows.
+            LogicalPlan::Limit(limit)
+                if matches!(limit.get_fetch_type()?, FetchType::Literal(Some(0))) =>
+            {
+                let schema = Arc::clone(node.schema());
+                Ok(LogicalPlan::EmptyRelation(EmptyRelation { produce_one_row: false, schema }))
+            }
+            _ => Ok(node),
+        })
     });
     Ok(simplified?.data)
 }

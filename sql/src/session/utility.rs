@@ -131,7 +131,11 @@ fn run_set(session: &mut Session, set: &ast::Set) -> Result<Outcome, SqlError> {
                 values.as_slice(),
                 [ast::Expr::Identifier(ident)] if ident.value.eq_ignore_ascii_case("default")
             );
-            let change = if is_default {
+            let change = if is_default && local {
+                let mut initial = session.settings.clone();
+                initial.reset(&name)?;
+                session.settings.set_for(&name, initial.get(&name)?.1, true)?
+            } else if is_default {
                 session.settings.reset(&name)?
             } else {
                 let value = if name.eq_ignore_ascii_case("search_path") {
@@ -143,10 +147,14 @@ fn run_set(session: &mut Session, set: &ast::Set) -> Result<Outcome, SqlError> {
             };
             changed(session, change);
         }
-        ast::Set::SetTimeZone { value, .. } => {
-            let change =
-                session.settings.set("timezone", &setting_value(std::slice::from_ref(value))?)?;
-            changed(session, change);
+        ast::Set::SetTimeZone { local, value } => {
+            let assignment = ast::Set::SingleAssignment {
+                scope: local.then_some(ast::ContextModifier::Local),
+                hivevar: false,
+                variable: vec![ast::Ident::new("timezone")].into(),
+                values: vec![value.clone()],
+            };
+            return run_set(session, &assignment);
         }
         ast::Set::SetNames { charset_name, .. } => {
             let change = session.settings.set("client_encoding", &charset_name.value)?;

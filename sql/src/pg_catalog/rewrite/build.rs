@@ -63,7 +63,7 @@ fn items(expr: &Expr) -> Option<Vec<&str>> {
     items.iter().all(|item| is_plain(item)).then_some(items)
 }
 
-fn string(text: &str) -> Expr {
+pub(crate) fn string(text: &str) -> Expr {
     Expr::value(Value::SingleQuotedString(text.to_owned()))
 }
 

@@ -1,5 +1,6 @@
 //! Clauses of a query that DataFusion would ignore, refuse, or read differently.
 
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
@@ -128,11 +129,47 @@ fn is_cast(expr: &Expr) -> bool {
     }
 }
 
-/// `GROUP BY ()`, and HAVING without GROUP BY, which makes one group of all rows.
+/// Moves each query of WITH RECURSIVE behind those that it reads. DataFusion knows only the earlier
+/// ones, and would read a table of the same name.
+pub(super) fn in_dependency_order(tables: &mut Vec<Cte>) -> Result<(), SqlError> {
+    let reads = |table: Cte| {
+        let mut names = BTreeSet::new();
+        let _: ControlFlow<()> = visit_relations(&table.query, |relation| {
+            if let [only] = relation.0.as_slice() {
+                names.extend(only.as_ident().map(fold));
+            }
+            ControlFlow::Continue(())
+        });
+        let inner = table.query.with.iter().flat_map(|with| &with.cte_tables);
+        for own in inner.chain([&table]) {
+            names.remove(&fold(&own.alias.name));
+        }
+        (table, names)
+    };
+    let mut later: BTreeSet<String> = tables.iter().map(|table| fold(&table.alias.name)).collect();
+    let mut waiting: VecDeque<_> = tables.drain(..).map(reads).collect();
+    while !waiting.is_empty() {
+        let ready = waiting.iter().position(|(_, names)| names.is_disjoint(&later));
+        let Some((table, _)) = ready.and_then(|place| waiting.remove(place)) else {
+            let message = "mutual recursion between WITH items is not implemented";
+            return Err(SqlError::unsupported(message));
+        };
+        later.remove(&fold(&table.alias.name));
+        tables.push(table);
+    }
+    Ok(())
+}
+
+/// Parentheses in GROUP BY, `GROUP BY ()`, and HAVING without GROUP BY, which makes one group of all rows.
 pub(super) fn grouping(select: &mut Select) {
     let GroupByExpr::Expressions(groups, _) = &mut select.group_by else { return };
     let written = groups.len();
-    groups.retain(|group| !matches!(group, Expr::Tuple(items) if items.is_empty()));
+    let items = |group| match group {
+        Expr::Tuple(items) => items,
+        other => vec![other],
+    };
+    *groups = groups.drain(..).flat_map(items).collect();
+    groups.iter_mut().for_each(super::order::unwrap);
     if groups.is_empty() && (written > 0 || select.having.is_some()) {
         let (left, right) = (Box::new(build::count()), Box::new(build::number(0)));
         let always = Expr::BinaryOp { left, op: BinaryOperator::GtEq, right };

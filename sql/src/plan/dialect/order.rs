@@ -11,6 +11,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 
 use crate::error::{SqlError, SqlState};
+use crate::pg_catalog::build;
 use crate::plan::names::{fold, shown};
 
 /// The name and the expression of a column of the result.
@@ -26,6 +27,24 @@ fn column(item: &SelectItem) -> Option<(String, &Expr)> {
             Some((name, expr))
         }
         _ => None,
+    }
+}
+
+/// Removes the parentheses around a position or a name in ORDER BY and DISTINCT ON.
+pub(super) fn without_parentheses(query: &mut Query) {
+    if let Some(OrderByKind::Expressions(by)) = query.order_by.as_mut().map(|it| &mut it.kind) {
+        by.iter_mut().for_each(|by| unwrap(&mut by.expr));
+    }
+    if let SetExpr::Select(select) = query.body.as_mut()
+        && let Some(Distinct::On(keys)) = &mut select.distinct
+    {
+        keys.iter_mut().for_each(unwrap);
+    }
+}
+
+pub(super) fn unwrap(expr: &mut Expr) {
+    while let Expr::Nested(inner) = expr {
+        *expr = build::take(inner);
     }
 }
 

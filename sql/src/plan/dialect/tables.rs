@@ -10,15 +10,16 @@
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    CastKind, DataType, Expr, Function, FunctionArg, FunctionArgExpr, Ident, ObjectName, Query,
-    Select, SelectItem, SetExpr, TableAlias, TableAliasColumnDef, TableFactor, UnaryOperator,
-    Value, Visit, VisitMut, Visitor, VisitorMut,
+    CastKind, DataType, ExceptSelectItem, Expr, Function, FunctionArg, FunctionArgExpr, Ident,
+    ObjectName, OrderByKind, Query, Select, SelectItem, SetExpr, TableAlias, TableAliasColumnDef,
+    TableFactor, TableWithJoins, UnaryOperator, Value, Visit, VisitMut, Visitor, VisitorMut,
 };
 
-use super::rows;
+use super::{is_called, rows};
 use crate::functions::rows_of;
 use crate::meridian_schema::{SCHEMA, check};
 use crate::pg_catalog::build;
+use crate::plan::merged;
 use crate::plan::names::fold;
 use crate::plan::parse::parse_query;
 use crate::types::PgType;
@@ -86,6 +87,11 @@ impl VisitorMut for Tables {
         ControlFlow::Continue(())
     }
 
+    fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
+        sort_sets(query);
+        ControlFlow::Continue(())
+    }
+
     /// What is left of rows, whose columns have names as in PostgreSQL.
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
         rows::name_fields(expr);
@@ -99,6 +105,98 @@ impl VisitorMut for Tables {
         }
         ControlFlow::Continue(())
     }
+}
+
+/// Turns `(a JOIN b USING (k)) AS j` into a subquery, in which the columns are merged.
+pub(super) fn named_join(factor: &mut TableFactor) -> Option<()> {
+    let TableFactor::NestedJoin { table_with_joins, alias: alias @ Some(_) } = factor else {
+        return None;
+    };
+    let mut query = parse_query("SELECT *").ok().filter(|_| merged::merges(table_with_joins))?;
+    selected(&mut query)?.from.push(table_with_joins.as_ref().clone());
+    *factor = subquery(query, alias.take())?;
+    Some(())
+}
+
+fn subquery(query: Query, name: Option<TableAlias>) -> Option<TableFactor> {
+    let mut outer = parse_query("SELECT 1 FROM (SELECT 1) AS t").ok()?;
+    let mut factor = selected(&mut outer)?.from.pop()?.relation;
+    if let TableFactor::Derived { subquery, alias, .. } = &mut factor {
+        **subquery = query;
+        *alias = name.or(alias.take());
+    }
+    Some(factor)
+}
+
+/// Sorts the rows of a set-returning select list in an outer query. DataFusion cannot sort them by a
+/// value that is not selected, and would not keep the rows of one set in their order.
+fn sort_sets(query: &mut Query) -> Option<()> {
+    let SetExpr::Select(select) = query.body.as_mut() else { return None };
+    let OrderByKind::Expressions(order) = &mut query.order_by.as_mut()?.kind else { return None };
+    let is_alias = |name: &Ident| {
+        let mut items = select.projection.iter();
+        items.any(|item| matches!(item, SelectItem::ExprWithAlias { alias, .. } if alias == name))
+    };
+    let keys = order.iter_mut().map(|by| &mut by.expr).filter(|key| match key {
+        Expr::Identifier(name) => !is_alias(name),
+        other => !matches!(other, Expr::Value(_)),
+    });
+    let keys: Vec<&mut Expr> = keys.collect();
+    if select.distinct.is_some() || !returns_sets(&select.projection) {
+        return None;
+    }
+    let mut names = Vec::new();
+    for (place, key) in keys.into_iter().enumerate() {
+        let name = Ident::with_quote('"', format!("\u{1}sort key {place}"));
+        let expr = std::mem::replace(key, Expr::Identifier(name.clone()));
+        select.projection.push(SelectItem::ExprWithAlias { expr, alias: name.clone() });
+        names.push(name);
+    }
+    let mut outer = parse_query("SELECT * ORDER BY row_number() OVER ()").ok()?;
+    if let OrderByKind::Expressions(last) = outer.order_by.take()?.kind {
+        order.extend(last);
+    }
+    let mut inner = parse_query("SELECT 1").ok()?;
+    std::mem::swap(&mut inner.body, &mut query.body);
+    let select = selected(&mut outer)?;
+    select.from.push(TableWithJoins { relation: subquery(inner, None)?, joins: Vec::new() });
+    if let [SelectItem::Wildcard(options)] = select.projection.as_mut_slice()
+        && let Some(first_element) = names.pop()
+    {
+        options.opt_except = Some(ExceptSelectItem { first_element, additional_elements: names });
+    }
+    query.body = outer.body;
+    Some(())
+}
+
+/// Whether a select list calls a set-returning function outside of its subqueries.
+fn returns_sets(items: &[SelectItem]) -> bool {
+    struct Sets {
+        depth: usize,
+    }
+    impl Visitor for Sets {
+        type Break = ();
+
+        fn pre_visit_query(&mut self, _: &Query) -> ControlFlow<()> {
+            self.depth += 1;
+            ControlFlow::Continue(())
+        }
+
+        fn post_visit_query(&mut self, _: &Query) -> ControlFlow<()> {
+            self.depth -= 1;
+            ControlFlow::Continue(())
+        }
+
+        fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
+            match expr {
+                Expr::Function(call) if self.depth == 0 && is_called(&call.name, "unnest") => {
+                    ControlFlow::Break(())
+                }
+                _ => ControlFlow::Continue(()),
+            }
+        }
+    }
+    items.iter().any(|item| Visit::visit(item, &mut Sets { depth: 0 }).is_break())
 }
 
 /// The subquery that replaces `meridian.check(...)`.
@@ -247,14 +345,12 @@ impl Called {
 
     /// What stands in the function's place, under its name.
     fn derived(self, query: Query) -> Option<TableFactor> {
-        let mut derived = parse_query("SELECT 1 FROM (SELECT 1) AS t").ok()?;
-        let mut factor = selected(&mut derived)?.from.pop()?.relation;
-        if let TableFactor::Derived { lateral, subquery, alias: Some(alias), .. } = &mut factor {
+        let named = self.alias.is_some();
+        let mut factor = subquery(query, self.alias)?;
+        if let TableFactor::Derived { lateral, alias: Some(alias), .. } = &mut factor {
             *lateral = self.arguments.iter().any(names_columns);
-            **subquery = query;
-            match self.alias {
-                Some(given) => *alias = given,
-                None => alias.name = Ident::new(self.name),
+            if !named {
+                alias.name = Ident::new(self.name);
             }
         }
         Some(factor)

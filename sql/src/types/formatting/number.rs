@@ -307,7 +307,7 @@ pub(crate) fn read(text: &str, format: &str) -> Result<BigDecimal, SqlError> {
         match piece {
             Piece::Digit(_) | Piece::Point => {
                 rest.next_if_eq(&' ');
-                if digits.is_empty() && *piece != Piece::Point {
+                if matches!(digits.as_str(), "" | ".") && *piece != Piece::Point {
                     sign = sign.or_else(|| rest.next_if(is_sign));
                 }
                 let decimals = digits.split_once('.').map(|(_, decimals)| decimals.len());
@@ -318,6 +318,9 @@ pub(crate) fn read(text: &str, format: &str) -> Result<BigDecimal, SqlError> {
                         sign = sign.or(Some(last));
                     }
                     _ => {}
+                }
+                if shape.sign == Sign::Apart && !digits.is_empty() {
+                    sign = sign.or(rest.peek().copied().filter(is_sign));
                 }
             }
             Piece::Group => drop(rest.next_if_eq(&',')),
