@@ -10,6 +10,9 @@ use crate::types::{self, Kind, quoted};
 /// The first choice of an INSERT.
 pub const INSERT: usize = 60;
 
+/// The first choices of a query that makes a single call.
+pub const CALL: [usize; 2] = [0, 0];
+
 /// After this many names a statement gets no further subqueries.
 pub const MOST_NAMES: usize = 4;
 
@@ -135,7 +138,8 @@ impl<'t> Author<'t> {
         self.mark(quoted(value), (0, value))
     }
 
-    fn mark(&mut self, literal: String, parameter: (u32, &'static str)) -> String {
+    /// A constant, given as a literal and as a parameter.
+    pub fn mark(&mut self, literal: String, parameter: (u32, &'static str)) -> String {
         self.constants.push((literal, parameter));
         format!("{MARK}{}{MARK}", self.constants.len() - 1)
     }

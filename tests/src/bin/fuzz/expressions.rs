@@ -83,6 +83,7 @@ impl Author<'_> {
         let mut parts = form.split('$');
         let mut text = parts.next().unwrap_or_default().to_owned();
         let mut open = brackets(&text);
+        let mut previous: Option<(Kind, (String, Level))> = None;
         for part in parts {
             let end = part.find(|c: char| !c.is_alphanumeric()).unwrap_or(part.len());
             let (hole, rest) = part.split_at(end);
@@ -92,7 +93,12 @@ impl Author<'_> {
                 "any" => self.any(),
                 _ => types::named(hole).kind,
             };
-            let (operand, inner) = self.term(wanted, depth);
+            // An operand that occurs twice tempts the optimizer, as in `x - x`.
+            let (operand, inner) = match previous.take() {
+                Some((kind, term)) if kind == wanted && self.chance.one_in(10) => term,
+                _ => self.term(wanted, depth),
+            };
+            previous = Some((wanted, (operand.clone(), inner)));
             let enclosed = if rest.starts_with("::") {
                 inner < Level::Cast
             } else if rest.starts_with(" AND") && operand.contains(" AT TIME ") {

@@ -31,7 +31,8 @@ const SYNTAX: &[(Kind, &str)] = &[
         "$text || $text; $text || $int; substring($text from $int for $int); trim($text); \
          trim(leading $text from $text); overlay($text placing $text from $int); \
          repeat($text, 2); repeat($text, -1); $text::varchar(2); ($texts)[$int]; $any::text; \
-         to_char($timestamp, 'YYYY-MM-DD HH24:MI'); to_char($numeric, 'FM990.00'); \
+         to_char($timestamp, 'YYYY-MM-DD HH24:MI'); to_char($numeric, 'FM990.00'); to_char($real, '99990.000'); \
+         \
          encode($bytea, 'hex'); format('%s %L', $any, $text); $jsonb ->> 'a'",
     ),
     (
@@ -50,7 +51,9 @@ const SYNTAX: &[(Kind, &str)] = &[
          $int NOT IN (1, 2, 7, 100); $int NOT IN (0, 3, 4, 5); $int IN (1.0, 2.5); \
          ($int, $text) = ($int, $text); ($int, $text) < ($int, $text); \
          ($int, $int) IN ((1, 1), ($int, 2)); $int = ANY ($ints); $int <> ALL ($ints); \
-         $text < ANY ($texts); $numeric::int = $int; $bigint::float8 > $float8",
+         $text < ANY ($texts); $char = ANY (ARRAY['a ', 'b']); nullif($char, $text) IS NULL; \
+         $text SIMILAR TO '\\d+'; \
+         $numeric::int = $int; $bigint::float8 > $float8",
     ),
     ("date", "$date + 1; to_date('2024-02-29', 'YYYY-MM-DD')"),
     ("timestamp", "date_trunc('month', $timestamp); $timestamptz AT TIME ZONE 'Asia/Tokyo'"),

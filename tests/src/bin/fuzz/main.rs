@@ -31,6 +31,7 @@ use meridian_truetime::{NodeEnvironment, World};
 use author::{Author, Statement};
 use chance::Chance;
 use forms::Forms;
+use messages::Ending;
 use schema::Table;
 use servers::{Counts, Servers};
 use shrink::{Shrinker, Stage};
@@ -50,11 +51,17 @@ struct Args {
     /// Print every differing statement of a script, without the statements before it
     #[arg(long)]
     quick: bool,
+    /// The most attempts to make one difference smaller
+    #[arg(long, value_name = "N", default_value_t = 200)]
+    attempts: usize,
+    /// After the first rows, generate only single calls of functions and operators
+    #[arg(long)]
+    calls: bool,
     /// Print the scripts instead of running them
     #[arg(long)]
     print: bool,
     /// Send random protocol messages instead of random statements
-    #[arg(long, conflicts_with_all = ["quick", "print"])]
+    #[arg(long, conflicts_with_all = ["quick", "calls", "print"])]
     messages: bool,
     /// Where PostgreSQL listens
     #[arg(long, value_name = "PORT", env = "MERIDIAN_TEST_POSTGRES")]
@@ -72,12 +79,17 @@ fn script(
     source: &Arc<NodeEnvironment>,
     forms: &Forms,
     length: usize,
+    only_calls: bool,
 ) -> (Vec<Table>, Vec<Statement>) {
     let chance = |first| Chance::new(first, Some(Arc::clone(source)));
     let tables = schema::draw(&mut chance(Vec::new()));
     let statement = |number| {
-        let inserts = number % REFILL < INSERTS * tables.len();
-        let first = if inserts { vec![author::INSERT] } else { Vec::new() };
+        let since_refill = if only_calls { number } else { number % REFILL };
+        let first = match (since_refill < INSERTS * tables.len(), only_calls) {
+            (true, _) => vec![author::INSERT],
+            (false, true) => author::CALL.to_vec(),
+            (false, false) => Vec::new(),
+        };
         Author::write(&tables, forms, chance(first))
     };
     let script = (0..length).map(statement).collect();
@@ -101,8 +113,9 @@ async fn send_messages(args: &Args, servers: &Servers) -> usize {
     let (mut messages, mut differences) = (0, 0);
     for seed in args.seed..args.seed + args.count {
         match messages::play(servers, Chance::new(Vec::new(), Some(world.node(seed)))).await {
-            Ok(count) => messages += count,
-            Err(report) => {
+            Ending::Same(count) => messages += count,
+            Ending::PostgresCrashed => println!("-- seed {seed}: skipped, PostgreSQL crashed"),
+            Ending::Different(report) => {
                 differences += 1;
                 println!("\n-- seed {seed}\n{report}");
             }
@@ -119,9 +132,9 @@ async fn run_scripts(args: &Args, servers: &Servers) -> usize {
     let forms = &Forms::read(&mut postgres, &mut meridian).await;
     println!("-- {} functions, operators and casts", forms.count());
     let world = World::real(0);
-    let (mut counts, mut differences) = (Counts::default(), 0);
+    let (mut counts, mut differences, attempts) = (Counts::default(), 0, args.attempts);
     for seed in args.seed..args.seed + args.count {
-        let (tables, script) = &script(&world.node(seed), forms, args.length);
+        let (tables, script) = &script(&world.node(seed), forms, args.length, args.calls);
         if args.print {
             print(tables, script);
             continue;
@@ -145,7 +158,7 @@ async fn run_scripts(args: &Args, servers: &Servers) -> usize {
             differences += 1;
             let (stage, last) = (Stage::Running(&mut sessions), vec![statement.clone()]);
             let mut shrinker =
-                Shrinker { stage, tables, forms, script: last, difference, attempts: 0 };
+                Shrinker { stage, tables, forms, script: last, difference, attempts };
             if statement.reads {
                 shrinker.shrink().await;
             }
@@ -157,7 +170,7 @@ async fn run_scripts(args: &Args, servers: &Servers) -> usize {
             drop(sessions);
             let writes = writes.into_iter().take(before);
             let (stage, script) = (Stage::Fresh(servers), writes.chain(last).collect());
-            let mut shrinker = Shrinker { stage, tables, forms, script, difference, attempts: 0 };
+            let mut shrinker = Shrinker { stage, tables, forms, script, difference, attempts };
             shrinker.shrink().await;
             report(seed, &shrinker, tables);
             break;
@@ -213,10 +226,11 @@ mod tests {
     #[tokio::test]
     async fn a_seed_determines_a_script_and_choices_determine_a_statement() {
         let (world, forms) = (World::real(0), Forms::default());
-        let texts = |seed| script(&world.node(seed), &forms, 200).1.into_iter().map(|s| s.text);
+        let texts =
+            |seed| script(&world.node(seed), &forms, 200, false).1.into_iter().map(|s| s.text);
         assert!(texts(1).eq(texts(1)));
         assert!(!texts(1).eq(texts(2)));
-        let (tables, script) = script(&world.node(3), &forms, 200);
+        let (tables, script) = script(&world.node(3), &forms, 200, false);
         for statement in script {
             let again = Author::write(&tables, &forms, Chance::new(statement.choices, None));
             assert_eq!(again.text, statement.text);

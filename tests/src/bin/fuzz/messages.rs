@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use meridian_tests::support::{Answer, Raw, cstr, field, frame, real_time};
+use meridian_tests::support::{Answer, Raw, cstr, field, frame, kinds, real_time};
 use meridian_truetime::EnvironmentExt;
 
 use crate::chance::Chance;
@@ -45,8 +45,21 @@ const NAMES: &[&str] = &["", "", "a", "b"];
 /// A message, and how it is shown.
 type Message = (Vec<u8>, String);
 
-/// Plays the sequences of a seed; returns the number of messages, or a report of a difference.
-pub async fn play(servers: &Servers, mut chance: Chance) -> Result<usize, String> {
+/// How the sequences of a seed ended.
+pub enum Ending {
+    /// All replies to this number of messages were the same.
+    Same(usize),
+    /// PostgreSQL 15 crashes on a few sequences that execute a portal in a failed transaction.
+    PostgresCrashed,
+    /// The messages and the replies that differ.
+    Different(String),
+}
+
+/// What stands for a reply that did not come.
+const NOTHING: &str = "nothing";
+
+/// Plays the sequences of a seed.
+pub async fn play(servers: &Servers, mut chance: Chance) -> Ending {
     let (mut postgres, _) = Raw::session(servers.postgres).await;
     let (mut meridian, _) = Raw::session(servers.meridian.port).await;
     for session in [&mut postgres, &mut meridian] {
@@ -71,18 +84,35 @@ pub async fn play(servers: &Servers, mut chance: Chance) -> Result<usize, String
             skipping &= message[0] != b'S';
             while pending {
                 let right = reply(&mut postgres).await;
+                if right == NOTHING {
+                    await_recovery(servers.postgres).await;
+                    return Ending::PostgresCrashed;
+                }
                 pending = !is_last(message[0], &right);
                 skipping |= right.starts_with('E') && !b"QS".contains(&message[0]);
                 replies[0].push(right);
                 replies[1].push(reply(&mut meridian).await);
                 if replies[0] != replies[1] {
                     let ([right, found], log) = (replies.map(|r| r.join(" ")), log.join("\n"));
-                    return Err(format!("{log}\n-- Meridian:   {found}\n-- PostgreSQL: {right}"));
+                    let report = format!("{log}\n-- Meridian:   {found}\n-- PostgreSQL: {right}");
+                    return Ending::Different(report);
                 }
             }
         }
     }
-    Ok(count)
+    Ending::Same(count)
+}
+
+/// Waits until PostgreSQL has restarted and accepts sessions again.
+async fn await_recovery(port: u16) {
+    loop {
+        real_time().sleep(Duration::from_millis(500)).await;
+        let mut probe = Raw::connect(port).await;
+        probe.send(&Raw::startup(&[("user", "raw"), ("database", "meridian")])).await;
+        if kinds(&probe.until(b'Z').await).ends_with('Z') {
+            return;
+        }
+    }
 }
 
 fn is_answered(message: u8, skipping: bool) -> bool {
@@ -97,7 +127,7 @@ fn is_last(message: u8, reply: &str) -> bool {
         b'E' => "CIsE",
         _ => "123E",
     };
-    reply == "nothing" || reply.starts_with(|kind| last.contains(kind))
+    reply.starts_with(|kind| last.contains(kind))
 }
 
 /// The next reply but for notices, which servers may word and place as they like.
@@ -106,7 +136,7 @@ async fn reply(session: &mut Raw) -> String {
         match real_time().timeout(WAIT, session.answer()).await {
             Ok(Some((b'N', _))) => {}
             Ok(Some(answer)) => return shown(&answer),
-            Ok(None) | Err(_) => return "nothing".to_owned(),
+            Ok(None) | Err(_) => return NOTHING.to_owned(),
         }
     }
 }
@@ -134,12 +164,8 @@ fn sequence(chance: &mut Chance) -> Vec<Message> {
                 messages.push(parse(statement, sql));
                 messages.push(bind(chance, portal, statement, parameters));
                 messages.push(execute(chance, portal));
-                // An empty statement and its portal are used only once.
-                if sql.is_empty() {
-                    messages.extend([about(b'C', "P", portal), about(b'C', "S", statement)]);
-                }
             }
-            5 if !sql.is_empty() => messages.push(parse(statement, sql)),
+            5 => messages.push(parse(statement, sql)),
             6 => messages.push(bind(chance, portal, statement, parameters)),
             7 => messages.push(execute(chance, portal)),
             8 => messages.push(about(b'D', target, portal)),

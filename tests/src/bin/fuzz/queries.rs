@@ -10,6 +10,16 @@ const GUARDED: &str = "CASE WHEN # <> 0 THEN 100 / # END; CASE WHEN # = 0 THEN 0
     CASE WHEN # <> # THEN (SELECT 1 UNION ALL SELECT 2) END; \
     CASE WHEN # <> 0 THEN (SELECT 100 / #) END";
 
+/// Several conditions on one column, which an optimizer may combine. `#` is an integer column.
+const COMBINED: &str = "# IN (1, 2, 3, 7); # NOT IN (1, 2, 3, 7); # IN (0, 4, 5, 100); \
+    # NOT IN (0, 4, 5, 100); # NOT IN (2, 3, 4, NULL); # = 1; # = 2; # <> 1; # > 0; # <= 0; \
+    # IS NULL; # BETWEEN 1 AND 2; #::numeric > 1.5; # < 2.5; #::text = '1'";
+
+/// Arrays of every type and of two dimensions.
+const ARRAYS: &str = "ARRAY[$any]; ARRAY[$like, $like]; pg_typeof(ARRAY[$any])::text; \
+    ARRAY[[$text, $text], [$text, $text]]; ARRAY[[$int], [$int]]::text[]; \
+    '{{a,b},{c,NULL}}'::text[]";
+
 /// Queries that count the rows for which two uses of a volatile value agree.
 const VOLATILE: &[&str] = &[
     "WITH r AS (SELECT k, random() AS v FROM #) SELECT count(*) FROM r, r AS o WHERE r.v = o.v",
@@ -22,7 +32,9 @@ impl Author<'_> {
     /// A query of any sort.
     pub fn query(&mut self) -> String {
         match self.chance.below(56) {
-            0..8 | 40.. => self.call(),
+            0..8 | 43.. => self.call(),
+            40 | 41 => self.combined(),
+            42 => format!("SELECT {}", self.one_of(ARRAYS, 0)),
             8..20 => self.rows(),
             20..27 => self.groups(),
             27..31 => self.windows(),
@@ -56,6 +68,20 @@ impl Author<'_> {
         format!("SELECT {}{from}", self.fill(form, kind, 0))
     }
 
+    /// Two conditions on one column, as a value or as a filter.
+    fn combined(&mut self) -> String {
+        let from = self.table();
+        let column = self.column("int").unwrap_or_default();
+        let (first, second) = (self.one_of(COMBINED, 0), self.one_of(COMBINED, 0));
+        let operator = self.chance.pick(&["AND", "OR"]);
+        let condition = format!("{first} {operator} {second}").replace('#', &column);
+        match self.chance.below(3) {
+            0 => format!("SELECT {column}, {condition} FROM {from}"),
+            1 => format!("SELECT {column} FROM {from} WHERE {condition}"),
+            _ => format!("SELECT {column} FROM {from} WHERE NOT ({condition})"),
+        }
+    }
+
     /// Rows without grouping.
     fn rows(&mut self) -> String {
         let from = self.from();
@@ -66,6 +92,10 @@ impl Author<'_> {
         for _ in 0..=self.chance.below(3) {
             let alias = if self.chance.one_in(4) { self.name(" AS c") } else { String::new() };
             columns.push(self.anything(3) + &alias);
+        }
+        // An alias that is also the name of a column.
+        if self.chance.one_in(8) {
+            columns.push(self.anything(1) + " AS l");
         }
         let mut text = format!("SELECT {} {from}", columns.join(", "));
         if let Some(order) = self.total_order().filter(|_| !self.chance.one_in(2)) {
@@ -112,7 +142,7 @@ impl Author<'_> {
     }
 
     /// LIMIT and OFFSET, or nothing.
-    pub fn limit(&mut self) -> &'static str {
+    pub fn limit(&mut self) -> String {
         let limits = [
             "",
             "",
@@ -123,8 +153,10 @@ impl Author<'_> {
             " LIMIT 0",
             " LIMIT NULL OFFSET 1",
             " FETCH FIRST 2 ROWS ONLY",
+            " LIMIT #",
         ];
-        self.chance.pick::<&str>(&limits)
+        let (limit, rows) = (*self.chance.pick(&limits), *self.chance.pick(&["2", "0"]));
+        limit.replace('#', &self.mark(rows.to_owned(), (0, rows)))
     }
 
     /// ORDER BY all columns of the statement, of whose equal values it may show any.

@@ -7,9 +7,6 @@ use crate::forms::Forms;
 use crate::schema::Table;
 use crate::servers::{Counts, Difference, Servers, Sessions};
 
-/// The most attempts to make one script smaller.
-const MOST_ATTEMPTS: usize = 200;
-
 /// Where a smaller script is tried.
 pub enum Stage<'s> {
     /// From the beginning, in new sessions.
@@ -25,6 +22,7 @@ pub struct Shrinker<'s> {
     pub forms: &'s Forms,
     pub script: Vec<Statement>,
     pub difference: Difference,
+    /// How many more scripts it may try.
     pub attempts: usize,
 }
 
@@ -41,10 +39,8 @@ impl Shrinker<'_> {
 
     /// Takes another script if it ends with the same kind of difference.
     async fn take(&mut self, script: Vec<Statement>) -> bool {
-        self.attempts += 1;
-        if self.attempts > MOST_ATTEMPTS {
-            return false;
-        }
+        let Some(left) = self.attempts.checked_sub(1) else { return false };
+        self.attempts = left;
         let mut fresh;
         let sessions = match &mut self.stage {
             Stage::Fresh(servers) => {

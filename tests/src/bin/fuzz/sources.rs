@@ -72,7 +72,7 @@ impl Author<'_> {
 
     /// A table, a function or a query. If `lateral`, it may name what is in scope.
     fn source(&mut self, lateral: bool) -> String {
-        let sort = if self.names > MOST_NAMES { 0 } else { self.chance.below(16) };
+        let sort = if self.names > MOST_NAMES { 0 } else { self.chance.below(17) };
         if sort < 9 {
             return self.table();
         }
@@ -103,11 +103,22 @@ impl Author<'_> {
                 self.common.push(format!("{name} ({list}) AS {how}({query})"));
                 name.clone()
             }
+            16 => {
+                kinds = vec!["int", "int"];
+                format!("({}) AS {name} (c1, c2)", self.apart(Self::unnested))
+            }
             _ => format!("({}) AS {name} ({list})", self.apart(|author| author.derived(&kinds))),
         };
         let columns = names(&kinds).into_iter().map(|column| format!("{name}.{column}"));
         self.scope.push(Source { columns: columns.zip(kinds).collect(), keys: Vec::new() });
         text
+    }
+
+    /// A query that repeats the key of each row for each element of an array.
+    fn unnested(&mut self) -> String {
+        let from = self.table();
+        let array = self.expression("ints", 0);
+        format!("SELECT s{}.k, unnest({array}) FROM {from}", self.names)
     }
 
     /// Adds a recursive WITH query whose first column counts the iterations.

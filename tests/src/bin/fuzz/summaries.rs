@@ -156,7 +156,10 @@ impl Author<'_> {
             window += &format!("ORDER BY {order}");
             if !self.chance.one_in(3) {
                 let start = self.chance.below(BOUNDS.len() - 1);
-                let end = (start + self.chance.below(BOUNDS.len() - start)).max(1);
+                let end = match self.chance.one_in(12) {
+                    true => start.saturating_sub(1).max(1),
+                    false => (start + self.chance.below(BOUNDS.len() - start)).max(1),
+                };
                 window += &format!(" {unit} BETWEEN {} AND {}", BOUNDS[start], BOUNDS[end]);
             }
         }
