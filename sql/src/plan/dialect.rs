@@ -14,16 +14,18 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     AccessExpr, Array, BinaryOperator, CastKind, DataType, Expr, Fetch, FunctionArg,
-    FunctionArgExpr, FunctionArguments, GroupByExpr, Interval, LimitClause, ObjectName, Query,
-    Select, SetExpr, Subscript, TableFactor, TypedString, UnaryOperator, Value, VisitMut,
-    VisitorMut, visit_expressions,
+    FunctionArgExpr, FunctionArguments, GroupByExpr, Ident, Interval, LimitClause, ObjectName,
+    Query, Select, SelectItem, SetExpr, Subscript, TableFactor, TypedString, UnaryOperator, Value,
+    VisitMut, VisitorMut, visit_expressions,
 };
 
 pub(super) use order::by_number;
 pub(super) use rows::name_fields;
 
 use super::common::TYPED;
-use super::names::{name_branches, name_inner_columns, name_outer_columns, name_value};
+use super::names::{
+    beside, name_branches, name_inner_columns, name_of, name_outer_columns, name_value,
+};
 use crate::error::SqlError;
 use crate::pg_catalog::build;
 
@@ -123,6 +125,17 @@ fn tell_casts_apart(query: &mut Query) {
     let _ = query.order_by.visit(&mut Casts);
 }
 
+/// A selected subquery has the name of its column, which ORDER BY may also bring in from FROM.
+fn name_sorted_value(query: &mut Query) {
+    if let (Some(_), SetExpr::Select(select)) = (&query.order_by, query.body.as_mut())
+        && let [item] = select.projection.as_mut_slice()
+        && let SelectItem::UnnamedExpr(expr @ Expr::Subquery(_)) = item
+    {
+        let name = Ident::with_quote('"', name_of(expr, 0).unwrap_or_default());
+        *item = SelectItem::ExprWithAlias { expr: build::take(expr), alias: beside(&name) };
+    }
+}
+
 /// `x::timestamp(3)` rounds a value of the type without a precision.
 fn round_cast(expr: &mut Expr) {
     let precision = match expr {
@@ -177,6 +190,7 @@ impl VisitorMut for Expressions {
         name_branches(&mut query.body, true);
         order::without_parentheses(query);
         tell_casts_apart(query);
+        name_sorted_value(query);
         by_number(query)?;
         stop_on(rewrite_clauses(query))?;
         for table in query.with.iter_mut().flat_map(|with| &mut with.cte_tables) {

@@ -59,9 +59,11 @@ impl Operation {
     }
 
     fn of(self, left: &BigDecimal, right: &BigDecimal) -> Result<BigDecimal, SqlError> {
+        let scale = BigDecimal::fractional_digit_count;
         Ok(match self {
-            Self::Add => left + right,
-            Self::Subtract => left - right,
+            // `BigDecimal` keeps at most 15 decimals of a zero that it adds.
+            Self::Add => (left + right).with_scale(scale(left).max(scale(right))),
+            Self::Subtract => (left - right).with_scale(scale(left).max(scale(right))),
             Self::Multiply => free::product(left, right),
             Self::Divide | Self::Mean => free::quotient(left, right)?,
             Self::Remainder if *right == BigDecimal::default() => {

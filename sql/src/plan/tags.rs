@@ -225,6 +225,7 @@ fn outline(expr: &Expr) -> u64 {
                 Expr::Identifier(name) => Some(fold(name)).hash(hasher),
                 Expr::CompoundIdentifier(path) => path.last().map(fold).hash(hasher),
                 Expr::Value(literal) if literal.value != Value::Null => literal.value.hash(hasher),
+                Expr::TypedString(literal) => literal.value.value.hash(hasher),
                 Expr::BinaryOp { op, .. } if !matches!(op, BinaryOperator::Custom(_)) => {
                     op.hash(hasher);
                 }

@@ -34,7 +34,9 @@ pub(super) fn settle(
             }
             guards::filter_arguments(&mut params.args, params.filter.as_deref(), schema);
             aggregates::settle_arguments(function, &mut params.args, schema)?;
-            if !params.window_frame.start_bound.is_unbounded() {
+            // To save a sort, DataFusion would feed these their rows in reverse order.
+            let in_order = matches!(function.name(), "array_agg" | "string_agg");
+            if in_order || !params.window_frame.start_bound.is_unbounded() {
                 aggregates::for_moving_frame(function, &params.args, schema);
             }
         }
