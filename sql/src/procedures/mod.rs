@@ -48,7 +48,7 @@ use datafusion::common::ScalarValue;
 use datafusion::sql::sqlparser::ast;
 use futures::{FutureExt, StreamExt};
 use meridian_truetime::{EnvironmentExt, Timestamp};
-use meridian_txn::{CommitProtocol, TxnError};
+use meridian_txn::TxnError;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::program::Program;
@@ -343,7 +343,7 @@ pub(crate) async fn call(
 /// Why a procedure has failed, as of now: where transactions are sequenced, it was run on a snapshot, and what it has found
 /// wrong may have been mended by the time that it was called.
 async fn confirmed(session: &Session, error: SqlError) -> SqlError {
-    let may_be_stale = session.engine().protocol == CommitProtocol::Calvin
+    let may_be_stale = !session.engine().protocol.has_leaders()
         && error.sqlstate != SqlState::SERIALIZATION_FAILURE
         && !is_of_the_server(error.sqlstate);
     let Some(txn) = session.block_txn().filter(|_| may_be_stale) else { return error };
@@ -388,7 +388,7 @@ async fn attempt(
         }
     }
     let repeats = repeats
-        && session.engine().protocol == CommitProtocol::Calvin
+        && !session.engine().protocol.has_leaders()
         && program.is_closed(&session.scope())
         && !program.wanders();
     let arguments = repeats.then(|| pack(&procedure, &values)).transpose()?;

@@ -280,8 +280,8 @@ impl Settings {
 
     /// Some clusters have one protocol for good.
     fn check_protocol(&self, setting: &Setting, wanted: &str) -> Result<(), SqlError> {
-        let calvin = CommitProtocol::Calvin.name();
-        let stays = (wanted == calvin) == (self.protocol().name() == calvin);
+        let has_leaders = CommitProtocol::named(wanted).is_none_or(CommitProtocol::has_leaders);
+        let stays = has_leaders == self.protocol().has_leaders();
         if setting.name != "meridian.commit_protocol" || stays {
             return Ok(());
         }

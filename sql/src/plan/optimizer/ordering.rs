@@ -3,7 +3,8 @@
 //! In PostgreSQL, the ORDER BY of a subquery or view decides which rows OFFSET skips, and in which
 //! order `array_agg` or an outer LIMIT sees them. DataFusion's `EnsureRequirements` removes a sort
 //! that no operator requires, and moves an outer sort below an OFFSET. While it runs, each sort and
-//! each OFFSET therefore lies under a fence.
+//! each OFFSET therefore lies under a fence. It can also drop the LIMIT of a sort that it removes, so
+//! that is repeated above the sort; `LimitPushdown` merges the two again.
 
 use std::fmt;
 use std::sync::Arc;
@@ -33,7 +34,13 @@ impl<R: PhysicalOptimizerRule> PhysicalOptimizerRule for KeepOrder<R> {
             if order.is_none() && !input.is::<GlobalLimitExec>() {
                 return Ok(Transformed::no(input));
             }
-            Ok(Transformed::yes(Arc::new(Fence { input, order }) as _))
+            let fetch = input.fetch().filter(|_| order.is_some());
+            let mut fenced: Arc<dyn ExecutionPlan> = Arc::new(Fence { input, order });
+            if fetch.is_some() {
+                let input = Arc::new(GlobalLimitExec::new(fenced, 0, fetch));
+                fenced = Arc::new(Fence { input, order: None });
+            }
+            Ok(Transformed::yes(fenced))
         })?;
         let plan = self.0.optimize(fenced.data, config)?;
         if !fenced.transformed {
