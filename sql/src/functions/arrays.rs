@@ -166,7 +166,10 @@ fn positions(call: &Call<'_>) -> Result<impl Iterator<Item = usize>, SqlError> {
 }
 
 fn position(call: &Call<'_>) -> Outcome {
-    if call.len() > 2 && call.is_null(2) && !call.list(0).is_empty() {
+    let items = call.list(0);
+    let may_be_found =
+        if call.is_null(1) { items.contains(&Value::Null) } else { !items.is_empty() };
+    if call.len() > 2 && call.is_null(2) && may_be_found {
         return Err(SqlError::new(
             SqlState::NULL_VALUE_NOT_ALLOWED,
             "initial position must not be null",

@@ -14,13 +14,15 @@ use datafusion::functions_window::expr_fn::row_number;
 use datafusion::logical_expr::expr::WindowFunction;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::{
-    Aggregate, Distinct, Expr, ExprFunctionExt, Join, Limit, LogicalPlan, LogicalPlanBuilder,
-    Projection, Sort, SortExpr, SubqueryAlias, Union, Window, cast, lit,
+    Aggregate, Distinct, Expr, ExprFunctionExt, ExprSchemable, Join, Limit, LogicalPlan,
+    LogicalPlanBuilder, Projection, Sort, SortExpr, SubqueryAlias, Union, Window, cast, lit,
 };
 
 use super::peel::looks_outside;
 use super::{Unnesting, filtered, joined, restored, same, unsupported};
+use crate::plan::cast::told;
 use crate::plan::{grouping_sets, guards, shared};
+use crate::types::PgType;
 
 /// The columns of the rows around a query that it names, and their combinations.
 pub(super) struct Around<'u, 'f> {
@@ -428,10 +430,12 @@ impl<'u, 'f> Around<'u, 'f> {
         // A row without a match has the combination on its own side only.
         let name = self.unnesting.name("around");
         let either = of_left.into_iter().zip(of_right).enumerate().map(|(place, (left, right))| {
-            coalesce(vec![left, right]).alias(format!("{name}_{place}"))
+            let field = left.to_field(&joined.schema);
+            let own = field.map_or(PgType::Unknown, |(_, field)| PgType::of_field(&field));
+            told(coalesce(vec![left, right]), own).alias(format!("{name}_{place}"))
         });
-        let columns = plan.schema().columns().into_iter().map(Expr::Column).chain(either);
-        Projection::try_new(columns.collect(), Arc::new(LogicalPlan::Join(joined)))
+        let columns = plan.schema().columns().into_iter().map(Expr::Column).chain(either).collect();
+        Projection::try_new(columns, Arc::new(LogicalPlan::Join(joined)))
             .map(LogicalPlan::Projection)
     }
 }

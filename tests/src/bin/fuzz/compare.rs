@@ -144,7 +144,7 @@ fn is_close(a: &str, b: &str, tolerance: f64) -> bool {
 }
 
 /// Whether a statement calls a function whose last digit depends on the mathematical library.
-fn is_platform_dependent(statement: &Statement) -> bool {
+pub fn is_platform_dependent(statement: &Statement) -> bool {
     ["cbrt(", "||/", "acosh(", "asinh(", "atanh("].iter().any(|it| statement.text.contains(it))
 }
 

@@ -92,7 +92,9 @@ fn script(
         };
         Author::write(&tables, forms, chance(first))
     };
-    let script = (0..length).map(statement).collect();
+    // A stored value of such a function would show as a difference in every later read.
+    let is_kept = |it: &Statement| it.reads || !compare::is_platform_dependent(it);
+    let script = (0..).map(statement).filter(is_kept).take(length).collect();
     (tables, script)
 }
 
