@@ -76,6 +76,7 @@ pub(super) fn physical_rules() -> Vec<PhysicalRule> {
         Arc::new(Recursion),
         Arc::new(subtotals::Subtotals),
         Arc::new(appended::Appended),
+        Arc::new(ordering::SeparateLimits),
         Arc::new(OutputRequirements::new_add_mode()),
         Arc::new(physical::join_selection::JoinSelection::new()),
         Arc::new(physical::limited_distinct_aggregation::LimitedDistinctAggregation::new()),

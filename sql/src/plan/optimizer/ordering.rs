@@ -2,9 +2,9 @@
 //!
 //! In PostgreSQL, the ORDER BY of a subquery or view decides which rows OFFSET skips, and in which
 //! order `array_agg` or an outer LIMIT sees them. DataFusion's `EnsureRequirements` removes a sort
-//! that no operator requires, and moves an outer sort below an OFFSET. While it runs, each sort and
-//! each OFFSET therefore lies under a fence. It can also drop the LIMIT of a sort that it removes, so
-//! that is repeated above the sort; `LimitPushdown` merges the two again.
+//! that no operator requires, and moves an outer sort below an OFFSET. It also drops the LIMIT of a
+//! sort that it removes, or moves it below an aggregate. While it runs, each sort therefore lies under
+//! a fence, and a fence takes the place of each limit. `LimitPushdown` merges them into sorts later.
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,6 +19,38 @@ use datafusion::physical_plan::limit::GlobalLimitExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties};
 
+/// Turns the limit of each sort into an operator of its own.
+#[derive(Debug)]
+pub(super) struct SeparateLimits;
+
+impl PhysicalOptimizerRule for SeparateLimits {
+    fn optimize(
+        &self,
+        plan: Arc<dyn ExecutionPlan>,
+        _: &ConfigOptions,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        plan.transform_up(|plan| {
+            Ok(match plan.downcast_ref::<SortExec>().filter(|sort| sort.fetch().is_some()) {
+                Some(sort) => {
+                    let all = SortExec::new(sort.expr().clone(), Arc::clone(sort.input()));
+                    let limit = GlobalLimitExec::new(Arc::new(all), 0, sort.fetch());
+                    Transformed::yes(Arc::new(limit) as _)
+                }
+                None => Transformed::no(plan),
+            })
+        })
+        .data()
+    }
+
+    fn name(&self) -> &'static str {
+        "separate_limits"
+    }
+
+    fn schema_check(&self) -> bool {
+        true
+    }
+}
+
 /// Runs a rule with the fences in place.
 #[derive(Debug)]
 pub(super) struct KeepOrder<R>(pub(super) R);
@@ -29,18 +61,16 @@ impl<R: PhysicalOptimizerRule> PhysicalOptimizerRule for KeepOrder<R> {
         plan: Arc<dyn ExecutionPlan>,
         config: &ConfigOptions,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let fenced = plan.transform_up(|input| {
-            let order = input.downcast_ref::<SortExec>().map(|sort| sort.expr().clone());
-            if order.is_none() && !input.is::<GlobalLimitExec>() {
-                return Ok(Transformed::no(input));
-            }
-            let fetch = input.fetch().filter(|_| order.is_some());
-            let mut fenced: Arc<dyn ExecutionPlan> = Arc::new(Fence { input, order });
-            if fetch.is_some() {
-                let input = Arc::new(GlobalLimitExec::new(fenced, 0, fetch));
-                fenced = Arc::new(Fence { input, order: None });
-            }
-            Ok(Transformed::yes(fenced))
+        let fenced = plan.transform_up(|plan| {
+            let fence = if let Some(sort) = plan.downcast_ref::<SortExec>() {
+                Fence { order: Some(sort.expr().clone()), input: plan, limit: None }
+            } else if let Some(limit) = plan.downcast_ref::<GlobalLimitExec>() {
+                let input = Arc::clone(limit.input());
+                Fence { input, order: None, limit: Some((limit.skip(), limit.fetch())) }
+            } else {
+                return Ok(Transformed::no(plan));
+            };
+            Ok(Transformed::yes(Arc::new(fence) as _))
         })?;
         let plan = self.0.optimize(fenced.data, config)?;
         if !fenced.transformed {
@@ -48,6 +78,10 @@ impl<R: PhysicalOptimizerRule> PhysicalOptimizerRule for KeepOrder<R> {
         }
         plan.transform_up(|plan| {
             Ok(match plan.downcast_ref::<Fence>() {
+                Some(Fence { input, limit: Some((skip, fetch)), .. }) => {
+                    let limit = GlobalLimitExec::new(Arc::clone(input), *skip, *fetch);
+                    Transformed::yes(Arc::new(limit) as _)
+                }
                 Some(fence) => Transformed::yes(Arc::clone(&fence.input)),
                 None => Transformed::no(plan),
             })
@@ -69,6 +103,8 @@ impl<R: PhysicalOptimizerRule> PhysicalOptimizerRule for KeepOrder<R> {
 struct Fence {
     input: Arc<dyn ExecutionPlan>,
     order: Option<LexOrdering>,
+    /// The OFFSET and LIMIT that it stands for.
+    limit: Option<(usize, Option<usize>)>,
 }
 
 impl DisplayAs for Fence {
@@ -106,7 +142,7 @@ impl ExecutionPlan for Fence {
         mut inputs: Vec<Arc<dyn ExecutionPlan>>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let Some(input) = inputs.pop() else { return internal_err!("a fence needs an input") };
-        Ok(Arc::new(Self { input, order: self.order.clone() }))
+        Ok(Arc::new(Self { input, order: self.order.clone(), limit: self.limit }))
     }
 
     fn execute(&self, _: usize, _: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
