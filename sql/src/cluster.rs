@@ -30,10 +30,9 @@ use meridian_replication::Uncertainty;
 use meridian_replication::net::{Incoming, NetError, Outgoing, Service, ServiceError, ServiceName};
 use meridian_storage::{DataSnapshot, Direction, KeyRange, KeyType, NodeId, Order, TabletId};
 use meridian_truetime::{Env, Timestamp, TtInterval};
-use meridian_txn::locks::{Age, Hold};
 use meridian_txn::{
-    CommitProtocol, Node, PlacementChange, ReadAt, ReadRanges, Readers, ReplicaCheck, Row,
-    ScanRequest, ScanResult, TabletDescriptor, TabletRead, TxnError,
+    Age, CommitProtocol, Hold, Node, PlacementChange, ReadAt, ReadRanges, Readers, ReplicaCheck,
+    Row, ScanRequest, ScanResult, TabletDescriptor, TabletRead, TxnError,
 };
 use serde::{Deserialize, Serialize};
 

@@ -14,12 +14,11 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use meridian_replication::net::{Incoming, NetError, Outgoing, ServiceName};
 use meridian_storage::{KeyRange, KeyType, NodeId, Order, TabletId};
 use meridian_truetime::{CostModel, Env, Timestamp, TtInterval, World};
-use meridian_txn::locks::{Age, Mode, TxnId};
 use meridian_txn::{
-    Changes, CommitProtocol, CommitReport, DirectoryRow, Generation, Mutation, Placement,
-    PlacementChange, ReadAt, ReadSet, Readers, Row, Savepoint, ScanRequest, ScanResult,
-    TabletDescriptor, TxnError, Visits, Wait, WriteBuffer, WriteRequest, directory_put, new_table,
-    row_of, table_range,
+    Age, Changes, CommitProtocol, CommitReport, DirectoryRow, Generation, Mode, Mutation,
+    Placement, PlacementChange, ReadAt, ReadSet, Readers, Row, Savepoint, ScanRequest, ScanResult,
+    TabletDescriptor, TxnError, TxnId, Visits, Wait, WriteBuffer, WriteRequest, directory_put,
+    new_table, row_of, table_range,
 };
 
 use crate::cluster_view::{

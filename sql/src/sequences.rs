@@ -19,8 +19,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use meridian_truetime::Timestamp;
-use meridian_txn::locks::Mode;
-use meridian_txn::{CommitProtocol, TxnError, Wait};
+use meridian_txn::{CommitProtocol, Mode, TxnError, Wait};
 
 use crate::catalog::{Position, SequenceInfo, position, position_key, position_row};
 use crate::error::{SqlError, SqlState};

@@ -14,10 +14,10 @@ use meridian_replication::Uncertainty;
 use meridian_replication::net::{Incoming, NetError, Outgoing, ServiceName};
 use meridian_storage::{KeyRange, KeyType, NodeId, Order, TabletId};
 use meridian_truetime::{Env, Timestamp, TtInterval};
-use meridian_txn::locks::{Age, Hold, Mode};
 use meridian_txn::{
-    Changes, CommitProtocol, CommitReport, PlacementChange, ReadAt, Readers, ReplicaCheck, Row,
-    Savepoint, ScanRequest, ScanResult, TabletDescriptor, TxnError, Visits, Wait,
+    Age, Changes, CommitProtocol, CommitReport, Hold, Mode, PlacementChange, ReadAt, Readers,
+    ReplicaCheck, Row, Savepoint, ScanRequest, ScanResult, TabletDescriptor, TxnError, Visits,
+    Wait,
 };
 use serde::{Deserialize, Serialize};
 

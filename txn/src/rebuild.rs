@@ -29,9 +29,8 @@ use meridian_storage::{Disk, Health, NodeId, Storage, StorageError, TabletId};
 use meridian_truetime::{Env, EnvironmentExt, Moment};
 use serde::{Deserialize, Serialize};
 
-use crate::command::{decode, encode};
-use crate::error::TxnError;
-use crate::node::Node;
+use crate::api::{TxnError, decode, encode};
+use crate::gateway::Node;
 
 const SERVICE: &str = "rebuild";
 
@@ -75,7 +74,7 @@ struct Report {
     raft: RaftSummary,
     /// It has recently read all its data and found no damage.
     is_intact: bool,
-    /// It can give the asking node its rows. Under Calvin only a node of the same partition can.
+    /// It can give the asking node its rows. With partitions, only a node of the same one can.
     has_rows: bool,
     /// The groups of which the asking node should have a replica, if it has asked for them and the
     /// directory could be read.
@@ -268,12 +267,11 @@ impl RebuildService {
         for (group, summary) in &mut raft.groups {
             summary.held = summary.held.filter(|_| votes_in(&node, *group));
         }
-        let gone = groups.into_iter().flatten().filter(|group| node.directory().is_gone(*group));
+        let gone = groups.into_iter().flatten().filter(|group| node.tablet_map().is_gone(*group));
         Ok(Report {
             raft,
             is_intact: view.is_some(),
-            has_rows: view
-                .is_some_and(|view| node.calvin().is_none_or(|it| it.has_rows_of(to, &view))),
+            has_rows: view.is_some_and(|view| node.engine().has_rows_for(to, &view)),
             assigned,
             gone: gone.collect(),
         })
@@ -281,20 +279,17 @@ impl RebuildService {
 }
 
 fn votes_in(node: &Node, group: TabletId) -> bool {
-    let descriptor = match node.calvin() {
-        Some(calvin) => calvin.descriptor(group),
-        None => node.tablet(group).ok().map(|tablet| tablet.descriptor()),
-    };
+    let descriptor = node.engine().group(node, group);
     descriptor.is_some_and(|descriptor| descriptor.voters.contains(&node.id()))
 }
 
 /// The groups of which another node should have a replica now.
 async fn assigned(node: &Node, other: NodeId) -> Option<BTreeSet<TabletId>> {
-    let all = match node.calvin() {
-        Some(calvin) => calvin.groups(),
+    let all = match node.engine().groups() {
+        Some(groups) => groups,
         None => {
             node.env().timeout(ANSWER / 2, Box::pin(node.refresh_directory())).await.ok()?.ok()?;
-            node.directory().all().to_vec()
+            node.tablet_map().all().to_vec()
         }
     };
     let groups = all.iter().filter(|group| group.replicas().any(|member| member == other));

@@ -26,7 +26,7 @@ use meridian_truetime::world::Done;
 use meridian_truetime::{
     ClockError, ClockSettings, CostModel, Env, EnvironmentExt, Moment, Timestamp, World,
 };
-use meridian_txn::{TabletDescriptor, TabletStatus, rest};
+use meridian_txn::{TabletDescriptor, TabletStatus, convergence};
 
 use super::floors::{Map, Replicas};
 use super::inside::InRegions;
@@ -231,7 +231,7 @@ impl<'a> Stage<'a> {
     fn tablets(&self) -> Vec<Vec<TabletStatus>> {
         let numbers = self.cluster.numbers().into_iter();
         let nodes: Vec<_> = numbers.filter_map(|node| self.cluster.node(node)).collect();
-        let mut tablets = rest::replicas(&nodes).unwrap_or_default();
+        let mut tablets = convergence::replicas(&nodes).unwrap_or_default();
         // The catalog's.
         tablets.pop_first();
         tablets.into_values().collect()
@@ -241,7 +241,7 @@ impl<'a> Stage<'a> {
     pub async fn settle(&self) -> Result<(), StageError> {
         let numbers = self.cluster.numbers().into_iter();
         let nodes: Vec<_> = numbers.filter_map(|node| self.cluster.node(node)).collect();
-        rest::settle(&nodes, REST).await.map_err(StageError::Unsettled)?;
+        convergence::wait(&nodes, REST).await.map_err(StageError::Unsettled)?;
         let give_up = self.env.moment().plus(REST);
         loop {
             let astray = self.tablets().into_iter().find(|replicas| {

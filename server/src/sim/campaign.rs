@@ -171,7 +171,7 @@ impl Sum {
             text += &format!("{:>9}  {name}\n", often(*times));
         }
         text += "\nSteps of the protocols, and how often they were taken:\n";
-        let points = meridian_txn::points::ALL.iter().chain(meridian_replication::points::ALL);
+        let points = meridian_txn::failpoints::ALL.iter().chain(meridian_replication::points::ALL);
         for point in points {
             let times = often(self.reached.get(*point).copied().unwrap_or(0));
             text += &format!("{times:>9}  {point}\n");

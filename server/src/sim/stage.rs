@@ -13,7 +13,7 @@ use meridian_replication::Failure;
 use meridian_storage::{DiskFaults, TabletId};
 use meridian_truetime::marks::Leader;
 use meridian_truetime::{Env, EnvironmentExt, Moment, Timestamp, World};
-use meridian_txn::{CommitProtocol, TabletStatus, rest};
+use meridian_txn::{CommitProtocol, TabletStatus, convergence};
 
 use super::fault::Change;
 use super::large_rows::{self, LargeRows};
@@ -99,7 +99,7 @@ impl Stage {
         let numbers = self.cluster.numbers().into_iter();
         let nodes: Vec<_> = numbers.filter_map(|node| self.cluster.node(node)).collect();
         // A disk that has failed says nothing.
-        let mut tablets = rest::replicas(&nodes).unwrap_or_default();
+        let mut tablets = convergence::replicas(&nodes).unwrap_or_default();
         tablets.pop_first();
         tablets
     }
@@ -223,7 +223,7 @@ impl Stage {
         };
         let nodes =
             || self.cluster.numbers().into_iter().map(working).collect::<Result<Vec<_>, _>>();
-        rest::settle(&nodes()?, Duration::ZERO).await?;
+        convergence::wait(&nodes()?, Duration::ZERO).await?;
         // The comparison may have met damage.
         nodes().map(drop)
     }

@@ -6,10 +6,9 @@ use async_trait::async_trait;
 use futures::future::BoxFuture;
 use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::{EnvironmentExt, Timestamp};
-use meridian_txn::locks::{Age, Mode};
 use meridian_txn::{
-    Changes, CommitReport, Computed, Node, Procedures, Row, SYSTEM_TABLET, Savepoint, TxnError,
-    Visits, Wait,
+    Age, Changes, CommitReport, Computed, Mode, Node, Procedures, Row, SYSTEM_TABLET, Savepoint,
+    TxnError, Visits, Wait,
 };
 use tokio::sync::oneshot;
 

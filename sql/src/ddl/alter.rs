@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast::{self, AlterColumnOperation, AlterTableOperation};
 use futures::TryStreamExt;
-use meridian_txn::locks::Mode;
+use meridian_txn::Mode;
 
 use super::columns::{check_defaults, column, own_sequence};
 use super::dependents::{Dependents, Thing, indexes_with};

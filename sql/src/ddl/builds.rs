@@ -18,8 +18,7 @@ use std::time::Duration;
 
 use meridian_storage::KeyRange;
 use meridian_truetime::{EnvironmentExt, Timestamp};
-use meridian_txn::locks::Mode;
-use meridian_txn::{Node, ReadAt, ScanRequest};
+use meridian_txn::{Mode, Node, ReadAt, ScanRequest};
 
 use super::fill::fill;
 use super::{Task, run_alone};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast;
 use meridian_truetime::Timestamp;
-use meridian_txn::locks::Mode;
+use meridian_txn::Mode;
 
 use super::{ATTEMPTS, lock_rows, never_the_same, reference, refuse_system, transaction, view};
 use crate::catalog::{

@@ -3,8 +3,7 @@
 use datafusion::common::TableReference;
 use datafusion::sql::sqlparser::ast;
 use meridian_truetime::Timestamp;
-use meridian_txn::locks::Mode;
-use meridian_txn::{Mutation, PlacementChange, directory_key, directory_put, new_table};
+use meridian_txn::{Mode, Mutation, PlacementChange, directory_key, directory_put, new_table};
 
 use super::columns::{Contents, check_defaults, columns};
 use super::options::TableOptions;

@@ -170,7 +170,7 @@ async fn lock(
     let changed = changed.iter().map(|(table, _)| table.as_ref());
     let changed = changed.filter(|table| !tables.iter().any(|other| other.id == table.id));
     let rows = tables.iter().map(AsRef::as_ref).chain(changed);
-    if !(schema::lock(session, txn, &schemas, meridian_txn::locks::Mode::Update).await?
+    if !(schema::lock(session, txn, &schemas, meridian_txn::Mode::Update).await?
         && lock_rows(session, txn, rows).await?
         && view::lock_views(session, txn, &views).await?)
     {

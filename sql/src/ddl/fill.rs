@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use futures::TryStreamExt;
 use meridian_storage::KeyRange;
-use meridian_txn::locks::{Age, Mode};
-use meridian_txn::{ReadAt, TxnError};
+use meridian_txn::{Age, Mode, ReadAt, TxnError};
 
 use super::builds::{RENEWAL, claim};
 use crate::catalog::TableInfo;

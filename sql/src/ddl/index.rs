@@ -27,8 +27,7 @@ use std::sync::Arc;
 
 use datafusion::common::TableReference;
 use datafusion::sql::sqlparser::ast;
-use meridian_txn::locks::Mode;
-use meridian_txn::{PlacementChange, table_range};
+use meridian_txn::{Mode, PlacementChange, table_range};
 
 use super::fill::add_entries;
 use super::references::rests_on;

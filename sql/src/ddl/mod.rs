@@ -93,8 +93,7 @@ use datafusion::common::TableReference;
 use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast;
 use meridian_truetime::Timestamp;
-use meridian_txn::locks::Mode;
-use meridian_txn::{TxnError, new_table, table_range};
+use meridian_txn::{Mode, TxnError, new_table, table_range};
 
 use crate::catalog::{TableInfo, store};
 use crate::error::{SqlError, SqlState};

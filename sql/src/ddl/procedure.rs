@@ -5,7 +5,7 @@ use std::sync::Arc;
 use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast;
 use meridian_truetime::Timestamp;
-use meridian_txn::locks::Mode as Lock;
+use meridian_txn::Mode as Lock;
 
 use super::{ATTEMPTS, check_name, lock_rows, never_the_same, new_id, retire_plans, transaction};
 use crate::catalog::TableInfo;

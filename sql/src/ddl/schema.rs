@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast;
 use meridian_truetime::Timestamp;
-use meridian_txn::locks::Mode;
+use meridian_txn::Mode;
 
 use super::{
     ATTEMPTS, change_table, check_name, comment, is_missing, lock_rows, never_the_same, new_id,

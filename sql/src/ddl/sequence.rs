@@ -5,7 +5,7 @@ use std::sync::Arc;
 use datafusion::common::TableReference;
 use datafusion::sql::sqlparser::ast::{self, SequenceOptions};
 use meridian_truetime::Timestamp;
-use meridian_txn::locks::Mode;
+use meridian_txn::Mode;
 
 use super::schema::new_name;
 use super::{ATTEMPTS, never_the_same, new_id, no_table, transaction};

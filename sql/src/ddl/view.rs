@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast;
 use meridian_truetime::Timestamp;
-use meridian_txn::locks::Mode;
+use meridian_txn::Mode;
 
 use super::schema::{hide, new_name};
 use super::sources::sources;

@@ -15,7 +15,7 @@ use datafusion::arrow::array::{Array, ArrayRef};
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::sql::sqlparser::ast;
-use meridian_txn::locks::Mode;
+use meridian_txn::Mode;
 
 use super::target::Target;
 use super::update::{self, Assigning};

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use datafusion::arrow::array::ArrayRef;
 use futures::TryStreamExt;
 use meridian_storage::KeyRange;
-use meridian_txn::locks::Mode;
+use meridian_txn::Mode;
 
 use super::changes::{Changes, Stored, part_if_any};
 use super::references::violation;

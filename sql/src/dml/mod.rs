@@ -39,8 +39,7 @@ use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::sql::sqlparser::ast;
 use futures::StreamExt;
-use meridian_txn::locks::Mode;
-use meridian_txn::{Mutation, TxnError};
+use meridian_txn::{Mode, Mutation, TxnError};
 
 use changes::{Changes, Stored};
 use returning::{Joined, Returned, Returning};

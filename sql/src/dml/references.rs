@@ -22,7 +22,7 @@ use datafusion::common::Column;
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::utils::{conjunction, disjunction};
 use datafusion::logical_expr::{Expr, col, lit};
-use meridian_txn::locks::Mode;
+use meridian_txn::Mode;
 
 use super::changes::{Changes, Lost, Need, Stored, part_if_any};
 use super::interleave::Place;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrayRef, BooleanArray};
 use meridian_storage::TabletId;
-use meridian_txn::locks::{Age, Mode, TxnId};
+use meridian_txn::{Age, Mode, TxnId};
 
 use super::{integers, texts, times};
 use crate::catalog::CatalogSnapshot;

@@ -5,8 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use meridian_truetime::Timestamp;
-use meridian_txn::locks::Mode;
-use meridian_txn::{Changes, ReadAt, Readers, Reading, Wait};
+use meridian_txn::{Changes, Mode, ReadAt, Readers, Reading, Wait};
 
 use crate::catalog::TableInfo;
 use crate::tablets::Transaction;

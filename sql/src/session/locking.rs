@@ -8,8 +8,7 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast;
 use meridian_truetime::Timestamp;
-use meridian_txn::Wait;
-use meridian_txn::locks::Mode;
+use meridian_txn::{Mode, Wait};
 
 use super::query::Survey;
 use super::skip_locked::{self, Skipping};

@@ -49,8 +49,7 @@ use datafusion::sql::sqlparser::ast;
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
 use meridian_truetime::{EnvironmentExt, Moment, Timestamp, mutants};
-use meridian_txn::locks::Age;
-use meridian_txn::{CommitProtocol, CommitReport};
+use meridian_txn::{Age, CommitProtocol, CommitReport};
 
 use self::cursors::Cursors;
 use self::forward::Forwarded;

@@ -18,8 +18,7 @@ use datafusion::logical_expr::{FetchType, LogicalPlan, SkipType};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::sql::sqlparser::ast;
 use futures::stream::{self, StreamExt, TryStreamExt};
-use meridian_txn::locks::Mode;
-use meridian_txn::{TxnError, Wait};
+use meridian_txn::{Mode, TxnError, Wait};
 
 use super::query::{QueryError, start};
 use super::{Parameters, Session};

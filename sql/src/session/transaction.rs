@@ -32,8 +32,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use meridian_truetime::Timestamp;
-use meridian_txn::locks::Age;
-use meridian_txn::{CommitReport, ReadAt, Readers, Reading, Savepoint, Wait};
+use meridian_txn::{Age, CommitReport, ReadAt, Readers, Reading, Savepoint, Wait};
 
 use super::settings::Settings;
 use super::staleness::ReadStaleness;

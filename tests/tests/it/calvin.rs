@@ -10,7 +10,7 @@ use meridian_server::cluster::{Cluster, ClusterOptions};
 use meridian_server::lab::SessionClient;
 use meridian_tests::virtual_cluster::session;
 use meridian_truetime::{CostModel, EnvironmentExt, World};
-use meridian_txn::{CommitProtocol, points, rest};
+use meridian_txn::{CommitProtocol, convergence, failpoints};
 
 /// The first value of the answer, if there is one.
 async fn ok(client: &mut SessionClient, sql: &str) -> String {
@@ -20,7 +20,7 @@ async fn ok(client: &mut SessionClient, sql: &str) -> String {
 
 async fn settle(cluster: &Cluster) {
     let nodes: Vec<_> = cluster.numbers().into_iter().filter_map(|it| cluster.node(it)).collect();
-    rest::settle(&nodes, Duration::from_secs(60)).await.expect("all have the same");
+    convergence::wait(&nodes, Duration::from_secs(60)).await.expect("all have the same");
 }
 
 /// Three regions with a table of two tablets; node 1 and node 4 are in the first.
@@ -85,7 +85,7 @@ fn who_is_behind_reads_under_the_schema_of_then() {
         let cluster = start(&world, 2).await;
         cluster.stop_node(6).await.expect("it stops");
         at_once(&cluster, &["CALL add_to(9, 10)"; 3]).await;
-        assert!(world.reached()[points::REPEATS] > 0);
+        assert!(world.reached()[failpoints::REPEATS] > 0);
         ok(&mut session(&cluster, 1), "ALTER TABLE t ADD COLUMN note text").await;
         cluster.env(1).expect("it runs").sleep(Duration::from_secs(5)).await;
         // It runs the calls now, and the other partition has the new column already.
@@ -142,7 +142,7 @@ fn a_commit_tells_all_its_phases_and_they_add_up() {
 fn only_what_all_nodes_do_alike_is_run_anew() {
     World::run_virtual(5, CostModel::default(), |world| async move {
         let cluster = start(&world, 1).await;
-        let repeats = || world.reached().get(points::REPEATS).copied().unwrap_or(0);
+        let repeats = || world.reached().get(failpoints::REPEATS).copied().unwrap_or(0);
         let mut client = session(&cluster, 1);
         for (more, is_closed) in [
             ("PERFORM sum(abs(v)) FROM t", true),

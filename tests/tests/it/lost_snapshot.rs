@@ -10,7 +10,7 @@ use meridian_server::cluster::{Cluster, ClusterOptions};
 use meridian_server::lab::SessionClient;
 use meridian_tests::virtual_cluster::session;
 use meridian_truetime::{CostModel, EnvironmentExt, World};
-use meridian_txn::{CommitProtocol, ReadAt, SYSTEM_TABLET, directory_key, points};
+use meridian_txn::{CommitProtocol, ReadAt, SYSTEM_TABLET, directory_key, failpoints};
 
 const SUM: &str = "SELECT sum(v) FROM t";
 
@@ -100,6 +100,6 @@ fn a_calvin_node_serves_current_reads_while_it_catches_up_from_a_copy() {
         let mut client = session(&cluster, 3);
         join(read, ok(&mut client, "CREATE TABLE u (k int PRIMARY KEY)")).await;
         assert_eq!(ok(&mut client, "SELECT max(v) FROM t").await, "10");
-        assert!(cluster.world().reached().contains_key(points::COPIED));
+        assert!(cluster.world().reached().contains_key(failpoints::COPIED));
     });
 }

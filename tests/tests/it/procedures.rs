@@ -8,7 +8,7 @@ use meridian_lab::Client;
 use meridian_server::lab::SessionClient;
 use meridian_tests::virtual_cluster::{session, start_with};
 use meridian_truetime::{CostModel, EnvironmentExt, World};
-use meridian_txn::{CommitProtocol, points};
+use meridian_txn::{CommitProtocol, failpoints};
 
 async fn ok(client: &mut SessionClient, sql: &str) -> Vec<Vec<Option<String>>> {
     client.execute(sql).await.unwrap_or_else(|error| panic!("{sql}: {error:?}")).rows
@@ -72,7 +72,7 @@ fn calls_that_want_the_same_row_are_all_carried_out_in_one_epoch() {
         }
         answers.sort_unstable();
         assert_eq!(answers, (1..=10).collect::<Vec<_>>());
-        assert!(world.reached()[points::REPEATS] >= 11, "on each node");
+        assert!(world.reached()[failpoints::REPEATS] >= 11, "on each node");
         // What writes elsewhere now than it did at first has no locks there, and begins anew.
         let calls = (0..6).map(|client| {
             let mut session = session(&cluster, client % 3 + 1);

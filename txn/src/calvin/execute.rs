@@ -8,16 +8,15 @@ use meridian_storage::WriteBatch;
 use meridian_truetime::{EnvironmentExt, Moment, Timestamp, Work};
 use serde::Serialize;
 
-use super::book::{DONE, RULES};
 use super::node::Calvin;
 use super::partitions::{Share, Tablets};
+use super::progress::{DONE, RULES};
 use super::validate::validate;
 use super::votes::Round;
 use super::{Change, Input, Task, large};
-use crate::command::{Mutation, encode};
-use crate::directory::{directory_delete, directory_range};
-use crate::error::TxnError;
-use crate::points;
+use crate::api::{Mutation, TxnError, encode};
+use crate::failpoints;
+use crate::tablets::map::{directory_delete, directory_range};
 
 /// A transaction's rows are written so many at a time: others have to write, too.
 const STRIDE: usize = 4_096;
@@ -84,13 +83,13 @@ impl Calvin {
     /// Executes what has all its locks. [`TxnError::TooOld`]: this node is so far behind that it can't.
     pub(super) async fn execute(&self, at: Timestamp, mut turn: Turn) -> Result<(), TxnError> {
         let began = self.env.moment();
-        self.env.reach(points::EXECUTES).await;
+        self.env.reach(failpoints::EXECUTES).await;
         if let Task::Large(pieces) = &turn.input.task
             && let Some(change) = large::assemble(&self.data.snapshot()?, pieces)?
         {
-            self.env.reach(points::ASSEMBLED).await;
+            self.env.reach(failpoints::ASSEMBLED).await;
             turn = self.turn(Input { task: Task::Change(change), ..turn.input }, turn.ordered)?;
-            self.book().strides += 1;
+            self.progress().strides += 1;
         }
         let mut effects = Effects::default();
         let outcome = self.carry_out(at, &turn, &mut effects).await?;
@@ -98,11 +97,11 @@ impl Calvin {
         let Turn { input, ordered, share, moves_tablets, .. } = turn;
         checksum.update(&record(&(at, outcome.is_ok())));
         let same_tablets = !input.task.changes_tablets();
-        let mut book = self.book();
-        book.is_taught &= same_tablets;
-        book.finish(at, share.here.then(|| checksum.finalize()));
+        let mut progress = self.progress();
+        progress.is_taught &= same_tablets;
+        progress.finish(at, share.here.then(|| checksum.finalize()));
         if share.here {
-            batch.put_record(DONE, record(&book.done));
+            batch.put_record(DONE, record(&progress.done));
             self.data.commit(batch)?;
         }
         if moves_tablets {
@@ -116,7 +115,7 @@ impl Calvin {
         if !self.has_expired(&input, at) {
             self.tell(input.id, outcome.map(|()| executed));
         }
-        drop(book);
+        drop(progress);
         if share.here {
             self.env.held(held);
         }
@@ -140,11 +139,11 @@ impl Calvin {
             Task::Change(change) => self.change(at, change, turn, effects).await?,
             Task::Remove(descriptor) => self.remove(at, descriptor, &mut effects.batch),
             Task::Collect(horizon) => {
-                let mut book = self.book();
-                book.rules.horizon = book.rules.horizon.max(*horizon);
-                let horizon = book.rules.horizon;
-                book.rules.fences.forget(horizon);
-                effects.batch.put_record(RULES, record(&book.rules));
+                let mut progress = self.progress();
+                progress.rules.horizon = progress.rules.horizon.max(*horizon);
+                let horizon = progress.rules.horizon;
+                progress.rules.fences.forget(horizon);
+                effects.batch.put_record(RULES, record(&progress.rules));
                 effects.batch.clear_range(large::before(horizon));
                 Ok(())
             }
@@ -163,8 +162,8 @@ impl Calvin {
         descriptor: &TabletDescriptor,
         batch: &mut WriteBatch,
     ) -> Result<(), TxnError> {
-        let book = self.book();
-        if book.rules.dropped(descriptor).is_none_or(|since| since > book.rules.horizon) {
+        let progress = self.progress();
+        if progress.rules.dropped(descriptor).is_none_or(|since| since > progress.rules.horizon) {
             return Err(TxnError::Conflict);
         }
         batch.clear_range(descriptor.range.clone());
@@ -183,7 +182,7 @@ impl Calvin {
         let part = share.part.as_ref().unwrap_or(change);
         let reads = part.reads.keys.len() + part.reads.ranges.len();
         self.env.work(Work::Read(reads as u64)).await;
-        let allowed = self.book().rules.check(change, at);
+        let allowed = self.progress().rules.check(change, at);
         if let Err(refused) = allowed {
             return Ok(Err(refused));
         }
@@ -209,11 +208,11 @@ impl Calvin {
         let own: Vec<&Mutation> = all.iter().filter(is_here).collect();
         self.write(at, &own, effects).await?;
         if !change.fences.is_empty() {
-            let mut book = self.book();
+            let mut progress = self.progress();
             for (table, version) in &change.fences {
-                book.rules.fences.raise(*table, *version, at);
+                progress.rules.fences.raise(*table, *version, at);
             }
-            effects.batch.put_record(RULES, record(&book.rules));
+            effects.batch.put_record(RULES, record(&progress.rules));
         }
         effects.answer = anew.map(|anew| anew.answer);
         Ok(Ok(()))
@@ -242,7 +241,7 @@ impl Calvin {
             }
             if !ahead.is_empty() {
                 self.data.commit(ahead)?;
-                self.book().strides += 1;
+                self.progress().strides += 1;
                 tokio::task::yield_now().await;
             }
         }

@@ -22,8 +22,8 @@ use super::node::Calvin;
 use super::reads::{Read, Reads};
 use super::schedule::{Lock, Schedule};
 use super::sequencer::Wish;
-use super::{Change, Input, Task, copy};
-use crate::error::TxnError;
+use super::{Change, Input, Task, checkpoint};
+use crate::api::TxnError;
 
 /// The name under which its failure is reported.
 pub(super) const EXECUTOR: &str = "the Calvin executor";
@@ -96,7 +96,7 @@ impl Executor {
             alone: None,
             last: calvin.last(),
             wanted: Timestamp::MIN,
-            lacking: (!copy::is_complete(*calvin.copies.borrow())).then(|| calvin.last()),
+            lacking: (!checkpoint::is_complete(*calvin.copies.borrow())).then(|| calvin.last()),
             calvin: Arc::downgrade(calvin),
         }
     }
@@ -112,7 +112,9 @@ impl Executor {
                 self.abandon.send_replace(());
                 if self.running == 0 {
                     drop(calvin);
-                    let Some(through) = copy::take(&self.calvin, lacking).await else { return };
+                    let Some(through) = checkpoint::take(&self.calvin, lacking).await else {
+                        return;
+                    };
                     (self.last, self.lacking, self.alone) = (through, None, None);
                     (self.schedule, self.waiting) = (Schedule::default(), BTreeMap::new());
                     (self.coming, self.reads) = (VecDeque::new(), Reads::new());
@@ -136,9 +138,9 @@ impl Executor {
         calvin.set_missing(self.merge.missing(self.wanted));
         let frontier = self.merge.frontier();
         let visible = {
-            let mut book = calvin.book();
-            book.frontier = frontier;
-            book.visible(frontier)
+            let mut progress = calvin.progress();
+            progress.frontier = frontier;
+            progress.visible(frontier)
         };
         calvin.visible.send_if_modified(|shown| {
             let goes_on = *shown < visible;
@@ -229,7 +231,7 @@ impl Executor {
                 // Else it was done before the node was started.
                 if at > self.last {
                     self.last = at;
-                    calvin.book().begin(at);
+                    calvin.progress().begin(at);
                     self.coming.push_back((at, input, now));
                 }
             }
@@ -238,13 +240,13 @@ impl Executor {
             && let Some((at, input, _)) = self.coming.front()
         {
             let is_alone = input.task.is_alone();
-            if is_alone && !calvin.book().is_next(*at) {
+            if is_alone && !calvin.progress().is_next(*at) {
                 break;
             }
             let Some((at, input, ordered)) = self.coming.pop_front() else { break };
             let turn = calvin.turn(input, ordered)?;
             if !turn.share.here && !calvin.is_expected(turn.input.id) {
-                calvin.book().finish(at, None);
+                calvin.progress().finish(at, None);
                 continue;
             }
             self.alone = is_alone.then_some(at);

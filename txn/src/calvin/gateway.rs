@@ -1,4 +1,4 @@
-//! What a gateway does where input is sequenced.
+//! Sends input to a sequencer, waits for its execution, and serves reads.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -11,23 +11,20 @@ use meridian_truetime::{EnvironmentExt, Moment, Timestamp};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
 
-use super::book::Done;
-use super::copy::is_complete;
+use super::checkpoint::is_complete;
 use super::execute::Executed;
 use super::executor::Event;
 use super::node::{Calvin, Outcome};
-use super::partitions;
+use super::progress::Done;
 use super::reads::Read;
+use super::requests::Request;
 use super::sequencer::{Closed, Wish, group_id};
 use super::votes::Question;
-use super::{Ask, Change, Input, Task};
-use crate::command::Request;
-use crate::commit::Phases;
-use crate::error::TxnError;
-use crate::gateway::{Effect, PATIENCE};
-use crate::locks::{Hold, TxnId};
-use crate::node::Node;
-use crate::tablet::TabletRead;
+use super::{Ask, Change, Input, Task, partitions};
+use crate::api::{Hold, Phases, TabletRead, TxnError, TxnId};
+use crate::gateway::Node;
+use crate::gateway::routing::PATIENCE;
+use crate::gateway::rpc::Effect;
 
 /// An input that isn't in an epoch by then has no effect.
 const EXPIRES: Duration = Duration::from_secs(2);
@@ -116,10 +113,10 @@ impl Calvin {
             if *visible.borrow() >= at {
                 return Ok(self.visible());
             }
-            let strides = self.book().strides;
+            let strides = self.progress().strides;
             let shown = Box::pin(visible.wait_for(|visible| *visible >= at));
             let is_late = self.uncertainty.timeout(READ, shown).await.is_err();
-            if is_late && self.book().strides == strides {
+            if is_late && self.progress().strides == strides {
                 return Err(unavailable("what is sequenced isn't executed"));
             }
         }
@@ -153,7 +150,7 @@ impl Calvin {
 }
 
 impl Node {
-    fn calvin_or_else(&self) -> Result<&Arc<Calvin>, TxnError> {
+    pub(super) fn calvin_or_else(&self) -> Result<&Arc<Calvin>, TxnError> {
         let none = || TxnError::Internal("nothing is sequenced here".to_owned());
         self.calvin().ok_or_else(none)
     }
@@ -176,7 +173,7 @@ impl Node {
 
     /// What a sequencer has closed behind an epoch, as far as this node knows. If that isn't as much as is wanted, it asks in
     /// the other's place.
-    pub(crate) fn closed_after(
+    pub(super) fn closed_after(
         &self,
         place: usize,
         after: Timestamp,
@@ -203,17 +200,17 @@ impl Node {
     }
 
     /// Waits until everything up to a timestamp is executed here, and nothing more can come; has epochs closed for that.
-    pub(crate) async fn executed(&self, at: Timestamp, patience: Duration) -> Result<(), TxnError> {
+    pub(super) async fn executed(&self, at: Timestamp, patience: Duration) -> Result<(), TxnError> {
         let calvin = self.calvin_or_else()?;
-        let (mut since, mut strides) = (self.env().moment(), calvin.book().strides);
+        let (mut since, mut strides) = (self.env().moment(), calvin.progress().strides);
         while calvin.visible() < at {
             calvin.check()?;
             let is_ordered = {
-                let book = calvin.book();
-                if book.strides != strides {
-                    (since, strides) = (self.env().moment(), book.strides);
+                let progress = calvin.progress();
+                if progress.strides != strides {
+                    (since, strides) = (self.env().moment(), progress.strides);
                 }
-                at < book.frontier
+                at < progress.frontier
             };
             if self.env().moment().since(since) > patience + self.uncertainty().allowance() {
                 return Err(unavailable("some sequencer closes no epochs"));
@@ -233,7 +230,7 @@ impl Node {
     }
 
     /// A timestamp at which this node sees everything that was acknowledged before the call, anywhere.
-    pub(crate) async fn sequenced_present(&self) -> Result<Timestamp, TxnError> {
+    pub(super) async fn sequenced_present(&self) -> Result<Timestamp, TxnError> {
         let calvin = self.calvin_or_else()?;
         let places = 0..calvin.sequencers.len();
         let last = places.map(|place| self.ask_sequencer(place, Ask::Last, Effect::Repeatable));
@@ -336,7 +333,7 @@ impl Node {
                 Either::Right((executed, _)) => executed?,
             }
         };
-        let horizon = calvin.book().rules.horizon;
+        let horizon = calvin.progress().rules.horizon;
         if at < horizon {
             return Err(TxnError::TooOld { tablet: TabletId::new(0), horizon });
         }
@@ -344,7 +341,7 @@ impl Node {
     }
 
     /// A view of these ranges of a tablet, if this node has it.
-    pub(crate) async fn sequenced_read(
+    pub(super) async fn sequenced_read(
         &self,
         tablet: TabletId,
         at: Timestamp,
@@ -370,7 +367,7 @@ impl Node {
 
     /// The same at `at`, or later if that is below the horizon. A node that was away can get
     /// another node's rows and horizon after the timestamp was chosen.
-    pub(crate) async fn sequenced_read_from(
+    pub(super) async fn sequenced_read_from(
         &self,
         tablet: TabletId,
         mut at: Timestamp,
@@ -385,7 +382,7 @@ impl Node {
     }
 
     /// Whether everything that was read at a timestamp is so still, and means the same.
-    pub(crate) async fn is_unchanged(&self, change: &Change) -> Result<bool, TxnError> {
+    pub(super) async fn is_unchanged(&self, change: &Change) -> Result<bool, TxnError> {
         if change.reads.ranges.is_empty() && change.schema.is_empty() {
             return Ok(true);
         }
@@ -415,7 +412,7 @@ impl Node {
     }
 
     /// Answers what a sequencer is asked, if this node leads it.
-    pub(crate) async fn serve_sequencer(
+    pub(super) async fn serve_sequencer(
         &self,
         group: TabletId,
         ask: Ask,

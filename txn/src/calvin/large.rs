@@ -22,9 +22,8 @@ use meridian_truetime::Timestamp;
 
 use super::gateway::{Sequenced, unavailable};
 use super::{Change, Task};
-use crate::command::{decode, encode};
-use crate::error::TxnError;
-use crate::node::Node;
+use crate::api::{TxnError, decode, encode};
+use crate::gateway::Node;
 
 /// So many pieces are under way at a time; what isn't more than that goes as it is.
 const AT_ONCE: usize = 4;
@@ -55,7 +54,7 @@ pub(super) fn assemble(
 
 impl Node {
     /// Has a change of any size sequenced, and executed.
-    pub(crate) async fn sequence_change(&self, change: Change) -> Result<Sequenced, TxnError> {
+    pub(super) async fn sequence_change(&self, change: Change) -> Result<Sequenced, TxnError> {
         if change.size() <= self.piece() * AT_ONCE {
             return self.sequence(Task::Change(change)).await;
         }

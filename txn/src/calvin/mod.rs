@@ -25,7 +25,7 @@
 //! * *Strict serializability*: a transaction is executed once at its gateway, on a snapshot. What it has read (ranges, with
 //!   all that is missing there) and what it writes are sequenced. At its place in the order, what it has read must be as it
 //!   was, or it ends with [`TxnError::Conflict`](crate::TxnError::Conflict), everywhere alike. (`FaunaDB` does the same.)
-//!   What was one CALL of a procedure is computed anew instead ([`repeat`]).
+//!   What was one CALL of a procedure is computed anew instead ([`reexecution`]).
 //!   A strong read asks each sequencer for the last input that is certainly in its log, and reads once that is executed.
 //! * *Durability*: an answer is given when the input is in a log and the gateway's node knows its outcome. An input that comes
 //!   in a later epoch than the one that it names has no effect; so a gateway that doesn't know whether its input was logged
@@ -38,7 +38,7 @@
 //! then. What comes after the last input up to which all was durably executed is executed again.
 //!
 //! Each node keeps the epochs that some other hasn't executed yet; but none that lie back further than old versions of rows
-//! are kept. A node that was away for longer takes a copy of another's rows ([`copy`]). While *all* nodes of a partition are
+//! are kept. A node that was away for longer takes a copy of another's rows ([`checkpoint`]). While *all* nodes of a partition are
 //! away, there is no such copy, so input and old versions are kept without limit.
 //!
 //! # Caveats
@@ -51,24 +51,31 @@
 //! * All transactions wait while a very large one is written ([`large`]).
 //! * Who votes in the sequencers' groups is fixed when the cluster is created. Nodes that come later follow.
 
-mod book;
-pub(crate) mod calendar;
-mod copy;
+mod calendar;
+mod checkpoint;
+mod engine;
 mod epochs;
 mod execute;
 mod executor;
-pub(crate) mod gateway;
+mod gateway;
 mod large;
+mod layout;
+mod maintenance;
 mod merge;
-pub(crate) mod node;
-pub(crate) mod partitions;
+mod node;
+mod partitions;
+mod progress;
 mod reads;
-pub(crate) mod repeat;
+mod reexecution;
+mod requests;
 mod schedule;
 mod sequencer;
-pub(crate) mod upkeep;
+mod transaction;
 mod validate;
 mod votes;
+
+pub(crate) use engine::start;
+pub(crate) use node::has_data;
 
 use std::time::Duration;
 
@@ -78,11 +85,19 @@ use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use self::partitions::Tablets;
-use crate::command::{Mutation, ReadSet};
-use crate::locks::TxnId;
+use crate::api::{Mutation, ReadSet, TxnId};
 
 /// How long epochs last where nothing else is asked for (Thomson et al., section 3.1).
 pub const EPOCH: Duration = Duration::from_millis(10);
+
+/// How transactions are sequenced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CalvinOptions {
+    /// How long epochs are.
+    pub epoch: Duration,
+    /// Into how many partitions rows are divided among the nodes of a region; with one, each node has everything.
+    pub partitions: usize,
+}
 
 /// What a transaction comes to.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,7 +110,7 @@ pub(crate) struct Change {
     pub(crate) fences: Vec<(u64, u64)>,
     /// At most one per key.
     pub(crate) mutations: Vec<Mutation>,
-    /// How to compute it anew, where what it was computed from has changed ([`repeat`]).
+    /// How to compute it anew, where what it was computed from has changed ([`reexecution`]).
     pub(crate) call: Option<Vec<u8>>,
 }
 

@@ -1,29 +1,26 @@
-//! What a node of such a cluster has in place of tablets.
+//! The state of the engine on one node: its replicas of the sequencers, and its execution progress.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use meridian_replication::net::{Registry, Transport};
-use meridian_replication::{Generation, Host, Placement, TabletDescriptor, Uncertainty, Watchdog};
+use meridian_replication::net::Transport;
+use meridian_replication::{Generation, Placement, TabletDescriptor, Uncertainty, Watchdog};
 use meridian_storage::{DataSnapshot, DataStore, KeyRange, NodeId, TabletId, WriteBatch};
-use meridian_truetime::{Env, EnvironmentExt, Timestamp, TrueTime};
+use meridian_truetime::{Env, EnvironmentExt, Timestamp};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::book::{Book, DONE, Done, RULES};
 use super::calendar::Calendar;
-use super::copy::{self, CalvinService};
+use super::checkpoint::CalvinService;
 use super::execute::Executed;
 use super::executor::{EXECUTOR, Event, Executor};
 use super::partitions::{Maps, Partitions, Tablets};
-use super::repeat::Procedures;
-use super::sequencer::{self, Driver, Log, Sequencer};
+use super::progress::{DONE, Done, Progress, RULES};
+use super::sequencer::{Driver, Log, Sequencer};
 use super::validate::Rules;
 use super::votes::Votes;
-use crate::command::{decode, encode};
-use crate::error::TxnError;
-use crate::locks::TxnId;
-use crate::node::{CalvinOptions, Member};
-use crate::tablet::stored_tablets;
+use super::{CalvinOptions, checkpoint, sequencer};
+use crate::api::{Member, Procedures, TxnError, TxnId, decode, encode};
+use crate::gateway::NodeParts;
 
 /// Where a node remembers how the cluster counts epochs.
 const CALENDAR: &[u8] = b"calvin/calendar";
@@ -55,7 +52,7 @@ pub(crate) struct Calvin {
     pub(super) sequencers: Vec<Arc<Sequencer>>,
     /// The place of the sequencer of this node's region.
     pub(super) home: usize,
-    book: Mutex<Book>,
+    progress: Mutex<Progress>,
     /// Up to here everything is executed here, and nothing more will come.
     pub(super) visible: watch::Sender<Timestamp>,
     /// What input waits for: a sequencer, the last epoch that is known of it, and the one that is wanted.
@@ -65,7 +62,7 @@ pub(crate) struct Calvin {
     results: Mutex<BTreeMap<TxnId, oneshot::Sender<Outcome>>>,
     /// What others have said of how far they are.
     pub(super) told: Mutex<BTreeMap<NodeId, (Timestamp, u64)>>,
-    /// How often what is here was about to be replaced by another node's copy, and was ([`copy::is_complete`]).
+    /// How often what is here was about to be replaced by another node's copy, and was ([`checkpoint::is_complete`]).
     pub(super) copies: watch::Sender<u64>,
     /// Why nothing is executed any more.
     pub(super) diverged: OnceLock<String>,
@@ -74,20 +71,6 @@ pub(crate) struct Calvin {
 }
 
 pub(super) type Missing = (usize, Timestamp, Timestamp);
-
-/// What a node takes to begin with.
-pub(crate) struct Parts<'n> {
-    pub(crate) id: NodeId,
-    pub(crate) members: &'n [Member],
-    pub(crate) env: &'n Env,
-    pub(crate) clock: &'n Arc<dyn TrueTime>,
-    pub(crate) data: &'n DataStore,
-    pub(crate) host: &'n Host,
-    pub(crate) transport: &'n Arc<dyn Transport>,
-    pub(crate) registry: &'n Registry,
-    pub(crate) voters: usize,
-    pub(crate) options: CalvinOptions,
-}
 
 /// The regions that have nodes, each once, in the nodes' order.
 fn regions(members: &[Member]) -> Vec<&str> {
@@ -130,20 +113,12 @@ fn group(sequencer: usize, members: &[Member], voters: usize) -> TabletDescripto
     }
 }
 
-fn another_protocol() -> TxnError {
-    TxnError::refused(
-        "the data belongs to a cluster with another commit protocol",
-        "`calvin` is chosen when a cluster is created, for good. Name another data folder, or the protocol that it was \
-         created with.",
-    )
+/// Whether a node's data was written by this engine.
+pub(crate) fn has_data(view: &DataSnapshot) -> Result<bool, TxnError> {
+    Ok(view.record(CALENDAR)?.is_some())
 }
 
-/// Refuses the data of a cluster that sequences its input.
-pub(crate) fn refuse_sequenced(view: &DataSnapshot) -> Result<(), TxnError> {
-    if view.record(CALENDAR)?.is_some() { Err(another_protocol()) } else { Ok(()) }
-}
-
-/// Writes what a new node begins with, and refuses the data of another kind of cluster.
+/// Writes what a new node begins with, and refuses the data of a cluster with other options.
 fn create(
     data: &DataStore,
     calendar: Calendar,
@@ -170,9 +145,6 @@ fn create(
         }
         return Ok(());
     }
-    if !stored_tablets(&view)?.is_empty() {
-        return Err(another_protocol());
-    }
     let mut batch = WriteBatch::new();
     batch.put_record(CALENDAR, encode(&calendar)?);
     batch.put_record(VOTERS, voters);
@@ -187,10 +159,12 @@ impl Calvin {
     /// Opens this node's replicas of all sequencers, and begins to execute. Beside it comes what tells of epochs with input
     /// that others may have to close.
     pub(crate) async fn start(
-        parts: Parts<'_>,
+        parts: &NodeParts,
+        voters: usize,
+        options: CalvinOptions,
     ) -> Result<(Arc<Self>, mpsc::UnboundedReceiver<(usize, Timestamp)>), TxnError> {
-        let Parts { id, members, env, clock, data, host, transport, registry, voters, options } =
-            parts;
+        let NodeParts { members, env, clock, host, transport, registry, .. } = parts;
+        let (id, data) = (parts.id, &parts.storage.data);
         let regions = regions(members);
         let CalvinOptions { epoch, partitions: count } = options;
         let calendar = Calendar::new(epoch, regions.len());
@@ -220,7 +194,7 @@ impl Calvin {
         let rules = read(RULES)?.map_or(Ok(Rules::default()), |rules| decode(&rules))?;
         let own = members.iter().find(|member| member.id == id).map(|member| &member.region);
         let home = regions.iter().position(|region| own.is_some_and(|own| own == region));
-        let book = Book::new(done, rules);
+        let progress = Progress::new(done, rules);
         let cleared = read(CLEARED)?.map_or(Ok(Timestamp::MIN), |cleared| decode(&cleared))?;
         let maps = Maps::read(&view, &partitions, cleared)?;
         let calvin = Arc::new(Self {
@@ -235,17 +209,17 @@ impl Calvin {
             calendar,
             sequencers,
             home: home.unwrap_or_default(),
-            visible: watch::Sender::new(book.done.through),
-            book: Mutex::new(book),
+            visible: watch::Sender::new(progress.done.through),
+            progress: Mutex::new(progress),
             missing: Mutex::default(),
             events: events.clone(),
             results: Mutex::default(),
             told: Mutex::default(),
-            copies: watch::Sender::new(u64::from(read(copy::COPYING)?.is_some())),
+            copies: watch::Sender::new(u64::from(read(checkpoint::COPYING)?.is_some())),
             diverged: OnceLock::new(),
             procedures: watch::Sender::new(None),
         });
-        registry.register(copy::SERVICE, Arc::new(CalvinService(Arc::downgrade(&calvin))));
+        registry.register(checkpoint::SERVICE, Arc::new(CalvinService(Arc::downgrade(&calvin))));
         env.spawn(host.watchdog().vital(EXECUTOR, Executor::new(&calvin, events).run(occurred)));
         for (driver, wished) in drivers {
             env.spawn(host.watchdog().vital("a sequencer", driver.run(wished)));
@@ -253,8 +227,8 @@ impl Calvin {
         Ok((calvin, waiting))
     }
 
-    pub(super) fn book(&self) -> MutexGuard<'_, Book> {
-        self.book.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn results(&self) -> MutexGuard<'_, BTreeMap<TxnId, oneshot::Sender<Outcome>>> {
@@ -313,12 +287,12 @@ impl Calvin {
 
     /// The last input that was executed, with all before it.
     pub(crate) fn last(&self) -> Timestamp {
-        self.book().done.through
+        self.progress().done.through
     }
 
     /// Of all that was decided and written here up to [`Self::last`].
     pub(crate) fn digest(&self) -> u64 {
-        self.book().done.digest
+        self.progress().done.digest
     }
 
     /// Whether each sequencer is led from its region, as far as this node knows.
@@ -344,7 +318,7 @@ impl Calvin {
     /// Whether this node has the same partition as another, and needs no copy itself.
     pub(crate) fn has_rows_of(&self, other: NodeId, view: &DataSnapshot) -> bool {
         let has_input = |place| sequencer::floor(view, place).is_ok_and(|gone| gone <= self.last());
-        copy::is_complete(*self.copies.borrow())
+        checkpoint::is_complete(*self.copies.borrow())
             && self.check().is_ok()
             && (0..self.sequencers.len()).all(has_input)
             && self.partitions.equals().any(|equal| equal == other)
@@ -361,7 +335,7 @@ impl Calvin {
         (table, version): (u64, u64),
         at: Timestamp,
     ) -> Result<(), TxnError> {
-        if version < self.book().rules.fences.as_of(table, at) {
+        if version < self.progress().rules.fences.as_of(table, at) {
             return Err(TxnError::SchemaChanged { table, at: self.visible() });
         }
         Ok(())

@@ -17,10 +17,8 @@ use meridian_storage::{DataSnapshot, Direction, KeyRange, NodeId, TabletId};
 use meridian_truetime::Timestamp;
 
 use super::Change;
-use crate::command::{Mutation, ReadSet};
-use crate::directory::{DirectoryRow, SYSTEM_TABLET, directory_range, system_tablet};
-use crate::error::TxnError;
-use crate::node::Member;
+use crate::api::{Member, Mutation, ReadSet, TxnError};
+use crate::tablets::map::{DirectoryRow, SYSTEM_TABLET, directory_range, system_tablet};
 
 /// Which node has which partition.
 #[derive(Debug)]
@@ -327,7 +325,9 @@ mod tests {
     use meridian_replication::{Generation, Placement};
 
     use super::*;
-    use crate::directory::{directory_gone, directory_put, table_range};
+    use crate::tablets::map::directory_gone;
+    use crate::tablets::map::directory_put;
+    use crate::tablets::map::table_range;
 
     fn members(regions: &[&str]) -> Vec<Member> {
         let member = |(id, region): (u64, &&str)| Member {

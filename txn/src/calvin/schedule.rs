@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use meridian_storage::KeyRange;
 use meridian_truetime::Timestamp;
 
-use crate::locks::is_key;
+use crate::api::is_key;
 
 /// A range, and whether it is written to.
 pub(super) type Lock = (KeyRange, bool);

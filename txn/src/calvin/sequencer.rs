@@ -20,9 +20,8 @@ use super::Input;
 use super::calendar::Calendar;
 use super::epochs::Epochs;
 use super::executor::Event;
-use crate::command::{decode, encode};
-use crate::error::TxnError;
-use crate::points;
+use crate::api::{TxnError, decode, encode};
+use crate::failpoints;
 
 /// The groups' ids begin here, above those of all tablets.
 const FIRST: u64 = 1 << 40;
@@ -378,7 +377,7 @@ impl Driver {
             if let Some(term) = replica.leads() {
                 match replica.confirm().await {
                     Ok(confirmed) if confirmed == term => {
-                        self.env.reach(points::SEQUENCES).await;
+                        self.env.reach(failpoints::SEQUENCES).await;
                         let mut epochs =
                             Epochs::new(self.calendar, self.sequencer.log.head().closed);
                         epochs.saw_input(wanted);

@@ -8,9 +8,8 @@ use meridian_truetime::{Timestamp, mutants};
 use serde::{Deserialize, Serialize};
 
 use super::Change;
-use crate::command::Mutation;
-use crate::error::TxnError;
-use crate::tablet::Fences;
+use crate::api::{Mutation, TxnError};
+use crate::tablets::fences::Fences;
 
 /// What all nodes agree on besides the rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

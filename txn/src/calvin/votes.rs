@@ -25,9 +25,8 @@ use super::gateway::unavailable;
 use super::node::Calvin;
 use super::partitions::{Share, Tablets};
 use super::validate::validate;
-use super::{Change, Task, copy, large, sequencer};
-use crate::command::{decode, encode};
-use crate::error::TxnError;
+use super::{Change, Task, checkpoint, large, sequencer};
+use crate::api::{TxnError, decode, encode};
 
 /// So many votes are remembered.
 const REMEMBERED: usize = 10_000;
@@ -164,7 +163,8 @@ impl Calvin {
         let question = encode(question)?;
         self.uncertainty.expect_transfer(question.len());
         let deadline = ANSWER + self.uncertainty.transfers();
-        let answer = self.transport.call(node, copy::SERVICE, question.into(), deadline).await;
+        let answer =
+            self.transport.call(node, checkpoint::SERVICE, question.into(), deadline).await;
         let answer = answer.map_err(|error| unavailable(&error.to_string()))?;
         decode::<Result<T, TxnError>>(&answer)?
     }
@@ -192,7 +192,7 @@ impl Calvin {
     /// How this node has voted on what it has executed.
     async fn found_out_anew(&self, at: Timestamp, round: Round) -> Result<Vote, TxnError> {
         let view = self.snapshot().await?;
-        let horizon = self.book().rules.horizon;
+        let horizon = self.progress().rules.horizon;
         let gone = || TxnError::TooOld { tablet: sequencer::group_id(0), horizon };
         let input = sequencer::input_at(&view, self.calendar, at)?.ok_or_else(gone)?;
         let change = &match input.task {
@@ -228,7 +228,7 @@ impl Calvin {
         let maps = self.maps();
         let view = self.view(until).await?;
         // What was removed since may be gone without a trace.
-        if since < self.book().rules.horizon {
+        if since < self.progress().rules.horizon {
             return Ok(false);
         }
         // Rows may have come here, or gone, without a trace in the view.

@@ -1,11 +1,11 @@
-//! Who is asked for a tablet's leader, and in which order.
+//! The order in which a gateway asks a tablet's replicas for the leader.
 
 use std::time::Duration;
 
 use meridian_replication::TabletDescriptor;
 use meridian_storage::NodeId;
 
-use super::PAUSE;
+use super::routing::PAUSE;
 
 /// The order in which a gateway asks a tablet's replicas for their leader.
 pub(super) struct Search {

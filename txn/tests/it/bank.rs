@@ -10,8 +10,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use meridian_storage::KeyRange;
 use meridian_truetime::{Env, EnvironmentExt, Timestamp, seeds};
-use meridian_txn::locks::{Age, Mode};
-use meridian_txn::{CommitProtocol, Node, SplitOptions, TxnError, Wait, table_range};
+use meridian_txn::{Age, CommitProtocol, Mode, Node, SplitOptions, TxnError, Wait, table_range};
 use rand::RngExt;
 use rand::rngs::StdRng;
 

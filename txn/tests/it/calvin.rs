@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use meridian_storage::KeyRange;
 use meridian_truetime::{EnvironmentExt, Timestamp};
-use meridian_txn::locks::Mode;
-use meridian_txn::{CommitProtocol, Node, Transaction, TxnError, Wait, points, rest};
+use meridian_txn::{
+    CommitProtocol, Mode, Node, Transaction, TxnError, Wait, convergence, failpoints,
+};
 
 use crate::cluster::{Cluster, Setup, key, run_setup};
 use crate::epochs;
@@ -38,7 +39,7 @@ async fn all(node: &Arc<Node>) -> Vec<String> {
 
 async fn equal(cluster: &Cluster) {
     let nodes: Vec<_> = cluster.running().into_iter().map(|node| cluster.node(node)).collect();
-    rest::settle(&nodes, Duration::from_secs(30)).await.expect("all have the same");
+    convergence::wait(&nodes, Duration::from_secs(30)).await.expect("all have the same");
 }
 
 #[test]
@@ -124,7 +125,7 @@ fn a_node_that_was_away_for_long_or_has_lost_its_disk_begins_with_a_copy() {
     // Three vote; the fourth has a copy only.
     run_setup(Setup { nodes: 4, log_keep, retention, ..setup("metro-3") }, |cluster| async move {
         cluster.create_tablet(1).await;
-        let copied = || cluster.world.reached().get(points::COPIED).copied().unwrap_or(0);
+        let copied = || cluster.world.reached().get(failpoints::COPIED).copied().unwrap_or(0);
         let write = async |numbers: std::ops::Range<u64>| {
             for number in numbers {
                 put(&cluster.node(number % 2 + 1), number, "x").await.expect("committed");
@@ -169,7 +170,7 @@ fn a_new_node_takes_a_copy_and_executes_the_rest() {
         }
         put(&cluster.node(4), 20, "its own").await.expect("committed");
         assert_eq!(all(&cluster.node(1)).await.len(), 21);
-        assert_eq!(cluster.world.reached()[points::COPIED], 1);
+        assert_eq!(cluster.world.reached()[failpoints::COPIED], 1);
         assert_eq!(cluster.content(4, "").0, cluster.content(1, "").0);
     });
 }
@@ -310,7 +311,7 @@ fn a_partition_that_was_away_asks_how_others_have_voted() {
             cluster.restart(node).await;
         }
         equal(&cluster).await;
-        let copied = || cluster.world.reached().get(points::COPIED).copied().unwrap_or(0);
+        let copied = || cluster.world.reached().get(failpoints::COPIED).copied().unwrap_or(0);
         assert_eq!(copied(), 0);
         cluster.crash(6, 7).await;
         write(13..50).await;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_storage::{NodeId, TabletId};
-use meridian_txn::{Node, TabletStatus, rest};
+use meridian_txn::{Node, TabletStatus, convergence};
 
 use crate::cluster::{Cluster, insert, key, run};
 
@@ -19,7 +19,7 @@ impl Cluster {
 
     /// What the nodes that run say of their replicas.
     pub fn replicas(&self) -> BTreeMap<TabletId, Vec<TabletStatus>> {
-        rest::replicas(&self.nodes()).expect("their data can be read")
+        convergence::replicas(&self.nodes()).expect("their data can be read")
     }
 
     /// Who leads a tablet, if just one replica in the latest term says that it does.
@@ -32,7 +32,7 @@ impl Cluster {
 
 /// Waits until the cluster is at rest.
 pub async fn settle(cluster: &Cluster) {
-    if let Err(why) = rest::settle(&cluster.nodes(), REST).await {
+    if let Err(why) = convergence::wait(&cluster.nodes(), REST).await {
         panic!("no rest: {why}");
     }
 }
@@ -44,7 +44,8 @@ fn a_row_that_only_one_replica_has_is_noticed() {
         cluster.node(1).write(insert(1, "x")).await.expect("inserted");
         settle(&cluster).await;
         cluster.slip_in(2, key(2));
-        let why = rest::settle(&cluster.nodes(), Duration::ZERO).await.expect_err("they differ");
+        let why =
+            convergence::wait(&cluster.nodes(), Duration::ZERO).await.expect_err("they differ");
         assert!(why.contains("differ"), "{why}");
     });
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::{join, join_all};
 use meridian_replication::net::Topology;
 use meridian_truetime::{EnvironmentExt, Timestamp};
-use meridian_txn::{CommitProtocol, Node, rest};
+use meridian_txn::{CommitProtocol, Node, convergence};
 
 use crate::cluster::{Setup, key, run_setup};
 
@@ -43,7 +43,7 @@ pub fn measure(topology: &'static str, epoch: Duration) -> Vec<Sample> {
     let setup = Setup { topology, nodes: regions as u64, epoch: Some(epoch), ..Setup::default() };
     run_setup(setup, |cluster| async move {
         let nodes: Vec<_> = (1..=setup.nodes).map(|number| cluster.node(number)).collect();
-        rest::settle(&nodes, Duration::from_secs(120)).await.expect("each leads its own");
+        convergence::wait(&nodes, Duration::from_secs(120)).await.expect("each leads its own");
         let (env, groups) = (nodes[0].env(), nodes[0].sequencers());
         env.sleep(Duration::from_secs(5)).await;
         let way = |from, to| if from == to { Duration::ZERO } else { map.one_way(from, to) };

@@ -27,8 +27,9 @@ use futures::future::{join, join_all};
 use meridian_replication::net::Topology;
 use meridian_storage::{KeyBuilder, KeyType, Order, TabletId};
 use meridian_truetime::{EnvironmentExt, Timestamp};
-use meridian_txn::locks::Mode;
-use meridian_txn::{CommitProtocol, Node, PlacementChange, ReadAt, Transaction, Wait, table_range};
+use meridian_txn::{
+    CommitProtocol, Mode, Node, PlacementChange, ReadAt, Transaction, Wait, table_range,
+};
 
 use crate::cluster::{Cluster, Setup, TABLE, create_tablet, run_setup};
 

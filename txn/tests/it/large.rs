@@ -12,8 +12,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use meridian_storage::TabletId;
 use meridian_truetime::{Env, EnvironmentExt, Timestamp, seeds};
-use meridian_txn::locks::{Age, Mode};
-use meridian_txn::{CommitProtocol, Node, SplitOptions, Transaction, TxnError, Wait};
+use meridian_txn::{Age, CommitProtocol, Mode, Node, SplitOptions, Transaction, TxnError, Wait};
 use rand::RngExt;
 use rand::rngs::StdRng;
 

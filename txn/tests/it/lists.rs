@@ -13,8 +13,7 @@ use meridian_lab::list_append::{Element, LISTS, ListAppend, Step};
 use meridian_lab::record::{Failure, Recorder, Workload};
 use meridian_lab::{ClientError, Environment, Outcome};
 use meridian_truetime::{Env, EnvironmentExt, Moment, Timestamp, seeds};
-use meridian_txn::locks::Mode;
-use meridian_txn::{CommitProtocol, Node, ReadAt, TxnError, Wait};
+use meridian_txn::{CommitProtocol, Mode, Node, ReadAt, TxnError, Wait};
 use rand::RngExt;
 
 use crate::bank::setup;

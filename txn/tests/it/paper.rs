@@ -66,8 +66,7 @@ use std::time::Duration;
 use futures::future::{join, join_all};
 use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_truetime::{EnvironmentExt, Moment, Timestamp};
-use meridian_txn::locks::Mode;
-use meridian_txn::{CommitProtocol, Node, ReadAt, TxnError};
+use meridian_txn::{CommitProtocol, Mode, Node, ReadAt, TxnError};
 
 use crate::cluster::{Cluster, Setup, insert, key, run_setup};
 use crate::kv::{get, put};

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use meridian_storage::{KeyBuilder, KeyRange, KeyType, NodeId, Order, TabletId};
 use meridian_truetime::{EnvironmentExt, Timestamp};
-use meridian_txn::locks::Mode;
 use meridian_txn::{
-    CommitProtocol, Mutation, Node, PlacementChange, ReadAt, Transaction, TxnError, Wait,
+    CommitProtocol, Mode, Mutation, Node, PlacementChange, ReadAt, Transaction, TxnError, Wait,
     directory_key, directory_put, new_table, table_range,
 };
 

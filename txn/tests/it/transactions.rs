@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_truetime::{EnvironmentExt, Timestamp};
-use meridian_txn::locks::{Age, Mode};
-use meridian_txn::{CommitProtocol, Node, Transaction, TxnError, Wait, table_range};
+use meridian_txn::{Age, CommitProtocol, Mode, Node, Transaction, TxnError, Wait, table_range};
 
 use crate::cluster::{Cluster, Setup, TABLE, key, run, run_setup};
 use crate::kv::{get, put, scan};

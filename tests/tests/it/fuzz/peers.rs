@@ -23,8 +23,8 @@ use meridian_txn::CommitProtocol;
 use super::Random;
 
 const SQL_SERVICES: [ServiceName; 2] = ["sql", "statement"];
-const OTHER_SERVICES: [ServiceName; 6] =
-    ["raft", "liveness", "tablet", "safe time", "uncertainty", "calvin"];
+const OTHER_SERVICES: [ServiceName; 8] =
+    ["raft", "liveness", "tablet", "spanner", "sequencer", "safe time", "uncertainty", "calvin"];
 /// The requests that each service gets.
 const REQUESTS: usize = 1_500;
 const PATIENCE: Duration = Duration::from_millis(500);

@@ -6,7 +6,7 @@ use meridian_storage::{Disk, DiskFaults};
 use meridian_tests::virtual_cluster::start_with;
 use meridian_truetime::{CostModel, World};
 use meridian_txn::CommitProtocol::{self, Calvin, CommitWait};
-use meridian_txn::points;
+use meridian_txn::failpoints;
 
 use super::{SECOND, run, send, settle, sleep};
 
@@ -175,7 +175,7 @@ fn a_tablet_that_was_just_split_off_survives_the_rebuild_of_its_other_replicas()
     World::run_virtual(1, CostModel::default(), |world| async move {
         let cluster = filled(world.clone(), CommitWait).await;
         let split = send(&cluster, 1, "SELECT meridian.split('t', 500)");
-        while !world.reached().contains_key(points::SPLIT) {
+        while !world.reached().contains_key(failpoints::SPLIT) {
             sleep(&cluster, SECOND / 10_000).await;
         }
         for node in [2, 3] {

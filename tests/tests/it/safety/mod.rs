@@ -12,7 +12,7 @@ use meridian_lab::{Client, ClientError, Reply};
 use meridian_server::cluster::Cluster;
 use meridian_tests::virtual_cluster::session;
 use meridian_truetime::EnvironmentExt;
-use meridian_txn::{CommitProtocol, rest};
+use meridian_txn::{CommitProtocol, convergence};
 use tokio::sync::oneshot;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -52,7 +52,7 @@ async fn settle(cluster: &Arc<Cluster>) {
         why = troubles.collect();
         let nodes: Vec<_> = cluster.numbers().into_iter().filter_map(|n| cluster.node(n)).collect();
         if why.is_empty() {
-            match rest::settle(&nodes, Duration::ZERO).await {
+            match convergence::wait(&nodes, Duration::ZERO).await {
                 Ok(()) => return,
                 Err(unrest) => why = unrest,
             }

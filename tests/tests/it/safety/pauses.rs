@@ -3,7 +3,7 @@ use std::time::Duration;
 use meridian_storage::NodeId;
 use meridian_tests::virtual_cluster::start;
 use meridian_truetime::{CostModel, World};
-use meridian_txn::points;
+use meridian_txn::failpoints;
 
 use super::{SECOND, run, send, settle, sleep};
 
@@ -22,7 +22,7 @@ fn an_update_is_applied_once_however_long_its_gateway_is_paused() {
             run(&cluster, 1, place).await;
             settle(&cluster).await;
 
-            let decisions = || world.reached().get(points::DECIDED).copied();
+            let decisions = || world.reached().get(failpoints::DECIDED).copied();
             let (before, update) = (decisions(), send(&cluster, 3, "UPDATE t SET v = v + 1"));
             while decisions() == before {
                 sleep(&cluster, Duration::from_millis(1)).await;

@@ -5,8 +5,7 @@ use std::future::Future;
 use futures::future::{join, join3};
 use meridian_storage::{KeyRange, NodeId};
 use meridian_truetime::Timestamp;
-use meridian_txn::locks::Mode;
-use meridian_txn::{ReadAt, TxnError};
+use meridian_txn::{Mode, ReadAt, TxnError};
 
 use super::{TABLET, get_at, millis, near, rest};
 use crate::cluster::{Cluster, Setup, key, run_setup};

@@ -1,0 +1,14 @@
+//! The encoding of messages, log entries and records.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::TxnError;
+
+pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, TxnError> {
+    postcard::to_stdvec(value).map_err(|error| TxnError::Internal(error.to_string()))
+}
+
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, TxnError> {
+    postcard::from_bytes(bytes).map_err(|error| TxnError::Internal(error.to_string()))
+}

@@ -1,0 +1,28 @@
+//! The types that all engines share with the layers above: requests, results and errors.
+//!
+//! This module holds data only, and uses no other module of the crate.
+
+mod buffer;
+mod codec;
+mod commit;
+mod data;
+mod error;
+mod locks;
+mod procedures;
+mod status;
+
+pub use buffer::{Changes, Savepoint, WriteBuffer, changes_within, row_of};
+pub(crate) use codec::{decode, encode};
+pub(crate) use commit::Committed;
+pub use commit::{CommitProtocol, CommitReport, Phases};
+pub(crate) use data::Grant;
+pub use data::{
+    Mutation, ReadAt, ReadSet, Row, SOON, ScanRequest, ScanResult, TabletRead, TxnLock, WholeTxn,
+    WriteRequest,
+};
+pub use error::TxnError;
+pub(crate) use error::not_executed;
+pub(crate) use locks::is_key;
+pub use locks::{Age, Hold, Lock, Mode, Stamp, TxnId};
+pub use procedures::{Computed, Procedures};
+pub use status::{Member, TabletLock, TabletStatus};

@@ -1,0 +1,247 @@
+//! The engine interface, for sequenced transactions. [`super::layout`] has the changes of tablets.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use meridian_replication::TabletDescriptor;
+use meridian_storage::{DataSnapshot, KeyRange, NodeId, TabletId};
+use meridian_truetime::Timestamp;
+
+use super::node::Calvin;
+use super::requests::Request;
+use super::{CalvinOptions, Change, maintenance, partitions};
+use crate::api::{
+    Changes, CommitProtocol, Committed, Hold, Procedures, ReadAt, TabletLock, TabletRead,
+    TabletStatus, TxnError, TxnLock, WriteRequest,
+};
+use crate::gateway::engine::{Commits, Engine, Maintenance, Reads, Route};
+use crate::gateway::{Node, NodeParts, Transaction, rpc};
+use crate::tablets::map::system_tablet;
+
+/// The engine on one node.
+pub(super) struct CalvinEngine(pub(super) Arc<Calvin>);
+
+impl Node {
+    pub(super) fn calvin(&self) -> Option<&Arc<Calvin>> {
+        self.engine_as::<CalvinEngine>().map(|engine| &engine.0)
+    }
+}
+
+/// Starts a node. Each sequencer has `voters` voting replicas, and every node has the system tablet.
+pub(crate) async fn start(
+    parts: NodeParts,
+    voters: usize,
+    options: CalvinOptions,
+) -> Result<Arc<Node>, TxnError> {
+    let system = system_tablet(parts.members.iter().map(|member| member.id).collect());
+    let retention = parts.retention;
+    let (calvin, epochs) = Calvin::start(&parts, voters, options).await?;
+    let node = Node::assemble(parts, system, Box::new(CalvinEngine(calvin)));
+    rpc::register::<Request>(&node);
+    maintenance::start(&node, epochs, retention);
+    Ok(node)
+}
+
+impl Engine for CalvinEngine {}
+
+#[async_trait]
+impl Reads for CalvinEngine {
+    fn route(&self, tablet: TabletId) -> Route {
+        match self.0.descriptor(tablet) {
+            Some(sequencer) => Route::Group(Box::new(sequencer)),
+            None => Route::Copies(self.0.partitions.holders(tablet)),
+        }
+    }
+
+    fn map_read(&self, _: &Node) -> ReadAt {
+        // What this node has executed is what it needs to know.
+        ReadAt::Unconfirmed
+    }
+
+    async fn present(&self, node: &Node, _: CommitProtocol) -> Result<Timestamp, TxnError> {
+        node.sequenced_present().await
+    }
+
+    async fn check_leads(&self, _: &Node, _: TabletId, _: &KeyRange) -> Result<(), TxnError> {
+        Ok(())
+    }
+
+    async fn open_read(
+        &self,
+        node: &Node,
+        tablet: TabletId,
+        at: ReadAt,
+        range: &KeyRange,
+    ) -> Result<TabletRead, TxnError> {
+        let at = match at {
+            ReadAt::Exact(at) => return node.sequenced_read(tablet, at, &[range], None).await,
+            ReadAt::Strong { min, .. } => node.sequenced_present().await?.max(min),
+            ReadAt::Unconfirmed => self.0.visible(),
+        };
+        node.sequenced_read_from(tablet, at, range).await
+    }
+
+    async fn open_locked(
+        &self,
+        node: &Node,
+        tablet: TabletId,
+        lock: TxnLock,
+        ranges: Vec<KeyRange>,
+    ) -> Result<TabletRead, TxnError> {
+        let at = lock.snapshot.unwrap_or_else(|| self.0.visible());
+        let read: Vec<&KeyRange> = ranges.iter().collect();
+        node.sequenced_read(tablet, at, &read, Some(Hold::NONE)).await
+    }
+
+    async fn open_stale(
+        &self,
+        node: &Node,
+        tablet: TabletId,
+        at: Timestamp,
+        range: &KeyRange,
+    ) -> Result<TabletRead, TxnError> {
+        node.sequenced_read(tablet, at, &[range], None).await
+    }
+
+    fn check_schema(
+        &self,
+        _: &Node,
+        _: TabletId,
+        planned: (u64, u64),
+        at: Timestamp,
+    ) -> Result<(), TxnError> {
+        self.0.check_schema(planned, at)
+    }
+
+    fn safe_time(&self, _: &Node, _: TabletId) -> Option<Timestamp> {
+        Some(self.0.visible())
+    }
+
+    fn fresh_safe_time(&self, _: &Node, _: TabletId) -> Result<Timestamp, TxnError> {
+        Ok(self.0.visible())
+    }
+}
+
+#[async_trait]
+impl Commits for CalvinEngine {
+    fn snapshot(&self) -> Option<Timestamp> {
+        Some(self.0.visible())
+    }
+
+    fn is_remote(&self, tablet: TabletId) -> bool {
+        !self.0.partitions.has(tablet)
+    }
+
+    async fn write(&self, node: &Node, request: WriteRequest) -> Result<Timestamp, TxnError> {
+        let WriteRequest { schema, reads, mutations, .. } = request;
+        let change = Change { reads, schema, fences: Vec::new(), mutations, call: None };
+        Ok(node.sequence_change(change).await?.at)
+    }
+
+    async fn try_write(&self, node: &Node, request: WriteRequest) -> Result<Timestamp, TxnError> {
+        self.write(node, request).await
+    }
+
+    async fn check_reads(&self, txn: &Transaction) -> Result<(), TxnError> {
+        txn.check_snapshot().await
+    }
+
+    async fn commit(
+        &self,
+        txn: &Transaction,
+        writes: Changes,
+        _: usize,
+    ) -> Result<Committed, TxnError> {
+        txn.commit_sequenced(writes).await
+    }
+
+    async fn cancel(&self, txn: &Transaction) -> bool {
+        // An input that was sent cannot be taken back.
+        txn.state().asked.is_none()
+    }
+
+    fn release(&self, _: &Transaction) {}
+
+    fn set_procedures(&self, procedures: Arc<dyn Procedures>) {
+        self.0.procedures.send_replace(Some(procedures));
+    }
+
+    fn before_reexecution(&self, node: &Node) -> Result<(), TxnError> {
+        self.0.teach(node.tablet_map())
+    }
+}
+
+#[async_trait]
+impl Maintenance for CalvinEngine {
+    async fn claim_leadership(&self, _: &Node) {
+        self.0.claim_leadership().await;
+    }
+
+    fn replicas(&self, node: &Node) -> Result<Vec<TabletStatus>, TxnError> {
+        let calvin = &self.0;
+        let through = calvin.visible();
+        let view = node.storage().data.snapshot()?;
+        let nodes = node.members().iter().map(|member| member.id).collect();
+        let mut tablets = vec![system_tablet(nodes)];
+        let live = partitions::live(&view, through)?.into_iter();
+        tablets.extend(live.filter(|tablet| calvin.partitions.has(tablet.id)));
+        let status = |descriptor: TabletDescriptor| {
+            let size_bytes = view.size_of(&descriptor.range)?;
+            Ok(TabletStatus {
+                descriptor,
+                node: node.id(),
+                leader: None,
+                term: 0,
+                last_index: through.as_nanos(),
+                applied_index: through.as_nanos(),
+                last_write: calvin.last(),
+                size_bytes,
+                requests_per_second: None,
+            })
+        };
+        tablets.into_iter().map(status).collect()
+    }
+
+    fn locks(&self, _: &Node) -> Vec<TabletLock> {
+        Vec::new()
+    }
+
+    fn groups(&self) -> Option<Vec<TabletDescriptor>> {
+        Some(self.0.groups())
+    }
+
+    fn group(&self, _: &Node, id: TabletId) -> Option<TabletDescriptor> {
+        self.0.descriptor(id)
+    }
+
+    fn leads_map(&self, _: &Node) -> bool {
+        self.0.is_first()
+    }
+
+    fn has_rows_for(&self, other: NodeId, view: &DataSnapshot) -> bool {
+        self.0.has_rows_of(other, view)
+    }
+
+    fn check_converged(&self, nodes: &[Arc<Node>]) -> Result<(), String> {
+        // All have executed the same input with the same outcome, and sequencers are led from their regions.
+        let all: BTreeMap<_, _> =
+            nodes.iter().filter_map(|node| Some((node.id(), node.calvin()?))).collect();
+        for (id, own) in &all {
+            own.check().map_err(|error| error.to_string())?;
+            for other in own.partitions.equals() {
+                let Some(theirs) = all.get(&other) else { continue };
+                if theirs.last() != own.last() {
+                    return Err(format!("{id} and {other} have not executed the same"));
+                }
+                if theirs.digest() != own.digest() {
+                    return Err(format!("the digests of {id} and {other} differ"));
+                }
+            }
+            if !own.is_led_at_home() {
+                return Err(format!("{id} knows of a sequencer that isn't led from its region"));
+            }
+        }
+        Ok(())
+    }
+}

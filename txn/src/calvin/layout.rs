@@ -1,0 +1,200 @@
+//! Splits, merges and moves of tablets.
+//!
+//! A tablet is only a row of the tablet map here, and its id decides its partition. So each change is a
+//! transaction on that map.
+
+use async_trait::async_trait;
+use meridian_replication::{Placement, PlacementChange, TabletDescriptor};
+use meridian_storage::{KeyRange, NodeId, TabletId};
+use meridian_truetime::{Moment, Timestamp};
+
+use super::engine::CalvinEngine;
+use super::node::Calvin;
+use crate::api::{ReadAt, ReadSet, TxnError};
+use crate::gateway::Node;
+use crate::gateway::engine::Layout;
+use crate::gateway::routing::{PATIENCE, PAUSE};
+use crate::tablets::map::{
+    DirectoryRow, SYSTEM_TABLET, directory_gone, directory_key, directory_put,
+};
+use crate::tablets::split::divide;
+
+#[async_trait]
+impl Layout for CalvinEngine {
+    fn locate(&self, descriptor: &mut TabletDescriptor) {
+        // Partitions decide, whatever placement was asked for.
+        descriptor.voters = self.0.sorted_holders(descriptor.id);
+        descriptor.read_only.clear();
+        descriptor.placement =
+            Placement { voters: descriptor.placement.voters, ..Placement::default() };
+    }
+
+    fn plans_tablets(&self) -> bool {
+        false
+    }
+
+    async fn ensure_tablet(
+        &self,
+        node: &Node,
+        descriptor: &TabletDescriptor,
+    ) -> Result<(), TxnError> {
+        node.tablet_map().learn([DirectoryRow::Live(descriptor.clone())]);
+        Ok(())
+    }
+
+    async fn split(
+        &self,
+        node: &Node,
+        _: &TabletDescriptor,
+        key: &[u8],
+        sticky: bool,
+    ) -> Result<TabletId, TxnError> {
+        node.split_sequenced(&self.0, key, sticky).await
+    }
+
+    async fn merge(
+        &self,
+        node: &Node,
+        neighbours: (TabletId, TabletId),
+        _: Vec<u8>,
+        _: Moment,
+    ) -> Result<TabletId, TxnError> {
+        node.merge_sequenced(neighbours.0, neighbours.1).await
+    }
+
+    async fn place(
+        &self,
+        node: &Node,
+        range: &KeyRange,
+        _: PlacementChange,
+    ) -> Result<Vec<TabletId>, TxnError> {
+        // Every region has a copy, and no node leads.
+        Ok(node.tablets(range).await?.into_iter().map(|tablet| tablet.id).collect())
+    }
+
+    async fn transfer_leader(
+        &self,
+        _: &Node,
+        _: TabletDescriptor,
+        _: NodeId,
+    ) -> Result<(), TxnError> {
+        Err(TxnError::refused(
+            "under the protocol `calvin` tablets have no leaders",
+            "Every region has a copy of everything, and executes every transaction.",
+        ))
+    }
+
+    async fn move_replica(
+        &self,
+        node: &Node,
+        tablet: TabletId,
+        from: NodeId,
+        to: NodeId,
+    ) -> Result<(), TxnError> {
+        let known = node.known(tablet).await?;
+        // Partitions say where it is, whatever placement it was made with.
+        let (voters, placement) = (self.0.sorted_holders(tablet), Placement::default());
+        let now = TabletDescriptor { voters, read_only: Vec::new(), placement, ..known };
+        node.moved(&now, from, to)?;
+        node.move_sequenced(&self.0, tablet, to).await
+    }
+}
+
+impl Calvin {
+    /// The nodes that have a tablet's rows, by id.
+    fn sorted_holders(&self, tablet: TabletId) -> Vec<NodeId> {
+        let mut nodes = self.partitions.holders(tablet);
+        nodes.sort_unstable();
+        nodes
+    }
+}
+
+impl Node {
+    /// A tablet's row in the directory, and its version.
+    async fn row_of(&self, tablet: TabletId) -> Result<(TabletDescriptor, Timestamp), TxnError> {
+        let keys = vec![directory_key(tablet)];
+        let (_, rows) = self.get(SYSTEM_TABLET, keys, ReadAt::Unconfirmed).await?;
+        let row = rows.into_iter().next().flatten();
+        let row = row.ok_or(TxnError::NoSuchTablet { tablet })?;
+        match DirectoryRow::decode(&row.value)? {
+            DirectoryRow::Live(descriptor) => Ok((descriptor, row.ts)),
+            _ => Err(TxnError::NoSuchTablet { tablet }),
+        }
+    }
+
+    /// Splits a tablet in front of `key`; the one that begins there.
+    async fn split_sequenced(
+        &self,
+        calvin: &Calvin,
+        key: &[u8],
+        sticky: bool,
+    ) -> Result<TabletId, TxnError> {
+        let deadline = self.retry_deadline(PATIENCE);
+        loop {
+            self.refresh_directory().await?;
+            let (left, version) = self.row_of(self.tablet_of(key).await?.id).await?;
+            let (id, seen) = (left.id, vec![(directory_key(left.id), Some(version))]);
+            if left.range.start == key && left.sticky >= sticky {
+                return Ok(id);
+            }
+            let child = self.new_tablet_id().await?;
+            let (left, mut right) = divide(left, key, child, sticky)?;
+            if let Some(right) = &mut right {
+                right.voters = calvin.sorted_holders(child);
+            }
+            let begins = right.as_ref().map_or(id, |right| right.id);
+            let changed: Vec<TabletDescriptor> = [left].into_iter().chain(right).collect();
+            let mutations = changed.iter().map(directory_put).collect::<Result<_, _>>()?;
+            let reads = ReadSet { keys: seen, ..ReadSet::default() };
+            match self.write_system(reads, mutations).await {
+                Ok(_) => {
+                    self.tablet_map().learn(changed.into_iter().map(DirectoryRow::Live));
+                    return Ok(begins);
+                }
+                Err(TxnError::Conflict) => {
+                    self.pause(PAUSE.0, deadline, TxnError::Conflict).await?;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Moves a tablet into the partition of a node: one whose number lies there takes its place.
+    async fn move_sequenced(
+        &self,
+        calvin: &Calvin,
+        tablet: TabletId,
+        to: NodeId,
+    ) -> Result<(), TxnError> {
+        let there = |least| calvin.partitions.next_on(to, least);
+        let id = self.take_tablet_id(there, |_| Ok(None)).await?;
+        let (old, version) = self.row_of(tablet).await?;
+        let (generation, voters) = (old.generation.next(), calvin.sorted_holders(id));
+        let new = TabletDescriptor { id, generation, voters, preferred_leader: to, ..old };
+        let keys = vec![(directory_key(tablet), Some(version))];
+        let mutations = vec![directory_gone(tablet, Some(id))?, directory_put(&new)?];
+        self.write_system(ReadSet { keys, ..ReadSet::default() }, mutations).await?;
+        let gone = DirectoryRow::Gone { tablet, into: Some(id) };
+        self.tablet_map().learn([gone, DirectoryRow::Live(new)]);
+        Ok(())
+    }
+
+    /// Merges two neighbours; the left one.
+    async fn merge_sequenced(&self, left: TabletId, right: TabletId) -> Result<TabletId, TxnError> {
+        let (mut whole, left_version) = self.row_of(left).await?;
+        let (gone, right_version) = self.row_of(right).await?;
+        if whole.range.end.as_ref() != Some(&gone.range.start) {
+            // One of them was split or merged meanwhile.
+            return Err(TxnError::Conflict);
+        }
+        whole.range.end = gone.range.end;
+        whole.generation = whole.generation.max(gone.generation).next();
+        let keys = [(left, left_version), (right, right_version)];
+        let keys = keys.map(|(tablet, version)| (directory_key(tablet), Some(version))).to_vec();
+        let mutations = vec![directory_put(&whole)?, directory_gone(right, Some(left))?];
+        self.write_system(ReadSet { keys, ..ReadSet::default() }, mutations).await?;
+        let gone = DirectoryRow::Gone { tablet: right, into: Some(left) };
+        self.tablet_map().learn([gone, DirectoryRow::Live(whole)]);
+        Ok(left)
+    }
+}

@@ -1,0 +1,229 @@
+//! The interface between the common part of a node and a transaction protocol.
+//!
+//! An engine decides who serves a read, how a transaction commits, and where a tablet's rows are.
+//! Each method gets the [`Node`] that owns the engine. `docs/internals/adding-a-protocol.md` goes
+//! through an implementation.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use meridian_replication::{PlacementChange, TabletDescriptor};
+use meridian_storage::{DataSnapshot, KeyRange, NodeId, TabletId};
+use meridian_truetime::{Moment, Timestamp};
+
+use super::{Node, Transaction};
+use crate::api::{
+    Changes, CommitProtocol, Committed, Procedures, ReadAt, TabletLock, TabletRead, TabletStatus,
+    TxnError, TxnLock, WriteRequest,
+};
+use std::any::Any;
+
+/// A transaction protocol, with the replication that it needs.
+pub(crate) trait Engine: Reads + Commits + Layout + Maintenance + Any + Send + Sync {}
+
+/// How a request finds a node that can answer for a tablet.
+#[derive(Debug)]
+pub(crate) enum Route {
+    /// The tablet map lists the replicas, of which one leads.
+    Leader,
+    /// The id is that of one of the engine's own Raft groups, which the map does not list.
+    Group(Box<TabletDescriptor>),
+    /// Any of these nodes can answer; the nearest is first.
+    Copies(Vec<NodeId>),
+}
+
+/// Serves reads. The methods of [`Node`] that have the same names state the guarantees.
+#[async_trait]
+pub(crate) trait Reads {
+    fn route(&self, tablet: TabletId) -> Route;
+
+    /// How a gateway has to read the tablet map to be up to date.
+    fn map_read(&self, node: &Node) -> ReadAt;
+
+    async fn present(&self, node: &Node, protocol: CommitProtocol) -> Result<Timestamp, TxnError>;
+
+    async fn check_leads(
+        &self,
+        node: &Node,
+        tablet: TabletId,
+        range: &KeyRange,
+    ) -> Result<(), TxnError>;
+
+    async fn open_read(
+        &self,
+        node: &Node,
+        tablet: TabletId,
+        at: ReadAt,
+        range: &KeyRange,
+    ) -> Result<TabletRead, TxnError>;
+
+    async fn open_locked(
+        &self,
+        node: &Node,
+        tablet: TabletId,
+        lock: TxnLock,
+        ranges: Vec<KeyRange>,
+    ) -> Result<TabletRead, TxnError>;
+
+    async fn open_stale(
+        &self,
+        node: &Node,
+        tablet: TabletId,
+        at: Timestamp,
+        range: &KeyRange,
+    ) -> Result<TabletRead, TxnError>;
+
+    fn check_schema(
+        &self,
+        node: &Node,
+        tablet: TabletId,
+        planned: (u64, u64),
+        at: Timestamp,
+    ) -> Result<(), TxnError>;
+
+    fn safe_time(&self, node: &Node, tablet: TabletId) -> Option<Timestamp>;
+
+    /// The safe time, which a leader first advances to the present.
+    fn fresh_safe_time(&self, node: &Node, tablet: TabletId) -> Result<Timestamp, TxnError>;
+}
+
+/// Commits transactions.
+#[async_trait]
+pub(crate) trait Commits {
+    /// The timestamp at which a new transaction reads, if the engine validates reads at the commit.
+    /// `None` if transactions lock what they read.
+    fn snapshot(&self) -> Option<Timestamp>;
+
+    /// Whether the time spent reading this tablet counts as [`Phases::remote`](crate::Phases).
+    fn is_remote(&self, tablet: TabletId) -> bool;
+
+    /// Commits one write as a transaction of its own.
+    async fn write(&self, node: &Node, request: WriteRequest) -> Result<Timestamp, TxnError>;
+
+    /// The same, but fails with [`TxnError::Locked`] instead of waiting for a lock.
+    async fn try_write(&self, node: &Node, request: WriteRequest) -> Result<Timestamp, TxnError>;
+
+    /// Fails with [`TxnError::Conflict`] if something that a transaction has read may have changed.
+    async fn check_reads(&self, txn: &Transaction) -> Result<(), TxnError>;
+
+    /// Commits a transaction's writes, which have `size` bytes.
+    async fn commit(
+        &self,
+        txn: &Transaction,
+        writes: Changes,
+        size: usize,
+    ) -> Result<Committed, TxnError>;
+
+    /// Tries to keep an abandoned commit from taking effect. Returns whether it certainly has none.
+    async fn cancel(&self, txn: &Transaction) -> bool;
+
+    /// Frees what a transaction holds when it is rolled back.
+    fn release(&self, txn: &Transaction);
+
+    /// Receives the callback that runs stored procedures. An engine that never re-executes ignores it.
+    fn set_procedures(&self, _procedures: Arc<dyn Procedures>) {}
+
+    /// Called before a procedure is re-executed on this node.
+    fn before_reexecution(&self, _node: &Node) -> Result<(), TxnError> {
+        Ok(())
+    }
+}
+
+/// Changes tablets. [`Node`] has checked the arguments against the tablet map.
+#[async_trait]
+pub(crate) trait Layout {
+    /// Changes the replicas of a new tablet, if the engine does not follow its placement.
+    fn locate(&self, _descriptor: &mut TabletDescriptor) {}
+
+    /// Whether a new table's tablet has to be opened before its transaction commits. It is then listed
+    /// as planned, so that it is removed if the transaction never commits.
+    fn plans_tablets(&self) -> bool;
+
+    async fn ensure_tablet(
+        &self,
+        node: &Node,
+        descriptor: &TabletDescriptor,
+    ) -> Result<(), TxnError>;
+
+    /// Splits `tablet` before `key`, and returns the tablet that begins there.
+    async fn split(
+        &self,
+        node: &Node,
+        tablet: &TabletDescriptor,
+        key: &[u8],
+        sticky: bool,
+    ) -> Result<TabletId, TxnError>;
+
+    /// Merges two neighbours that meet at `boundary`.
+    async fn merge(
+        &self,
+        node: &Node,
+        neighbours: (TabletId, TabletId),
+        boundary: Vec<u8>,
+        deadline: Moment,
+    ) -> Result<TabletId, TxnError>;
+
+    /// Changes the placement of the tablets of a range whose ends are tablet boundaries.
+    async fn place(
+        &self,
+        node: &Node,
+        range: &KeyRange,
+        change: PlacementChange,
+    ) -> Result<Vec<TabletId>, TxnError>;
+
+    async fn transfer_leader(
+        &self,
+        node: &Node,
+        descriptor: TabletDescriptor,
+        to: NodeId,
+    ) -> Result<(), TxnError>;
+
+    async fn move_replica(
+        &self,
+        node: &Node,
+        tablet: TabletId,
+        from: NodeId,
+        to: NodeId,
+    ) -> Result<(), TxnError>;
+}
+
+/// Starts, stops and reports on the engine's replicas.
+#[async_trait]
+pub(crate) trait Maintenance {
+    async fn claim_leadership(&self, node: &Node);
+
+    /// Drops the replicas after their Raft groups have stopped.
+    fn stop(&self) {}
+
+    fn replicas(&self, node: &Node) -> Result<Vec<TabletStatus>, TxnError>;
+
+    fn locks(&self, node: &Node) -> Vec<TabletLock>;
+
+    /// The engine's own Raft groups. `None` if each tablet is a group.
+    fn groups(&self) -> Option<Vec<TabletDescriptor>>;
+
+    /// A Raft group as this node's replica knows it.
+    fn group(&self, node: &Node, id: TabletId) -> Option<TabletDescriptor>;
+
+    /// Whether this node is the one that cleans up the tablet map.
+    fn leads_map(&self, node: &Node) -> bool;
+
+    /// Opens and removes replicas according to the tablet map, which has rows for `listed`.
+    async fn follow_map(
+        &self,
+        _node: &Arc<Node>,
+        _listed: &BTreeSet<TabletId>,
+    ) -> Result<(), TxnError> {
+        Ok(())
+    }
+
+    /// Resumes interrupted changes of tablets. Called periodically.
+    fn resume_changes(&self, _node: &Arc<Node>) {}
+
+    /// Whether another node that is rebuilt can get its rows from this one.
+    fn has_rows_for(&self, other: NodeId, view: &DataSnapshot) -> bool;
+
+    /// Checks the engine's own conditions for a cluster that has converged.
+    fn check_converged(&self, nodes: &[Arc<Node>]) -> Result<(), String>;
+}

@@ -1,0 +1,66 @@
+//! The periodic refresh of this node's tablet map.
+//!
+//! The engine then opens and removes replicas to match it. One node also removes the tablets that
+//! were planned for tables whose transactions never committed: nothing locks their rows any more.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use meridian_truetime::{EnvironmentExt, Timestamp};
+
+use super::Node;
+use crate::api::{ReadSet, TxnError};
+use crate::tablets::map::{DirectoryRow, directory_delete, directory_key};
+
+/// Between two comparisons.
+const INTERVAL: Duration = Duration::from_secs(3);
+
+/// Compares for as long as the node lives.
+pub(crate) async fn run(node: Weak<Node>) {
+    loop {
+        let Some(node) = node.upgrade() else { return };
+        let pause = node.env().sleep(INTERVAL);
+        if let Err(error) = reconcile(&node).await {
+            tracing::debug!(node = %node.id(), %error, "the directory could not be compared");
+        }
+        node.engine().resume_changes(&node);
+        drop(node);
+        pause.await;
+    }
+}
+
+/// Whoever plans a tablet has locked its row after so long.
+const PLANNED: Duration = Duration::from_secs(15);
+
+/// Gives up what was planned for tables that nobody creates any more.
+async fn give_up_plans(
+    node: &Arc<Node>,
+    rows: &[(Timestamp, DirectoryRow)],
+) -> Result<(), TxnError> {
+    if !node.engine().leads_map(node) {
+        return Ok(());
+    }
+    let now = node.clock().now().earliest;
+    for (version, row) in rows {
+        let DirectoryRow::Planned { descriptor, since } = row else { continue };
+        if now < since.plus(PLANNED + node.uncertainty().allowance() * 2) {
+            continue;
+        }
+        let keys = vec![(directory_key(descriptor.id), Some(*version))];
+        let reads = ReadSet { keys, ..ReadSet::default() };
+        match node.write_if_free(reads, vec![directory_delete(descriptor.id)?]).await {
+            Ok(_) => tracing::info!(tablet = %descriptor.id, "was planned for nothing"),
+            Err(TxnError::Locked | TxnError::Conflict) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+async fn reconcile(node: &Arc<Node>) -> Result<(), TxnError> {
+    let rows = node.directory_rows().await?;
+    give_up_plans(node, &rows).await?;
+    let listed = rows.iter().map(|(_, row)| row.tablet()).collect();
+    node.tablet_map().learn(rows.into_iter().map(|(_, row)| row));
+    node.engine().follow_map(node, &listed).await
+}

@@ -1,0 +1,161 @@
+//! Requests between nodes: sending one, and serving it.
+//!
+//! The gateway and each engine define their own requests, as an enum that implements [`Rpc`]. A request
+//! to the own node is served without being encoded.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use meridian_replication::Uncertainty;
+use meridian_replication::net::{Service, ServiceError};
+use meridian_storage::{NodeId, TabletId};
+use meridian_truetime::Work;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::Node;
+use super::deduplication::{RequestId, Turn};
+use crate::api::{TxnError, decode, encode, not_executed};
+use meridian_replication::net::NetError;
+use meridian_truetime::Elapsed;
+use std::fmt::Debug;
+use std::marker::PhantomData;
+
+/// How long it waits for one answer, beside the allowance for the clocks' uncertainty.
+pub(crate) const ANSWER: Duration = Duration::from_secs(5);
+
+/// A request that can't be served in this time (no majority, or a version that stays pending) is
+/// given up; the gateway has given up before.
+const SERVE: Duration = Duration::from_secs(15);
+
+/// The requests of one service.
+pub(crate) trait Rpc:
+    Clone + Debug + Serialize + DeserializeOwned + Send + Sync + 'static
+{
+    /// The name of the service.
+    const SERVICE: &'static str;
+
+    /// Carries out the request, and encodes the result with [`answer`].
+    fn serve(self, node: &Node) -> BoxFuture<'_, Bytes>;
+}
+
+/// What a failed call means for the request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Effect {
+    /// Asking again is harmless.
+    Repeatable,
+    /// If it may have been carried out, the outcome is unknown.
+    Once,
+}
+
+/// A request as it crosses the network.
+#[derive(Debug, Serialize, Deserialize)]
+struct Message<R> {
+    /// Identifies a request that must not take effect twice.
+    id: Option<RequestId>,
+    request: R,
+}
+
+/// Lets other nodes send requests of this type to a node.
+pub(crate) fn register<R: Rpc>(node: &Arc<Node>) {
+    node.registry()
+        .register(R::SERVICE, Arc::new(RpcService::<R>(Arc::downgrade(node), PhantomData)));
+}
+
+/// Holds the node weakly, because the registry outlives a node that has stopped.
+#[derive(Debug)]
+struct RpcService<R>(Weak<Node>, PhantomData<R>);
+
+#[async_trait]
+impl<R: Rpc> Service for RpcService<R> {
+    async fn call(&self, _: NodeId, request: Bytes) -> Result<Bytes, ServiceError> {
+        let Some(node) = self.0.upgrade() else {
+            return Err(ServiceError::new("the node has stopped"));
+        };
+        let Message::<R> { id, request } = decode(&request).map_err(ServiceError::new)?;
+        node.env().work(Work::Request).await;
+        let late = || ServiceError::new("not served in time");
+        let turn = id.map(|id| node.deduplicator.begin(id, node.env().moment()));
+        let tell = match turn {
+            None => None,
+            Some(Turn::First(tell)) => Some(tell),
+            Some(Turn::Forgotten) => return Err(late()),
+            Some(Turn::Copy(mut answer)) => {
+                let answer = answer.wait_for(Option::is_some).await.map_err(|_| late())?;
+                return answer.clone().ok_or_else(late);
+            }
+        };
+        let answer = node.uncertainty().timeout(SERVE, request.serve(&node)).await;
+        let answer = answer.map_err(|_| late())?;
+        node.uncertainty().expect_transfer(answer.len());
+        if let Some(tell) = tell {
+            tell.send_replace(Some(answer.clone()));
+        }
+        Ok(answer)
+    }
+}
+
+/// Encodes an answer; every answer is a `Result<T, TxnError>`.
+pub(crate) fn answer<T: Serialize>(result: Result<T, TxnError>) -> Bytes {
+    let encoded = encode(&result).or_else(|error| encode(&Err::<T, _>(error)));
+    encoded.unwrap_or_default().into()
+}
+
+impl Node {
+    /// One request to one node. What is harmless to ask again never ends with an unknown outcome.
+    pub(crate) async fn ask<T: DeserializeOwned>(
+        &self,
+        node: NodeId,
+        tablet: TabletId,
+        request: impl Rpc,
+        effect: Effect,
+    ) -> Result<T, TxnError> {
+        let answer = self.ask_once(node, tablet, request, effect).await;
+        match answer.and_then(|answer| decode::<Result<T, TxnError>>(&answer)?) {
+            Err(TxnError::Unknown { reason }) if effect == Effect::Repeatable => {
+                Err(TxnError::Unavailable { tablet, reason })
+            }
+            answer => answer,
+        }
+    }
+
+    async fn ask_once<R: Rpc>(
+        &self,
+        node: NodeId,
+        tablet: TabletId,
+        request: R,
+        effect: Effect,
+    ) -> Result<Bytes, TxnError> {
+        let asked = self.env().moment();
+        let late = |Elapsed| {
+            let waited = self.env().moment().since(asked).as_secs();
+            TxnError::Unknown { reason: format!("{node} did not answer within {waited} s") }
+        };
+        if node == self.id() {
+            // As patient as with another node: a leader alone may never hear from a majority.
+            let answer = self.uncertainty().timeout(ANSWER, request.serve(self)).await;
+            return answer.map_err(late);
+        }
+        let id = (effect == Effect::Once).then(|| self.deduplicator.next_id());
+        let message = encode(&Message { id, request })?;
+        self.uncertainty().expect_transfer(message.len());
+        // The transport's deadline cannot move, so it gets the latest one possible.
+        let latest = ANSWER + Uncertainty::MAX_ALLOWANCE;
+        let call = self.transport().call(node, R::SERVICE, message.into(), latest);
+        let answer = self.uncertainty().timeout(ANSWER, call).await.map_err(late)?;
+        answer.map_err(|error| {
+            if error.certainly_not_executed() {
+                not_executed(tablet, &error)
+            } else {
+                unknown(&error)
+            }
+        })
+    }
+}
+
+fn unknown(error: &NetError) -> TxnError {
+    TxnError::Unknown { reason: error.to_string() }
+}

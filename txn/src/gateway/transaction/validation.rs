@@ -1,0 +1,134 @@
+//! The read set of a transaction that takes no locks.
+//!
+//! Such a transaction reads one snapshot and records the ranges that it has read. The engine validates
+//! them at the commit, and may re-execute a transaction that consists of one procedure call.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use meridian_storage::{KeyRange, TabletId};
+use meridian_truetime::{Moment, Timestamp};
+
+use crate::api::{CommitProtocol, Computed, Procedures, TxnError};
+use crate::gateway::{Node, Transaction};
+use crate::tablets::protected_timestamps::Reading;
+
+/// The ranges that a transaction has read without locks, and may go on reading.
+#[derive(Clone, Debug, Default)]
+pub struct ReadRanges(Arc<Mutex<BTreeSet<KeyRange>>>);
+
+impl ReadRanges {
+    /// Something was read.
+    pub fn add(&self, ranges: impl IntoIterator<Item = KeyRange>) {
+        self.lock().extend(ranges);
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeSet<KeyRange>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// What a transaction has read without locks.
+#[derive(Debug, Default)]
+pub(crate) struct Read {
+    /// How long it has waited for other partitions, and until when.
+    remote: (Duration, Option<Moment>),
+    /// All of it as of then.
+    at: Option<Reading>,
+    /// It can't begin anew as of a later time ([`Node::begin_at`]).
+    pub(crate) is_fixed: bool,
+    pub(crate) ranges: ReadRanges,
+    /// The schema versions that it makes the oldest that will do.
+    pub(crate) raised: BTreeMap<u64, u64>,
+    /// The procedure that it consists of.
+    pub(crate) call: Option<Vec<u8>>,
+    /// What that has answered, if it was run anew.
+    pub(crate) answer: Option<Vec<u8>>,
+}
+
+impl Transaction {
+    /// When it reads, where there are no locks.
+    pub(crate) fn snapshot(&self) -> Option<Timestamp> {
+        let visible = self.node.engine().snapshot()?;
+        let mut state = self.state();
+        let at = visible.max(state.after);
+        Some(state.read.at.get_or_insert_with(|| self.node.readers().read_at(at)).at())
+    }
+
+    /// It is about to read all of these ranges: where there are no locks, they must be the same when it commits.
+    pub fn reads(&self, ranges: impl IntoIterator<Item = KeyRange>) {
+        if let Some(read) = self.read_ranges() {
+            read.add(ranges);
+        }
+    }
+
+    /// Where to say what it has read, if there are no locks: for who doesn't know that before.
+    #[must_use]
+    pub fn read_ranges(&self) -> Option<ReadRanges> {
+        self.node.engine().snapshot().map(|_| self.state().read.ranges.clone())
+    }
+
+    /// A tablet has answered what it was asked at that moment.
+    pub(crate) fn answered(&self, tablet: TabletId, asked: Moment) {
+        if self.node.engine().is_remote(tablet) {
+            let now = self.node.env().moment();
+            let (waited, until) = &mut self.state().read.remote;
+            // Several may be asked at once.
+            *waited += now.since(until.replace(now).map_or(asked, |until| until.max(asked)));
+        }
+    }
+
+    /// It consists of this one call of a procedure and of nothing else: where transactions are sequenced, it may be run
+    /// anew at its place in their order ([`Procedures`](crate::Procedures)).
+    pub fn repeats(&self, call: Vec<u8>) {
+        if self.node.engine().snapshot().is_some() {
+            self.state().read.call = Some(call);
+        }
+    }
+
+    /// What came of a read. If what was there when it began isn't kept any more, it ends as it would when it commits.
+    #[must_use]
+    pub fn read_error(&self, error: TxnError) -> TxnError {
+        match error {
+            TxnError::TooOld { .. } if !self.state().read.is_fixed => TxnError::Conflict,
+            error => error,
+        }
+    }
+
+    /// What the procedure has answered, if it was run anew: this counts, and not what it has said before.
+    #[must_use]
+    pub fn answer(&self) -> Option<Vec<u8>> {
+        self.state().read.answer.take()
+    }
+
+    /// What it would write, and under which versions of tables' schemas it was planned; it ends with that.
+    #[must_use]
+    pub fn computed(&self, answer: Vec<u8>) -> Computed {
+        let state = self.state();
+        let mutations = state.writes.changes().values().cloned().collect();
+        let schema = state.schema.iter().map(|(table, version)| (*table, *version)).collect();
+        Computed { mutations, schema, answer, remote: state.read.remote.0 }
+    }
+}
+
+impl Node {
+    /// Begins a transaction that reads as of a timestamp, for [`Procedures::run`]. It can't commit.
+    ///
+    /// # Errors
+    /// When the disk can't be read.
+    pub fn begin_at(self: &Arc<Self>, at: Timestamp) -> Result<Transaction, TxnError> {
+        self.engine().before_reexecution(self)?;
+        let txn = self.begin(None, CommitProtocol::Calvin, Timestamp::MIN);
+        {
+            let read = &mut txn.state().read;
+            (read.at, read.is_fixed) = (Some(self.readers().read_at(at)), true);
+        }
+        Ok(txn)
+    }
+
+    /// Has procedures run by this, where transactions are sequenced.
+    pub fn set_procedures(&self, procedures: Arc<dyn Procedures>) {
+        self.engine().set_procedures(procedures);
+    }
+}

@@ -1,0 +1,75 @@
+//! Announces a large clock uncertainty to the other nodes, which derive their leases and deadlines
+//! from it ([`Uncertainty`]).
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use meridian_replication::Uncertainty;
+use meridian_replication::net::{Service, ServiceError};
+use meridian_replication::uncertainty::Announcement;
+use meridian_storage::NodeId;
+use meridian_truetime::{EnvironmentExt, Moment};
+
+use super::Node;
+use crate::api::{decode, encode};
+
+/// The name of the service.
+const SERVICE: &str = "uncertainty";
+
+/// How often a node checks whether its uncertainty has changed.
+const CHECK: Duration = Duration::from_millis(250);
+
+/// How often it repeats the announcement, for nodes that have missed it or restarted.
+const REPEAT: Duration = Duration::from_secs(1);
+
+/// Starts sending and receiving announcements.
+pub(crate) fn start(node: &Arc<Node>) {
+    let service = UncertaintyService(Arc::clone(node.uncertainty()));
+    node.registry().register(SERVICE, Arc::new(service));
+    node.spawn_vital("the uncertainty announcer", announce(Arc::downgrade(node)));
+}
+
+/// Announces this node's excess uncertainty and backlog whenever it has any,
+/// for as long as the node runs.
+async fn announce(node: Weak<Node>) {
+    let (mut announced, mut repeat_at) = (None, Moment::START);
+    loop {
+        let Some(node) = node.upgrade() else { return };
+        let now = node.env().moment();
+        if let Some(announcement) = node.uncertainty().announcement()
+            && (announced != Some(announcement) || now >= repeat_at)
+        {
+            (announced, repeat_at) = (Some(announcement), now.plus(REPEAT));
+            broadcast(&node, announcement);
+        }
+        let pause = node.env().sleep(CHECK);
+        drop(node);
+        pause.await;
+    }
+}
+
+fn broadcast(node: &Node, announcement: Announcement) {
+    let Ok(message) = encode(&announcement).map(Bytes::from) else { return };
+    for peer in node.members().iter().map(|member| member.id).filter(|id| *id != node.id()) {
+        let (transport, message) = (Arc::clone(node.transport()), message.clone());
+        let deadline = node.timing().deadline();
+        node.env().spawn(async move {
+            // The next announcement replaces a lost one.
+            let _ = transport.call(peer, SERVICE, message, deadline).await;
+        });
+    }
+}
+
+/// Receives the announcements of other nodes.
+#[derive(Debug)]
+struct UncertaintyService(Arc<Uncertainty>);
+
+#[async_trait]
+impl Service for UncertaintyService {
+    async fn call(&self, from: NodeId, request: Bytes) -> Result<Bytes, ServiceError> {
+        self.0.hear(from, decode(&request).map_err(ServiceError::new)?);
+        Ok(Bytes::new())
+    }
+}

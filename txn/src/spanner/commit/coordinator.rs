@@ -1,0 +1,234 @@
+//! The coordinator of two-phase commit, as a pure state machine.
+//!
+//! A pure state machine: what happens goes in, what is to be done comes out ([`Effect`]). It knows the
+//! votes of transactions that may commit, and the outcomes of those that have ended, for as long as
+//! somebody may ask. What the log says comes first wherever both say something.
+//!
+//! ```text
+//!   asked ──────┐
+//!   votes ──────┼──▶ all are in, own locks held ──▶ Choose ──▶ (log) ──▶ remember ──▶ Tell ──▶ Forget
+//!   own locks ──┘    one refuses, it is late, or an older one waits ──▶ Refuse
+//! ```
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use meridian_storage::TabletId;
+use meridian_truetime::{Moment, Timestamp};
+
+use super::{Decided, Interval, Vote};
+use crate::api::{TxnError, TxnId};
+
+/// Nobody asks for a commit any more so long after it could first have been asked for: the gateway's
+/// patience is over, and copies on the network are gone.
+pub(crate) const LATE: Duration = Duration::from_secs(20);
+
+/// An outcome is remembered for so long after it could last be decided: a gateway that had no answer
+/// asks for half of it.
+pub(crate) const REMEMBERED: Duration = Duration::from_mins(1);
+
+/// What is to be done.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Effect {
+    /// All can agree to a timestamp in this interval: choose one, and log the outcome.
+    Choose(TxnId, Interval),
+    /// It can't be committed.
+    Refuse(TxnId, TxnError),
+    /// These participants have to hear of the outcome.
+    Tell(Decided),
+    /// Nobody asks for this outcome any more.
+    Forget(TxnId),
+}
+
+/// Transactions that are coordinated here.
+#[derive(Debug, Default)]
+pub(crate) struct Coordinator {
+    open: BTreeMap<TxnId, Open>,
+    outcomes: BTreeMap<TxnId, Remembered>,
+}
+
+/// One whose outcome isn't known yet.
+#[derive(Debug)]
+struct Open {
+    since: Moment,
+    votes: BTreeMap<TabletId, Vote>,
+    /// Somebody older waits for what it has prepared.
+    pressed: bool,
+    asked: Option<Asked>,
+}
+
+/// Its commit was asked for.
+#[derive(Debug)]
+struct Asked {
+    participants: Vec<TabletId>,
+    expires: Timestamp,
+    /// Its locks here are held and can't be lost.
+    locked: bool,
+    /// What is to be done was said.
+    said: bool,
+}
+
+#[derive(Debug)]
+struct Remembered {
+    decided: Decided,
+    /// Who has to be told is being told.
+    telling: bool,
+    /// Everybody was told.
+    told: bool,
+}
+
+impl Open {
+    fn new(since: Moment) -> Self {
+        Self { since, votes: BTreeMap::new(), pressed: false, asked: None }
+    }
+
+    /// What comes of it so far.
+    fn say(&mut self, txn: TxnId) -> Option<Effect> {
+        let asked = self.asked.as_mut().filter(|asked| !asked.said)?;
+        let refusal = self.votes.values().find_map(|vote| vote.as_ref().err().cloned());
+        let (min, until, lock_wait) = (Timestamp::MIN, Timestamp::MAX, Duration::ZERO);
+        let mut agreed = Interval { min, until, lock_wait };
+        let mut all = asked.locked;
+        for participant in &asked.participants {
+            match self.votes.get(participant) {
+                Some(Ok(vote)) => {
+                    agreed.min = agreed.min.max(vote.min);
+                    agreed.until = agreed.until.min(vote.until);
+                    agreed.lock_wait += vote.lock_wait;
+                }
+                _ => all = false,
+            }
+        }
+        let effect = match refusal {
+            Some(refusal) => Effect::Refuse(txn, refusal),
+            None if all => Effect::Choose(txn, agreed),
+            None if self.pressed => Effect::Refuse(txn, TxnError::Conflict),
+            None => return None,
+        };
+        asked.said = true;
+        Some(effect)
+    }
+}
+
+impl Coordinator {
+    fn open(&mut self, txn: TxnId, now: Moment) -> &mut Open {
+        self.open.entry(txn).or_insert_with(|| Open::new(now))
+    }
+
+    /// What comes of a transaction as it stands, if that wasn't said yet.
+    pub(crate) fn say(&mut self, txn: TxnId) -> Option<Effect> {
+        self.open.get_mut(&txn)?.say(txn)
+    }
+
+    /// A commit is asked for, over these other tablets; nothing is decided after `expires`. False if it
+    /// was asked for before and isn't over. Some may have voted already: [`Coordinator::say`] tells.
+    pub(crate) fn ask(
+        &mut self,
+        txn: TxnId,
+        participants: Vec<TabletId>,
+        expires: Timestamp,
+        now: Moment,
+    ) -> bool {
+        let open = self.open(txn, now);
+        if open.asked.is_some() {
+            return false;
+        }
+        open.asked = Some(Asked { participants, expires, locked: false, said: false });
+        true
+    }
+
+    /// A participant has voted; its first word counts.
+    pub(crate) fn vote(
+        &mut self,
+        txn: TxnId,
+        by: TabletId,
+        vote: Vote,
+        now: Moment,
+    ) -> Option<Effect> {
+        self.open(txn, now).votes.entry(by).or_insert(vote);
+        self.say(txn)
+    }
+
+    /// Its locks here are held, and can't be lost any more.
+    pub(crate) fn locked(&mut self, txn: TxnId) -> Option<Effect> {
+        if let Some(asked) = self.open.get_mut(&txn).and_then(|open| open.asked.as_mut()) {
+            asked.locked = true;
+        }
+        self.say(txn)
+    }
+
+    /// An older transaction waits for what this one has prepared: unless all votes are in, it is
+    /// aborted.
+    pub(crate) fn press(&mut self, txn: TxnId) -> Option<Effect> {
+        self.open.get_mut(&txn)?.pressed = true;
+        self.say(txn)
+    }
+
+    /// Whether an outcome is about to be known. If not, and the log says nothing either, it is to be
+    /// aborted there before anybody is told that nothing is known.
+    pub(crate) fn is_pending(&self, txn: TxnId) -> bool {
+        self.open.get(&txn).is_some_and(|open| open.asked.is_some())
+    }
+
+    /// It is over here, whatever came of it.
+    pub(crate) fn end(&mut self, txn: TxnId) {
+        self.open.remove(&txn);
+    }
+
+    /// The log holds an outcome. `telling`: somebody tells the participants at present.
+    pub(crate) fn remember(&mut self, decided: Decided, telling: bool) {
+        let remembered = Remembered { telling, told: false, decided };
+        self.outcomes.entry(remembered.decided.txn).or_insert(remembered);
+    }
+
+    /// Everybody was told of an outcome, or not.
+    pub(crate) fn told(&mut self, txn: TxnId, all: bool) {
+        if let Some(remembered) = self.outcomes.get_mut(&txn) {
+            (remembered.telling, remembered.told) = (false, all);
+        }
+    }
+
+    /// Outcomes are gone from the log.
+    pub(crate) fn forgotten(&mut self, txns: &[TxnId]) {
+        self.outcomes.retain(|txn, _| !txns.contains(txn));
+    }
+
+    /// Whether somebody has yet to hear of an outcome from here.
+    pub(crate) fn is_owed(&self) -> bool {
+        let owed = |memory: &Remembered| {
+            let Decided { commit, participants, .. } = &memory.decided;
+            !memory.told && commit.is_some() && !participants.is_empty()
+        };
+        !self.open.is_empty() || self.outcomes.values().any(owed)
+    }
+
+    /// Whether there is nothing to see to.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.open.is_empty() && self.outcomes.is_empty()
+    }
+
+    /// Time goes by; `earliest` has certainly passed.
+    pub(crate) fn tick(&mut self, now: Moment, earliest: Timestamp) -> Vec<Effect> {
+        let mut effects = Vec::new();
+        self.open.retain(|_, open| open.asked.is_some() || now.since(open.since) <= LATE);
+        for (txn, open) in &mut self.open {
+            if let Some(asked) = open.asked.as_mut().filter(|asked| !asked.said)
+                && earliest > asked.expires
+            {
+                asked.said = true;
+                effects.push(Effect::Refuse(*txn, TxnError::Conflict));
+            }
+        }
+        for (txn, remembered) in &mut self.outcomes {
+            let Decided { commit, participants, expires, .. } = &remembered.decided;
+            let all_know = remembered.told || commit.is_none() || participants.is_empty();
+            if all_know && earliest > expires.plus(REMEMBERED) {
+                effects.push(Effect::Forget(*txn));
+            } else if !all_know && !remembered.telling {
+                remembered.telling = true;
+                effects.push(Effect::Tell(remembered.decided.clone()));
+            }
+        }
+        effects
+    }
+}

@@ -1,0 +1,190 @@
+//! The participant of two-phase commit, as a pure state machine: the transactions that have voted
+//! in a tablet and are in doubt.
+//!
+//! A pure state machine. From its vote until its outcome is applied and visible, a transaction is *in
+//! doubt*: whoever reads what it is to write, at its vote's lowest timestamp or above, has to wait, and
+//! no timestamp is closed there. Who is in doubt for long asks the coordinator, and so does whoever is
+//! in the way of an older transaction.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::time::Duration;
+
+use meridian_storage::{KeyRange, TabletId};
+use meridian_truetime::{Moment, Timestamp, mutants};
+
+use super::staging::Ahead;
+use super::{Anchor, Interval};
+use crate::api::{Mutation, TxnId};
+
+/// Who is in doubt for longer asks the coordinator.
+pub(crate) const DOUBT: Duration = Duration::from_secs(1);
+
+/// What a transaction is to write in a tablet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Writes {
+    /// These keys; none if it has only read.
+    Keys(BTreeSet<Vec<u8>>),
+    /// Keys in this range.
+    Within(KeyRange),
+    /// The schema of whatever is there.
+    Everything,
+}
+
+impl Writes {
+    pub(crate) fn of(mutations: &[Mutation], ahead: Option<&Ahead>, alters: bool) -> Self {
+        match ahead {
+            _ if alters => Self::Everything,
+            Some(ahead) => Self::Within(ahead.span.clone()),
+            None => Self::Keys(mutations.iter().map(|change| change.key().to_vec()).collect()),
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        matches!(self, Self::Keys(keys) if keys.is_empty())
+    }
+
+    pub(crate) fn meets(&self, range: &KeyRange) -> bool {
+        let keys = match self {
+            Self::Keys(keys) => keys,
+            Self::Within(span) => return span.overlaps(range),
+            Self::Everything => return true,
+        };
+        let from = (Bound::Included(range.start.as_slice()), Bound::Unbounded);
+        keys.range::<[u8], _>(from).next().is_some_and(|key| range.contains(key))
+    }
+}
+
+/// A transaction that has voted to commit, until its outcome is applied and visible.
+#[derive(Clone, Debug)]
+pub(crate) struct InDoubt {
+    pub(crate) vote: Interval,
+    pub(crate) writes: Writes,
+    /// The log has its vote, and has to have its outcome.
+    pub(crate) logged: bool,
+    pub(crate) coordinator: TabletId,
+    pub(crate) anchor: Anchor,
+    pub(crate) since: Moment,
+}
+
+/// What a request to prepare comes to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Asked {
+    /// It is the first.
+    New,
+    /// The same was asked before and is under way: its vote isn't certain before it is logged.
+    UnderWay,
+    /// It has voted.
+    Voted(Interval),
+}
+
+/// A question to a transaction's coordinator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Question {
+    /// An older transaction waits for it: can it be aborted?
+    Press(TxnId, TabletId),
+    /// What became of it?
+    Outcome(TxnId, Anchor),
+}
+
+/// Transactions that take part in a commit here.
+#[derive(Debug, Default)]
+pub(crate) struct Participant {
+    preparing: BTreeSet<TxnId>,
+    in_doubt: BTreeMap<TxnId, InDoubt>,
+    /// Of those in doubt: their outcome is being logged.
+    finishing: BTreeSet<TxnId>,
+}
+
+impl Participant {
+    /// A transaction is asked for its vote. After [`Asked::New`], [`Participant::prepared`] has to
+    /// follow.
+    pub(crate) fn prepare(&mut self, txn: TxnId) -> Asked {
+        if self.preparing.contains(&txn) {
+            return Asked::UnderWay;
+        }
+        if let Some(in_doubt) = self.in_doubt.get(&txn) {
+            return Asked::Voted(in_doubt.vote);
+        }
+        self.preparing.insert(txn);
+        Asked::New
+    }
+
+    /// Its vote is certain, or refused.
+    pub(crate) fn prepared(&mut self, txn: TxnId) {
+        self.preparing.remove(&txn);
+    }
+
+    /// A transaction is in doubt from here on.
+    pub(crate) fn doubt(&mut self, txn: TxnId, in_doubt: InDoubt) {
+        self.in_doubt.insert(txn, in_doubt);
+    }
+
+    /// It votes for this interval.
+    pub(crate) fn votes(&mut self, txn: TxnId, vote: Interval) {
+        if let Some(in_doubt) = self.in_doubt.get_mut(&txn) {
+            in_doubt.vote = vote;
+        }
+    }
+
+    /// What it has voted, if that is certain.
+    pub(crate) fn vote_of(&self, txn: TxnId) -> Option<Interval> {
+        let certain = !self.preparing.contains(&txn);
+        self.in_doubt.get(&txn).filter(|_| certain).map(|in_doubt| in_doubt.vote)
+    }
+
+    /// It is in doubt no more.
+    pub(crate) fn settled(&mut self, txn: TxnId) {
+        self.in_doubt.remove(&txn);
+        self.finishing.remove(&txn);
+    }
+
+    /// Whether the outcome of a transaction in doubt has to be logged here; `None` if there is no such
+    /// transaction.
+    pub(crate) fn is_logged(&self, txn: TxnId) -> Option<bool> {
+        self.in_doubt.get(&txn).map(|in_doubt| in_doubt.logged)
+    }
+
+    /// The outcome of a transaction in doubt is about to be logged. False if somebody is at it already.
+    /// [`Participant::settled`] or [`Participant::unfinished`] has to follow.
+    pub(crate) fn finish(&mut self, txn: TxnId) -> bool {
+        self.finishing.insert(txn)
+    }
+
+    /// The outcome could not be logged.
+    pub(crate) fn unfinished(&mut self, txn: TxnId) {
+        self.finishing.remove(&txn);
+    }
+
+    /// Whom a read of `range` at `at` has to wait for.
+    pub(crate) fn in_the_way(&self, range: &KeyRange, at: Timestamp) -> BTreeSet<TxnId> {
+        if mutants::is("doubt-ignored") {
+            return BTreeSet::new();
+        }
+        let writes = |txn: &InDoubt| txn.vote.min <= at && txn.writes.meets(range);
+        self.in_doubt.iter().filter(|(_, txn)| writes(txn)).map(|(id, _)| *id).collect()
+    }
+
+    /// The highest timestamp below everything that may yet be written by those in doubt.
+    pub(crate) fn certain(&self) -> Option<Timestamp> {
+        let writers = self.in_doubt.values().filter(|txn| !txn.writes.is_empty());
+        writers.map(|txn| txn.vote.min.prev()).min()
+    }
+
+    /// Whether there is nothing to see to.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.in_doubt.is_empty()
+    }
+
+    /// What there is to ask; older transactions wait for those in `pressed`.
+    pub(crate) fn tick(&self, now: Moment, pressed: &BTreeSet<TxnId>) -> Vec<Question> {
+        let ask = |(txn, in_doubt): (&TxnId, &InDoubt)| {
+            let press = Question::Press(*txn, in_doubt.coordinator);
+            let outcome = || Question::Outcome(*txn, in_doubt.anchor.clone());
+            let known = self.finishing.contains(txn);
+            let overdue = now.since(in_doubt.since) >= DOUBT && !known;
+            [pressed.contains(txn).then_some(press), overdue.then(outcome)]
+        };
+        self.in_doubt.iter().flat_map(ask).flatten().collect()
+    }
+}

@@ -1,0 +1,270 @@
+//! The engine interface, for tablets that have leaders. [`super::layout`] has the changes of tablets.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::future::join_all;
+use meridian_replication::{ReplicaStatus, TabletDescriptor};
+use meridian_storage::{DataSnapshot, KeyRange, NodeId, TabletId};
+use meridian_truetime::{EnvironmentExt, Timestamp};
+
+use super::reconfiguration::reconfigure;
+use super::requests::Request;
+use super::{Spanner, reconcile};
+use crate::api::{
+    Changes, CommitProtocol, Committed, ReadAt, TabletLock, TabletRead, TabletStatus, TxnError,
+    TxnLock, WholeTxn, WriteRequest,
+};
+use crate::failpoints;
+use crate::gateway::engine::{Commits, Engine, Maintenance, Reads, Route};
+use crate::gateway::routing::PATIENCE;
+use crate::gateway::rpc::{ANSWER, Effect};
+use crate::gateway::{Node, Transaction, lock};
+use crate::tablets::map::SYSTEM_TABLET;
+
+/// A node tells of so many locks at most.
+const MOST_LOCKS: usize = 10_000;
+
+impl Engine for Spanner {}
+
+#[async_trait]
+impl Reads for Spanner {
+    fn route(&self, _: TabletId) -> Route {
+        Route::Leader
+    }
+
+    fn map_read(&self, node: &Node) -> ReadAt {
+        ReadAt::strong(node.clock().now())
+    }
+
+    async fn present(&self, node: &Node, protocol: CommitProtocol) -> Result<Timestamp, TxnError> {
+        Ok(protocol.present(node.clock().now()))
+    }
+
+    async fn check_leads(
+        &self,
+        node: &Node,
+        tablet: TabletId,
+        range: &KeyRange,
+    ) -> Result<(), TxnError> {
+        let tablet = node.tablet(tablet)?;
+        tablet.check_leads().await?;
+        tablet.machine().check_present(range)
+    }
+
+    async fn open_read(
+        &self,
+        node: &Node,
+        tablet: TabletId,
+        at: ReadAt,
+        range: &KeyRange,
+    ) -> Result<TabletRead, TxnError> {
+        node.tablet(tablet)?.read(at, range).await
+    }
+
+    async fn open_locked(
+        &self,
+        node: &Node,
+        tablet: TabletId,
+        lock: TxnLock,
+        ranges: Vec<KeyRange>,
+    ) -> Result<TabletRead, TxnError> {
+        node.tablet(tablet)?.read_locked(lock, ranges).await
+    }
+
+    async fn open_stale(
+        &self,
+        node: &Node,
+        tablet: TabletId,
+        at: Timestamp,
+        range: &KeyRange,
+    ) -> Result<TabletRead, TxnError> {
+        let tablet = node.tablet(tablet)?;
+        let safe = node.safe_time_here(&tablet);
+        if at > safe && tablet.replica().leads().is_some() {
+            // What isn't closed yet, a leader promises to this reader alone.
+            return tablet.read(ReadAt::Exact(at), range).await;
+        }
+        node.env().note(failpoints::STALE);
+        tablet.read_closed(at, range, safe).await
+    }
+
+    fn check_schema(
+        &self,
+        node: &Node,
+        tablet: TabletId,
+        planned: (u64, u64),
+        at: Timestamp,
+    ) -> Result<(), TxnError> {
+        node.tablet(tablet)?.machine().check_schema(planned.0, planned.1, at)
+    }
+
+    fn safe_time(&self, node: &Node, tablet: TabletId) -> Option<Timestamp> {
+        Some(node.safe_time_here(&node.tablet(tablet).ok()?))
+    }
+
+    fn fresh_safe_time(&self, node: &Node, tablet: TabletId) -> Result<Timestamp, TxnError> {
+        let tablet = node.tablet(tablet)?;
+        let closed = tablet.close(node.clock().now().earliest.prev());
+        let closed = closed.map_or(Timestamp::MIN, |(_, closed)| closed.at);
+        let safe = node.safe_time_here(&tablet).max(closed);
+        if safe > Timestamp::MIN {
+            return Ok(safe);
+        }
+        let leader = tablet.replica().probable_leader();
+        Err(TxnError::TooFresh { tablet: tablet.id(), safe, leader })
+    }
+}
+
+#[async_trait]
+impl Commits for Spanner {
+    fn snapshot(&self) -> Option<Timestamp> {
+        None
+    }
+
+    fn is_remote(&self, _: TabletId) -> bool {
+        false
+    }
+
+    async fn write(&self, node: &Node, mut request: WriteRequest) -> Result<Timestamp, TxnError> {
+        let tablet = request.tablet;
+        let (stamp, held, wait) = (node.new_stamp(), None, ANSWER);
+        request.txn = Some(WholeTxn { stamp, held, protocol: CommitProtocol::default(), wait });
+        let deadline = node.retry_deadline(PATIENCE);
+        loop {
+            let request = Request::Write(request.clone());
+            let written: Result<Committed, _> =
+                node.ask_leader(tablet, request, Effect::Once).await;
+            match written {
+                Err(TxnError::Locked) if node.env().moment() < deadline => {}
+                outcome => return outcome.map(|committed| committed.at),
+            }
+        }
+    }
+
+    async fn try_write(&self, node: &Node, request: WriteRequest) -> Result<Timestamp, TxnError> {
+        let (stamp, held, wait) = (node.new_stamp(), None, Duration::ZERO);
+        let txn = Some(WholeTxn { stamp, held, protocol: CommitProtocol::default(), wait });
+        let (tablet, request) = (request.tablet, Request::Write(WriteRequest { txn, ..request }));
+        let written: Committed = node.ask_leader(tablet, request, Effect::Once).await?;
+        Ok(written.at)
+    }
+
+    async fn check_reads(&self, txn: &Transaction) -> Result<(), TxnError> {
+        let held = txn.held.granted();
+        if held.len() < 2 {
+            return Ok(());
+        }
+        let asks = held.into_keys().map(|tablet| txn.check_locks_in(tablet));
+        match join_all(asks).await.into_iter().find_map(Result::err) {
+            Some(TxnError::Moved { .. } | TxnError::NoSuchTablet { .. }) => Err(TxnError::Conflict),
+            Some(error) => Err(error),
+            None => Ok(()),
+        }
+    }
+
+    async fn commit(
+        &self,
+        txn: &Transaction,
+        writes: Changes,
+        size: usize,
+    ) -> Result<Committed, TxnError> {
+        txn.commit_writes(writes, size).await
+    }
+
+    async fn cancel(&self, txn: &Transaction) -> bool {
+        txn.cancel_commit().await
+    }
+
+    fn release(&self, txn: &Transaction) {
+        txn.release(txn.held.all());
+    }
+}
+
+#[async_trait]
+impl Maintenance for Spanner {
+    async fn claim_leadership(&self, node: &Node) {
+        for tablet in node.open_tablets() {
+            if tablet.descriptor().preferred_leader == node.id() {
+                tablet.replica().stand().await;
+            }
+        }
+    }
+
+    fn stop(&self) {
+        lock(&self.tablets).clear();
+    }
+
+    fn replicas(&self, node: &Node) -> Result<Vec<TabletStatus>, TxnError> {
+        let mut found = Vec::new();
+        for tablet in node.open_tablets() {
+            let descriptor = tablet.descriptor();
+            let last_write = tablet.machine().last_write();
+            let ReplicaStatus { leader, term, last_index, applied_index, .. } =
+                tablet.replica().status();
+            let size_bytes = node.storage().data.snapshot()?.size_of(&descriptor.range)?;
+            found.push(TabletStatus {
+                descriptor,
+                node: node.id(),
+                leader,
+                term,
+                last_index,
+                applied_index,
+                last_write,
+                size_bytes,
+                requests_per_second: tablet.meter().standing().map(|standing| standing.rate),
+            });
+        }
+        Ok(found)
+    }
+
+    fn locks(&self, node: &Node) -> Vec<TabletLock> {
+        let tablets = node.open_tablets().into_iter();
+        let locks = tablets.flat_map(|tablet| {
+            let of = tablet.id();
+            tablet.locks().into_iter().map(move |lock| TabletLock { tablet: of, lock })
+        });
+        locks.take(MOST_LOCKS).collect()
+    }
+
+    fn groups(&self) -> Option<Vec<TabletDescriptor>> {
+        None
+    }
+
+    fn group(&self, node: &Node, id: TabletId) -> Option<TabletDescriptor> {
+        node.tablet(id).ok().map(|tablet| tablet.descriptor())
+    }
+
+    fn leads_map(&self, node: &Node) -> bool {
+        node.tablet(SYSTEM_TABLET).is_ok_and(|system| system.replica().leads().is_some())
+    }
+
+    async fn follow_map(
+        &self,
+        node: &Arc<Node>,
+        listed: &BTreeSet<TabletId>,
+    ) -> Result<(), TxnError> {
+        reconcile::follow_map(node, listed).await
+    }
+
+    fn resume_changes(&self, node: &Arc<Node>) {
+        for tablet in node.open_tablets() {
+            reconfigure(node, tablet);
+        }
+    }
+
+    fn has_rows_for(&self, _: NodeId, _: &DataSnapshot) -> bool {
+        true
+    }
+
+    fn check_converged(&self, nodes: &[Arc<Node>]) -> Result<(), String> {
+        for tablet in nodes.iter().flat_map(|node| node.open_tablets()) {
+            if !tablet.machine().ahead().is_empty() {
+                return Err(format!("{} has staged writes", tablet.id()));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,337 @@
+//! Splits, merges and moves of tablets, as a gateway asks for them.
+//!
+//! Each change is a command in the tablet's own log. The tablet's leader carries out what takes more
+//! than one command ([`super::reconfiguration`]); the gateway waits for that here.
+
+use std::collections::BTreeSet;
+
+use async_trait::async_trait;
+use meridian_replication::{PlacementChange, TabletDescriptor};
+use meridian_storage::{KeyRange, NodeId, TabletId};
+use meridian_truetime::{Moment, Timestamp};
+
+use super::Spanner;
+use super::command::{Absorb, Content, Versions};
+use super::requests::Request;
+use super::tablet::Unchanged;
+use crate::api::TxnError;
+use crate::gateway::Node;
+use crate::gateway::admin::MOVE;
+use crate::gateway::engine::Layout;
+use crate::gateway::routing::{PATIENCE, PAUSE};
+use crate::gateway::rpc::Effect;
+use crate::tablets::autosplit::Standing;
+use crate::tablets::placement::Target;
+
+/// How large a part of a tablet is that is staged in another's log.
+const PART: usize = 256 << 10;
+
+#[async_trait]
+impl Layout for Spanner {
+    fn plans_tablets(&self) -> bool {
+        true
+    }
+
+    async fn ensure_tablet(
+        &self,
+        node: &Node,
+        descriptor: &TabletDescriptor,
+    ) -> Result<(), TxnError> {
+        let others = descriptor.replicas().filter(|other| *other != descriptor.preferred_leader);
+        let opened = others.map(|other| async move {
+            let request = Request::Ensure { descriptor: descriptor.clone(), lead: false };
+            node.ask::<()>(other, descriptor.id, request, Effect::Repeatable).await
+        });
+        for result in futures::future::join_all(opened).await {
+            if let Err(error) = result {
+                tracing::warn!(tablet = %descriptor.id, %error, "a replica was not opened yet");
+            }
+        }
+        let lead = Request::Ensure { descriptor: descriptor.clone(), lead: true };
+        let leader = descriptor.preferred_leader;
+        if let Err(error) = node.ask::<()>(leader, descriptor.id, lead, Effect::Repeatable).await {
+            tracing::warn!(tablet = %descriptor.id, %error, "the leader was not opened yet");
+        }
+        let known = node.tablet_map().get(descriptor.id).is_some();
+        if !known {
+            node.refresh_directory().await?;
+        }
+        let confirm = Request::Confirm { tablet: descriptor.id };
+        node.ask_leader(descriptor.id, confirm, Effect::Repeatable).await
+    }
+
+    async fn split(
+        &self,
+        node: &Node,
+        tablet: &TabletDescriptor,
+        key: &[u8],
+        sticky: bool,
+    ) -> Result<TabletId, TxnError> {
+        let is_done = |descriptor: &TabletDescriptor| {
+            descriptor.range.start == key && descriptor.sticky >= sticky
+        };
+        if !is_done(tablet) {
+            let child = node.new_tablet_id().await?;
+            node.command_at(key, |descriptor| {
+                let tablet = descriptor.id;
+                let split = || Request::Split { tablet, key: key.to_vec(), child, sticky };
+                Ok((!is_done(descriptor)).then(split))
+            })
+            .await?;
+        }
+        node.serving_from(key).await
+    }
+
+    async fn merge(
+        &self,
+        node: &Node,
+        neighbours: (TabletId, TabletId),
+        boundary: Vec<u8>,
+        deadline: Moment,
+    ) -> Result<TabletId, TxnError> {
+        let (tablet, right) = neighbours;
+        loop {
+            match node.freeze(right, tablet, None).await {
+                // The right one's leader does the rest, and may be over by now.
+                Ok(_) | Err(TxnError::NoSuchTablet { .. } | TxnError::Unknown { .. }) => {}
+                Err(error @ TxnError::Unavailable { .. }) => {
+                    node.pause(PAUSE.1, deadline, error).await?;
+                }
+                Err(error) => return Err(error),
+            }
+            node.refresh_directory().await?;
+            match node.tablet_map().absorber(right) {
+                Some(Some(into)) if into == tablet => return Ok(tablet),
+                Some(_) => {
+                    return Err(TxnError::refused(
+                        format!("{right}, the neighbour of {tablet}, is gone"),
+                        "It was merged into another tablet or dropped meanwhile.",
+                    ));
+                }
+                None => {}
+            }
+            let now = node.known(tablet).await?;
+            if now.range.end.as_ref().is_some_and(|now| *now < boundary) {
+                return Err(TxnError::refused(
+                    format!("{right} is no neighbour of {tablet} any more"),
+                    "One of the two was split meanwhile.",
+                ));
+            }
+            let late = TxnError::Unavailable { tablet, reason: "it is still being merged".into() };
+            node.pause(PAUSE.1 / 4, deadline, late).await?;
+        }
+    }
+
+    async fn place(
+        &self,
+        node: &Node,
+        range: &KeyRange,
+        change: PlacementChange,
+    ) -> Result<Vec<TabletId>, TxnError> {
+        let mut placed = Vec::new();
+        let mut next = Some(range.start.clone());
+        while let Some(key) = next.filter(|key| range.contains(key)) {
+            let descriptor = node
+                .command_at(&key, |descriptor| {
+                    let (placement, preferred_leader, target) = node.placed(descriptor, &change)?;
+                    let tablet = descriptor.id;
+                    Ok(Some(Request::Place { tablet, placement, preferred_leader, target }))
+                })
+                .await?;
+            placed.push(descriptor.id);
+            next = descriptor.range.end;
+        }
+        Ok(placed)
+    }
+
+    async fn transfer_leader(
+        &self,
+        node: &Node,
+        descriptor: TabletDescriptor,
+        to: NodeId,
+    ) -> Result<(), TxnError> {
+        let tablet = descriptor.id;
+        if !descriptor.voters.contains(&to) {
+            return Err(TxnError::refused(
+                format!("{tablet} has no voting replica on {to}"),
+                "meridian.tablets shows where its replicas are.",
+            ));
+        }
+        let region = node.members().iter().find(|m| m.id == to).map(|m| m.region.as_str());
+        let wanted = descriptor.placement.leader_region.as_deref();
+        if wanted.is_some() && wanted != region {
+            return Err(TxnError::refused(
+                format!("{tablet} is to be led in {}", wanted.unwrap_or_default()),
+                "Change its placement with meridian.place.",
+            ));
+        }
+        let prefer = Request::Prefer { tablet, leader: to };
+        node.ask_leader::<Timestamp>(tablet, prefer, Effect::Repeatable).await?;
+        let transfer = Request::Transfer { tablet, to };
+        node.ask_leader::<()>(tablet, transfer, Effect::Repeatable).await?;
+        node.set_leader_hint(tablet, to);
+        node.ask_leader::<()>(tablet, Request::Confirm { tablet }, Effect::Repeatable).await
+    }
+
+    async fn move_replica(
+        &self,
+        node: &Node,
+        tablet: TabletId,
+        from: NodeId,
+        to: NodeId,
+    ) -> Result<(), TxnError> {
+        let deadline = node.retry_deadline(MOVE);
+        loop {
+            let descriptor = node.known(tablet).await?;
+            let target = node.moved(&descriptor, from, to)?;
+            let leads = descriptor.preferred_leader;
+            let preferred_leader = if leads == from { to } else { leads };
+            let generation = descriptor.generation;
+            let settled = target.clone();
+            let change = Request::Move { tablet, generation, preferred_leader, target };
+            match node.ask_leader::<Timestamp>(tablet, change, Effect::Repeatable).await {
+                Ok(_) => return node.settled(tablet, &settled).await,
+                // Something else changed, or is on its way: one change at a time.
+                Err(error @ (TxnError::Moved { .. } | TxnError::Unavailable { .. })) => {
+                    node.pause(PAUSE.1, deadline, error).await?;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+}
+
+impl Node {
+    /// What a command for the tablet that holds `key` answers, wherever that is by now.
+    async fn command_at<F>(&self, key: &[u8], mut request: F) -> Result<TabletDescriptor, TxnError>
+    where
+        F: FnMut(&TabletDescriptor) -> Result<Option<Request>, TxnError> + Send,
+    {
+        let deadline = self.retry_deadline(PATIENCE);
+        loop {
+            let descriptor = self.tablet_of(key).await?;
+            let Some(request) = request(&descriptor)? else { return Ok(descriptor) };
+            match self.ask_leader::<Timestamp>(descriptor.id, request, Effect::Repeatable).await {
+                Ok(_) => return Ok(descriptor),
+                // Or absorbed meanwhile; if its table is gone, the key has no tablet at all.
+                Err(error @ (TxnError::Moved { .. } | TxnError::NoSuchTablet { .. })) => {
+                    self.pause(PAUSE.0, deadline, error).await?;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Waits until the tablet that begins at `key` serves.
+    async fn serving_from(&self, key: &[u8]) -> Result<TabletId, TxnError> {
+        let deadline = self.retry_deadline(PATIENCE);
+        loop {
+            let descriptor = self.tablet_of(key).await?;
+            if descriptor.range.start == key {
+                let confirm = Request::Confirm { tablet: descriptor.id };
+                match self.ask_leader::<()>(descriptor.id, confirm, Effect::Repeatable).await {
+                    Ok(()) => return Ok(descriptor.id),
+                    Err(TxnError::NoSuchTablet { .. }) => {}
+                    Err(error) => return Err(error),
+                }
+            }
+            // This node's copy of the directory is older than the split.
+            self.refresh_directory().await?;
+            let late = TxnError::Unavailable { tablet: descriptor.id, reason: "it lags".into() };
+            self.pause(PAUSE.0, deadline, late).await?;
+        }
+    }
+
+    /// Waits until a tablet's replicas are where they should be.
+    async fn settled(&self, tablet: TabletId, target: &Target) -> Result<(), TxnError> {
+        let deadline = self.retry_deadline(MOVE);
+        loop {
+            let now = self.known(tablet).await?;
+            if target.is_met_by(&now) {
+                return Ok(());
+            }
+            let late = TxnError::Unavailable {
+                tablet,
+                reason: "its replicas are still on their way".to_owned(),
+            };
+            self.pause(PAUSE.1, deadline, late).await?;
+        }
+    }
+
+    /// Freezes a tablet, so that its left neighbour absorbs it.
+    pub(super) async fn freeze(
+        &self,
+        tablet: TabletId,
+        into: TabletId,
+        unchanged: Option<Unchanged>,
+    ) -> Result<Timestamp, TxnError> {
+        let freeze = Request::Freeze { tablet, into, unchanged };
+        self.ask_leader(tablet, freeze, Effect::Repeatable).await
+    }
+
+    /// A tablet's descriptor as its leader has it, and how large and how hot it is.
+    pub(super) async fn measured(
+        &self,
+        tablet: TabletId,
+    ) -> Result<(TabletDescriptor, Standing), TxnError> {
+        self.ask_leader(tablet, Request::Measure { tablet }, Effect::Repeatable).await
+    }
+
+    /// A tablet's descriptor as its leader has it, and the tablets that it has absorbed.
+    pub(super) async fn describe(
+        &self,
+        tablet: TabletId,
+    ) -> Result<(TabletDescriptor, BTreeSet<TabletId>), TxnError> {
+        self.ask_leader(tablet, Request::Describe { tablet }, Effect::Repeatable).await
+    }
+
+    /// Whether a tablet's leader counts on a node's replica.
+    pub(super) async fn is_wanted(&self, tablet: TabletId, on: NodeId) -> Result<bool, TxnError> {
+        self.ask_leader(tablet, Request::Wants { tablet, on }, Effect::Repeatable).await
+    }
+
+    /// Stages what this node holds of `range` in the log of another tablet; in how many parts.
+    pub(super) async fn stage(
+        &self,
+        tablet: TabletId,
+        content: Content,
+        range: &KeyRange,
+    ) -> Result<u64, TxnError> {
+        let view = self.storage().data.snapshot()?;
+        let mut rows = view.versions(range)?.peekable();
+        let mut part = 0;
+        while part == 0 || rows.peek().is_some() {
+            let (mut versions, mut size) = (Versions::new(), 0);
+            while size < PART
+                && let Some(version) = rows.next()
+            {
+                let (key, at, value) = version?;
+                size += key.len() + value.as_ref().map_or(0, Vec::len) + 16;
+                versions.push((key, at, value));
+            }
+            let stage = Request::Stage { tablet, content, part, versions };
+            self.ask_leader::<Timestamp>(tablet, stage, Effect::Repeatable).await?;
+            part += 1;
+        }
+        Ok(part)
+    }
+
+    pub(super) async fn ask_to_absorb(
+        &self,
+        tablet: TabletId,
+        absorb: Absorb,
+    ) -> Result<Timestamp, TxnError> {
+        let request = Request::Absorb { tablet, absorb };
+        self.ask_leader(tablet, request, Effect::Once).await
+    }
+
+    /// Opens a replica of a tablet on a node that is to be a member.
+    pub(super) async fn ask_to_open(
+        &self,
+        node: NodeId,
+        descriptor: &TabletDescriptor,
+    ) -> Result<(), TxnError> {
+        let request = Request::Ensure { descriptor: descriptor.clone(), lead: false };
+        self.ask(node, descriptor.id, request, Effect::Repeatable).await
+    }
+}

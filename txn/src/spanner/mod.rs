@@ -1,0 +1,111 @@
+//! The Spanner engine: two-phase locking and two-phase commit over tablets that are Raft groups
+//! (Corbett et al., *Spanner*, OSDI 2012).
+//!
+//! A transaction reads under [`locks`], which wound-wait keeps free of deadlocks, and buffers its writes
+//! at the gateway. It commits with one entry of a tablet's log, or by two-phase [`commit`]. The leader
+//! takes the commit timestamp from its [`timestamps`], and shows the writes when the
+//! [`timestamp_policy`] allows: that is where commit wait happens.
+//!
+//! A leader serves reads within its lease without asking other nodes. Followers serve reads up to their
+//! [`safe_time`].
+
+mod autosplit;
+mod command;
+pub(crate) mod commit;
+mod engine;
+mod garbage_collection;
+mod layout;
+pub(crate) mod locks;
+mod ownership;
+mod reconcile;
+mod reconfiguration;
+mod recovery;
+mod replicas;
+mod requests;
+mod safe_time;
+mod service;
+mod staging;
+mod tablet;
+mod timestamp_policy;
+pub(crate) mod timestamps;
+mod transaction;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+
+use meridian_storage::{DataSnapshot, TabletId};
+use meridian_truetime::EnvironmentExt;
+use tokio::sync::mpsc::{self, UnboundedSender};
+
+use self::ownership::Ownership;
+use self::safe_time::publisher;
+use self::safe_time::publisher::{ClosedService, SafeTime};
+use self::tablet::{Event, Tablet, stored_tablets};
+use crate::api::TxnError;
+use crate::gateway::{Node, NodeParts, rpc};
+use crate::tablets::autosplit::SplitOptions;
+use crate::tablets::map::system_tablet;
+
+/// The state of the engine on one node.
+pub(crate) struct Spanner {
+    tablets: Mutex<BTreeMap<TabletId, Tablet>>,
+    /// Held while a replica is opened or removed.
+    opening: tokio::sync::Mutex<()>,
+    ownership: Arc<Ownership>,
+    safe_time: SafeTime,
+    /// Where the replicas' state machines report splits and other changes.
+    events: UnboundedSender<Event>,
+    /// The tablets that are being reconfigured.
+    reconfiguring: Mutex<BTreeSet<TabletId>>,
+    /// Held while the leadership of a tablet is transferred to its preferred leader.
+    handing_over: tokio::sync::Mutex<()>,
+}
+
+impl Node {
+    /// Only this module calls it, and its tasks and services exist only on a node with this engine.
+    fn spanner(&self) -> &Spanner {
+        self.engine_as().expect("the node has the Spanner engine")
+    }
+}
+
+/// Whether a node's data has replicas of this engine.
+pub(crate) fn has_data(view: &DataSnapshot) -> Result<bool, TxnError> {
+    Ok(!stored_tablets(view)?.is_empty())
+}
+
+/// Starts a node. The first `voters` members have the replicas of the system tablet.
+pub(crate) async fn start(
+    parts: NodeParts,
+    voters: usize,
+    splits: SplitOptions,
+) -> Result<Arc<Node>, TxnError> {
+    let system = system_tablet(parts.members.iter().take(voters).map(|member| member.id).collect());
+    let retention = parts.retention;
+    let (events, occurred) = mpsc::unbounded_channel();
+    let engine = Spanner {
+        tablets: Mutex::default(),
+        opening: tokio::sync::Mutex::default(),
+        ownership: Arc::default(),
+        safe_time: SafeTime::default(),
+        events,
+        reconfiguring: Mutex::default(),
+        handing_over: tokio::sync::Mutex::default(),
+    };
+    let node = Node::assemble(parts, system.clone(), Box::new(engine));
+    let weak = || Arc::downgrade(&node);
+    rpc::register::<requests::Request>(&node);
+    node.registry().register(publisher::SERVICE, Arc::new(ClosedService(weak())));
+    node.open_stored().await?;
+    if system.voters.contains(&node.id()) {
+        node.open_tablet(&system, false).await?;
+    }
+    node.spawn_vital("the tablet event handler", reconfiguration::follow_events(weak(), occurred));
+    node.spawn_vital("the transaction resolver", recovery::resolve_transactions(weak()));
+    node.spawn_vital("the transaction keep-alive", recovery::keep_alive(weak()));
+    node.spawn_vital("the closed timestamp publisher", publisher::run(weak()));
+    // These two read much data at times.
+    let (env, watchdog) = (node.env(), node.watchdog());
+    env.compute(watchdog.vital("garbage collection", garbage_collection::run(weak(), retention)));
+    env.compute(watchdog.vital("automatic splitting", autosplit::run(weak(), splits)));
+    Ok(node)
+}

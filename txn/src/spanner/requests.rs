@@ -1,0 +1,143 @@
+//! The requests to a tablet's leader: commits, and changes of the tablet.
+
+use meridian_replication::{Generation, Placement, TabletDescriptor};
+use meridian_storage::{NodeId, TabletId};
+use meridian_truetime::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::command::{Absorb, Content, Versions};
+use super::commit::{Anchor, Commit, Prepare, Vote};
+use super::tablet::Unchanged;
+use crate::api::{CommitProtocol, Hold, Mutation, TxnId, WriteRequest};
+use crate::tablets::placement::Target;
+
+/// A request to the node that a tablet's replica is on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Request {
+    Write(WriteRequest),
+    /// Open a replica; with `lead`, stand for election.
+    Ensure {
+        descriptor: TabletDescriptor,
+        lead: bool,
+    },
+    /// Does the tablet have a leader that serves? Asked of the leader.
+    Confirm {
+        tablet: TabletId,
+    },
+    Split {
+        tablet: TabletId,
+        key: Vec<u8>,
+        child: TabletId,
+        sticky: bool,
+    },
+    Place {
+        tablet: TabletId,
+        placement: Placement,
+        preferred_leader: NodeId,
+        target: Target,
+    },
+    Move {
+        tablet: TabletId,
+        generation: Generation,
+        preferred_leader: NodeId,
+        target: Target,
+    },
+    Prefer {
+        tablet: TabletId,
+        leader: NodeId,
+    },
+    /// Hand leadership to that node and wait until it leads.
+    Transfer {
+        tablet: TabletId,
+        to: NodeId,
+    },
+    /// Freeze a tablet, to be merged into its left neighbour.
+    Freeze {
+        tablet: TabletId,
+        into: TabletId,
+        unchanged: Option<Unchanged>,
+    },
+    Stage {
+        tablet: TabletId,
+        content: Content,
+        part: u64,
+        versions: Versions,
+    },
+    /// Absorb the right neighbour. The timestamp is the highest that was assigned or promised there;
+    /// the leader assigns one above it.
+    Absorb {
+        tablet: TabletId,
+        absorb: Absorb,
+    },
+    /// A tablet's present descriptor and what it has absorbed, from its leader.
+    Describe {
+        tablet: TabletId,
+    },
+    /// Does the leader count on that node's replica?
+    Wants {
+        tablet: TabletId,
+        on: NodeId,
+    },
+    /// A tablet's present descriptor and how large and how hot it is, from its leader.
+    Measure {
+        tablet: TabletId,
+    },
+    /// Keep a part of what a transaction may write.
+    Keep(Piece),
+    Prepare(Prepare),
+    Commit(Commit),
+    /// A participant's vote, to the coordinator.
+    Vote {
+        tablet: TabletId,
+        txn: TxnId,
+        by: TabletId,
+        vote: Vote,
+    },
+    /// An older transaction waits for one that has prepared: to its coordinator.
+    Press {
+        tablet: TabletId,
+        txn: TxnId,
+    },
+    /// The outcome, to a participant.
+    Finish {
+        tablet: TabletId,
+        txn: TxnId,
+        commit: Option<Timestamp>,
+        protocol: CommitProtocol,
+    },
+    /// What became of a transaction? To its coordinator.
+    Inquire {
+        tablet: TabletId,
+        txn: TxnId,
+        anchor: Anchor,
+    },
+    /// A transaction that writes nothing ends: the locks go. With `held`, they must be there still,
+    /// and nothing is written below `floor` after.
+    End {
+        tablet: TabletId,
+        txn: TxnId,
+        held: Option<Hold>,
+        floor: Timestamp,
+    },
+    /// Keep a commit that was asked for from taking effect, if that is still possible.
+    Cancel {
+        tablet: TabletId,
+        txn: TxnId,
+    },
+    /// The gateways of these transactions live.
+    Alive {
+        tablet: TabletId,
+        txns: Vec<TxnId>,
+    },
+}
+
+/// A part of what a transaction may write in a tablet, sent ahead (`crate::spanner::commit::staging`).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Piece {
+    pub(crate) tablet: TabletId,
+    pub(crate) txn: TxnId,
+    /// The locks that it has in the tablet; without them it is over.
+    pub(crate) held: Hold,
+    pub(crate) number: u64,
+    pub(crate) mutations: Vec<Mutation>,
+}

@@ -1,0 +1,186 @@
+//! Serves the [requests](Request) to a tablet's leader.
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use meridian_storage::TabletId;
+use meridian_truetime::{EnvironmentExt, Work};
+use tokio::sync::oneshot;
+
+use super::command::{Command, Outcome};
+use super::commit::{Commit, Prepare};
+use super::requests::Request;
+use crate::api::{Committed, TxnError};
+use crate::gateway::Node;
+use crate::gateway::rpc::{Rpc, answer};
+
+impl Rpc for Request {
+    const SERVICE: &'static str = "spanner";
+
+    fn serve(self, node: &Node) -> BoxFuture<'_, Bytes> {
+        Box::pin(node.serve(self))
+    }
+}
+
+impl Node {
+    /// Carries out a request, from another node or from this one's own gateway.
+    async fn serve(&self, request: Request) -> Bytes {
+        match request {
+            Request::Write(write) => answer(match self.tablet(write.tablet) {
+                Ok(tablet) => {
+                    self.env().work(Work::Write(write.mutations.len() as u64)).await;
+                    self.answered(tablet.write(write).await)
+                }
+                Err(error) => Err(error),
+            }),
+            Request::Ensure { descriptor, lead } => {
+                answer(self.open_tablet(&descriptor, lead).await)
+            }
+            Request::Confirm { tablet } => answer(match self.tablet(tablet) {
+                Ok(tablet) => tablet.confirm().await,
+                Err(error) => Err(error),
+            }),
+            Request::Split { tablet, key, child, sticky } => {
+                answer(self.serve_command(tablet, Command::Split { key, child, sticky }).await)
+            }
+            Request::Place { tablet, placement, preferred_leader, target } => {
+                let place = Command::Place { placement, preferred_leader, target };
+                answer(self.serve_command(tablet, place).await)
+            }
+            Request::Move { tablet, generation, preferred_leader, target } => {
+                let change = Command::Move { generation, preferred_leader, target };
+                answer(self.serve_command(tablet, change).await)
+            }
+            Request::Prefer { tablet, leader } => {
+                answer(self.serve_command(tablet, Command::Prefer { leader }).await)
+            }
+            Request::Transfer { tablet, to } => answer(match self.tablet(tablet) {
+                Ok(tablet) => tablet.transfer(to).await,
+                Err(error) => Err(error),
+            }),
+            Request::Freeze { tablet, into, unchanged } => {
+                answer(self.serve_command(tablet, Command::Freeze { into, unchanged }).await)
+            }
+            Request::Stage { tablet, content, part, versions } => {
+                let stage = Command::Stage { content, part, versions };
+                answer(self.serve_command(tablet, stage).await)
+            }
+            Request::Absorb { tablet, absorb } => answer(match self.tablet(tablet) {
+                Ok(tablet) => tablet.absorb(absorb).await,
+                Err(error) => Err(error),
+            }),
+            Request::Describe { tablet } => answer(match self.tablet(tablet) {
+                Ok(tablet) => tablet.describe().await,
+                Err(error) => Err(error),
+            }),
+            Request::Wants { tablet, on } => answer(match self.tablet(tablet) {
+                Ok(tablet) => tablet.wants(on).await,
+                Err(error) => Err(error),
+            }),
+            Request::Measure { tablet } => answer(match self.tablet(tablet) {
+                Ok(tablet) => tablet.measured().await,
+                Err(error) => Err(error),
+            }),
+            Request::Prepare(prepare) => answer(self.serve_prepare(prepare).await),
+            Request::Commit(commit) => answer(self.answered(self.serve_commit(commit).await)),
+            other => self.serve_transaction(other).await,
+        }
+    }
+
+    /// What transactions ask of a tablet besides reading and committing.
+    async fn serve_transaction(&self, request: Request) -> Bytes {
+        match request {
+            Request::Keep(piece) => answer(match self.tablet(piece.tablet) {
+                Ok(tablet) => {
+                    self.env().work(Work::Write(piece.mutations.len() as u64)).await;
+                    tablet.keep(piece).await
+                }
+                Err(error) => Err(error),
+            }),
+            Request::Vote { tablet, txn, by, vote } => answer(match self.tablet(tablet) {
+                Ok(tablet) => tablet.vote(txn, by, vote).await,
+                Err(error) => Err(error),
+            }),
+            Request::Press { tablet, txn } => answer(match self.tablet(tablet) {
+                Ok(tablet) => tablet.press(txn).await,
+                Err(error) => Err(error),
+            }),
+            Request::Finish { tablet, txn, commit, protocol } => {
+                answer(match self.tablet(tablet) {
+                    Ok(tablet) => tablet.settle(txn, commit, protocol).await,
+                    Err(error) => Err(error),
+                })
+            }
+            Request::Inquire { tablet, txn, anchor } => answer(match self.tablet(tablet) {
+                Ok(tablet) => tablet.inquire(txn, anchor).await,
+                Err(error) => Err(error),
+            }),
+            Request::End { tablet, txn, held, floor } => answer(match self.tablet(tablet) {
+                Ok(tablet) => tablet.end(txn, held, floor).await,
+                Err(error) => Err(error),
+            }),
+            Request::Cancel { tablet, txn } => answer(match self.tablet(tablet) {
+                Ok(tablet) => tablet.cancel(txn).await,
+                Err(error) => Err(error),
+            }),
+            Request::Alive { tablet, txns } => answer(match self.tablet(tablet) {
+                Ok(tablet) => tablet.alive(&txns).await,
+                Err(error) => Err(error),
+            }),
+            other => answer(Err::<(), _>(TxnError::Internal(format!("not served: {other:?}")))),
+        }
+    }
+
+    async fn serve_command(&self, tablet: TabletId, command: Command) -> Outcome {
+        self.tablet(tablet)?.command(command).await
+    }
+
+    /// Lets a participant vote: the coordinator hears of it, the gateway only that it began.
+    async fn serve_prepare(&self, prepare: Prepare) -> Result<(), TxnError> {
+        let tablet = self.tablet(prepare.part.tablet)?;
+        tablet.check_leads().await?;
+        let node = self.this()?;
+        self.env().spawn(async move {
+            node.env().work(Work::Write(prepare.part.mutations.len() as u64)).await;
+            let (coordinator, by) = (prepare.coordinator, prepare.part.tablet);
+            let txn = prepare.part.txn.id;
+            if let Some(vote) = tablet.prepare(prepare).await {
+                // If it doesn't arrive, the transaction is aborted after a while.
+                let _ = node.send_vote(coordinator, txn, by, vote).await;
+            }
+        });
+        Ok(())
+    }
+
+    /// What a gateway is told of a commit now.
+    fn answered(&self, outcome: Result<Committed, TxnError>) -> Result<Committed, TxnError> {
+        outcome.map(|committed| Committed { answered: self.clock().now().middle(), ..committed })
+    }
+
+    /// Coordinates a transaction, and goes on with it when the gateway is gone.
+    async fn serve_commit(&self, commit: Commit) -> Result<Committed, TxnError> {
+        let tablet = self.tablet(commit.part.tablet)?;
+        tablet.check_leads().await?;
+        let node = self.this()?;
+        let (txn, protocol) = (commit.part.txn.id, commit.protocol);
+        let mut participants = commit.participants.clone();
+        // What was sent ahead is written when the outcome is told.
+        participants.extend(commit.part.ahead.as_ref().map(|_| commit.part.tablet));
+        let (tell, decided) = oneshot::channel();
+        let (done, outcome) = oneshot::channel();
+        let coordinator = tablet.clone();
+        self.env().spawn(async move {
+            node.env().work(Work::Write(commit.part.mutations.len() as u64)).await;
+            let _ = done.send(coordinator.coordinate(commit, tell).await);
+        });
+        let node = self.this()?;
+        self.env().spawn(async move {
+            // Else the outcome isn't known here.
+            if let Ok(commit) = decided.await {
+                let all = node.tell_outcome(txn, participants, commit, protocol).await;
+                tablet.told(txn, all);
+            }
+        });
+        let stopped = || TxnError::Unknown { reason: "the coordinator has stopped".into() };
+        outcome.await.unwrap_or_else(|_| Err(stopped()))
+    }
+}

@@ -1,0 +1,18 @@
+//! A node's replica of a tablet: the replicated state machine and, on the leader, what serves it.
+
+mod commit;
+mod follower;
+mod leader;
+mod leadership;
+mod locking;
+mod machine;
+mod outcomes;
+mod staging;
+mod state;
+mod writing;
+
+pub(crate) use leader::{Tablet, TabletParts};
+pub(crate) use machine::TabletMachine;
+pub(crate) use state::{
+    Event, Frozen, State, Unchanged, creation, is_stored, removal, stored_tablets, wanted_record,
+};

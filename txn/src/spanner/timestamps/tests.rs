@@ -1,0 +1,151 @@
+//! Scripts that show which timestamp each write and each reader gets, and who waits for whom.
+
+use std::error::Error;
+use std::path::Path;
+
+use goldenscript::{Command, Context, Runner};
+
+use super::*;
+
+fn ts(nanos: u64) -> Timestamp {
+    Timestamp::from_nanos(nanos)
+}
+
+/// A leader's allocator, and everybody who has asked it.
+struct Script {
+    allocator: TabletTimestamps,
+    writes: BTreeMap<Timestamp, String>,
+    /// The last write of the leaders before.
+    inherited: Timestamp,
+    /// Readers that wait, and at which timestamps.
+    waiting: Vec<(String, Timestamp)>,
+}
+
+impl Script {
+    /// All that was written so far lies at or below 100, and is visible.
+    fn new() -> Self {
+        let mut allocator = TabletTimestamps::new(ts(100), ts(100));
+        allocator.inherited(ts(100));
+        Self { allocator, writes: BTreeMap::new(), inherited: ts(100), waiting: Vec::new() }
+    }
+
+    /// The writes up to `at` that are not released.
+    fn pending(&self, at: Timestamp) -> String {
+        let pending = self.allocator.pending.range(..=at).filter(|(_, released)| !**released);
+        let names: Vec<&str> = pending.map(|(at, _)| self.writes[at].as_str()).collect();
+        names.join(", ")
+    }
+
+    fn write(&mut self, name: &str, at: Timestamp) -> String {
+        self.writes.insert(at, name.to_owned());
+        format!("{name} gets {}\n", at.as_nanos())
+    }
+
+    fn read(&mut self, name: &str, at: Timestamp) -> String {
+        let shown = format!("{name} reads at {}", at.as_nanos());
+        if !self.allocator.must_wait(at) {
+            return shown + "\n";
+        }
+        self.waiting.push((name.to_owned(), at));
+        format!("{shown}: waits for {}\n", self.pending(at))
+    }
+
+    fn release(&mut self, name: &str) -> Option<String> {
+        let (at, _) = self.writes.iter().find(|(_, written)| *written == name)?;
+        let (at, before) = (*at, self.allocator.visible());
+        if at == self.inherited {
+            self.allocator.inherited(at);
+        } else {
+            self.allocator.release(at);
+        }
+        let visible = self.allocator.visible();
+        if visible < at {
+            return Some(format!("{name} waits for {}\n", self.pending(at)));
+        }
+        let seen = self.writes.range(before.next()..=visible);
+        let mut lines: Vec<String> = seen.map(|(_, name)| format!("{name} is visible\n")).collect();
+        let (waiting, ready) = std::mem::take(&mut self.waiting)
+            .into_iter()
+            .partition(|(_, at)| self.allocator.must_wait(*at));
+        self.waiting = waiting;
+        lines.extend(ready.into_iter().map(|(reader, _)| format!("{reader} reads\n")));
+        Some(lines.concat())
+    }
+}
+
+impl Runner for Script {
+    type Command = Command;
+
+    fn run(&mut self, command: &Command, _: &Context) -> Result<String, Box<dyn Error>> {
+        let mut args = command.consume_args();
+        let name = match command.name.as_str() {
+            "close" => "",
+            _ => args.next_pos().ok_or("a name")?,
+        };
+        let mut number = |key: &str| -> Result<Option<Timestamp>, Box<dyn Error>> {
+            Ok(args.take_key(key).map(str::parse).transpose()?.map(ts))
+        };
+        let output = match command.name.as_str() {
+            // Another leader begins, for which nothing has certainly passed above `earliest`. An earlier
+            // one has written NAME last, and may have taken timestamps up to `above`.
+            "lead" => {
+                let last = number("last")?.ok_or("the timestamp of the last write")?;
+                let earliest = number("earliest")?.unwrap_or(last);
+                self.allocator = TabletTimestamps::new(last, earliest);
+                self.allocator.promise(number("above")?.unwrap_or(last));
+                let older = (earliest.next(), "what came before".to_owned());
+                self.writes = BTreeMap::from([older, (last, name.to_owned())]);
+                self.inherited = last;
+                format!("{name} may not have passed\n")
+            }
+            "write" => {
+                let at = self.allocator.assign(number("now")?.ok_or("now")?);
+                self.write(name, at)
+            }
+            // It is applied, and its timestamp has certainly passed.
+            "release" => self.release(name).ok_or("nobody has written that")?,
+            // A strong read, whose session has `seen` something, or one `at` a timestamp.
+            "read" => {
+                let at = match number("at")? {
+                    Some(at) => {
+                        self.allocator.promise(at);
+                        at
+                    }
+                    None => self.allocator.strong_read(number("seen")?.unwrap_or(Timestamp::MIN)),
+                };
+                self.read(name, at)
+            }
+            "close" => {
+                let at = self.allocator.close(number("now")?.ok_or("now")?);
+                format!("closed up to {}\n", at.as_nanos())
+            }
+            // A transaction over several tablets.
+            "vote" => format!("{name} gets {} or more\n", self.allocator.vote().as_nanos()),
+            // Its outcome is applied here.
+            "commit" => {
+                self.allocator.learn(number("at")?.ok_or("at")?);
+                String::new()
+            }
+            "absorb" => {
+                let at = self.allocator.absorb(number("above")?.ok_or("above")?.next());
+                self.write(name, at)
+            }
+            name => return Err(format!("there is no command {name}").into()),
+        };
+        args.reject_next()?;
+        Ok(output)
+    }
+}
+
+#[test]
+fn scripts() {
+    let folder = Path::new("src/spanner/timestamps/scripts");
+    let mut scripts = 0;
+    for script in std::fs::read_dir(folder).expect("the folder is there") {
+        let path = script.expect("can be read").path();
+        goldenscript::run(&mut Script::new(), &path)
+            .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+        scripts += 1;
+    }
+    assert!(scripts > 0);
+}

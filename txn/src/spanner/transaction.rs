@@ -1,0 +1,317 @@
+//! The commit of a transaction, at its gateway: one-phase commit in one tablet, or two-phase commit
+//! over several.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use meridian_storage::TabletId;
+use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
+
+use super::commit::coordinator::REMEMBERED;
+use super::commit::{Anchor, Commit, Fate, Part, Prepare};
+use super::requests::Request;
+use super::staging::PartOf;
+use crate::api::{
+    Changes, Committed, Hold, Mutation, Phases, ReadSet, TxnError, TxnLock, WholeTxn, WriteRequest,
+};
+use crate::failpoints;
+use crate::gateway::routing::PAUSE;
+use crate::gateway::rpc::Effect;
+use crate::gateway::transaction::Transaction;
+use crate::tablets::map::SYSTEM_TABLET;
+
+/// How long a canceled commit is waited for.
+const CANCEL: Duration = Duration::from_secs(2);
+
+/// A coordinator decides nothing later than so long after the commit was asked for.
+const EXPIRES: Duration = Duration::from_secs(10);
+
+/// The longest key that a transaction can write. The log entry of its vote may repeat a key three
+/// times, beside its locks, and must fit into one message.
+const MAX_KEY_BYTES: usize = 12 << 20;
+
+fn check_keys(parts: &BTreeMap<TabletId, Vec<Mutation>>) -> Result<(), TxnError> {
+    match parts.values().flatten().map(|mutation| mutation.key().len()).max() {
+        Some(size) if size > MAX_KEY_BYTES => {
+            Err(TxnError::TooLarge { size, limit: MAX_KEY_BYTES })
+        }
+        _ => Ok(()),
+    }
+}
+
+impl Transaction {
+    pub(super) async fn commit_writes(
+        &self,
+        writes: Changes,
+        size: usize,
+    ) -> Result<Committed, TxnError> {
+        if size > self.node.piece() {
+            // Too much work to have done it in vain: tablets may have been split since this node has looked.
+            let _ = self.node.refresh_directory().await;
+        }
+        let held = self.held.granted();
+        let mut parts: BTreeMap<TabletId, Vec<Mutation>> =
+            held.keys().map(|tablet| (*tablet, Vec::new())).collect();
+        let sent = match self.divide(writes, &mut parts).await.and_then(|()| check_keys(&parts)) {
+            Ok(()) => self.send_ahead(parts).await,
+            Err(error) => Err(error),
+        };
+        let mut concerned = BTreeSet::new();
+        let outcome = match sent {
+            Ok(parts) => {
+                self.state().report.participants = parts.len();
+                concerned.extend(parts.keys().copied());
+                self.commit_parts(parts).await
+            }
+            Err(error) => Err(error),
+        };
+        match &outcome {
+            Ok(_) | Err(TxnError::Unknown { .. }) => {
+                // Where it asked for locks and never heard of any. Whoever takes part in the commit
+                // releases its own, and may be at it still.
+                self.release(self.held.all().difference(&concerned).copied());
+            }
+            Err(_) => self.release(self.held.all()),
+        }
+        match outcome {
+            // It was split or merged since.
+            Err(TxnError::Moved { .. } | TxnError::NoSuchTablet { .. }) => Err(TxnError::Conflict),
+            outcome => outcome,
+        }
+    }
+
+    async fn commit_parts(&self, parts: BTreeMap<TabletId, PartOf>) -> Result<Committed, TxnError> {
+        let held = self.held.granted();
+        let sent: Vec<TabletId> =
+            parts.iter().filter(|(_, (_, ahead))| ahead.is_some()).map(|(id, _)| *id).collect();
+        let large = !sent.is_empty();
+        let parts = parts.into_iter();
+        let mut parts: BTreeMap<TabletId, Part> =
+            parts.map(|(tablet, part)| (tablet, self.part(tablet, &held, part, large))).collect();
+        let wrote = parts.values().any(|part| part.first_key().is_some());
+        if !wrote {
+            return self.confirm(&held).await;
+        }
+        if parts.len() == 1
+            && !large
+            && let Some((_, part)) = parts.pop_first()
+        {
+            return self.commit_in_one(part).await;
+        }
+        let committed = self.commit_in_many(parts).await?;
+        if large {
+            self.written(sent, committed.at).await;
+        }
+        Ok(committed)
+    }
+
+    /// See [`Transaction::cancel`].
+    pub(super) async fn cancel_commit(&self) -> bool {
+        let asked = self.state().asked;
+        let canceled = match asked {
+            None => true,
+            Some(tablet) => {
+                let (env, txn) = (self.node.env(), self.stamp.id);
+                let cancel = Request::Cancel { tablet, txn };
+                let asked = self.node.ask_leader::<bool>(tablet, cancel, Effect::Once);
+                matches!(env.timeout(CANCEL, Box::pin(asked)).await, Ok(Ok(true)))
+            }
+        };
+        if canceled {
+            self.release(self.held.all());
+        }
+        canceled
+    }
+
+    /// Ends a transaction that has written nothing: all that it has read was so at one time, if its
+    /// locks are all there still.
+    async fn confirm(&self, held: &BTreeMap<TabletId, Hold>) -> Result<Committed, TxnError> {
+        self.node.env().reach(failpoints::CONFIRMS).await;
+        // What others write to it comes after what was over when this began.
+        let floor = self.seen().max(self.began);
+        let sent = self.node.env().moment();
+        let ends = held.iter().map(|(tablet, hold)| {
+            let (txn, held) = (self.stamp.id, Some(*hold));
+            let request = Request::End { tablet: *tablet, txn, held, floor };
+            self.ask::<()>(*tablet, request, Effect::Once)
+        });
+        for end in join_all(ends).await {
+            if end.is_err() {
+                return Err(TxnError::Conflict);
+            }
+        }
+        let prepare = self.node.env().moment().since(sent);
+        let phases = Phases { prepare, ..Phases::default() };
+        Ok(Committed { phases, ..Committed::before(Timestamp::MIN) })
+    }
+
+    /// Asks a tablet's leader to commit.
+    async fn ask_to_commit(
+        &self,
+        tablet: TabletId,
+        request: Request,
+    ) -> Result<Committed, TxnError> {
+        let (committed, took) = self.ask::<Committed>(tablet, request, Effect::Once).await?;
+        self.waited(committed.lock_wait);
+        let there_and_back = took.saturating_sub(committed.phases.total());
+        let back = self.node.clock().now().middle().since(committed.answered);
+        self.state().report.notify = back.min(there_and_back);
+        Ok(committed)
+    }
+
+    async fn commit_in_one(&self, part: Part) -> Result<Committed, TxnError> {
+        let Part { tablet, schema, mutations, .. } = part;
+        let (after, wait) = {
+            let state = self.state();
+            (state.after, state.wait)
+        };
+        let mut request =
+            WriteRequest { tablet, schema, reads: ReadSet::default(), mutations, after, txn: None };
+        self.state().asked = Some(tablet);
+        let locking = self.last_locks(tablet, wait);
+        loop {
+            let TxnLock { stamp, held, wait, .. } = locking.lock();
+            request.txn = Some(WholeTxn { stamp, held, protocol: self.protocol, wait });
+            let waited = locking.waited();
+            match self.ask_to_commit(tablet, Request::Write(request.clone())).await {
+                Err(error) if locking.goes_on(&error) => {}
+                Err(error) => return Err(error),
+                Ok(mut committed) => {
+                    self.waited(waited);
+                    committed.phases.locks += waited;
+                    return Ok(committed);
+                }
+            }
+        }
+    }
+
+    async fn commit_in_many(
+        &self,
+        mut parts: BTreeMap<TabletId, Part>,
+    ) -> Result<Committed, TxnError> {
+        let node = &self.node;
+        node.env().reach(failpoints::COMMITS).await;
+        let expires = node.clock().now().latest.plus(EXPIRES + node.uncertainty().allowance());
+        // The nearest of those that write: the answer comes from there. But for the system tablet: if that
+        // were in doubt about its directory, nobody would find the coordinator to ask.
+        let near = |tablet: TabletId| {
+            if tablet == SYSTEM_TABLET {
+                return Duration::ZERO;
+            }
+            let wanted = || node.tablet_map().get(tablet).map(|known| known.preferred_leader);
+            let leader = node.leader_hint(tablet).or_else(wanted);
+            let known = node.members().iter().find(|member| Some(member.id) == leader);
+            known.map_or(Duration::MAX, |member| {
+                if member.id == node.id() { Duration::ZERO } else { member.round_trip }
+            })
+        };
+        let writing = parts.iter().filter_map(|(tablet, part)| Some((*tablet, part.first_key()?)));
+        let nearest = writing.min_by_key(|(tablet, _)| (near(*tablet), *tablet));
+        let coordinator = nearest.map(|(tablet, key)| (tablet, Anchor::from(key)));
+        let part = coordinator.and_then(|(tablet, anchor)| Some((parts.remove(&tablet)?, anchor)));
+        let Some((part, anchor)) = part else {
+            return Err(TxnError::Internal("a commit of nothing".to_owned()));
+        };
+        let coordinator = part.tablet;
+        let participants: Vec<TabletId> = parts.keys().copied().collect();
+        let after = self.seen();
+        let prepares = parts.into_iter().map(|(tablet, part)| {
+            let prepare = Prepare { part, coordinator, anchor: anchor.clone() };
+            async move {
+                let request = Request::Prepare(prepare);
+                let asked = self.ask::<()>(tablet, request, Effect::Repeatable).await;
+                if asked.is_err() {
+                    // Nobody waits for it then.
+                    let vote = Err(TxnError::Conflict);
+                    let _ = node.send_vote(coordinator, self.stamp.id, tablet, vote).await;
+                }
+            }
+        });
+        let commit = Commit {
+            part,
+            anchor: anchor.clone(),
+            participants,
+            protocol: self.protocol,
+            after,
+            expires,
+        };
+        self.state().asked = Some(coordinator);
+        let commit = self.ask_to_commit(coordinator, Request::Commit(commit));
+        let prepares = std::pin::pin!(join_all(prepares));
+        let commit = std::pin::pin!(commit);
+        // The answer may come without all of them: when one refuses.
+        let outcome = match futures::future::select(commit, prepares).await {
+            futures::future::Either::Left((outcome, _)) => outcome,
+            futures::future::Either::Right((_, commit)) => commit.await,
+        };
+        match outcome {
+            Err(TxnError::Unknown { reason }) => self.learn(&anchor, expires, reason).await,
+            outcome => outcome,
+        }
+    }
+
+    /// Its part in one tablet.
+    fn part(
+        &self,
+        tablet: TabletId,
+        held: &BTreeMap<TabletId, Hold>,
+        (mutations, ahead): PartOf,
+        large: bool,
+    ) -> Part {
+        let state = self.state();
+        let known = self.node.tablet_map().get(tablet);
+        let concerns = |range| known.as_ref().is_none_or(|known| known.range.overlaps(range));
+        let fences: Vec<(u64, u64)> = state
+            .fences
+            .iter()
+            .filter(|(_, (_, range))| concerns(range))
+            .map(|(table, (version, _))| (*table, *version))
+            .collect();
+        let alters = !fences.is_empty();
+        let planned = state.schema.iter().filter(|_| tablet != SYSTEM_TABLET);
+        let schema = planned.map(|(table, version)| (*table, *version)).chain(fences).collect();
+        let held = held.get(&tablet).copied();
+        let txn = self.stamp;
+        Part { tablet, txn, held, schema, mutations, ahead, alters, large }
+    }
+
+    /// What became of it, if that can be learned while it is remembered.
+    async fn learn(
+        &self,
+        anchor: &Anchor,
+        expires: Timestamp,
+        reason: String,
+    ) -> Result<Committed, TxnError> {
+        let node = &self.node;
+        let remembered = expires.plus(REMEMBERED / 2);
+        while node.clock().now().latest < remembered {
+            match node.outcome_of(self.stamp.id, anchor).await {
+                Ok(Fate::Committed(at)) => {
+                    return Ok(Committed::before(at));
+                }
+                Ok(Fate::Aborted) if mutants::is("forgotten-is-aborted") => {
+                    return Err(TxnError::Conflict);
+                }
+                // A coordinator that has forgotten a commit reports an abort.
+                Ok(Fate::Aborted) if !node.clock().before(expires.plus(REMEMBERED)) => break,
+                Ok(Fate::Aborted) => return Err(TxnError::Conflict),
+                Ok(Fate::Pending) | Err(_) => node.env().sleep(PAUSE.1).await,
+            }
+        }
+        Err(TxnError::Unknown { reason })
+    }
+
+    /// Gives the locks up that have not been voted on.
+    pub(super) fn release(&self, held: impl IntoIterator<Item = TabletId>) {
+        for tablet in held {
+            let (node, txn) = (Arc::clone(&self.node), self.stamp.id);
+            self.node.env().spawn(async move {
+                let floor = Timestamp::MIN;
+                let request = Request::End { tablet, txn, held: None, floor };
+                let _ = node.ask_leader::<()>(tablet, request, Effect::Repeatable).await;
+            });
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Where a tablet can be split, and the descriptors that a split produces.
+
+use meridian_replication::TabletDescriptor;
+use meridian_storage::{KeyReader, TabletId};
+
+use crate::api::TxnError;
+
+/// Whether a directory can begin at `key`: it is a root table's id and at least one of its key's
+/// columns, with nothing behind. (With fewer than all of them, several directories lie behind it.)
+pub(crate) fn directory_begins(key: &[u8], descriptor: &TabletDescriptor) -> bool {
+    let mut reader = KeyReader::new(key);
+    if reader.table().is_err() {
+        return false;
+    }
+    for &(kind, order) in &descriptor.root_key {
+        if reader.value(kind, order).is_err() {
+            return false;
+        }
+        if reader.is_empty() {
+            return true;
+        }
+    }
+    false
+}
+
+/// Refuses a split that would separate a root row from the rows that are interleaved in it.
+pub(crate) fn check_boundary(key: &[u8], descriptor: &TabletDescriptor) -> Result<(), TxnError> {
+    if !directory_begins(key, descriptor) {
+        return Err(TxnError::refused(
+            "a tablet can't be split inside a directory",
+            "Split at a key of the root table: its rows and all that is interleaved in them stay \
+             together.",
+        ));
+    }
+    Ok(())
+}
+
+/// Ends a tablet before `key`, and returns the descriptor of the tablet that begins there.
+pub(crate) fn cut(
+    left: &mut TabletDescriptor,
+    key: &[u8],
+    child: TabletId,
+    sticky: bool,
+) -> TabletDescriptor {
+    left.generation = left.generation.next();
+    let mut right = TabletDescriptor { id: child, sticky, ..left.clone() };
+    right.range.start = key.to_vec();
+    left.range.end = Some(key.to_vec());
+    right
+}
+
+/// The two tablets of a split. If the tablet already begins at `key`, it is the only one.
+pub(crate) fn divide(
+    mut tablet: TabletDescriptor,
+    key: &[u8],
+    child: TabletId,
+    sticky: bool,
+) -> Result<(TabletDescriptor, Option<TabletDescriptor>), TxnError> {
+    if key == tablet.range.start {
+        if sticky && !tablet.sticky {
+            (tablet.sticky, tablet.generation) = (true, tablet.generation.next());
+        }
+        return Ok((tablet, None));
+    }
+    if !tablet.range.contains(key) {
+        return Err(TxnError::Moved { tablet: tablet.id, known: vec![tablet] });
+    }
+    check_boundary(key, &tablet)?;
+    let right = cut(&mut tablet, key, child, sticky);
+    Ok((tablet, Some(right)))
+}
