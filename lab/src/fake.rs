@@ -9,9 +9,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::lock::OwnedMutexGuard;
 
-pub(crate) use crate::chance::Chance;
 use crate::client::{Client, ClientError, Database, Environment, Reply};
-use crate::history::{Operation, Status};
+use crate::histories::{Operation, Status};
+pub(crate) use crate::rng::Chance;
 
 /// Time that passes when somebody waits, and numbers that are the same each time.
 #[derive(Debug, Default)]
@@ -88,7 +88,7 @@ pub fn operation<T>(process: u64, from: u64, to: u64, status: Status, value: T) 
     Operation { process, invoked, completed, status, value }
 }
 
-/// A database for [`ListAppend`](crate::list_append::ListAppend). It runs transactions one after
+/// A database for [`ListAppend`](crate::workloads::list_append::ListAppend). It runs transactions one after
 /// the other, or it has no isolation at all.
 #[derive(Clone, Debug, Default)]
 pub struct Lists {

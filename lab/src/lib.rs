@@ -1,37 +1,32 @@
-//! Workloads, what they need of a database, and judges of what came of them.
+//! Workloads, checkers, benchmarks and experiments for distributed SQL databases.
 //!
-//! The lab knows no part of Meridian. What it drives is a [`Client`] in an [`Environment`], so the
-//! same workload runs against a session in the same process (in virtual time too) and over the wire
-//! against any PostgreSQL server. Its clients keep a [`history`], which says all that a checker
-//! knows: [`check`] finds out whether transactions could have run one after the other.
+//! The lab uses no other crate of Meridian. It drives a [`Client`] in an [`Environment`], so the same
+//! workload runs on a session in the same process, also in virtual time, and over the wire on any
+//! PostgreSQL server.
+//!
+//! Each module uses only those above it:
+//!
+//! | module | contents |
+//! |---|---|
+//! | [`histories`] | what clients requested and were told, and when |
+//! | [`checkers`] | serializability and external consistency of a history |
+//! | [`workloads`] | clients that test a guarantee, and record a history |
+//! | [`benchmarks`] | clients that measure latency and throughput: TPC-C, YCSB and others |
+//! | [`experiments`] | experiment files, and the runs that they stand for |
+//! | [`reports`] | tables, plots and pages of results |
 
-pub mod bank;
-pub mod bench;
-mod chance;
-pub mod check;
+pub mod benchmarks;
+pub mod checkers;
 mod client;
 pub mod commit;
-pub mod counters;
-pub mod experiment;
+mod compat;
+pub mod experiments;
 #[cfg(test)]
 mod fake;
-pub mod families;
-pub mod history;
-pub mod index;
-pub mod inserts;
-pub mod list_append;
-pub mod loads;
-pub mod mixed;
-pub mod outcome;
-pub mod record;
-pub mod registers;
-pub mod report;
-pub mod sets;
-pub mod snapshots;
-pub mod tables;
-pub mod timestamps;
-pub mod trial;
+pub mod histories;
+pub mod reports;
+mod rng;
 pub mod workloads;
-pub mod write_skew;
 
 pub use client::{Client, ClientError, Database, Environment, Outcome, Reply};
+pub use compat::*;

@@ -19,8 +19,8 @@ use std::time::Duration;
 
 use clap::Args;
 use futures::future::join_all;
-use meridian_lab::bench::{Terminal, Terminals};
-use meridian_lab::experiment::{Load, Protocol, Settings, Span};
+use meridian_lab::benchmarks::{Terminal, Terminals};
+use meridian_lab::experiments::{Load, Protocol, Settings, Span};
 use meridian_truetime::{Env, EnvironmentExt, World};
 
 use super::service::ServiceTimes;

@@ -11,10 +11,11 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use futures::future::join_all;
-use meridian_lab::check::Level;
-use meridian_lab::record::Pace;
-use meridian_lab::trial::{Trial, Verdict, save};
-use meridian_lab::{ClientError, Database, Environment, bank, workloads};
+use meridian_lab::checkers::Level;
+use meridian_lab::workloads::bank;
+use meridian_lab::workloads::recorder::Pace;
+use meridian_lab::workloads::trial::{Trial, Verdict, save};
+use meridian_lab::{ClientError, Database, Environment, workloads};
 use meridian_truetime::{Env, World};
 
 use super::wire::WireDatabase;

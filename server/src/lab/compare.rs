@@ -1,7 +1,7 @@
 //! `meridian lab compare`: the common experiment, from the command line.
 
 use clap::Args;
-use meridian_lab::experiment::{Experiment, ExperimentError};
+use meridian_lab::experiments::{Experiment, ExperimentError};
 
 use super::sweep::{AlsoArgs, OutputArgs, SweepError, perform};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meridian_lab::experiment::{Operation, Protocol, Settings};
+use meridian_lab::experiments::{Operation, Protocol, Settings};
 use meridian_replication::net::Topology;
 
 /// Where a tablet's replicas are: nodes by their places, from 0.
@@ -106,7 +106,7 @@ impl Map<'_> {
 
 #[cfg(test)]
 mod tests {
-    use meridian_lab::experiment::Span;
+    use meridian_lab::experiments::Span;
 
     use super::*;
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use meridian_lab::experiment::Experiment;
+use meridian_lab::experiments::Experiment;
 use meridian_replication::net::Topology;
 
 /// Replaces each path in the experiment's runs by the place where the file is: relative to the

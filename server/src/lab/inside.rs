@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::future::{Either, select};
-use meridian_lab::bench::{Terminal, Terminals};
+use meridian_lab::benchmarks::{Terminal, Terminals};
 use meridian_lab::{Client, ClientError, Database, Reply, commit};
 use meridian_sql::SessionParameters;
 use meridian_truetime::env::Work;

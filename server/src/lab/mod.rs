@@ -26,7 +26,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::StreamExt;
 use futures::future::BoxFuture;
-use meridian_lab::bench::Terminal;
+use meridian_lab::benchmarks::Terminal;
 use meridian_lab::{Client, ClientError, Environment, Reply};
 use meridian_sql::arrow::array::{Array, RecordBatch};
 use meridian_sql::types::{SessionFormat, text};

@@ -22,11 +22,11 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use meridian_lab::bench::{Done, Latencies, Measured, Terminals};
-use meridian_lab::experiment::Operation;
-use meridian_lab::loads::Crowd;
-use meridian_lab::loads::rows::{Rows, TABLET};
-use meridian_lab::outcome::Outcome;
+use meridian_lab::benchmarks::Crowd;
+use meridian_lab::benchmarks::rows::{Rows, TABLET};
+use meridian_lab::benchmarks::{Done, Latencies, Measured, Terminals};
+use meridian_lab::experiments::Operation;
+use meridian_lab::experiments::outcome::Outcome;
 use meridian_lab::{Client, ClientError, commit};
 use meridian_truetime::{EnvironmentExt, Timestamp};
 

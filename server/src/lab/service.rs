@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::{fmt, io};
 
-use meridian_lab::experiment::Span;
+use meridian_lab::experiments::Span;
 use meridian_replication::text_file;
 use meridian_truetime::CostModel;
 use serde::{Deserialize, Serialize};

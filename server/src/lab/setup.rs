@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use meridian_lab::bench::Benchmark;
-use meridian_lab::experiment::{Clocks, MICRO, Protocol, Settings};
-use meridian_lab::loads::Crowd;
-use meridian_lab::loads::micro::Micro;
-use meridian_lab::loads::rows::Rows;
-use meridian_lab::loads::smallbank::SmallBank;
-use meridian_lab::loads::tpcb::{ACCOUNTS, Tpcb};
-use meridian_lab::loads::tpcc::{Queue, Sizes, TERMINALS, Tpcc};
-use meridian_lab::loads::ycsb::{THETA, Ycsb};
+use meridian_lab::benchmarks::Benchmark;
+use meridian_lab::benchmarks::Crowd;
+use meridian_lab::benchmarks::micro::Micro;
+use meridian_lab::benchmarks::rows::Rows;
+use meridian_lab::benchmarks::smallbank::SmallBank;
+use meridian_lab::benchmarks::tpcb::{ACCOUNTS, Tpcb};
+use meridian_lab::benchmarks::tpcc::{Queue, Sizes, TERMINALS, Tpcc};
+use meridian_lab::benchmarks::ycsb::{THETA, Ycsb};
+use meridian_lab::experiments::{Clocks, MICRO, Protocol, Settings};
 use meridian_replication::net::{Topology, TopologyError};
 use meridian_truetime::ClockSettings;
 use meridian_txn::{CommitProtocol, PlacementChange};

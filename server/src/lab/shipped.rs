@@ -2,7 +2,7 @@
 
 use std::io;
 
-use meridian_lab::experiment::Experiment;
+use meridian_lab::experiments::Experiment;
 
 use crate::banner::{right_align, table};
 use crate::console::say;

@@ -13,12 +13,12 @@ use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt, join_all};
-use meridian_lab::bench::{Benchmark, Seat, Tally, Terminals, Window, drive};
-use meridian_lab::check::Level;
-use meridian_lab::experiment::{Fault, FaultKind, Protocol, Service, Settings};
-use meridian_lab::outcome::Outcome;
-use meridian_lab::record::Pace;
-use meridian_lab::trial::Trial;
+use meridian_lab::benchmarks::{Benchmark, Seat, Tally, Terminals, Window, drive};
+use meridian_lab::checkers::Level;
+use meridian_lab::experiments::outcome::Outcome;
+use meridian_lab::experiments::{Fault, FaultKind, Protocol, Service, Settings};
+use meridian_lab::workloads::recorder::Pace;
+use meridian_lab::workloads::trial::Trial;
 use meridian_lab::{ClientError, Environment, workloads};
 use meridian_replication::net::{Topology, TopologyError};
 use meridian_storage::NodeId;

@@ -15,9 +15,10 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use clap::Args;
-use meridian_lab::experiment::{Experiment, ExperimentError, Protocol, Settings};
-use meridian_lab::outcome::{Outcome, Results, Run};
-use meridian_lab::report::{self, COLUMNS, csv, page, plots, rows};
+use meridian_lab::experiments::outcome::{Outcome, Results, Run};
+use meridian_lab::experiments::{Experiment, ExperimentError, Protocol, Settings};
+use meridian_lab::reports;
+use meridian_lab::reports::{COLUMNS, csv, page, plots, rows};
 use meridian_replication::text_file;
 use meridian_truetime::World;
 use serde::{Deserialize, Serialize};
@@ -353,7 +354,7 @@ impl Sweep<'_> {
         let records = std::mem::take(&mut outcome.measured.records);
         if settings.records {
             let path = self.file(run).with_extension("csv");
-            fs::write(path, report::records(&outcome, &records)).map_err(text)?;
+            fs::write(path, reports::records(&outcome, &records)).map_err(text)?;
         }
         let kept = Kept { version: version(), outcome };
         let json = serde_json::to_string(&kept).map_err(|error| error.to_string())?;

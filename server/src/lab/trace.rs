@@ -9,10 +9,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use meridian_lab::bench::Terminals;
+use meridian_lab::benchmarks::Terminals;
 use meridian_lab::commit;
-use meridian_lab::experiment::{Load, Protocol, Settings, Span};
-use meridian_lab::report::{Arrow, Lane, Step, Timeline};
+use meridian_lab::experiments::{Load, Protocol, Settings, Span};
+use meridian_lab::reports::{Arrow, Lane, Step, Timeline};
 use meridian_replication::net::{Sent, TopologyError};
 use meridian_truetime::{CostModel, EnvironmentExt, Moment, Timestamp, TrueTime, World};
 
@@ -134,7 +134,7 @@ pub fn run(args: &TraceArgs) -> Result<(), TraceError> {
 /// Keys that no other row has.
 fn inserts(participants: u64, row: u64) -> String {
     let rows = (0..participants)
-        .map(|tablet| format!("({}, 0)", tablet * meridian_lab::loads::rows::TABLET + row));
+        .map(|tablet| format!("({}, 0)", tablet * meridian_lab::benchmarks::rows::TABLET + row));
     format!("INSERT INTO rows VALUES {}", rows.collect::<Vec<_>>().join(", "))
 }
 

@@ -5,7 +5,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
-use meridian_lab::experiment::{Experiment, ExperimentError, MAX_CLIENTS, MAX_NODES, Settings};
+use meridian_lab::experiments::{Experiment, ExperimentError, MAX_CLIENTS, MAX_NODES, Settings};
 use meridian_replication::net::{Topology, TopologyError};
 
 use super::service::ServiceTimes;

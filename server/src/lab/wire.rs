@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use futures::{SinkExt, TryStreamExt};
-use meridian_lab::bench::{Terminal, Terminals};
+use meridian_lab::benchmarks::{Terminal, Terminals};
 use meridian_lab::{Client, ClientError, Database, Reply};
 use meridian_sql::PgType;
 use meridian_sql::types::{SessionFormat, binary, text};

@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use futures::future::join_all;
-use meridian_lab::bench::{
-    Benchmark, Latencies, Measured, Seat, Tally, Terminal, Terminals, Window, drive,
-};
-use meridian_lab::loads::Crowd;
-use meridian_lab::loads::smallbank::SmallBank;
-use meridian_lab::loads::tpcb::{ACCOUNTS, Tpcb};
-use meridian_lab::loads::tpcc::{
+use meridian_lab::benchmarks::Crowd;
+use meridian_lab::benchmarks::smallbank::SmallBank;
+use meridian_lab::benchmarks::tpcb::{ACCOUNTS, Tpcb};
+use meridian_lab::benchmarks::tpcc::{
     CONDITIONS, LIMITS, MOST_PER_WAREHOUSE, Queue, Sizes, TERMINALS, Tpcc,
 };
-use meridian_lab::loads::ycsb::{Distribution, Mix, THETA, Ycsb};
+use meridian_lab::benchmarks::ycsb::{Distribution, Mix, THETA, Ycsb};
+use meridian_lab::benchmarks::{
+    Benchmark, Latencies, Measured, Seat, Tally, Terminal, Terminals, Window, drive,
+};
 use meridian_lab::{ClientError, Environment, Reply};
 use meridian_truetime::{Env, World};
 use serde::de::value::Error as ValueError;

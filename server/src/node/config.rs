@@ -10,7 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use meridian_lab::experiment::region_list;
+use meridian_lab::experiments::region_list;
 use meridian_replication::net::topology::Topology;
 use meridian_replication::text_file;
 use meridian_storage::NodeId;

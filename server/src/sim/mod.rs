@@ -45,8 +45,8 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
 use clap::Args;
-use meridian_lab::trial::save;
 use meridian_lab::workloads;
+use meridian_lab::workloads::trial::save;
 use meridian_truetime::seeds::{Guard, HANGS};
 use meridian_txn::CommitProtocol;
 

@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt, join_all};
-use meridian_lab::check::{Lease, Level, leases};
-use meridian_lab::record::Pace;
-use meridian_lab::trial::{Trial, Verdict};
+use meridian_lab::checkers::{Lease, Level, leases};
+use meridian_lab::workloads::recorder::Pace;
+use meridian_lab::workloads::trial::{Trial, Verdict};
 use meridian_lab::{ClientError, Environment, Outcome, workloads};
 use meridian_replication::Failure;
 use meridian_storage::{DiskFaults, TabletId};

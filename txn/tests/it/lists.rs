@@ -1,5 +1,5 @@
 //! Transactions over lists, without SQL, while everything happens that a seed can think of. The lab draws
-//! them, as it does for SQL ([`meridian_lab::list_append`]), and finds out whether they could have run one
+//! them, as it does for SQL ([`meridian_lab::workloads::list_append`]), and finds out whether they could have run one
 //! after the other.
 
 use std::sync::Arc;
@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::future::BoxFuture;
-use meridian_lab::check::Level;
-use meridian_lab::history::Status;
-use meridian_lab::list_append::{Element, LISTS, ListAppend, Step};
-use meridian_lab::record::{Failure, Recorder, Workload};
+use meridian_lab::checkers::Level;
+use meridian_lab::histories::Status;
+use meridian_lab::workloads::list_append::{Element, LISTS, ListAppend, Step};
+use meridian_lab::workloads::recorder::{Failure, Recorder, Workload};
 use meridian_lab::{ClientError, Environment, Outcome};
 use meridian_truetime::{Env, EnvironmentExt, Moment, Timestamp, seeds};
 use meridian_txn::{CommitProtocol, Mode, Node, ReadAt, TxnError, Wait};

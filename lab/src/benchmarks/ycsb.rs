@@ -1,0 +1,226 @@
+//! YCSB (Cooper et al., 2010): reads and writes of single rows of a thousand bytes, in six mixes.
+//!
+//! Rows are chosen by Zipf's law with the constant 0.99, unless something else is said; what is often chosen lies all over
+//! the table. In mix D the rows that were inserted last are chosen most often.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use async_trait::async_trait;
+use serde::{Deserialize, Serialize};
+
+use super::common::{spread, values};
+use super::{Benchmark, Crowd, Ended, Job, Seat, Task, Terminal, contradictions};
+use crate::client::{ClientError, Environment};
+use crate::rng::{Chance, Zipf, mixed};
+
+/// What is done, in hundredths.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Mix {
+    /// 50 reads, 50 updates.
+    #[default]
+    A,
+    /// 95 reads, 5 updates.
+    B,
+    /// Reads.
+    C,
+    /// 95 reads of what is new, 5 inserts.
+    D,
+    /// 95 scans of up to a hundred rows, 5 inserts.
+    E,
+    /// 50 reads, 50 transactions that read a row and update it.
+    F,
+}
+
+/// How rows are chosen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Distribution {
+    /// Some much more often than others.
+    Zipfian,
+    /// The same, and these are the ones that were inserted last.
+    Latest,
+    /// All alike.
+    Uniform,
+}
+
+/// YCSB's constant of Zipf's law.
+pub const THETA: f64 = 0.99;
+
+/// The columns beside the key.
+const FIELDS: u64 = 10;
+
+/// How many characters each of them has.
+const LENGTH: u64 = 100;
+
+/// The rows that are loaded at a time.
+const PIECE: u64 = 1_000;
+
+/// The benchmark.
+#[derive(Debug)]
+pub struct Ycsb {
+    mix: Mix,
+    distribution: Distribution,
+    rows: u64,
+    partitions: u64,
+    crowd: Crowd,
+    zipf: Zipf,
+    inserted: AtomicU64,
+}
+
+const KINDS: [&str; 5] = ["read", "update", "insert", "scan", "read and update"];
+
+impl Ycsb {
+    /// So many rows in so many tablets.
+    #[must_use]
+    pub fn new(
+        mix: Mix,
+        (distribution, theta): (Option<Distribution>, f64),
+        (rows, partitions): (u64, u64),
+        crowd: Crowd,
+    ) -> Self {
+        let usual = if mix == Mix::D { Distribution::Latest } else { Distribution::Zipfian };
+        let distribution = distribution.unwrap_or(usual);
+        let zipf = Zipf::new(rows, theta);
+        Self { mix, distribution, rows, partitions, crowd, zipf, inserted: AtomicU64::new(0) }
+    }
+
+    /// One of the rows that there are.
+    fn choose(&self, chance: &mut Chance) -> u64 {
+        match self.distribution {
+            Distribution::Uniform => chance.below(self.rows),
+            Distribution::Zipfian => mixed(self.zipf.draw(chance).wrapping_add(7)) % self.rows,
+            Distribution::Latest => {
+                let last = self.rows + self.inserted.load(Ordering::Relaxed) - 1;
+                last - self.zipf.draw(chance)
+            }
+        }
+    }
+}
+
+/// Rows that were inserted one after the other lie apart.
+fn key(number: u64) -> String {
+    format!("user{:020}", mixed(number.wrapping_add(1)))
+}
+
+fn field(chance: &mut Chance) -> String {
+    chance.text(LENGTH, LENGTH)
+}
+
+struct Drawn {
+    kind: usize,
+    sql: String,
+    values: Vec<String>,
+}
+
+#[async_trait]
+impl Benchmark for Ycsb {
+    fn kinds(&self) -> &'static [&'static str] {
+        &KINDS
+    }
+
+    fn seats(&self) -> Vec<Seat> {
+        self.crowd.seats()
+    }
+
+    fn tables(&self) -> Vec<&'static str> {
+        vec!["usertable"]
+    }
+
+    fn schema(&self) -> Vec<String> {
+        let fields = (0..FIELDS).map(|at| format!("field{at} text NOT NULL"));
+        let fields = fields.collect::<Vec<_>>().join(", ");
+        vec![format!("CREATE TABLE usertable (ycsb_key varchar(64) PRIMARY KEY, {fields})")]
+    }
+
+    fn placement(&self, regions: &[String]) -> Vec<String> {
+        let parts = 1..self.partitions;
+        let keys = parts.map(|at| format!("'user{:020}'", u64::MAX / self.partitions * at));
+        spread("usertable", &keys.collect::<Vec<_>>(), regions)
+    }
+
+    fn parts(&self) -> u64 {
+        self.rows.div_ceil(PIECE)
+    }
+
+    async fn load(&self, part: u64, terminal: &mut dyn Terminal) -> Result<(), ClientError> {
+        let mut chance = Chance(part);
+        let rows = part * PIECE..((part + 1) * PIECE).min(self.rows);
+        let rows = rows.map(|row| {
+            let fields: Vec<String> = (0..FIELDS).map(|_| field(&mut chance)).collect();
+            format!("{}\t{}\n", key(row), fields.join("\t"))
+        });
+        terminal.copy("COPY usertable FROM STDIN", rows.collect()).await.map(drop)
+    }
+
+    fn draw(&self, _: &Seat, environment: &dyn Environment) -> Option<Job> {
+        let think = self.crowd.pause(environment);
+        let mut chance = Chance(environment.random());
+        let other = chance.below(100);
+        let kind = match self.mix {
+            Mix::A if other < 50 => 1,
+            Mix::B if other < 5 => 1,
+            Mix::D | Mix::E if other < 5 => 2,
+            Mix::E => 3,
+            Mix::F if other < 50 => 4,
+            _ => 0,
+        };
+        let update = |chance: &mut Chance| {
+            format!("UPDATE usertable SET field{} = $1 WHERE ycsb_key = $2", chance.below(FIELDS))
+        };
+        let (sql, values) = match kind {
+            0 => {
+                let sql = "SELECT * FROM usertable WHERE ycsb_key = $1";
+                (sql.to_owned(), vec![key(self.choose(&mut chance))])
+            }
+            2 => {
+                let number = self.rows + self.inserted.fetch_add(1, Ordering::Relaxed);
+                let places = (1..=FIELDS + 1).map(|at| format!("${at}")).collect::<Vec<_>>();
+                let fields = (0..FIELDS).map(|_| field(&mut chance));
+                let values = std::iter::once(key(number)).chain(fields).collect();
+                (format!("INSERT INTO usertable VALUES ({})", places.join(", ")), values)
+            }
+            3 => {
+                // The number of rows is one of a few, so that statements come again.
+                let most = (chance.below(10) + 1) * 10;
+                let sql = format!(
+                    "SELECT * FROM usertable WHERE ycsb_key >= $1 ORDER BY ycsb_key LIMIT {most}"
+                );
+                (sql, vec![key(self.choose(&mut chance))])
+            }
+            _ => {
+                let sql = update(&mut chance);
+                (sql, vec![field(&mut chance), key(self.choose(&mut chance))])
+            }
+        };
+        Some(Job::new(kind, think, Drawn { kind, sql, values }))
+    }
+
+    async fn violations(&self, terminal: &mut dyn Terminal) -> Result<Vec<String>, ClientError> {
+        let rows = self.rows;
+        let fewer = format!(
+            "SELECT there FROM (SELECT count(*) AS there FROM usertable) u WHERE there < {rows}"
+        );
+        let odd = (0..FIELDS).map(|at| format!("length(field{at}) <> {LENGTH}"));
+        let odd = odd.collect::<Vec<_>>().join(" OR ");
+        let odd = format!("SELECT ycsb_key FROM usertable WHERE {odd}");
+        let conditions = [("rows are missing", &*fewer), ("a field has another length", &*odd)];
+        contradictions(terminal, &conditions).await
+    }
+}
+
+#[async_trait]
+impl Task for Drawn {
+    async fn attempt(&self, terminal: &mut dyn Terminal) -> Result<Ended, ClientError> {
+        if self.kind == 4 {
+            let read = "SELECT * FROM usertable WHERE ycsb_key = $1 FOR UPDATE";
+            terminal.execute("BEGIN").await?;
+            terminal.run(read, values![self.values[1]]).await?;
+            terminal.run(&self.sql, &self.values).await?;
+            terminal.execute("COMMIT").await?;
+        } else {
+            terminal.run(&self.sql, &self.values).await?;
+        }
+        Ok(Ended::Committed)
+    }
+}

@@ -1,0 +1,53 @@
+//! Experiment files: their settings, and the runs that a sweep stands for.
+//!
+//! A file of TOML has the settings of a run. A list in the place of a value *sweeps*: the experiment has a run for
+//! each combination.
+//!
+//! ```toml
+//! name = "commit-wait"
+//! topology = "us-eu-3"
+//! epsilon = ["0ms", "4ms", "40ms"]
+//! protocol = ["commit_wait", "two_phase"]
+//! duration = "20s"
+//!
+//! [workload]
+//! name = "rows"
+//! operation = "insert"
+//! ```
+//!
+//! Whatever is wrong with a file is found before anything runs, and told with its line.
+
+mod limits;
+pub mod outcome;
+mod settings;
+mod sweep;
+
+use std::fmt;
+
+pub use crate::benchmarks::rows::Operation;
+pub use limits::{MAX_CLIENTS, MAX_NODES};
+pub use settings::{
+    Clocks, Fault, FaultKind, Load, MICRO, Protocol, Service, Settings, Span, WORKLOADS,
+    region_list,
+};
+pub use sweep::Experiment;
+
+/// What is wrong with an experiment.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub struct ExperimentError {
+    /// The file.
+    pub file: String,
+    /// The line, from 1; nothing if it isn't about one.
+    pub line: Option<usize>,
+    /// What is wrong there.
+    pub problem: String,
+}
+
+impl fmt::Display for ExperimentError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.line {
+            Some(line) => write!(f, "{}, line {line}: {}", self.file, self.problem),
+            None => write!(f, "{}: {}", self.file, self.problem),
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! The results of one run.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::Settings;
+use crate::benchmarks::Measured;
+
+/// What came of one run.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Outcome {
+    /// The regions' names.
+    pub regions: Vec<String>,
+    /// What the transactions are called.
+    pub kinds: Vec<String>,
+    /// What the clients have met.
+    pub measured: Measured,
+    /// The least that a transaction can take for a client in that region, by its place, where that is known.
+    pub floors: BTreeMap<usize, Duration>,
+    /// What a transaction has cost on average beside time, such as messages between nodes.
+    pub costs: BTreeMap<String, f64>,
+    /// What must not be, in words; nothing, if nobody has looked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub violations: Option<Vec<String>>,
+    /// Tells whether two runs were the same: a hash of every message between the nodes, and when it was delivered.
+    pub digest: String,
+}
+
+/// A run and what came of it.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Run {
+    /// What is swept over, as the experiment writes it.
+    pub values: Vec<String>,
+    /// All settings.
+    pub settings: Settings,
+    /// What came of it.
+    pub outcome: Outcome,
+}
+
+/// An experiment that has run, perhaps in part.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Results {
+    /// What it is called.
+    pub name: String,
+    /// What it says.
+    pub text: String,
+    /// What it sweeps over.
+    pub swept: Vec<String>,
+    /// How many runs it has.
+    pub planned: usize,
+    /// Those that are done, in their order.
+    pub runs: Vec<Run>,
+    /// The command that repeats it.
+    pub command: String,
+    /// The program that ran it.
+    pub version: String,
+}

@@ -1,0 +1,302 @@
+//! From a file to the settings of its runs.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use serde::Deserialize;
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
+
+use super::limits::{MAX_COMBINATIONS, MAX_RUNS};
+use super::{ExperimentError, Settings};
+
+/// An experiment: its runs, and what tells them apart.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Experiment {
+    /// The file.
+    pub file: String,
+    /// What it says.
+    pub text: String,
+    /// What is swept over, in the order of the file; `repetition` is last.
+    pub swept: Vec<String>,
+    /// The runs: what is swept over, as it is written, and all settings.
+    pub runs: Vec<(Vec<String>, Settings)>,
+    /// The line of each key.
+    lines: BTreeMap<String, usize>,
+}
+
+/// Where a swept value is: its table, if it is in one, and its key.
+type Place = (Option<String>, String);
+
+impl Experiment {
+    /// Reads an experiment.
+    ///
+    /// # Errors
+    /// [`ExperimentError`] for the first thing that is wrong.
+    pub fn read(file: &str, text: &str) -> Result<Self, ExperimentError> {
+        let line = |span: Option<Range<usize>>| {
+            span.map(|span| {
+                text.get(..span.start).map_or(1, |before| before.matches('\n').count() + 1)
+            })
+        };
+        let failed = |error: toml::de::Error| ExperimentError {
+            file: file.to_owned(),
+            line: line(error.span()),
+            problem: error.message().to_owned(),
+        };
+        let table = DeTable::parse(text).map_err(failed)?;
+        let mut lines = BTreeMap::new();
+        let mut lists = Vec::new();
+        visit(table.get_ref(), None, &mut |(parent, key), value, span| {
+            let at = line(Some(span.clone())).unwrap_or(1);
+            lines.entry(key.clone()).or_insert(at);
+            if let Some(parent) = &parent {
+                lines.insert(format!("{parent}.{key}"), at);
+            }
+            if let DeValue::Array(values) = value
+                && sweeps(&key, values)
+            {
+                lists.push((span.start, (parent, key), values.len()));
+            }
+        });
+        lists.sort_by_key(|(start, ..)| *start);
+        let mut experiment = Self {
+            file: file.to_owned(),
+            text: text.to_owned(),
+            swept: lists.iter().map(|(_, (_, key), _)| key.clone()).collect(),
+            runs: Vec::new(),
+            lines,
+        };
+        if let Some((_, (_, key), _)) = lists.iter().find(|(.., values)| *values == 0) {
+            return Err(experiment.error(key, "an empty list leaves nothing to run"));
+        }
+        let count = lists.iter().try_fold(1_usize, |all, (.., values)| all.checked_mul(*values));
+        let count = count.filter(|count| *count <= MAX_COMBINATIONS).ok_or_else(|| {
+            experiment
+                .error("", &format!("the lists have more than {MAX_COMBINATIONS} combinations"))
+        })?;
+        let mut combinations = Vec::new();
+        for run in 0..count {
+            let (mut table, mut rest, mut values) = (table.clone(), run, Vec::new());
+            // The last list changes with every run.
+            for (_, place, of) in lists.iter().rev() {
+                values.push(choose(table.get_mut(), place, rest % of));
+                rest /= of;
+            }
+            values.reverse();
+            let settings = Settings::deserialize(toml::de::Deserializer::from(table));
+            let settings = settings.map_err(failed)?;
+            if let Some((key, problem)) = settings.problem() {
+                return Err(experiment.error(key, &problem));
+            }
+            combinations.push((values, settings));
+        }
+        let runs: u64 = combinations.iter().map(|(_, settings)| settings.repetitions).sum();
+        if runs > MAX_RUNS {
+            let problem = format!("{runs} runs in all are too many; the limit is {MAX_RUNS}");
+            return Err(experiment.error("repetitions", &problem));
+        }
+        let repeats = combinations.iter().any(|(_, settings)| settings.repetitions > 1);
+        for (values, settings) in &combinations {
+            experiment.repeat(values, settings, repeats);
+        }
+        if repeats {
+            experiment.swept.push("repetition".to_owned());
+        }
+        Ok(experiment)
+    }
+
+    /// Adds a combination's runs; `numbered` says that the repetition is one of the swept values.
+    fn repeat(&mut self, values: &[String], settings: &Settings, numbered: bool) {
+        for repetition in 0..settings.repetitions {
+            let mut values = values.to_vec();
+            if numbered {
+                values.push((repetition + 1).to_string());
+            }
+            let seed = settings.seed.wrapping_add(repetition);
+            self.runs.push((values, Settings { seed, ..settings.clone() }));
+        }
+    }
+
+    /// What is wrong with the value of a key, which may be one that the file doesn't have.
+    #[must_use]
+    pub fn error(&self, key: &str, problem: &str) -> ExperimentError {
+        ExperimentError {
+            file: self.file.clone(),
+            line: self.lines.get(key).copied(),
+            problem: problem.to_owned(),
+        }
+    }
+
+    /// What it is called: as it says, or as its file is.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        let named = self.runs.first().map(|(_, settings)| settings.name.as_str());
+        let file = self.file.rsplit('/').next().unwrap_or_default();
+        named.filter(|name| !name.is_empty()).unwrap_or_else(|| file.trim_end_matches(".toml"))
+    }
+}
+
+/// Whether a list sweeps. Faults and the regions of `only` are lists by nature; a list of lists of
+/// regions does sweep.
+fn sweeps(key: &str, values: &[Spanned<DeValue<'_>>]) -> bool {
+    match key {
+        "fault" => false,
+        "only" => values.iter().any(|value| value.get_ref().is_array()),
+        _ => true,
+    }
+}
+
+/// Comes by every value that isn't a table, with the place of its key.
+fn visit<'a, 'i>(
+    table: &'a DeTable<'i>,
+    parent: Option<&str>,
+    seen: &mut dyn FnMut(Place, &'a DeValue<'i>, Range<usize>),
+) {
+    for (key, value) in table {
+        let place = (parent.map(str::to_owned), key.get_ref().to_string());
+        match value.get_ref() {
+            DeValue::Table(inner) => visit(inner, Some(key.get_ref()), seen),
+            other => seen(place, other, key.span()),
+        }
+    }
+}
+
+/// Puts one of a list in its place; how it is written.
+fn choose(table: &mut DeTable<'_>, (parent, key): &Place, which: usize) -> String {
+    let inner = match parent {
+        Some(parent) => match table.get_mut(parent.as_str()).map(Spanned::get_mut) {
+            Some(DeValue::Table(inner)) => inner,
+            _ => return String::new(),
+        },
+        None => table,
+    };
+    let Some(value) = inner.get_mut(key.as_str()) else { return String::new() };
+    let DeValue::Array(values) = value.get_ref() else { return String::new() };
+    let Some(chosen) = values.get(which).cloned() else { return String::new() };
+    *value = chosen;
+    written(value.get_ref())
+}
+
+/// A swept value as results show it.
+fn written(value: &DeValue<'_>) -> String {
+    match value {
+        DeValue::String(text) => text.to_string(),
+        DeValue::Integer(number) => number.to_string(),
+        DeValue::Float(number) => number.to_string(),
+        DeValue::Boolean(whether) => whether.to_string(),
+        DeValue::Array(items) => {
+            items.iter().map(|item| written(item.get_ref())).collect::<Vec<_>>().join(", ")
+        }
+        _ => String::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::experiments::Protocol;
+    use crate::experiments::Span;
+
+    const TEXT: &str = r#"
+name = "waits"
+topology = "us-eu-3"
+epsilon = ["0ms", "40ms"]
+protocol = ["commit_wait", "two_phase"]
+repetitions = 2
+
+[workload]
+name = "rows"
+clients = [1, 8]
+"#;
+
+    #[test]
+    fn a_list_sweeps() {
+        let experiment = Experiment::read("waits.toml", TEXT).expect("valid");
+        assert_eq!(experiment.swept, ["epsilon", "protocol", "clients", "repetition"]);
+        assert_eq!(experiment.runs.len(), 16);
+        let (values, settings) = &experiment.runs[3];
+        assert_eq!(values, &["0ms", "commit_wait", "8", "2"]);
+        assert_eq!((settings.workload.clients, settings.seed), (Some(8), 2));
+        let (values, settings) = &experiment.runs[12];
+        assert_eq!(values, &["40ms", "two_phase", "1", "1"]);
+        assert_eq!(settings.protocol, Protocol::TwoPhase);
+        assert_eq!(settings.epsilon, Span(Duration::from_millis(40)));
+        assert_eq!(experiment.name(), "waits");
+    }
+
+    fn with(line: &str) -> Result<Experiment, String> {
+        let text = format!("{line}\n[workload]\nname = \"rows\"");
+        Experiment::read("x.toml", &text).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn only_is_one_list_of_regions_unless_it_is_a_list_of_lists() {
+        for line in [r#"only = "a, b c""#, r#"only = ["a", "b c"]"#] {
+            let experiment = with(line).expect("valid");
+            assert_eq!(experiment.runs.len(), 1);
+            assert_eq!(experiment.runs[0].1.only, ["a", "b c"]);
+        }
+        let swept = with(r#"only = [["a", "b"], ["c"]]"#).expect("valid");
+        assert_eq!(swept.runs[0].0, ["a, b"]);
+        assert_eq!(swept.runs[1].1.only, ["c"]);
+        assert_ne!(swept.runs[0].1.data(), swept.runs[1].1.data());
+    }
+
+    #[test]
+    fn every_run_has_a_value_for_every_swept_key() {
+        let experiment = with("repetitions = [1, 2]").expect("valid");
+        let values: Vec<_> = experiment.runs.iter().map(|(values, _)| values.join(" ")).collect();
+        assert_eq!(values, ["1 1", "2 1", "2 2"]);
+    }
+
+    #[test]
+    fn absurd_sizes_are_refused() {
+        for (line, expected) in [
+            ("repetitions = 4000000000", "repetitions is 4000000000, but the limit is 100000"),
+            (
+                "repetitions = [60000, 60000]",
+                "120000 runs in all are too many; the limit is 100000",
+            ),
+            ("nodes = 1001", "nodes is 1001, but the limit is 1000"),
+            ("duration = \"8days\"", "duration is 8days, but the limit is 7days"),
+        ] {
+            assert_eq!(with(line).expect_err(line), format!("x.toml, line 1: {expected}"));
+        }
+    }
+
+    #[test]
+    fn mistakes_are_told_with_their_line() {
+        let wrong = |from: &str, to: &str| {
+            let text = TEXT.replacen(from, to, 1);
+            Experiment::read("x.toml", &text).expect_err("refused").to_string()
+        };
+        let error = wrong("topology", "topologie");
+        assert!(
+            error.starts_with("x.toml, line 3: unknown field `topologie`, expected"),
+            "{error}"
+        );
+        let error = wrong("two_phase", "three_phase");
+        assert!(error.starts_with("x.toml, line 5: unknown variant `three_phase`"), "{error}");
+        let error = wrong("40ms", "40");
+        assert!(error.starts_with("x.toml, line 4: \"40\": "), "{error}");
+        assert_eq!(
+            wrong("clients = [1, 8]", "warehouses = 3"),
+            "x.toml, line 10: the workload rows has no warehouses"
+        );
+        assert_eq!(
+            wrong("repetitions = 2", "duration = \"0s\""),
+            "x.toml, line 6: duration must be greater than zero"
+        );
+        assert_eq!(wrong("[1, 8]", "[]"), "x.toml, line 10: an empty list leaves nothing to run");
+        let error = wrong("name = \"rows\"", "name = \"row\"");
+        assert_eq!(
+            error,
+            "x.toml, line 9: there is no workload \"row\"; there are rows, pairs, tpcc, tpcb, ycsb, smallbank, micro"
+        );
+        let error = wrong("name = \"waits\"", "name = \"waits");
+        assert!(error.starts_with("x.toml, line 2: "), "{error}");
+    }
+}

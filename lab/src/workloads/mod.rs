@@ -1,0 +1,94 @@
+//! Workloads that test guarantees, by name. Each is small enough for a simulation of about ten
+//! seconds, in which a few clients run a few hundred operations.
+
+pub mod bank;
+pub mod counters;
+pub mod families;
+pub mod index;
+pub mod inserts;
+pub mod list_append;
+pub mod mixed;
+pub mod recorder;
+pub mod registers;
+pub mod sets;
+pub mod snapshots;
+pub mod tables;
+pub mod timestamps;
+pub mod trial;
+pub mod write_skew;
+
+use std::sync::Arc;
+
+use self::bank::Bank;
+use self::counters::Counters;
+use self::families::Families;
+use self::index::Index;
+use self::inserts::Inserts;
+use self::list_append::ListAppend;
+use self::registers::Registers;
+use self::sets::Sets;
+use self::snapshots::Snapshots;
+use self::tables::Tables;
+use self::timestamps::Timestamps;
+use self::trial::{Trial, trial};
+use self::write_skew::WriteSkew;
+
+/// Makes a trial, with parameters that follow from a number.
+type Make = fn(u64) -> Arc<dyn Trial>;
+
+const ALL: [(&str, Make); 12] = [
+    ("bank", |chance| trial(Bank::new(1 + chance % 3, 4 + chance / 3 % 4))),
+    ("counters", |chance| trial(Counters { counters: 2 + chance % 4 })),
+    ("families", |chance| trial(Families::new(2 + chance % 4))),
+    ("index", |chance| trial(Index::new(2 + chance % 5, 2 + chance / 5 % 3))),
+    ("inserts", |chance| trial(Inserts::new(2 + chance % 4))),
+    ("lists", |chance| trial(ListAppend::new(1 + chance % 3, 3 + chance / 3 % 4, 20))),
+    ("registers", |chance| trial(Registers::new(1 + chance % 3, 2 + chance / 3 % 4, 10))),
+    ("sets", |chance| trial(Sets::new(2 + chance % 4))),
+    ("snapshots", |chance| trial(Snapshots::new(2 + chance % 4))),
+    ("tables", |chance| trial(Tables::new(1 + chance % 2))),
+    ("timestamps", |chance| trial(Timestamps::new(2 + chance % 4))),
+    ("write-skew", |_| trial(WriteSkew::default())),
+];
+
+/// The names of all workloads.
+#[must_use]
+pub fn all() -> Vec<&'static str> {
+    ALL.iter().map(|(name, _)| *name).collect()
+}
+
+/// A trial of the workload of that name. How many tables, tablets and rows it has depends on the
+/// seed, and on nothing else.
+#[must_use]
+pub fn named(name: &str, seed: u64) -> Option<Arc<dyn Trial>> {
+    ALL.iter().find(|(known, _)| *known == name).map(|(_, make)| make(seed))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn each_is_what_it_is_called_and_has_tables_of_its_own() {
+        let mut tables = BTreeSet::new();
+        for name in all() {
+            for seed in 0..100 {
+                let trial = named(name, seed).expect("a name from the list");
+                assert_eq!(trial.name(), name);
+                let schema = trial.schema().join("\n");
+                for (table, _) in trial.splits() {
+                    assert!(schema.contains(&format!("CREATE TABLE {table} ")), "{name}: {table}");
+                }
+            }
+            for sql in named(name, 0).expect("a name from the list").schema() {
+                if let Some(table) = sql.strip_prefix("CREATE TABLE ") {
+                    let table = table.split(' ').next().expect("a name").to_owned();
+                    assert!(tables.insert(table.clone()), "{table} belongs to two");
+                }
+            }
+        }
+        assert!(named("nothing", 0).is_none());
+    }
+}
