@@ -55,10 +55,10 @@ pub use self::batch::WriteBatch;
 use self::estimate::Sizes;
 use self::rowkey::{RowKey, encode, split};
 pub use self::scan::{Direction, Records, Scan, Versions};
+use crate::database::{OpenFile, catching_panics};
 use crate::error::StorageError;
 use crate::pages::{PagedFile, reading};
 use crate::range::KeyRange;
-use crate::store::{OpenFile, catching_panics};
 use crate::writer::{Done, Sink, Writer};
 
 /// The name of the file.

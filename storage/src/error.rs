@@ -6,10 +6,12 @@ use std::sync::Arc;
 
 use crate::ids::TabletId;
 use crate::key::KeyError;
-use crate::migration::OLDEST_FORMAT;
 
 /// The version of the format on disk that this build writes and reads.
 pub const FORMAT_VERSION: u32 = 8;
+
+/// The oldest format that can be opened.
+pub(crate) const OLDEST_FORMAT: u32 = 7;
 
 /// An error of the storage layer. Cheap to clone, because one failed write ends many requests.
 #[derive(Clone, Debug, thiserror::Error)]

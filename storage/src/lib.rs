@@ -47,6 +47,7 @@
 //! Sources: redb's `docs/design.md`; Spanner, OSDI 2012, section 2; toyDB's `storage/mvcc.rs`.
 
 mod data;
+mod database;
 mod disk;
 mod error;
 mod format;

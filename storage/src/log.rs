@@ -43,9 +43,9 @@ use serde::{Deserialize, Serialize};
 use self::file::LogFile;
 pub(crate) use self::file::{LOG_FILE, create_tables};
 use self::memory::LogMemory;
+use crate::database::OpenFile;
 use crate::error::StorageError;
 use crate::ids::TabletId;
-use crate::store::OpenFile;
 use crate::writer::{Done, Sink, Writer};
 
 /// What a group keeps beside its entries; the numbers are in the file.

@@ -6,15 +6,12 @@
 
 use redb::StorageBackend;
 
+use crate::database::catching_panics;
 use crate::disk::{Disk, DiskFile, EngineFile};
-use crate::error::{FORMAT_VERSION, StorageError};
+use crate::error::{FORMAT_VERSION, OLDEST_FORMAT, StorageError};
 use crate::format::{FILES, FormatFile, State, replacement};
 use crate::health::Health;
 use crate::pages::{HEADER, PAGE, PagedFile};
-use crate::store::catching_panics;
-
-/// The oldest format that can be opened.
-pub(crate) const OLDEST_FORMAT: u32 = 7;
 
 /// Writes the replacements of a disk's files, and reports how many bytes of how many are done.
 type Step = fn(&dyn Disk, &mut dyn FnMut(u64, u64)) -> Result<(), StorageError>;

@@ -1,13 +1,12 @@
 //! A node's storage put together: the files of a disk, checked, opened and locked.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_truetime::Env;
-use redb::{Database, DatabaseError};
 
 use crate::data::{self, DATA_FILE, DataStore, WriteBatch};
+use crate::database::{open_existing, open_file};
 use crate::disk::Disk;
 use crate::error::{FORMAT_VERSION, StorageError};
 use crate::format::{FILES, FormatFile, State, replacement};
@@ -15,9 +14,7 @@ use crate::health::Health;
 use crate::ids::TabletId;
 use crate::log::{self, LOG_FILE, LogMeta, LogStore};
 use crate::migration::{MigrationProgress, migrate};
-use crate::pages::PagedFile;
 use crate::range::KeyRange;
-use crate::writer::panicked;
 
 /// The file and the size with which a disk is tested.
 const PROBE: (&str, usize) = ("probe", 4 << 20);
@@ -157,12 +154,6 @@ impl Storage {
     }
 }
 
-/// A redb database and the file below it.
-pub(crate) struct OpenFile {
-    pub(crate) database: Database,
-    pub(crate) pages: PagedFile,
-}
-
 /// Creates both files, under the names that `rename` makes of theirs.
 fn create_files(
     disk: &dyn Disk,
@@ -175,53 +166,6 @@ fn create_files(
         .map_err(|error| StorageError::engine(LOG_FILE, error))?;
     data::create_tables(&create(DATA_FILE)?.database, contents.records)
         .map_err(|error| StorageError::engine(DATA_FILE, error))
-}
-
-fn open_existing(
-    disk: &dyn Disk,
-    name: &str,
-    cache: usize,
-    health: &Health,
-) -> Result<OpenFile, StorageError> {
-    if !disk.exists(name)? {
-        return Err(StorageError::damaged(name, "it is missing"));
-    }
-    open_file(disk, name, cache, health)
-}
-
-fn open_file(
-    disk: &dyn Disk,
-    name: &str,
-    cache: usize,
-    health: &Health,
-) -> Result<OpenFile, StorageError> {
-    let pages = PagedFile::open(name, disk.open(name)?, health.clone())?;
-    let database = catching_panics(name, || {
-        let database = Database::builder().set_cache_size(cache).create_with_backend(pages.clone());
-        database.map_err(|error| match error {
-            DatabaseError::UpgradeRequired(version) => {
-                StorageError::damaged(name, format!("it has redb's file format {version}"))
-            }
-            error => StorageError::engine(name, error),
-        })
-    });
-    // redb does not pass on every error of its backend.
-    let database = database.map_err(|error| health.failure().unwrap_or(error))?;
-    pages.end_recovery();
-    Ok(OpenFile { database, pages })
-}
-
-/// Runs an operation on a file that may be damaged in a way that makes redb panic.
-pub(crate) fn catching_panics<T>(
-    name: &str,
-    work: impl FnOnce() -> Result<T, StorageError>,
-) -> Result<T, StorageError> {
-    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
-        Err(match panicked(&*panic) {
-            StorageError::Damaged { detail, .. } => StorageError::damaged(name, detail),
-            error => error,
-        })
-    })
 }
 
 #[cfg(test)]

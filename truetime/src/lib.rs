@@ -6,6 +6,7 @@ pub mod env;
 mod gate;
 pub mod interval;
 pub mod marks;
+mod moment;
 pub mod mutants;
 pub mod seeds;
 mod timer;
@@ -14,8 +15,9 @@ pub mod wait;
 pub mod world;
 
 pub use clock::{ClockError, ClockSettings, MAX_EPSILON, SimulatedClock, SystemClock};
-pub use env::{CostModel, Elapsed, Env, Environment, EnvironmentExt, Moment, Work};
+pub use env::{CostModel, Elapsed, Env, Environment, EnvironmentExt, Work};
 pub use interval::{TrueTime, TtInterval};
+pub use moment::Moment;
 pub use timestamp::Timestamp;
 pub use wait::wait_until_after;
 pub use world::{NodeEnvironment, World};

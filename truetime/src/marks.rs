@@ -20,7 +20,7 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::env::Moment;
+use crate::moment::Moment;
 use crate::timestamp::Timestamp;
 
 /// Names marked points, as constants with a sentence each, and lists them in `ALL`.

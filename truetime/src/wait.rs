@@ -29,7 +29,8 @@ mod tests {
 
     use super::*;
     use crate::clock::{ClockSettings, SimulatedClock};
-    use crate::env::{CostModel, Moment};
+    use crate::env::CostModel;
+    use crate::moment::Moment;
     use crate::world::World;
 
     #[test]

@@ -24,9 +24,10 @@ use rand::{Rng, SeedableRng};
 use tokio::runtime::{self, Handle};
 
 use crate::entropy;
-use crate::env::{CostModel, Environment, Moment, Work};
+use crate::env::{CostModel, Environment, Work};
 use crate::gate::Gate;
 use crate::marks::{Leader, Marks, Passed};
+use crate::moment::Moment;
 use crate::timer::Timer;
 use crate::timestamp::{Timestamp, nanos};
 

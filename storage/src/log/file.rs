@@ -12,10 +12,10 @@ use redb::{
 
 use super::memory::Group;
 use super::{Change, LogMeta, Operation};
+use crate::database::OpenFile;
 use crate::error::StorageError;
 use crate::ids::TabletId;
 use crate::pages::PagedFile;
-use crate::store::OpenFile;
 
 /// The name of the file.
 pub(crate) const LOG_FILE: &str = "log.redb";

@@ -1,6 +1,6 @@
 //! Who may import whom (ARCHITECTURE.md), checked against the manifests and the sources.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -96,6 +96,109 @@ fn what_defines_a_layer_is_named_in_that_layer_only() {
             if let (Some(line), false) = (line, at_home) {
                 panic!("{relative}:{}: {name} may be named in {owner}/ only", line + 1);
             }
+        }
+    }
+}
+
+/// The crates whose top-level modules still import each other in cycles.
+const CYCLIC: [&str; 2] = ["sql", "server"];
+
+#[test]
+fn top_level_modules_do_not_import_each_other_in_cycles() {
+    for (folder, _) in ALLOWED {
+        let cyclic = in_cycles(module_graph(folder));
+        assert_eq!(cyclic.is_empty(), !CYCLIC.contains(&folder), "{folder}: {cyclic:?}");
+    }
+}
+
+#[test]
+fn engines_do_not_use_each_other_and_only_the_assembly_chooses_one() {
+    let graph = module_graph("txn");
+    for engine in ["spanner", "calvin"] {
+        let users = graph.iter().filter(|(_, used)| used.contains(engine));
+        let users: Vec<_> = users.map(|(user, _)| user).filter(|user| *user != "compat").collect();
+        assert_eq!(users, ["node"], "the modules that use {engine}");
+    }
+    let (root, mut sources) = (workspace().join("txn/src"), BTreeMap::new());
+    collect(&root, &mut sources);
+    sources.retain(|path, _| !path.starts_with(root.join("calvin")));
+    let lines = sources.values().flat_map(|text| text.lines());
+    let mentions = lines.filter(|line| line.to_lowercase().contains("calvin")).count();
+    assert!(mentions <= 25, "{mentions} lines outside of calvin/ mention it");
+}
+
+#[test]
+fn a_path_names_its_first_segments() {
+    let code = "use crate::a::X; use crate::{b::{Y, Z}, c}; // crate::d\nlet e = crate::f();";
+    assert_eq!(first_segments(code, "crate::"), ["a", "b", "c", "f"]);
+}
+
+/// Each top-level module of a crate, with the others that its code names. Tests do not count.
+fn module_graph(folder: &str) -> BTreeMap<String, BTreeSet<String>> {
+    let (root, mut sources) = (workspace().join(folder).join("src"), BTreeMap::new());
+    collect(&root, &mut sources);
+    let library = sources.remove(&root.join("lib.rs")).expect("a library");
+    let mut graph: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for (path, text) in &sources {
+        let path = path.strip_prefix(&root).expect("inside").with_extension("");
+        let parts: Vec<_> = path.iter().map(|part| part.to_string_lossy().into_owned()).collect();
+        if parts.iter().any(|part| part.ends_with("tests") || part == "bin" || part == "main") {
+            continue;
+        }
+        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+        let depth = parts.iter().filter(|part| *part != "mod").count();
+        let names =
+            [first_segments(code, "crate::"), first_segments(code, &"super::".repeat(depth))];
+        let used = names.concat().into_iter().map(|name| exporter(&library, name).to_owned());
+        graph.entry(parts[0].clone()).or_default().extend(used.filter(|used| *used != parts[0]));
+    }
+    graph
+}
+
+/// The module from which `lib.rs` re-exports a name; the name itself if it does not.
+fn exporter<'t>(library: &'t str, name: &'t str) -> &'t str {
+    let exports = library.split("pub use ").skip(1).filter_map(|rest| rest.split(';').next());
+    let mut exports = exports.filter_map(|export| export.split_once("::"));
+    let lists = |names: &str| names.split(|c| !is_in_name(c)).any(|other| other == name);
+    exports.find(|(_, names)| lists(names)).map_or(name, |(module, _)| module)
+}
+
+fn is_in_name(c: char) -> bool {
+    c.is_alphanumeric() || c == '_'
+}
+
+/// The names that follow `prefix` in the paths of some code, also inside braces.
+fn first_segments<'t>(code: &'t str, prefix: &str) -> Vec<&'t str> {
+    let name = |text: &'t str| text.trim_start().split(|c| !is_in_name(c)).next();
+    let mut names = Vec::new();
+    for (at, _) in code.match_indices(prefix) {
+        let (before, rest) = (&code[..at], &code[at + prefix.len()..]);
+        if before.rsplit('\n').next().is_some_and(|line| line.contains("//")) {
+            continue;
+        }
+        names.extend(name(rest));
+        let mut depth = 0;
+        for (at, c) in rest.char_indices() {
+            depth += i32::from(c == '{') - i32::from(c == '}');
+            if depth <= 0 {
+                break;
+            }
+            if depth == 1 && "{,".contains(c) {
+                names.extend(name(&rest[at + 1..]));
+            }
+        }
+    }
+    names.retain(|name| !name.is_empty());
+    names
+}
+
+/// The modules that are in a cycle or lead to one: what is left after removing leaves repeatedly.
+fn in_cycles(mut graph: BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
+    loop {
+        let left: BTreeSet<String> = graph.keys().cloned().collect();
+        graph.retain(|_, used| !used.is_disjoint(&left));
+        if graph.len() == left.len() {
+            return left.into_iter().collect();
         }
     }
 }

@@ -26,6 +26,7 @@ mod parameters;
 mod procedures;
 mod processes;
 mod protocol;
+mod released_paths;
 mod safety;
 mod sim;
 mod sql;

@@ -27,10 +27,10 @@
 //! | 4.2.4 | idle groups serve reads that are 8 s old | 300 ms [12], within the lease [13] |
 //!
 //! * a: elections are Raft's, and may end before the lease does (`replication::raft::lease`).
-//! * b: so one message between two nodes does for all tablets that rest (`txn::safe_time`).
+//! * b: so one message between two nodes does for all tablets that rest (`txn::spanner::safe_time`).
 //! * c: a leader has all that is committed. Another replica would wait until more is closed.
 //! * d: without a record, read locks last as long as their leader. So a vote ends with the lease,
-//!   and who hasn't committed by then tries again (`txn::commit`).
+//!   and who hasn't committed by then tries again (`txn::spanner::commit`).
 //! * e: the way to the participants overlaps with the wait, too. Each leader hides what is applied
 //!   until its timestamp has passed.
 //! * f: the rule of the paper isn't enough for external consistency. A write that is under way in

@@ -38,6 +38,7 @@ use shrink::{Shrinker, Stage};
 
 /// Compares Meridian's answers with PostgreSQL's.
 #[derive(Debug, Parser)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 struct Args {
     /// The first seed
     #[arg(long, value_name = "N", default_value_t = 0)]
