@@ -11,7 +11,7 @@ pub enum CommitProtocol {
     /// Above `TT.now().latest`, released when it has certainly passed: external consistency.
     #[default]
     CommitWait,
-    /// From the middle of the coordinator's clock, released at once: serializable.
+    /// From the middle of the coordinator's clock, released without commit wait: serializable.
     TwoPhase,
     /// From the transaction's place in an order that is agreed on before it is executed: external consistency, whatever
     /// clocks say. Only for clusters that are created with it, and then the only one.

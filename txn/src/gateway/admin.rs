@@ -1,6 +1,6 @@
 //! The changes of tablets that users ask for: split, merge, place and move.
 //!
-//! These methods check the arguments against the tablet map, and leave the change to the engine.
+//! These methods look the tablets up in the tablet map, and leave the change to the engine.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! The interface between the common part of a node and a transaction protocol.
 //!
 //! An engine decides who serves a read, how a transaction commits, and where a tablet's rows are.
-//! Each method gets the [`Node`] that owns the engine. `docs/internals/adding-a-protocol.md` goes
+//! Most methods get the [`Node`] that owns the engine. `docs/internals/adding-a-protocol.md` goes
 //! through an implementation.
 
 use std::collections::BTreeSet;
@@ -130,7 +130,8 @@ pub(crate) trait Commits {
     }
 }
 
-/// Changes tablets. [`Node`] has checked the arguments against the tablet map.
+/// Changes tablets. [`Node`] has looked them up in the tablet map, except for `move_replica`, where
+/// the engine validates each attempt with `Node::moved`.
 #[async_trait]
 pub(crate) trait Layout {
     /// Changes the replicas of a new tablet, if the engine does not follow its placement.

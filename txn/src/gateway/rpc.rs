@@ -24,7 +24,7 @@ use meridian_truetime::Elapsed;
 use std::fmt::Debug;
 use std::marker::PhantomData;
 
-/// How long it waits for one answer, beside the allowance for the clocks' uncertainty.
+/// How long a node waits for one answer, beside the allowance for the clocks' uncertainty.
 pub(crate) const ANSWER: Duration = Duration::from_secs(5);
 
 /// A request that can't be served in this time (no majority, or a version that stays pending) is

@@ -1,4 +1,4 @@
-//! The coordinator of two-phase commit, as a pure state machine.
+//! The coordinator of two-phase commit.
 //!
 //! A pure state machine: what happens goes in, what is to be done comes out ([`Effect`]). It knows the
 //! votes of transactions that may commit, and the outcomes of those that have ended, for as long as

@@ -34,7 +34,7 @@
 //!   told that nothing was committed.
 //! * An abort that nobody asks about is not logged.
 //!
-//! Transactions that are too large for one entry send what they write [`ahead`].
+//! Transactions that are too large for one entry send what they write [`staging`].
 
 pub(crate) mod coordinator;
 pub(crate) mod participant;

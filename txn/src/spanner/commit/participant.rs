@@ -1,5 +1,4 @@
-//! The participant of two-phase commit, as a pure state machine: the transactions that have voted
-//! in a tablet and are in doubt.
+//! The participant of two-phase commit: the transactions that have voted in a tablet.
 //!
 //! A pure state machine. From its vote until its outcome is applied and visible, a transaction is *in
 //! doubt*: whoever reads what it is to write, at its vote's lowest timestamp or above, has to wait, and

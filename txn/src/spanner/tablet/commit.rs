@@ -27,7 +27,7 @@ use crate::spanner::locks::Patience;
 use crate::spanner::timestamp_policy;
 
 /// Transactions whose gateway is silent for so long are over; it is heard of four times as often
-/// (`crate::gateway::attending`).
+/// (`crate::spanner::recovery`).
 const SILENCE: Duration = Duration::from_secs(2);
 
 /// So long a request waits for a lock before the gateway is told; it asks again.

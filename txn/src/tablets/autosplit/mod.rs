@@ -47,7 +47,7 @@
 //! # How it is carried out
 //!
 //! The decisions are carried out with the same commands in tablets' logs as those made by hand
-//! ([`drive`]), and any race with them is lost politely: if the tablet moves, is frozen, or its
+//! (`spanner::autosplit`), and any race with them is lost politely: if the tablet moves, is frozen, or its
 //! generation is another by then, the leader decides anew later. A merge names the generations that
 //! it was decided for, on both sides, so that nothing done by hand in between is undone.
 //!
