@@ -92,7 +92,7 @@ pub struct WriteRequest {
 /// A transaction that concerns one tablet only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WholeTxn {
-    /// Who it is.
+    /// The transaction's identity.
     pub stamp: Stamp,
     /// The locks that it has in the tablet already; without them it is over.
     pub held: Option<Hold>,

@@ -8,7 +8,7 @@ use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
 /// The locks that a transaction has in one tablet, from its first request there until they go, all at
-/// once. Who has lost them and asks again, or whose request comes a second time, gets others.
+/// once. This is their epoch: a request after they were lost, or a duplicate, gets a new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hold(pub(crate) u64);
 
@@ -41,7 +41,7 @@ pub struct Age {
     pub first: TxnId,
 }
 
-/// Who asks: a transaction and its age.
+/// A transaction's id with its wound-wait priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {
     /// The transaction.

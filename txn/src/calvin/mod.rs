@@ -25,7 +25,7 @@
 //! * *Strict serializability*: a transaction is executed once at its gateway, on a snapshot. What it has read (ranges, with
 //!   all that is missing there) and what it writes are sequenced. At its place in the order, what it has read must be as it
 //!   was, or it ends with [`TxnError::Conflict`](crate::TxnError::Conflict), everywhere alike. (`FaunaDB` does the same.)
-//!   What was one CALL of a procedure is computed anew instead ([`reexecution`]).
+//!   A single CALL of a procedure is re-executed instead ([`reexecution`]).
 //!   A strong read asks each sequencer for the last input that is certainly in its log, and reads once that is executed.
 //! * *Durability*: an answer is given when the input is in a log and the gateway's node knows its outcome. An input that comes
 //!   in a later epoch than the one that it names has no effect; so a gateway that doesn't know whether its input was logged
@@ -110,7 +110,7 @@ pub(crate) struct Change {
     pub(crate) fences: Vec<(u64, u64)>,
     /// At most one per key.
     pub(crate) mutations: Vec<Mutation>,
-    /// How to compute it anew, where what it was computed from has changed ([`reexecution`]).
+    /// The call to re-execute if its reads have changed ([`reexecution`]).
     pub(crate) call: Option<Vec<u8>>,
 }
 

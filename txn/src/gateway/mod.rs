@@ -289,7 +289,7 @@ impl Node {
         &self.tablet_map
     }
 
-    /// Who led a tablet when it was last asked.
+    /// The node that led a tablet when this gateway last asked.
     #[must_use]
     pub fn leader_hint(&self, tablet: TabletId) -> Option<NodeId> {
         lock(&self.leader_hints).get(&tablet).copied()
@@ -299,7 +299,7 @@ impl Node {
         lock(&self.leader_hints).insert(tablet, leader);
     }
 
-    /// Who led a tablet doesn't answer.
+    /// Forgets a tablet's last known leader, because it does not answer.
     pub fn forget_leader(&self, tablet: TabletId) {
         lock(&self.leader_hints).remove(&tablet);
     }

@@ -29,7 +29,7 @@ pub(crate) async fn run(node: Weak<Node>) {
     }
 }
 
-/// Whoever plans a tablet has locked its row after so long.
+/// A transaction that plans a tablet has locked its row within this time.
 const PLANNED: Duration = Duration::from_secs(15);
 
 /// Gives up what was planned for tables that nobody creates any more.

@@ -199,7 +199,7 @@ impl Transaction {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Who it is.
+    /// The transaction's identity.
     #[must_use]
     pub fn id(&self) -> TxnId {
         self.stamp.id
