@@ -38,7 +38,7 @@ pub(super) fn normalize(plan: LogicalPlan) -> Result<LogicalPlan> {
 }
 
 /// DataFusion adds the columns that depend on a grouped key to every grouping set, also those that
-/// only some sets should have. Those then occur twice in a set.
+/// only some sets should have. Those then occur twice in a set, and follow the key.
 fn refuse_dependent_sets(aggregate: &Aggregate) -> Result<()> {
     let [Expr::GroupingSet(GroupingSet::GroupingSets(sets))] = aggregate.group_expr.as_slice()
     else {
@@ -50,10 +50,15 @@ fn refuse_dependent_sets(aggregate: &Aggregate) -> Result<()> {
         set.iter().filter(|group| group.try_as_col() == columns.get(at)).count()
     };
     let everywhere = |at: &usize| sets.iter().all(|set| count(set, *at) > 0);
+    let first =
+        |set: &[Expr], at: usize| set.iter().position(|it| it.try_as_col() == columns.get(at));
+    let follows = |at: usize, key: &[usize]| {
+        sets.iter().any(|set| key.iter().all(|part| first(set, *part) < first(set, at)))
+    };
     let keys = input.functional_dependencies().iter();
     let mut dependent = keys
         .filter(|key| key.source_indices.iter().all(everywhere))
-        .flat_map(|key| key.target_indices.iter().filter(|at| !key.source_indices.contains(at)));
+        .flat_map(|key| key.target_indices.iter().filter(|at| follows(**at, &key.source_indices)));
     if dependent.any(|at| everywhere(at) && sets.iter().any(|set| count(set, *at) > 1)) {
         let message = "a grouping set of a column that depends on a grouped key is not supported";
         let error = SqlError::unsupported(message).hint("List the sets with GROUPING SETS.");

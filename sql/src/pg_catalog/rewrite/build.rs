@@ -83,7 +83,7 @@ pub(super) fn array_literal(expr: &Expr) -> Option<Expr> {
 }
 
 /// The name of a column, without its relation's.
-pub(super) fn column_name(expr: &Expr) -> Option<String> {
+pub(crate) fn column_name(expr: &Expr) -> Option<String> {
     match expr {
         Expr::Identifier(name) => Some(fold(name)),
         Expr::CompoundIdentifier(parts) => parts.last().map(fold),

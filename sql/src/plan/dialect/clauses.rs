@@ -170,6 +170,14 @@ pub(super) fn grouping(select: &mut Select) {
     };
     *groups = groups.drain(..).flat_map(items).collect();
     groups.iter_mut().for_each(super::order::unwrap);
+    // A column that is also in a grouping set goes first. That tells it from the columns that
+    // DataFusion appends; see [`crate::plan::normalize`].
+    let sets = groups.iter().filter_map(|group| match group {
+        Expr::Rollup(sets) | Expr::Cube(sets) | Expr::GroupingSets(sets) => Some(sets.concat()),
+        _ => None,
+    });
+    let in_sets: Vec<_> = sets.flatten().filter_map(|it| build::column_name(&it)).collect();
+    groups.sort_by_key(|group| build::column_name(group).is_none_or(|it| !in_sets.contains(&it)));
     if groups.is_empty() && (written > 0 || select.having.is_some()) {
         let (left, right) = (Box::new(build::count()), Box::new(build::number(0)));
         let always = Expr::BinaryOp { left, op: BinaryOperator::GtEq, right };
