@@ -150,8 +150,9 @@ where
 
     /// Reports an error to the client, and fails the session's transaction.
     fn report_error(&mut self, error: &SqlError) {
+        let had_failed = self.status() == TransactionStatus::Error;
         self.session.fail(error);
-        self.fail_portals();
+        self.fail_portals(had_failed);
         self.report_notices();
         encode_error(Severity::Error, error, &mut self.wire.output);
     }

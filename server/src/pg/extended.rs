@@ -47,6 +47,8 @@ enum State {
     Rows(Box<RowSource>),
     /// Executed; there is nothing more.
     Done,
+    /// Its Bind failed. As in PostgreSQL, it has no statement, and executes as an empty query.
+    Undefined,
 }
 
 impl<R, W> Connection<R, W>
@@ -83,11 +85,20 @@ where
     }
 
     /// After an error, the portals made since the last savepoint can never run again. They give up
-    /// their rows, but keep their names until the transaction is rolled back.
-    pub(super) fn fail_portals(&mut self) {
+    /// their rows, but keep their names until the transaction is rolled back. `had_failed` says that
+    /// the transaction had failed before this error.
+    pub(super) fn fail_portals(&mut self, had_failed: bool) {
         let savepoints = self.session.savepoint_count();
         for portal in self.portals.0.values_mut().filter(|it| it.savepoints >= savepoints) {
-            portal.state = State::Done;
+            // One that was bound in a failed transaction ends it, and can still do so.
+            let is_spared = match portal.state {
+                State::Undefined => true,
+                State::Bound(_) => had_failed,
+                State::Rows(_) | State::Done => false,
+            };
+            if !is_spared {
+                portal.state = State::Done;
+            }
         }
         self.end_of_series();
     }
@@ -113,8 +124,16 @@ where
 
     /// A portal that has failed keeps its name until the transaction is rolled back.
     pub(super) fn keep_failed(&mut self, name: &str, statement: &Prepared) {
+        self.keep_without_rows(name, statement, State::Done);
+    }
+
+    fn keep_undefined(&mut self, name: &str, statement: &Prepared) {
+        self.keep_without_rows(name, statement, State::Undefined);
+    }
+
+    fn keep_without_rows(&mut self, name: &str, statement: &Prepared, state: State) {
         let (statement, savepoints) = (statement.clone(), self.session.savepoint_count());
-        let portal = Portal { statement, formats: Vec::new(), savepoints, state: State::Done };
+        let portal = Portal { statement, formats: Vec::new(), savepoints, state };
         self.portals.0.insert(name.to_owned(), portal);
     }
 
@@ -146,7 +165,7 @@ where
         }
         full(self.portals.0.len())?;
         let parameters = self.decode_parameters(&bind, statement.parameters());
-        let parameters = parameters.inspect_err(|_| self.keep_failed(&bind.portal, &statement))?;
+        let parameters = parameters.inspect_err(|_| self.keep_undefined(&bind.portal, &statement))?;
         let columns = statement.columns().map_or(0, |columns| columns.len());
         let formats = Format::spread(&bind.result_formats, columns, "result")?;
         let (state, savepoints) = (State::Bound(parameters), self.session.savepoint_count());
@@ -183,6 +202,9 @@ where
 
     fn describe_portal(&mut self, name: &str) -> Result<(), Failure> {
         let portal = self.portals.0.get(name).ok_or_else(|| no_portal(name))?;
+        if matches!(portal.state, State::Undefined) {
+            return self.put(Backend::NoData(NoData::new()));
+        }
         let (statement, formats) = (portal.statement.clone(), portal.formats.clone());
         if statement.columns().is_some() {
             self.session.check_may_run(statement.statement())?;
@@ -220,7 +242,7 @@ where
         portal: &mut Portal,
         limit: Option<u64>,
     ) -> Result<Option<String>, Failure> {
-        if portal.statement.statement().is_empty() {
+        if portal.statement.statement().is_empty() || matches!(portal.state, State::Undefined) {
             self.put(Backend::EmptyQueryResponse(EmptyQueryResponse::new()))?;
             return Ok(None);
         }
@@ -256,7 +278,7 @@ where
                 self.put(Backend::PortalSuspended(PortalSuspended::new()))?;
                 Ok(None)
             }
-            State::Bound(_) | State::Done => Err(SqlError::new(
+            State::Bound(_) | State::Done | State::Undefined => Err(SqlError::new(
                 SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
                 format!("portal \"{name}\" cannot be run"),
             )

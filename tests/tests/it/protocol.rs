@@ -53,6 +53,7 @@ async fn messages_come_as_in_postgresql() {
     a_late_error_undoes_the_writes_before_it(&mut raw).await;
     a_portal_outlives_a_later_savepoint(&mut raw).await;
     a_finished_portal_has_no_more_rows(&mut raw).await;
+    portals_of_a_failed_transaction(&mut raw).await;
     names(&mut raw).await;
     what_else_there_is(&mut raw).await;
     raw.message(b'X', b"").await;
@@ -279,4 +280,23 @@ async fn a_finished_portal_has_no_more_rows(raw: &mut Raw) {
     raw.message(b'E', &execute("", 0)).await;
     raw.message(b'Q', &cstr("RESET statement_timeout")).await;
     assert_eq!(tags(&raw.until(b'Z').await), ["SELECT 2", "SELECT 0", "RESET"]);
+}
+
+/// A portal whose Bind has failed is an empty query, and a later error spares a bound ROLLBACK.
+async fn portals_of_a_failed_transaction(raw: &mut Raw) {
+    raw.message(b'Q', &cstr("BEGIN")).await;
+    raw.until(b'Z').await;
+    raw.message(b'P', &parse("", "SELECT $1::int")).await;
+    raw.message(b'B', &bind("undefined", "", &["x"])).await;
+    raw.message(b'S', b"").await;
+    assert_eq!(codes(&raw.until(b'Z').await), ["22P02"]);
+    raw.message(b'E', &execute("undefined", 0)).await;
+    raw.message(b'P', &parse("", "ROLLBACK")).await;
+    raw.message(b'B', &bind("exit", "", &[])).await;
+    raw.message(b'E', &execute("missing", 0)).await;
+    raw.message(b'S', b"").await;
+    assert_eq!(kinds(&raw.until(b'Z').await), "I12EZ");
+    raw.message(b'E', &execute("exit", 0)).await;
+    raw.message(b'S', b"").await;
+    assert_eq!(tags(&raw.until(b'Z').await), ["ROLLBACK"]);
 }
