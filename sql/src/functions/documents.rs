@@ -64,8 +64,10 @@ fn json_of(
         PgType::Timestamp => jsonb::quoted(&shown.replacen(' ', "T", 1)),
         PgType::Timestamptz => {
             let shown = shown.replacen(' ', "T", 1);
-            let zone = shown.rfind(['+', '-']).map_or(0, |at| shown.len() - at);
-            jsonb::quoted(&if zone == 3 { format!("{shown}:00") } else { shown })
+            let (time, era) = shown.strip_suffix(" BC").map_or((&*shown, ""), |time| (time, " BC"));
+            let has_only_hours = time.rfind(['+', '-']).is_some_and(|at| time.len() - at == 3);
+            let minutes = if has_only_hours { ":00" } else { "" };
+            jsonb::quoted(&format!("{time}{minutes}{era}"))
         }
         _ => jsonb::quoted(&shown),
     }
