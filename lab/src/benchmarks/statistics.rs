@@ -28,22 +28,16 @@ impl Latencies {
         self.0.iter().map(|(_, times)| times).sum()
     }
 
-    /// The least that this share of all, from 0 to 1, isn't above; nothing if there are none.
+    /// The smallest latency that this share of the samples (0 to 1) does not exceed; `None`
+    /// without samples.
     #[must_use]
     pub fn quantile(&self, share: f64) -> Option<Duration> {
-        #[expect(
-            clippy::cast_precision_loss,
-            clippy::cast_possible_truncation,
-            clippy::cast_sign_loss,
-            reason = "nobody counts to 2^52"
-        )]
-        let wanted = ((self.count() as f64 * share).ceil() as u64).max(1);
-        let mut seen = 0;
-        let at = self.0.iter().find(|(_, times)| {
-            seen += times;
-            seen >= wanted
-        });
-        at.or(self.0.last()).map(|(micros, _)| Duration::from_micros(*micros))
+        let mut histogram = Histogram::<u64>::new(DIGITS).ok()?;
+        for (micros, times) in &self.0 {
+            histogram.record_n(*micros, *times).ok()?;
+        }
+        let micros = histogram.lowest_equivalent(histogram.value_at_quantile(share));
+        (!histogram.is_empty()).then(|| Duration::from_micros(micros))
     }
 
     /// The mean; nothing if there are none.

@@ -1,6 +1,9 @@
 //! Short cycles in a graph of dependencies, the worst kind first.
 
-use super::graph::{Graph, PROCESS, READ_WRITE, REAL_TIME, WRITE_READ, WRITE_WRITE, Why};
+use petgraph::algo::kosaraju_scc;
+use petgraph::graph::DiGraph;
+
+use super::graph::{Graph, PROCESS, READ_WRITE, REAL_TIME, WRITE_READ, WRITE_WRITE};
 use super::search::{Path, Search, Wanted};
 use super::{Cycle, Kind, Level, Ties};
 
@@ -76,49 +79,19 @@ fn members(components: &[usize]) -> Vec<Vec<usize>> {
     members
 }
 
-/// The strongly connected component of each node, over edges of these kinds (Tarjan 1972, with a
-/// stack of its own: histories are long).
+/// The strongly connected component of each node, over edges of these kinds. Kosaraju's algorithm
+/// is the one that petgraph runs without recursion, which long histories need.
 fn components(graph: &Graph, kinds: u8) -> Vec<usize> {
-    const NONE: usize = usize::MAX;
-    let count = graph.0.len();
-    let (mut index, mut low, mut component) =
-        (vec![NONE; count], vec![NONE; count], vec![NONE; count]);
-    let (mut next_index, mut next_component) = (0, 0);
-    let mut open = Vec::new();
-    for root in 0..count {
-        let mut path = Vec::new();
-        if index[root] == NONE {
-            path.push((root, 0));
+    let mut selected = DiGraph::<(), (), usize>::default();
+    let nodes: Vec<_> = graph.0.iter().map(|_| selected.add_node(())).collect();
+    for (from, edges) in nodes.iter().zip(&graph.0) {
+        for (to, _) in edges.iter().filter(|(_, why)| why.kind() & kinds != 0) {
+            selected.add_edge(*from, nodes[*to], ());
         }
-        while let Some((node, edge)) = path.pop() {
-            if edge == 0 {
-                (index[node], low[node]) = (next_index, next_index);
-                next_index += 1;
-                open.push(node);
-            } else {
-                // Back from the node behind the edge before, or past one that is closed.
-                let (behind, _) = graph.0[node][edge - 1];
-                if component[behind] == NONE && low[behind] != NONE {
-                    low[node] = low[node].min(low[behind]);
-                }
-            }
-            let edges = graph.0[node][edge..].iter();
-            let wanted = |(_, (_, why)): &(usize, &(usize, Why))| why.kind() & kinds != 0;
-            if let Some((at, (to, _))) = (edge..).zip(edges).find(wanted) {
-                path.push((node, at + 1));
-                if index[*to] == NONE {
-                    path.push((*to, 0));
-                }
-            } else if low[node] == index[node] {
-                while let Some(member) = open.pop() {
-                    component[member] = next_component;
-                    if member == node {
-                        break;
-                    }
-                }
-                next_component += 1;
-            }
-        }
+    }
+    let mut component = vec![0; nodes.len()];
+    for (number, members) in kosaraju_scc(&selected).into_iter().enumerate() {
+        members.into_iter().for_each(|node| component[node.index()] = number);
     }
     component
 }
