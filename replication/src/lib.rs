@@ -8,24 +8,28 @@
 //! * [`text_file`]: reads topologies and other files that users write.
 //! * [`points`]: steps of all this that simulations count.
 
+pub mod applier;
 mod backlog;
 mod codec;
-pub mod feed;
-mod image;
+mod compat;
+pub mod failpoints;
 pub mod net;
-pub mod points;
 pub mod raft;
+mod snapshot;
 pub mod state_machine;
 pub mod tablet;
 pub mod text_file;
 pub mod uncertainty;
 mod watchdog;
 
-pub use feed::{Applier, Entry, Progress};
-pub use image::{Intake, rows_in_chunks};
+pub use applier::{Applier, Entry, Progress};
+#[doc(hidden)]
+pub use compat::*;
 pub use raft::{
-    ConfirmError, Host, ProposeError, Replica, ReplicaStatus, Submitted, Timing, birth, death,
+    ConfirmError, Host, ProposeError, Replica, ReplicaStatus, Submitted, Timing, bootstrap_group,
+    remove_group,
 };
+pub use snapshot::{Intake, rows_in_chunks};
 pub use state_machine::{Members, Position, StateMachine};
 pub use tablet::{Generation, Placement, PlacementChange, TabletDescriptor};
 pub use uncertainty::Uncertainty;

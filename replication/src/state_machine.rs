@@ -1,4 +1,4 @@
-//! What a [feed](crate::feed) drives.
+//! What a [feed](crate::applier) drives.
 
 use std::fmt::Debug;
 use std::io;

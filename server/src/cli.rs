@@ -1,42 +1,39 @@
 //! The command line.
 
-use std::fmt;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
-use meridian_truetime::MAX_EPSILON;
-use meridian_txn::CommitProtocol;
 
-use crate::lab::calibrate::CalibrateArgs;
-use crate::lab::check::CheckArgs;
-use crate::lab::compare::CompareArgs;
-use crate::lab::sweep::{OneArgs, RunArgs};
-use crate::lab::trace::TraceArgs;
-use crate::lab::workload::WorkloadCommand;
-use crate::placement::PlacementArgs;
-use crate::sim::SimArgs;
-use crate::splits::SplitArgs;
+pub use crate::address::Address;
+pub use crate::commands::demo::args::DemoArgs;
+use crate::commands::lab::calibrate::CalibrateArgs;
+use crate::commands::lab::check::CheckArgs;
+use crate::commands::lab::compare::CompareArgs;
+use crate::commands::lab::run::{OneArgs, RunArgs};
+use crate::commands::lab::trace::TraceArgs;
+use crate::commands::sim::SimArgs;
+pub use crate::commands::status::StatusArgs;
+use crate::commands::workload::WorkloadCommand;
 
 const ABOUT: &str = "Meridian: a small Spanner that speaks PostgreSQL";
 
 const LONG_ABOUT: &str = "\
-Meridian is a transactional SQL database spread over regions, made to understand and to measure
-distributed transactions. Clients connect with PostgreSQL's protocol, psql for example.
+Meridian is a transactional multi-region SQL database for studying and measuring distributed
+transactions. Clients such as psql connect with PostgreSQL's protocol.
 
-Without a command it runs `demo`: a whole cluster in this process, one node per region of a
-topology, in real time, over a simulated network that is as slow as the real one would be. Every
-node has a port of its own, so that one connects *from* a region and feels its latency.
+Without a command it runs `demo`: a whole cluster in this process, with one node for each region of
+a topology, over a simulated network with real latencies. Every node has its own port, so a client
+connects *from* a region and sees that region's latency.
 
-`start` runs one node of a real cluster, whose nodes are processes that talk over gRPC; `status`
-shows how either kind of cluster stands. `sim` runs whole clusters in virtual time, with faults, and
-checks that they keep their promises.";
+`start` runs one node of a real cluster, whose nodes are processes that communicate over gRPC.
+`status` shows the state of either kind of cluster. `sim` runs clusters in virtual time with injected
+faults, and checks their guarantees.";
 
 const EXAMPLES: &str = "\
 Examples:
   meridian                                    three regions, data in ./meridian-data
   meridian --ephemeral --topology local       no latency, nothing kept
-  meridian --topology us-eu-3 --epsilon 10ms  clocks known to 10 ms only
+  meridian --topology us-eu-3 --epsilon 10ms  10 ms of clock uncertainty
   psql -h 127.0.0.1 -p 5433                   connect to the first node
   meridian start --config node1.toml          one node of a real cluster
   meridian status --connect 127.0.0.1:5433    nodes, tablets, leaders and replicas
@@ -55,7 +52,7 @@ Examples:
     disable_help_subcommand = true
 )]
 pub struct Cli {
-    /// What to do; without it, `demo`.
+    /// The subcommand; `demo` if there is none.
     #[command(subcommand)]
     pub command: Option<Command>,
     /// The options of `demo`, which may be given without naming it.
@@ -72,7 +69,7 @@ pub enum Command {
     Start(StartArgs),
     /// Show a cluster's nodes, tablets, leaders and replicas
     Status(StatusArgs),
-    /// Simulate clusters with clients and faults drawn from seeds, and judge what came of it
+    /// Simulate clusters with random clients and faults, and check the results
     Sim(Box<SimArgs>),
     /// Run an experiment
     #[command(subcommand)]
@@ -85,7 +82,7 @@ pub enum Command {
 /// The experiments.
 #[derive(Debug, Subcommand)]
 pub enum LabCommand {
-    /// Run workloads on a server, and check that it keeps its promises
+    /// Run workloads on a server and check its consistency
     Check(Box<CheckArgs>),
     /// List the shipped experiments
     List,
@@ -93,9 +90,9 @@ pub enum LabCommand {
     Run(RunArgs),
     /// Compare protocols, clocks and topologies, in virtual time
     Compare(Box<CompareArgs>),
-    /// Run one transaction in virtual time, and draw what all nodes have done for it
+    /// Run one transaction in virtual time and draw its messages
     Trace(TraceArgs),
-    /// Measure what work takes this machine, for simulations
+    /// Measure this machine's service times, for simulations
     Calibrate(CalibrateArgs),
     /// One run of an experiment
     #[command(hide = true)]
@@ -132,155 +129,9 @@ pub struct StartArgs {
     /// The node's configuration, a TOML file (there are samples in the folder examples)
     #[arg(long, value_name = "FILE")]
     pub config: PathBuf,
-    /// What to log to stderr, e.g. `info` [default: what the file says, else `$RUST_LOG`, else warn]
+    /// Log filter for stderr, e.g. `info` [default: the file's, else `$RUST_LOG`, else warn]
     #[arg(long, value_name = "FILTER")]
     pub log: Option<String>,
-}
-
-/// The options of `meridian status`.
-#[derive(Clone, Debug, Args)]
-pub struct StatusArgs {
-    /// Any node's address for SQL
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:5433", value_parser = address)]
-    pub connect: Address,
-    /// One JSON document instead of tables
-    #[arg(long, conflicts_with = "watch")]
-    pub json: bool,
-    /// Again every second, until Ctrl-C
-    #[arg(long)]
-    pub watch: bool,
-}
-
-/// Host and port.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Address {
-    /// A name or an IP address.
-    pub host: String,
-    /// The port.
-    pub port: u16,
-}
-
-impl fmt::Display for Address {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.host.contains(':') {
-            write!(f, "[{}]:{}", self.host, self.port)
-        } else {
-            write!(f, "{}:{}", self.host, self.port)
-        }
-    }
-}
-
-pub(crate) fn address(text: &str) -> Result<Address, String> {
-    let example = "an address looks like 127.0.0.1:5433";
-    let (host, port) = text.rsplit_once(':').ok_or(example)?;
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    match port.parse() {
-        Ok(port) if port > 0 && !host.is_empty() => Ok(Address { host: host.to_owned(), port }),
-        _ => Err(example.to_owned()),
-    }
-}
-
-/// The options of `meridian demo`.
-#[derive(Clone, Debug, Args)]
-pub struct DemoArgs {
-    /// Folder for the cluster's data, created if it isn't there
-    #[arg(long, value_name = "DIR", default_value = "./meridian-data")]
-    pub data_dir: PathBuf,
-    /// Keep the data in memory and forget it at the end
-    #[arg(long, conflicts_with = "data_dir")]
-    pub ephemeral: bool,
-    /// Port of the first node; the others follow
-    #[arg(long, value_name = "PORT", default_value_t = 5433,
-          value_parser = clap::value_parser!(u16).range(1..))]
-    pub port: u16,
-    /// Regions and the round trips between them: a shipped name or a CSV file
-    ///
-    /// Shipped: us-eu-3, world-10, metro-3, spanner-osdi12, local (three nodes, no added latency)
-    /// and one-region. A file holds round-trip times in milliseconds: a matrix whose first row and
-    /// first column name the regions, or one pair per row (src,dst,mean).
-    #[arg(long, value_name = "NAME|FILE", default_value = "us-eu-3")]
-    pub topology: String,
-    /// Use only these regions of the topology, in this order
-    #[arg(long, value_name = "REGION,...", value_delimiter = ',')]
-    pub only: Vec<String>,
-    /// Number of nodes, 1 to 9, spread over the regions in turn [default: one per region]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=9))]
-    pub nodes: Option<u8>,
-    /// Uncertainty of every node's clock: half of TrueTime's interval, up to 10s
-    #[arg(long, value_name = "DURATION", default_value = "4ms", value_parser = epsilon)]
-    pub epsilon: Duration,
-    /// How transactions commit where a session says nothing (`SET meridian.commit_protocol`)
-    ///
-    /// With `commit_wait` a commit is released when its timestamp has certainly passed, for external
-    /// consistency; `two_phase` is the same without the wait, and serializable. With `calvin` transactions are put into one
-    /// order before they are executed, everywhere: a cluster is created with it, for good.
-    #[arg(long, value_name = "NAME", default_value = "commit_wait", value_parser = protocol)]
-    pub protocol: CommitProtocol,
-    /// How long `calvin` collects transactions before it orders them
-    #[arg(long, value_name = "DURATION", default_value = "10ms", value_parser = epoch)]
-    pub epoch: Duration,
-    /// Into how many partitions `calvin` divides rows among the nodes of a region; with one, each has everything
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=9))]
-    pub partitions: u8,
-    /// For how long old versions are kept: so far back reads in the past may go
-    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = retention)]
-    pub retention: Duration,
-    /// Where replicas go when a table asks for nothing.
-    #[command(flatten)]
-    pub placement: PlacementArgs,
-    /// When tablets split and merge by themselves.
-    #[command(flatten)]
-    pub splits: SplitArgs,
-    /// Seed of everything that is drawn at random (the network's jitter, election timeouts, ...)
-    /// [default: another one every time]
-    #[arg(long, value_name = "N")]
-    pub seed: Option<u64>,
-    /// What to log to stderr, e.g. `info` or `warn,meridian_sql=debug` [default: `$RUST_LOG`, else warn]
-    #[arg(long, value_name = "FILTER")]
-    pub log: Option<String>,
-}
-
-/// A protocol by its name.
-pub(crate) fn protocol(name: &str) -> Result<CommitProtocol, String> {
-    CommitProtocol::named(name).ok_or_else(|| "it is commit_wait, two_phase or calvin".to_owned())
-}
-
-/// A clock uncertainty.
-pub(crate) fn epsilon(text: &str) -> Result<Duration, String> {
-    check_epsilon(duration(text)?)
-}
-
-/// Refuses an uncertainty that leases and deadlines do not cover.
-pub(crate) fn check_epsilon(epsilon: Duration) -> Result<Duration, String> {
-    if epsilon > MAX_EPSILON {
-        let epsilon = humantime::format_duration(epsilon);
-        return Err(format!("epsilon is {epsilon}, but the limit is {MAX_EPSILON:?}"));
-    }
-    Ok(epsilon)
-}
-
-/// The length of an epoch.
-pub(crate) fn epoch(text: &str) -> Result<Duration, String> {
-    match duration(text)? {
-        epoch if (Duration::from_millis(1)..=Duration::from_secs(1)).contains(&epoch) => Ok(epoch),
-        _ => Err("it is from 1ms to 1s".to_owned()),
-    }
-}
-
-/// The shortest retention period: what is read now has to be there until it is read.
-const SHORTEST_RETENTION: Duration = Duration::from_secs(10);
-
-/// A retention period.
-pub(crate) fn retention(text: &str) -> Result<Duration, String> {
-    match duration(text)? {
-        period if period < SHORTEST_RETENTION => Err("it is at least 10s".to_owned()),
-        period => Ok(period),
-    }
-}
-
-pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    humantime::parse_duration(text)
-        .map_err(|error| format!("{error} (durations look like 4ms, 250us or 1s)"))
 }
 
 #[cfg(test)]
@@ -289,6 +140,9 @@ mod tests {
     use meridian_txn::{PlacementChange, SplitOptions};
 
     use super::*;
+    use crate::address::address;
+    use meridian_txn::CommitProtocol;
+    use std::time::Duration;
 
     fn parse(args: &[&str]) -> Result<DemoArgs, clap::Error> {
         let cli = Cli::try_parse_from([&["meridian"], args].concat())?;

@@ -1,18 +1,13 @@
-//! A Meridian node put together, and the meridian command.
+//! The `meridian` command line. The node is in `meridian-server-node`, and simulations and
+//! experiments run in `meridian-server-harness`.
 
-mod at_once;
-pub mod banner;
+mod address;
+pub mod allocator;
 pub mod cli;
-pub mod cluster;
-pub mod config;
-mod console;
-pub mod demo;
-pub mod lab;
-pub mod memory;
-pub mod node;
-pub mod pg;
-pub mod placement;
-mod recovery;
-pub mod sim;
-pub mod splits;
-pub mod status;
+pub mod commands;
+mod compat;
+mod parallel;
+mod table;
+
+#[doc(hidden)]
+pub use compat::*;

@@ -5,18 +5,19 @@ use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 
 use clap::Parser;
+use meridian_server::allocator::configure_allocator;
 use meridian_server::cli::{Cli, Command, DemoArgs, LabCommand, StartArgs, StatusArgs};
-use meridian_server::config::DemoConfig;
-use meridian_server::lab::calibrate::{self, CalibrateArgs};
-use meridian_server::lab::check::{self, CheckArgs};
-use meridian_server::lab::sweep::{self, OneArgs, SweepError};
-use meridian_server::lab::trace::{self, TraceArgs};
-use meridian_server::lab::workload::{self, WorkloadCommand};
-use meridian_server::lab::{compare, shipped};
-use meridian_server::memory::configure_allocator;
-use meridian_server::node::config::StartConfig;
-use meridian_server::sim::SimArgs;
-use meridian_server::{demo, node, sim, status};
+use meridian_server::commands::demo::config::DemoConfig;
+use meridian_server::commands::lab::calibrate::{self, CalibrateArgs};
+use meridian_server::commands::lab::check::{self, CheckArgs};
+use meridian_server::commands::lab::run::{self, OneArgs, SweepError};
+use meridian_server::commands::lab::trace::{self, TraceArgs};
+use meridian_server::commands::lab::{compare, list};
+use meridian_server::commands::sim::{self, SimArgs};
+use meridian_server::commands::workload::{self, WorkloadCommand};
+use meridian_server::commands::{demo, status};
+use meridian_server_node::process;
+use meridian_server_node::process::config::StartConfig;
 use tokio::runtime::{Handle, Runtime};
 use tracing_subscriber::EnvFilter;
 
@@ -29,9 +30,9 @@ fn main() -> ExitCode {
         Command::Sim(args) => run_sim(&args),
         Command::Lab(LabCommand::Check(args)) => run_check(*args),
         Command::Lab(LabCommand::List) => {
-            shipped::list().map_err(|error| Failure::new(error, None::<String>))
+            list::list().map_err(|error| Failure::new(error, None::<String>))
         }
-        Command::Lab(LabCommand::Run(args)) => run_sweep(sweep::run(args)),
+        Command::Lab(LabCommand::Run(args)) => run_sweep(run::run(args)),
         Command::Lab(LabCommand::Compare(args)) => run_sweep(compare::run(*args)),
         Command::Lab(LabCommand::Trace(args)) => run_trace(args),
         Command::Lab(LabCommand::Calibrate(args)) => run_calibrate(args),
@@ -74,7 +75,7 @@ fn run_start(args: StartArgs) -> Result<(), Failure> {
     let config = StartConfig::load(&args.config)
         .map_err(|error| Failure::new(error, Some("The folder examples has commented samples.")))?;
     log_to_stderr(args.log.as_deref().or(config.log.as_deref()))?;
-    serve(|computing| node::run(config, computing))?
+    serve(|computing| process::run(config, computing))?
         .map_err(|error| Failure::new(&error, error.hint()))
 }
 
@@ -134,13 +135,13 @@ fn run_calibrate(args: CalibrateArgs) -> Result<(), Failure> {
 
 fn run_one(args: OneArgs) -> Result<(), Failure> {
     log_if_asked()?;
-    sweep::one(args).map_err(|error| Failure::new(error, None::<String>))
+    run::one(args).map_err(|error| Failure::new(error, None::<String>))
 }
 
 fn run_one_real(args: OneArgs) -> Result<(), Failure> {
     log_if_asked()?;
     let runtime = runtime("node")?;
-    let done = runtime.block_on(sweep::one_real(args));
+    let done = runtime.block_on(run::one_real(args));
     runtime.shutdown_background();
     done.map_err(|error| Failure::new(error, None::<String>))
 }

@@ -28,7 +28,7 @@ fn mistakes_go_to_stderr_with_their_exit_codes() {
         (&["--topology", "mars"], 1, "mars"),
         (&["--port", "65535"], 1, "--port"),
         (&["start"], 2, "--config"),
-        (&["start", "--config", "nowhere.toml"], 1, "nowhere.toml: it can't be read"),
+        (&["start", "--config", "nowhere.toml"], 1, "nowhere.toml: could not read the file"),
         (&["status", "--connect", "127.0.0.1:1"], 1, "127.0.0.1:1 can't be reached"),
     ] {
         let (ended, out, error) = meridian(args);

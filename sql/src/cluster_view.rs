@@ -1,16 +1,14 @@
-//! What the tables of the schema `meridian` show, and what its functions do. The server, which
-//! knows the whole cluster, implements it.
+//! The interface behind the views and functions of the schema `meridian`. The server implements it,
+//! because it knows the whole cluster.
 
 use std::fmt::Debug;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use meridian_sql_types::{Notice, SqlError};
 use meridian_storage::{NodeId, TabletId};
 use meridian_truetime::{Timestamp, TtInterval};
 use meridian_txn::{Placement, TabletLock};
-
-use crate::error::SqlError;
-use crate::session::Notice;
 
 /// A row of `meridian.nodes`.
 #[derive(Clone, Debug, PartialEq)]
@@ -202,7 +200,8 @@ pub trait ClusterView: Debug + Send + Sync {
 }
 
 fn simulated_only(function: &str, hint: &str) -> SqlError {
-    SqlError::unsupported(format!("meridian.{function} is for simulated clusters")).hint(hint)
+    SqlError::unsupported(format!("meridian.{function} is available only in simulated clusters"))
+        .hint(hint)
 }
 
 /// A node, or all nodes of a region.

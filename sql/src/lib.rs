@@ -1,50 +1,50 @@
-//! SQL over tablets: catalog, types, planning through DataFusion, sessions.
+//! The SQL engine. A statement is parsed (`meridian-sql-parser`), rewritten, planned with
+//! DataFusion, and executed over tablets. [`Engine`] is the entry point, and [`Session`] runs a
+//! client's statements.
+//!
+//! ARCHITECTURE.md lists the modules in the order of their layers.
 
 // Proving that a future is `Send` descends through the whole node and DataFusion's plans.
 #![recursion_limit = "256"]
 
-pub mod catalog;
-mod checksum;
-mod cluster;
+mod admin;
 pub mod cluster_view;
-mod codec;
+mod compat;
+mod context;
 mod copy;
 mod ddl;
 mod dml;
 mod engine;
-pub mod error;
+mod error_mapping;
+mod exec;
 mod explain;
-#[cfg(test)]
-mod fake;
-pub mod fragment;
-mod functions;
-mod indexing;
-mod memory;
-mod meridian_schema;
-mod partial;
-pub mod pg_catalog;
+mod outcome;
 mod plan;
-mod procedures;
-pub mod row;
-mod row_ids;
-mod scan;
-mod sequences;
+mod plpgsql;
+mod prepared;
+mod query;
+mod rewrite;
 mod session;
+mod system;
 pub mod tablets;
 #[cfg(test)]
 mod tests;
-pub mod types;
 
-pub use copy::CopyWriter;
+#[doc(hidden)]
+pub use compat::*;
+pub use context::SessionParameters;
+pub use context::settings::SERVER_VERSION;
+pub use context::transaction::Series;
+pub use copy::writer::CopyWriter;
 pub use datafusion::arrow;
 pub use datafusion::common::ScalarValue;
 pub use engine::Engine;
-pub use error::{SqlError, SqlState};
-pub use pg_catalog::Backend;
-pub use plan::limits::STACK;
-pub use plan::parse::Statement;
-pub use session::{
-    ColumnDescription, Notice, Outcome, Prepared, SERVER_VERSION, Series, Session,
-    SessionParameters, TransactionStatus,
-};
-pub use types::PgType;
+pub use meridian_sql_catalog as catalog;
+pub use meridian_sql_parser::Statement;
+pub use meridian_sql_parser::limits::STACK;
+pub use meridian_sql_types as types;
+pub use meridian_sql_types::{ColumnDescription, Notice, PgType, SqlError, SqlState, error, row};
+pub use outcome::{Outcome, TransactionStatus};
+pub use prepared::Prepared;
+pub use session::Session;
+pub use system::pg_catalog::state::Backend;

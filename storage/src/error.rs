@@ -36,7 +36,7 @@ pub enum StorageError {
         found: String,
     },
     /// The folder holds files, but not Meridian's.
-    #[error("{place} is not a data folder of Meridian: {detail}")]
+    #[error("{place} is not a Meridian data folder: {detail}")]
     NotOurs {
         /// The folder.
         place: String,

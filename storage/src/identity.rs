@@ -120,9 +120,7 @@ impl Identity {
         file.read(0, &mut bytes).map_err(failed)?;
         let (lines, end) = whole_lines(&bytes).map_err(|problem| match problem {
             Problem::NotOurs => not_ours(place.clone()),
-            Problem::Damaged => {
-                StorageError::damaged(IDENTITY_FILE, "a line is not what was written")
-            }
+            Problem::Damaged => StorageError::damaged(IDENTITY_FILE, "a line is damaged"),
         })?;
         let mut memory = Memory { file, end, met: BTreeMap::new(), voters: None };
         let Some((first, rest)) = lines.split_first() else {
@@ -144,7 +142,7 @@ impl Identity {
         if version != VERSION {
             return Err(StorageError::OtherFormat { place, found: version.to_owned() });
         }
-        let odd = || StorageError::damaged(IDENTITY_FILE, "a line makes no sense");
+        let odd = || StorageError::damaged(IDENTITY_FILE, "a line is invalid");
         let (owner, owned_by, store) = owner(header).ok_or_else(odd)?;
         if (owner.as_str(), owned_by) != (cluster, node) {
             return Err(StorageError::OtherNode {

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::StreamExt;
-use meridian_server::cluster::Cluster;
-use meridian_server::pg::{FrontEnd, Limits};
+use meridian_server_node::cluster::Cluster;
+use meridian_server_node::pg::{FrontEnd, Limits};
 use meridian_sql::{Outcome, ScalarValue, Series, Session, SessionParameters};
 use meridian_tests::support::connect;
 use meridian_tests::virtual_cluster;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use meridian_lab::Client;
 use meridian_lab::workloads::mixed::{Mixed, Record};
-use meridian_server::lab::NodeTime;
+use meridian_server_harness::clients::NodeTime;
 use meridian_tests::virtual_cluster::{session, start};
 use meridian_truetime::{CostModel, World};
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_replication::net::Topology;
-use meridian_server::cluster::{Cluster, ClusterOptions};
-use meridian_server::lab::SessionClient;
+use meridian_server_harness::clients::SessionClient;
+use meridian_server_node::cluster::{Cluster, ClusterOptions};
 use meridian_sql::SessionParameters;
 use meridian_truetime::World;
 use meridian_txn::CommitProtocol;

@@ -15,7 +15,7 @@ use futures::future::{BoxFuture, Either, select};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use crate::marks::Leader;
+use crate::failpoints::Leader;
 pub use crate::moment::Moment;
 use crate::timestamp::Timestamp;
 
@@ -116,13 +116,13 @@ pub trait Environment: Debug + Send + Sync {
         None
     }
 
-    /// Comes by a marked point ([`marks`](crate::marks)); for how long it is held up there.
+    /// Comes by a marked point ([`marks`](crate::failpoints)); for how long it is held up there.
     fn pass(&self, point: &'static str) -> Option<Duration> {
         let _ = point;
         None
     }
 
-    /// Acts as a group's leader, and may go on until then: for judges ([`marks`](crate::marks)).
+    /// Acts as a group's leader, and may go on until then: for judges ([`marks`](crate::failpoints)).
     fn acts(&self, leader: Leader, until: Timestamp) {
         let _ = (leader, until);
     }
@@ -184,7 +184,7 @@ pub trait EnvironmentExt: Environment {
         }
     }
 
-    /// Passes a marked point ([`marks`](crate::marks)), where a simulation may hold it up.
+    /// Passes a marked point ([`marks`](crate::failpoints)), where a simulation may hold it up.
     fn reach(&self, point: &'static str) -> impl Future<Output = ()> + Send {
         let held_up = self.pass(point).map(|time| self.sleep(time));
         async move {

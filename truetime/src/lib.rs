@@ -1,11 +1,12 @@
 #![doc = include_str!("essay.md")]
 
 pub mod clock;
+mod compat;
 pub mod entropy;
 pub mod env;
+pub mod failpoints;
 mod gate;
 pub mod interval;
-pub mod marks;
 mod moment;
 pub mod mutants;
 pub mod seeds;
@@ -15,6 +16,8 @@ pub mod wait;
 pub mod world;
 
 pub use clock::{ClockError, ClockSettings, MAX_EPSILON, SimulatedClock, SystemClock};
+#[doc(hidden)]
+pub use compat::*;
 pub use env::{CostModel, Elapsed, Env, Environment, EnvironmentExt, Work};
 pub use interval::{TrueTime, TtInterval};
 pub use moment::Moment;

@@ -25,8 +25,8 @@ use tokio::runtime::{self, Handle};
 
 use crate::entropy;
 use crate::env::{CostModel, Environment, Work};
+use crate::failpoints::{Failpoints, Leader, Passed};
 use crate::gate::Gate;
-use crate::marks::{Leader, Marks, Passed};
 use crate::moment::Moment;
 use crate::timer::Timer;
 use crate::timestamp::{Timestamp, nanos};
@@ -55,7 +55,7 @@ struct Inner {
     clockwork: Clockwork,
     seed: u64,
     cost: CostModel,
-    marks: Marks,
+    failpoints: Failpoints,
     worked: Worked,
 }
 
@@ -111,8 +111,8 @@ impl World {
     fn real_world(seed: u64, runtimes: Option<Runtimes>) -> Self {
         let (start, epoch, timer) = (Instant::now(), wall_clock(), Timer::start());
         let clockwork = Clockwork::Real { start, epoch, timer, runtimes };
-        let (cost, marks, worked) = Default::default();
-        Self(Arc::new(Inner { clockwork, seed, cost, marks, worked }))
+        let (cost, failpoints, worked) = Default::default();
+        Self(Arc::new(Inner { clockwork, seed, cost, failpoints, worked }))
     }
 
     /// Runs `scenario` to its end in a virtual world of its own, on this thread.
@@ -155,8 +155,8 @@ impl World {
             .expect("a runtime");
         runtime.block_on(async move {
             let clockwork = Clockwork::Virtual { start: tokio::time::Instant::now(), epoch };
-            let (marks, worked) = Default::default();
-            scenario(World(Arc::new(Inner { clockwork, seed, cost, marks, worked }))).await
+            let (failpoints, worked) = Default::default();
+            scenario(World(Arc::new(Inner { clockwork, seed, cost, failpoints, worked }))).await
         })
     }
 
@@ -201,34 +201,34 @@ impl World {
     }
 
     /// From now on, some of those who come to marked points are held up there
-    /// ([`marks`](crate::marks)). In the real world nobody is.
+    /// ([`marks`](crate::failpoints)). In the real world nobody is.
     pub fn hold_up(&self) {
-        self.0.marks.hold_up(self.0.seed);
+        self.0.failpoints.hold_up(self.0.seed);
     }
 
     /// How often marked points were passed in this world, if it is a virtual one.
     #[must_use]
     pub fn reached(&self) -> BTreeMap<&'static str, u64> {
-        self.0.marks.reached()
+        self.0.failpoints.reached()
     }
 
     /// From now on, it is kept who comes by marked points, and when ([`World::followed`]). In the real world nobody is
     /// followed.
     pub fn follow(&self) {
-        self.0.marks.follow();
+        self.0.failpoints.follow();
     }
 
     /// Who has come by marked points since, in the order of time.
     #[must_use]
     pub fn followed(&self) -> Vec<Passed> {
-        self.0.marks.followed()
+        self.0.failpoints.followed()
     }
 
     /// From when on each leader has acted in this world, if it is a virtual one, and until when it could
     /// have gone on: true times.
     #[must_use]
     pub fn acted(&self) -> BTreeMap<Leader, (Timestamp, Timestamp)> {
-        self.0.marks.acted()
+        self.0.failpoints.acted()
     }
 
     /// How much work its nodes have done.
@@ -430,18 +430,18 @@ impl Environment for NodeEnvironment {
             return None;
         }
         let passed = Passed { at: self.moment(), label: self.label, point };
-        self.world.0.marks.pass(passed)
+        self.world.0.failpoints.pass(passed)
     }
 
     fn acts(&self, leader: Leader, until: Timestamp) {
         if self.world.is_virtual() {
-            self.world.0.marks.acts(leader, self.world.true_time(), until);
+            self.world.0.failpoints.acts(leader, self.world.true_time(), until);
         }
     }
 
     fn ceases(&self, group: u64, node: u64) {
         if self.world.is_virtual() {
-            self.world.0.marks.ceases(group, node, self.world.true_time());
+            self.world.0.failpoints.ceases(group, node, self.world.true_time());
         }
     }
 

@@ -73,7 +73,7 @@ async fn check(nodes: &[Arc<Node>]) -> Result<(), String> {
         compare(nodes, descriptor, &held.remove(&descriptor.id).unwrap_or_default())?;
     }
     match held.keys().next() {
-        Some(stray) => Err(format!("{stray} is not in the directory")),
+        Some(stray) => Err(format!("{stray} is not in the tablet map")),
         None => Ok(()),
     }
 }

@@ -1,5 +1,5 @@
 //! Failpoints: the steps of the protocols that a simulation counts and can delay
-//! ([`meridian_truetime::marks`]).
+//! ([`meridian_truetime::failpoints`]).
 
 meridian_truetime::points! {
     LEADS: "a new leader takes up what earlier ones have left",
@@ -31,5 +31,5 @@ meridian_truetime::points! {
     EXECUTES: "an input has its locks",
     ASSEMBLED: "a large transaction is put together from its pieces",
     COPIED: "a node has another's copy of everything",
-    REPEATS: "a procedure is run anew at its place in the order",
+    REPEATS: "a procedure is re-executed at its sequence position",
 }

@@ -116,7 +116,7 @@ impl Node {
 fn another_protocol() -> TxnError {
     TxnError::refused(
         "the data belongs to a cluster with another commit protocol",
-        "Whether a cluster uses `calvin` is fixed when it is created. Name another data folder, or \
-         the protocol that it was created with.",
+        "Whether a cluster uses `calvin` is fixed when it is created. Use another data folder, \
+         or the protocol that it was created with.",
     )
 }

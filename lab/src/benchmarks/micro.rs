@@ -126,7 +126,7 @@ impl Benchmark for Micro {
     async fn violations(&self, terminal: &mut dyn Terminal) -> Result<Vec<String>, ClientError> {
         // Each transaction adds ten.
         let sql = "SELECT added FROM (SELECT sum(v) AS added FROM micro) m WHERE added % 10 <> 0";
-        contradictions(terminal, &[("a transaction has happened in part", sql)]).await
+        contradictions(terminal, &[("a transaction was applied partially", sql)]).await
     }
 }
 

@@ -112,7 +112,7 @@ impl Benchmark for SmallBank {
 
     async fn violations(&self, terminal: &mut dyn Terminal) -> Result<Vec<String>, ClientError> {
         let below = "SELECT custid, bal FROM savings WHERE bal < 0";
-        contradictions(terminal, &[("savings below nothing", below)]).await
+        contradictions(terminal, &[("a savings balance is negative", below)]).await
     }
 }
 

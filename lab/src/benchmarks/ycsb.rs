@@ -204,7 +204,7 @@ impl Benchmark for Ycsb {
         let odd = (0..FIELDS).map(|at| format!("length(field{at}) <> {LENGTH}"));
         let odd = odd.collect::<Vec<_>>().join(" OR ");
         let odd = format!("SELECT ycsb_key FROM usertable WHERE {odd}");
-        let conditions = [("rows are missing", &*fewer), ("a field has another length", &*odd)];
+        let conditions = [("rows are missing", &*fewer), ("a field has the wrong length", &*odd)];
         contradictions(terminal, &conditions).await
     }
 }

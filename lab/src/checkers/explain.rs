@@ -76,12 +76,10 @@ pub(super) fn cycle<S: Told>(path: &Path) -> String {
                 format!("T{one} read {key} before T{two} {written} {element} to it")
             }
             Why::Passed { key, element } => {
-                format!(
-                    "{key} no longer had what T{one} knew when T{two} {written} {element} to it"
-                )
+                format!("T{two} {written} {element} to {key} after T{one} had read it")
             }
-            Why::Process => format!("one process did T{one} and then T{two}"),
-            Why::RealTime => format!("T{one} was over when T{two} began"),
+            Why::Process => format!("one process ran T{one} and then T{two}"),
+            Why::RealTime => format!("T{one} ended before T{two} began"),
         };
         let _ = writeln!(text, "  T{one} is before T{two}: {reason}");
     }

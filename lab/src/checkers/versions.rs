@@ -102,7 +102,7 @@ impl<'h> Versions<'h> {
         }
         for element in &list[known..] {
             let Some(append) = self.appends.get_mut(&(key, *element)) else {
-                let text = format!("{element} in list {key} was appended by nobody");
+                let text = format!("no transaction appended {element} to list {key}");
                 self.anomalies.push(Anomaly::new(self.history, Kind::Garbage, &[reader], &text));
                 continue;
             };
@@ -110,7 +110,7 @@ impl<'h> Versions<'h> {
             let writer = append.transaction;
             if self.history[writer].status == Status::Failed {
                 let text =
-                    format!("T1 read {element} in list {key}, which T2 appended and took back");
+                    format!("T1 read {element} in list {key}, which the aborted T2 had appended");
                 let both = [reader, writer];
                 self.anomalies.push(Anomaly::new(self.history, Kind::G1a, &both, &text));
             } else if !std::mem::replace(&mut self.committed[writer], true) {
@@ -151,7 +151,7 @@ impl<'h> Versions<'h> {
                     let others = &list[..list.len().saturating_sub(own.len())];
                     if !fits || self.writer(*key, others.last()) == Some(reader) && before.is_none()
                     {
-                        let text = format!("T1 doesn't find list {key} as it has left it");
+                        let text = format!("T1 does not read its own append to list {key}");
                         let anomaly = Anomaly::new(self.history, Kind::Internal, &[reader], &text);
                         self.anomalies.push(anomaly);
                         return;

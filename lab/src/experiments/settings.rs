@@ -368,7 +368,7 @@ impl Settings {
             return Some(problem);
         }
         if self.replicas.is_multiple_of(2) {
-            return Some(("replicas", "an even number of replicas has no use".to_owned()));
+            return Some(("replicas", "the number of replicas must be odd".to_owned()));
         }
         let shares =
             [("scale", load.scale), ("remote", load.remote), ("distributed", load.distributed)];
@@ -382,11 +382,11 @@ impl Settings {
         }
         let (hot, rows) = (load.hot.unwrap_or(1), load.rows.unwrap_or(MICRO));
         if load.name == "micro" && rows < hot + 10 {
-            let problem = format!("{rows} rows are too few beside {hot} hot ones");
+            let problem = format!("{rows} rows are too few for {hot} hot rows");
             return Some((if load.hot.is_some() { "hot" } else { "rows" }, problem));
         }
         if load.name == "pairs" && self.check {
-            return Some(("check", "the workload pairs looks for violations by itself".to_owned()));
+            return Some(("check", "the workload pairs has its own check".to_owned()));
         }
         if load.name == "pairs" && self.records {
             return Some(("records", "the workload pairs keeps no records".to_owned()));

@@ -93,7 +93,7 @@ impl Experiment {
         }
         let runs: u64 = combinations.iter().map(|(_, settings)| settings.repetitions).sum();
         if runs > MAX_RUNS {
-            let problem = format!("{runs} runs in all are too many; the limit is {MAX_RUNS}");
+            let problem = format!("the experiment has {runs} runs, but the limit is {MAX_RUNS}");
             return Err(experiment.error("repetitions", &problem));
         }
         let repeats = combinations.iter().any(|(_, settings)| settings.repetitions > 1);
@@ -258,7 +258,7 @@ clients = [1, 8]
             ("repetitions = 4000000000", "repetitions is 4000000000, but the limit is 100000"),
             (
                 "repetitions = [60000, 60000]",
-                "120000 runs in all are too many; the limit is 100000",
+                "the experiment has 120000 runs, but the limit is 100000",
             ),
             ("nodes = 1001", "nodes is 1001, but the limit is 1000"),
             ("duration = \"8days\"", "duration is 8days, but the limit is 7days"),

@@ -222,7 +222,7 @@ fn by_axis(
         points.sort_by(|one, other| one.0.total_cmp(&other.0));
         let shown = if name.is_empty() { "measured".to_owned() } else { name };
         let (name, kind) = match is_floor {
-            true => ("the least possible".to_owned(), Kind::Floor),
+            true => ("lower bound".to_owned(), Kind::Floor),
             false => (shown, Kind::Measured),
         };
         Line { name, kind, points }
@@ -309,7 +309,7 @@ fn draw(chart: &Chart<'_>, lines: &[Line]) -> Result<String, Box<dyn Error + Sen
                 let drawn = context.draw_series(dots).map_err(|error| error.to_string())?;
                 if !std::mem::replace(&mut explained, true) {
                     let line = move |(x, y)| PathElement::new([(x, y), (x + 20, y)], style);
-                    drawn.label("thin: the least possible").legend(line);
+                    drawn.label("thin: lower bound").legend(line);
                 }
                 continue;
             }

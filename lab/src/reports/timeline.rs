@@ -199,7 +199,7 @@ impl Timeline {
         drawing.outcome();
         drawing.messages();
         drawing.steps();
-        let key = "solid: requests; dashed: answers; bars: where a node knows the true time to be";
+        let key = "solid: requests; dashed: responses; bars: the node's TrueTime interval";
         drawing.text((LEFT, drawing.bottom() + 22.0), "fill=\"#555\"", key);
         #[expect(clippy::cast_precision_loss, reason = "there are few")]
         let height = drawing.bottom() + 50.0 + 18.0 * self.steps.len() as f64;

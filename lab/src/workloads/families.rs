@@ -197,7 +197,7 @@ fn judge(history: &[Operation<Step>]) -> Vec<String> {
         let (Step::Add { family, child }, Some(end)) = (&added.value, end) else { continue };
         let there = end.get(family).is_some_and(|family| family.children.contains(child));
         if !there && !cleared(*family, added) {
-            wrong.push(format!("child {child} of family {family} is not there in the end"));
+            wrong.push(format!("child {child} of family {family} is missing at the end"));
         }
     }
     wrong

@@ -133,10 +133,11 @@ fn judge(history: &[Operation<Step>]) -> Vec<String> {
         }
     }
     let lost = acknowledged.iter().filter(|row| there.is_some_and(|there| !there.contains(row)));
-    let lost = lost.map(|row| format!("row {row:?} was inserted, and is not there in the end"));
+    let lost = lost.map(|row| format!("row {row:?} was inserted but is missing at the end"));
     let all: BTreeSet<_> = acknowledged.iter().chain(there.into_iter().flatten()).collect();
     let both = all.iter().filter(|(pair, side)| *side == 0 && all.contains(&(*pair, 1)));
-    lost.chain(both.map(|(pair, _)| format!("both of pair {pair} have found nobody"))).collect()
+    lost.chain(both.map(|(pair, _)| format!("both transactions of pair {pair} saw no row")))
+        .collect()
 }
 
 #[cfg(test)]
@@ -200,7 +201,7 @@ mod tests {
             claim(4, 0, true, Status::Ok),
             claim(4, 1, true, Status::Ok),
         ];
-        assert_eq!(judge(&history), ["both of pair 4 have found nobody"]);
+        assert_eq!(judge(&history), ["both transactions of pair 4 saw no row"]);
         let look =
             |rows: &[(u64, u64)]| operation(Step::Look(rows.iter().copied().collect()), Status::Ok);
         history.truncate(6);
@@ -208,8 +209,8 @@ mod tests {
         assert_eq!(judge(&history), [""; 0]);
         history.push(look(&[(1, 0), (3, 0), (3, 1)]));
         let wrong = [
-            "row (2, 0) was inserted, and is not there in the end",
-            "both of pair 3 have found nobody",
+            "row (2, 0) was inserted but is missing at the end",
+            "both transactions of pair 3 saw no row",
         ];
         assert_eq!(judge(&history), wrong);
     }

@@ -13,7 +13,7 @@
 //! The connection's window is far larger than the streams' windows, so that a stream whose reader
 //! sleeps doesn't hold up the others. Keep-alives notice a peer that vanished.
 //!
-//! With a [`Passport`], nodes tell each other who they are and refuse whom they don't know as such.
+//! With a [`NodeIdentity`], nodes tell each other who they are and refuse whom they don't know as such.
 //! With a [`Latency`], a peer seems farther away than it is: whoever calls or opens a stream delays
 //! both directions of it.
 
@@ -45,20 +45,22 @@ use super::{
 };
 
 mod delay;
-mod passport;
+mod identity;
 mod peer;
 #[allow(missing_docs, unused_qualifications, clippy::pedantic, reason = "includes generated code")]
 mod proto;
 mod server;
 
 use delay::{delayed, pass};
-use passport::{Beginning, check_version};
+use identity::{Beginning, check_version};
 use peer::{Client, Connected, Peers};
 use proto::{CallRequest, Frame, MeetRequest};
 use server::MeshNode;
 
+#[doc(hidden)]
+pub use crate::compat::grpc::Passport;
 pub use delay::Latency;
-pub use passport::{MeetError, Passport, Refusal, Verdict};
+pub use identity::{MeetError, NodeIdentity, Refusal, Verdict};
 
 /// How long a node may take to answer a greeting.
 const MEETING: Duration = Duration::from_secs(2);
@@ -114,7 +116,7 @@ pub struct GrpcTransport(Arc<Shared>);
 struct Shared {
     home: Home,
     peers: Peers,
-    passport: Option<Arc<Passport>>,
+    passport: Option<Arc<NodeIdentity>>,
     latencies: BTreeMap<NodeId, Latency>,
     traffic: Arc<Traffic>,
 }
@@ -136,7 +138,7 @@ impl GrpcTransport {
     /// are, and as if they were `latencies` farther away.
     #[must_use]
     pub fn with_passport(
-        passport: Arc<Passport>,
+        passport: Arc<NodeIdentity>,
         addresses: BTreeMap<NodeId, String>,
         latencies: BTreeMap<NodeId, Latency>,
         env: Env,
@@ -149,7 +151,7 @@ impl GrpcTransport {
     fn build(
         home: Home,
         addresses: BTreeMap<NodeId, String>,
-        passport: Option<Arc<Passport>>,
+        passport: Option<Arc<NodeIdentity>>,
         latencies: BTreeMap<NodeId, Latency>,
     ) -> Self {
         let (peers, traffic) = (Peers::new(addresses), Arc::default());
@@ -233,7 +235,7 @@ impl GrpcTransport {
         let greet = move |client| {
             async move {
                 let met = transport.introduce(client, to);
-                let silent = || NetError::unreachable(to, "it doesn't say who it is");
+                let silent = || NetError::unreachable(to, "it did not identify itself");
                 let met = transport.0.home.env.timeout(MEETING, met).await;
                 met.unwrap_or_else(|Elapsed| Err(silent().into()))
             }
@@ -425,7 +427,7 @@ impl Transport for GrpcTransport {
         let transport = self.clone();
         self.0.home.env.spawn(async move {
             let error = transport.carry(body, inlet.clone(), to, service).await.err();
-            let over = || NetError::broken(to, "the stream is over");
+            let over = || NetError::broken(to, "the stream has ended");
             gate.shut(error.clone().unwrap_or_else(over));
             if let Some(error) = error {
                 inlet.put(Err(error));

@@ -60,7 +60,7 @@ use openraft::vote::RaftLeaderId;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use super::heart::Heart;
+use super::heartbeats::Heartbeats;
 use super::lease::{Help, Parting};
 use super::liveness::Epoch;
 use super::network::{Call, Ceased, SERVICE, Transfer};
@@ -68,8 +68,8 @@ use super::replica::Replica;
 use super::timing::Timing;
 use super::types::{LogId, Membership, RaftTypes, Vote};
 use crate::codec::encode;
+use crate::failpoints;
 use crate::net::Transport;
-use crate::points;
 
 /// A vote that nobody asked for.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -239,7 +239,7 @@ pub(crate) struct Handing {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) timing: Timing,
     /// Not a strong one: it holds the replicas, and they hold this.
-    pub(crate) heart: Weak<Heart>,
+    pub(crate) heartbeats: Weak<Heartbeats>,
 }
 
 /// The vote of the candidate that leadership is handed to.
@@ -277,8 +277,10 @@ impl Handing {
     pub(crate) fn granted(&self, replica: &Replica, by: NodeId, granted: Granted) {
         let term = granted.response.vote.leader_id.term;
         replica.pulse.parted(term, granted.parting);
-        if let (Some((epoch, help)), Some(heart)) = (granted.promised, self.heart.upgrade()) {
-            heart.helped(by, epoch, help);
+        if let (Some((epoch, help)), Some(heartbeats)) =
+            (granted.promised, self.heartbeats.upgrade())
+        {
+            heartbeats.helped(by, epoch, help);
             replica.pulse.bound(by, help.life, term, epoch);
         }
         replica.pulse.handover.granted(by, granted);
@@ -324,18 +326,19 @@ impl Handing {
             last_log_id: Some(last),
             leadership_transfer: true,
         };
-        let Some(heart) = self.heart.upgrade() else { return };
-        let parted = heart.part(replica, to);
+        let Some(heartbeats) = self.heartbeats.upgrade() else { return };
+        let parted = heartbeats.part(replica, to);
         let parting = parted.parting;
         let term = vote.vote.leader_id.term;
         let Ok(response) = replica.raft.vote(vote).await else { return };
         if !response.vote_granted {
-            heart.stay(replica, parted);
+            heartbeats.stay(replica, parted);
         }
         if !response.vote_granted || response.last_log_id != Some(last) {
             return;
         }
-        let promised = epoch.and_then(|epoch| Some((epoch, heart.help(replica, to, epoch, term)?)));
+        let promised =
+            epoch.and_then(|epoch| Some((epoch, heartbeats.help(replica, to, epoch, term)?)));
         let call = Call::Granted(Granted { from, last, response, parting, promised });
         let Ok(message) = encode(&(replica.group, call)) else { return };
         // Without it, the vote will be asked for.
@@ -360,7 +363,8 @@ impl Handing {
             let mut applied = replica.raft.watch_apply_progress();
             let answered = applied.wait_until(|at| *at >= Some(last));
             if let Ok(Ok(_)) = handing.env.timeout(handing.timing.heartbeat, answered).await {
-                let epoch = handing.heart.upgrade().and_then(|heart| heart.epoch_of(to));
+                let epoch =
+                    handing.heartbeats.upgrade().and_then(|heartbeats| heartbeats.epoch_of(to));
                 handing.send_vote(&replica, from, (to, epoch), last).await;
             }
         });
@@ -388,7 +392,7 @@ impl Handing {
         let _ = replica.raft.handle_transfer_leader(request).await;
         let leads = replica.leadership_changed(None);
         if let Ok(Some(_)) = self.env.timeout(self.timing.deadline(), leads).await {
-            self.env.note(points::HANDED_OVER);
+            self.env.note(failpoints::HANDED_OVER);
         }
     }
 

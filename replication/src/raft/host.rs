@@ -10,7 +10,7 @@ use meridian_truetime::{Env, EnvironmentExt, TrueTime};
 use openraft::async_runtime::watch::WatchReceiver;
 
 use super::handover::Handing;
-use super::heart::{self, Heart, HeartService};
+use super::heartbeats::{self, HeartbeatService, Heartbeats};
 use super::lease_record::LeaseRecord;
 use super::log::GroupLog;
 use super::machine::{Machine, log_id};
@@ -20,8 +20,8 @@ use super::replica::Replica;
 use super::service::RaftService;
 use super::timing::Timing;
 use super::types::Raft;
+use crate::applier::{Applier, flush};
 use crate::codec::to_io;
-use crate::feed::{Applier, flush};
 use crate::net::{Registry, Transport};
 use crate::state_machine::StateMachine;
 use crate::uncertainty::Uncertainty;
@@ -40,7 +40,7 @@ pub struct Host {
     /// Held alone while what concerns several groups is applied.
     applying: Arc<RwLock<()>>,
     replicas: Arc<Replicas>,
-    heart: Arc<Heart>,
+    heartbeats: Arc<Heartbeats>,
     handing: Arc<Handing>,
     watchdog: Watchdog,
 }
@@ -76,7 +76,7 @@ impl Host {
     ) -> Self {
         let replicas = Arc::new(Replicas::default());
         let record = LeaseRecord::read(&storage, timing.lease);
-        let heart = Heart::new(
+        let heartbeats = Heartbeats::new(
             node,
             Arc::clone(&env),
             clock,
@@ -85,21 +85,25 @@ impl Host {
             Arc::clone(&replicas),
             &record,
         );
-        let heart = Arc::new(heart);
+        let heartbeats = Arc::new(heartbeats);
         let handing = Handing {
             env: Arc::clone(&env),
             transport: Arc::clone(&transport),
             timing,
-            heart: Arc::downgrade(&heart),
+            heartbeats: Arc::downgrade(&heartbeats),
         };
-        let service = RaftService::new(Arc::clone(&replicas), Arc::clone(&heart), Arc::clone(&env));
+        let service =
+            RaftService::new(Arc::clone(&replicas), Arc::clone(&heartbeats), Arc::clone(&env));
         registry.register(SERVICE, Arc::new(service));
-        registry.register(heart::SERVICE, Arc::new(HeartService(Arc::clone(&heart))));
+        registry.register(heartbeats::SERVICE, Arc::new(HeartbeatService(Arc::clone(&heartbeats))));
         let watchdog = Watchdog::new(storage.health().clone());
-        let maintain = record.maintain(Arc::downgrade(&heart), Arc::clone(&env), timing.heartbeat);
+        let maintain =
+            record.maintain(Arc::downgrade(&heartbeats), Arc::clone(&env), timing.heartbeat);
         env.spawn(watchdog.vital("the lease record", maintain));
-        env.spawn(watchdog.vital("the election timer", Heart::run(Arc::downgrade(&heart))));
-        env.spawn(watchdog.vital("the heartbeat", Heart::beats(Arc::downgrade(&heart))));
+        env.spawn(
+            watchdog.vital("the election timer", Heartbeats::run(Arc::downgrade(&heartbeats))),
+        );
+        env.spawn(watchdog.vital("the heartbeat", Heartbeats::beats(Arc::downgrade(&heartbeats))));
         Self {
             node,
             env,
@@ -108,7 +112,7 @@ impl Host {
             timing,
             applying: Arc::default(),
             replicas,
-            heart,
+            heartbeats,
             handing: Arc::new(handing),
             watchdog,
         }
@@ -144,7 +148,7 @@ impl Host {
             group,
             transport: Arc::clone(&self.transport),
             timing: self.timing,
-            heart: Arc::downgrade(&self.heart),
+            heartbeats: Arc::downgrade(&self.heartbeats),
             pulse: Arc::clone(&pulse),
         };
         let config = self.timing.config(&*self.env).validate().map_err(io::Error::other)?;
@@ -177,7 +181,7 @@ impl Host {
     /// The node's estimate of the largest clock uncertainty in the cluster.
     #[must_use]
     pub fn uncertainty(&self) -> &Arc<Uncertainty> {
-        self.heart.uncertainty()
+        self.heartbeats.uncertainty()
     }
 
     /// Keeps everything from being applied on this node while `change` runs.
@@ -211,7 +215,7 @@ impl Host {
     pub async fn close(&self, group: TabletId, group_is_over: bool) {
         let replica = lock(&self.replicas).remove(&group);
         if let Some(replica) = replica {
-            self.heart.ended(&replica, group_is_over);
+            self.heartbeats.ended(&replica, group_is_over);
             replica.shutdown().await;
         }
     }

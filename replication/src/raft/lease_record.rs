@@ -12,11 +12,11 @@ use std::time::Duration;
 use meridian_storage::{DataSnapshot, DataStore, Storage, WriteBatch};
 use meridian_truetime::{Env, EnvironmentExt, TtInterval};
 
-use super::heart::Heart;
+use super::heartbeats::Heartbeats;
 use super::lease::Promises;
 use super::timing::SHORTEST_LEASE;
+use crate::applier::flush;
 use crate::codec::{decode, encode, to_io};
-use crate::feed::flush;
 use crate::uncertainty::Uncertainty;
 
 const NAME: &[u8] = b"lease-length";
@@ -80,22 +80,27 @@ impl LeaseRecord {
     }
 
     /// Follows the lease length, checking once per `interval`, while the node and its disk work.
-    pub(crate) async fn maintain(mut self, heart: Weak<Heart>, env: Env, interval: Duration) {
-        while let Some(heart) = heart.upgrade() {
-            if self.adapt(&heart).await.is_err() {
+    pub(crate) async fn maintain(
+        mut self,
+        heartbeats: Weak<Heartbeats>,
+        env: Env,
+        interval: Duration,
+    ) {
+        while let Some(heartbeats) = heartbeats.upgrade() {
+            if self.adapt(&heartbeats).await.is_err() {
                 return;
             }
-            drop(heart);
+            drop(heartbeats);
             env.sleep(interval).await;
         }
     }
 
-    async fn adapt(&mut self, heart: &Heart) -> io::Result<()> {
-        let length = heart.lease_length();
+    async fn adapt(&mut self, heartbeats: &Heartbeats) -> io::Result<()> {
+        let length = heartbeats.lease_length();
         if length > self.bound {
             self.write(length).await?;
         }
-        let longer_ones_are_over = heart.limit_promises(length);
+        let longer_ones_are_over = heartbeats.limit_promises(length);
         if length < self.bound && longer_ones_are_over {
             self.write(length).await?;
         }

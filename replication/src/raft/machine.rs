@@ -1,4 +1,4 @@
-//! The adapter between openraft's state machine and a [feed](crate::feed), and the images that it
+//! The adapter between openraft's state machine and a [feed](crate::applier), and the images that it
 //! ships.
 //!
 //! Applied data is durable only after a flush of the data file. openraft purges a log only up to the
@@ -24,10 +24,10 @@ use super::pulse::Pulse;
 use super::types::{
     Answer, LeaderId, LogId, Member, Membership, RaftTypes, SnapshotMeta, StoredMembership,
 };
+use crate::applier::{self, Applier, Entry, Progress};
 use crate::codec::{decode, encode};
-use crate::feed::{self, Applier, Entry, Progress};
-use crate::image::Image;
-use crate::points;
+use crate::failpoints;
+use crate::snapshot::Image;
 use crate::state_machine::{Members, Position};
 use crate::watchdog::panic_message;
 
@@ -80,7 +80,11 @@ fn applied(progress: &Progress) -> io::Result<(Option<LogId>, StoredMembership)>
 ///
 /// # Errors
 /// When the members make no configuration.
-pub fn birth(group: TabletId, members: &Members, batch: &mut WriteBatch) -> io::Result<()> {
+pub fn bootstrap_group(
+    group: TabletId,
+    members: &Members,
+    batch: &mut WriteBatch,
+) -> io::Result<()> {
     let voters = members.voters.iter().map(|node| node.get()).collect();
     let all = members.voters.iter().chain(&members.learners);
     let all: BTreeMap<u64, Member> = all.map(|node| (node.get(), Member)).collect();
@@ -91,8 +95,8 @@ pub fn birth(group: TabletId, members: &Members, batch: &mut WriteBatch) -> io::
 }
 
 /// Adds to a batch what ends a group on this node, beside its state machine's own records.
-pub fn death(group: TabletId, batch: &mut WriteBatch) {
-    feed::forget(group, batch);
+pub fn remove_group(group: TabletId, batch: &mut WriteBatch) {
+    applier::forget(group, batch);
 }
 
 /// A group's state machine as openraft drives it.
@@ -139,7 +143,7 @@ impl RaftStateMachine<RaftTypes> for Machine {
     where
         Strm: Stream<Item = Result<EntryResponder<RaftTypes>, io::Error>> + Unpin + OptionalSend,
     {
-        self.env.reach(points::APPLIES).await;
+        self.env.reach(failpoints::APPLIES).await;
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             self.env.work(Work::Request).await;
@@ -186,7 +190,7 @@ impl RaftStateMachine<RaftTypes> for Machine {
         let memo = encode(&meta.last_membership)?.to_vec();
         let progress = Progress { at: meta.last_log_id.as_ref().map(position), memo };
         self.applier.install(progress, image.image).await?;
-        self.env.reach(points::INSTALLED).await;
+        self.env.reach(failpoints::INSTALLED).await;
         self.say_applied();
         Ok(())
     }

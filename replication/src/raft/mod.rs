@@ -25,7 +25,7 @@
 //!   One that discards damaged files first records what it may have promised ([`RaftSummary`]).
 
 mod handover;
-mod heart;
+mod heartbeats;
 mod host;
 pub mod lease;
 mod lease_record;
@@ -41,7 +41,10 @@ mod timing;
 mod types;
 
 pub use host::Host;
-pub use machine::{birth, death};
+pub use machine::{bootstrap_group, remove_group};
 pub use rebuild::{GroupSummary, RaftSummary};
 pub use replica::{ConfirmError, ProposeError, Replica, ReplicaStatus, Submitted};
 pub use timing::Timing;
+
+#[doc(hidden)]
+pub use crate::compat::{birth, death};

@@ -28,7 +28,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::handover::Granted;
-use super::heart::Heart;
+use super::heartbeats::Heartbeats;
 use super::lease::{Help, Parting};
 use super::liveness::Epoch;
 use super::machine::{NumberedImage, RESUMABLE, RaftSnapshot};
@@ -124,7 +124,7 @@ pub(crate) struct Network {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) timing: Timing,
     /// Not a strong one: it holds the replicas, and they hold this.
-    pub(crate) heart: Weak<Heart>,
+    pub(crate) heartbeats: Weak<Heartbeats>,
     pub(crate) pulse: Arc<Pulse>,
 }
 
@@ -171,14 +171,14 @@ impl Connection {
 
     /// Completes once the peer's node does not answer heartbeats, after one deadline at the least.
     fn silence(&self) -> BoxFuture<'static, RpcError> {
-        let Network { env, heart, timing, .. } = &self.network;
-        let (env, heart, to, deadline) =
-            (Arc::clone(env), Weak::clone(heart), self.target, timing.deadline());
+        let Network { env, heartbeats, timing, .. } = &self.network;
+        let (env, heartbeats, to, deadline) =
+            (Arc::clone(env), Weak::clone(heartbeats), self.target, timing.deadline());
         let mut due = env.moment().plus(deadline);
         Box::pin(async move {
             loop {
                 env.sleep_until(due).await;
-                let is_alive = heart.upgrade().is_some_and(|heart| heart.hears(to));
+                let is_alive = heartbeats.upgrade().is_some_and(|heartbeats| heartbeats.hears(to));
                 if !is_alive || mutants::is("deadline-ignores-size") {
                     return unreachable(&NetError::DeadlineExceeded { to, deadline });
                 }
@@ -219,17 +219,17 @@ impl RaftNetworkV2<RaftTypes> for Connection {
         rpc: AppendEntriesRequest<RaftTypes>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<RaftTypes>, RpcError> {
-        let Network { heart, pulse, .. } = &self.network;
+        let Network { heartbeats, pulse, .. } = &self.network;
         if pulse.handover.held(self.target, &rpc.vote).is_some() {
             return Ok(AppendEntriesResponse::Success);
         }
-        let Some(heart) = heart.upgrade() else { return Err(closed()) };
+        let Some(heartbeats) = heartbeats.upgrade() else { return Err(closed()) };
         let [matched, committed] =
             [rpc.prev_log_id, rpc.leader_commit].map(|at| at.map_or(0, |at| at.index));
         let term = rpc.vote.leader_id.term;
-        let telling = heart.telling(self.target, term, matched, committed);
+        let telling = heartbeats.telling(self.target, term, matched, committed);
         // As of before: if it has started anew since, it will hear the leader vouch again.
-        let (epoch, life) = (heart.epoch(), heart.life_of(self.target));
+        let (epoch, life) = (heartbeats.epoch(), heartbeats.life_of(self.target));
         let call = Call::Heartbeat { epoch, append: rpc };
         let answer: AppendEntriesResponse<RaftTypes> = self.call(call).await?;
         if matches!(answer, AppendEntriesResponse::Success) {
@@ -275,18 +275,18 @@ impl RaftNetworkV2<RaftTypes> for Connection {
         rpc: VoteRequest<RaftTypes>,
         _option: RPCOption,
     ) -> Result<VoteResponse<RaftTypes>, RpcError> {
-        let Network { heart, pulse, .. } = &self.network;
+        let Network { heartbeats, pulse, .. } = &self.network;
         if let Some(answer) = pulse.handover.answer(self.target, &rpc) {
             return Ok(answer);
         }
-        let Some(heart) = heart.upgrade() else { return Err(closed()) };
-        let epoch = heart.epoch();
+        let Some(heartbeats) = heartbeats.upgrade() else { return Err(closed()) };
+        let epoch = heartbeats.epoch();
         let candidacy = Candidacy { request: rpc.clone(), epoch, ceased: pulse.ceased() };
         let voted: Voted = self.call(Call::Vote(candidacy)).await?;
         let term = rpc.vote.leader_id.term;
         pulse.parted(term, voted.parting);
         if let Some(help) = voted.promised {
-            heart.helped(self.target, epoch, help);
+            heartbeats.helped(self.target, epoch, help);
             pulse.bound(self.target, help.life, term, epoch);
         }
         pulse.handover.voted(self.target, &rpc, &voted.response);
@@ -324,11 +324,11 @@ impl RaftNetworkV2<RaftTypes> for Connection {
         req: TransferLeaderRequest<RaftTypes>,
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<RaftTypes>, RpcError> {
-        let Network { group, heart, pulse, .. } = &self.network;
-        let Some(heart) = heart.upgrade() else { return Err(closed()) };
+        let Network { group, heartbeats, pulse, .. } = &self.network;
+        let Some(heartbeats) = heartbeats.upgrade() else { return Err(closed()) };
         let unasked = req.last_log_id().is_some_and(|last| pulse.handover.is_caught_up(*last));
-        let epoch = heart.epoch_of(NodeId::new(*req.to_node_id()));
-        let taken = heart.cease(*group, pulse, req.from_leader().leader_id.term);
+        let epoch = heartbeats.epoch_of(NodeId::new(*req.to_node_id()));
+        let taken = heartbeats.cease(*group, pulse, req.from_leader().leader_id.term);
         let transfer = Transfer { request: req, unasked, taken, epoch };
         self.call(Call::Transfer(transfer)).await
     }

@@ -1,4 +1,4 @@
-//! The state that a replica shares with its node's heartbeats and elections (`heart`).
+//! The state that a replica shares with its node's heartbeats and elections (`heartbeats`).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};

@@ -25,8 +25,8 @@ use super::lease_record;
 use super::log::GroupLog;
 use super::machine::{log_id, position};
 use super::types::Vote;
+use crate::applier::Progress;
 use crate::codec::encode;
-use crate::feed::Progress;
 use crate::state_machine::Position;
 
 /// What a node has of one group.

@@ -20,7 +20,7 @@ use openraft::{ChangeMembers, LinearizerOption, ReadPolicy, ServerState};
 use super::handover::{self, Handing};
 use super::pulse::Pulse;
 use super::types::{Command, LeaderId, LogId, Member, Raft, RaftTypes};
-use crate::points;
+use crate::failpoints;
 use crate::state_machine::StateMachine;
 
 /// No node has this id: their ids begin at 1.
@@ -50,7 +50,7 @@ pub enum ConfirmError {
         leader: Option<NodeId>,
     },
     /// No majority answered, or the replica has stopped.
-    #[error("leadership can't be confirmed: {0}")]
+    #[error("could not confirm leadership: {0}")]
     Unavailable(String),
 }
 
@@ -194,8 +194,8 @@ impl Replica {
             return Err(ProposeError::NotLeader { leader: self.probable_leader() });
         };
         let leader = leader.to_committed();
-        if let Some(heart) = self.handing.heart.upgrade() {
-            heart.uncertainty().expect_transfer(command.len());
+        if let Some(heartbeats) = self.handing.heartbeats.upgrade() {
+            heartbeats.uncertainty().expect_transfer(command.len());
         }
         let (responder, outcome) = ProgressResponder::<RaftTypes, _>::complete_only();
         let sent = self.raft.write(Command(command)).with_leader(leader).responder(responder).await;
@@ -246,9 +246,9 @@ impl Replica {
         let begun = begun.map_err(|error| ConfirmError::Unavailable(error.to_string()))?;
         let confirmed = if begun { self.leads() } else { Some(self.confirm().await?) };
         if confirmed == Some(term)
-            && let Some(heart) = self.handing.heart.upgrade()
+            && let Some(heartbeats) = self.handing.heartbeats.upgrade()
         {
-            let above = heart.begin(self, term).await;
+            let above = heartbeats.begin(self, term).await;
             if self.leads() == Some(term) {
                 return Ok(above);
             }
@@ -261,7 +261,7 @@ impl Replica {
     /// The end of the lease; `None` if there is none, or it ends before.
     #[must_use]
     pub fn take(&self, term: u64, at: Timestamp) -> Option<Timestamp> {
-        self.handing.heart.upgrade()?.take(self, term, at)
+        self.handing.heartbeats.upgrade()?.take(self, term, at)
     }
 
     /// The index of the last entry that is applied here. A view of the data that is opened after
@@ -315,7 +315,7 @@ impl Replica {
     /// [`ProposeError`], also when another change of members is under way.
     pub async fn add_learner(&self, node: NodeId) -> Result<(), ProposeError> {
         changed(self.raft.add_learner(node.get(), Member, false).await)?;
-        self.handing.env.reach(points::ADDED).await;
+        self.handing.env.reach(failpoints::ADDED).await;
         Ok(())
     }
 
@@ -337,7 +337,7 @@ impl Replica {
         };
         self.pulse.set_next_voters(Vec::new());
         changed?;
-        self.handing.env.reach(points::REPLACED).await;
+        self.handing.env.reach(failpoints::REPLACED).await;
         Ok(())
     }
 
@@ -366,7 +366,7 @@ impl Replica {
     pub async fn remove_learners(&self, nodes: &[NodeId]) -> Result<(), ProposeError> {
         let nodes = ChangeMembers::RemoveNodes(nodes.iter().map(|n| n.get()).collect());
         changed(self.raft.change_membership(nodes, false).await)?;
-        self.handing.env.reach(points::REMOVED).await;
+        self.handing.env.reach(failpoints::REMOVED).await;
         Ok(())
     }
 
@@ -397,9 +397,9 @@ impl Replica {
     #[must_use]
     pub fn is_steady(&self, member: NodeId) -> bool {
         let long = self.handing.timing.election_max * 4;
-        self.handing.heart.upgrade().is_some_and(|heart| {
-            heart.is_steady(self, member, long)
-                && !heart.uncertainty().is_bound_by_old_promises(member)
+        self.handing.heartbeats.upgrade().is_some_and(|heartbeats| {
+            heartbeats.is_steady(self, member, long)
+                && !heartbeats.uncertainty().is_bound_by_old_promises(member)
         })
     }
 

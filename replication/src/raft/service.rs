@@ -16,7 +16,7 @@ use openraft::raft::{
 use openraft::storage::Snapshot;
 use openraft::vote::RaftLeaderId;
 
-use super::heart::Heart;
+use super::heartbeats::Heartbeats;
 use super::host::{Replicas, lock};
 use super::lease::Parting;
 use super::machine::{NumberedImage, RESUMABLE};
@@ -24,13 +24,13 @@ use super::network::{Call, Candidacy, Ceased, Opening, Voted, answer};
 use super::replica::Replica;
 use super::types::RaftTypes;
 use crate::codec::decode;
-use crate::image::Image;
 use crate::net::{Incoming, Outgoing, Service, ServiceError};
+use crate::snapshot::Image;
 
 #[derive(Debug)]
 pub(crate) struct RaftService {
     replicas: Arc<Replicas>,
-    heart: Arc<Heart>,
+    heartbeats: Arc<Heartbeats>,
     env: Env,
     partial: Arc<Mutex<Partial>>,
 }
@@ -43,8 +43,8 @@ fn malformed(error: impl std::fmt::Display) -> ServiceError {
 }
 
 impl RaftService {
-    pub(crate) fn new(replicas: Arc<Replicas>, heart: Arc<Heart>, env: Env) -> Self {
-        Self { replicas, heart, env, partial: Arc::default() }
+    pub(crate) fn new(replicas: Arc<Replicas>, heartbeats: Arc<Heartbeats>, env: Env) -> Self {
+        Self { replicas, heartbeats, env, partial: Arc::default() }
     }
 
     fn replica(&self, group: TabletId) -> Result<Replica, ServiceError> {
@@ -70,7 +70,7 @@ impl Service for RaftService {
                 let is_late = replica.pulse.ceased().as_ref().is_some_and(of);
                 if !is_late && !matches!(response, AppendEntriesResponse::HigherVote(_)) {
                     replica.pulse.vouched(&vote, epoch);
-                    self.heart.bind(&replica, leader, epoch, vote.leader_id.term);
+                    self.heartbeats.bind(&replica, leader, epoch, vote.leader_id.term);
                 }
                 answer(&response)
             }
@@ -79,7 +79,7 @@ impl Service for RaftService {
                 let (parting, promised) = (Parting::NONE, None);
                 answer(&Voted { response: refusal(&replica), parting, promised })
             }
-            Call::PreVote(rpc) => match self.heart.verdict(&replica, from, &rpc).await {
+            Call::PreVote(rpc) => match self.heartbeats.verdict(&replica, from, &rpc).await {
                 Some(verdict) => answer(&verdict),
                 None => answer(&raft.pre_vote(rpc).await.map_err(malformed)?),
             },
@@ -90,7 +90,7 @@ impl Service for RaftService {
                     replica.pulse.release(ceased);
                 }
                 if !handed_over {
-                    let verdict = self.heart.verdict(&replica, from, &rpc).await;
+                    let verdict = self.heartbeats.verdict(&replica, from, &rpc).await;
                     if let Some(refusal) = verdict.filter(|verdict| !verdict.vote_granted) {
                         let (parting, promised) = (Parting::NONE, None);
                         return answer(&Voted { response: refusal, parting, promised });
@@ -99,16 +99,16 @@ impl Service for RaftService {
                     rpc.leadership_transfer = true;
                 }
                 // Before the vote: what is promised after it is promised to nobody else.
-                let parted = self.heart.part(&replica, from);
+                let parted = self.heartbeats.part(&replica, from);
                 let parting = parted.parting;
                 let term = rpc.vote.leader_id.term;
                 let response = raft.vote(rpc).await.map_err(malformed)?;
                 if !response.vote_granted {
-                    self.heart.stay(&replica, parted);
+                    self.heartbeats.stay(&replica, parted);
                 }
                 // Nobody else stands; in an election, who loses would have to be parted from again.
                 let helps = handed_over && response.vote_granted;
-                let help = || self.heart.help(&replica, from, epoch, term);
+                let help = || self.heartbeats.help(&replica, from, epoch, term);
                 let promised = helps.then(help).flatten();
                 answer(&Voted { response, parting, promised })
             }
@@ -162,7 +162,7 @@ async fn append(
         let request: AppendEntriesRequest<RaftTypes> = match decode(&message) {
             Ok(request) => request,
             Err(error) => {
-                tracing::error!(%error, "an append can't be decoded");
+                tracing::error!(%error, "could not decode an append");
                 return None;
             }
         };
@@ -196,7 +196,7 @@ impl RaftService {
         let partial = self.partial().get(&group).filter(|(of, _)| *of == number).cloned();
         let mut chunks = partial.map(|(_, chunks)| chunks).unwrap_or_default();
         if !chunks.is_empty() {
-            tracing::info!(tablet = %group, chunks = chunks.len(), "goes on with an image");
+            tracing::info!(tablet = %group, chunks = chunks.len(), "resuming a snapshot transfer");
         }
         let held = chunks.len();
         outgoing.send(answer(&(held as u64))?).await.map_err(malformed)?;
@@ -216,7 +216,7 @@ impl RaftService {
                     self.partial().remove(&group);
                     return Ok(Image::Received(chunks));
                 }
-                None => break ServiceError::new("an image ends too early"),
+                None => break ServiceError::new("a snapshot is truncated"),
             }
         };
         if chunks.len() == held {

@@ -1,23 +1,20 @@
-//! PostgreSQL's binary format of COPY: a signature, rows of fields that each say their length, and an end.
+//! The binary format of COPY: a signature, rows of length-prefixed fields, and a trailer.
 
 use bytes::{BufMut, BytesMut};
 use datafusion::arrow::array::{Array, RecordBatch};
+use meridian_sql_types::{ColumnDescription, SqlError, SqlState, binary};
 
 use super::reader::{MAX_ROW, malformed};
 use super::{Field, Record};
-use crate::error::{SqlError, SqlState};
-use crate::session::ColumnDescription;
-use crate::types::binary;
 
 const SIGNATURE: &[u8] = b"PGCOPY\n\xff\r\n\0";
-
 /// Flags that whoever doesn't know them must not ignore; one of them, which is no more, is said by name.
 const CRITICAL: u32 = 0xffff_0000;
 const OIDS: u32 = 1 << 16;
 
 /// Reads rows, wherever they are cut.
 #[derive(Debug)]
-pub(super) struct BinaryReader {
+pub(crate) struct BinaryReader {
     /// The columns that a row has fields for.
     names: Vec<String>,
     input: Vec<u8>,
@@ -48,19 +45,19 @@ impl<'a> Rest<'a> {
 }
 
 impl BinaryReader {
-    pub(super) fn new(names: Vec<String>) -> Self {
+    pub(crate) fn new(names: Vec<String>) -> Self {
         Self { names, input: Vec::new(), start: 0, begun: false, ended: false, rows: 0 }
     }
 
     /// Adds what has come.
-    pub(super) fn add(&mut self, more: &[u8]) {
+    pub(crate) fn add(&mut self, more: &[u8]) {
         self.input.drain(..self.start);
         self.start = 0;
         self.input.extend_from_slice(more);
     }
 
     /// The next row that is whole; `all`: no more will come.
-    pub(super) fn next(&mut self, all: bool) -> Result<Option<Record>, SqlError> {
+    pub(crate) fn next(&mut self, all: bool) -> Result<Option<Record>, SqlError> {
         if !self.begun {
             let mut rest = Rest(&self.input);
             match Self::header(&mut rest)? {

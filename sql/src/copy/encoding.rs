@@ -1,6 +1,6 @@
-//! The encodings that a COPY may come in.
+//! The character encodings that COPY accepts.
 
-use crate::error::{SqlError, SqlState};
+use meridian_sql_types::{SqlError, SqlState};
 
 /// How text is written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

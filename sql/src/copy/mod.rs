@@ -1,70 +1,24 @@
-//! COPY: rows from a client and to it, as text, csv or in PostgreSQL's binary format.
-//!
-//! Rows that come are gathered and go to the session's transaction in groups, so that what is held is
-//! bounded; a COPY that nobody put into a transaction is one of its own, and ends with it. With `batch_size` it
-//! commits as it goes: what is in the table when it fails stays there, and the error says how much that is.
-//!
-//! A group with a row that can't be added is added again in parts, until it is known which one is the first.
-//! So errors are those that PostgreSQL has, which looks at one row after the other, and name the line.
-//!
-//! # Caveats
-//!
-//! No file of the server is read or written. FREEZE changes nothing: there are no versions to be frozen. Each
-//! group is checked when it goes: a row that refers to one of its own table has to come behind that, or close
-//! before it.
+//! The data formats of COPY: text, CSV and binary.
 
-mod binary;
+pub(crate) mod binary;
 mod encoding;
-mod options;
-mod reader;
-mod writer;
+pub(crate) mod options;
+pub(crate) mod reader;
+#[cfg(test)]
+mod tests;
+pub(crate) mod writer;
+
+pub use writer::CopyWriter;
 
 use std::collections::BTreeSet;
 
 use datafusion::sql::sqlparser::ast;
-use futures::future::BoxFuture;
+use meridian_sql_parser::fold;
+use meridian_sql_parser::statement::copy::Copying;
+use meridian_sql_types::{SqlError, SqlState};
 
-use crate::dml;
-use crate::error::{SqlError, SqlState};
-use crate::plan::copying::{Copying, Source};
-use crate::plan::names::fold;
-use crate::plan::parse::parse_query;
-use crate::session::{Outcome, Session};
-
-use self::binary::BinaryReader;
-use self::options::{Format, Options, Which};
-use self::reader::{Reader, shown};
-pub use self::writer::CopyWriter;
-
-/// So many rows, or bytes of them, go to the transaction at a time.
-const GROUP: (usize, usize) = (1_000, 1 << 20);
-
-/// A batch that is committed has no more bytes, however many rows it was to have.
-const LARGEST_BATCH: usize = 16 << 20;
-
-/// After so many rows the transaction locks all of the table, in place of every row.
-const MANY: u64 = 10_000;
-
-/// The rows of a COPY ... FROM STDIN, on their way into their table.
-#[derive(Debug)]
-pub(crate) struct CopyIn {
-    rows: Copied,
-    reader: AnyReader,
-    /// The size of what is gathered.
-    bytes: usize,
-    /// So many were added, and so many were taken from the client for that.
-    count: u64,
-    taken: u64,
-    /// So many rows are committed at a time.
-    batch: Option<usize>,
-    locked: bool,
-}
-
-#[derive(Debug)]
-enum AnyReader {
-    Lines(Reader),
-    Binary(BinaryReader),
-}
+use self::options::{Options, Which};
+use self::reader::shown;
 
 /// A value as it came.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,7 +39,7 @@ pub(crate) struct Record {
 }
 
 impl Record {
-    fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         let binary = |field: &Field| match field {
             Field::Binary(value) => value.len(),
             Field::Null | Field::Text(_) => 0,
@@ -133,188 +87,11 @@ impl Copied {
         }
     }
 
-    fn table_name(&self) -> String {
+    pub(crate) fn table_name(&self) -> String {
         match self.table.0.last() {
             Some(ast::ObjectNamePart::Identifier(name)) => fold(name),
             _ => self.table.to_string(),
         }
-    }
-}
-
-impl CopyIn {
-    /// The next row that is whole; `all`: no more will come.
-    fn next(&mut self, all: bool) -> Result<Option<Record>, SqlError> {
-        match &mut self.reader {
-            AnyReader::Lines(reader) => reader.next(all),
-            AnyReader::Binary(reader) => reader.next(all),
-        }
-    }
-
-    /// Takes all rows that are whole.
-    async fn take(&mut self, session: &mut Session, all: bool) -> Result<(), SqlError> {
-        loop {
-            match self.next(all) {
-                Ok(Some(row)) => {
-                    self.bytes += row.size();
-                    self.rows.rows.push(row);
-                }
-                Ok(None) if all => return self.flush(session).await,
-                Ok(None) => return Ok(()),
-                Err(error) => {
-                    // What came before may be wrong, too.
-                    self.flush(session).await?;
-                    let place = error.context.clone();
-                    let place =
-                        place.map(|place| format!("COPY {}, {place}", self.rows.table_name()));
-                    return Err(self.so_far(match place {
-                        Some(place) => error.context(place),
-                        None => error,
-                    }));
-                }
-            }
-            let (rows, bytes) = match self.batch {
-                Some(batch) => (batch, LARGEST_BATCH),
-                None => GROUP,
-            };
-            if self.rows.rows.len() >= rows || self.bytes >= bytes {
-                self.flush(session).await?;
-            }
-        }
-    }
-
-    /// Adds what is gathered.
-    async fn flush(&mut self, session: &mut Session) -> Result<(), SqlError> {
-        if self.rows.rows.is_empty() {
-            return Ok(());
-        }
-        if self.batch.is_none() && self.taken >= MANY && !self.locked {
-            dml::lock_copied(session, &self.rows).await?;
-            self.locked = true;
-        }
-        let added = dml::copy(session, &self.rows, self.batch.is_some()).await;
-        self.count += added.map_err(|error| self.so_far(error))?;
-        self.taken += self.rows.rows.len() as u64;
-        self.rows.rows.clear();
-        self.bytes = 0;
-        Ok(())
-    }
-
-    /// Says how much is there, if anything stays.
-    fn so_far(&self, error: SqlError) -> SqlError {
-        if self.batch.is_none() || error.hint.is_some() {
-            return error;
-        }
-        let (taken, count) = (self.taken, self.count);
-        error.hint(format!("The first {taken} rows were committed before ({count} were added)."))
-    }
-}
-
-/// A COPY in parts.
-pub(crate) struct Copy<'a> {
-    copying: &'a Copying,
-    options: Options,
-}
-
-impl<'a> Copy<'a> {
-    /// With options that make sense.
-    pub(crate) fn of(copying: &'a Copying) -> Result<Self, SqlError> {
-        if copying.to && copying.filter.is_some() {
-            return Err(SqlError::syntax("WHERE clause not allowed with COPY TO"));
-        }
-        Ok(Self { copying, options: Options::read(copying.to, &copying.options)? })
-    }
-
-    /// Whether it commits as it goes.
-    pub(crate) fn commits(&self) -> bool {
-        self.options.batch.is_some()
-    }
-
-    /// Begins to take rows.
-    pub(crate) fn begin_in(self, session: &mut Session) -> Result<Outcome, SqlError> {
-        let (Source::Table(table, columns), false) =
-            (&self.copying.source, self.copying.of_the_server)
-        else {
-            return Err(of_the_server("from"));
-        };
-        let filter = self.copying.filter.clone();
-        let scope = session.scope();
-        let (info, names) = dml::copied_columns(&scope, table, columns, filter.as_deref())?;
-        let all: Vec<String> = info.columns.iter().map(|column| column.name.clone()).collect();
-        self.options.check_columns(&names, Some((&info.name, &all[..info.shown()])))?;
-        let (width, batch) = (names.len(), self.options.batch);
-        let binary = self.options.format == Format::Binary;
-        let reader = if binary {
-            AnyReader::Binary(BinaryReader::new(names.clone()))
-        } else {
-            AnyReader::Lines(Reader::new(self.options, names.clone()))
-        };
-        let (table, columns) = (table.clone(), columns.clone());
-        let rows = Copied { table, columns, names, filter, rows: Vec::new() };
-        let (bytes, count, taken, locked) = Default::default();
-        session.copying = Some(CopyIn { rows, reader, bytes, count, taken, batch, locked });
-        Ok(Outcome::CopyIn { columns: width, binary })
-    }
-
-    /// The statement whose rows are sent, and how.
-    pub(crate) fn out(self, session: &Session) -> Result<(ast::Statement, CopyWriter), SqlError> {
-        if self.copying.of_the_server {
-            return Err(of_the_server("to"));
-        }
-        let statement = match &self.copying.source {
-            Source::Statement(statement) => ast::Statement::clone(statement),
-            Source::Table(table, columns) => {
-                let (info, names) = dml::readable_columns(&session.scope(), table, columns)?;
-                self.options
-                    .check_columns(&names, info.as_ref().map(|(t, a)| (t.as_str(), &a[..])))?;
-                let columns: Vec<_> = columns.iter().map(ToString::to_string).collect();
-                let columns = if columns.is_empty() { "*".to_owned() } else { columns.join(", ") };
-                let query = parse_query(&format!("SELECT {columns} FROM {table}"))?;
-                ast::Statement::Query(Box::new(query))
-            }
-        };
-        Ok((statement, CopyWriter::new(self.options)))
-    }
-}
-
-fn of_the_server(direction: &str) -> SqlError {
-    SqlError::unsupported(format!(
-        "COPY {direction} a file or program of the server is not supported"
-    ))
-    .hint("Use STDIN and STDOUT, or psql's \\copy.")
-}
-
-impl Session {
-    /// Takes more of what a client copies into a table, after [`Outcome::CopyIn`].
-    ///
-    /// # Errors
-    /// What is wrong with the rows so far; the COPY is over.
-    pub fn copy<'a>(&'a mut self, data: &'a [u8]) -> BoxFuture<'a, Result<(), SqlError>> {
-        Box::pin(async move {
-            let Some(mut copying) = self.copying.take() else {
-                return Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, "no COPY is under way"));
-            };
-            match &mut copying.reader {
-                AnyReader::Lines(reader) => reader.add(data),
-                AnyReader::Binary(reader) => reader.add(data),
-            }
-            copying.take(self, false).await?;
-            self.copying = Some(copying);
-            Ok(())
-        })
-    }
-
-    /// The client has sent everything; the command tag.
-    ///
-    /// # Errors
-    /// What is wrong with the last rows.
-    pub fn copy_done(&mut self) -> BoxFuture<'_, Result<String, SqlError>> {
-        Box::pin(async move {
-            let Some(mut copying) = self.copying.take() else {
-                return Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, "no COPY is under way"));
-            };
-            copying.take(self, true).await?;
-            Ok(format!("COPY {}", copying.count))
-        })
     }
 }
 
@@ -330,5 +107,10 @@ fn chosen(which: &Which, names: &[String]) -> BTreeSet<usize> {
     }
 }
 
-#[cfg(test)]
-mod tests;
+/// The options of a statement, checked.
+pub(crate) fn options_of(copying: &Copying) -> Result<Options, SqlError> {
+    if copying.to && copying.filter.is_some() {
+        return Err(SqlError::syntax("WHERE clause not allowed with COPY TO"));
+    }
+    Options::read(copying.to, &copying.options)
+}

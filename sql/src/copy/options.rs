@@ -1,8 +1,9 @@
-//! The options of COPY, with PostgreSQL's refusals in its order.
+//! The options of COPY, with PostgreSQL's errors in PostgreSQL's order.
+
+use meridian_sql_parser::statement::copy::{Given, Value};
+use meridian_sql_types::{SqlError, SqlState};
 
 use super::encoding::Encoding;
-use crate::error::{SqlError, SqlState};
-use crate::plan::copying::{Given, Value};
 
 /// Some of the columns that are copied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -14,7 +15,7 @@ pub(super) enum Which {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Format {
+pub(crate) enum Format {
     #[default]
     Text,
     Csv,
@@ -35,8 +36,8 @@ pub(super) enum Header {
 
 /// How rows are written.
 #[derive(Clone, Debug)]
-pub(super) struct Options {
-    pub(super) format: Format,
+pub(crate) struct Options {
+    pub(crate) format: Format,
     pub(super) delimiter: u8,
     pub(super) null: String,
     pub(super) header: Header,
@@ -47,7 +48,7 @@ pub(super) struct Options {
     pub(super) force_null: Which,
     pub(super) encoding: Encoding,
     /// So many rows are committed at a time.
-    pub(super) batch: Option<usize>,
+    pub(crate) batch: Option<usize>,
 }
 
 /// As they were given.
@@ -158,7 +159,8 @@ impl Read {
             "encoding" => once(&mut self.encoding, Encoding::named(&text(given)?)?),
             "batch_size" => {
                 let size = text(given)?.parse().ok().filter(|size| *size > 0);
-                let size = size.ok_or_else(|| invalid("batch_size is a number of rows"))?;
+                let size =
+                    size.ok_or_else(|| invalid("batch_size must be a positive number of rows"))?;
                 once(&mut self.batch, size)
             }
             other => Err(SqlError::syntax(format!("option \"{other}\" not recognized"))),
@@ -246,7 +248,7 @@ impl Options {
     }
 
     /// Refuses options about columns that aren't copied; `all` are the table's, if it is one.
-    pub(super) fn check_columns(
+    pub(crate) fn check_columns(
         &self,
         copied: &[String],
         all: Option<(&str, &[String])>,

@@ -1,15 +1,15 @@
-//! From bytes to rows, wherever they are cut: text and csv.
+//! Parses text and CSV input that arrives in arbitrary pieces.
 //!
-//! The rules are PostgreSQL's, from how a line ends (as the first one does) to what a backslash in front of a
-//! period means.
+//! The rules are PostgreSQL's. For example, every line must end as the first one does, and `\.`
+//! ends the data.
 
 use std::collections::BTreeSet;
 
 use memchr::{memchr2, memchr3};
+use meridian_sql_types::{SqlError, SqlState};
 
 use super::options::{Format, Header, Options};
 use super::{Field, Record, chosen};
-use crate::error::{SqlError, SqlState};
 
 /// The longest row, in bytes.
 pub(super) const MAX_ROW: usize = 64 << 20;
@@ -33,7 +33,7 @@ struct Line {
 /// Splits what comes into rows.
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact about another place")]
-pub(super) struct Reader {
+pub(crate) struct Reader {
     options: Options,
     names: Vec<String>,
     force_not_null: BTreeSet<usize>,
@@ -60,7 +60,7 @@ pub(super) fn malformed(message: impl Into<String>) -> SqlError {
 
 impl Reader {
     /// For rows with these columns.
-    pub(super) fn new(options: Options, names: Vec<String>) -> Self {
+    pub(crate) fn new(options: Options, names: Vec<String>) -> Self {
         let force_not_null = chosen(&options.force_not_null, &names);
         let force_null = chosen(&options.force_null, &names);
         let has_header = options.header != Header::None;
@@ -86,7 +86,7 @@ impl Reader {
     }
 
     /// Adds what has come.
-    pub(super) fn add(&mut self, more: &[u8]) {
+    pub(crate) fn add(&mut self, more: &[u8]) {
         if self.ended {
             return;
         }
@@ -97,7 +97,7 @@ impl Reader {
     }
 
     /// The next row that is whole; `all`: no more will come.
-    pub(super) fn next(&mut self, all: bool) -> Result<Option<Record>, SqlError> {
+    pub(crate) fn next(&mut self, all: bool) -> Result<Option<Record>, SqlError> {
         while !self.ended {
             let Some(Line { end, next, last }) = self.find_end(all).map_err(|e| self.at_line(e))?
             else {

@@ -1,10 +1,11 @@
 //! Rows that are cut anywhere, and written as they were read.
 
+use meridian_sql_parser::statement::copy::Copying;
+use meridian_sql_parser::{Kind, parse_one};
+use meridian_sql_types::SqlError;
+
 use super::reader::Reader;
-use super::{Copy, Field, Record};
-use crate::error::SqlError;
-use crate::plan::copying::Copying;
-use crate::plan::parse::{Kind, parse_one};
+use super::{Field, Record, options_of};
 
 fn copying(with: &str) -> Copying {
     let statement = parse_one(&format!("COPY t FROM STDIN {with}")).expect("it parses");
@@ -17,7 +18,7 @@ fn copying(with: &str) -> Copying {
 /// The rows of a text that comes in pieces of that size.
 fn read(with: &str, columns: &[&str], text: &[u8], size: usize) -> Result<Vec<Record>, SqlError> {
     let names = columns.iter().map(|name| (*name).to_owned()).collect();
-    let mut reader = Reader::new(Copy::of(&copying(with)).expect("good options").options, names);
+    let mut reader = Reader::new(options_of(&copying(with)).expect("good options"), names);
     let mut rows = Vec::new();
     for piece in text.chunks(size) {
         reader.add(piece);
@@ -112,10 +113,10 @@ fn options_that_make_no_sense_are_refused() {
         ("(FORMAT csv, FORMAT csv)", "conflicting or redundant options"),
         ("(NONSENSE 5)", "option \"nonsense\" not recognized"),
         ("(ENCODING 'latin2')", "COPY in the encoding latin2 is not supported"),
-        ("(BATCH_SIZE 0)", "batch_size is a number of rows"),
+        ("(BATCH_SIZE 0)", "batch_size must be a positive number of rows"),
     ] {
         let copying = copying(with);
-        let error = Copy::of(&copying).err().expect("an error");
+        let error = options_of(&copying).expect_err("an error");
         assert_eq!(error.message, message);
     }
 }

@@ -1,15 +1,13 @@
-//! From rows to bytes.
+//! Formats rows for COPY TO.
 
 use std::collections::BTreeSet;
 
 use bytes::{BufMut, BytesMut};
 use datafusion::arrow::array::{Array, RecordBatch};
+use meridian_sql_types::{ColumnDescription, SessionFormat, SqlError, text};
 
 use super::options::{Format, Header, Options};
 use super::{binary, chosen};
-use crate::error::SqlError;
-use crate::session::ColumnDescription;
-use crate::types::{SessionFormat, text};
 
 /// Writes what a COPY ... TO STDOUT sends.
 pub struct CopyWriter {
@@ -21,7 +19,7 @@ pub struct CopyWriter {
 }
 
 impl CopyWriter {
-    pub(super) fn new(options: Options) -> Self {
+    pub(crate) fn new(options: Options) -> Self {
         Self { options, quoted: BTreeSet::new(), value: Vec::new(), buffer: BytesMut::new() }
     }
 

@@ -1,67 +1,67 @@
-//! ALTER TABLE: columns and names. Constraints are in [`super::constraints`], places in [`super::placing`].
+//! ALTER TABLE on columns and names. Constraints are in [`super::constraints`], placement in
+//! [`super::placement`].
 //!
-//! Each clause changes the table's description in the statement's transaction, and its rows where they have to
-//! be other ones then; what depends on it (indexes, checks, foreign keys) changes with it. Until the commit
-//! nobody else reads or writes the table ([`super::change_table`]).
+//! Each clause changes the table's definition in the statement's transaction, rewrites rows where
+//! needed, and updates dependent indexes, checks and foreign keys. No other transaction reads or
+//! writes the table until the commit ([`super::change_table`]).
 //!
 //! # Caveats
 //!
-//! * A new column with a default is written into every row, in this one transaction. PostgreSQL remembers the
-//!   value instead.
+//! * A new column with a default is written into every row, in this one transaction. PostgreSQL
+//!   stores the value in the catalog instead.
 //! * A column's type can only become a wider one of the same kind.
-//! * The name of the primary key's constraint follows the table's.
+//! * The name of the primary key constraint follows the table's name.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast::{self, AlterColumnOperation, AlterTableOperation};
 use futures::TryStreamExt;
+use meridian_sql_catalog::{CheckInfo, ColumnInfo, OwnedBy, TableInfo, codec, store};
+use meridian_sql_parser::{fold, parse_expression, quote_identifier};
+use meridian_sql_types::{Notice, PgType, SqlError, SqlState};
 use meridian_txn::Mode;
 
 use super::columns::{check_defaults, column, own_sequence};
 use super::dependents::{Dependents, Thing, indexes_with};
+use super::foreign_keys::NewReference;
 use super::{
     ATTEMPTS, altered, change_table, check_name, choose_name, constraints, drop, lock_rows,
     never_the_same, new_id, reference, refresh, schema, sequence, transaction, view,
 };
-use crate::catalog::{ColumnInfo, OwnedBy, TableInfo, store};
-use crate::dml;
-use crate::error::{SqlError, SqlState};
-use crate::pg_catalog::quote_identifier;
-use crate::plan::errors::txn_error;
-use crate::plan::names::fold;
-use crate::plan::parse::parse_expression;
-use crate::session::{Notice, Outcome, Session};
-use crate::types::PgType;
+use crate::context::StatementContext;
+use crate::error_mapping::txn_error;
+use crate::outcome::Outcome;
+use crate::{dml, query};
 
 /// The ids of columns that a table was created with are smaller than this; those of others follow from the
 /// version that they came with, so that none is used twice.
 const FIRST_ADDED: u64 = 1_600;
 
 pub(super) async fn alter_table(
-    session: &mut Session,
+    context: &mut StatementContext,
     alter: &ast::AlterTable,
 ) -> Result<Outcome, SqlError> {
     let done = || Ok(Outcome::Done { tag: "ALTER TABLE".to_owned() });
-    let txn = transaction(session)?;
+    let txn = transaction(context)?;
     let mut fresh = false;
     for _ in 0..ATTEMPTS {
-        if session.scope().table_named(&reference(&alter.name)?).is_none() {
-            refresh(session, &mut fresh).await?;
+        if context.scope().table_named(&reference(&alter.name)?).is_none() {
+            refresh(context, &mut fresh).await?;
         }
-        if session.scope().view_named(&reference(&alter.name)?).is_some() {
-            return view::alter_as_table(session, alter).await;
+        if context.scope().view_named(&reference(&alter.name)?).is_some() {
+            return view::alter_as_table(context, alter).await;
         }
-        let Some(table) = altered(session, alter)? else { return done() };
-        if !lock_rows(session, &*txn, [table.as_ref()]).await? {
+        let Some(table) = altered(context, alter)? else { return done() };
+        if !lock_rows(context, &*txn, [table.as_ref()]).await? {
             fresh = true;
             continue;
         }
         let mut id = table.id;
         for operation in &alter.operations {
-            let table = session.catalog().table_by_id(id).cloned();
+            let table = context.catalog().table_by_id(id).cloned();
             let table = table.ok_or_else(|| SqlError::internal("the table is gone"))?;
-            id = apply(session, &table, operation).await?;
+            id = apply(context, &table, operation).await?;
         }
         return done();
     }
@@ -70,7 +70,7 @@ pub(super) async fn alter_table(
 
 /// Does what one clause says; the table's id then.
 async fn apply(
-    session: &mut Session,
+    context: &mut StatementContext,
     table: &Arc<TableInfo>,
     operation: &AlterTableOperation,
 ) -> Result<u64, SqlError> {
@@ -78,31 +78,31 @@ async fn apply(
         AlterTableOperation::AddColumn {
             if_not_exists, column_def, column_position: None, ..
         } => {
-            return add_column(session, table, column_def, *if_not_exists).await;
+            return add_column(context, table, column_def, *if_not_exists).await;
         }
         AlterTableOperation::DropColumn { column_names, if_exists, drop_behavior, .. } => {
             let cascade = *drop_behavior == Some(ast::DropBehavior::Cascade);
             for name in column_names {
-                drop_column(session, table.id, name, *if_exists, cascade).await?;
+                drop_column(context, table.id, name, *if_exists, cascade).await?;
             }
         }
         AlterTableOperation::RenameColumn { old_column_name, new_column_name } => {
-            rename_column(session, table, old_column_name, new_column_name).await?;
+            rename_column(context, table, old_column_name, new_column_name).await?;
         }
         AlterTableOperation::AlterColumn { column_name, op } => {
-            alter_column(session, table, column_name, op).await?;
+            alter_column(context, table, column_name, op).await?;
         }
         AlterTableOperation::RenameTable { table_name } => {
             let (ast::RenameTableNameKind::As(name) | ast::RenameTableNameKind::To(name)) =
                 table_name;
-            rename_table(session, table, name).await?;
+            rename_table(context, table, name).await?;
         }
         AlterTableOperation::AddConstraint { constraint, not_valid: false } => {
-            return constraints::add(session, table, constraint).await;
+            return constraints::add(context, table, constraint).await;
         }
         AlterTableOperation::DropConstraint { if_exists, name, drop_behavior } => {
             let cascade = *drop_behavior == Some(ast::DropBehavior::Cascade);
-            constraints::drop(session, table, &fold(name), *if_exists, cascade).await?;
+            constraints::drop(context, table, &fold(name), *if_exists, cascade).await?;
         }
         other => {
             let message = format!("ALTER TABLE ... {other} is not supported");
@@ -135,18 +135,17 @@ pub(super) fn full_name(table: &TableInfo) -> String {
 
 /// The first row of a query, in the statement's transaction.
 pub(super) async fn first_row(
-    session: &Session,
+    context: &StatementContext,
     sql: &str,
 ) -> Result<Option<Vec<String>>, SqlError> {
-    let Outcome::Rows { columns, mut batches, .. } = crate::session::read(session, sql).await?
-    else {
+    let Outcome::Rows { columns, mut batches, .. } = query::read(context, sql).await? else {
         return Err(SqlError::internal("a query without rows"));
     };
     while let Some(batch) = batches.try_next().await? {
         if batch.num_rows() > 0 {
             let cell = |(column, of): (&datafusion::arrow::array::ArrayRef, PgType)| {
                 let value = datafusion::common::ScalarValue::try_from_array(column, 0);
-                value.map_or_else(|_| String::new(), |value| crate::codec::display(&value, of))
+                value.map_or_else(|_| String::new(), |value| codec::display(&value, of))
             };
             let types = columns.iter().map(|column| column.pg_type);
             return Ok(Some(batch.columns().iter().zip(types).map(cell).collect()));
@@ -157,13 +156,13 @@ pub(super) async fn first_row(
 
 /// Adds a column with all that is said of it; the table's id then.
 async fn add_column(
-    session: &mut Session,
+    context: &mut StatementContext,
     table: &Arc<TableInfo>,
     definition: &ast::ColumnDef,
     if_not_exists: bool,
 ) -> Result<u64, SqlError> {
-    let txn = transaction(session)?;
-    let version = session.catalog_changes().version_of(table) + 1;
+    let txn = transaction(context)?;
+    let version = context.catalog_changes().version_of(table) + 1;
     let id = u32::try_from(FIRST_ADDED + version).unwrap_or(u32::MAX);
     let (mut new, keys) = column(definition, id)?;
     if if_not_exists && table.position(&new.name).is_some() {
@@ -171,21 +170,21 @@ async fn add_column(
             "column \"{}\" of relation \"{}\" already exists, skipping",
             new.name, table.name
         );
-        session.notice(Notice::new(SqlState::DUPLICATE_COLUMN, message));
+        context.notice(Notice::new(SqlState::DUPLICATE_COLUMN, message));
         return Ok(table.id);
     }
     taken(table, &new.name)?;
-    check_defaults(&session.scope(), std::slice::from_mut(&mut new))?;
+    check_defaults(&context.scope(), std::slice::from_mut(&mut new))?;
     let sequence = own_sequence(definition, &new)?;
     if let Some((kind, sequence)) = &sequence {
-        let snapshot = session.catalog();
+        let snapshot = context.catalog();
         let is_taken = |name: &str| snapshot.is_taken(&table.schema, name);
         let name = choose_name((&table.name, &new.name), "seq", is_taken);
         let mut sequence = sequence.describe(&table.schema, &name)?;
-        sequence.id = new_id(session).await?;
+        sequence.id = new_id(context).await?;
         new.default = Some(sequence::next_of(sequence.id));
         sequence.owner = Some((table.id, id, *kind));
-        sequence::enter(session, &*txn, sequence).await?;
+        sequence::enter(context, &*txn, sequence).await?;
     }
     let required = !new.nullable;
     let name = new.name.clone();
@@ -195,36 +194,35 @@ async fn add_column(
     // A hidden column stays the last.
     changed.columns.insert(table.shown(), new);
     changed.primary_key.iter_mut().filter(|at| **at >= table.shown()).for_each(|at| *at += 1);
-    change_table(session, &*txn, table, changed).await?;
+    change_table(context, &*txn, table, changed).await?;
     let column = quote_identifier(&name);
     if has_default {
         let sql = format!("UPDATE {} SET {column} = DEFAULT", full_name(table));
-        dml::run_within(session, &sql).await?;
+        dml::run_within(context, &sql).await?;
     }
     if required {
-        set_nullable(session, table.id, &name, false).await?;
+        set_nullable(context, table.id, &name, false).await?;
     }
-    let there = |session: &Session, id| {
-        let table = session.catalog().table_by_id(id).cloned();
+    let there = |context: &StatementContext, id| {
+        let table = context.catalog().table_by_id(id).cloned();
         table.ok_or_else(|| SqlError::internal("the table is gone"))
     };
     let mut id = table.id;
     for key in keys {
-        let table = there(session, id)?;
-        id = constraints::add_key(session, &table, key.named(&table, &name)).await?;
+        let table = there(context, id)?;
+        id = constraints::add_key(context, &table, key.named(&table, &name)).await?;
     }
     for option in &definition.options {
-        let table = there(session, id)?;
+        let table = there(context, id)?;
         match &option.option {
             ast::ColumnOption::Check(check) => {
                 let name = option.name.as_ref().or(check.name.as_ref());
-                constraints::add_check(session, &table, name, &check.expr).await?;
+                constraints::add_check(context, &table, name, &check.expr).await?;
             }
             ast::ColumnOption::ForeignKey(key) => {
                 let name = option.name.as_ref().or(key.name.as_ref());
-                let new =
-                    super::references::NewReference { name, column: Some(&definition.name), key };
-                constraints::add_reference(session, &table, &new).await?;
+                let new = NewReference { name, column: Some(&definition.name), key };
+                constraints::add_reference(context, &table, &new).await?;
             }
             _ => {}
         }
@@ -234,12 +232,12 @@ async fn add_column(
 
 /// Says whether a column may be NULL, once no row has one where it may not.
 async fn set_nullable(
-    session: &mut Session,
+    context: &mut StatementContext,
     table: u64,
     column: &str,
     nullable: bool,
 ) -> Result<(), SqlError> {
-    let table = session.catalog().table_by_id(table).cloned();
+    let table = context.catalog().table_by_id(table).cloned();
     let table = table.ok_or_else(|| SqlError::internal("the table is gone"))?;
     let position = table.position(column).ok_or_else(|| SqlError::internal("no such column"))?;
     if table.columns[position].nullable == nullable {
@@ -248,7 +246,7 @@ async fn set_nullable(
     if !nullable {
         let (name, column) = (full_name(&table), quote_identifier(column));
         let sql = format!("SELECT 1 FROM {name} WHERE {column} IS NULL LIMIT 1");
-        if first_row(session, &sql).await?.is_some() {
+        if first_row(context, &sql).await?.is_some() {
             let column = &table.columns[position].name;
             let message =
                 format!("column \"{column}\" of relation \"{}\" contains null values", table.name);
@@ -258,42 +256,42 @@ async fn set_nullable(
         let message = format!("column \"{column}\" is in a primary key");
         return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
     }
-    change_column(session, &table, position, |column| column.nullable = nullable).await
+    change_column(context, &table, position, |column| column.nullable = nullable).await
 }
 
 /// Changes a column in the table's description and in those of its indexes.
 async fn change_column(
-    session: &mut Session,
+    context: &mut StatementContext,
     table: &TableInfo,
     position: usize,
     change: impl Fn(&mut ColumnInfo) + Send,
 ) -> Result<(), SqlError> {
-    let txn = transaction(session)?;
+    let txn = transaction(context)?;
     let id = table.columns[position].id;
     let mut changed = table.clone();
     change(&mut changed.columns[position]);
-    change_table(session, &*txn, table, changed).await?;
-    let indexes: Vec<_> = session.catalog().indexes_of(table.id).cloned().collect();
+    change_table(context, &*txn, table, changed).await?;
+    let indexes: Vec<_> = context.catalog().indexes_of(table.id).cloned().collect();
     for index in indexes {
         let mut changed = TableInfo::clone(&index);
         if let Some(column) = changed.columns.iter_mut().find(|column| column.id == id) {
             change(column);
             column.default = None;
-            change_table(session, &*txn, &index, changed).await?;
+            change_table(context, &*txn, &index, changed).await?;
         }
     }
     Ok(())
 }
 
 async fn drop_column(
-    session: &mut Session,
+    context: &mut StatementContext,
     table: u64,
     name: &ast::Ident,
     if_exists: bool,
     cascade: bool,
 ) -> Result<(), SqlError> {
-    let txn = transaction(session)?;
-    let snapshot = session.catalog();
+    let txn = transaction(context)?;
+    let snapshot = context.catalog();
     let table =
         snapshot.table_by_id(table).ok_or_else(|| SqlError::internal("the table is gone"))?;
     let position = match position(table, name) {
@@ -301,7 +299,7 @@ async fn drop_column(
             let (name, table) = (fold(name), &table.name);
             let message =
                 format!("column \"{name}\" of relation \"{table}\" does not exist, skipping");
-            session.notice(Notice::new(SqlState::SUCCESSFUL_COMPLETION, message));
+            context.notice(Notice::new(SqlState::SUCCESSFUL_COMPLETION, message));
             return Ok(());
         }
         position => position?,
@@ -313,36 +311,36 @@ async fn drop_column(
     }
     let indexes: Vec<_> = indexes_with(&snapshot, table, column.id).cloned().collect();
     let named = vec![Thing::Column(Arc::clone(table), column.id)];
-    let dependents = Dependents::of(&session.scope(), named);
+    let dependents = Dependents::of(&context.scope(), named);
     if !(cascade || dependents.is_empty()) {
         return Err(dependents.refuse());
     }
     if let Some(notice) = dependents.notice() {
-        session.notice(notice);
+        context.notice(notice);
     }
     for (other, _) in dependents.changed() {
-        if other.id != table.id && !lock_rows(session, &*txn, [other.as_ref()]).await? {
+        if other.id != table.id && !lock_rows(context, &*txn, [other.as_ref()]).await? {
             return Err(never_the_same());
         }
     }
-    drop::take_all(session, &*txn, &dependents).await?;
-    lock_rows(session, &*txn, indexes.iter().map(AsRef::as_ref)).await?;
-    drop::take_away(session, &*txn, &snapshot, &indexes).await?;
+    drop::take_all(context, &*txn, &dependents).await?;
+    lock_rows(context, &*txn, indexes.iter().map(AsRef::as_ref)).await?;
+    drop::take_away(context, &*txn, &snapshot, &indexes).await?;
     let owned = snapshot.sequence_of(table.id, column.id).map(|(sequence, _)| Arc::clone(sequence));
-    sequence::take_away(session, &*txn, &owned.into_iter().collect::<Vec<_>>())?;
-    let table = session.catalog().table_by_id(table.id).cloned();
+    sequence::take_away(context, &*txn, &owned.into_iter().collect::<Vec<_>>())?;
+    let table = context.catalog().table_by_id(table.id).cloned();
     let table = table.ok_or_else(|| SqlError::internal("the table is gone"))?;
     let mut changed = TableInfo::clone(&table);
     changed.columns.remove(position);
     changed.primary_key.iter_mut().filter(|at| **at > position).for_each(|at| *at -= 1);
     changed.foreign_keys.retain(|key| !key.columns.contains(&column.id));
     let checks = std::mem::take(&mut changed.checks).into_iter();
-    let stays = |check: &crate::catalog::CheckInfo| {
+    let stays = |check: &CheckInfo| {
         parse_expression(&check.expression)
             .is_ok_and(|mut expr| !rename(&mut expr, &column.name, None))
     };
     changed.checks = checks.filter(stays).collect();
-    change_table(session, &*txn, &table, changed).await
+    change_table(context, &*txn, &table, changed).await
 }
 
 /// Gives a column another name in an expression; whether it is there.
@@ -369,7 +367,7 @@ fn rename(expr: &mut ast::Expr, from: &str, to: Option<&str>) -> bool {
 }
 
 async fn rename_column(
-    session: &mut Session,
+    context: &mut StatementContext,
     table: &TableInfo,
     from: &ast::Ident,
     to: &ast::Ident,
@@ -384,28 +382,28 @@ async fn rename_column(
             check.expression = expr.to_string();
         }
     }
-    change_column(session, &table, position, |column| column.name.clone_from(&to)).await
+    change_column(context, &table, position, |column| column.name.clone_from(&to)).await
 }
 
 async fn alter_column(
-    session: &mut Session,
+    context: &mut StatementContext,
     table: &Arc<TableInfo>,
     name: &ast::Ident,
     operation: &AlterColumnOperation,
 ) -> Result<(), SqlError> {
-    let txn = transaction(session)?;
+    let txn = transaction(context)?;
     let position = position(table, name)?;
     let column = &table.columns[position];
     let mut changed = TableInfo::clone(table);
     match operation {
         AlterColumnOperation::SetNotNull => {
-            return set_nullable(session, table.id, &column.name, false).await;
+            return set_nullable(context, table.id, &column.name, false).await;
         }
         AlterColumnOperation::DropNotNull => {
-            return set_nullable(session, table.id, &column.name, true).await;
+            return set_nullable(context, table.id, &column.name, true).await;
         }
         AlterColumnOperation::SetDefault { .. } | AlterColumnOperation::DropDefault => {
-            let owned = session.catalog().sequence_of(table.id, column.id).map(|(_, kind)| kind);
+            let owned = context.catalog().sequence_of(table.id, column.id).map(|(_, kind)| kind);
             if matches!(owned, Some(OwnedBy::Always | OwnedBy::ByDefault)) {
                 let message = format!(
                     "column \"{}\" of relation \"{}\" is an identity column",
@@ -417,7 +415,7 @@ async fn alter_column(
                 AlterColumnOperation::SetDefault { value } => Some(value.to_string()),
                 _ => None,
             };
-            check_defaults(&session.scope(), &mut changed.columns[position..=position])?;
+            check_defaults(&context.scope(), &mut changed.columns[position..=position])?;
         }
         AlterColumnOperation::SetDataType { data_type, using: None, .. } => {
             let to = PgType::column_from_sql(data_type)?;
@@ -427,7 +425,7 @@ async fn alter_column(
                     .hint("Add another column, copy the values, and drop this one."));
             }
             if let Some(view) =
-                session.catalog().views.iter().find(|view| view.uses(table.id, Some(column.id)))
+                context.catalog().views.iter().find(|view| view.uses(table.id, Some(column.id)))
             {
                 let message = "cannot alter type of a column used by a view or rule";
                 return Err(SqlError::unsupported(message).detail(format!(
@@ -435,13 +433,13 @@ async fn alter_column(
                     view.name, column.name
                 )));
             }
-            return change_column(session, table, position, |column| column.pg_type = to).await;
+            return change_column(context, table, position, |column| column.pg_type = to).await;
         }
         other => {
             return Err(SqlError::unsupported(format!("ALTER COLUMN {other} is not supported")));
         }
     }
-    change_table(session, &*txn, table, changed).await
+    change_table(context, &*txn, table, changed).await
 }
 
 /// Whether what is stored of one type is the same of the other.
@@ -459,20 +457,20 @@ fn is_wider(from: PgType, to: PgType) -> bool {
 }
 
 async fn rename_table(
-    session: &mut Session,
+    context: &mut StatementContext,
     table: &TableInfo,
     name: &ast::ObjectName,
 ) -> Result<(), SqlError> {
-    let txn = transaction(session)?;
+    let txn = transaction(context)?;
     let name = reference(name)?.table().to_owned();
     check_name(&name)?;
     let key = store::name_row_key(&table.schema, &name)?;
-    let there = txn.get(vec![key], Mode::Update, session.lock_wait()).await;
+    let there = txn.get(vec![key], Mode::Update, context.lock_wait()).await;
     let there = there.map_err(|error| txn_error(&error))?.into_iter().flatten().next().is_some();
     if there {
         let message = format!("relation \"{name}\" already exists");
         return Err(SqlError::new(SqlState::DUPLICATE_TABLE, message));
     }
-    schema::hide(session, &*txn, &table.schema, &name).await?;
-    change_table(session, &*txn, table, TableInfo { name, ..table.clone() }).await
+    schema::hide(context, &*txn, &table.schema, &name).await?;
+    change_table(context, &*txn, table, TableInfo { name, ..table.clone() }).await
 }

@@ -1,7 +1,7 @@
-//! ANALYZE: counts a table's rows, and the different values of the columns that its keys and indexes have.
+//! ANALYZE: counts a table's rows, and the distinct values of its key and index columns.
 //!
-//! All rows are read, as of one moment, and nobody is held up. What the transaction has made itself isn't
-//! counted: nobody else could read it yet.
+//! It reads all rows at one snapshot and takes no locks. The transaction's own uncommitted rows are
+//! not counted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,89 +10,89 @@ use datafusion::arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
 use datafusion::sql::sqlparser::ast;
 use futures::TryStreamExt;
+use meridian_sql_catalog::{
+    CatalogSnapshot, ColumnInfo, Statistics, TableInfo, statistics_row, statistics_row_key,
+};
+use meridian_sql_parser::{parse_one, quote_identifier};
+use meridian_sql_types::{SqlError, SqlState};
 use meridian_truetime::Timestamp;
 use meridian_txn::ReadAt;
 
 use super::{lock_rows, no_table, reference, refuse_system, transaction};
-use crate::catalog::{
-    CatalogSnapshot, ColumnInfo, Statistics, TableInfo, statistics_row, statistics_row_key,
-};
-use crate::error::{SqlError, SqlState};
-use crate::pg_catalog::quote_identifier;
-use crate::plan::errors::{sql_error, txn_error};
-use crate::plan::parse::parse_one;
-use crate::plan::template;
-use crate::scan::Reads;
-use crate::session::{self, Parameters, Session};
+use crate::context::StatementContext;
+use crate::error_mapping::{sql_error, txn_error};
+use crate::exec::scan::Reads;
+use crate::plan::{Parameters, template};
+use crate::query;
 use crate::tablets::Transaction;
 
 /// Counts these tables, or all where none is named.
 pub(super) async fn analyze(
-    session: &mut Session,
+    context: &mut StatementContext,
     names: &[ast::ObjectName],
 ) -> Result<(), SqlError> {
-    let txn = transaction(session)?;
-    let tables = tables(session, names).await?;
+    let txn = transaction(context)?;
+    let tables = tables(context, names).await?;
     for table in tables {
-        if session.catalog_changes().has_created(table.id) {
+        if context.catalog_changes().has_created(table.id) {
             continue;
         }
-        let counted = match count(session, &table).await {
+        let counted = match count(context, &table).await {
             Err(error) if names.is_empty() && error.sqlstate == SqlState::UNDEFINED_TABLE => {
                 continue;
             }
             counted => counted?,
         };
-        if lock_rows(session, &*txn, [table.as_ref()]).await? {
-            enter(session, &*txn, table.id, counted)?;
+        if lock_rows(context, &*txn, [table.as_ref()]).await? {
+            enter(context, &*txn, table.id, counted)?;
         }
     }
     Ok(())
 }
 
 fn enter(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     table: u64,
     counted: Statistics,
 ) -> Result<(), SqlError> {
     let (key, row) = statistics_row(table, &counted)?;
     txn.put(key, row);
-    session.change_catalog(|changes| changes.count(table, Some(counted)));
+    context.change_catalog(|changes| changes.count(table, Some(counted)));
     Ok(())
 }
 
 /// A table was made anew: what was counted in it, as that catalog has it, goes on with it.
 pub(super) fn hand_over(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     old: &CatalogSnapshot,
     (from, to): (u64, u64),
 ) -> Result<(), SqlError> {
     let counted = old.counted().get(&from);
-    counted.map_or(Ok(()), |counted| enter(session, txn, to, Statistics::clone(counted)))
+    counted.map_or(Ok(()), |counted| enter(context, txn, to, Statistics::clone(counted)))
 }
 
 /// A table goes, and with it what was counted in it.
 pub(super) fn forget(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     table: u64,
 ) -> Result<(), SqlError> {
-    if session.catalog().counted().contains_key(&table) {
+    if context.catalog().counted().contains_key(&table) {
         txn.delete(statistics_row_key(table)?);
-        session.change_catalog(|changes| changes.count(table, None));
+        context.change_catalog(|changes| changes.count(table, None));
     }
     Ok(())
 }
 
 /// The tables that a VACUUM or ANALYZE is about.
 pub(super) async fn tables(
-    session: &Session,
+    context: &StatementContext,
     names: &[ast::ObjectName],
 ) -> Result<Vec<Arc<TableInfo>>, SqlError> {
-    session.refresh(Timestamp::MIN).await?;
-    let scope = session.scope();
+    context.refresh(Timestamp::MIN).await?;
+    let scope = context.scope();
     if names.is_empty() {
         let own = scope.snapshot.tables.iter().filter(|table| !table.is_system());
         return Ok(own.cloned().collect());
@@ -107,8 +107,8 @@ pub(super) async fn tables(
     Ok(tables)
 }
 
-async fn count(session: &Session, table: &TableInfo) -> Result<Statistics, SqlError> {
-    let catalog = session.catalog();
+async fn count(context: &StatementContext, table: &TableInfo) -> Result<Statistics, SqlError> {
+    let catalog = context.catalog();
     let indexes = catalog.indexes_of(table.id).flat_map(|index| index.key_columns());
     let columns: BTreeMap<u32, &ColumnInfo> = table
         .key_columns()
@@ -126,13 +126,13 @@ async fn count(session: &Session, table: &TableInfo) -> Result<Statistics, SqlEr
     let Some(ast::Statement::Query(query)) = parsed.ast().map(AsRef::as_ref) else {
         return Err(SqlError::internal("nothing to count"));
     };
-    let scope = session.scope();
+    let scope = context.scope();
     let plan = template::plan(&scope, None, query, &Parameters::default())?;
     let physical = scope.physical(&plan).await.map_err(|error| sql_error(&error))?;
-    let now = session.strong().await.map_err(|error| txn_error(&error))?;
+    let now = context.strong().await.map_err(|error| txn_error(&error))?;
     let now = Reads::At(ReadAt::Exact(now));
-    let statement = session.statement(now);
-    let batches = session::start(session, &scope, physical, statement);
+    let statement = context.statement(now);
+    let batches = query::start(context, &scope, physical, statement);
     let batches: Vec<_> = match batches {
         Ok(batches) => batches.try_collect().await,
         Err(error) => Err(error),

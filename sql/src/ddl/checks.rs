@@ -6,16 +6,15 @@ use std::ops::ControlFlow;
 use datafusion::common::DFSchema;
 use datafusion::logical_expr::ExprSchemable;
 use datafusion::sql::sqlparser::ast;
+use meridian_sql_catalog::{CheckInfo, MAX_CHECKS, TableInfo, codec};
+use meridian_sql_parser::fold;
+use meridian_sql_parser::inspect::has_subquery;
+use meridian_sql_types::{PgType, SqlError, SqlState};
 
 use super::{check_name, choose_name};
-use crate::catalog::{CheckInfo, MAX_CHECKS, TableInfo};
-use crate::codec;
-use crate::error::{SqlError, SqlState};
-use crate::plan::errors::sql_error;
-use crate::plan::names::fold;
-use crate::plan::parse::has_subquery;
-use crate::plan::planner::Scope;
-use crate::types::PgType;
+use crate::dml::check_date_style;
+use crate::error_mapping::sql_error;
+use crate::plan::Scope;
 
 /// All that the statement says, with names where it has none, in the order of these.
 pub(super) fn checks(
@@ -116,7 +115,7 @@ fn check_condition(
     let schema = DFSchema::try_from_qualified_schema(table.name.as_str(), &schema);
     let schema = schema.map_err(|error| sql_error(&error))?;
     let planned = scope.plan_expression(condition.clone(), &schema, &[])?;
-    crate::dml::check_date_style(scope, condition, &schema)?;
+    check_date_style(scope, condition, &schema)?;
     let (_, field) = planned.to_field(&schema).map_err(|error| sql_error(&error))?;
     let pg_type = PgType::of_field(&field);
     if !matches!(pg_type, PgType::Bool | PgType::Unknown) {

@@ -3,18 +3,16 @@
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast;
+use meridian_sql_catalog::{ColumnInfo, OwnedBy, TableInfo};
+use meridian_sql_parser::{fold, parse_expression};
+use meridian_sql_types::row::key_type;
+use meridian_sql_types::{PgType, SqlError, SqlState};
 
 use super::check_name;
 use super::index::{MAX_KEY_COLUMNS, NewIndex};
-use super::sequence::NewSequence;
-use crate::catalog::{ColumnInfo, OwnedBy, TableInfo};
-use crate::dml::next_of;
-use crate::error::{SqlError, SqlState};
-use crate::plan::names::fold;
-use crate::plan::parse::parse_expression;
-use crate::plan::planner::Scope;
-use crate::row::key_type;
-use crate::types::PgType;
+use super::sequence::{self, NewSequence};
+use crate::dml::{check_default, next_of};
+use crate::plan::Scope;
 
 /// PostgreSQL's limit.
 const MAX_COLUMNS: usize = 1_600;
@@ -276,7 +274,7 @@ fn with_sequences(scope: &Scope, expr: &ast::Expr) -> Option<String> {
     let (mut expr, mut found) = (expr.clone(), false);
     let _: ControlFlow<()> = ast::visit_expressions_mut(&mut expr, |expr| {
         if let Some(sequence) = next_of(scope, None, expr)
-            && let Ok(bound) = parse_expression(&super::sequence::next_of(sequence.id))
+            && let Ok(bound) = parse_expression(&sequence::next_of(sequence.id))
         {
             (*expr, found) = (bound, true);
         }
@@ -306,7 +304,7 @@ pub(super) fn check_defaults(scope: &Scope, columns: &mut [ColumnInfo]) -> Resul
         if planned.any_column_refs() {
             return Err(SqlError::unsupported("cannot use column reference in DEFAULT expression"));
         }
-        crate::dml::check_default(scope, default, column)?;
+        check_default(scope, default, column)?;
         column.default = bound.or(column.default.take());
     }
     Ok(())

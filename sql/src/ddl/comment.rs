@@ -1,22 +1,24 @@
-//! COMMENT, and what becomes of comments when that changes which they are on.
+//! COMMENT, and the upkeep of comments when their objects change.
 
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast;
+use meridian_sql_catalog::{
+    CatalogSnapshot, SequenceInfo, Subject, TableInfo, ViewInfo, comment_row, comment_row_key,
+    sequence_rows,
+};
+use meridian_sql_parser::fold;
+use meridian_sql_parser::statement::definition::Commented;
+use meridian_sql_types::{Notice, SqlError, SqlState};
 use meridian_truetime::Timestamp;
 use meridian_txn::Mode;
 
 use super::{ATTEMPTS, lock_rows, never_the_same, reference, refuse_system, transaction, view};
-use crate::catalog::{
-    CatalogSnapshot, SequenceInfo, Subject, TableInfo, ViewInfo, comment_row, comment_row_key,
-    sequence_rows,
-};
-use crate::error::{SqlError, SqlState};
-use crate::plan::definition::Commented;
-use crate::plan::errors::txn_error;
-use crate::plan::names::fold;
-use crate::plan::planner::{Scope, undefined_table};
-use crate::session::{Notice, Outcome, Session};
+use crate::context::StatementContext;
+use crate::error_mapping::txn_error;
+use crate::outcome::Outcome;
+use crate::plan::Scope;
+use crate::plan::scope::undefined_table;
 use crate::tablets::Transaction;
 
 /// A relation that a name stands for.
@@ -30,27 +32,27 @@ enum Found {
 }
 
 pub(super) async fn comment(
-    session: &mut Session,
+    context: &mut StatementContext,
     on: &Commented,
     comment: Option<&str>,
 ) -> Result<Outcome, SqlError> {
     let done = || Ok(Outcome::Done { tag: "COMMENT".to_owned() });
-    let txn = transaction(session)?;
-    session.refresh(Timestamp::MIN).await?;
+    let txn = transaction(context)?;
+    context.refresh(Timestamp::MIN).await?;
     for _ in 0..ATTEMPTS {
-        let scope = session.scope();
+        let scope = context.scope();
         if let Commented::Database(name) = on
             && *fold(name) != *scope.database
         {
             let message = format!("database \"{}\" does not exist", fold(name));
             let notice = Notice::new(SqlState::INVALID_CATALOG_NAME, message);
-            session.notice(Notice { severity: "WARNING", ..notice });
+            context.notice(Notice { severity: "WARNING", ..notice });
             return done();
         }
         let (subject, found) = subject(&scope, on)?;
         drop(scope);
         if let Some(found) = found
-            && !found.lock(session, &*txn).await?
+            && !found.lock(context, &*txn).await?
         {
             continue;
         }
@@ -60,7 +62,7 @@ pub(super) async fn comment(
         } else {
             comment.filter(|comment| !comment.is_empty())
         };
-        set(session, &*txn, subject, comment)?;
+        set(context, &*txn, subject, comment)?;
         return done();
     }
     Err(never_the_same())
@@ -203,18 +205,22 @@ impl Found {
     }
 
     /// Locks its row in the catalog, so that nobody drops it; whether it is as this gateway knows it.
-    async fn lock(&self, session: &Session, txn: &dyn Transaction) -> Result<bool, SqlError> {
+    async fn lock(
+        &self,
+        context: &StatementContext,
+        txn: &dyn Transaction,
+    ) -> Result<bool, SqlError> {
         match self {
             Self::Table(table) | Self::Index(table) | Self::KeyIndex(table) => {
-                lock_rows(session, txn, [table.as_ref()]).await
+                lock_rows(context, txn, [table.as_ref()]).await
             }
-            Self::View(view) => view::lock_views(session, txn, std::slice::from_ref(view)).await,
+            Self::View(view) => view::lock_views(context, txn, std::slice::from_ref(view)).await,
             Self::Sequence(sequence) => {
                 let keys = sequence_rows(sequence)?.into_iter().map(|(key, _)| key).collect();
-                let there = txn.get(keys, Mode::Update, session.lock_wait()).await;
+                let there = txn.get(keys, Mode::Update, context.lock_wait()).await;
                 let there = there.map_err(|error| txn_error(&error))?.iter().all(Option::is_some);
                 if !there {
-                    session.refresh(txn.seen()).await?;
+                    context.refresh(txn.seen()).await?;
                 }
                 Ok(there)
             }
@@ -229,7 +235,7 @@ fn no_columns(name: &str, kind: &str) -> SqlError {
 }
 
 pub(super) fn set(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     on: Subject,
     comment: Option<&str>,
@@ -241,23 +247,23 @@ pub(super) fn set(
         }
         None => txn.delete(comment_row_key(&on)?),
     }
-    session.change_catalog(|changes| changes.comment(on, comment));
+    context.change_catalog(|changes| changes.comment(on, comment));
     Ok(())
 }
 
 /// A relation goes, and with it all comments on it and its parts.
 pub(super) fn forget(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     relation: u64,
 ) -> Result<(), SqlError> {
-    let gone: Vec<_> = session.catalog().comments_on(relation).map(|(on, _)| on.clone()).collect();
-    gone.into_iter().try_for_each(|on| set(session, txn, on, None))
+    let gone: Vec<_> = context.catalog().comments_on(relation).map(|(on, _)| on.clone()).collect();
+    gone.into_iter().try_for_each(|on| set(context, txn, on, None))
 }
 
 /// A table has changed: comments on columns and constraints that it no longer has go.
 pub(super) fn follow(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     new: &TableInfo,
 ) -> Result<(), SqlError> {
@@ -270,21 +276,21 @@ pub(super) fn follow(
             || keys.any(|name| Subject::constraint(id, name) == *on)
             || !(on.part.starts_with("column ") || on.part.starts_with("constraint "))
     };
-    let snapshot = session.catalog();
+    let snapshot = context.catalog();
     let gone = snapshot.comments_on(id).map(|(on, _)| on).filter(|on| !is_there(on));
-    gone.cloned().try_for_each(|on| set(session, txn, on, None))
+    gone.cloned().try_for_each(|on| set(context, txn, on, None))
 }
 
 /// A relation was made anew: its comments, as that catalog has them, go on with it.
 pub(super) fn hand_over(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     old: &CatalogSnapshot,
     (from, to): (u64, u64),
 ) -> Result<(), SqlError> {
     for (on, comment) in old.comments_on(from) {
         let on = Subject { relation: to, part: on.part.clone() };
-        set(session, txn, on, Some(comment))?;
+        set(context, txn, on, Some(comment))?;
     }
     Ok(())
 }

@@ -1,54 +1,54 @@
 //! ALTER TABLE ... ADD and DROP CONSTRAINT.
 //!
-//! What is added holds for the rows that are there, or isn't added.
+//! A new constraint is validated against the existing rows.
 //!
-//! A table that was created without a primary key has its rows under numbers that nobody sees. With ADD PRIMARY
-//! KEY they go to other keys, and so to other tablets: the table is made anew, with its indexes, in the same
-//! transaction. It has another object id then.
+//! A table without a primary key stores its rows under hidden row ids. ADD PRIMARY KEY changes
+//! their keys, so it recreates the table and its indexes in the same transaction, with a new object
+//! id.
 
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast;
 use futures::TryStreamExt;
+use meridian_sql_catalog::codec::{self, whole_table};
+use meridian_sql_catalog::{IndexInfo, SequenceInfo, TableInfo, store};
+use meridian_sql_parser::quote_identifier;
+use meridian_sql_types::{Notice, SessionFormat, SqlError, SqlState};
 use meridian_txn::PlacementChange;
 
 use super::alter::{first_row, full_name};
-use super::columns::Key;
-use super::fill::add_entries;
+use super::backfill::add_entries;
+use super::columns::{self, Key};
+use super::foreign_keys::{self, NewReference, rests_on};
 use super::index::{self, NewIndex};
-use super::references::{self, NewReference, rests_on};
 use super::{
-    analyze, change_table, checks, columns, comment, create, drop as dropping, lock_rows,
+    analyze, change_table, checks, comment, create, drop, lock_rows, never_the_same, sequence,
     transaction, view,
 };
-use crate::catalog::{IndexInfo, TableInfo, store};
-use crate::codec;
-use crate::error::{SqlError, SqlState};
-use crate::pg_catalog::quote_identifier;
-use crate::plan::errors::txn_error;
-use crate::scan::exec::{Scan, Visits, read};
-use crate::scan::provider::locate;
-use crate::scan::ranges::whole_table;
-use crate::scan::{Modes, Reads, Under};
-use crate::session::{Notice, Session};
-use crate::types::SessionFormat;
+use crate::context::StatementContext;
+use crate::dml::too_large;
+use crate::error_mapping::{sql_error, txn_error};
+use crate::exec::scan::operator::{Scan, Visits, read};
+use crate::exec::scan::provider::locate;
+use crate::exec::scan::{Modes, Reads, Under};
+use crate::tablets::Transaction;
 
 /// Adds a constraint; the table's id then.
 pub(super) async fn add(
-    session: &mut Session,
+    context: &mut StatementContext,
     table: &Arc<TableInfo>,
     constraint: &ast::TableConstraint,
 ) -> Result<u64, SqlError> {
     match constraint {
         ast::TableConstraint::Check(check) => {
-            add_check(session, table, check.name.as_ref(), &check.expr).await?;
+            add_check(context, table, check.name.as_ref(), &check.expr).await?;
         }
         ast::TableConstraint::ForeignKey(key) => {
             let new = NewReference { name: key.name.as_ref(), column: None, key };
-            add_reference(session, table, &new).await?;
+            add_reference(context, table, &new).await?;
         }
         other => match columns::table_constraint(other, &table.columns)? {
-            Some(key) => return add_key(session, table, key).await,
+            Some(key) => return add_key(context, table, key).await,
             None => {
                 return Err(SqlError::unsupported(format!("{other} is not supported")));
             }
@@ -59,16 +59,16 @@ pub(super) async fn add(
 
 /// Adds a CHECK that all rows meet.
 pub(super) async fn add_check(
-    session: &mut Session,
+    context: &mut StatementContext,
     table: &Arc<TableInfo>,
     name: Option<&ast::Ident>,
     condition: &ast::Expr,
 ) -> Result<(), SqlError> {
-    let txn = transaction(session)?;
+    let txn = transaction(context)?;
     let mut changed = TableInfo::clone(table);
-    let name = checks::add(&session.scope(), &mut changed, name, condition)?;
+    let name = checks::add(&context.scope(), &mut changed, name, condition)?;
     let sql = format!("SELECT 1 FROM {} WHERE NOT ({condition}) LIMIT 1", full_name(table));
-    if first_row(session, &sql).await?.is_some() {
+    if first_row(context, &sql).await?.is_some() {
         let message = format!(
             "check constraint \"{name}\" of relation \"{}\" is violated by some row",
             table.name
@@ -78,25 +78,25 @@ pub(super) async fn add_check(
             .table(&table.name)
             .constraint(name));
     }
-    change_table(session, &*txn, table, changed).await
+    change_table(context, &*txn, table, changed).await
 }
 
 /// Adds a FOREIGN KEY whose rows all refer to something.
 pub(super) async fn add_reference(
-    session: &mut Session,
+    context: &mut StatementContext,
     table: &Arc<TableInfo>,
     new: &NewReference<'_>,
 ) -> Result<(), SqlError> {
-    let txn = transaction(session)?;
-    let other = references::lock_parent(session, &*txn, new, table).await?;
+    let txn = transaction(context)?;
+    let other = foreign_keys::lock_parent(context, &*txn, new, table).await?;
     let parent = other.as_ref().unwrap_or(table);
-    let key = new.resolve(&session.catalog(), table, parent)?;
+    let key = new.resolve(&context.catalog(), table, parent)?;
     let mut changed = TableInfo::clone(table);
-    references::add(&mut changed, key.clone())?;
+    foreign_keys::add(&mut changed, key.clone())?;
     // From here on nobody else changes either.
-    change_table(session, &*txn, table, changed).await?;
+    change_table(context, &*txn, table, changed).await?;
     if let Some(parent) = &other {
-        change_table(session, &*txn, parent, TableInfo::clone(parent)).await?;
+        change_table(context, &*txn, parent, TableInfo::clone(parent)).await?;
     }
     let names = |table: &TableInfo, ids: &[u32]| -> Vec<String> {
         table.positions_of(ids).map(|at| quote_identifier(&table.columns[at].name)).collect()
@@ -119,7 +119,7 @@ pub(super) async fn add_reference(
         full_name(parent),
         equal.join(" AND ")
     );
-    if let Some(values) = first_row(session, &sql).await? {
+    if let Some(values) = first_row(context, &sql).await? {
         let message = format!(
             "insert or update on table \"{}\" violates foreign key constraint \"{}\"",
             table.name, key.name
@@ -139,25 +139,25 @@ pub(super) async fn add_reference(
 
 /// Adds a primary key, or a UNIQUE constraint; the table's id then.
 pub(super) async fn add_key(
-    session: &mut Session,
+    context: &mut StatementContext,
     table: &Arc<TableInfo>,
     key: Key,
 ) -> Result<u64, SqlError> {
     if key.primary {
-        return add_primary_key(session, table, &key.columns).await;
+        return add_primary_key(context, table, &key.columns).await;
     }
-    let txn = transaction(session)?;
-    change_table(session, &*txn, table, TableInfo::clone(table)).await?;
+    let txn = transaction(context)?;
+    change_table(context, &*txn, table, TableInfo::clone(table)).await?;
     let new = NewIndex::constraint(key.name, &key.columns);
-    let placement = index::placement(session, table).await?;
-    let index = Arc::new(index::enter(session, &*txn, table, &new, &placement, true).await?);
-    let added = add_entries(session, &txn, (table, &index), whole_table(table), false).await;
+    let placement = index::placement(context, table).await?;
+    let index = Arc::new(index::enter(context, &*txn, table, &new, &placement, true).await?);
+    let added = add_entries(context, &txn, (table, &index), whole_table(table), false).await;
     added.map_err(|error| error.sql)?;
     Ok(table.id)
 }
 
 async fn add_primary_key(
-    session: &mut Session,
+    context: &mut StatementContext,
     table: &Arc<TableInfo>,
     key: &[usize],
 ) -> Result<u64, SqlError> {
@@ -165,13 +165,13 @@ async fn add_primary_key(
         let message = format!("multiple primary keys for table \"{}\" are not allowed", table.name);
         return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
     }
-    let snapshot = session.catalog();
+    let snapshot = context.catalog();
     if let Some((other, _)) = snapshot.references_to(table.id).next() {
         let message = "adding a primary key to a table that others refer to is not supported";
         return Err(SqlError::unsupported(message)
             .detail(format!("Table \"{}\" refers to \"{}\".", other.name, table.name)));
     }
-    let txn = transaction(session)?;
+    let txn = transaction(context)?;
     let mut new = TableInfo::clone(table);
     new.columns.truncate(table.shown());
     new.primary_key = key.to_vec();
@@ -179,40 +179,40 @@ async fn add_primary_key(
         new.columns[position].nullable = false;
     }
     columns::check_key(&new)?;
-    let placement: PlacementChange = index::placement(session, table).await?;
+    let placement: PlacementChange = index::placement(context, table).await?;
     // Nobody else changes the rows from here on.
-    change_table(session, &*txn, table, TableInfo::clone(table)).await?;
+    change_table(context, &*txn, table, TableInfo::clone(table)).await?;
     // The ids of added columns follow from the version: it goes on.
-    new.version = session.catalog_changes().version_of(table);
-    if !create::create_root(session, &*txn, &mut new, &placement).await? {
-        return Err(super::never_the_same());
+    new.version = context.catalog_changes().version_of(table);
+    if !create::create_root(context, &*txn, &mut new, &placement).await? {
+        return Err(never_the_same());
     }
-    copy_rows(session, &txn, table, &new).await?;
+    copy_rows(context, &txn, table, &new).await?;
     let indexes: Vec<_> = snapshot.indexes_of(table.id).cloned().collect();
     // Its sequences go on with the new table.
     for sequence in snapshot.owned_sequences(table.id) {
-        let mut moved = crate::catalog::SequenceInfo::clone(sequence);
+        let mut moved = SequenceInfo::clone(sequence);
         moved.owner = sequence.owner.map(|(_, column, kind)| (new.id, column, kind));
-        super::sequence::replace(session, &*txn, sequence, moved)?;
+        sequence::replace(context, &*txn, sequence, moved)?;
     }
-    view::hand_over(session, &*txn, table.id, new.id)?;
-    let old = session.catalog();
+    view::hand_over(context, &*txn, table.id, new.id)?;
+    let old = context.catalog();
     let gone: Vec<_> = std::iter::once(table).chain(&indexes).cloned().collect();
-    lock_rows(session, &*txn, indexes.iter().map(AsRef::as_ref)).await?;
-    dropping::take_away(session, &*txn, &old, &gone).await?;
+    lock_rows(context, &*txn, indexes.iter().map(AsRef::as_ref)).await?;
+    drop::take_away(context, &*txn, &old, &gone).await?;
     for (key, row) in store::rows(&new)? {
         txn.put(key, row);
     }
-    session.change_catalog(|changes| changes.create(new.clone()));
-    comment::hand_over(session, &*txn, &old, (table.id, new.id))?;
-    analyze::hand_over(session, &*txn, &old, (table.id, new.id))?;
+    context.change_catalog(|changes| changes.create(new.clone()));
+    comment::hand_over(context, &*txn, &old, (table.id, new.id))?;
+    analyze::hand_over(context, &*txn, &old, (table.id, new.id))?;
     let (before, table) = (old, Arc::new(new));
     for old in indexes {
         let Some(info) = old.index else { continue };
         let again = again(&table, &old, info);
-        let index = Arc::new(index::enter(session, &*txn, &table, &again, &placement, true).await?);
-        comment::hand_over(session, &*txn, &before, (old.id, index.id))?;
-        let added = add_entries(session, &txn, (&table, &index), whole_table(&table), false).await;
+        let index = Arc::new(index::enter(context, &*txn, &table, &again, &placement, true).await?);
+        comment::hand_over(context, &*txn, &before, (old.id, index.id))?;
+        let added = add_entries(context, &txn, (&table, &index), whole_table(&table), false).await;
         added.map_err(|error| error.sql)?;
     }
     Ok(table.id)
@@ -239,12 +239,12 @@ fn again(table: &TableInfo, index: &TableInfo, info: IndexInfo) -> NewIndex {
 
 /// Writes a table's rows under the keys that they have in another.
 async fn copy_rows(
-    session: &Session,
-    txn: &Arc<dyn crate::tablets::Transaction>,
+    context: &StatementContext,
+    txn: &Arc<dyn Transaction>,
     from: &Arc<TableInfo>,
     to: &TableInfo,
 ) -> Result<(), SqlError> {
-    let tablets = &session.engine().tablets;
+    let tablets = context.tablets();
     let parts = locate(tablets.as_ref(), vec![whole_table(from)]).await;
     let scan = Scan {
         table: Arc::clone(from),
@@ -255,12 +255,10 @@ async fn copy_rows(
         limit: None,
         reverse: false,
     };
-    let reads = Reads::Under(Under::new(txn, Modes::default(), session.lock_wait()));
-    let mut batches = read(scan, Arc::clone(tablets), session.statement(reads), Visits::default());
+    let reads = Reads::Under(Under::new(txn, Modes::default(), context.lock_wait()));
+    let mut batches = read(scan, Arc::clone(tablets), context.statement(reads), Visits::default());
     let codec = codec::row_codec(to)?;
-    while let Some(batch) =
-        batches.try_next().await.map_err(|e| crate::plan::errors::sql_error(&e))?
-    {
+    while let Some(batch) = batches.try_next().await.map_err(|e| sql_error(&e))? {
         for &position in &to.primary_key {
             if datafusion::arrow::array::Array::null_count(batch.column(position)) > 0 {
                 let column = &to.columns[position].name;
@@ -281,40 +279,44 @@ async fn copy_rows(
                     .detail(format!("Key {values} is duplicated.")));
             }
         }
-        let limit = session.max_transaction_size();
+        let limit = context.max_transaction_size();
         if txn.size() > limit {
-            return Err(crate::dml::too_large(limit));
+            return Err(too_large(limit));
         }
     }
     Ok(())
 }
 
 /// Drops a constraint of another table, as that is by now.
-pub(super) async fn drop_of(session: &mut Session, table: u64, name: &str) -> Result<(), SqlError> {
-    let txn = transaction(session)?;
-    let Some(table) = session.catalog().table_by_id(table).cloned() else { return Ok(()) };
-    if !lock_rows(session, &*txn, [table.as_ref()]).await? {
-        return Err(super::never_the_same());
+pub(super) async fn drop_of(
+    context: &mut StatementContext,
+    table: u64,
+    name: &str,
+) -> Result<(), SqlError> {
+    let txn = transaction(context)?;
+    let Some(table) = context.catalog().table_by_id(table).cloned() else { return Ok(()) };
+    if !lock_rows(context, &*txn, [table.as_ref()]).await? {
+        return Err(never_the_same());
     }
-    drop(session, &table, name, false, true).await
+    drop(context, &table, name, false, true).await
 }
 
 /// Drops the constraint of that name.
 pub(super) async fn drop(
-    session: &mut Session,
+    context: &mut StatementContext,
     table: &Arc<TableInfo>,
     name: &str,
     if_exists: bool,
     cascade: bool,
 ) -> Result<(), SqlError> {
-    let txn = transaction(session)?;
+    let txn = transaction(context)?;
     let mut changed = TableInfo::clone(table);
     changed.checks.retain(|check| check.name != name);
     changed.foreign_keys.retain(|key| key.name != name);
     if changed != **table {
-        return change_table(session, &*txn, table, changed).await;
+        return change_table(context, &*txn, table, changed).await;
     }
-    let snapshot = session.catalog();
+    let snapshot = context.catalog();
     let is_it = |index: &&Arc<TableInfo>| {
         index.name == name && index.index.is_some_and(|info| info.constraint)
     };
@@ -333,14 +335,14 @@ pub(super) async fn drop(
                 .hint("Use DROP ... CASCADE to drop the dependent objects too."));
         }
         for (other, key) in resting {
-            Box::pin(drop_of(session, other.id, &key)).await?;
+            Box::pin(drop_of(context, other.id, &key)).await?;
         }
         // Who refers to the table from now on has to know it without the index.
-        let table = session.catalog().table_by_id(table.id).cloned();
+        let table = context.catalog().table_by_id(table.id).cloned();
         let table = table.ok_or_else(|| SqlError::internal("the table is gone"))?;
-        change_table(session, &*txn, &table, TableInfo::clone(&table)).await?;
-        lock_rows(session, &*txn, [index.as_ref()]).await?;
-        return dropping::take_away(session, &*txn, &snapshot, gone).await;
+        change_table(context, &*txn, &table, TableInfo::clone(&table)).await?;
+        lock_rows(context, &*txn, [index.as_ref()]).await?;
+        return drop::take_away(context, &*txn, &snapshot, gone).await;
     }
     if name == table.primary_key_name() && table.shown() == table.columns.len() {
         return Err(SqlError::unsupported("dropping a primary key is not supported"));
@@ -348,7 +350,7 @@ pub(super) async fn drop(
     let message = format!("constraint \"{name}\" of relation \"{}\" does not exist", table.name);
     if if_exists {
         let message = format!("{message}, skipping");
-        session.notice(Notice::new(SqlState::SUCCESSFUL_COMPLETION, message));
+        context.notice(Notice::new(SqlState::SUCCESSFUL_COMPLETION, message));
         return Ok(());
     }
     Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message))

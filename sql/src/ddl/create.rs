@@ -2,25 +2,25 @@
 
 use datafusion::common::TableReference;
 use datafusion::sql::sqlparser::ast;
+use meridian_sql_catalog::{
+    CatalogSnapshot, Interleaved, OnDelete, OwnedBy, SequenceInfo, TableInfo, codec, store,
+};
+use meridian_sql_types::{Notice, SqlError, SqlState};
 use meridian_truetime::Timestamp;
 use meridian_txn::{Mode, Mutation, PlacementChange, directory_key, directory_put, new_table};
 
 use super::columns::{Contents, check_defaults, columns};
 use super::options::TableOptions;
 use super::schema::new_name;
-use super::sequence::NewSequence;
+use super::sequence::{self, NewSequence};
 use super::{
-    ATTEMPTS, change_table, choose_name, index, lock_rows, never_the_same, new_id, raise,
-    references, sequence, transaction,
+    ATTEMPTS, change_table, checks, choose_name, foreign_keys, index, lock_rows, never_the_same,
+    new_id, raise, transaction,
 };
-use crate::catalog::{
-    CatalogSnapshot, Interleaved, OnDelete, OwnedBy, SequenceInfo, TableInfo, store,
-};
-use crate::codec;
-use crate::error::{SqlError, SqlState};
-use crate::plan::errors::txn_error;
-use crate::plan::planner::Scope;
-use crate::session::{Notice, Outcome, Session};
+use crate::context::StatementContext;
+use crate::error_mapping::txn_error;
+use crate::outcome::Outcome;
+use crate::plan::Scope;
 use crate::tablets::Transaction;
 
 /// A table is interleaved in at most so many others: what recurses over them stays shallow.
@@ -35,16 +35,16 @@ enum Place {
 }
 
 pub(super) async fn create_table(
-    session: &mut Session,
+    context: &mut StatementContext,
     create: &ast::CreateTable,
 ) -> Result<Outcome, SqlError> {
     let done = || Ok(Outcome::Done { tag: "CREATE TABLE".to_owned() });
     refuse_options(create)?;
     let place = place(create)?;
-    let txn = transaction(session)?;
-    let (schema, name) = new_name(session, &*txn, &create.name).await?;
+    let txn = transaction(context)?;
+    let (schema, name) = new_name(context, &*txn, &create.name).await?;
     let Contents { mut columns, primary_key, unique, sequences } = columns(create)?;
-    let scope = session.scope();
+    let scope = context.scope();
     check_defaults(&scope, &mut columns)?;
     let (version, root, interleaved) = (1, 0, None);
     let checks = Vec::new();
@@ -61,19 +61,19 @@ pub(super) async fn create_table(
         foreign_keys: Vec::new(),
         index: None,
     };
-    table.checks = super::checks::checks(&scope, create, &table)?;
+    table.checks = checks::checks(&scope, create, &table)?;
     drop(scope);
-    let sequences = own_sequences(session, &mut table, &sequences).await?;
+    let sequences = own_sequences(context, &mut table, &sequences).await?;
     for _ in 0..ATTEMPTS {
-        if matches!(place, Place::Below(..)) || taken(session, &table) {
+        if matches!(place, Place::Below(..)) || taken(context, &table) {
             // What is said of the parent has to hold now, and another gateway may have dropped what
             // has the name.
-            session.refresh(Timestamp::MIN).await?;
+            context.refresh(Timestamp::MIN).await?;
         }
-        if taken(session, &table) {
+        if taken(context, &table) {
             if create.if_not_exists {
                 let message = format!("relation \"{}\" already exists, skipping", table.name);
-                session.notice(Notice::new(SqlState::DUPLICATE_TABLE, message));
+                context.notice(Notice::new(SqlState::DUPLICATE_TABLE, message));
                 return done();
             }
             return Err(duplicate_relation(&table));
@@ -82,35 +82,35 @@ pub(super) async fn create_table(
         let name = txn.get(
             vec![store::name_row_key(&table.schema, &table.name)?],
             Mode::Update,
-            session.lock_wait(),
+            context.lock_wait(),
         );
         if name.await.map_err(|error| txn_error(&error))?.into_iter().flatten().next().is_some() {
-            session.refresh(txn.seen()).await?;
+            context.refresh(txn.seen()).await?;
             continue;
         }
         let created = match &place {
-            Place::Root(placement) => create_root(session, &*txn, &mut table, placement).await?,
+            Place::Root(placement) => create_root(context, &*txn, &mut table, placement).await?,
             Place::Below(parent, on_delete) => {
-                create_below(session, &*txn, &mut table, (parent, *on_delete)).await?
+                create_below(context, &*txn, &mut table, (parent, *on_delete)).await?
             }
         };
         if created {
-            refer(session, &*txn, create, &mut table).await?;
+            refer(context, &*txn, create, &mut table).await?;
             for (key, row) in store::rows(&table)? {
                 txn.insert(key, row).map_err(|error| txn_error(&error))?;
             }
-            session.change_catalog(|changes| changes.create(table.clone()));
+            context.change_catalog(|changes| changes.create(table.clone()));
             let placement = match &place {
                 Place::Root(placement) => placement.clone(),
-                Place::Below(..) => index::placement(session, &table).await?,
+                Place::Below(..) => index::placement(context, &table).await?,
             };
             for new in &unique {
-                index::enter(session, &*txn, &table, new, &placement, true).await?;
+                index::enter(context, &*txn, &table, new, &placement, true).await?;
             }
-            refer_to_itself(session, &*txn, create, &table).await?;
+            refer_to_itself(context, &*txn, create, &table).await?;
             for mut sequence in sequences {
                 sequence.owner = sequence.owner.map(|(_, column, kind)| (table.id, column, kind));
-                sequence::enter(session, &*txn, sequence).await?;
+                sequence::enter(context, &*txn, sequence).await?;
             }
             return done();
         }
@@ -120,11 +120,11 @@ pub(super) async fn create_table(
 
 /// The sequences of a new table's columns, whose defaults call them.
 async fn own_sequences(
-    session: &Session,
+    context: &StatementContext,
     table: &mut TableInfo,
     new: &[(usize, OwnedBy, NewSequence<'_>)],
 ) -> Result<Vec<SequenceInfo>, SqlError> {
-    let (snapshot, mut all) = (session.catalog(), Vec::<SequenceInfo>::new());
+    let (snapshot, mut all) = (context.catalog(), Vec::<SequenceInfo>::new());
     for (position, kind, new) in new {
         let column = &mut table.columns[*position];
         let is_taken = |name: &str| {
@@ -132,7 +132,7 @@ async fn own_sequences(
         };
         let name = choose_name((&table.name, &column.name), "seq", is_taken);
         let mut sequence = new.describe(&table.schema, &name)?;
-        sequence.id = new_id(session).await?;
+        sequence.id = new_id(context).await?;
         sequence.owner = Some((table.id, column.id, *kind));
         column.default = Some(sequence::next_of(sequence.id));
         all.push(sequence);
@@ -142,16 +142,16 @@ async fn own_sequences(
 
 /// Adds the foreign keys that refer to other tables, which hear of it.
 async fn refer(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     create: &ast::CreateTable,
     table: &mut TableInfo,
 ) -> Result<(), SqlError> {
     table.foreign_keys.clear();
-    for new in references::all(create) {
-        if let Some(parent) = references::lock_parent(session, txn, &new, table).await? {
-            references::add(table, new.resolve(&session.catalog(), table, &parent)?)?;
-            change_table(session, txn, &parent, TableInfo::clone(&parent)).await?;
+    for new in foreign_keys::all(create) {
+        if let Some(parent) = foreign_keys::lock_parent(context, txn, &new, table).await? {
+            foreign_keys::add(table, new.resolve(&context.catalog(), table, &parent)?)?;
+            change_table(context, txn, &parent, TableInfo::clone(&parent)).await?;
         }
     }
     Ok(())
@@ -159,19 +159,19 @@ async fn refer(
 
 /// Adds the foreign keys of a new table to itself, once its own keys are there.
 async fn refer_to_itself(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     create: &ast::CreateTable,
     table: &TableInfo,
 ) -> Result<(), SqlError> {
     let mut new = table.clone();
-    for reference in references::all(create) {
-        let scope = session.scope();
+    for reference in foreign_keys::all(create) {
+        let scope = context.scope();
         if reference.parent(&scope, table)?.is_none() {
-            references::add(&mut new, reference.resolve(&scope.snapshot, table, table)?)?;
+            foreign_keys::add(&mut new, reference.resolve(&scope.snapshot, table, table)?)?;
         }
     }
-    if new == *table { Ok(()) } else { change_table(session, txn, table, new).await }
+    if new == *table { Ok(()) } else { change_table(context, txn, table, new).await }
 }
 
 /// What the statement says of the place of the table's rows.
@@ -183,22 +183,22 @@ fn place(create: &ast::CreateTable) -> Result<Place, SqlError> {
     let invalid = |message: String| SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message);
     match (options.parent, options.on_delete) {
         (None, Some(_)) => Err(invalid("ON DELETE needs a parent".to_owned())
-            .hint("Name the table above: INTERLEAVE IN PARENT, or interleave_in_parent.")),
+            .hint("Name the parent table with INTERLEAVE IN PARENT or interleave_in_parent.")),
         (None, None) => Ok(Place::Root(options.placement)),
         (Some(parent), on_delete) => match options.placed.first() {
             Some(option) => {
                 let message = format!("option \"{option}\" of a table that is interleaved");
                 Err(invalid(message)
-                    .detail("Its rows lie where those of its parent are.")
-                    .hint(format!("Set \"{option}\" on the table at the top.")))
+                    .detail("Its rows are stored with those of its parent.")
+                    .hint(format!("Set \"{option}\" on the root table.")))
             }
             None => Ok(Place::Below(parent, on_delete.unwrap_or_default())),
         },
     }
 }
 
-fn taken(session: &Session, table: &TableInfo) -> bool {
-    session.catalog().is_taken(&table.schema, &table.name)
+fn taken(context: &StatementContext, table: &TableInfo) -> bool {
+    context.catalog().is_taken(&table.schema, &table.name)
 }
 
 pub(super) fn duplicate_relation(table: &TableInfo) -> SqlError {
@@ -208,16 +208,16 @@ pub(super) fn duplicate_relation(table: &TableInfo) -> SqlError {
 
 /// Makes the first tablet of a table with tablets of its own, which the commit enters into the directory.
 pub(super) async fn create_root(
-    session: &Session,
+    context: &StatementContext,
     txn: &dyn Transaction,
     table: &mut TableInfo,
     placement: &PlacementChange,
 ) -> Result<bool, SqlError> {
-    let planned = session.engine().tablets.plan_tablet(codec::root_key(table), placement.clone());
+    let planned = context.tablets().plan_tablet(codec::root_key(table), placement.clone());
     let tablet = planned.await.map_err(|error| txn_error(&error))?;
-    if session.has_leaders() {
+    if context.has_leaders() {
         let key = vec![directory_key(tablet.id)];
-        let planned = txn.get(key, Mode::Update, session.lock_wait()).await;
+        let planned = txn.get(key, Mode::Update, context.lock_wait()).await;
         if planned.map_err(|error| txn_error(&error))?.into_iter().flatten().next().is_none() {
             // It took so long that the plan was given up.
             return Ok(false);
@@ -234,20 +234,20 @@ pub(super) async fn create_root(
 /// Places a table below another, and has all above it know that something was added below them. False if
 /// they have changed meanwhile.
 async fn create_below(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     table: &mut TableInfo,
     (parent, on_delete): (&TableReference, OnDelete),
 ) -> Result<bool, SqlError> {
-    let scope = session.scope();
+    let scope = context.scope();
     let parent = parent_table(&scope, parent)?;
     let above = below(&scope.snapshot, table, &parent, on_delete)?;
-    if !lock_rows(session, txn, &above).await? {
+    if !lock_rows(context, txn, &above).await? {
         return Ok(false);
     }
-    table.id = new_id(session).await?;
+    table.id = new_id(context).await?;
     for ancestor in &above {
-        raise(session, txn, ancestor)?;
+        raise(context, txn, ancestor)?;
     }
     Ok(true)
 }
@@ -257,7 +257,7 @@ pub(super) fn parent_table(scope: &Scope, name: &TableReference) -> Result<Table
     let wrong_kind = |what: &str| {
         let message = format!("\"{}\" is {what}", name.table());
         SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
-            .detail("Only tables that users created have tables interleaved in them.")
+            .detail("Only user tables can be parents of interleaved tables.")
     };
     match scope.table_named(name) {
         Some(table) if table.is_system() => Err(wrong_kind("a table of the catalog")),

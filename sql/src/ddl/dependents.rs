@@ -1,20 +1,21 @@
-//! What depends on things that are to go: it goes with them under CASCADE, and keeps them otherwise.
+//! Finds the dependents of dropped objects. CASCADE drops them too; otherwise they prevent the
+//! drop.
 //!
-//! It is found, and told of, in PostgreSQL's order (`dependency.c`): the newest first, each behind what depends
-//! on it, and in the end all of it backwards.
+//! They are found and reported in PostgreSQL's order (`dependency.c`): newest first, each after its
+//! own dependents, and the whole list reversed.
 
 use std::cmp::Reverse;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast;
+use meridian_sql_catalog::{CatalogSnapshot, SequenceInfo, TableInfo, ViewInfo};
+use meridian_sql_parser::parse_expression;
+use meridian_sql_types::{Notice, SqlError, SqlState};
 
-use crate::catalog::{CatalogSnapshot, SequenceInfo, TableInfo, ViewInfo};
+use super::foreign_keys::rests_on;
 use crate::dml::next_of;
-use crate::error::{SqlError, SqlState};
-use crate::plan::parse::parse_expression;
-use crate::plan::planner::Scope;
-use crate::session::Notice;
+use crate::plan::Scope;
 
 /// Something that others may depend on.
 #[derive(Clone, Debug)]
@@ -117,8 +118,7 @@ impl Thing {
             Self::Column(table, id) => {
                 let gone: Vec<_> = indexes_with(snapshot, table, *id).cloned().collect();
                 let keys = keys(table.id).filter(|(_, key)| {
-                    key.parent_columns.contains(id)
-                        || super::references::rests_on(snapshot, key, &gone)
+                    key.parent_columns.contains(id) || rests_on(snapshot, key, &gone)
                 });
                 keys.map(|(key, _)| key).chain(views(table.id, Some(*id))).collect()
             }

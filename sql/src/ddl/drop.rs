@@ -4,23 +4,24 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast;
+use meridian_sql_catalog::{CatalogSnapshot, TableInfo, codec, store};
+use meridian_sql_types::{Notice, SqlError, SqlState};
 use meridian_txn::{directory_key, first_tablet, table_range};
 
 use super::dependents::{Dependents, Thing};
+use super::index::drop_index;
 use super::{
-    ATTEMPTS, analyze, builds, change_table, comment, is_missing, lock_rows, never_the_same,
-    reference, refresh, refuse_system, schema, transaction, view,
+    ATTEMPTS, analyze, backfill_recovery, change_table, comment, is_missing, lock_rows,
+    never_the_same, reference, refresh, refuse_system, schema, sequence, transaction, view,
 };
-use crate::catalog::{CatalogSnapshot, TableInfo, store};
-use crate::codec;
-use crate::error::{SqlError, SqlState};
-use crate::plan::errors::txn_error;
-use crate::plan::planner::Scope;
-use crate::session::{Notice, Outcome, Session};
+use crate::context::StatementContext;
+use crate::error_mapping::txn_error;
+use crate::outcome::Outcome;
+use crate::plan::Scope;
 use crate::tablets::Transaction;
 
 pub(super) async fn drop(
-    session: &mut Session,
+    context: &mut StatementContext,
     statement: &ast::Statement,
 ) -> Result<Outcome, SqlError> {
     let ast::Statement::Drop { object_type, if_exists, names, cascade, .. } = statement else {
@@ -32,43 +33,43 @@ pub(super) async fn drop(
         ast::ObjectType::Sequence => "sequence",
         ast::ObjectType::Schema => "schema",
         ast::ObjectType::Index => {
-            return super::index::drop_index(session, names, *if_exists).await;
+            return drop_index(context, names, *if_exists).await;
         }
         _ => return Err(SqlError::unsupported(format!("DROP {object_type} is not supported"))),
     };
-    let txn = transaction(session)?;
+    let txn = transaction(context)?;
     let mut fresh = false;
     for _ in 0..ATTEMPTS {
-        let found = named(&session.scope(), kind, names, *if_exists);
+        let found = named(&context.scope(), kind, names, *if_exists);
         let (named, missing) = match found {
             // Another gateway may have made it.
             Err(_) if !fresh => {
-                refresh(session, &mut fresh).await?;
+                refresh(context, &mut fresh).await?;
                 continue;
             }
             found => found?,
         };
         if !(missing.is_empty() || fresh) {
-            refresh(session, &mut fresh).await?;
+            refresh(context, &mut fresh).await?;
             continue;
         }
-        let version = session.catalog().version;
-        let all = Dependents::of(&session.scope(), named);
+        let version = context.catalog().version;
+        let all = Dependents::of(&context.scope(), named);
         if !(*cascade || all.is_empty()) {
             if !fresh {
                 // Another gateway may have dropped them.
-                refresh(session, &mut fresh).await?;
+                refresh(context, &mut fresh).await?;
                 continue;
             }
             return Err(all.refuse());
         }
-        if !lock(session, &*txn, &all, version).await? {
+        if !lock(context, &*txn, &all, version).await? {
             fresh = true;
             continue;
         }
-        take_all(session, &*txn, &all).await?;
+        take_all(context, &*txn, &all).await?;
         for notice in missing.into_iter().chain(all.notice()) {
-            session.notice(notice);
+            context.notice(notice);
         }
         return Ok(Outcome::Done { tag: format!("DROP {}", kind.to_uppercase()) });
     }
@@ -151,7 +152,7 @@ fn tables_of(snapshot: &CatalogSnapshot, all: &Dependents) -> Vec<Arc<TableInfo>
 /// Locks what is to go, so that nothing more will depend on it; whether it is all as the catalog of that version
 /// has it.
 async fn lock(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     all: &Dependents,
     version: u64,
@@ -164,41 +165,41 @@ async fn lock(
         })
         .collect();
     let views: Vec<_> = all.views().cloned().collect();
-    let mut tables = tables_of(&session.catalog(), all);
-    tables.extend(view::tables_of(session, &views, &tables));
+    let mut tables = tables_of(&context.catalog(), all);
+    tables.extend(view::tables_of(context, &views, &tables));
     let changed = all.changed();
     let changed = changed.iter().map(|(table, _)| table.as_ref());
     let changed = changed.filter(|table| !tables.iter().any(|other| other.id == table.id));
     let rows = tables.iter().map(AsRef::as_ref).chain(changed);
-    if !(schema::lock(session, txn, &schemas, meridian_txn::Mode::Update).await?
-        && lock_rows(session, txn, rows).await?
-        && view::lock_views(session, txn, &views).await?)
+    if !(schema::lock(context, txn, &schemas, meridian_txn::Mode::Update).await?
+        && lock_rows(context, txn, rows).await?
+        && view::lock_views(context, txn, &views).await?)
     {
         return Ok(false);
     }
     // Tables say by their versions that something depends on them.
     let silent = !schemas.is_empty() || !views.is_empty() || all.sequences().next().is_some();
-    Ok(!silent || session.refresh(txn.seen()).await?.version == version)
+    Ok(!silent || context.refresh(txn.seen()).await?.version == version)
 }
 
 /// Takes away what is locked.
 pub(super) async fn take_all(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     all: &Dependents,
 ) -> Result<(), SqlError> {
-    let snapshot = session.catalog();
+    let snapshot = context.catalog();
     let tables = tables_of(&snapshot, all);
     for (old, new) in all.changed() {
-        change_table(session, txn, &old, new).await?;
+        change_table(context, txn, &old, new).await?;
     }
-    view::take_away(session, txn, &all.views().cloned().collect::<Vec<_>>(), &tables).await?;
-    take_away(session, txn, &snapshot, &tables).await?;
+    view::take_away(context, txn, &all.views().cloned().collect::<Vec<_>>(), &tables).await?;
+    take_away(context, txn, &snapshot, &tables).await?;
     let sequences: Vec<_> = all.sequences().cloned().collect();
-    super::sequence::take_away(session, txn, &sequences)?;
+    sequence::take_away(context, txn, &sequences)?;
     for thing in all.all() {
         if let Thing::Schema(name) = thing {
-            schema::change(session, txn, name, None)?;
+            schema::change(context, txn, name, None)?;
         }
     }
     Ok(())
@@ -206,15 +207,15 @@ pub(super) async fn take_all(
 
 /// Takes everything of these tables away, and keeps everybody out of their rows until the commit.
 pub(super) async fn take_away(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     snapshot: &CatalogSnapshot,
     tables: &[Arc<TableInfo>],
 ) -> Result<(), SqlError> {
-    let own = |table: &&Arc<TableInfo>| !session.catalog_changes().has_created(table.root);
+    let own = |table: &&Arc<TableInfo>| !context.catalog_changes().has_created(table.root);
     let roots: BTreeSet<u64> = tables.iter().filter(own).map(|table| table.root).collect();
     for root in roots {
-        let locked = txn.lock(&table_range(root), session.lock_wait()).await;
+        let locked = txn.lock(&table_range(root), context.lock_wait()).await;
         locked.map_err(|error| txn_error(&error))?;
     }
     // What the transaction has written there itself.
@@ -228,20 +229,20 @@ pub(super) async fn take_away(
     }
     for table in tables {
         let sequences: Vec<_> = snapshot.owned_sequences(table.id).cloned().collect();
-        super::sequence::take_away(session, txn, &sequences)?;
+        sequence::take_away(context, txn, &sequences)?;
         for (key, _) in store::rows(table)? {
             txn.delete(key);
         }
-        comment::forget(session, txn, table.id)?;
-        analyze::forget(session, txn, table.id)?;
+        comment::forget(context, txn, table.id)?;
+        analyze::forget(context, txn, table.id)?;
         if table.index.is_some_and(|index| !index.ready) {
-            builds::release(txn, table.id)?;
+            backfill_recovery::release(txn, table.id)?;
         }
-        if session.catalog_changes().has_created(table.id) && table.interleaved.is_none() {
+        if context.catalog_changes().has_created(table.id) && table.interleaved.is_none() {
             // Its tablet stays a plan, of which nothing comes.
             txn.discard(directory_key(first_tablet(table.id)));
         }
-        session.change_catalog(|changes| changes.drop(table));
+        context.change_catalog(|changes| changes.drop(table));
     }
     Ok(())
 }

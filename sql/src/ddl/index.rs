@@ -1,47 +1,48 @@
-//! CREATE INDEX, DROP INDEX, and the indexes that UNIQUE constraints rest on.
+//! CREATE INDEX, DROP INDEX, and the indexes behind UNIQUE constraints.
 //!
-//! # An index is made while others write
+//! # Online index creation
 //!
-//! Sources: F1 (VLDB 2013, "Online, Asynchronous Schema Change in F1"), section 3. There an index passes
-//! through two states before it is used: servers first only delete its entries, then also add them. That is
-//! because servers with adjacent versions of the schema write at the same time, and one that doesn't know the
-//! index yet would leave entries of deleted rows behind. Here no two versions write at the same time: the
-//! transaction that enters the index into the catalog also locks its table's rows for a moment, and from its
-//! timestamp on tablets refuse whatever was planned without the index (see [`super`]). So the first state
-//! isn't needed, and these are left:
+//! Source: "Online, Asynchronous Schema Change in F1" (VLDB 2013), section 3. F1 needs a
+//! delete-only state, because servers with adjacent schema versions write concurrently. Here they
+//! do not: the transaction that adds the index to the catalog briefly locks its table's rows, and
+//! from its timestamp on, tablets refuse plans without the index (see [`super`]). These states
+//! remain:
 //!
-//! 1. *kept*: every change of a row changes its entry too; nobody finds rows by it;
-//! 2. *filled*: transactions add the entries of the rows that were there, some at a time (`fill`);
-//! 3. *ready*: it has an entry for each row, and queries use it.
+//! 1. *write-only*: every change of a row changes its entry, but no query uses the index;
+//! 2. *backfill*: transactions add the entries of the existing rows, in batches;
+//! 3. *ready*: every row has an entry, and queries use the index.
 //!
-//! A unique index refuses duplicates from the first moment. If there are some among the rows that were there,
-//! it is dropped again. Inside a transaction block all of it is one transaction, and nobody else writes to the
+//! A unique index refuses duplicates from the start, and is dropped if the existing rows have some.
+//! Inside a transaction block all steps are one transaction, which blocks other writers of the
 //! table until it ends.
 //!
-//! Who reads as of a time before the index was ready doesn't use it (`scan::path`).
+//! A read as of a time before the index was ready does not use it.
 //!
-//! If the node dies on which the statement runs, another one finishes the index ([`super::builds`]). Until then
-//! psql shows it as INVALID.
+//! If the statement's node dies, another finishes the index ([`super::backfill_recovery`]). Until
+//! then psql shows it as INVALID.
 
 use std::sync::Arc;
 
 use datafusion::common::TableReference;
 use datafusion::sql::sqlparser::ast;
+use meridian_sql_catalog::codec::whole_table;
+use meridian_sql_catalog::{CatalogSnapshot, ColumnInfo, IndexInfo, OnDelete, TableInfo, store};
+use meridian_sql_parser::fold;
+use meridian_sql_parser::grammar::INTERLEAVE_IN_PARENT;
+use meridian_sql_types::row::key_type;
+use meridian_sql_types::{Notice, SqlError, SqlState};
 use meridian_txn::{Mode, PlacementChange, table_range};
 
-use super::fill::add_entries;
-use super::references::rests_on;
+use super::backfill::add_entries;
+use super::foreign_keys::rests_on;
 use super::{
-    ATTEMPTS, Task, builds, change_table, check_name, create, drop, lock_rows, never_the_same,
-    new_id, reference, refresh, refuse_system, run_alone, transaction,
+    ATTEMPTS, Task, backfill_recovery, change_table, check_name, create, drop, lock_rows,
+    never_the_same, new_id, reference, refresh, refuse_system, run_alone, transaction,
 };
-use crate::catalog::{CatalogSnapshot, ColumnInfo, IndexInfo, OnDelete, TableInfo, store};
-use crate::error::{SqlError, SqlState};
-use crate::plan::errors::txn_error;
-use crate::plan::names::fold;
-use crate::row::key_type;
-use crate::scan::ranges::whole_table;
-use crate::session::{Notice, Outcome, Session};
+use crate::context::StatementContext;
+use crate::ddl;
+use crate::error_mapping::txn_error;
+use crate::outcome::Outcome;
 use crate::tablets::Transaction;
 
 /// PostgreSQL's limit on the columns of an index.
@@ -194,7 +195,7 @@ impl NewIndex {
             columns.map(|&position| table.columns[position].name.as_str()).collect();
         let kind = if self.constraint { "key" } else { "idx" };
         let is_taken = |name: &str| snapshot.is_taken(&table.schema, name);
-        super::choose_name((&table.name, &columns.join("_")), kind, is_taken)
+        ddl::choose_name((&table.name, &columns.join("_")), kind, is_taken)
     }
 }
 
@@ -210,7 +211,7 @@ fn interleaved_in(option: &ast::Expr) -> Option<TableReference> {
     let ast::Expr::BinaryOp { left, op: ast::BinaryOperator::Eq, right } = option else {
         return None;
     };
-    if !left.to_string().eq_ignore_ascii_case(super::INTERLEAVE_IN_PARENT) {
+    if !left.to_string().eq_ignore_ascii_case(INTERLEAVE_IN_PARENT) {
         return None;
     }
     let name = right.to_string();
@@ -219,22 +220,22 @@ fn interleaved_in(option: &ast::Expr) -> Option<TableReference> {
 
 /// Runs a CREATE INDEX that comes alone, while others go on writing to the table.
 pub(super) async fn create_beside_others(
-    session: &mut Session,
+    context: &mut StatementContext,
     create: &ast::CreateIndex,
 ) -> Result<Outcome, SqlError> {
     let mut made = None;
-    let outcome = run_alone(session, &mut Task::Begin(create, &mut made)).await?;
+    let outcome = run_alone(context, &mut Task::Begin(create, &mut made)).await?;
     let Some(index) = made else { return Ok(outcome) };
-    session.making = Some(index);
-    let built = builds::build(session, index, |_| true).await;
-    session.making = None;
+    context.backfilling = Some(index);
+    let built = backfill_recovery::build(context, index, |_| true).await;
+    context.backfilling = None;
     built.map(|()| outcome)
 }
 
 /// Enters an index into the catalog. Inside a transaction block it gets its entries at once; else its id is
 /// told through `made`, and it isn't ready.
 pub(super) async fn create_index(
-    session: &mut Session,
+    context: &mut StatementContext,
     create: &ast::CreateIndex,
     mut made: Option<&mut Option<u64>>,
 ) -> Result<Outcome, SqlError> {
@@ -243,48 +244,48 @@ pub(super) async fn create_index(
         **made = None;
     }
     if create.concurrently {
-        session.check_outside("CREATE INDEX CONCURRENTLY")?;
+        context.check_outside("CREATE INDEX CONCURRENTLY")?;
     }
-    let txn = transaction(session)?;
+    let txn = transaction(context)?;
     let mut fresh = false;
     for _ in 0..ATTEMPTS {
         let name = reference(&create.table_name)?;
-        let Some(table) = session.scope().table_named(&name) else {
+        let Some(table) = context.scope().table_named(&name) else {
             if fresh {
-                session.scope().resolve(&name)?;
+                context.scope().resolve(&name)?;
                 let message = format!("cannot create index on relation \"{}\"", name.table());
                 return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
                     .detail("This operation is not supported for views."));
             }
-            refresh(session, &mut fresh).await?;
+            refresh(context, &mut fresh).await?;
             continue;
         };
         refuse_system(&table)?;
-        if !lock_rows(session, &*txn, [table.as_ref()]).await? {
+        if !lock_rows(context, &*txn, [table.as_ref()]).await? {
             fresh = true;
             continue;
         }
         let new = NewIndex::read(create, &table)?;
         if let Some(name) = new.name.as_ref().filter(|_| create.if_not_exists)
-            && session.catalog().is_taken(&table.schema, name)
+            && context.catalog().is_taken(&table.schema, name)
         {
             let message = format!("relation \"{name}\" already exists, skipping");
-            session.notice(Notice::new(SqlState::DUPLICATE_TABLE, message));
+            context.notice(Notice::new(SqlState::DUPLICATE_TABLE, message));
             return done();
         }
         // From here on nobody writes to the table who doesn't know the index.
-        change_table(session, &*txn, &table, TableInfo::clone(&table)).await?;
-        let placement = placement(session, &table).await?;
+        change_table(context, &*txn, &table, TableInfo::clone(&table)).await?;
+        let placement = placement(context, &table).await?;
         let index =
-            Arc::new(enter(session, &*txn, &table, &new, &placement, made.is_none()).await?);
+            Arc::new(enter(context, &*txn, &table, &new, &placement, made.is_none()).await?);
         match &mut made {
             Some(made) => {
-                builds::claim(session, &*txn, index.id)?;
+                backfill_recovery::claim(context, &*txn, index.id)?;
                 **made = Some(index.id);
             }
             None => {
                 let added =
-                    add_entries(session, &txn, (&table, &index), whole_table(&table), false).await;
+                    add_entries(context, &txn, (&table, &index), whole_table(&table), false).await;
                 added.map_err(|error| error.sql)?;
             }
         }
@@ -295,10 +296,10 @@ pub(super) async fn create_index(
 
 /// An index lies where its table does, unless it is told otherwise.
 pub(super) async fn placement(
-    session: &Session,
+    context: &StatementContext,
     table: &TableInfo,
 ) -> Result<PlacementChange, SqlError> {
-    let tablets = session.engine().tablets.tablets(&table_range(table.root)).await;
+    let tablets = context.tablets().tablets(&table_range(table.root)).await;
     let tablets = tablets.map_err(|error| txn_error(&error))?;
     let Some(first) = tablets.into_iter().next() else { return Ok(PlacementChange::default()) };
     let placement = first.placement;
@@ -312,7 +313,7 @@ pub(super) async fn placement(
 
 /// Makes an index without entries a part of the transaction.
 pub(super) async fn enter(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     table: &TableInfo,
     new: &NewIndex,
@@ -321,38 +322,38 @@ pub(super) async fn enter(
 ) -> Result<TableInfo, SqlError> {
     let mut fresh = false;
     for _ in 0..ATTEMPTS {
-        let snapshot = session.catalog();
+        let snapshot = context.catalog();
         let name = new.name.clone().unwrap_or_else(|| new.choose_name(&snapshot, table));
         let mut index = new.describe(table, name, ready)?;
         if snapshot.is_taken(&index.schema, &index.name) {
             if fresh {
                 return Err(create::duplicate_relation(&index));
             }
-            refresh(session, &mut fresh).await?;
+            refresh(context, &mut fresh).await?;
             continue;
         }
         let name = txn.get(
             vec![store::name_row_key(&index.schema, &index.name)?],
             Mode::Update,
-            session.lock_wait(),
+            context.lock_wait(),
         );
         if name.await.map_err(|error| txn_error(&error))?.into_iter().flatten().next().is_some() {
-            session.refresh(txn.seen()).await?;
+            context.refresh(txn.seen()).await?;
             continue;
         }
         match &new.parent {
             None => {
-                if !create::create_root(session, txn, &mut index, placement).await? {
+                if !create::create_root(context, txn, &mut index, placement).await? {
                     continue;
                 }
             }
             Some(parent) => {
-                let scope = session.scope();
+                let scope = context.scope();
                 let parent = create::parent_table(&scope, parent)?;
                 let mut above = snapshot.ancestors(table).map(AsRef::as_ref).chain([table]);
                 if !above.any(|other| other.id == parent.id) {
                     let message = format!(
-                        "index \"{}\" can't be interleaved in \"{}\"",
+                        "index \"{}\" cannot be interleaved in \"{}\"",
                         index.name, parent.name
                     );
                     return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message)
@@ -368,55 +369,61 @@ pub(super) async fn enter(
                         index.name, parent.name
                     );
                     return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message)
-                        .detail("Its entries lie below the rows of that table."));
+                        .detail("Its entries are stored with the rows of that table."));
                 }
                 create::below(&snapshot, &mut index, &parent, OnDelete::NoAction)?;
-                index.id = new_id(session).await?;
+                index.id = new_id(context).await?;
             }
         }
         for (key, row) in store::rows(&index)? {
             txn.insert(key, row).map_err(|error| txn_error(&error))?;
         }
-        session.change_catalog(|changes| changes.create(index.clone()));
+        context.change_catalog(|changes| changes.create(index.clone()));
         return Ok(index);
     }
     Err(never_the_same())
 }
 
 /// An index that was filled: queries may use it.
-pub(super) async fn finish(session: &mut Session, index: u64) -> Result<Outcome, SqlError> {
-    let txn = transaction(session)?;
+pub(super) async fn finish(
+    context: &mut StatementContext,
+    index: u64,
+) -> Result<Outcome, SqlError> {
+    let txn = transaction(context)?;
     for _ in 0..ATTEMPTS {
-        let Some(found) = session.catalog().relation_by_id(index).cloned() else {
-            let message = "the index was dropped while it was made";
+        let Some(found) = context.catalog().relation_by_id(index).cloned() else {
+            let message = "the index was dropped during its backfill";
             return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
         };
-        let Some(table) = owner(&session.catalog(), &found) else { continue };
-        if !lock_rows(session, &*txn, [table.as_ref(), found.as_ref()]).await? {
+        let Some(table) = owner(&context.catalog(), &found) else { continue };
+        if !lock_rows(context, &*txn, [table.as_ref(), found.as_ref()]).await? {
             continue;
         }
         let mut ready = TableInfo::clone(&found);
         ready.index = found.index.map(|index| IndexInfo { ready: true, ..index });
-        change_table(session, &*txn, &found, ready).await?;
-        builds::release(&*txn, index)?;
+        change_table(context, &*txn, &found, ready).await?;
+        backfill_recovery::release(&*txn, index)?;
         // So every gateway hears of it.
-        change_table(session, &*txn, &table, TableInfo::clone(&table)).await?;
+        change_table(context, &*txn, &table, TableInfo::clone(&table)).await?;
         return Ok(Outcome::Done { tag: "CREATE INDEX".to_owned() });
     }
     Err(never_the_same())
 }
 
 /// An index that can't be made goes away.
-pub(super) async fn give_up(session: &mut Session, index: u64) -> Result<Outcome, SqlError> {
-    let txn = transaction(session)?;
+pub(super) async fn give_up(
+    context: &mut StatementContext,
+    index: u64,
+) -> Result<Outcome, SqlError> {
+    let txn = transaction(context)?;
     for _ in 0..ATTEMPTS {
-        let snapshot = session.catalog();
-        builds::release(&*txn, index)?;
+        let snapshot = context.catalog();
+        backfill_recovery::release(&*txn, index)?;
         if let Some(index) = snapshot.relation_by_id(index) {
-            if !lock_rows(session, &*txn, [index.as_ref()]).await? {
+            if !lock_rows(context, &*txn, [index.as_ref()]).await? {
                 continue;
             }
-            drop::take_away(session, &*txn, &snapshot, std::slice::from_ref(index)).await?;
+            drop::take_away(context, &*txn, &snapshot, std::slice::from_ref(index)).await?;
         }
         return Ok(Outcome::Done { tag: "CREATE INDEX".to_owned() });
     }
@@ -430,21 +437,21 @@ fn owner(snapshot: &CatalogSnapshot, index: &TableInfo) -> Option<Arc<TableInfo>
 
 /// DROP INDEX.
 pub(super) async fn drop_index(
-    session: &mut Session,
+    context: &mut StatementContext,
     names: &[ast::ObjectName],
     if_exists: bool,
 ) -> Result<Outcome, SqlError> {
-    let txn = transaction(session)?;
+    let txn = transaction(context)?;
     let mut fresh = false;
     'again: for _ in 0..ATTEMPTS {
-        let (scope, mut notices) = (session.scope(), Vec::new());
+        let (scope, mut notices) = (context.scope(), Vec::new());
         let mut indexes: Vec<Arc<TableInfo>> = Vec::new();
         for name in names {
             let reference = reference(name)?;
             match scope.index_named(&reference) {
                 Some(index) => indexes.push(index),
                 None if !fresh => {
-                    refresh(session, &mut fresh).await?;
+                    refresh(context, &mut fresh).await?;
                     continue 'again;
                 }
                 None if scope.table_named(&reference).is_some() => {
@@ -476,17 +483,17 @@ pub(super) async fn drop_index(
         tables.sort_by_key(|table| table.id);
         tables.dedup_by_key(|table| table.id);
         let all = tables.iter().chain(&indexes).map(AsRef::as_ref);
-        if !lock_rows(session, &*txn, all).await? {
+        if !lock_rows(context, &*txn, all).await? {
             fresh = true;
             continue;
         }
         for table in &tables {
             // Who refers to the table from now on has to know it without the index.
-            change_table(session, &*txn, table, TableInfo::clone(table)).await?;
+            change_table(context, &*txn, table, TableInfo::clone(table)).await?;
         }
-        drop::take_away(session, &*txn, &scope.snapshot, &indexes).await?;
+        drop::take_away(context, &*txn, &scope.snapshot, &indexes).await?;
         for notice in notices {
-            session.notice(notice);
+            context.notice(notice);
         }
         return Ok(Outcome::Done { tag: "DROP INDEX".to_owned() });
     }

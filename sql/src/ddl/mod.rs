@@ -1,68 +1,67 @@
-//! CREATE, ALTER, DROP and TRUNCATE.
+//! DDL: CREATE, ALTER, DROP and TRUNCATE.
 //!
-//! Changes of the catalog belong to the transaction in which they are made, as in PostgreSQL: its other
-//! statements see them ([`CatalogChanges`]), nobody else does before the commit, and ROLLBACK takes them
-//! back with everything else. The catalog is rows of the system tablet, read and written under locks like
-//! all rows: two that create one name, or drop one table, wait for each other.
+//! Schema changes are transactional, as in PostgreSQL. Later statements of the transaction see
+//! them, other transactions see them after the commit, and ROLLBACK undoes them. The catalog is
+//! rows of the system tablet, read and written under locks like all rows, so two transactions that
+//! create the same name or drop the same table wait for each other.
 //!
-//! # Which schema a statement was planned with
+//! # Schema versions
 //!
-//! Gateways go by copies of the catalog that may lag. What keeps them from acting on an old one is not a
-//! lease on the copy, as in Spanner (OSDI 2012, section 4.2.3, changes the schema at a timestamp in the
-//! future) or F1, but the tablets: whatever reads or writes names the tables that it was planned with, and
-//! their versions, and a tablet refuses versions older than it knows. A transaction that drops a table
-//! locks all of the table's rows, and its tablets take part in the commit: at its timestamp each of them
-//! learns that the table is over. So between a statement and a change of a table that it uses there is an
-//! order, the same in all tablets; who comes later and doesn't know is refused, reads the catalog again as
-//! of then, and goes on. Nothing rests on clocks here, no gateway has to be waited for, and a system tablet
-//! that can't be reached keeps nobody from reading and writing.
+//! A gateway's cached catalog may be stale. Spanner (OSDI 2012, section 4.2.3) schedules a change
+//! at a future timestamp, and F1 leases the schema. Here the tablets enforce it: every request
+//! names the tables that it was planned with and their versions, and a tablet refuses versions
+//! older than the one it knows. A transaction that drops a table locks all its rows, and its
+//! tablets take part in the commit, so each learns of the drop at the commit timestamp. A statement
+//! and a change of its table therefore have the same order in all tablets. A later statement with a
+//! stale plan is refused, reloads the catalog as of that timestamp, and continues. This does not
+//! depend on clocks, waits for no gateway, and lets reads and writes continue while the system
+//! tablet is unreachable.
 //!
-//! It takes care where a change adds a name: who doesn't find one reads the catalog again. And a change
-//! that gives another meaning to statements about *other* tables must raise the versions of these.
+//! Two cases need care. A gateway that does not find a name reloads the catalog. And a change that
+//! alters the meaning of statements about *other* tables must raise those tables' versions.
 //!
 //! # New tables
 //!
-//! A table may be filled by the transaction that creates it, so its first tablet is there before the
-//! commit, planned in the directory ([`Tablets::plan_tablet`]); what nobody commits goes away.
+//! A transaction may fill the table that it creates, so the first tablet exists before the commit
+//! ([`plan_tablet`](crate::tablets::Tablets::plan_tablet)). It is removed if the transaction does
+//! not commit.
 //!
 //! # Interleaved tables
 //!
-//! Source: Spanner (OSDI 2012), section 2.3. A table that is interleaved in another has no tablet
-//! of its own; its rows lie in its root's tablets, each below its parent's row. Creating it is a
-//! matter of the catalog alone, and two things must hold all the same: no row is ever without the
-//! row above it, although gateways go by catalogs of different ages, and no table is ever without
-//! its parent.
+//! Source: Spanner (OSDI 2012), section 2.3. An interleaved table has no tablets of its own. Its
+//! rows are stored in its root's tablets, each after its parent row. Creating one changes only the
+//! catalog, but two invariants must hold: no row lacks its parent row, even with stale catalogs,
+//! and no table lacks its parent table.
 //!
-//! The second is a matter of locks. CREATE locks the row of every table above and writes it back with the
-//! next version; DROP locks the rows of the tables that it drops, and has looked for tables below them in a
-//! catalog with those versions.
+//! Locks ensure the second. CREATE locks the catalog row of every ancestor and raises its version.
+//! DROP locks the rows of the tables that it drops, and looks for their children in a catalog with
+//! those versions.
 //!
-//! For the first, let C be interleaved in P (and P perhaps in others). Every statement that adds a
-//! row to C names C and all tables above it in its request, with their versions, and has read P's row under
-//! a lock; every statement that takes a row of P away names P, and has read what lies below under a lock,
-//! in all tables below P that its catalog knows. Let a row c be added below p, and p be deleted.
+//! For the first, let C be interleaved in P. A statement that inserts into C names C and all its
+//! ancestors with their versions, and has read the parent row under a lock. A statement that
+//! deletes from P names P, and has read the child rows under a lock, in all children that its
+//! catalog knows. Let c be inserted under p while p is deleted.
 //!
-//! - If p is deleted first, who adds c finds no p.
-//! - If c is added first and the deletion's catalog knows C, it finds c.
-//! - If c is added first and the deletion's catalog doesn't know C, that catalog is older than C's
-//!   creation, and has P with a version below the one that the creation gave it. The request that
-//!   added c named that version or a greater one, and a tablet refuses older versions than it has
-//!   seen (see `txn`'s tablets): the deletion is refused, reads its catalog again, and then knows C.
+//! - If p is deleted first, the insert finds no p.
+//! - If c is inserted first and the deletion's catalog knows C, the deletion finds c.
+//! - If c is inserted first and the deletion's catalog does not know C, that catalog is older than C
+//!   and has an older version of P. The insert named the newer version, so the tablet refuses the
+//!   deletion, which reloads its catalog and then knows C.
 //!
-//! So creating an interleaved table asks nothing of the tablets. A tablet that splits must give its halves
-//! what it knows of versions, and one that merges must keep the greater of both.
+//! Creating an interleaved table therefore needs no request to the tablets. A split must give both
+//! halves the known versions, and a merge must keep the higher ones.
 //!
 //! # Caveats
 //!
-//! * Changing a table waits until nobody uses its rows, and for that moment keeps all others out of them.
-//! * The rows of a dropped table that was interleaved stay where they are, and nothing sees them.
-//! * TRUNCATE deletes row by row: it is as slow as DELETE, and as large.
-//! * ALTER TABLE ... SET and RESET change where a table is, not what it is: they are no part of a
-//!   transaction.
+//! * Changing a table waits for the transactions that use its rows, and briefly blocks new ones.
+//! * The rows of a dropped interleaved table stay in storage, invisible.
+//! * TRUNCATE deletes row by row, so it is as slow and as large as DELETE.
+//! * ALTER TABLE ... SET and RESET change placement only, and are not transactional.
 
 mod alter;
 mod analyze;
-pub(crate) mod builds;
+mod backfill;
+pub(crate) mod backfill_recovery;
 mod checks;
 mod columns;
 mod comment;
@@ -71,37 +70,36 @@ mod create;
 mod create_as;
 mod dependents;
 mod drop;
-mod fill;
+mod foreign_keys;
 mod index;
 mod options;
-mod placing;
+mod placement;
 mod procedure;
-mod references;
 mod schema;
 mod sequence;
 mod sources;
 mod truncate;
 mod view;
 
-pub(crate) use options::{ON_DELETE as INTERLEAVE_ON_DELETE, PARENT as INTERLEAVE_IN_PARENT};
-
-pub(crate) use placing::place_table;
+pub(crate) use placement::place_table;
 
 use std::sync::Arc;
 
 use datafusion::common::TableReference;
 use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast;
+use meridian_sql_catalog::{TableInfo, store};
+use meridian_sql_parser::statement::definition::Definition;
+use meridian_sql_types::{Notice, SqlError, SqlState};
 use meridian_truetime::Timestamp;
 use meridian_txn::{Mode, TxnError, new_table, table_range};
 
-use crate::catalog::{TableInfo, store};
-use crate::error::{SqlError, SqlState};
-use crate::plan::definition::Definition;
-use crate::plan::errors::{sql_error, txn_error};
-use crate::plan::planner::Scope;
-use crate::session::{Again, Notice, Outcome, Session};
+use crate::context::StatementContext;
+use crate::error_mapping::{sql_error, txn_error};
+use crate::outcome::Outcome;
+use crate::plan::Scope;
 use crate::tablets::Transaction;
+use crate::tablets::backoff::Backoff;
 
 /// How often a change is looked at again because this gateway's catalog had lagged.
 const ATTEMPTS: u32 = 20;
@@ -123,53 +121,56 @@ enum Task<'a> {
 /// Runs a statement that changes the catalog, or takes all rows of tables away: in the session's
 /// transaction; or, `alone`, in one of its own, as often as it takes.
 pub(crate) async fn run(
-    session: &mut Session,
+    context: &mut StatementContext,
     statement: &ast::Statement,
     alone: bool,
 ) -> Result<Outcome, SqlError> {
     match statement {
         ast::Statement::CreateIndex(create) if alone => {
-            index::create_beside_others(session, create).await
+            index::create_beside_others(context, create).await
         }
-        _ if alone => run_alone(session, &mut Task::Statement(statement)).await,
-        _ => attempt(session, &mut Task::Statement(statement)).await,
+        _ if alone => run_alone(context, &mut Task::Statement(statement)).await,
+        _ => attempt(context, &mut Task::Statement(statement)).await,
     }
 }
 
 /// The statement that was making an index was ended from outside: the index goes away.
-pub(crate) async fn give_up(session: &mut Session, index: u64) -> Result<(), SqlError> {
-    run_alone(session, &mut Task::GiveUp(index)).await.map(drop)
+pub(crate) async fn give_up(context: &mut StatementContext, index: u64) -> Result<(), SqlError> {
+    run_alone(context, &mut Task::GiveUp(index)).await.map(drop)
 }
 
 /// The same for a definition that sqlparser doesn't know.
 pub(crate) async fn define(
-    session: &mut Session,
+    context: &mut StatementContext,
     definition: &Definition,
     alone: bool,
 ) -> Result<Outcome, SqlError> {
     let mut task = Task::Definition(definition);
-    if alone { run_alone(session, &mut task).await } else { attempt(session, &mut task).await }
+    if alone { run_alone(context, &mut task).await } else { attempt(context, &mut task).await }
 }
 
 /// Runs a task in a transaction of its own.
-async fn run_alone(session: &mut Session, task: &mut Task<'_>) -> Result<Outcome, SqlError> {
-    let mut again = Again::new(&*session.engine().tablets);
+async fn run_alone(
+    context: &mut StatementContext,
+    task: &mut Task<'_>,
+) -> Result<Outcome, SqlError> {
+    let mut again = Backoff::new(context.tablets().as_ref());
     loop {
-        let done = match attempt(session, task).await {
-            Ok(outcome) => session.finish().await.map(|()| outcome),
+        let done = match attempt(context, task).await {
+            Ok(outcome) => context.finish().await.map(|()| outcome),
             Err(error) => Err(error),
         };
         match done {
             Err(error) if error.sqlstate == SqlState::SERIALIZATION_FAILURE => {
-                session.fail(&error);
-                session.take_notices();
+                context.fail(&error);
+                context.take_notices();
                 if !again.pause().await {
                     return Err(error);
                 }
             }
             // Something may follow that has to be done.
             Err(error) => {
-                session.fail(&error);
+                context.fail(&error);
                 return Err(error);
             }
             done => return done,
@@ -177,71 +178,71 @@ async fn run_alone(session: &mut Session, task: &mut Task<'_>) -> Result<Outcome
     }
 }
 
-async fn attempt(session: &mut Session, task: &mut Task<'_>) -> Result<Outcome, SqlError> {
-    session.open_series();
-    session.use_block().await?;
+async fn attempt(context: &mut StatementContext, task: &mut Task<'_>) -> Result<Outcome, SqlError> {
+    context.open_series();
+    context.use_block().await?;
     let statement = match task {
         Task::Statement(statement) => *statement,
         Task::Definition(Definition::AlterView { name, if_exists, change }) => {
-            return view::alter_view(session, (name, *if_exists), change, "ALTER VIEW").await;
+            return view::alter_view(context, (name, *if_exists), change, "ALTER VIEW").await;
         }
         Task::Definition(Definition::TableAs(new)) => {
-            return create_as::create_table_as(session, new).await;
+            return create_as::create_table_as(context, new).await;
         }
         Task::Definition(Definition::CreateSchema(new)) => {
-            return schema::create(session, new).await;
+            return schema::create(context, new).await;
         }
         Task::Definition(Definition::RenameSchema(from, to)) => {
-            return schema::rename(session, from, to).await;
+            return schema::rename(context, from, to).await;
         }
         Task::Definition(Definition::GiveSchema(name, to)) => {
-            return schema::give(session, name, to).await;
+            return schema::give(context, name, to).await;
         }
-        Task::Definition(Definition::SetSchema(how)) => return schema::set(session, how).await,
+        Task::Definition(Definition::SetSchema(how)) => return schema::set(context, how).await,
         Task::Definition(Definition::CreateProcedure(new)) => {
-            return procedure::create(session, new).await;
+            return procedure::create(context, new).await;
         }
         Task::Definition(Definition::DropProcedures { names, if_exists }) => {
-            return procedure::drop(session, names, *if_exists).await;
+            return procedure::drop(context, names, *if_exists).await;
         }
         Task::Definition(Definition::Comment(on, text)) => {
-            return comment::comment(session, on, text.as_deref()).await;
+            return comment::comment(context, on, text.as_deref()).await;
         }
-        Task::Definition(Definition::Tend { vacuums, analyzes, tables }) => {
+        Task::Definition(Definition::Maintenance { vacuums, analyzes, tables }) => {
             if *analyzes {
-                analyze::analyze(session, tables).await?;
+                analyze::analyze(context, tables).await?;
             } else {
-                analyze::tables(session, tables).await?;
+                analyze::tables(context, tables).await?;
             }
             let tag = if *vacuums { "VACUUM" } else { "ANALYZE" };
             return Ok(Outcome::Done { tag: tag.to_owned() });
         }
-        Task::Begin(create, made) => return index::create_index(session, create, Some(made)).await,
-        Task::Finish(index) => return index::finish(session, *index).await,
-        Task::GiveUp(index) => return index::give_up(session, *index).await,
+        Task::Begin(create, made) => return index::create_index(context, create, Some(made)).await,
+        Task::Finish(index) => return index::finish(context, *index).await,
+        Task::GiveUp(index) => return index::give_up(context, *index).await,
     };
     match statement {
-        ast::Statement::CreateTable(create) => create::create_table(session, create).await,
-        ast::Statement::CreateView(create) => view::create_view(session, create).await,
-        ast::Statement::CreateIndex(create) => index::create_index(session, create, None).await,
-        ast::Statement::AlterTable(alter) => alter::alter_table(session, alter).await,
+        ast::Statement::CreateTable(create) => create::create_table(context, create).await,
+        ast::Statement::CreateView(create) => view::create_view(context, create).await,
+        ast::Statement::CreateIndex(create) => index::create_index(context, create, None).await,
+        ast::Statement::AlterTable(alter) => alter::alter_table(context, alter).await,
         ast::Statement::CreateSequence { .. } => {
-            sequence::create_sequence(session, statement).await
+            sequence::create_sequence(context, statement).await
         }
-        ast::Statement::Drop { .. } => drop::drop(session, statement).await,
-        ast::Statement::Truncate(truncate) => truncate::truncate(session, truncate).await,
+        ast::Statement::Drop { .. } => drop::drop(context, statement).await,
+        ast::Statement::Truncate(truncate) => truncate::truncate(context, truncate).await,
         _ => Err(SqlError::internal("no change of tables")),
     }
 }
 
 /// The transaction that a change belongs to.
-fn transaction(session: &Session) -> Result<Arc<dyn Transaction>, SqlError> {
-    session.block_txn().cloned().ok_or_else(|| SqlError::internal("a change in no transaction"))
+fn transaction(context: &StatementContext) -> Result<Arc<dyn Transaction>, SqlError> {
+    context.block_txn().cloned().ok_or_else(|| SqlError::internal("a change in no transaction"))
 }
 
 /// An id that no relation and no schema has had.
-async fn new_id(session: &Session) -> Result<u64, SqlError> {
-    let id = session.engine().tablets.new_tablet_id().await;
+async fn new_id(context: &StatementContext) -> Result<u64, SqlError> {
+    let id = context.tablets().new_tablet_id().await;
     Ok(new_table(id.map_err(|error| txn_error(&error))?))
 }
 
@@ -308,18 +309,18 @@ fn is_missing(error: &SqlError) -> bool {
 
 /// The table that an ALTER TABLE is about; none, and a notice, if it says that there needn't be one.
 fn altered(
-    session: &mut Session,
+    context: &mut StatementContext,
     alter: &ast::AlterTable,
 ) -> Result<Option<Arc<TableInfo>>, SqlError> {
     let name = reference(&alter.name)?;
-    let scope = session.scope();
+    let scope = context.scope();
     let Some(table) = scope.table_named(&name) else {
         let error = no_table(&scope, &name);
         if !(alter.if_exists && is_missing(&error)) {
             return Err(error);
         }
         let message = format!("relation \"{}\" does not exist, skipping", name.table());
-        session.notice(Notice::new(SqlState::SUCCESSFUL_COMPLETION, message));
+        context.notice(Notice::new(SqlState::SUCCESSFUL_COMPLETION, message));
         return Ok(None);
     };
     refuse_system(&table)?;
@@ -333,7 +334,7 @@ fn reference(name: &ast::ObjectName) -> Result<TableReference, SqlError> {
 /// Locks the rows of tables in the catalog, so that nobody else changes them; whether they are as this
 /// gateway knows them. If they aren't, it knows them now.
 async fn lock_rows<'t>(
-    session: &Session,
+    context: &StatementContext,
     txn: &dyn Transaction,
     tables: impl IntoIterator<Item = &'t TableInfo>,
 ) -> Result<bool, SqlError> {
@@ -341,16 +342,16 @@ async fn lock_rows<'t>(
     let mut versions = Vec::new();
     for table in tables {
         keys.push(store::table_row_key(table)?);
-        versions.push(session.catalog_changes().version_of(table));
+        versions.push(context.catalog_changes().version_of(table));
     }
-    let rows = txn.get(keys, Mode::Update, session.lock_wait()).await;
+    let rows = txn.get(keys, Mode::Update, context.lock_wait()).await;
     for (row, version) in rows.map_err(|error| txn_error(&error))?.into_iter().zip(versions) {
         let same = match row {
             Some(row) => store::stored_version(&row.key, &row.value)? == version,
             None => false,
         };
         if !same {
-            session.refresh(txn.seen()).await?;
+            context.refresh(txn.seen()).await?;
             return Ok(false);
         }
     }
@@ -360,16 +361,16 @@ async fn lock_rows<'t>(
 /// Gives a table, whose row in the catalog the transaction has locked, another description. From the commit on
 /// nobody reads or writes its rows who knows it as it was before.
 async fn change_table(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     old: &TableInfo,
     new: TableInfo,
 ) -> Result<(), SqlError> {
-    if !session.catalog_changes().has_created(old.id) {
-        let locked = txn.lock(&table_range(old.root), session.lock_wait()).await;
+    if !context.catalog_changes().has_created(old.id) {
+        let locked = txn.lock(&table_range(old.root), context.lock_wait()).await;
         locked.map_err(|error| txn_error(&error))?;
     }
-    let version = session.catalog_changes().version_of(old) + 1;
+    let version = context.catalog_changes().version_of(old) + 1;
     let rows = store::rows(&TableInfo { version, ..new.clone() })?;
     for (key, _) in store::rows(old)? {
         if !rows.iter().any(|(kept, _)| *kept == key) {
@@ -380,24 +381,24 @@ async fn change_table(
         txn.put(key, row);
     }
     // Who reads nothing but an index names nothing but the index.
-    comment::follow(session, txn, &new)?;
+    comment::follow(context, txn, &new)?;
     let seen = old.index.is_none() && (new.name != old.name || new.columns != old.columns);
-    session.change_catalog(|changes| changes.alter(new, version));
-    if seen { change_indexes(session, txn, old.id).await } else { Ok(()) }
+    context.change_catalog(|changes| changes.alter(new, version));
+    if seen { change_indexes(context, txn, old.id).await } else { Ok(()) }
 }
 
 /// From the commit on nobody reads the indexes of a table who knows them as they were before.
 async fn change_indexes(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     table: u64,
 ) -> Result<(), SqlError> {
-    let indexes: Vec<_> = session.catalog().indexes_of(table).cloned().collect();
-    if !lock_rows(session, txn, indexes.iter().map(AsRef::as_ref)).await? {
+    let indexes: Vec<_> = context.catalog().indexes_of(table).cloned().collect();
+    if !lock_rows(context, txn, indexes.iter().map(AsRef::as_ref)).await? {
         return Err(never_the_same());
     }
     for index in indexes {
-        Box::pin(change_table(session, txn, &index, TableInfo::clone(&index))).await?;
+        Box::pin(change_table(context, txn, &index, TableInfo::clone(&index))).await?;
     }
     Ok(())
 }
@@ -405,23 +406,27 @@ async fn change_indexes(
 /// From the commit on nobody reads or writes these tables by a plan that was made before. Their rows in the
 /// catalog are locked.
 async fn retire_plans(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     tables: &[Arc<TableInfo>],
 ) -> Result<(), SqlError> {
     for table in tables.iter().filter(|table| !table.is_system()) {
-        change_table(session, txn, table, TableInfo::clone(table)).await?;
-        change_indexes(session, txn, table.id).await?;
+        change_table(context, txn, table, TableInfo::clone(table)).await?;
+        change_indexes(context, txn, table.id).await?;
     }
     Ok(())
 }
 
 /// Whoever changes this table from the commit on has to know a catalog of then. Its row there is locked.
-fn raise(session: &mut Session, txn: &dyn Transaction, table: &TableInfo) -> Result<(), SqlError> {
-    let version = session.catalog_changes().version_of(table) + 1;
+fn raise(
+    context: &mut StatementContext,
+    txn: &dyn Transaction,
+    table: &TableInfo,
+) -> Result<(), SqlError> {
+    let version = context.catalog_changes().version_of(table) + 1;
     let (key, row) = store::with_version(table, version)?;
     txn.put(key, row);
-    session.change_catalog(|changes| changes.raise(table, version));
+    context.change_catalog(|changes| changes.raise(table, version));
     Ok(())
 }
 
@@ -431,9 +436,9 @@ fn never_the_same() -> SqlError {
 }
 
 /// Reads the catalog again, unless the transaction has done so.
-async fn refresh(session: &Session, fresh: &mut bool) -> Result<(), SqlError> {
+async fn refresh(context: &StatementContext, fresh: &mut bool) -> Result<(), SqlError> {
     if !std::mem::replace(fresh, true) {
-        session.refresh(Timestamp::MIN).await?;
+        context.refresh(Timestamp::MIN).await?;
     }
     Ok(())
 }

@@ -5,30 +5,27 @@ use std::sync::Arc;
 use datafusion::arrow::array::{Array, StringArray};
 use datafusion::common::{ScalarValue, TableReference};
 use datafusion::sql::sqlparser::ast::{self, SqlOption};
+use meridian_sql_catalog::OnDelete;
+use meridian_sql_parser::grammar::{INTERLEAVE_IN_PARENT, INTERLEAVE_ON_DELETE};
+use meridian_sql_parser::{fold, parse_expression};
+use meridian_sql_types::{BaseType, PgType, SessionFormat, SqlError, SqlState, text};
 use meridian_txn::PlacementChange;
 
 use super::reference;
-use crate::catalog::OnDelete;
-use crate::error::{SqlError, SqlState};
-use crate::plan::names::fold;
-use crate::plan::parse::parse_expression;
-use crate::types::{BaseType, PgType, SessionFormat, text};
 
 /// The region that leads.
 const LEADER_REGION: &str = "leader_region";
 /// How many replicas vote.
 const VOTERS: &str = "voters";
+
 /// The regions that the voters may be in.
 const REGIONS: &str = "regions";
 /// The regions with a replica that follows without voting.
 const READ_ONLY: &str = "read_only";
-/// `INTERLEAVE IN PARENT`.
-pub(crate) const PARENT: &str = "interleave_in_parent";
-/// `ON DELETE`, of that.
-pub(crate) const ON_DELETE: &str = "interleave_on_delete";
 
 /// All options of ours.
-const KNOWN: [&str; 6] = [LEADER_REGION, VOTERS, REGIONS, READ_ONLY, PARENT, ON_DELETE];
+const KNOWN: [&str; 6] =
+    [LEADER_REGION, VOTERS, REGIONS, READ_ONLY, INTERLEAVE_IN_PARENT, INTERLEAVE_ON_DELETE];
 
 /// PostgreSQL's own, for the storage that it has. Tools send them (`pgbench` a fillfactor); they
 /// mean nothing here and are accepted.
@@ -89,8 +86,8 @@ impl TableOptions {
 
     fn set(&mut self, name: &'static str, value: Option<&ast::Expr>) -> Result<(), SqlError> {
         let twice = match name {
-            PARENT => self.parent.is_some(),
-            ON_DELETE => self.on_delete.is_some(),
+            INTERLEAVE_IN_PARENT => self.parent.is_some(),
+            INTERLEAVE_ON_DELETE => self.on_delete.is_some(),
             name => self.placed.contains(&name),
         };
         if twice {
@@ -108,10 +105,10 @@ impl TableOptions {
             },
             REGIONS => placement.regions = Some(regions_or_none(name, value)?),
             READ_ONLY => placement.read_only = Some(regions_or_none(name, value)?),
-            PARENT => self.parent = Some(parent(required(name, value)?)?),
+            INTERLEAVE_IN_PARENT => self.parent = Some(parent(required(name, value)?)?),
             _ => self.on_delete = Some(on_delete(required(name, value)?)?),
         }
-        if name != PARENT && name != ON_DELETE {
+        if name != INTERLEAVE_IN_PARENT && name != INTERLEAVE_ON_DELETE {
             self.placed.push(name);
         }
         Ok(())
@@ -188,7 +185,9 @@ fn regions(name: &str, value: &ast::Expr) -> Result<Vec<String>, SqlError> {
 
 /// A table's name: as such, or as a string that is read like one.
 fn parent(value: &ast::Expr) -> Result<TableReference, SqlError> {
-    let refuse = || invalid(PARENT, value, "The value is a table's name, such as 'warehouse'.");
+    let refuse = || {
+        invalid(INTERLEAVE_IN_PARENT, value, "The value is a table's name, such as 'warehouse'.")
+    };
     let name = match value {
         ast::Expr::Value(_) => {
             parse_expression(&constant(value).ok_or_else(refuse)?).map_err(|_| refuse())?
@@ -208,6 +207,6 @@ fn on_delete(value: &ast::Expr) -> Result<OnDelete, SqlError> {
     match text.as_deref() {
         Some("cascade") => Ok(OnDelete::Cascade),
         Some("no action") => Ok(OnDelete::NoAction),
-        _ => Err(invalid(ON_DELETE, value, "The value is 'cascade' or 'no action'.")),
+        _ => Err(invalid(INTERLEAVE_ON_DELETE, value, "The value is 'cascade' or 'no action'.")),
     }
 }

@@ -4,69 +4,74 @@ use std::sync::Arc;
 
 use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast;
+use meridian_sql_catalog::store::procedure::{row_key, to_row};
+use meridian_sql_catalog::{Argument, ProcedureInfo, TableInfo};
+use meridian_sql_parser::fold;
+use meridian_sql_parser::statement::definition::{Mode, NewProcedure};
+use meridian_sql_types::{Notice, PgType, SqlError, SqlState};
 use meridian_truetime::Timestamp;
 use meridian_txn::Mode as Lock;
 
 use super::{ATTEMPTS, check_name, lock_rows, never_the_same, new_id, retire_plans, transaction};
-use crate::catalog::TableInfo;
-use crate::catalog::procedure::{Argument, Mode, ProcedureInfo, row_key, to_row};
-use crate::error::{SqlError, SqlState};
-use crate::plan::definition::NewProcedure;
-use crate::plan::errors::txn_error;
-use crate::plan::names::fold;
-use crate::procedures::{named, read};
-use crate::session::{Notice, Outcome, Session, catalog_may_lag};
+use crate::context::StatementContext;
+use crate::error_mapping::{catalog_may_lag, txn_error};
+use crate::outcome::Outcome;
+use crate::plpgsql::{named, read};
 use crate::tablets::Transaction;
-use crate::types::PgType;
 
 /// The longest text of a procedure, in bytes.
 const MAX_BODY: usize = 128 << 10;
 
-pub(super) async fn create(session: &mut Session, new: &NewProcedure) -> Result<Outcome, SqlError> {
-    let txn = transaction(session)?;
+pub(super) async fn create(
+    context: &mut StatementContext,
+    new: &NewProcedure,
+) -> Result<Outcome, SqlError> {
+    let txn = transaction(context)?;
     let mut procedure = describe(new)?;
-    match read(&session.scope(), &procedure) {
+    match read(&context.scope(), &procedure) {
         Err(error) if catalog_may_lag(&error) => {
-            session.refresh(Timestamp::MIN).await?;
-            read(&session.scope(), &procedure)?;
+            context.refresh(Timestamp::MIN).await?;
+            read(&context.scope(), &procedure)?;
         }
         program => {
             program?;
         }
     }
-    let replaced = take_away(session, &*txn, &procedure.name, new.or_replace).await?;
+    let replaced = take_away(context, &*txn, &procedure.name, new.or_replace).await?;
     if replaced && !new.or_replace {
         let message =
             format!("function \"{}\" already exists with same argument types", procedure.name);
-        return Err(SqlError::new(SqlState::DUPLICATE_FUNCTION, message)
-            .hint("Use CREATE OR REPLACE PROCEDURE, or another name: there is one of each."));
+        return Err(SqlError::new(SqlState::DUPLICATE_FUNCTION, message).hint(
+            "Use CREATE OR REPLACE PROCEDURE, or another name: procedures cannot be \
+                 overloaded.",
+        ));
     }
-    procedure.id = new_id(session).await?;
+    procedure.id = new_id(context).await?;
     let (key, row) = to_row(&procedure)?;
     txn.put(key, row);
     let name = procedure.name.clone();
-    session.change_catalog(|changes| changes.change_procedure(&name, Some(procedure)));
+    context.change_catalog(|changes| changes.change_procedure(&name, Some(procedure)));
     Ok(Outcome::Done { tag: "CREATE PROCEDURE".to_owned() })
 }
 
 pub(super) async fn drop(
-    session: &mut Session,
+    context: &mut StatementContext,
     names: &[ast::ObjectName],
     if_exists: bool,
 ) -> Result<Outcome, SqlError> {
-    let txn = transaction(session)?;
+    let txn = transaction(context)?;
     for name in names {
         let name = named(name)?;
-        if !take_away(session, &*txn, &name, true).await? {
+        if !take_away(context, &*txn, &name, true).await? {
             let message = format!("procedure {name}() does not exist");
             if !if_exists {
                 return Err(SqlError::new(SqlState::UNDEFINED_FUNCTION, message));
             }
-            session.notice(Notice::remark(format!("{message}, skipping")));
+            context.notice(Notice::remark(format!("{message}, skipping")));
             continue;
         }
         txn.delete(row_key(&name)?);
-        session.change_catalog(|changes| changes.change_procedure(&name, None));
+        context.change_catalog(|changes| changes.change_procedure(&name, None));
     }
     Ok(Outcome::Done { tag: "DROP PROCEDURE".to_owned() })
 }
@@ -110,30 +115,30 @@ fn describe(new: &NewProcedure) -> Result<ProcedureInfo, SqlError> {
 /// Locks the row of a procedure; whether there is one. If it `goes`, whoever knows only that one is kept out of the
 /// tables that it names.
 async fn take_away(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     name: &str,
     goes: bool,
 ) -> Result<bool, SqlError> {
     for _ in 0..ATTEMPTS {
-        let rows = txn.get(vec![row_key(name)?], Lock::Update, session.lock_wait()).await;
+        let rows = txn.get(vec![row_key(name)?], Lock::Update, context.lock_wait()).await;
         let row = rows.map_err(|error| txn_error(&error))?.into_iter().next().flatten();
-        let known = session.catalog().procedure(name).cloned();
+        let known = context.catalog().procedure(name).cloned();
         let same = match (&known, row) {
             (Some(known), Some(row)) => to_row(known)? == (row.key, row.value),
             (None, None) => return Ok(false),
             _ => false,
         };
         let Some(known) = known.filter(|_| same) else {
-            session.refresh(txn.seen()).await?;
+            context.refresh(txn.seen()).await?;
             continue;
         };
         if !goes {
             return Ok(true);
         }
-        let tables = tables_of(session, &known);
-        if lock_rows(session, txn, tables.iter().map(AsRef::as_ref)).await? {
-            retire_plans(session, txn, &tables).await?;
+        let tables = tables_of(context, &known);
+        if lock_rows(context, txn, tables.iter().map(AsRef::as_ref)).await? {
+            retire_plans(context, txn, &tables).await?;
             return Ok(true);
         }
     }
@@ -141,8 +146,8 @@ async fn take_away(
 }
 
 /// The tables that a procedure names, also through views.
-fn tables_of(session: &Session, procedure: &ProcedureInfo) -> Vec<Arc<TableInfo>> {
-    let (scope, snapshot) = (session.scope(), session.catalog());
+fn tables_of(context: &StatementContext, procedure: &ProcedureInfo) -> Vec<Arc<TableInfo>> {
+    let (scope, snapshot) = (context.scope(), context.catalog());
     // One that can't be read any more can't be run either.
     let Ok(program) = read(&scope, procedure) else { return Vec::new() };
     let mut tables: Vec<Arc<TableInfo>> = Vec::new();

@@ -1,26 +1,33 @@
-//! CREATE and ALTER SCHEMA, ALTER ... SET SCHEMA, and the schemas that new relations go to.
+//! CREATE and ALTER SCHEMA, ALTER ... SET SCHEMA, and the choice of schema for a new relation.
 //!
-//! A schema is little more than a row of the catalog that says that there is one. Who creates a relation there
-//! locks the row as a reader, who drops or renames the schema as a writer; so that one then knows all that is in
-//! it. Relations carry the name of their schema: who renames it changes them all.
+//! A schema is a row of the catalog. Creating a relation takes a shared lock on that row; dropping
+//! or renaming the schema takes an exclusive one, and so sees all its relations. Relations store
+//! the name of their schema, so a rename rewrites them all.
 //!
 //! # Names that hide others
 //!
-//! A name without a schema stands for the first relation that the search path leads to. So a new one may take the
-//! place of another, in statements that only name the other, and whose gateway hasn't heard of it. Where the
-//! other is in `public`, which stands behind all others in most search paths, whoever makes the new one has the
-//! other's tablets refuse old plans ([`hide`]). There may be any number of other schemas with a relation of that
-//! name; a statement that finds one there, behind the first schema of its path, reads the catalog again
-//! ([`Scope::may_be_hidden`](crate::plan::planner::Scope::may_be_hidden)).
+//! An unqualified name means the first match in the search path, so a new relation can hide another
+//! from a gateway that has not heard of it. If the hidden relation is in `public`, which is last in
+//! most search paths, the creator makes its tablets refuse old plans ([`hide`]). Any number of
+//! other schemas may have that name. A statement that finds a relation there, after the first
+//! schema of its path, reloads the catalog
+//! ([`Scope::may_be_hidden`](crate::plan::Scope::may_be_hidden)).
 //!
 //! # Caveats
 //!
-//! * A sequence that hides another does so for each gateway once that has read the catalog again.
+//! * A sequence hides another only after each gateway has reloaded its catalog.
 //! * Everything belongs to one role, whatever AUTHORIZATION says.
 
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast;
+use meridian_sql_catalog::{
+    PUBLIC, SYSTEM_SCHEMA, SequenceInfo, Subject, TableInfo, ViewInfo, schema_row, schema_row_key,
+    store, stored_schema,
+};
+use meridian_sql_parser::fold;
+use meridian_sql_parser::statement::definition::{Move, NewSchema};
+use meridian_sql_types::{Notice, SqlError, SqlState};
 use meridian_truetime::Timestamp;
 use meridian_txn::Mode;
 
@@ -29,20 +36,14 @@ use super::{
     no_table, reference, refuse_system as refuse_system_table, retire_plans, sequence, transaction,
     view,
 };
-use crate::catalog::bootstrap::SCHEMA;
-use crate::catalog::{
-    PUBLIC, SequenceInfo, Subject, TableInfo, ViewInfo, schema_row, schema_row_key, store,
-    stored_schema,
-};
-use crate::error::{SqlError, SqlState};
-use crate::plan::definition::{Move, NewSchema};
-use crate::plan::errors::txn_error;
-use crate::plan::names::fold;
-use crate::session::{Notice, Outcome, Session};
+use crate::context::StatementContext;
+use crate::error_mapping::txn_error;
+use crate::outcome::Outcome;
+use crate::system::pg_catalog::OWNER_NAME;
 use crate::tablets::Transaction;
 
 fn is_system(schema: &str) -> bool {
-    [SCHEMA, "pg_catalog", "information_schema"].contains(&schema)
+    [SYSTEM_SCHEMA, "pg_catalog", "information_schema"].contains(&schema)
 }
 
 /// `42501` for a schema in which users create nothing.
@@ -51,8 +52,7 @@ pub(super) fn refuse_system(schema: &str) -> Result<(), SqlError> {
         return Ok(());
     }
     let message = format!("permission denied for schema {schema}");
-    Err(SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
-        .detail("The schema belongs to the database itself."))
+    Err(SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, message).detail("It is a system schema."))
 }
 
 /// `3F000`
@@ -64,7 +64,7 @@ pub(super) fn missing(schema: &str) -> SqlError {
 /// Locks the rows of schemas, whether they exist or not; whether that is as this gateway knows it. If it isn't, it
 /// knows it now.
 pub(super) async fn lock(
-    session: &Session,
+    context: &StatementContext,
     txn: &dyn Transaction,
     names: &[String],
     mode: Mode,
@@ -73,11 +73,11 @@ pub(super) async fn lock(
         return Ok(true);
     }
     let keys = names.iter().map(|name| schema_row_key(name)).collect::<Result<Vec<_>, _>>()?;
-    let rows = txn.get(keys, mode, session.lock_wait()).await.map_err(|e| txn_error(&e))?;
-    let snapshot = session.catalog();
+    let rows = txn.get(keys, mode, context.lock_wait()).await.map_err(|e| txn_error(&e))?;
+    let snapshot = context.catalog();
     for (name, row) in names.iter().zip(rows) {
         if stored_schema(name, row.as_ref())? != snapshot.schema(name) {
-            session.refresh(txn.seen()).await?;
+            context.refresh(txn.seen()).await?;
             return Ok(false);
         }
     }
@@ -86,7 +86,7 @@ pub(super) async fn lock(
 
 /// Has a name stand for a schema from the commit on, or for none.
 pub(super) fn change(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     name: &str,
     id: Option<u64>,
@@ -97,15 +97,15 @@ pub(super) fn change(
         None => txn.delete(key),
     }
     if id.is_none() {
-        comment::set(session, txn, Subject::schema(name), None)?;
+        comment::set(context, txn, Subject::schema(name), None)?;
     }
-    session.change_catalog(|changes| changes.change_schema(name, id));
+    context.change_catalog(|changes| changes.change_schema(name, id));
     Ok(())
 }
 
 /// The schema and name of a relation that is to be created. Until the transaction ends, nobody drops the schema.
 pub(super) async fn new_name(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     name: &ast::ObjectName,
 ) -> Result<(String, String), SqlError> {
@@ -113,7 +113,7 @@ pub(super) async fn new_name(
     check_name(name.table())?;
     for _ in 0..ATTEMPTS {
         let (place, mut asked) = {
-            let scope = session.scope();
+            let scope = context.scope();
             match name.schema() {
                 Some(schema) => (Some(schema.to_owned()), vec![schema.to_owned()]),
                 None => {
@@ -125,7 +125,7 @@ pub(super) async fn new_name(
             }
         };
         asked.retain(|schema| !is_system(schema));
-        if !lock(session, txn, &asked, Mode::Shared).await? {
+        if !lock(context, txn, &asked, Mode::Shared).await? {
             continue;
         }
         let Some(schema) = place else {
@@ -133,10 +133,10 @@ pub(super) async fn new_name(
             return Err(SqlError::new(SqlState::INVALID_SCHEMA_NAME, message));
         };
         refuse_system(&schema)?;
-        if session.catalog().schema(&schema).is_none() {
+        if context.catalog().schema(&schema).is_none() {
             return Err(missing(&schema));
         }
-        hide(session, txn, &schema, name.table()).await?;
+        hide(context, txn, &schema, name.table()).await?;
         return Ok((schema, name.table().to_owned()));
     }
     Err(never_the_same())
@@ -145,40 +145,40 @@ pub(super) async fn new_name(
 /// A relation gets that name: from the commit on nobody goes by a plan in which the name alone stands for one in
 /// `public`.
 pub(super) async fn hide(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     schema: &str,
     name: &str,
 ) -> Result<(), SqlError> {
-    if schema == PUBLIC || session.catalog().is_taken(schema, name) {
+    if schema == PUBLIC || context.catalog().is_taken(schema, name) {
         return Ok(());
     }
     let key = store::name_row_key(PUBLIC, name)?;
-    let there = txn.get(vec![key], Mode::Shared, session.lock_wait()).await;
+    let there = txn.get(vec![key], Mode::Shared, context.lock_wait()).await;
     let there = there.map_err(|error| txn_error(&error))?.into_iter().flatten().next().is_some();
-    if there != session.catalog().is_taken(PUBLIC, name) {
-        session.refresh(txn.seen()).await?;
+    if there != context.catalog().is_taken(PUBLIC, name) {
+        context.refresh(txn.seen()).await?;
     }
-    let snapshot = session.catalog();
+    let snapshot = context.catalog();
     let tables = match (snapshot.table(PUBLIC, name), snapshot.view(PUBLIC, name)) {
         (Some(table), _) => vec![Arc::clone(table)],
-        (_, Some(view)) => view::tables_of(session, std::slice::from_ref(view), &[]),
+        (_, Some(view)) => view::tables_of(context, std::slice::from_ref(view), &[]),
         _ => return Ok(()),
     };
-    if !lock_rows(session, txn, tables.iter().map(AsRef::as_ref)).await? {
+    if !lock_rows(context, txn, tables.iter().map(AsRef::as_ref)).await? {
         return Err(never_the_same());
     }
-    retire_plans(session, txn, &tables).await
+    retire_plans(context, txn, &tables).await
 }
 
 /// The role that a statement names.
-fn role(session: &Session, name: &ast::Ident) -> Result<String, SqlError> {
-    let (role, user) = (fold(name), session.user());
+fn role(context: &StatementContext, name: &ast::Ident) -> Result<String, SqlError> {
+    let (role, user) = (fold(name), context.user());
     let own = ["current_user", "session_user", "current_role"];
     if name.quote_style.is_none() && own.contains(&role.as_str()) {
         return Ok(user.to_owned());
     }
-    if role == user || role == crate::pg_catalog::OWNER_NAME {
+    if role == user || role == OWNER_NAME {
         return Ok(role);
     }
     Err(SqlError::new(SqlState::UNDEFINED_OBJECT, format!("role \"{role}\" does not exist")))
@@ -199,27 +199,30 @@ fn duplicate(name: &str) -> SqlError {
     SqlError::new(SqlState::DUPLICATE_SCHEMA, format!("schema \"{name}\" already exists"))
 }
 
-pub(super) async fn create(session: &mut Session, new: &NewSchema) -> Result<Outcome, SqlError> {
+pub(super) async fn create(
+    context: &mut StatementContext,
+    new: &NewSchema,
+) -> Result<Outcome, SqlError> {
     let done = || Ok(Outcome::Done { tag: "CREATE SCHEMA".to_owned() });
-    let txn = transaction(session)?;
-    let owner = new.owner.as_ref().map(|owner| role(session, owner)).transpose()?;
+    let txn = transaction(context)?;
+    let owner = new.owner.as_ref().map(|owner| role(context, owner)).transpose()?;
     let name = new.name.as_ref().map(fold).or(owner).unwrap_or_default();
     check_new(&name)?;
     for _ in 0..ATTEMPTS {
-        if !lock(session, &*txn, std::slice::from_ref(&name), Mode::Update).await? {
+        if !lock(context, &*txn, std::slice::from_ref(&name), Mode::Update).await? {
             continue;
         }
-        if is_system(&name) || session.catalog().schema(&name).is_some() {
+        if is_system(&name) || context.catalog().schema(&name).is_some() {
             let error = duplicate(&name);
             if !new.if_not_exists {
                 return Err(error);
             }
             let message = format!("{}, skipping", error.message);
-            session.notice(Notice::new(SqlState::DUPLICATE_SCHEMA, message));
+            context.notice(Notice::new(SqlState::DUPLICATE_SCHEMA, message));
             return done();
         }
-        let id = new_id(session).await?;
-        change(session, &*txn, &name, Some(id))?;
+        let id = new_id(context).await?;
+        change(context, &*txn, &name, Some(id))?;
         return done();
     }
     Err(never_the_same())
@@ -227,35 +230,35 @@ pub(super) async fn create(session: &mut Session, new: &NewSchema) -> Result<Out
 
 /// ALTER SCHEMA ... OWNER TO, which changes nothing.
 pub(super) async fn give(
-    session: &mut Session,
+    context: &mut StatementContext,
     name: &ast::Ident,
     to: &ast::Ident,
 ) -> Result<Outcome, SqlError> {
-    session.refresh(Timestamp::MIN).await?;
+    context.refresh(Timestamp::MIN).await?;
     let name = fold(name);
-    if session.catalog().schema(&name).is_none() {
+    if context.catalog().schema(&name).is_none() {
         refuse_system(&name)?;
         return Err(missing(&name));
     }
-    role(session, to)?;
+    role(context, to)?;
     Ok(Outcome::Done { tag: "ALTER SCHEMA".to_owned() })
 }
 
 pub(super) async fn rename(
-    session: &mut Session,
+    context: &mut StatementContext,
     from: &ast::Ident,
     to: &ast::Ident,
 ) -> Result<Outcome, SqlError> {
-    let txn = transaction(session)?;
+    let txn = transaction(context)?;
     let names = [fold(from), fold(to)];
     for _ in 0..ATTEMPTS {
-        if !lock(session, &*txn, &names, Mode::Update).await? {
+        if !lock(context, &*txn, &names, Mode::Update).await? {
             continue;
         }
         // Now nobody adds anything.
-        session.refresh(txn.seen()).await?;
+        context.refresh(txn.seen()).await?;
         let [from, to] = &names;
-        let snapshot = session.catalog();
+        let snapshot = context.catalog();
         let Some(id) = snapshot.schema(from) else {
             refuse_system(from)?;
             return Err(missing(from));
@@ -265,23 +268,23 @@ pub(super) async fn rename(
         }
         check_new(to)?;
         let said = snapshot.comment(&Subject::schema(from)).map(str::to_owned);
-        change(session, &*txn, to, Some(id))?;
+        change(context, &*txn, to, Some(id))?;
         let tables = snapshot.tables.iter().filter(|table| table.schema == *from);
         let sequences = snapshot.sequences.iter();
         let sequences = sequences.filter(|own| own.schema == *from && own.owner.is_none());
         let views = snapshot.views.iter().filter(|view| view.schema == *from);
         for table in tables {
-            move_table(session, &*txn, table, to).await?;
+            move_table(context, &*txn, table, to).await?;
         }
         for sequence in sequences {
-            move_sequence(session, &*txn, sequence, to).await?;
+            move_sequence(context, &*txn, sequence, to).await?;
         }
         for view in views {
-            move_view(session, &*txn, view, to).await?;
+            move_view(context, &*txn, view, to).await?;
         }
-        change(session, &*txn, from, None)?;
+        change(context, &*txn, from, None)?;
         if let Some(said) = said {
-            comment::set(session, &*txn, Subject::schema(to), Some(&said))?;
+            comment::set(context, &*txn, Subject::schema(to), Some(&said))?;
         }
         return Ok(Outcome::Done { tag: "ALTER SCHEMA".to_owned() });
     }
@@ -289,14 +292,14 @@ pub(super) async fn rename(
 }
 
 /// ALTER ... SET SCHEMA.
-pub(super) async fn set(session: &mut Session, how: &Move) -> Result<Outcome, SqlError> {
+pub(super) async fn set(context: &mut StatementContext, how: &Move) -> Result<Outcome, SqlError> {
     let done = || Ok(Outcome::Done { tag: how.tag().to_owned() });
-    let txn = transaction(session)?;
+    let txn = transaction(context)?;
     let (name, to) = (reference(&how.name)?, fold(&how.to));
-    session.refresh(Timestamp::MIN).await?;
+    context.refresh(Timestamp::MIN).await?;
     for _ in 0..ATTEMPTS {
         let (table, view, sequence) = {
-            let scope = session.scope();
+            let scope = context.scope();
             let sequence = scope.sequence_named(name.schema(), name.table());
             let found = (scope.table_named(&name), scope.view_named(&name), sequence);
             if matches!(found, (None, None, None)) {
@@ -305,7 +308,7 @@ pub(super) async fn set(session: &mut Session, how: &Move) -> Result<Outcome, Sq
                     return Err(error);
                 }
                 let message = format!("relation \"{}\" does not exist, skipping", name.table());
-                session.notice(Notice::new(SqlState::SUCCESSFUL_COMPLETION, message));
+                context.notice(Notice::new(SqlState::SUCCESSFUL_COMPLETION, message));
                 return done();
             }
             found
@@ -325,29 +328,29 @@ pub(super) async fn set(session: &mut Session, how: &Move) -> Result<Outcome, Sq
         if let Some(table) = &table {
             refuse_system_table(table)?;
         }
-        if !lock(session, &*txn, std::slice::from_ref(&to), Mode::Shared).await? {
+        if !lock(context, &*txn, std::slice::from_ref(&to), Mode::Shared).await? {
             continue;
         }
-        if session.catalog().schema(&to).is_none() {
+        if context.catalog().schema(&to).is_none() {
             refuse_system(&to)?;
             return Err(missing(&to));
         }
         if let Some(table) = &table {
-            if !lock_rows(session, &*txn, [table.as_ref()]).await? {
+            if !lock_rows(context, &*txn, [table.as_ref()]).await? {
                 continue;
             }
-            move_table(session, &*txn, table, &to).await?;
+            move_table(context, &*txn, table, &to).await?;
         } else if let Some(view) = &view {
-            move_view(session, &*txn, view, &to).await?;
+            move_view(context, &*txn, view, &to).await?;
         } else if let Some(sequence) = &sequence {
             if let Some((owner, ..)) = sequence.owner {
-                let owner = session.catalog().table_by_id(owner).map(|own| own.name.clone());
+                let owner = context.catalog().table_by_id(owner).map(|own| own.name.clone());
                 let (name, owner) = (&sequence.name, owner.unwrap_or_default());
                 let message = "cannot move an owned sequence into another schema";
                 return Err(SqlError::unsupported(message)
                     .detail(format!("Sequence \"{name}\" is linked to table \"{owner}\".")));
             }
-            move_sequence(session, &*txn, sequence, &to).await?;
+            move_sequence(context, &*txn, sequence, &to).await?;
         }
         return done();
     }
@@ -356,23 +359,23 @@ pub(super) async fn set(session: &mut Session, how: &Move) -> Result<Outcome, Sq
 
 /// Takes a name in a schema for something that was in another.
 async fn take(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     schema: &str,
     name: &str,
 ) -> Result<(), SqlError> {
     let key = store::name_row_key(schema, name)?;
-    let there = txn.get(vec![key], Mode::Update, session.lock_wait()).await;
+    let there = txn.get(vec![key], Mode::Update, context.lock_wait()).await;
     if there.map_err(|error| txn_error(&error))?.into_iter().flatten().next().is_some() {
         let message = format!("relation \"{name}\" already exists in schema \"{schema}\"");
         return Err(SqlError::new(SqlState::DUPLICATE_TABLE, message));
     }
-    hide(session, txn, schema, name).await
+    hide(context, txn, schema, name).await
 }
 
 /// Moves a table with its indexes and sequences.
 async fn move_table(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     table: &TableInfo,
     to: &str,
@@ -380,28 +383,28 @@ async fn move_table(
     if table.schema == to {
         return Ok(());
     }
-    let snapshot = session.catalog();
+    let snapshot = context.catalog();
     let indexes: Vec<_> = snapshot.indexes_of(table.id).cloned().collect();
     let all = || std::iter::once(table).chain(indexes.iter().map(AsRef::as_ref));
-    if !lock_rows(session, txn, all()).await? {
+    if !lock_rows(context, txn, all()).await? {
         return Err(never_the_same());
     }
     for relation in all() {
-        take(session, txn, to, &relation.name).await?;
+        take(context, txn, to, &relation.name).await?;
         // Its plans may have been retired meanwhile.
-        let old = session.catalog().relation_by_id(relation.id).cloned();
+        let old = context.catalog().relation_by_id(relation.id).cloned();
         let old = old.ok_or_else(|| SqlError::internal("the table is gone"))?;
         let new = TableInfo { schema: to.to_owned(), ..TableInfo::clone(&old) };
-        change_table(session, txn, &old, new).await?;
+        change_table(context, txn, &old, new).await?;
     }
     for sequence in snapshot.owned_sequences(table.id) {
-        move_sequence(session, txn, sequence, to).await?;
+        move_sequence(context, txn, sequence, to).await?;
     }
     Ok(())
 }
 
 async fn move_sequence(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     sequence: &SequenceInfo,
     to: &str,
@@ -409,13 +412,13 @@ async fn move_sequence(
     if sequence.schema == to {
         return Ok(());
     }
-    take(session, txn, to, &sequence.name).await?;
+    take(context, txn, to, &sequence.name).await?;
     let new = SequenceInfo { schema: to.to_owned(), ..sequence.clone() };
-    sequence::replace(session, txn, sequence, new)
+    sequence::replace(context, txn, sequence, new)
 }
 
 async fn move_view(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     view: &Arc<ViewInfo>,
     to: &str,
@@ -423,15 +426,15 @@ async fn move_view(
     if view.schema == to {
         return Ok(());
     }
-    take(session, txn, to, &view.name).await?;
+    take(context, txn, to, &view.name).await?;
     let views = std::slice::from_ref(view);
-    let tables = view::tables_of(session, views, &[]);
-    if !(lock_rows(session, txn, tables.iter().map(AsRef::as_ref)).await?
-        && view::lock_views(session, txn, views).await?)
+    let tables = view::tables_of(context, views, &[]);
+    if !(lock_rows(context, txn, tables.iter().map(AsRef::as_ref)).await?
+        && view::lock_views(context, txn, views).await?)
     {
         return Err(never_the_same());
     }
-    retire_plans(session, txn, &tables).await?;
+    retire_plans(context, txn, &tables).await?;
     let new = ViewInfo { schema: to.to_owned(), ..ViewInfo::clone(view) };
-    view::enter(session, txn, Some(view), new)
+    view::enter(context, txn, Some(view), new)
 }

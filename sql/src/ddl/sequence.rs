@@ -4,18 +4,20 @@ use std::sync::Arc;
 
 use datafusion::common::TableReference;
 use datafusion::sql::sqlparser::ast::{self, SequenceOptions};
+use meridian_sql_catalog::{
+    OwnedBy, SequenceInfo, position_key, relation_oid, sequence_rows, store,
+};
+use meridian_sql_parser::fold;
+use meridian_sql_types::{Notice, PgType, SqlError, SqlState};
 use meridian_truetime::Timestamp;
 use meridian_txn::Mode;
 
 use super::schema::new_name;
-use super::{ATTEMPTS, never_the_same, new_id, no_table, transaction};
-use crate::catalog::{OwnedBy, SequenceInfo, position_key, relation_oid, sequence_rows, store};
-use crate::error::{SqlError, SqlState};
-use crate::plan::errors::txn_error;
-use crate::plan::names::fold;
-use crate::session::{Notice, Outcome, Session};
+use super::{ATTEMPTS, comment, never_the_same, new_id, no_table, transaction};
+use crate::context::StatementContext;
+use crate::error_mapping::txn_error;
+use crate::outcome::Outcome;
 use crate::tablets::Transaction;
-use crate::types::PgType;
 
 /// What is said of a sequence that is to be made.
 #[derive(Clone, Debug)]
@@ -100,11 +102,12 @@ fn invalid(message: String) -> SqlError {
 
 fn number(expr: &ast::Expr) -> Result<i64, SqlError> {
     let text = expr.to_string().replace(' ', "");
-    text.parse().map_err(|_| SqlError::syntax(format!("{expr} is no number for a sequence")))
+    text.parse()
+        .map_err(|_| SqlError::syntax(format!("{expr} is not a valid number for a sequence")))
 }
 
 pub(super) async fn create_sequence(
-    session: &mut Session,
+    context: &mut StatementContext,
     statement: &ast::Statement,
 ) -> Result<Outcome, SqlError> {
     let ast::Statement::CreateSequence {
@@ -122,24 +125,24 @@ pub(super) async fn create_sequence(
         return Err(SqlError::unsupported("a temporary sequence is not supported"));
     }
     let done = || Ok(Outcome::Done { tag: "CREATE SEQUENCE".to_owned() });
-    let txn = transaction(session)?;
-    let (schema, name) = new_name(session, &*txn, name).await?;
+    let txn = transaction(context)?;
+    let (schema, name) = new_name(context, &*txn, name).await?;
     let pg_type = data_type.as_ref().map_or(Ok(PgType::Int8), PgType::column_from_sql)?;
     let new = NewSequence { pg_type, options: sequence_options };
     let mut sequence = new.describe(&schema, &name)?;
     if let Some(owner) = owned_by.as_ref().filter(|owner| fold_all(owner) != ["none"]) {
-        sequence.owner = Some(owning(session, owner)?);
+        sequence.owner = Some(owning(context, owner)?);
     }
-    if session.catalog().is_taken(&schema, &name) {
-        session.refresh(Timestamp::MIN).await?;
+    if context.catalog().is_taken(&schema, &name) {
+        context.refresh(Timestamp::MIN).await?;
     }
-    if session.catalog().is_taken(&schema, &name) && *if_not_exists {
+    if context.catalog().is_taken(&schema, &name) && *if_not_exists {
         let message = format!("relation \"{name}\" already exists, skipping");
-        session.notice(Notice::new(SqlState::DUPLICATE_TABLE, message));
+        context.notice(Notice::new(SqlState::DUPLICATE_TABLE, message));
         return done();
     }
-    sequence.id = new_id(session).await?;
-    enter(session, &*txn, sequence).await?;
+    sequence.id = new_id(context).await?;
+    enter(context, &*txn, sequence).await?;
     done()
 }
 
@@ -149,7 +152,10 @@ fn fold_all(name: &ast::ObjectName) -> Vec<String> {
 }
 
 /// `OWNED BY t.c`
-fn owning(session: &Session, owner: &ast::ObjectName) -> Result<(u64, u32, OwnedBy), SqlError> {
+fn owning(
+    context: &StatementContext,
+    owner: &ast::ObjectName,
+) -> Result<(u64, u32, OwnedBy), SqlError> {
     let parts = fold_all(owner);
     let Some((column, table)) = parts.split_last().filter(|(_, table)| !table.is_empty()) else {
         return Err(SqlError::syntax("invalid OWNED BY option")
@@ -160,7 +166,7 @@ fn owning(session: &Session, owner: &ast::ObjectName) -> Result<(u64, u32, Owned
         [.., schema, table] => TableReference::partial(schema.as_str(), table.as_str()),
         [] => return Err(SqlError::internal("no table")),
     };
-    let scope = session.scope();
+    let scope = context.scope();
     let found = scope.table_named(&table).ok_or_else(|| no_table(&scope, &table))?;
     let position = found.position(column).ok_or_else(|| {
         let message = format!("column \"{column}\" of relation \"{}\" does not exist", found.name);
@@ -171,26 +177,26 @@ fn owning(session: &Session, owner: &ast::ObjectName) -> Result<(u64, u32, Owned
 
 /// Makes a sequence, which has an id, a part of the transaction.
 pub(super) async fn enter(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     sequence: SequenceInfo,
 ) -> Result<(), SqlError> {
     for _ in 0..ATTEMPTS {
         let SequenceInfo { schema, name, .. } = &sequence;
-        if session.catalog().is_taken(schema, name) {
+        if context.catalog().is_taken(schema, name) {
             let message = format!("relation \"{name}\" already exists");
             return Err(SqlError::new(SqlState::DUPLICATE_TABLE, message));
         }
         let key = store::name_row_key(schema, name)?;
-        let there = txn.get(vec![key], Mode::Update, session.lock_wait()).await;
+        let there = txn.get(vec![key], Mode::Update, context.lock_wait()).await;
         if there.map_err(|error| txn_error(&error))?.into_iter().flatten().next().is_some() {
-            session.refresh(txn.seen()).await?;
+            context.refresh(txn.seen()).await?;
             continue;
         }
         for (key, row) in sequence_rows(&sequence)? {
             txn.insert(key, row).map_err(|error| txn_error(&error))?;
         }
-        session.change_catalog(|changes| changes.change_sequence(sequence.id, Some(sequence)));
+        context.change_catalog(|changes| changes.change_sequence(sequence.id, Some(sequence)));
         return Ok(());
     }
     Err(never_the_same())
@@ -203,7 +209,7 @@ pub(super) fn next_of(id: u64) -> String {
 
 /// Writes a sequence's rows, in place of those that it had.
 pub(super) fn replace(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     old: &SequenceInfo,
     new: SequenceInfo,
@@ -214,13 +220,13 @@ pub(super) fn replace(
     for (key, row) in sequence_rows(&new)? {
         txn.put(key, row);
     }
-    session.change_catalog(|changes| changes.change_sequence(new.id, Some(new)));
+    context.change_catalog(|changes| changes.change_sequence(new.id, Some(new)));
     Ok(())
 }
 
 /// Takes sequences away, with how far they have come.
 pub(super) fn take_away(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     sequences: &[Arc<SequenceInfo>],
 ) -> Result<(), SqlError> {
@@ -229,8 +235,8 @@ pub(super) fn take_away(
             txn.delete(key);
         }
         txn.delete(position_key(sequence.id)?);
-        super::comment::forget(session, txn, sequence.id)?;
-        session.change_catalog(|changes| changes.change_sequence(sequence.id, None));
+        comment::forget(context, txn, sequence.id)?;
+        context.change_catalog(|changes| changes.change_sequence(sequence.id, None));
     }
     Ok(())
 }

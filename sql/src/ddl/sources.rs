@@ -1,7 +1,7 @@
-//! What a query reads: which relations, and which of their columns it can't do without.
+//! Finds the relations and columns that a view's query depends on.
 //!
-//! The query is planned over relations that have nothing but their names and columns; the plan then tells where
-//! each column that it mentions comes from.
+//! The query is planned over empty relations that have only names and columns. The plan then shows
+//! the origin of each column that it uses.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -16,13 +16,13 @@ use datafusion::datasource::source_as_provider;
 use datafusion::logical_expr::{Distinct, Expr, LogicalPlan, Subquery, TableSource, TableType};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::sql::sqlparser::ast;
+use meridian_sql_catalog::{CatalogSnapshot, ColumnInfo, SourceColumn, ViewInfo, ViewSource};
+use meridian_sql_parser::fold;
+use meridian_sql_types::SqlError;
 
-use crate::catalog::{CatalogSnapshot, ColumnInfo, SourceColumn, ViewInfo, ViewSource};
-use crate::error::SqlError;
-use crate::plan::errors::sql_error;
-use crate::plan::names::fold;
-use crate::plan::planner::{Relations, Scope};
-use crate::plan::template::rewritten;
+use crate::error_mapping::sql_error;
+use crate::plan::{Relations, Scope};
+use crate::rewrite::rewritten;
 
 /// A relation that users created, in name only.
 #[derive(Debug)]

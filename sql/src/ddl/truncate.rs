@@ -1,19 +1,20 @@
-//! TRUNCATE. RESTART IDENTITY sets sequences back at once, whatever becomes of the transaction.
+//! TRUNCATE. RESTART IDENTITY resets sequences at once, even if the transaction rolls back.
 
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast;
+use meridian_sql_catalog::{CatalogSnapshot, TableInfo};
+use meridian_sql_parser::quote_identifier;
+use meridian_sql_types::{Notice, SqlError, SqlState};
 
 use super::alter::{first_row, full_name};
 use super::{no_table, reference, refresh, refuse_system};
-use crate::catalog::{CatalogSnapshot, TableInfo};
+use crate::context::StatementContext;
 use crate::dml;
-use crate::error::{SqlError, SqlState};
-use crate::pg_catalog::quote_identifier;
-use crate::session::{Notice, Outcome, Session};
+use crate::outcome::Outcome;
 
 pub(super) async fn truncate(
-    session: &mut Session,
+    context: &mut StatementContext,
     truncate: &ast::Truncate,
 ) -> Result<Outcome, SqlError> {
     let unsupported = [
@@ -27,47 +28,47 @@ pub(super) async fn truncate(
     let cascade = matches!(truncate.cascade, Some(ast::CascadeOption::Cascade));
     let mut fresh = false;
     let tables = loop {
-        let named = named_tables(session, truncate, &mut fresh).await?;
-        let snapshot = session.catalog();
+        let named = named_tables(context, truncate, &mut fresh).await?;
+        let snapshot = context.catalog();
         match with_those_below(&snapshot, &named, cascade) {
             // Another gateway may have dropped it.
-            Err(_) if !fresh => refresh(session, &mut fresh).await?,
+            Err(_) if !fresh => refresh(context, &mut fresh).await?,
             tables => break tables?,
         }
     };
     let (tables, notices) = tables;
     for table in &tables {
-        dml::truncate(session, &full_name(table)).await?;
+        dml::truncate(context, &full_name(table)).await?;
     }
     if matches!(truncate.identity, Some(ast::TruncateIdentityOption::Restart)) {
         for table in &tables {
-            let owned: Vec<_> = session.catalog().owned_sequences(table.id).cloned().collect();
+            let owned: Vec<_> = context.catalog().owned_sequences(table.id).cloned().collect();
             for sequence in owned {
                 let name = [&sequence.schema, &sequence.name].map(|name| quote_identifier(name));
                 let name = name.join(".").replace('\'', "''");
                 let sql = format!("SELECT setval('{name}', {}, false)", sequence.start);
-                first_row(session, &sql).await?;
+                first_row(context, &sql).await?;
             }
         }
     }
     for notice in notices {
-        session.notice(notice);
+        context.notice(notice);
     }
     Ok(Outcome::Done { tag: "TRUNCATE TABLE".to_owned() })
 }
 
 async fn named_tables(
-    session: &Session,
+    context: &StatementContext,
     truncate: &ast::Truncate,
     fresh: &mut bool,
 ) -> Result<Vec<Arc<TableInfo>>, SqlError> {
     let mut tables: Vec<Arc<TableInfo>> = Vec::new();
     for target in &truncate.table_names {
         let name = reference(&target.name)?;
-        if session.scope().table_named(&name).is_none() {
-            refresh(session, fresh).await?;
+        if context.scope().table_named(&name).is_none() {
+            refresh(context, fresh).await?;
         }
-        let scope = session.scope();
+        let scope = context.scope();
         match scope.table_named(&name) {
             Some(table) if tables.iter().any(|other| other.id == table.id) => {}
             Some(table) => {

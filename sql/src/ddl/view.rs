@@ -1,13 +1,21 @@
-//! CREATE and ALTER VIEW, and what becomes of views.
+//! CREATE and ALTER VIEW.
 //!
-//! A view depends on what its query reads. Who makes one raises the versions of all tables that it reads, also
-//! through other views, so that nobody drops or changes these who doesn't know it. Who takes one away, or gives it
-//! another meaning, keeps out whoever goes by it as it was ([`super::retire_plans`]).
+//! Creating a view raises the versions of all tables that it reads, also through other views, so
+//! that a gateway cannot drop or alter them without knowing the view. Dropping or replacing it
+//! invalidates the plans that used it ([`super::retire_plans`]).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast;
+use meridian_sql_catalog::updatable::simple;
+use meridian_sql_catalog::{
+    CheckOption, ColumnInfo, TableInfo, ViewInfo, store, view_row_key, view_rows,
+};
+use meridian_sql_parser::parameters::parameter_count;
+use meridian_sql_parser::statement::definition::ViewChange;
+use meridian_sql_parser::{fold, parse_query};
+use meridian_sql_types::{Notice, PgType, SqlError, SqlState};
 use meridian_truetime::Timestamp;
 use meridian_txn::Mode;
 
@@ -17,40 +25,33 @@ use super::{
     ATTEMPTS, check_name, comment, lock_rows, never_the_same, new_id, no_table, raise, reference,
     retire_plans, transaction,
 };
-use crate::catalog::{
-    CheckOption, ColumnInfo, TableInfo, ViewInfo, store, view_row_key, view_rows,
-};
-use crate::error::{SqlError, SqlState};
-use crate::plan::definition::ViewChange;
-use crate::plan::errors::txn_error;
-use crate::plan::names::{fold, shown};
-use crate::plan::parse::parse_query;
-use crate::plan::updatable::simple;
+use crate::context::StatementContext;
+use crate::error_mapping::{catalog_may_lag, txn_error};
+use crate::outcome::Outcome;
 use crate::plan::views;
-use crate::session::{Notice, Outcome, Session, catalog_may_lag, parameter_count};
+use crate::rewrite::output_names::shown;
 use crate::tablets::Transaction;
-use crate::types::PgType;
 
 /// The longest query of a view, in bytes.
 const MAX_QUERY: usize = 1 << 20;
 
 pub(super) async fn create_view(
-    session: &mut Session,
+    context: &mut StatementContext,
     create: &ast::CreateView,
 ) -> Result<Outcome, SqlError> {
     refuse(create)?;
-    let txn = transaction(session)?;
-    let name = new_name(session, &*txn, &create.name).await?;
+    let txn = transaction(context)?;
+    let name = new_name(context, &*txn, &create.name).await?;
     for attempt in 0..ATTEMPTS {
-        let mut view = match describe(session, create, name.clone()) {
+        let mut view = match describe(context, create, name.clone()) {
             // Another gateway may have changed what it reads.
             Err(error) if attempt == 0 && catalog_may_lag(&error) => {
-                session.refresh(Timestamp::MIN).await?;
+                context.refresh(Timestamp::MIN).await?;
                 continue;
             }
             view => view?,
         };
-        let snapshot = session.catalog();
+        let snapshot = context.catalog();
         let read = snapshot.read_by(&view);
         let old = snapshot.view(&view.schema, &view.name).cloned();
         let before = old.as_ref().map(|old| snapshot.read_by(old)).unwrap_or_default();
@@ -62,14 +63,14 @@ pub(super) async fn create_view(
         let views: Vec<_> = views.chain(&old).cloned().collect();
         if snapshot.is_taken(&view.schema, &view.name) {
             if attempt == 0 {
-                session.refresh(Timestamp::MIN).await?;
+                context.refresh(Timestamp::MIN).await?;
                 continue;
             }
             check_replaced(&view, old.as_deref(), create.or_replace)?;
         }
-        if !(lock_rows(session, &*txn, tables.iter().chain(&before).map(AsRef::as_ref)).await?
-            && lock_views(session, &*txn, &views).await?
-            && (old.is_some() || lock_name(session, &*txn, &view).await?))
+        if !(lock_rows(context, &*txn, tables.iter().chain(&before).map(AsRef::as_ref)).await?
+            && lock_views(context, &*txn, &views).await?
+            && (old.is_some() || lock_name(context, &*txn, &view).await?))
         {
             continue;
         }
@@ -78,14 +79,14 @@ pub(super) async fn create_view(
                 return Err(infinite(old));
             }
             view.id = old.id;
-            retire_plans(session, &*txn, &before).await?;
+            retire_plans(context, &*txn, &before).await?;
         } else {
-            view.id = new_id(session).await?;
+            view.id = new_id(context).await?;
         }
         for table in &tables {
-            raise(session, &*txn, table)?;
+            raise(context, &*txn, table)?;
         }
-        enter(session, &*txn, old.as_deref(), view)?;
+        enter(context, &*txn, old.as_deref(), view)?;
         return Ok(Outcome::Done { tag: "CREATE VIEW".to_owned() });
     }
     Err(never_the_same())
@@ -116,11 +117,11 @@ fn refuse(create: &ast::CreateView) -> Result<(), SqlError> {
 
 /// The view that a statement describes. It has no id yet.
 fn describe(
-    session: &Session,
+    context: &StatementContext,
     create: &ast::CreateView,
     (schema, name): (String, String),
 ) -> Result<ViewInfo, SqlError> {
-    let scope = session.scope();
+    let scope = context.scope();
     if parameter_count(create.query.as_ref())? > 0 {
         return Err(SqlError::new(SqlState::UNDEFINED_PARAMETER, "there is no parameter $1"));
     }
@@ -239,16 +240,16 @@ fn infinite(view: &ViewInfo) -> SqlError {
 /// Locks the rows of views in the catalog; whether they are as this gateway knows them. If they aren't, it knows
 /// them now.
 pub(super) async fn lock_views(
-    session: &Session,
+    context: &StatementContext,
     txn: &dyn Transaction,
     views: &[Arc<ViewInfo>],
 ) -> Result<bool, SqlError> {
     let keys = views.iter().map(|view| view_row_key(view)).collect::<Result<Vec<_>, _>>()?;
-    let rows = txn.get(keys, Mode::Update, session.lock_wait()).await;
+    let rows = txn.get(keys, Mode::Update, context.lock_wait()).await;
     for (row, view) in rows.map_err(|error| txn_error(&error))?.into_iter().zip(views) {
         let known = view_rows(view)?.swap_remove(0);
         if row.is_none_or(|row| (row.key, row.value) != known) {
-            session.refresh(txn.seen()).await?;
+            context.refresh(txn.seen()).await?;
             return Ok(false);
         }
     }
@@ -257,22 +258,22 @@ pub(super) async fn lock_views(
 
 /// Locks a name that is to be taken; whether it is free.
 async fn lock_name(
-    session: &Session,
+    context: &StatementContext,
     txn: &dyn Transaction,
     view: &ViewInfo,
 ) -> Result<bool, SqlError> {
     let key = store::name_row_key(&view.schema, &view.name)?;
-    let there = txn.get(vec![key], Mode::Update, session.lock_wait()).await;
+    let there = txn.get(vec![key], Mode::Update, context.lock_wait()).await;
     let free = there.map_err(|error| txn_error(&error))?.into_iter().flatten().next().is_none();
     if !free {
-        session.refresh(txn.seen()).await?;
+        context.refresh(txn.seen()).await?;
     }
     Ok(free)
 }
 
 /// Writes a view's rows, in place of those that it had.
 pub(super) fn enter(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     old: Option<&ViewInfo>,
     view: ViewInfo,
@@ -286,34 +287,34 @@ pub(super) fn enter(
     for (key, row) in rows {
         txn.put(key, row);
     }
-    session.change_catalog(|changes| changes.change_view(view.id, Some(view)));
+    context.change_catalog(|changes| changes.change_view(view.id, Some(view)));
     Ok(())
 }
 
 /// Has views go on with a table that was made anew.
 pub(super) fn hand_over(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     from: u64,
     to: u64,
 ) -> Result<(), SqlError> {
-    let snapshot = session.catalog();
+    let snapshot = context.catalog();
     for old in snapshot.views.iter().filter(|view| view.uses(from, None)) {
         let mut view = ViewInfo::clone(old);
         let sources = view.sources.iter_mut().filter(|source| source.relation == from);
         sources.for_each(|source| source.relation = to);
-        enter(session, txn, Some(old), view)?;
+        enter(context, txn, Some(old), view)?;
     }
     Ok(())
 }
 
 /// The tables that views read, but for some.
 pub(super) fn tables_of(
-    session: &Session,
+    context: &StatementContext,
     views: &[Arc<ViewInfo>],
     but: &[Arc<TableInfo>],
 ) -> Vec<Arc<TableInfo>> {
-    let snapshot = session.catalog();
+    let snapshot = context.catalog();
     let read: BTreeSet<u64> = views.iter().flat_map(|view| snapshot.read_by(view)).collect();
     let read = read.into_iter().filter(|id| !but.iter().any(|table| table.id == *id));
     read.filter_map(|id| snapshot.table_by_id(id)).cloned().collect()
@@ -321,31 +322,31 @@ pub(super) fn tables_of(
 
 /// Takes views away, where `gone` are tables that go with them.
 pub(super) async fn take_away(
-    session: &mut Session,
+    context: &mut StatementContext,
     txn: &dyn Transaction,
     views: &[Arc<ViewInfo>],
     gone: &[Arc<TableInfo>],
 ) -> Result<(), SqlError> {
-    let tables = tables_of(session, views, gone);
-    if !(lock_rows(session, txn, tables.iter().map(AsRef::as_ref)).await?
-        && lock_views(session, txn, views).await?)
+    let tables = tables_of(context, views, gone);
+    if !(lock_rows(context, txn, tables.iter().map(AsRef::as_ref)).await?
+        && lock_views(context, txn, views).await?)
     {
         return Err(never_the_same());
     }
-    retire_plans(session, txn, &tables).await?;
+    retire_plans(context, txn, &tables).await?;
     for view in views {
         for (key, _) in view_rows(view)? {
             txn.delete(key);
         }
-        comment::forget(session, txn, view.id)?;
-        session.change_catalog(|changes| changes.change_view(view.id, None));
+        comment::forget(context, txn, view.id)?;
+        context.change_catalog(|changes| changes.change_view(view.id, None));
     }
     Ok(())
 }
 
 /// ALTER TABLE of what is a view.
 pub(super) async fn alter_as_table(
-    session: &mut Session,
+    context: &mut StatementContext,
     alter: &ast::AlterTable,
 ) -> Result<Outcome, SqlError> {
     use ast::AlterTableOperation as Operation;
@@ -369,22 +370,22 @@ pub(super) async fn alter_as_table(
         }
         [] => return Err(SqlError::internal("nothing to alter")),
     };
-    alter_view(session, (&alter.name, alter.if_exists), &change, "ALTER TABLE").await
+    alter_view(context, (&alter.name, alter.if_exists), &change, "ALTER TABLE").await
 }
 
 /// ALTER VIEW.
 pub(super) async fn alter_view(
-    session: &mut Session,
+    context: &mut StatementContext,
     (name, if_exists): (&ast::ObjectName, bool),
     change: &ViewChange,
     tag: &str,
 ) -> Result<Outcome, SqlError> {
     let done = || Ok(Outcome::Done { tag: tag.to_owned() });
-    let txn = transaction(session)?;
+    let txn = transaction(context)?;
     let name = reference(name)?;
-    session.refresh(Timestamp::MIN).await?;
+    context.refresh(Timestamp::MIN).await?;
     for _ in 0..ATTEMPTS {
-        let scope = session.scope();
+        let scope = context.scope();
         let Some(view) = scope.view_named(&name) else {
             if scope.table_named(&name).is_some() {
                 let message = format!("\"{}\" is not a view", name.table());
@@ -394,7 +395,7 @@ pub(super) async fn alter_view(
                 return Err(no_table(&scope, &name));
             }
             let message = format!("relation \"{}\" does not exist, skipping", name.table());
-            session.notice(Notice::new(SqlState::SUCCESSFUL_COMPLETION, message));
+            context.notice(Notice::new(SqlState::SUCCESSFUL_COMPLETION, message));
             return done();
         };
         drop(scope);
@@ -403,7 +404,7 @@ pub(super) async fn alter_view(
             ViewChange::RenameTo(name) => {
                 new.name = fold(name);
                 check_name(&new.name)?;
-                if session.catalog().is_taken(&new.schema, &new.name) {
+                if context.catalog().is_taken(&new.schema, &new.name) {
                     let message = format!("relation \"{}\" already exists", new.name);
                     return Err(SqlError::new(SqlState::DUPLICATE_TABLE, message));
                 }
@@ -416,18 +417,18 @@ pub(super) async fn alter_view(
             }
         }
         let views = [view];
-        let tables = tables_of(session, &views, &[]);
-        if !(lock_rows(session, &*txn, tables.iter().map(AsRef::as_ref)).await?
-            && lock_views(session, &*txn, &views).await?
-            && (new.name == views[0].name || lock_name(session, &*txn, &new).await?))
+        let tables = tables_of(context, &views, &[]);
+        if !(lock_rows(context, &*txn, tables.iter().map(AsRef::as_ref)).await?
+            && lock_views(context, &*txn, &views).await?
+            && (new.name == views[0].name || lock_name(context, &*txn, &new).await?))
         {
             continue;
         }
         if new.name != views[0].name {
-            hide(session, &*txn, &new.schema, &new.name).await?;
+            hide(context, &*txn, &new.schema, &new.name).await?;
         }
-        retire_plans(session, &*txn, &tables).await?;
-        enter(session, &*txn, Some(&views[0]), new)?;
+        retire_plans(context, &*txn, &tables).await?;
+        enter(context, &*txn, Some(&views[0]), new)?;
         return done();
     }
     Err(never_the_same())

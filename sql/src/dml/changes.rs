@@ -1,21 +1,20 @@
-//! What a statement changes: rows of tables, the entries that their indexes have for them, and what foreign
-//! keys have to say to that.
+//! Collects a statement's changes: rows, their index entries, and the foreign key checks that they
+//! require.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use datafusion::arrow::array::{Array, ArrayRef, BooleanArray};
 use datafusion::arrow::compute::{concat, filter};
+use meridian_sql_catalog::index_entries::{Entries, Pair, duplicate_entry};
+use meridian_sql_catalog::{CatalogSnapshot, TableInfo, codec};
+use meridian_sql_types::SqlError;
+use meridian_sql_types::row::RowCodec;
 use meridian_txn::Mutation;
 
-use super::references::{Target, select};
+use super::foreign_keys::{Target, select};
 use super::{check_nulls, duplicate_key, too_large};
-use crate::catalog::{CatalogSnapshot, TableInfo};
-use crate::codec;
-use crate::error::SqlError;
-use crate::indexing::{Entries, Pair, duplicate_entry};
-use crate::plan::errors::sql_error;
-use crate::row::RowCodec;
+use crate::error_mapping::sql_error;
 
 /// The mutations of a statement, at most one per key.
 pub(super) struct Changes {

@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use datafusion::arrow::array::{Array, ArrayRef, BooleanArray};
 use datafusion::sql::sqlparser::ast;
+use meridian_sql_catalog::{CheckInfo, TableInfo};
+use meridian_sql_parser::parse_expression;
+use meridian_sql_types::{SqlError, SqlState};
 
-use super::{Work, failing_row, reading, reading_plan, rows};
-use crate::catalog::TableInfo;
-use crate::error::{SqlError, SqlState};
-use crate::plan::parse::parse_expression;
-use crate::session::{Parameters, QueryError, Reading};
+use super::{Work, failing_row, reading_plan, rows, source_query};
+use crate::error_mapping::QueryError;
+use crate::plan::Parameters;
+use crate::query::Reading;
 
 /// Refuses rows for which a condition is false. One that is unknown, because of a NULL, is met.
 pub(super) async fn verify(
@@ -20,7 +22,7 @@ pub(super) async fn verify(
     if table.checks.is_empty() || written.iter().all(|columns| columns[0].is_empty()) {
         return Ok(());
     }
-    let condition = |(place, check): (usize, &crate::catalog::CheckInfo)| {
+    let condition = |(place, check): (usize, &CheckInfo)| {
         let alias = ast::Ident::with_quote('"', format!("\u{1}{place}"));
         let expr = parse_expression(&check.expression)?;
         Ok(ast::SelectItem::ExprWithAlias { expr, alias })
@@ -28,13 +30,13 @@ pub(super) async fn verify(
     let conditions: Result<Vec<_>, SqlError> =
         table.checks.iter().enumerate().map(condition).collect();
     let name = [&table.schema, &table.name].map(|name| ast::Ident::with_quote('"', name));
-    let from = reading::from(&ast::ObjectName::from(name.to_vec()), None)?;
-    let query = reading::select(None, conditions?, vec![from], None)?;
+    let from = source_query::from(&ast::ObjectName::from(name.to_vec()), None)?;
+    let query = source_query::select(None, conditions?, vec![from], None)?;
     let scope = rows::written(&work.scope.for_stored_expressions(), table, written)?;
     let none = Parameters::default();
     let plan = reading_plan(&scope, &query, &none)?;
-    let limit = work.session.max_transaction_size();
-    let read = Reading::run(work.session, &scope, &plan, work.under(table), limit).await?;
+    let limit = work.context.max_transaction_size();
+    let read = Reading::run(work.context, &scope, &plan, work.under(table), limit).await?;
     let mut before = 0;
     for batch in &read.batches {
         for row in 0..batch.num_rows() {

@@ -9,22 +9,23 @@ use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::sql::sqlparser::ast;
+use meridian_sql_catalog::TableInfo;
+use meridian_sql_parser::inspect::has_subquery;
+use meridian_sql_parser::parameters;
+use meridian_sql_types::assign::assign_array;
+use meridian_sql_types::{PgType, SqlError};
 
 use super::conflict::Conflicts;
 use super::returning::{Joined, Returning};
-use super::target::Target;
+use super::source_query;
+use super::target::{self, Target};
 use super::values::{Defaults, Evaluator, Given, is_default, is_literal};
-use super::{Work, Write, reading, reading_plan, refuse_identity, target};
-use crate::catalog::TableInfo;
-use crate::error::SqlError;
-use crate::plan::errors::sql_error;
-use crate::plan::literals::settle_expression;
-use crate::plan::parse::has_subquery;
-use crate::plan::planner::Scope;
-use crate::plan::template::rewritten;
-use crate::session::{Inference, Parameters, QueryError, Reading};
-use crate::types::PgType;
-use crate::types::assign::assign_array;
+use super::{Work, Write, reading_plan, refuse_identity};
+use crate::error_mapping::{QueryError, sql_error};
+use crate::plan::analyze::coerce_expression;
+use crate::plan::{Inference, Parameters, Scope};
+use crate::query::Reading;
+use crate::rewrite::rewritten;
 
 type Row = ast::Parens<Vec<ast::Expr>>;
 
@@ -84,7 +85,7 @@ async fn proposed(
     (insert, with): (&ast::Insert, Option<&ast::With>),
     parameters: &Parameters,
 ) -> Result<Vec<Vec<ArrayRef>>, QueryError> {
-    let Work { session, scope, .. } = *work;
+    let Work { context, scope, .. } = *work;
     let table = &*target.table;
     let evaluator = Evaluator::new(scope, parameters);
     let defaults = Defaults::new(&evaluator, table)?;
@@ -107,8 +108,8 @@ async fn proposed(
             let mut types: Vec<PgType> =
                 plan.schema().fields().iter().map(|field| PgType::of_field(field)).collect();
             untype_literals(&query.body, &mut types);
-            let limit = session.max_transaction_size();
-            let reading = Reading::run(session, scope, &plan, work.under(table), limit).await?;
+            let limit = context.max_transaction_size();
+            let reading = Reading::run(context, scope, &plan, work.under(table), limit).await?;
             let whole = |batch: &RecordBatch| {
                 let column = |position: usize| match targets.iter().position(|&t| t == position) {
                     Some(source) => {
@@ -183,7 +184,7 @@ fn subqueries(rows: &[Row], with: Option<&ast::With>) -> Result<Option<ast::Quer
         ast::SelectItem::UnnamedExpr(rows[row].content[column].clone())
     };
     let items: Vec<_> = reading_places(rows).map(item).collect();
-    (!items.is_empty()).then(|| reading::select(with, items, Vec::new(), None)).transpose()
+    (!items.is_empty()).then(|| source_query::select(with, items, Vec::new(), None)).transpose()
 }
 
 /// Computes the values that have subqueries, before any row is written.
@@ -195,8 +196,8 @@ async fn read_subqueries(
 ) -> Result<BTreeMap<(usize, usize), Given>, QueryError> {
     let Some(query) = subqueries(rows, with)? else { return Ok(BTreeMap::new()) };
     let plan = reading_plan(work.scope, &query, parameters)?;
-    let limit = work.session.max_transaction_size();
-    let read = Reading::run(work.session, work.scope, &plan, work.under(table), limit).await?;
+    let limit = work.context.max_transaction_size();
+    let read = Reading::run(work.context, work.scope, &plan, work.under(table), limit).await?;
     let row = read.batches.iter().find(|batch| batch.num_rows() > 0);
     let row = row.ok_or_else(|| SqlError::internal("the subqueries of VALUES gave no row"))?;
     let mut values = BTreeMap::new();
@@ -258,7 +259,9 @@ fn source<'a>(insert: &'a ast::Insert, with: Option<&ast::With>) -> Source<'a> {
     let plain = query.with.is_none() && query.order_by.is_none() && query.limit_clause.is_none();
     match query.body.as_ref() {
         ast::SetExpr::Values(values) if plain => Source::Rows(&values.rows),
-        _ if with.is_some() => Source::Query(Cow::Owned(Box::new(reading::under(with, query)))),
+        _ if with.is_some() => {
+            Source::Query(Cow::Owned(Box::new(source_query::under(with, query))))
+        }
         _ => Source::Query(Cow::Borrowed(query)),
     }
 }
@@ -296,7 +299,7 @@ fn width(rows: &[Row]) -> Result<usize, SqlError> {
 pub(super) fn returning(insert: &ast::Insert) -> Result<Option<Returning<'_>>, SqlError> {
     let Some(items) = insert.returning.as_deref() else { return Ok(None) };
     let alias = insert.table_alias.as_ref().map(|alias| &alias.alias);
-    let table = reading::from(target::name(insert)?, alias)?;
+    let table = source_query::from(target::name(insert)?, alias)?;
     Ok(Some(Returning { items, table, verb: "INSERT", others: &[], with: None }))
 }
 
@@ -347,7 +350,7 @@ pub(super) fn infer(
                 let planned = scope.plan_expression(expr.clone(), &schema, &inference.fields())?;
                 inference.learn_expr(&planned).map_err(|e| sql_error(&e))?;
                 // `coalesce($1, 0)` gives the parameter its type only now.
-                let settled = settle_expression(planned, &schema, (&scope.format, &scope.format));
+                let settled = coerce_expression(planned, &schema, (&scope.format, &scope.format));
                 settled.and_then(|it| inference.learn_expr(&it)).map_err(|e| sql_error(&e))?;
             }
         }
@@ -387,11 +390,11 @@ pub(super) fn infer(
 /// Whether planning the expression could tell something of a parameter.
 fn has_placeholder(expr: &ast::Expr) -> bool {
     use std::ops::ControlFlow;
-    if crate::session::placeholder(expr).is_some() || is_default(expr) {
+    if parameters::placeholder(expr).is_some() || is_default(expr) {
         return false;
     }
     let found: ControlFlow<()> = ast::visit_expressions(expr, |inner| {
-        if crate::session::placeholder(inner).is_some() {
+        if parameters::placeholder(inner).is_some() {
             ControlFlow::Break(())
         } else {
             ControlFlow::Continue(())

@@ -1,30 +1,27 @@
-//! What a write owes to the tables above and below its own.
+//! Checks the parent and child rows of a write to an interleaved table.
 //!
-//! A row that is added needs its parent's row, and a row that is taken away must leave none below
-//! it. Both are looked at under the transaction's locks, so that they stay as they were seen; the tables
-//! concerned go into the commit with their versions. Why that keeps rows from being orphaned by gateways
-//! with old catalogs is told in [`crate::ddl`].
+//! An inserted row needs its parent row, and a deleted row must leave no children. Both are read
+//! under the transaction's locks, and the commit names their tables' versions. [`crate::ddl`]
+//! explains why a stale catalog cannot orphan a row.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use datafusion::arrow::array::ArrayRef;
 use futures::TryStreamExt;
+use meridian_sql_catalog::{CatalogSnapshot, OnDelete, TableInfo, codec};
+use meridian_sql_types::row::RowCodec;
+use meridian_sql_types::{SessionFormat, SqlError};
 use meridian_storage::KeyRange;
 use meridian_txn::Mode;
 
 use super::changes::{Changes, Stored, part_if_any};
-use super::references::violation;
-use super::{LOOKUPS, Work};
-use crate::catalog::{CatalogSnapshot, OnDelete, TableInfo};
-use crate::codec;
-use crate::error::SqlError;
-use crate::row::RowCodec;
-use crate::scan::exec::{Scan, Visits, read};
-use crate::scan::provider::locate;
-use crate::scan::{Modes, Reads, Under};
-use crate::session::QueryError;
-use crate::types::SessionFormat;
+use super::foreign_keys::violation;
+use super::{LOOKUPS, Work, too_large};
+use crate::error_mapping::QueryError;
+use crate::exec::scan::operator::{Scan, Visits, read};
+use crate::exec::scan::provider::locate;
+use crate::exec::scan::{Modes, Reads, Under};
 
 /// A statement's table, and what looking around it needs.
 pub(super) struct Place<'s> {
@@ -74,13 +71,13 @@ impl Place<'_> {
         if above.is_empty() {
             return Ok(());
         }
-        let Work { session, txn, .. } = *self.work;
+        let Work { context, txn, .. } = *self.work;
         for ancestor in self.snapshot.ancestors(self.table) {
             self.work.planned_under(ancestor)?;
         }
         let above: Vec<_> = above.into_iter().collect();
         for keys in above.chunks(LOOKUPS) {
-            let rows = txn.get(keys.to_vec(), Mode::Shared, session.lock_wait()).await;
+            let rows = txn.get(keys.to_vec(), Mode::Shared, context.lock_wait()).await;
             for (key, row) in keys.iter().zip(rows.map_err(QueryError::from)?) {
                 if row.is_none() {
                     return Err(self.missing(&codec, key).into());
@@ -138,8 +135,8 @@ impl Place<'_> {
         ranges: Vec<KeyRange>,
         first: bool,
     ) -> Result<Vec<Vec<ArrayRef>>, QueryError> {
-        let Work { session, txn, .. } = *self.work;
-        let tablets = &session.engine().tablets;
+        let Work { context, txn, .. } = *self.work;
+        let tablets = context.tablets();
         let parts = locate(tablets.as_ref(), ranges).await.map_err(QueryError::from)?;
         let table = stored.table();
         let scan = Scan {
@@ -155,15 +152,15 @@ impl Place<'_> {
         if !first {
             modes.set(table.id, Mode::Update);
         }
-        let reads = Reads::Under(Under::new(txn, modes, session.lock_wait()));
-        let statement = session.statement(reads);
+        let reads = Reads::Under(Under::new(txn, modes, context.lock_wait()));
+        let statement = context.statement(reads);
         let mut batches = read(scan, Arc::clone(tablets), statement, Visits::default());
         let (mut rows, mut size) = (Vec::new(), 0);
         while let Some(batch) = batches.try_next().await? {
             size += batch.get_array_memory_size();
-            let limit = session.max_transaction_size();
+            let limit = context.max_transaction_size();
             if size > limit {
-                return Err(super::too_large(limit).into());
+                return Err(too_large(limit).into());
             }
             rows.push(batch.columns().to_vec());
         }
@@ -180,7 +177,7 @@ impl Place<'_> {
             table.interleave_name()
         );
         let error = violation(table, &table.interleave_name(), message).hint(format!(
-            "\"{}\" is interleaved in \"{parent_name}\": its rows lie below rows of that table.",
+            "\"{}\" is interleaved in \"{parent_name}\", so each of its rows needs a parent row.",
             table.name
         ));
         let values = parent

@@ -1,42 +1,42 @@
-//! Which UPDATE and DELETE another node leads all of, so that they are better carried out there.
+//! Finds the node that leads all tablets of an UPDATE or DELETE, for statement forwarding.
 //!
-//! Any node can carry out any statement: what is said here matters for how long it takes, and, of functions,
-//! for what they know of a session.
+//! Any node can run any statement. The choice affects latency, and what functions know of the
+//! session.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::sql::sqlparser::ast::{self, Visit};
+use meridian_sql_catalog::codec::whole_table;
+use meridian_sql_catalog::{CatalogSnapshot, TableInfo};
 use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_txn::TabletDescriptor;
 
 use super::target::Target;
 use super::values::is_default;
 use super::{Dml, Verb, explain, update};
-use crate::catalog::{CatalogSnapshot, TableInfo};
-use crate::plan::planner::Scope;
-use crate::scan::ScanExec;
-use crate::scan::ranges::whole_table;
-use crate::session::{Parameters, Session};
+use crate::context::StatementContext;
+use crate::exec::scan::ScanExec;
+use crate::plan::{Parameters, Scope};
 use crate::tablets::Tablets;
 
 /// The other node that leads all that a statement reads and writes, and the tablets with their keys. None as
 /// well for a statement of which this can't be seen before it runs, or that depends on more of its session than another
 /// node is told.
 pub(crate) async fn only_leader(
-    session: &Session,
+    context: &StatementContext,
     statement: &Dml<'_>,
     parameters: &Parameters,
 ) -> Option<(Vec<(TabletId, KeyRange)>, NodeId)> {
-    let scope = session.scope();
+    let scope = context.scope();
     let target = match statement.write {
         Verb::Update(update) => update::updated(&scope, update),
         Verb::Delete(delete) => update::deleted(&scope, delete),
         Verb::Insert(_) | Verb::Copy(..) | Verb::Truncate(_) => return None,
     };
     let target = target.ok().filter(|target| !target.is_view())?;
-    let tablets = &*session.engine().tablets;
+    let tablets = context.tablets().as_ref();
     let all = tablets.tablets(&whole_table(&target.table)).await.ok()?;
     all.iter().find_map(|tablet| tablets.led_elsewhere(tablet.id))?;
     if !concerns_only(&scope, statement, &target) {
@@ -46,7 +46,7 @@ pub(crate) async fn only_leader(
         return Some(leader);
     }
     // What is wrong with it shows when it runs.
-    let (_, _, plan) = explain(session, statement, parameters).await.ok()?;
+    let (_, _, plan) = explain(context, statement, parameters).await.ok()?;
     common_leader(tablets, scan_of(&plan?)?.scan().parts.iter().map(|part| &part.tablet))
 }
 
@@ -109,7 +109,7 @@ impl ast::Visitor for Others<'_> {
                 let name = call.name.to_string().to_lowercase();
                 let name = name.strip_prefix("pg_catalog.").unwrap_or(&name);
                 let Self(scope) = self;
-                let [own, common] = [&*scope.session, &scope.engine.base]
+                let [own, common] = [&*scope.session, &scope.resources.base]
                     .map(|state| state.scalar_functions().get(name));
                 // The others know its settings, or which numbers it took of sequences.
                 !matches!((own, common), (Some(own), Some(common)) if Arc::ptr_eq(own, common))

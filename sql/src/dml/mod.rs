@@ -1,34 +1,32 @@
-//! INSERT, UPDATE and DELETE: a reading part that DataFusion runs, and mutations of our own.
+//! DML: INSERT, UPDATE and DELETE. DataFusion runs a source query, and this module turns its rows
+//! into mutations.
 //!
-//! A statement belongs to a read-write transaction: that of the session's block, or one of its own. Its
-//! reading part reads under locks, those for writing on the table that it changes; where tables are
-//! interleaved, the rows above and below those that change belong to what is read (`interleave`). The
-//! mutations computed from it go to the transaction all together at the end, so that a statement that
-//! fails has changed nothing.
+//! A statement runs in the session's transaction, or in its own. Its source query reads under
+//! locks, with update locks on the target table. For interleaved tables it also reads the parent
+//! and child rows ([`interleave`]). The mutations reach the transaction together at the end, so a
+//! failed statement has changed nothing.
 //!
-//! A row that is added must be new. In a block that is looked at there and then; a statement that
-//! comes alone leaves it to the commit, which finds out anyway, and saves a round trip.
+//! In a block, an insert checks at once that its key is new. An autocommit statement leaves that to
+//! the commit, which saves a round trip.
 
 mod changes;
 mod checks;
 mod conflict;
-mod copying;
+mod copy_from;
+mod foreign_keys;
 mod insert;
 mod interleave;
 mod leader;
-mod reading;
-mod references;
 mod returning;
 mod rows;
+mod source_query;
 mod target;
 mod update;
 mod values;
 
-pub(crate) use self::values::Formula;
-
-pub(crate) use copying::{copied_columns, copy, lock_copied, readable_columns};
+pub(crate) use copy_from::{copied_columns, copy, lock_copied, readable_columns};
 pub(crate) use leader::only_leader;
-pub(crate) use values::next_of;
+pub(crate) use values::{Formula, next_of};
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -39,26 +37,25 @@ use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::sql::sqlparser::ast;
 use futures::StreamExt;
+use meridian_sql_catalog::index_entries::duplicate_entry;
+use meridian_sql_catalog::{CatalogSnapshot, ColumnInfo, OwnedBy, TableInfo, codec};
+use meridian_sql_parser::{parse_expression, parse_one};
+use meridian_sql_types::{ColumnDescription, PgType, SessionFormat, SqlError, SqlState, assign};
 use meridian_txn::{Mode, Mutation, TxnError};
 
-use changes::{Changes, Stored};
-use returning::{Joined, Returned, Returning};
-use target::Target;
-
-use crate::catalog::{CatalogSnapshot, ColumnInfo, OwnedBy, TableInfo};
-use crate::codec;
+use self::changes::{Changes, Stored};
+use self::returning::{Joined, Returned, Returning};
+use self::target::Target;
+use crate::context::StatementContext;
 use crate::copy::{Copied, Record};
-use crate::error::{SqlError, SqlState};
-use crate::indexing::duplicate_entry;
-use crate::plan::errors::{sql_error, txn_error};
-use crate::plan::planner::Scope;
-use crate::plan::template;
-use crate::scan::{Modes, Under};
-use crate::session::{
-    Again, ColumnDescription, Inference, Outcome, Parameters, QueryError, Session, Staleness,
-};
+use crate::error_mapping::{QueryError, Staleness, sql_error, txn_error};
+use crate::exec::scan::{Modes, Under};
+use crate::outcome::Outcome;
+use crate::plan::analyze::coerce_expression;
+use crate::plan::{Inference, Parameters, Scope, template};
+use crate::rewrite;
 use crate::tablets::Transaction;
-use crate::types::SessionFormat;
+use crate::tablets::backoff::Backoff;
 
 /// How often a statement of a block is planned again because the catalog had moved on.
 const PLANS: u32 = 4;
@@ -101,7 +98,7 @@ struct Written {
 
 /// The transaction that a statement runs in.
 struct Work<'w> {
-    session: &'w Session,
+    context: &'w StatementContext,
     scope: &'w Scope,
     txn: &'w Arc<dyn Transaction>,
 }
@@ -111,7 +108,7 @@ impl Work<'_> {
     fn under(&self, table: &TableInfo) -> Under {
         let mut modes = Modes::default();
         modes.set(table.id, Mode::Update);
-        Under::new(self.txn, modes, self.session.lock_wait())
+        Under::new(self.txn, modes, self.context.lock_wait())
     }
 
     fn planned_under(&self, table: &TableInfo) -> Result<(), QueryError> {
@@ -120,7 +117,7 @@ impl Work<'_> {
 
     /// No changes yet.
     fn changes(&self) -> Changes {
-        Changes::new(self.session.max_transaction_size())
+        Changes::new(self.context.max_transaction_size())
     }
 
     /// A table whose rows are about to change, and its indexes.
@@ -134,11 +131,11 @@ impl Work<'_> {
 
 /// Runs a statement, in the session's block if there is one.
 pub(crate) async fn run(
-    session: &mut Session,
+    context: &mut StatementContext,
     statement: &Dml<'_>,
     parameters: &Parameters,
 ) -> Result<Outcome, SqlError> {
-    let written = write(session, statement, parameters).await?;
+    let written = write(context, statement, parameters).await?;
     Ok(match written.returned {
         None => Outcome::Done { tag: format!("{} {}", statement.tag(), written.count) },
         Some(Returned { columns, batches }) => {
@@ -150,43 +147,43 @@ pub(crate) async fn run(
 
 /// The same for EXPLAIN ANALYZE: how many rows were written.
 pub(crate) async fn carry_out(
-    session: &mut Session,
+    context: &mut StatementContext,
     statement: &Dml<'_>,
     parameters: &Parameters,
 ) -> Result<u64, SqlError> {
-    write(session, statement, parameters).await.map(|written| written.count)
+    write(context, statement, parameters).await.map(|written| written.count)
 }
 
 async fn write(
-    session: &mut Session,
+    context: &mut StatementContext,
     statement: &Dml<'_>,
     parameters: &Parameters,
 ) -> Result<Written, SqlError> {
-    match session.block_txn() {
+    match context.block_txn() {
         Some(txn) => {
             let txn = Arc::clone(txn);
-            run_in(session, &txn, statement, parameters).await
+            run_in(context, &txn, statement, parameters).await
         }
-        None => run_alone(session, statement, parameters).await,
+        None => run_alone(context, statement, parameters).await,
     }
 }
 
 /// Runs a statement of a transaction.
 async fn run_in(
-    session: &Session,
+    context: &StatementContext,
     txn: &Arc<dyn Transaction>,
     statement: &Dml<'_>,
     parameters: &Parameters,
 ) -> Result<Written, SqlError> {
     let mut plans = 1;
-    session.begin_numbers();
+    context.begin_numbers();
     loop {
-        let catalog = session.catalog().version;
-        let error = match attempt(session, txn, statement, parameters, false).await {
-            Ok(written) => return Ok(watched(session, txn, written)),
+        let catalog = context.catalog().version;
+        let error = match attempt(context, txn, statement, parameters, false).await {
+            Ok(written) => return Ok(watched(context, txn, written)),
             Err(error) => error,
         };
-        if session.answer_numbers().await? {
+        if context.answer_numbers().await? {
             continue;
         }
         plans += 1;
@@ -194,12 +191,12 @@ async fn run_in(
             _ if plans > PLANS => return Err(error.sql),
             Staleness::No => return Err(error.sql),
             Staleness::Possible => {
-                if !session.refresh_if_older(catalog).await? {
+                if !context.refresh_if_older(catalog).await? {
                     return Err(error.sql);
                 }
             }
             Staleness::Certain(at) => {
-                session.refresh(at).await?;
+                context.refresh(at).await?;
             }
         }
     }
@@ -207,28 +204,28 @@ async fn run_in(
 
 /// Runs a statement as a transaction of its own, as often as it takes.
 async fn run_alone(
-    session: &mut Session,
+    context: &mut StatementContext,
     statement: &Dml<'_>,
     parameters: &Parameters,
 ) -> Result<Written, SqlError> {
-    let mut again = Again::new(&*session.engine().tablets);
+    let mut again = Backoff::new(context.tablets().as_ref());
     let mut age = None;
-    session.begin_numbers();
+    context.begin_numbers();
     loop {
-        let catalog = session.catalog().version;
-        let txn = session.begin_alone(age);
+        let catalog = context.catalog().version;
+        let txn = context.begin_alone(age);
         age = Some(txn.age());
-        let error = match attempt(session, &txn, statement, parameters, true).await {
-            Ok(written) => match session.commit_txn(&txn).await {
-                Ok(()) => return Ok(watched(session, &txn, written)),
+        let error = match attempt(context, &txn, statement, parameters, true).await {
+            Ok(written) => match context.commit_txn(&txn).await {
+                Ok(()) => return Ok(watched(context, &txn, written)),
                 Err(TxnError::DuplicateKey { key }) => {
-                    return Err(duplicate(&session.catalog(), &key));
+                    return Err(duplicate(&context.catalog(), &key));
                 }
                 Err(error) => QueryError::from(error),
             },
             Err(error) => {
                 txn.roll_back();
-                if session.answer_numbers().await? {
+                if context.answer_numbers().await? {
                     continue;
                 }
                 error
@@ -237,13 +234,13 @@ async fn run_alone(
         match error.staleness {
             Staleness::Possible => {
                 // Only a newer catalog could make a difference.
-                if !session.refresh_if_older(catalog).await? {
+                if !context.refresh_if_older(catalog).await? {
                     return Err(error.sql);
                 }
                 continue;
             }
             Staleness::Certain(at) => {
-                session.refresh(at).await?;
+                context.refresh(at).await?;
             }
             Staleness::No if error.sql.sqlstate == SqlState::SERIALIZATION_FAILURE => {}
             Staleness::No => return Err(error.sql),
@@ -255,8 +252,8 @@ async fn run_alone(
 }
 
 /// A statement is done: if somebody watches, they are told.
-fn watched(session: &Session, txn: &Arc<dyn Transaction>, written: Written) -> Written {
-    if let Some(watch) = &session.watch {
+fn watched(context: &StatementContext, txn: &Arc<dyn Transaction>, written: Written) -> Written {
+    if let Some(watch) = &context.watch {
         watch.ends(txn);
     }
     written
@@ -264,35 +261,35 @@ fn watched(session: &Session, txn: &Arc<dyn Transaction>, written: Written) -> W
 
 /// Deletes all rows of a table in the session's transaction. Whoever calls this does the same to all tables that
 /// are interleaved there or refer there: so nobody looks for such rows.
-pub(crate) async fn truncate(session: &Session, table: &str) -> Result<(), SqlError> {
-    let txn = session.block_txn().ok_or_else(|| SqlError::internal("in no transaction"))?;
-    let statement = crate::plan::parse::parse_one(&format!("DELETE FROM {table}"))?;
+pub(crate) async fn truncate(context: &StatementContext, table: &str) -> Result<(), SqlError> {
+    let txn = context.block_txn().ok_or_else(|| SqlError::internal("in no transaction"))?;
+    let statement = parse_one(&format!("DELETE FROM {table}"))?;
     let Some(ast::Statement::Delete(delete)) = statement.ast().map(AsRef::as_ref) else {
         return Err(SqlError::internal("no statement"));
     };
     let none = Parameters::default();
     let write = Dml { with: None, write: Verb::Truncate(delete) };
-    run_in(session, txn, &write, &none).await.map(drop)
+    run_in(context, txn, &write, &none).await.map(drop)
 }
 
 /// Runs a write without parameters in the session's transaction.
-pub(crate) async fn run_within(session: &Session, sql: &str) -> Result<(), SqlError> {
-    let txn = session.block_txn().ok_or_else(|| SqlError::internal("in no transaction"))?;
-    let statement = crate::plan::parse::parse_one(sql)?;
+pub(crate) async fn run_within(context: &StatementContext, sql: &str) -> Result<(), SqlError> {
+    let txn = context.block_txn().ok_or_else(|| SqlError::internal("in no transaction"))?;
+    let statement = parse_one(sql)?;
     let write = statement.ast().and_then(|ast| Dml::of(ast));
     let write = write.ok_or_else(|| SqlError::internal("no statement"))?;
     let none = Parameters::default();
-    run_in(session, txn, &write, &none).await.map(drop)
+    run_in(context, txn, &write, &none).await.map(drop)
 }
 
 /// Adds the rows of a query to a table, in the session's transaction; how many there are.
 pub(crate) async fn fill(
-    session: &Session,
+    context: &StatementContext,
     table: &ast::ObjectName,
     query: &ast::Query,
 ) -> Result<u64, SqlError> {
-    let txn = session.block_txn().ok_or_else(|| SqlError::internal("in no transaction"))?;
-    let statement = crate::plan::parse::parse_one(&format!("INSERT INTO {table} SELECT 1"))?;
+    let txn = context.block_txn().ok_or_else(|| SqlError::internal("in no transaction"))?;
+    let statement = parse_one(&format!("INSERT INTO {table} SELECT 1"))?;
     let Some(ast::Statement::Insert(insert)) = statement.ast().map(AsRef::as_ref) else {
         return Err(SqlError::internal("no statement"));
     };
@@ -300,7 +297,7 @@ pub(crate) async fn fill(
     let insert = ast::Insert { source, ..insert.clone() };
     let none = Parameters::default();
     let write = Dml { with: None, write: Verb::Insert(&insert) };
-    run_in(session, txn, &write, &none).await.map(|written| written.count)
+    run_in(context, txn, &write, &none).await.map(|written| written.count)
 }
 
 /// Computes what a statement changes, and hands it to the transaction.
@@ -309,13 +306,13 @@ pub(crate) async fn fill(
 /// that are split or led by others take them away one by one, and then what it has read before and what
 /// it finds now may never have been so at one time.
 async fn attempt(
-    session: &Session,
+    context: &StatementContext,
     txn: &Arc<dyn Transaction>,
     statement: &Dml<'_>,
     parameters: &Parameters,
     alone: bool,
 ) -> Result<Written, QueryError> {
-    let written = compute(session, txn, statement, parameters, alone).await;
+    let written = compute(context, txn, statement, parameters, alone).await;
     if let Err(error) = &written
         && ["21", "22", "23", "XX001"]
             .iter()
@@ -327,17 +324,17 @@ async fn attempt(
 }
 
 async fn compute(
-    session: &Session,
+    context: &StatementContext,
     txn: &Arc<dyn Transaction>,
     statement: &Dml<'_>,
     parameters: &Parameters,
     alone: bool,
 ) -> Result<Written, QueryError> {
-    if let Some(watch) = &session.watch {
+    if let Some(watch) = &context.watch {
         watch.begins(txn);
     }
-    let scope = session.scope();
-    let work = Work { session, scope: &scope, txn };
+    let scope = context.scope();
+    let work = Work { context, scope: &scope, txn };
     let with = statement.with;
     let write = match statement.write {
         Verb::Insert(insert) => Box::pin(insert::plan(&work, (insert, with), parameters)).await?,
@@ -347,7 +344,7 @@ async fn compute(
         Verb::Delete(delete) | Verb::Truncate(delete) => {
             Box::pin(update::plan_delete(&work, (delete, with), parameters)).await?
         }
-        Verb::Copy(copied, rows) => copying::plan(&work, copied, rows).await?,
+        Verb::Copy(copied, rows) => copy_from::plan(&work, copied, rows).await?,
     };
     let Write { target, mut changes, count, rows, joined } = write;
     let table = &target.table;
@@ -361,7 +358,7 @@ async fn compute(
         Box::pin(look_around(&work, table, &mut changes, cascade)).await?;
     }
     for keys in changes.doubtful().chunks(LOOKUPS) {
-        let there = txn.get(keys.to_vec(), Mode::Update, session.lock_wait()).await;
+        let there = txn.get(keys.to_vec(), Mode::Update, context.lock_wait()).await;
         for row in there.map_err(QueryError::from)?.into_iter().flatten() {
             changes.settle(&row.key, &row.value);
         }
@@ -369,7 +366,7 @@ async fn compute(
     if !alone {
         check_new(&work, &changes).await?;
     }
-    let limit = session.max_transaction_size();
+    let limit = context.max_transaction_size();
     if txn.size() + changes.bytes() > limit {
         return Err(too_large(limit).into());
     }
@@ -400,7 +397,7 @@ async fn look_around(
 ) -> Result<(), QueryError> {
     let place = interleave::Place { work, snapshot: &work.scope.snapshot, table };
     interleave::look(&place, changes, cascade).await?;
-    let settled = references::settle(work, changes).await;
+    let settled = foreign_keys::enforce(work, changes).await;
     // A row that is there already is the first thing wrong with one that also refers to nothing.
     if let Err(error) = &settled
         && error.sql.sqlstate == SqlState::FOREIGN_KEY_VIOLATION
@@ -416,7 +413,7 @@ async fn check_new(work: &Work<'_>, changes: &Changes) -> Result<(), QueryError>
     let is_numbered = |id| table(id).is_some_and(|table| table.shown() < table.columns.len());
     let added: Vec<_> = changes.must_be_free(is_numbered).cloned().collect();
     for keys in added.chunks(LOOKUPS) {
-        let rows = work.txn.get(keys.to_vec(), Mode::Update, work.session.lock_wait()).await;
+        let rows = work.txn.get(keys.to_vec(), Mode::Update, work.context.lock_wait()).await;
         let rows = rows.map_err(QueryError::from)?;
         if let Some(row) = rows.into_iter().flatten().next() {
             return Err(duplicate(&work.scope.snapshot, &row.key).into());
@@ -586,14 +583,10 @@ pub(crate) fn check_default(
     column: &ColumnInfo,
 ) -> Result<(), SqlError> {
     let none = Parameters::default();
-    let expr = crate::plan::parse::parse_expression(default)?;
+    let expr = parse_expression(default)?;
     if next_of(scope, None, &expr).is_some() {
         // No number is taken to find that out.
-        return crate::types::assign::check(
-            crate::types::PgType::Int8,
-            column.pg_type,
-            &column.name,
-        );
+        return assign::check(PgType::Int8, column.pg_type, &column.name);
     }
     let value = |scope| values::Evaluator::new(scope, &none).value(&expr, column);
     let now = value(scope)?;
@@ -616,8 +609,7 @@ pub(crate) fn check_date_style(
     let planned = |scope: &Scope| {
         let planned = scope.plan_expression(expr.clone(), schema, &[]).ok()?;
         // Only the constants are read differently.
-        crate::plan::literals::settle_expression(planned, schema, (&scope.format, &stored.format))
-            .ok()
+        coerce_expression(planned, schema, (&scope.format, &stored.format)).ok()
     };
     if planned(scope) == planned(&stored) { Ok(()) } else { Err(depends_on_date_style()) }
 }
@@ -634,7 +626,7 @@ pub(crate) fn evaluate(
     scope: &Scope,
     expr: &ast::Expr,
     parameters: &Parameters,
-    pg_type: crate::types::PgType,
+    pg_type: PgType,
 ) -> Result<ScalarValue, SqlError> {
     if pg_type.is_array() {
         // Unlike a column, it may have several dimensions.
@@ -647,11 +639,11 @@ pub(crate) fn evaluate(
 
 /// What EXPLAIN says of a write: what it does, to which table, and the physical plan of the reading part.
 pub(crate) async fn explain(
-    session: &Session,
+    context: &StatementContext,
     statement: &Dml<'_>,
     parameters: &Parameters,
 ) -> Result<(&'static str, Arc<TableInfo>, Option<Arc<dyn ExecutionPlan>>), SqlError> {
-    let (scope, with) = (session.scope(), statement.with);
+    let (scope, with) = (context.scope(), statement.with);
     let (verb, table, plan) = match statement.write {
         Verb::Insert(insert) => {
             let (table, plan) = insert::reading(&scope, (insert, with), parameters)?;
@@ -689,7 +681,7 @@ fn infer_reading(
         let text = Some(query.to_string().into());
         return template::template(scope, text, query, &inference.fields()).map(drop);
     }
-    let plan = scope.plan_query(template::rewritten(query)?, &inference.fields())?;
+    let plan = scope.plan_query(rewrite::rewritten(query)?, &inference.fields())?;
     inference.learn(&plan)
 }
 

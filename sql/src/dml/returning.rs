@@ -1,10 +1,10 @@
-//! RETURNING: a query over the rows that a statement has written, or deleted.
+//! RETURNING: a query over the rows that a statement has written or deleted.
 //!
-//! It is computed before the statement's changes go to its transaction: one that fails changes nothing, and
+//! It runs before the changes reach the transaction. If it fails, nothing is changed, and its
 //! subqueries see the tables as they were before, as in PostgreSQL.
 //!
-//! The rows in hand stand in FROM under the table's name or alias. What a statement was joined with, by FROM or
-//! USING, is read with its rows, and stands beside them as tables of as many rows, joined by their numbers.
+//! The written rows appear in FROM under the table's name or alias. The rows of FROM or USING are
+//! read with them, and appear as tables of the same length, joined by row number.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -16,16 +16,15 @@ use datafusion::common::TableReference;
 use datafusion::datasource::MemTable;
 use datafusion::sql::planner::ContextProvider;
 use datafusion::sql::sqlparser::ast::{self, Visit, VisitMut};
+use meridian_sql_parser::{fold, parse_query};
+use meridian_sql_types::{ColumnDescription, SqlError, SqlState};
 
-use super::target::Target;
-use super::{Work, reading, reading_plan, rows};
-use crate::error::{SqlError, SqlState};
-use crate::plan::errors::sql_error;
-use crate::plan::names::fold;
-use crate::plan::parse::parse_query;
-use crate::plan::planner::Scope;
-use crate::plan::template::rewritten;
-use crate::session::{ColumnDescription, Inference, Parameters, QueryError, Reading};
+use super::target::{Target, last_ident};
+use super::{Work, reading_plan, rows, source_query, update};
+use crate::error_mapping::{QueryError, sql_error};
+use crate::plan::{Inference, Parameters, Scope, result_columns};
+use crate::query::Reading;
+use crate::rewrite::rewritten;
 
 /// Where rows in hand are found, beside all tables: no identifier of a statement has such a name.
 const IN_HAND: &str = "\u{1}in hand";
@@ -72,7 +71,7 @@ impl Joined {
             return Err(SqlError::unsupported(message).hint("Name the table that the view reads."));
         }
         let all = ast::SelectItem::Wildcard(ast::WildcardAdditionalOptions::default());
-        let query = reading::select(*with, vec![all], others.to_vec(), None)?;
+        let query = source_query::select(*with, vec![all], others.to_vec(), None)?;
         let plan = scope.plan_query(rewritten(&query)?, parameters)?;
         let mut tables: Vec<(Option<TableReference>, Vec<FieldRef>)> = Vec::new();
         for (table, field) in plan.schema().iter() {
@@ -216,7 +215,7 @@ impl Returning<'_> {
         };
         Ok(match alias {
             Some(alias) => fold(&alias.name),
-            None => fold(super::target::last_ident(name)?),
+            None => fold(last_ident(name)?),
         })
     }
 
@@ -273,7 +272,7 @@ impl Returning<'_> {
         scope: &Scope,
         inference: &mut Inference,
     ) -> Result<Arc<[ColumnDescription]>, SqlError> {
-        let target = super::update::relation(scope, &self.table.relation, self.verb)?;
+        let target = update::relation(scope, &self.table.relation, self.verb)?;
         let joined = Joined::of(scope, Some(self), &target, &inference.fields())?;
         let (scope, query) = self.over(scope, &target, &joined, &[])?;
         let query = rewritten(&query)?;
@@ -284,7 +283,7 @@ impl Returning<'_> {
         let plan = scope.plan_query(query.clone(), &inference.fields())?;
         inference.learn(&plan)?;
         let plan = scope.plan_query(query, &inference.fields())?;
-        Ok(ColumnDescription::of_schema(scope.optimize(&plan)?.schema()))
+        Ok(result_columns(&scope.optimize(&plan)?))
     }
 
     /// Computes it from whole rows.
@@ -298,9 +297,9 @@ impl Returning<'_> {
     ) -> Result<Returned, QueryError> {
         let (scope, query) = self.over(work.scope, target, joined, &written)?;
         let plan = reading_plan(&scope, &query, parameters)?;
-        let columns = ColumnDescription::of_schema(plan.schema());
-        let limit = work.session.max_transaction_size();
-        let read = Reading::run(work.session, &scope, &plan, work.under(&target.table), limit);
+        let columns = result_columns(&plan);
+        let limit = work.context.max_transaction_size();
+        let read = Reading::run(work.context, &scope, &plan, work.under(&target.table), limit);
         let read = read.await?;
         Ok(Returned { columns, batches: read.batches })
     }
@@ -318,7 +317,7 @@ fn expanded(item: ast::SelectItem, all: &[(String, Vec<String>)]) -> Vec<ast::Se
         ast::SelectItem::QualifiedWildcard(
             ast::SelectItemQualifiedWildcardKind::ObjectName(name),
             _,
-        ) => match super::target::last_ident(name) {
+        ) => match last_ident(name) {
             Ok(name) => Some(fold(name)),
             Err(_) => return vec![item],
         },

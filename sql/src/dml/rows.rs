@@ -1,4 +1,4 @@
-//! Rows in hand, in the place of a table's: what RETURNING, CHECK and DO UPDATE compute from.
+//! Presents rows in memory as a table, for RETURNING, CHECK and DO UPDATE.
 
 use std::sync::Arc;
 
@@ -6,12 +6,11 @@ use datafusion::arrow::array::{Array, ArrayRef};
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::arrow::record_batch::{RecordBatch, RecordBatchOptions};
 use datafusion::datasource::MemTable;
+use meridian_sql_catalog::{TableInfo, codec};
+use meridian_sql_types::SqlError;
 
-use crate::catalog::TableInfo;
-use crate::codec;
-use crate::error::SqlError;
-use crate::plan::errors::sql_error;
-use crate::plan::planner::Scope;
+use crate::error_mapping::sql_error;
+use crate::plan::Scope;
 
 /// The rows that a statement writes, as they are seen.
 pub(super) fn shown(

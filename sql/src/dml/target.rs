@@ -1,4 +1,4 @@
-//! What a statement writes to: a table, perhaps through a view of it, and its columns.
+//! The target of a write: a table, possibly through a view, and its columns.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -8,16 +8,17 @@ use datafusion::catalog::TableProvider;
 use datafusion::common::TableReference;
 use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast;
+use meridian_sql_catalog::updatable::{NO_COLUMNS, Obstacle, Updatable};
+use meridian_sql_catalog::{TableInfo, ViewInfo};
+use meridian_sql_parser::fold;
+use meridian_sql_types::{SqlError, SqlState};
 
-use super::{Work, failing_row, reading, reading_plan, rows};
-use crate::catalog::{TableInfo, ViewInfo};
-use crate::error::{SqlError, SqlState};
-use crate::plan::errors::sql_error;
-use crate::plan::names::fold;
-use crate::plan::planner::Scope;
-use crate::plan::updatable::{NO_COLUMNS, Obstacle, Sight, Updatable, condition, own_column};
-use crate::scan::TabletTable;
-use crate::session::{Parameters, QueryError, Reading};
+use super::{Work, failing_row, reading_plan, rows, source_query};
+use crate::error_mapping::{QueryError, sql_error};
+use crate::exec::scan::TabletTable;
+use crate::plan::updatable_views::{Sight, condition, own_column};
+use crate::plan::{Parameters, Scope};
+use crate::query::Reading;
 
 /// What a statement writes to.
 pub(super) struct Target {
@@ -47,8 +48,7 @@ fn reference(name: &ast::ObjectName) -> Result<TableReference, SqlError> {
 
 fn read_only(name: &TableReference) -> SqlError {
     let message = format!("permission denied for table {}", name.table());
-    SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
-        .detail("Only the database itself writes to its catalog.")
+    SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, message).detail("System tables are read-only.")
 }
 
 /// `55000` for a view of which nobody could say what to change.
@@ -148,7 +148,7 @@ impl Target {
     pub(super) fn scope<'s>(&self, scope: &'s Scope) -> Result<Cow<'s, Scope>, SqlError> {
         let whole = scope.with_key(&self.table);
         match &self.through {
-            Some(through) => Ok(Cow::Owned(through.seen(&whole, Sight::Stored)?)),
+            Some(through) => Ok(Cow::Owned(whole.through(through, Sight::Stored)?)),
             None => Ok(whole),
         }
     }
@@ -172,7 +172,7 @@ impl Target {
         let (scope, schema, name) = match &self.through {
             Some(through) => {
                 let (schema, name) = (&through.view.schema, &through.view.name);
-                (through.seen(&scope, Sight::New)?, schema, name)
+                (scope.through(through, Sight::New)?, schema, name)
             }
             None => (scope, &self.table.schema, &self.table.name),
         };
@@ -199,15 +199,15 @@ impl Target {
         let conditions = (0..through.conditions.len()).map(met).collect();
         let name = [&through.view.schema, &through.view.name];
         let name = name.map(|name| ast::Ident::with_quote('"', name));
-        let from = reading::from(&ast::ObjectName::from(name.to_vec()), None)?;
-        let query = reading::select(None, conditions, vec![from], None)?;
+        let from = source_query::from(&ast::ObjectName::from(name.to_vec()), None)?;
+        let query = source_query::select(None, conditions, vec![from], None)?;
         let scope = rows::written(work.scope, &self.table, written)?;
-        let scope = through.seen(&scope, Sight::Conditions)?;
+        let scope = scope.through(through, Sight::Conditions)?;
         let none = Parameters::default();
         let plan = reading_plan(&scope, &query, &none)?;
         let under = work.under(&self.table);
         let read =
-            Reading::run(work.session, &scope, &plan, under, work.session.max_transaction_size())
+            Reading::run(work.context, &scope, &plan, under, work.context.max_transaction_size())
                 .await?;
         let mut rows =
             written.iter().flat_map(|columns| (0..columns[0].len()).map(move |row| (columns, row)));

@@ -9,20 +9,21 @@ use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::sql::sqlparser::ast;
+use meridian_sql_catalog::TableInfo;
+use meridian_sql_parser::fold;
+use meridian_sql_parser::parameters::placeholder;
+use meridian_sql_types::assign::assign_array;
+use meridian_sql_types::row::RowCodec;
+use meridian_sql_types::{PgType, SqlError};
 
+use super::changes::Changes;
 use super::returning::{Joined, Returning};
-use super::target::Target;
+use super::target::{self, Target};
 use super::values::{Defaults, Evaluator, is_default};
-use super::{Changes, Work, Write, infer_reading, reading, reading_plan, refuse_identity, target};
-use crate::catalog::TableInfo;
-use crate::error::SqlError;
-use crate::plan::errors::sql_error;
-use crate::plan::names::fold;
-use crate::plan::planner::Scope;
-use crate::row::RowCodec;
-use crate::session::{Inference, Parameters, QueryError, Reading, placeholder};
-use crate::types::PgType;
-use crate::types::assign::assign_array;
+use super::{Work, Write, infer_reading, reading_plan, refuse_identity, source_query};
+use crate::error_mapping::{QueryError, sql_error};
+use crate::plan::{Inference, Parameters, Scope};
+use crate::query::Reading;
 
 /// Where a new value comes from.
 enum New<'a> {
@@ -91,8 +92,8 @@ impl<'a> Assigning<'a> {
             }
         }
         let selection = self.selection.cloned();
-        let query = reading::select(self.with, items, self.from.clone(), selection)?;
-        Ok((assignments, reading::of_target(query, self.target)?))
+        let query = source_query::select(self.with, items, self.from.clone(), selection)?;
+        Ok((assignments, source_query::of_target(query, self.target)?))
     }
 
     /// Reads in `scope`, and changes what was found; how many rows, and what they are now, with what they were
@@ -114,8 +115,8 @@ impl<'a> Assigning<'a> {
         let plan = reading_plan(scope, &query, parameters)?;
         let types: Vec<PgType> =
             plan.schema().fields().iter().map(|field| PgType::of_field(field)).collect();
-        let limit = work.session.max_transaction_size();
-        let reading = Reading::run(work.session, scope, &plan, work.under(table), limit).await?;
+        let limit = work.context.max_transaction_size();
+        let reading = Reading::run(work.context, scope, &plan, work.under(table), limit).await?;
         let stored = work.stored(table)?;
         let evaluator = Evaluator::new(scope, parameters);
         let defaults = Defaults::new(&evaluator, table)?;
@@ -243,7 +244,7 @@ pub(super) async fn plan_delete(
     (delete, with): (&ast::Delete, Option<&ast::With>),
     parameters: &Parameters,
 ) -> Result<Write, QueryError> {
-    let Work { session, scope, .. } = *work;
+    let Work { context, scope, .. } = *work;
     let (target, mut query) = delete_parts(scope, delete, with)?;
     let returning = returning_of_delete(delete, with)?;
     let joined = Joined::of(scope, returning.as_ref(), &target, &parameters.fields())?;
@@ -253,8 +254,8 @@ pub(super) async fn plan_delete(
     let table = &target.table;
     let seen_in = target.scope(scope)?;
     let plan = reading_plan(&seen_in, &query, parameters)?;
-    let limit = session.max_transaction_size();
-    let reading = Reading::run(session, &seen_in, &plan, work.under(table), limit).await?;
+    let limit = context.max_transaction_size();
+    let reading = Reading::run(context, &seen_in, &plan, work.under(table), limit).await?;
     drop(seen_in);
     let stored = work.stored(table)?;
     let mut changes = work.changes();
@@ -350,8 +351,8 @@ fn delete_parts(
         columns_of(&target, &name, table.primary_key.iter().copied())
     };
     let from = [std::slice::from_ref(from), delete.using.as_deref().unwrap_or_default()].concat();
-    let query = reading::select(with, items, from, delete.selection.clone())?;
-    let query = reading::of_target(query, &target)?;
+    let query = source_query::select(with, items, from, delete.selection.clone())?;
+    let query = source_query::of_target(query, &target)?;
     Ok((target, query))
 }
 

@@ -1,4 +1,4 @@
-//! Values that a statement brings along: constants without DataFusion, anything else through it.
+//! Evaluates VALUES and defaults: constants directly, other expressions through DataFusion.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -12,19 +12,18 @@ use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext
 use datafusion::logical_expr::{EmptyRelation, Expr, LogicalPlan, Projection, Volatility};
 use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
 use datafusion::sql::sqlparser::ast;
+use meridian_sql_catalog::{ColumnInfo, SequenceInfo, TableInfo};
+use meridian_sql_functions::arithmetic::checked::checked;
+use meridian_sql_parser::parameters::placeholder;
+use meridian_sql_parser::{identifier, parse_expression};
+use meridian_sql_types::assign::{self, assign, assign_array};
+use meridian_sql_types::error::not_deterministic;
+use meridian_sql_types::{PgType, SessionFormat, SqlError, SqlState, text};
 
-use crate::catalog::{ColumnInfo, SequenceInfo, TableInfo};
-use crate::error::{SqlError, SqlState};
-use crate::plan::checked::checked;
-use crate::plan::errors::sql_error;
-use crate::plan::literals::settle;
-use crate::plan::parse::parse_expression;
-use crate::plan::planner::Scope;
+use crate::error_mapping::sql_error;
+use crate::plan::analyze::coerce;
 use crate::plan::template::bind;
-use crate::procedures::undetermined;
-use crate::session::{Parameters, placeholder};
-use crate::types::assign::{self, assign, assign_array};
-use crate::types::{PgType, SessionFormat, text};
+use crate::plan::{Parameters, Scope};
 
 /// A value of a row that is to be written, and its type; quoted literals have none.
 pub(super) enum Given {
@@ -102,7 +101,7 @@ impl<'s> Evaluator<'s> {
         });
         let plan = Projection::try_new(vec![planned.alias("value")], Arc::new(plan)).map_err(df)?;
         let format = &self.scope.format;
-        let plan = settle(LogicalPlan::Projection(plan), format, format).map_err(df)?;
+        let plan = coerce(LogicalPlan::Projection(plan), format, format).map_err(df)?;
         let plan = bind(plan, &self.parameters.values)?;
         let plan = self.scope.optimize(&plan)?;
         let LogicalPlan::Projection(Projection { mut expr, .. }) = plan else {
@@ -170,7 +169,7 @@ impl Formula {
         let row = Arc::new(LogicalPlan::EmptyRelation(row));
         let plan = Projection::try_new(vec![planned.alias("value")], row).map_err(df)?;
         let format = &scope.format;
-        let plan = settle(LogicalPlan::Projection(plan), format, format).map_err(df)?;
+        let plan = coerce(LogicalPlan::Projection(plan), format, format).map_err(df)?;
         let LogicalPlan::Projection(Projection { mut expr, .. }) = scope.optimize(&plan)? else {
             return Ok(None);
         };
@@ -337,7 +336,7 @@ pub(crate) fn next_of(
     if !call.name.to_string().eq_ignore_ascii_case("nextval") {
         return None;
     }
-    match crate::pg_catalog::identifiers(&name).ok()?.as_slice() {
+    match identifier::identifiers(&name).ok()?.as_slice() {
         [number] if number.parse::<u32>().is_ok() => {
             scope.snapshot.sequence_by_oid(number.parse().ok()?).cloned()
         }
@@ -375,11 +374,11 @@ impl<'e> Defaults<'e> {
     ) -> Result<ArrayRef, SqlError> {
         if table.columns[position].is_hidden() {
             let scope = self.evaluator.scope;
-            if scope.determined {
-                return Err(undetermined());
+            if scope.deterministic {
+                return Err(not_deterministic());
             }
             let now = u64::try_from(scope.now.timestamp_micros()).unwrap_or_default();
-            let ids = scope.engine.row_ids.take(now, rows as u64);
+            let ids = scope.resources.row_ids.take(now, rows as u64);
             return Ok(Arc::new(Int64Array::from_iter_values(ids)));
         }
         let column = &table.columns[position];

@@ -1,11 +1,12 @@
-//! EXPLAIN (FORMAT JSON): the same plan for programs, under the names that PostgreSQL gives to what both have.
+//! EXPLAIN (FORMAT JSON), with PostgreSQL's names for the fields that both have.
 
 use datafusion::physical_plan::{ExecutionPlan, displayable};
+use meridian_sql_catalog::TableInfo;
 use serde_json::{Map, Value, json};
 
-use super::{actual, details, kind};
-use crate::catalog::TableInfo;
-use crate::scan::ScanExec;
+use super::{actual, details};
+use crate::exec::scan::ScanExec;
+use crate::exec::scan::operator::kind;
 use crate::tablets::Tablets;
 
 /// A node of the plan with all below it.

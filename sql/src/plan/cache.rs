@@ -1,13 +1,14 @@
-//! Plans that were made before.
+//! The plan cache.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use datafusion::arrow::datatypes::DataType;
 use datafusion::logical_expr::LogicalPlan;
+use lru::LruCache;
 
 /// What a plan depends on.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct PlanKey {
     /// The catalog's version.
     pub(crate) catalog: u64,
@@ -22,7 +23,7 @@ pub(crate) struct PlanKey {
 }
 
 /// How a query sees its tables.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Variant {
     /// As they may have been before.
     pub(crate) past: bool,
@@ -40,38 +41,28 @@ pub(crate) struct CachedPlan {
 }
 
 /// How many plans are kept.
-const CAPACITY: usize = 512;
+const CAPACITY: NonZeroUsize = NonZeroUsize::new(512).unwrap();
 /// Statements longer than this are not kept: they are bulk inserts and the like.
 const LONGEST: usize = 16 << 10;
 
-/// The latest plans of all sessions of a node.
-#[derive(Debug, Default)]
-pub(crate) struct PlanCache(Mutex<Entries>);
+/// The most recently used plans of all sessions of a node.
+#[derive(Debug)]
+pub(crate) struct PlanCache(Mutex<LruCache<PlanKey, CachedPlan>>);
 
-#[derive(Debug, Default)]
-struct Entries {
-    plans: BTreeMap<PlanKey, CachedPlan>,
-    /// In the order in which they came.
-    order: VecDeque<PlanKey>,
+impl Default for PlanCache {
+    fn default() -> Self {
+        Self(Mutex::new(LruCache::new(CAPACITY)))
+    }
 }
 
 impl PlanCache {
     pub(crate) fn get(&self, key: &PlanKey) -> Option<CachedPlan> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).plans.get(key).cloned()
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(key).cloned()
     }
 
     pub(crate) fn put(&self, key: PlanKey, plan: CachedPlan) {
-        if key.sql.len() > LONGEST {
-            return;
-        }
-        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if entries.plans.insert(key.clone(), plan).is_none() {
-            entries.order.push_back(key);
-        }
-        while entries.order.len() > CAPACITY {
-            if let Some(oldest) = entries.order.pop_front() {
-                entries.plans.remove(&oldest);
-            }
+        if key.sql.len() <= LONGEST {
+            self.0.lock().unwrap_or_else(PoisonError::into_inner).put(key, plan);
         }
     }
 }

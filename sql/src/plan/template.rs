@@ -1,4 +1,5 @@
-//! Plans of queries with placeholders for their parameters, made once and kept for the next time.
+//! Plan templates: plans with placeholders for parameters, which are cached and bound for each
+//! execution.
 
 use std::sync::Arc;
 
@@ -9,19 +10,16 @@ use datafusion::common::{ParamValues, Result, ScalarValue};
 use datafusion::logical_expr::simplify::SimplifyContext;
 use datafusion::logical_expr::{EmptyRelation, Expr, FetchType, LogicalPlan, Volatility};
 use datafusion::sql::sqlparser::ast;
+use meridian_sql_types::{ColumnDescription, PG_TYPE_KEY, PgType, SqlError};
 
 use super::cache::{CachedPlan, PlanKey};
-use super::dialect;
-use super::errors::sql_error;
-use super::limits;
-use super::names::name_columns;
 use super::optimizer::simplify::{input_schema, simplify};
-use super::planner::Scope;
-use crate::error::SqlError;
-use crate::pg_catalog;
-use crate::scan::tablet_provider;
-use crate::session::Parameters;
-use crate::types::PG_TYPE_KEY;
+use super::parameters::{Inference, Parameters};
+use super::scope::Scope;
+use crate::error_mapping::sql_error;
+use crate::exec::scan::tablet_provider;
+use crate::rewrite::output_names::shown;
+use crate::rewrite::rewritten;
 
 /// A query's optimized plan with its parameters in place.
 pub(crate) fn plan(
@@ -30,7 +28,7 @@ pub(crate) fn plan(
     query: &ast::Query,
     parameters: &Parameters,
 ) -> Result<LogicalPlan, SqlError> {
-    let began = scope.engine.tablets.env().moment();
+    let began = scope.resources.tablets.env().moment();
     let CachedPlan { plan, optimized } = template(scope, sql, query, &parameters.fields())?;
     let plan = bind(LogicalPlan::clone(&plan), &parameters.values)?;
     let plan = match optimized {
@@ -49,7 +47,7 @@ pub(crate) fn template(
     query: &ast::Query,
     fields: &[Option<FieldRef>],
 ) -> Result<CachedPlan, SqlError> {
-    let plans = &scope.engine.plans;
+    let plans = &scope.resources.plans;
     let key = sql.zip(scope.seen).map(|(sql, variant)| PlanKey {
         catalog: scope.snapshot.version,
         sql,
@@ -75,20 +73,6 @@ pub(crate) fn template(
 
 fn typed(field: &Field) -> (DataType, Option<String>) {
     (field.data_type().clone(), field.metadata().get(PG_TYPE_KEY).cloned())
-}
-
-/// The query as DataFusion understands it.
-pub(crate) fn rewritten(query: &ast::Query) -> Result<ast::Query, SqlError> {
-    limits::syntax::check(query)?;
-    let mut query = query.clone();
-    // Whoever runs it sees to them.
-    query.locks.clear();
-    name_columns(&mut query);
-    dialect::rewrite(&mut query)?;
-    pg_catalog::rewrite_query(&mut query)?;
-    dialect::rewrite_tables(&mut query);
-    dialect::type_numbers(&mut query);
-    Ok(query)
 }
 
 /// Puts the parameters' values in place.
@@ -168,7 +152,7 @@ fn calls_stable(plan: &LogicalPlan) -> Result<bool, SqlError> {
 /// Whether other sessions may use the plan: it reads tables only, with functions that all have.
 fn sharable(scope: &Scope, plan: &LogicalPlan) -> Result<bool, SqlError> {
     let mut sharable = true;
-    let functions = scope.engine.base.scalar_functions();
+    let functions = scope.resources.base.scalar_functions();
     plan.apply_with_subqueries(|node| {
         if let LogicalPlan::TableScan(scan) = node {
             sharable &= tablet_provider(&scan.source).is_some();
@@ -187,4 +171,31 @@ fn sharable(scope: &Scope, plan: &LogicalPlan) -> Result<bool, SqlError> {
     })
     .map_err(|e| sql_error(&e))?;
     Ok(sharable)
+}
+
+/// The columns of a plan's result.
+pub(crate) fn result_columns(plan: &LogicalPlan) -> Arc<[ColumnDescription]> {
+    let describe =
+        |field: &FieldRef| ColumnDescription::new(shown(field.name()), PgType::of_field(field));
+    plan.schema().fields().iter().map(describe).collect()
+}
+
+/// The columns of a query's result. Parameters whose type nothing determines become `text`.
+pub(crate) fn describe_query(
+    scope: &Scope,
+    sql: Option<Arc<str>>,
+    query: &ast::Query,
+    inference: &mut Inference,
+) -> Result<Arc<[ColumnDescription]>, SqlError> {
+    if !inference.is_complete() {
+        let plan = scope.plan_query(rewritten(query)?, &inference.fields())?;
+        inference.learn(&plan)?;
+        for slot in &mut inference.types {
+            slot.get_or_insert(PgType::Text);
+        }
+    }
+    let CachedPlan { plan, optimized } = template(scope, sql, query, &inference.fields())?;
+    // Analysis settles the types.
+    let plan = if optimized { plan } else { Arc::new(scope.optimize(&plan)?) };
+    Ok(result_columns(&plan))
 }

@@ -1,14 +1,14 @@
-//! Views in a query: each stands there as the plan of its own query.
+//! View expansion: replaces each view in a query by the plan of its own query.
 //!
-//! That is planned in the scope of the query around it, so it reads at the same time and sees the same
-//! changes, but with the names and the settings that it was made with ([`ViewInfo`]).
+//! A view is planned in the scope of the outer query, so it reads the same snapshot and the same
+//! uncommitted changes. It uses the names and settings that it was created with ([`ViewInfo`]).
 //!
 //! # When a view changes
 //!
-//! A gateway may go by a catalog that has the view as it was. Who replaces, renames or drops one therefore
-//! raises the versions of all tables that it read: their tablets refuse the old plan ([`crate::ddl`]). Where a
-//! plan reads none of them (`CREATE VIEW one AS SELECT 1`), nobody would refuse it, and the catalog is read
-//! again first ([`may_have_changed`]).
+//! A gateway may have a stale definition. Replacing, renaming or dropping a view therefore raises
+//! the versions of all tables that it read, and their tablets refuse the old plan ([`crate::ddl`]).
+//! If a plan reads no such table (`CREATE VIEW one AS SELECT 1`), the catalog is reloaded first
+//! ([`may_have_changed`]).
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -22,16 +22,16 @@ use datafusion::datasource::{ViewTable, provider_as_source};
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder};
 use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast;
+use meridian_sql_catalog::{CatalogSnapshot, ColumnInfo, ViewInfo, ViewSource};
+use meridian_sql_parser::limits::syntax;
+use meridian_sql_parser::parse_query;
+use meridian_sql_types::{SessionFormat, SqlError, SqlState};
 
-use super::errors::sql_error;
-use super::limits::syntax;
-use super::parse::parse_query;
-use super::planner::{Relations, Scope, expr_planners};
-use super::template::rewritten;
-use crate::catalog::{CatalogSnapshot, ColumnInfo, ViewInfo, ViewSource};
-use crate::error::{SqlError, SqlState};
-use crate::scan::tablet_provider;
-use crate::types::SessionFormat;
+use super::resources::expr_planners;
+use super::scope::{Relations, Scope};
+use crate::error_mapping::sql_error;
+use crate::exec::scan::tablet_provider;
+use crate::rewrite::rewritten;
 
 /// The deepest nesting of views.
 const MAX_LEVELS: usize = 32;

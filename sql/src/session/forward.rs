@@ -1,7 +1,7 @@
-//! Statement forwarding: a lone UPDATE or DELETE runs on the node that leads what it changes.
+//! Statement forwarding: an autocommit UPDATE or DELETE runs on the node that leads its tablets.
 //!
-//! A lone INSERT goes from the gateway to its tablet's leader and back. What an UPDATE or DELETE writes
-//! follows from what it reads, so a gateway that runs one asks the leader twice.
+//! An autocommit INSERT needs one trip to its tablet's leader. An UPDATE or DELETE must read first,
+//! so a gateway that runs it needs two.
 //!
 //! ```text
 //!   gateway ── read and lock ──▶ leader        gateway ── the statement ──▶ leader
@@ -10,26 +10,24 @@
 //!           ◀────── done ───────                       ◀── done, rows ─────
 //! ```
 //!
-//! Where another node leads all that the statement concerns ([`dml::only_leader`]), the gateway sends it the
-//! statement itself, as on the right. That node runs it as one of its own clients', in a session with the same
-//! user and settings that has seen what this one has seen: the same code, with the same errors, locks, and
-//! attempts after conflicts. Locks are held while the statement is computed, and not while rows and commit are on
-//! their way, which is what other writers of the same rows wait for.
+//! If another node leads all its tablets ([`dml::only_leader`]), the gateway sends it the
+//! statement, as on the right. That node runs it in a session with the same user, settings and
+//! high-water mark, so errors, locks and retries are the same. Locks are not held during a network
+//! round trip, which shortens the wait of other writers.
 //!
-//! # Once, or not at all
+//! # At most once
 //!
-//! The statement is a message of a stream, so it arrives at most once, and nobody sends it again. When it
-//! certainly hasn't arrived, or whom it has reached doesn't lead the tablets any more, the gateway runs it by
-//! itself, and finds the leader as it does so. When the answer is lost, the outcome is unknown (08007), as that
-//! of a lone INSERT is.
+//! The statement is a message of a stream, and is never resent. If it certainly has not arrived, or
+//! the receiver no longer leads the tablets, the gateway runs it itself. If the answer is lost, the
+//! outcome is unknown (`08007`), as for an autocommit INSERT.
 //!
-//! The end of what the gateway sends says that the statement is canceled, or its client gone. The other node
-//! ends it then as it would its own client's, and answers whether that was in time.
+//! The gateway closes its side of the stream when the statement is canceled or the client is gone.
+//! The other node then cancels it, and answers whether that was in time.
 //!
 //! # Caveats
 //!
-//! * If the leader dies while the statement waits for a lock, its outcome is unknown, though it had none: only
-//!   the leader knew how far it was.
+//! * If the leader dies while the statement waits for a lock, the outcome is reported as unknown,
+//!   because only the leader knew that nothing had happened.
 //! * COPY (UPDATE ... RETURNING ...) and EXPLAIN ANALYZE run at the gateway.
 
 use std::collections::BTreeMap;
@@ -46,31 +44,30 @@ use futures::{StreamExt, TryStreamExt};
 use meridian_replication::net::{
     Incoming, Outgoing, STREAM_WINDOW, Service, ServiceError, ServiceName,
 };
+use meridian_sql_parser::parse_one;
+use meridian_sql_types::{ColumnDescription, PgType, SqlError, SqlState};
 use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_truetime::{EnvironmentExt, Timestamp};
 use meridian_txn::{CommitReport, Node, TxnError};
 use serde::{Deserialize, Serialize};
 
-use super::prepare::PreparedInner;
-use super::{ColumnDescription, Outcome, Parameters, Prepared, Series, Session, SessionParameters};
-use crate::checksum;
-use crate::cluster::{decode, encode, read_batch, write_batch};
+use super::Session;
+use crate::context::{Series, SessionParameters};
 use crate::dml::{self, Dml};
-use crate::engine::Engine;
-use crate::error::{SqlError, SqlState};
-use crate::pg_catalog::Backend;
-use crate::plan::errors::{sql_error, txn_error};
-use crate::plan::parse;
+use crate::error_mapping::{sql_error, txn_error};
+use crate::outcome::Outcome;
+use crate::plan::{Parameters, Resources};
+use crate::prepared::{Prepared, PreparedInner};
+use crate::system::pg_catalog::Backend;
 use crate::tablets::Tablets;
-use crate::types::PgType;
+use crate::tablets::serialization::{self, decode, encode, read_batch, write_batch};
 
 /// The name of the service that runs forwarded statements.
 pub(crate) const FORWARD: ServiceName = "statement";
-
 /// How often a node says that it is still at a statement, and after how long a silence it is given up.
 const BEAT: Duration = Duration::from_secs(1);
-const SILENCE: Duration = Duration::from_secs(5);
 
+const SILENCE: Duration = Duration::from_secs(5);
 /// How long a canceled statement is waited for.
 const CANCEL: Duration = Duration::from_secs(2);
 
@@ -154,7 +151,7 @@ async fn outcome(
             Ok(Some(Err(error))) if error.certainly_not_executed() => return Ok(None),
             Ok(Some(Err(error))) => return Err(unknown(error)),
             Ok(None) => return Err(unknown("the leader ended the stream")),
-            Err(_) => return Err(unknown("the leader is silent")),
+            Err(_) => return Err(unknown("the leader does not respond")),
         };
         match decode(&answer).map_err(unknown)? {
             Answer::Refused => return Ok(None),
@@ -189,20 +186,21 @@ impl Session {
         write: &Dml<'_>,
         parameters: &Parameters,
     ) -> Result<Option<Outcome>, SqlError> {
-        if self.is_guest || self.block.is_some() {
+        if self.is_guest || self.context.in_block() {
             return Ok(None);
         }
-        let Some((concerned, leader)) = dml::only_leader(self, write, parameters).await else {
+        let Some((concerned, leader)) = dml::only_leader(&self.context, write, parameters).await
+        else {
             return Ok(None);
         };
         let statement = prepared.statement();
         // What PREPARE has kept was written anew.
-        let again = parse::parse_one(statement.sql());
+        let again = parse_one(statement.sql());
         if !again.is_ok_and(|again| again.ast() == statement.ast()) {
             return Ok(None);
         }
         let request = self.request(&concerned, statement.sql(), parameters)?;
-        let tablets = Arc::clone(&self.engine.tablets);
+        let tablets = Arc::clone(self.context.tablets());
         let (env, began) = (tablets.env(), tablets.env().moment());
         let Ok((outgoing, incoming)) = tablets.open(leader, FORWARD).await else {
             return Ok(None);
@@ -224,8 +222,7 @@ impl Session {
         let back = tablets.now().middle().since(answered).min(there_and_back);
         report.gateway += there_and_back - back;
         report.notify += back;
-        self.high_water.raise(seen);
-        self.last_commit = Some((self.settings.protocol(), report));
+        self.context.record_commit(seen, report);
         Ok(Some(match columns {
             None => Outcome::Done { tag },
             Some(columns) => Outcome::Rows {
@@ -243,7 +240,11 @@ impl Session {
         sql: &str,
         parameters: &Parameters,
     ) -> Result<Bytes, SqlError> {
-        let all = self.settings.all().map(|(name, value, _)| (name.to_owned(), value.to_owned()));
+        let all = self
+            .context
+            .settings()
+            .all()
+            .map(|(name, value, _)| (name.to_owned(), value.to_owned()));
         let mut settings: BTreeMap<String, String> = all.collect();
         // It is the gateway that gives up.
         settings.remove("statement_timeout");
@@ -252,10 +253,10 @@ impl Session {
             sql: sql.to_owned(),
             types: parameters.types.clone(),
             values: row_of(&parameters.values)?,
-            user: self.user.clone(),
-            database: self.database.clone(),
+            user: self.context.user().to_owned(),
+            database: self.context.database().to_owned(),
             settings,
-            seen: self.high_water.get(),
+            seen: self.context.high_water().get(),
         };
         encode(&request).map_err(|error| txn_error(&error))
     }
@@ -270,12 +271,12 @@ fn row_of(values: &[ScalarValue]) -> Result<Option<Vec<u8>>, SqlError> {
     };
     let columns = values.iter().enumerate().map(column).collect::<Result<Vec<_>, SqlError>>()?;
     let row = RecordBatch::try_from_iter(columns).map_err(|error| sql_error(&error.into()))?;
-    write_batch(&row).map(checksum::seal).map(Some)
+    write_batch(&row).map(serialization::seal).map(Some)
 }
 
 fn values_of(row: Option<&[u8]>) -> Result<Vec<ScalarValue>, SqlError> {
     let Some(row) = row else { return Ok(Vec::new()) };
-    let row = read_batch(checksum::verify(row)?)?;
+    let row = read_batch(serialization::verify(row)?)?;
     let values = row.columns().iter().map(|column| ScalarValue::try_from_array(column, 0));
     values.collect::<Result<_, _>>().map_err(|error| sql_error(&error))
 }
@@ -283,21 +284,21 @@ fn values_of(row: Option<&[u8]>) -> Result<Vec<ScalarValue>, SqlError> {
 /// Runs the statements that other nodes forward.
 pub(crate) struct ForwardService {
     node: Weak<Node>,
-    engine: Weak<Engine>,
+    resources: Weak<Resources>,
 }
 
 impl ForwardService {
-    pub(crate) fn new(node: Weak<Node>, engine: Weak<Engine>) -> Self {
-        Self { node, engine }
+    pub(crate) fn new(node: Weak<Node>, resources: Weak<Resources>) -> Self {
+        Self { node, resources }
     }
 
     /// The engine, if this node leads the tablets.
-    async fn engine_at(&self, tablets: &[(TabletId, KeyRange)]) -> Option<Arc<Engine>> {
+    async fn resources_at(&self, tablets: &[(TabletId, KeyRange)]) -> Option<Arc<Resources>> {
         let node = self.node.upgrade()?;
         for (tablet, keys) in tablets {
             node.check_leads(*tablet, keys).await.ok()?;
         }
-        self.engine.upgrade()
+        self.resources.upgrade()
     }
 
     fn serve(
@@ -310,15 +311,17 @@ impl ForwardService {
                 return Ok(());
             };
             let request: Request = decode(&request).map_err(ServiceError::new)?;
-            let engine = self.engine_at(&request.tablets).await;
-            let answers = match &engine {
+            let resources = self.resources_at(&request.tablets).await;
+            let answers = match &resources {
                 None => Ok(vec![Answer::Refused]),
-                Some(engine) => Box::pin(run(engine, request, &mut incoming, &outgoing)).await,
+                Some(resources) => {
+                    Box::pin(run(resources, request, &mut incoming, &outgoing)).await
+                }
             };
             for answer in answers.unwrap_or_else(|error| vec![Answer::Failed(error)]) {
                 let answer = encode(&answer).map_err(ServiceError::new)?;
-                if let Some(engine) = &engine {
-                    expect_transfer(&*engine.tablets, &answer);
+                if let Some(resources) = &resources {
+                    expect_transfer(&*resources.tablets, &answer);
                 }
                 // Fails when the gateway is gone: then nobody is interested any more.
                 if outgoing.send(answer).await.is_err() {
@@ -351,16 +354,16 @@ impl Service for ForwardService {
 
 /// Runs a statement for as long as its gateway listens and doesn't cancel it.
 async fn run(
-    engine: &Arc<Engine>,
+    resources: &Arc<Resources>,
     request: Request,
     incoming: &mut Incoming,
     outgoing: &Outgoing,
 ) -> Result<Vec<Answer>, SqlError> {
-    let env = engine.tablets.env();
+    let env = resources.tablets.env();
     let began = env.moment();
     let Request { sql, types, values, user, database, settings: options, seen, .. } = request;
     let values = values_of(values.as_deref())?;
-    let statement = parse::parse_one(&sql)?;
+    let statement = parse_one(&sql)?;
     let inner = PreparedInner {
         statement,
         parameters: types,
@@ -369,9 +372,10 @@ async fn run(
     };
     let prepared = Prepared { inner: Arc::new(inner) };
     let backend = Backend::default();
-    let mut session = engine.session(SessionParameters { user, database, backend, options })?;
+    let parameters = SessionParameters { user, database, backend, options };
+    let mut session = Session::open(Arc::clone(resources), parameters)?;
     session.is_guest = true;
-    session.high_water.raise(seen);
+    session.context.high_water().raise(seen);
     let busy = encode(&Answer::Busy).map_err(|error| txn_error(&error))?;
     let outcome = {
         let beats = async {
@@ -396,13 +400,13 @@ async fn run(
         Some(Outcome::Done { tag }) => (tag, None, Vec::new()),
         Some(_) => return Err(unknown("the statement was none that writes")),
     };
-    let (_, report) = session.last_commit.unwrap_or_default();
+    let report = session.context.commit_report();
     let mut answers = Vec::new();
     for piece in rows.iter().flat_map(pieces) {
         answers.push(Answer::Rows(write_batch(&piece).map_err(unknown)?));
     }
-    let (seen, took) = (session.high_water.get(), env.moment().since(began));
-    let answered = engine.tablets.now().middle();
+    let (seen, took) = (session.context.high_water().get(), env.moment().since(began));
+    let answered = resources.tablets.now().middle();
     answers.push(Answer::Done(Box::new(Done { tag, columns, report, seen, took, answered })));
     Ok(answers)
 }

@@ -7,12 +7,14 @@
 
 use datafusion::sql::sqlparser::ast;
 use futures::{StreamExt, TryStreamExt};
+use meridian_sql_parser::{Kind, Statement};
+use meridian_sql_types::{SqlError, SqlState};
 
-use super::staleness::ReadStaleness;
-use super::{Outcome, Prepared, Session};
-use crate::error::{SqlError, SqlState};
-use crate::plan::parse::{Kind, Statement};
-use crate::scan::Reads;
+use super::Session;
+use crate::context::staleness::ReadStaleness;
+use crate::exec::scan::Reads;
+use crate::outcome::Outcome;
+use crate::prepared::Prepared;
 
 fn retryable(error: SqlError) -> SqlError {
     if error.sqlstate != SqlState::SNAPSHOT_TOO_OLD {
@@ -50,18 +52,18 @@ impl Session {
             _ => false,
         };
         // Calvin relies on the error to tell that this node can't re-execute a procedure.
-        if is_exempt || self.determined || statement.as_of().is_some() {
+        if is_exempt || self.context.is_deterministic() || statement.as_of().is_some() {
             return false;
         }
-        let tablets = &self.engine.tablets;
-        match self.block_reads() {
+        let tablets = self.context.tablets();
+        match self.context.block_reads() {
             Some(Reads::Stale(_)) => false,
             Some(reads) => {
                 reads.at().is_none_or(|at| tablets.readers().protects(at, tablets.now().latest))
             }
             None => {
-                self.block_txn().is_some()
-                    || self.settings.read_staleness() == ReadStaleness::Strong
+                self.context.block_txn().is_some()
+                    || self.context.settings().read_staleness() == ReadStaleness::Strong
             }
         }
     }

@@ -1,83 +1,21 @@
-//! Statements with the types of their parameters and results.
+//! Prepares a statement.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::FieldRef;
-use datafusion::common::ScalarValue;
 use datafusion::sql::sqlparser::ast;
 use futures::future::BoxFuture;
+use meridian_sql_parser::{Kind, Statement};
+use meridian_sql_types::{ColumnDescription, PgType, SqlError};
 
-use super::constants::General;
-use super::point::Point;
-use super::{ColumnDescription, Outcome, Session, catalog_may_lag, panicked, parameters, utility};
-use crate::error::SqlError;
-use crate::plan::parse::{Kind, Statement};
-use crate::plan::planner::Scope;
-use crate::procedures;
-use crate::types::PgType;
-
-/// A statement with the types of its parameters and of its result.
-#[derive(Clone, Debug)]
-pub struct Prepared {
-    pub(super) inner: Arc<PreparedInner>,
-}
-
-#[derive(Clone, Debug)]
-pub(super) struct PreparedInner {
-    pub(super) statement: Statement,
-    pub(super) parameters: Vec<PgType>,
-    pub(super) columns: Option<Arc<[ColumnDescription]>>,
-    /// Parameters that were constants: then a client gives none.
-    pub(super) constants: Parameters,
-}
-
-impl Prepared {
-    /// The types of `$1`, `$2`, ...
-    #[must_use]
-    pub fn parameters(&self) -> &[PgType] {
-        &self.inner.parameters
-    }
-
-    /// The result's columns, if it has rows.
-    #[must_use]
-    pub fn columns(&self) -> Option<&Arc<[ColumnDescription]>> {
-        self.inner.columns.as_ref()
-    }
-
-    /// The same for a client that isn't told of its columns before it runs: they may be others then.
-    #[must_use]
-    pub fn untold(self) -> Self {
-        let told = PreparedInner::clone(&self.inner);
-        Self { inner: Arc::new(PreparedInner { columns: None, ..told }) }
-    }
-
-    /// The statement.
-    #[must_use]
-    pub fn statement(&self) -> &Statement {
-        &self.inner.statement
-    }
-}
-
-/// A parameter's value and type as the client gave it.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Parameters {
-    pub(crate) types: Vec<PgType>,
-    pub(crate) values: Vec<ScalarValue>,
-}
-
-impl Parameters {
-    /// The fields to plan with: a `numeric` has the size of its value.
-    pub(crate) fn fields(&self) -> Vec<Option<FieldRef>> {
-        let field = |(pg_type, value): (&PgType, &ScalarValue)| {
-            let field = pg_type.field("", true);
-            let keep = value.is_null() || value.data_type() == *field.data_type();
-            let field = if keep { field } else { field.with_data_type(value.data_type()) };
-            Some(Arc::new(field))
-        };
-        self.types.iter().zip(&self.values).map(field).collect()
-    }
-}
+use super::auto_parameters::Parameterized;
+use super::{Session, describe, utility};
+use crate::error_mapping::{catalog_may_lag, panicked};
+use crate::outcome::Outcome;
+use crate::plan::{Parameters, Scope};
+use crate::plpgsql;
+use crate::prepared::{Prepared, PreparedInner};
+use crate::query::Point;
 
 impl Session {
     /// Finds out the types of a statement's parameters and result.
@@ -101,16 +39,17 @@ impl Session {
         parameter_types: &[Option<PgType>],
     ) -> Result<Prepared, SqlError> {
         if !statement.is_empty() {
-            self.check_may_run(statement)?;
+            self.context.check_may_run(statement)?;
         }
-        let past = self.as_of(statement)?;
+        let past = self.context.as_of(statement)?;
         let scope = match past {
-            Some(at) => self.scope_in(self.engine.catalog.around(at).await?),
-            None => self.scope(),
+            Some(at) => self.context.scope_in(self.context.resources().catalog.around(at).await?),
+            None => self.context.scope(),
         };
         if past.is_none()
             && parameter_types.is_empty()
-            && let Some(General { statement, constants }) = General::of(&scope, statement)
+            && let Some(Parameterized { statement, constants }) =
+                Parameterized::of(&scope, statement)
         {
             let types: Vec<_> = constants.types.iter().copied().map(Some).collect();
             if let Ok((_, columns)) = self.describe(&scope, &statement, &types) {
@@ -122,8 +61,12 @@ impl Session {
             Err(error) if catalog_may_lag(&error) => {
                 // Another gateway may have changed it.
                 let fresh = match past {
-                    Some(at) => self.scope_in(self.engine.catalog.as_of(at).await?),
-                    None if self.refresh_if_older(scope.snapshot.version).await? => self.scope(),
+                    Some(at) => {
+                        self.context.scope_in(self.context.resources().catalog.as_of(at).await?)
+                    }
+                    None if self.context.refresh_if_older(scope.snapshot.version).await? => {
+                        self.context.scope()
+                    }
                     None => return Err(error),
                 };
                 self.describe(&fresh, statement, parameter_types)
@@ -162,7 +105,7 @@ impl Session {
             return Ok((Vec::new(), None));
         };
         if let ast::Statement::Call(call) = ast.as_ref() {
-            return procedures::describe(scope, call, given);
+            return plpgsql::describe(scope, call, given);
         }
         if let Some(columns) = utility::columns(self, ast)? {
             return Ok((Vec::new(), columns));
@@ -172,7 +115,7 @@ impl Session {
         {
             return Ok((Vec::new(), Some(point.columns)));
         }
-        parameters::describe(scope, Some(statement.shared_sql()), ast, given)
+        describe::describe(scope, Some(statement.shared_sql()), ast, given)
     }
 }
 

@@ -3,17 +3,12 @@
 use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrayRef, StringArray};
-use datafusion::arrow::datatypes::Schema;
-use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::sql::sqlparser::ast;
-use futures::StreamExt;
+use meridian_sql_parser::{fold, quote_identifier};
+use meridian_sql_types::{ColumnDescription, Notice, PgType, SqlError, SqlState};
 
-use super::{ColumnDescription, Notice, Outcome, Session};
-use crate::error::{SqlError, SqlState};
-use crate::pg_catalog::quote_identifier;
-use crate::plan::errors::sql_error;
-use crate::plan::names::fold;
-use crate::types::PgType;
+use super::{Session, named_statements};
+use crate::outcome::{Outcome, result_rows};
 
 /// The columns of a statement's result, if it is one of those that are run here: `Some(None)` for
 /// one that has no result.
@@ -29,11 +24,11 @@ pub(super) fn columns(
                 .to_vec()
         }
         ast::Statement::ShowVariable { variable } => {
-            let (name, _) = session.settings.get(&shown_name(variable))?;
+            let (name, _) = session.context.settings().get(&shown_name(variable))?;
             vec![ColumnDescription::new(name, PgType::Text)]
         }
         ast::Statement::Execute { .. } => {
-            let statement = session.kept(&super::kept::executed(statement)?)?;
+            let statement = session.kept(&named_statements::executed(statement)?)?;
             return Ok(Some(statement.columns().cloned()));
         }
         ast::Statement::Query(_)
@@ -53,37 +48,37 @@ pub(super) fn run(session: &mut Session, statement: &ast::Statement) -> Result<O
         Statement::Set(set) => run_set(session, set),
         Statement::Reset(reset) => {
             let changes = match &reset.reset {
-                ast::Reset::ALL => session.settings.reset_all(),
+                ast::Reset::ALL => session.context.settings_mut().reset_all(),
                 ast::Reset::ConfigurationParameter(name) => {
-                    session.settings.reset(&object_name(name))?.into_iter().collect()
+                    session.context.settings_mut().reset(&object_name(name))?.into_iter().collect()
                 }
             };
-            changed(session, changes);
+            session.context.settings_changed(changes);
             done("RESET")
         }
         Statement::ShowVariable { variable } if is_all(variable) => show_all(session),
         Statement::ShowVariable { variable } => {
-            let (name, mut value) = session.settings.get(&shown_name(variable))?;
+            let (name, mut value) = session.context.settings().get(&shown_name(variable))?;
             let shown = match name {
-                "meridian.min_read_timestamp" => Some(session.has_seen()),
-                "meridian.last_commit" => Some(session.shown_commit()),
+                "meridian.min_read_timestamp" => Some(session.context.has_seen()),
+                "meridian.last_commit" => Some(session.context.shown_commit()),
                 _ => None,
             };
             value = shown.as_deref().unwrap_or(value);
             if name == "transaction_read_only" {
-                value = if session.is_read_only() { "on" } else { "off" };
+                value = if session.context.is_read_only() { "on" } else { "off" };
             }
             let columns = vec![ColumnDescription::new(name, PgType::Text)];
             let value: ArrayRef = Arc::new(StringArray::from(vec![value]));
-            rows(columns, vec![value], "SHOW", false)
+            result_rows(columns, vec![value], "SHOW", false)
         }
         Statement::Discard { object_type } => {
             if matches!(object_type, ast::DiscardObject::ALL) {
-                session.check_outside("DISCARD ALL")?;
-                let changes = session.settings.reset_all();
-                changed(session, changes);
+                session.context.check_outside("DISCARD ALL")?;
+                let changes = session.context.settings_mut().reset_all();
+                session.context.settings_changed(changes);
                 session.kept.clear();
-                session.cursors.all().clear();
+                session.context.cursors().all().clear();
             }
             done(&format!("DISCARD {object_type}"))
         }
@@ -100,31 +95,28 @@ fn done(tag: &str) -> Result<Outcome, SqlError> {
     Ok(Outcome::Done { tag: tag.to_owned() })
 }
 
-pub(super) fn changed(session: &mut Session, changes: impl IntoIterator<Item = (String, String)>) {
-    session.changes.extend(changes);
-    session.epoch += 1;
-}
-
 fn run_set(session: &mut Session, set: &ast::Set) -> Result<Outcome, SqlError> {
     match set {
         ast::Set::SingleAssignment { scope, variable, values, .. } => {
             let name = object_name(variable);
             let local = matches!(scope, Some(ast::ContextModifier::Local));
-            if local && session.block.is_none() {
+            if local && !session.context.in_block() {
                 let code = SqlState::NO_ACTIVE_SQL_TRANSACTION;
                 let message = "SET LOCAL can only be used in transaction blocks";
-                session.notice(Notice { severity: "WARNING", ..Notice::new(code, message) });
+                session
+                    .context
+                    .notice(Notice { severity: "WARNING", ..Notice::new(code, message) });
                 return done("SET");
             }
             if name.eq_ignore_ascii_case("meridian.min_read_timestamp") {
-                session.see(&setting_value(values)?)?;
+                session.context.see(&setting_value(values)?)?;
                 return done("SET");
             }
             if name.eq_ignore_ascii_case("transaction_read_only") {
                 let value = setting_value(values)?;
-                session.settings.clone().set(&name, &value)?;
+                session.context.settings().clone().set(&name, &value)?;
                 let on = matches!(value.to_lowercase().as_str(), "on" | "true" | "yes" | "1");
-                session.set_read_only(on)?;
+                session.context.set_read_only(on)?;
                 return done("SET");
             }
             let is_default = matches!(
@@ -132,20 +124,20 @@ fn run_set(session: &mut Session, set: &ast::Set) -> Result<Outcome, SqlError> {
                 [ast::Expr::Identifier(ident)] if ident.value.eq_ignore_ascii_case("default")
             );
             let change = if is_default && local {
-                let mut initial = session.settings.clone();
+                let mut initial = session.context.settings().clone();
                 initial.reset(&name)?;
-                session.settings.set_for(&name, initial.get(&name)?.1, true)?
+                session.context.settings_mut().set_for(&name, initial.get(&name)?.1, true)?
             } else if is_default {
-                session.settings.reset(&name)?
+                session.context.settings_mut().reset(&name)?
             } else {
                 let value = if name.eq_ignore_ascii_case("search_path") {
                     schemas(values)?
                 } else {
                     setting_value(values)?
                 };
-                session.settings.set_for(&name, &value, local)?
+                session.context.settings_mut().set_for(&name, &value, local)?
             };
-            changed(session, change);
+            session.context.settings_changed(change);
         }
         ast::Set::SetTimeZone { local, value } => {
             let assignment = ast::Set::SingleAssignment {
@@ -157,12 +149,13 @@ fn run_set(session: &mut Session, set: &ast::Set) -> Result<Outcome, SqlError> {
             return run_set(session, &assignment);
         }
         ast::Set::SetNames { charset_name, .. } => {
-            let change = session.settings.set("client_encoding", &charset_name.value)?;
-            changed(session, change);
+            let change =
+                session.context.settings_mut().set("client_encoding", &charset_name.value)?;
+            session.context.settings_changed(change);
         }
         ast::Set::SetNamesDefault {} => {
-            let change = session.settings.reset("client_encoding")?;
-            changed(session, change);
+            let change = session.context.settings_mut().reset("client_encoding")?;
+            session.context.settings_changed(change);
         }
         other => {
             return Err(SqlError::unsupported(format!("SET {other} is not supported")));
@@ -232,27 +225,12 @@ fn shown_name(variable: &[ast::Ident]) -> String {
 }
 
 fn show_all(session: &Session) -> Result<Outcome, SqlError> {
-    let all: Vec<_> = session.settings.all().collect();
+    let all: Vec<_> = session.context.settings().all().collect();
     let names: ArrayRef = Arc::new(StringArray::from_iter_values(all.iter().map(|s| s.0)));
     let values: ArrayRef = Arc::new(StringArray::from_iter_values(all.iter().map(|s| s.1)));
     let notes: ArrayRef = Arc::new(StringArray::from_iter_values(all.iter().map(|s| s.2)));
     let columns = ["name", "setting", "description"]
         .map(|name| ColumnDescription::new(name, PgType::Text))
         .to_vec();
-    rows(columns, vec![names, values, notes], "SHOW", false)
-}
-
-/// A result that is known already.
-pub(crate) fn rows(
-    columns: Vec<ColumnDescription>,
-    arrays: Vec<ArrayRef>,
-    tag: &'static str,
-    counted: bool,
-) -> Result<Outcome, SqlError> {
-    let fields: Vec<_> =
-        columns.iter().map(|column| column.pg_type.field(&column.name, true)).collect();
-    let batch = RecordBatch::try_new(Arc::new(Schema::new(fields)), arrays)
-        .map_err(|e| sql_error(&e.into()))?;
-    let batches = futures::stream::iter([Ok(batch)]).boxed();
-    Ok(Outcome::Rows { columns: columns.into(), batches, tag, counted })
+    result_rows(columns, vec![names, values, notes], "SHOW", false)
 }

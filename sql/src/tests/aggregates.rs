@@ -1,14 +1,16 @@
 //! Aggregates: what the tablets make of their rows, and what is made of that.
 
+use datafusion::common::ScalarValue;
+use meridian_sql_catalog::codec::row_codec;
+
 use super::{Bench, with_bench};
-use crate::ScalarValue;
-use crate::codec::row_codec;
 
 /// A table over three tablets.
 async fn scores(b: &mut Bench) {
     b.ok("create table score (a int primary key, b int, c text)").await;
     b.ok("create index by_c on score (c)").await;
-    let table = b.engine.catalog.snapshot().table("public", "score").expect("there").clone();
+    let table =
+        b.engine.resources.catalog.snapshot().table("public", "score").expect("there").clone();
     let codec = row_codec(&table).expect("a codec");
     for key in [30, 60] {
         b.tablets.split(codec.key_of(&[ScalarValue::Int32(Some(key))]).expect("a key"));

@@ -49,8 +49,8 @@ fn the_catalog_is_tables() {
         );
         assert_eq!(
             b.run("delete from meridian.catalog_tables").await,
-            "ERROR 42501: permission denied for table catalog_tables | DETAIL: Only the database \
-             itself writes to its catalog."
+            "ERROR 42501: permission denied for table catalog_tables | DETAIL: System tables \
+             are read-only."
         );
         assert!(b.run("drop table meridian.catalog_names").await.starts_with("ERROR 42501"));
     });

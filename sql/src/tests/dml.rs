@@ -1,11 +1,12 @@
 //! INSERT, UPDATE and DELETE.
 
+use datafusion::common::ScalarValue;
+use meridian_sql_catalog::codec::row_codec;
+use meridian_sql_types::PgType;
 use meridian_truetime::Timestamp;
 use meridian_txn::{Mutation, TxnError};
 
 use super::{run, run_with, with_bench};
-use crate::ScalarValue;
-use crate::types::PgType;
 
 const TABLE: &str = "create table t (a int, b text, c int not null default 7, primary key (a, b))";
 
@@ -176,9 +177,10 @@ fn statements_reach_over_tablets_and_tables() {
         b.ok(TABLE).await;
         b.ok("create table u (a int primary key)").await;
         b.ok("insert into t values (1, 'x', 1), (5, 'x', 1); insert into u values (1)").await;
-        let table = b.engine.catalog.snapshot().table("public", "t").expect("there").clone();
+        let table =
+            b.engine.resources.catalog.snapshot().table("public", "t").expect("there").clone();
         let values = [ScalarValue::Int32(Some(3)), ScalarValue::Utf8(Some(String::new()))];
-        let codec = crate::codec::row_codec(&table).expect("a codec");
+        let codec = row_codec(&table).expect("a codec");
         b.tablets.split(codec.key_of(&values).expect("encodes"));
         for (sql, tag) in [
             ("insert into t values (2, 'y', 1), (6, 'y', 1)", "INSERT 0 2"),

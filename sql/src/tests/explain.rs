@@ -1,11 +1,11 @@
 //! EXPLAIN, and what scans are pushed down to.
 
-use super::with_bench;
+use super::{Bench, with_bench};
 
 const TABLE: &str = "create table t (a int, b text, c int, primary key (a, b))";
 
 /// The key ranges that a condition is read with.
-async fn keys(b: &mut super::Bench, condition: &str) -> Vec<String> {
+async fn keys(b: &mut Bench, condition: &str) -> Vec<String> {
     let plan = b.ok(&format!("explain select * from t where {condition}")).await;
     plan.lines().filter_map(|line| line.trim().strip_prefix("Keys: ").map(str::to_owned)).collect()
 }

@@ -1,6 +1,7 @@
 //! Indexes: which queries use them, and that they hold what the table holds.
 
 use super::{Bench, with_bench};
+use crate::tests;
 
 const TABLE: &str = "create table t (id int primary key, a int, b text, c int, unique (c))";
 
@@ -94,14 +95,14 @@ fn who_does_not_know_an_index_is_refused_and_learns() {
     with_bench(|mut b| async move {
         b.ok("create table t (id int primary key, a int)").await;
         let mut other = b.other_gateway();
-        assert_eq!(super::run(&mut other, "insert into t values (1, 1)").await, "INSERT 0 1");
+        assert_eq!(tests::run(&mut other, "insert into t values (1, 1)").await, "INSERT 0 1");
         b.ok("create index by_a on t (a)").await;
-        assert_eq!(super::run(&mut other, "insert into t values (2, 1)").await, "INSERT 0 1");
+        assert_eq!(tests::run(&mut other, "insert into t values (2, 1)").await, "INSERT 0 1");
         assert_eq!(b.ok("select id from t where a = 1 order by id").await, "[id]\n1\n2");
         b.ok("drop index by_a").await;
-        assert_eq!(super::run(&mut other, "insert into t values (3, 1)").await, "INSERT 0 1");
+        assert_eq!(tests::run(&mut other, "insert into t values (3, 1)").await, "INSERT 0 1");
         assert_eq!(
-            super::run(&mut other, "select count(*) from t where a = 1").await,
+            tests::run(&mut other, "select count(*) from t where a = 1").await,
             "[count]\n3"
         );
     });

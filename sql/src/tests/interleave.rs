@@ -1,8 +1,11 @@
 //! Interleaved tables, and where tables are placed.
 
+use meridian_sql_catalog::codec::{row_codec, table_of};
+use meridian_sql_catalog::key_text::readable_bound;
 use meridian_txn::{Mutation, TxnError, table_range};
 
 use super::{Bench, run, with_bench};
+use crate::tablets::Tablets;
 
 /// Warehouses with districts (NO ACTION), those with customers (CASCADE) and those with orders
 /// (CASCADE); and items of warehouses (CASCADE).
@@ -132,8 +135,8 @@ fn a_row_needs_the_row_above_it() {
             b.run("insert into district values (1, 3, 'x'), (9, 1, 'y')").await,
             "ERROR 23503: insert or update on table \"district\" violates foreign key constraint \
              \"district_interleave_fkey\" | DETAIL: Key (d_w_id)=(9) is not present in table \
-             \"warehouse\". | HINT: \"district\" is interleaved in \"warehouse\": its rows lie \
-             below rows of that table. | schema: public | table: district | constraint: \
+             \"warehouse\". | HINT: \"district\" is interleaved in \"warehouse\", so each of its \
+             rows needs a parent row. | schema: public | table: district | constraint: \
              district_interleave_fkey"
         );
         for sql in [
@@ -519,12 +522,12 @@ fn clients_see_a_foreign_key() {
 fn bounds_name_the_table_of_a_key() {
     with_bench(|mut b| async move {
         tpcc(&mut b).await;
-        let snapshot = b.engine.catalog.snapshot();
+        let snapshot = b.engine.resources.catalog.snapshot();
         let key = |name: &str, values: &[i32]| {
             let table = snapshot.table("public", name).expect("a table");
             let values: Vec<_> =
                 values.iter().map(|v| crate::ScalarValue::Int32(Some(*v))).collect();
-            crate::codec::row_codec(table).and_then(|codec| codec.key_of(&values)).expect("a key")
+            row_codec(table).and_then(|codec| codec.key_of(&values)).expect("a key")
         };
         for (key, table, bound) in [
             (key("warehouse", &[]), "warehouse", "warehouse"),
@@ -534,9 +537,9 @@ fn bounds_name_the_table_of_a_key() {
             (key("stock", &[5, 1]), "stock", "stock (5, 1)"),
             (table_range(102).end.expect("an end"), "?", "table 103"),
         ] {
-            let found = crate::explain::table_of_key(&snapshot, &key);
+            let found = table_of(&snapshot, &key);
             assert_eq!(found.map_or("?", |found| found.name.as_str()), table);
-            assert_eq!(crate::explain::readable_bound(&snapshot, Some(&key)), bound);
+            assert_eq!(readable_bound(&snapshot, Some(&key)), bound);
         }
     });
 }
@@ -548,7 +551,7 @@ fn tables_say_where_they_are_placed() {
               regions = '{eu-west,us-east}', read_only = '{us-west}', fillfactor = 70,
               autovacuum_enabled = false)")
             .await;
-        let tablets = &b.tablets as &dyn crate::tablets::Tablets;
+        let tablets = &b.tablets as &dyn Tablets;
         let placed = tablets.tablets(&table_range(102)).await.expect("a tablet").remove(0);
         let placement = placed.placement;
         assert_eq!((placement.voters, placement.leader_region.as_deref()), (5, Some("eu-west")));
@@ -600,7 +603,7 @@ fn tables_say_where_they_are_placed() {
             ("alter table t set (leader_region = '')", "22023: invalid value for option"),
             ("alter table t set (leader_region = eu-west)", "22023: invalid value for option"),
             ("alter table t set (voters = 1, voters = 3)", "22023: parameter \"voters\" specified"),
-            ("alter table t set (interleave_in_parent = 'c')", "42P16: a table can't be interlea"),
+            ("alter table t set (interleave_in_parent = 'c')", "42P16: cannot change the interle"),
             ("alter table t reset (interleave_in_parent)", "22023: parameter"),
             ("alter table t reset (voters = 3)", "42601: syntax error at or near \"reset\""),
             ("alter table nope set (voters = 3)", "42P01: relation \"nope\" does not exist"),
@@ -608,10 +611,10 @@ fn tables_say_where_they_are_placed() {
             ("alter table meridian.catalog_names set (voters = 3)", "42501: permission denied"),
             (
                 "alter table c set (voters = 3)",
-                "42809: \"c\" is interleaved in \"t\" | DETAIL: Its rows lie where those of its \
-                 parent are. | HINT: Set \"voters\" on \"t\".",
+                "42809: \"c\" is interleaved in \"t\" | DETAIL: Its rows are stored with those of \
+                 its parent. | HINT: Set \"voters\" on \"t\".",
             ),
-            ("alter table t set (voters = 3), add b int", "0A000: options can't be changed toget"),
+            ("alter table t set (voters = 3), add b int", "0A000: options cannot be changed"),
             ("create table u (a int primary key) with (voters = -1)", "22023: invalid value"),
             ("create table u (a int primary key) with (x = 1)", "22023: unrecognized parameter"),
         ] {

@@ -1,10 +1,10 @@
 //! Joins: what is read of their tables.
 
+use meridian_sql_catalog::key_text::readable_range;
 use meridian_txn::ReadAt;
 
 use super::{Bench, with_bench};
-use crate::explain::readable_range;
-use crate::fragment::{Access, Fragment};
+use crate::tablets::fragment::{Access, Fragment};
 
 /// The fragments that a query reads, each with its table or index and the keys.
 async fn read(b: &mut Bench, query: &str) -> Vec<String> {

@@ -5,6 +5,8 @@ mod ddl;
 mod ddl_in_transactions;
 mod dml;
 mod explain;
+#[cfg(test)]
+pub(crate) mod fake;
 mod indexes;
 mod interleave;
 mod joins;
@@ -16,16 +18,17 @@ mod views;
 
 use std::sync::Arc;
 
+use datafusion::common::ScalarValue;
 use futures::TryStreamExt;
+use meridian_sql_catalog::codec;
+use meridian_sql_types::{PgType, SqlError};
 use meridian_truetime::World;
 
-use crate::ScalarValue;
-use crate::codec;
+use self::fake::{FakeCluster, FakeTablets, in_world};
+use crate::context::{Series, SessionParameters};
 use crate::engine::Engine;
-use crate::error::SqlError;
-use crate::fake::{FakeCluster, FakeTablets, in_world};
-use crate::session::{Outcome, Series, Session, SessionParameters};
-use crate::types::PgType;
+use crate::outcome::Outcome;
+use crate::session::Session;
 
 /// An engine over tablets in memory, and one session.
 pub(crate) struct Bench {

@@ -2,10 +2,12 @@
 
 use std::sync::atomic::Ordering;
 
+use meridian_sql_catalog::codec::row_codec;
+use meridian_sql_parser::limits::STACK;
 use meridian_txn::ReadAt;
 
 use super::with_bench;
-use crate::fragment::Access;
+use crate::tablets::fragment::Access;
 
 #[test]
 fn queries_answer() {
@@ -83,7 +85,7 @@ fn one_tablet_is_read_as_its_leader_likes_and_several_at_one_timestamp() {
         b.ok("create table t (a int primary key); create table u (a int primary key)").await;
         b.ok("insert into t values (1), (2); insert into u values (1)").await;
         b.tablets.take_fragments();
-        let seen = b.session.high_water().get();
+        let seen = b.session.context.high_water().get();
         b.ok("select * from t where a = 1").await;
         let access = b.tablets.take_fragments()[0].access;
         assert!(matches!(access, Access::At(ReadAt::Strong { min, .. }) if min == seen));
@@ -102,8 +104,9 @@ fn who_is_cut_off_goes_on_from_there() {
     with_bench(|mut b| async move {
         b.ok("create table t (k int primary key, v int); create index on t (v)").await;
         b.ok("insert into t select k, k % 7 from generate_series(1, 5000) k").await;
-        let table = b.engine.catalog.snapshot().table("public", "t").expect("there").clone();
-        let codec = crate::codec::row_codec(&table).expect("a codec");
+        let table =
+            b.engine.resources.catalog.snapshot().table("public", "t").expect("there").clone();
+        let codec = row_codec(&table).expect("a codec");
         b.tablets.split(codec.key_of(&[crate::ScalarValue::Int32(Some(3_000))]).expect("a key"));
         for sql in [
             "select * from t order by k",
@@ -130,7 +133,7 @@ fn who_is_cut_off_goes_on_from_there() {
 
 /// Runs a test on a thread with the stack that the server's have.
 pub(super) fn with_stack(test: impl FnOnce() + Send + 'static) {
-    let thread = std::thread::Builder::new().stack_size(crate::STACK).spawn(test);
+    let thread = std::thread::Builder::new().stack_size(STACK).spawn(test);
     thread.expect("a thread").join().expect("the test passes");
 }
 

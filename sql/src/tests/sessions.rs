@@ -2,11 +2,12 @@
 
 use std::sync::atomic::Ordering;
 
+use datafusion::common::ScalarValue;
 use futures::StreamExt;
 
 use super::{run, run_with, with_bench};
-use crate::ScalarValue;
-use crate::session::{Outcome, Series};
+use crate::context::Series;
+use crate::outcome::Outcome;
 
 #[test]
 fn settings_are_set_shown_and_reset() {

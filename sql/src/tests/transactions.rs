@@ -1,6 +1,9 @@
 //! Transaction blocks: what they see, what becomes of them, and what clients are told.
 
+use meridian_sql_catalog::codec::row_codec;
+
 use super::{Bench, run, with_bench};
+use crate::outcome::TransactionStatus;
 use crate::tablets::Tablets;
 
 /// Runs a script and compares: a statement per line, what comes of it indented below.
@@ -9,9 +12,9 @@ pub(super) async fn plays(b: &mut Bench, script: &str) {
     for line in script.lines().filter(|line| !line.is_empty() && !line.starts_with(' ')) {
         let output = b.run(line).await;
         let status = match b.session.transaction_status() {
-            crate::TransactionStatus::Idle => "",
-            crate::TransactionStatus::InTransaction => "T ",
-            crate::TransactionStatus::Failed => "E ",
+            TransactionStatus::Idle => "",
+            TransactionStatus::InTransaction => "T ",
+            TransactionStatus::Failed => "E ",
         };
         written += &format!("{line}\n");
         for line in output.lines() {
@@ -303,8 +306,9 @@ fn settings_go_back_with_their_transaction() {
 fn a_block_over_several_tablets_is_one_write() {
     with_bench(|mut b| async move {
         b.ok("create table t (k int primary key, v int)").await;
-        let table = b.engine.catalog.snapshot().table("public", "t").expect("there").clone();
-        let codec = crate::codec::row_codec(&table).expect("a codec");
+        let table =
+            b.engine.resources.catalog.snapshot().table("public", "t").expect("there").clone();
+        let codec = row_codec(&table).expect("a codec");
         let key = |k: i32| codec.key_of(&[crate::ScalarValue::Int32(Some(k))]).expect("a key");
         b.tablets.split(key(10));
         b.tablets.split(key(20));

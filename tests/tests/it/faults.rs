@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use meridian_lab::Client as _;
-use meridian_server::cluster::Cluster;
+use meridian_server_node::cluster::Cluster;
 use meridian_tests::support::{Server, eventually, psql, real_time, trace_in_a_fresh_process};
 use meridian_tests::virtual_cluster::{session, start};
 use meridian_truetime::{CostModel, Env, EnvironmentExt, World};
@@ -94,7 +94,7 @@ async fn links_and_clocks_are_what_psql_sets_them_to() {
         (
             "SELECT meridian.set_latency(1, 3, jitter => '0.2ms')",
             "t",
-            "NOTICE:  00000: a round trip of up to 186.4ms is longer than the 186.15ms that",
+            "NOTICE:  00000: a round trip of up to 186.4ms exceeds the 186.15ms that",
         ),
         ("SELECT meridian.reset_latency(3, 'us-east'), meridian.heal()", "", "ERROR:  0A000"),
         ("SELECT meridian.reset_latency(3, 'us-east')", "t", ""),
@@ -113,7 +113,7 @@ async fn links_and_clocks_are_what_psql_sets_them_to() {
         (
             "SELECT meridian.set_clock(2, offset => '12ms')",
             "t",
-            "WARNING:  01000: the clock of node 2 is now up to 12ms off the true time while it declares 10ms",
+            "WARNING:  01000: the clock of node 2 is now up to 12ms off the true time but declares 10ms",
         ),
         (
             "SELECT round(epsilon_ms), round(offset_ms) FROM meridian.clocks WHERE node = 2",
@@ -144,7 +144,7 @@ async fn links_and_clocks_are_what_psql_sets_them_to() {
         (
             "SELECT meridian.pause_node(1)",
             "",
-            "ERROR:  55000: node 1 is the last one that isn't paused",
+            "ERROR:  55000: node 1 is the last node that is not paused",
         ),
         (
             "SELECT string_agg(state, ',' ORDER BY node) FROM meridian.nodes",

@@ -198,7 +198,7 @@ async fn mistakes_are_told_before_anything_runs() {
     let told = tell(&format!("replicas = 5{rest}")).await;
     assert!(told.starts_with("error: x.toml, line 1: 5 replicas need as many nodes"), "{told}");
     let told = tell("check = true\n[workload]\nname = \"pairs\"\n").await;
-    assert_eq!(told, "error: x.toml, line 1: the workload pairs looks for violations by itself\n");
+    assert_eq!(told, "error: x.toml, line 1: the workload pairs has its own check\n");
     fs::write(&file, "[workload]\nname = \"pairs\"\n").expect("written");
     let (code, _, errors) =
         run_to_end(&["lab", "run", &file.display().to_string(), "--records"]).await;
@@ -500,13 +500,13 @@ async fn other_benchmarks_run_on_a_server_and_their_tables_can_be_spoilt() {
             "smallbank",
             &["--rows", "100"],
             "UPDATE savings SET bal = -5 WHERE custid = 7",
-            "savings below nothing: 7, -5",
+            "a savings balance is negative: 7, -5",
         ),
         (
             "ycsb",
             &["--rows", "100"],
             "UPDATE usertable SET field3 = 'short'",
-            "a field has another length: user",
+            "a field has the wrong length: user",
         ),
     ];
     for (name, sizes, spoil, told) in loads {
@@ -519,7 +519,7 @@ async fn other_benchmarks_run_on_a_server_and_their_tables_can_be_spoilt() {
         run(&[&["init"], sizes].concat(), 0).await;
         let out = run(&["run", "--clients", "4", "--duration", "1s", "--ramp", "100ms"], 0).await;
         assert!(out.contains("transactions per second"), "{out}");
-        assert!(run(&["check"], 0).await.contains("nothing contradicts itself"));
+        assert!(run(&["check"], 0).await.contains("the tables are consistent"));
         client.batch_execute(spoil).await.expect("it runs");
         let out = run(&["check"], 1).await;
         assert!(out.contains(told), "{out}");

@@ -6,16 +6,24 @@ use std::path::{Path, PathBuf};
 
 use meridian_tests::support::workspace;
 
-/// Each crate, and the crates of the workspace that it may use.
-const ALLOWED: [(&str, &[&str]); 8] = [
+/// Each crate's folder, and the folders of the crates that it may use. A folder includes the crates
+/// inside it.
+const ALLOWED: [(&str, &[&str]); 14] = [
     ("truetime", &[]),
     ("storage", &["truetime"]),
     ("replication", &["truetime", "storage"]),
-    // Its tests have their histories judged by the lab.
+    // Its tests use the lab's checkers.
     ("txn", &["truetime", "storage", "replication", "lab"]),
-    ("sql", &["truetime", "storage", "replication", "txn"]),
+    ("sql/types", &["truetime", "storage"]),
+    ("sql/parser", &["sql/types"]),
+    ("sql/catalog", &["truetime", "storage", "txn", "sql/types", "sql/parser"]),
+    ("sql/functions", &["truetime", "sql/types", "sql/parser"]),
+    ("sql", &["truetime", "storage", "replication", "txn", "sql"]),
     ("lab", &[]),
-    ("server", &["truetime", "storage", "replication", "txn", "sql", "lab"]),
+    // Its configuration files list regions as the lab's experiment files do.
+    ("server/node", &["truetime", "storage", "replication", "txn", "sql", "lab"]),
+    ("server/harness", &["truetime", "storage", "replication", "txn", "sql", "lab", "server/node"]),
+    ("server", &["truetime", "storage", "replication", "txn", "sql", "lab", "server"]),
     ("tests", &["truetime", "storage", "replication", "txn", "sql", "lab", "server"]),
 ];
 
@@ -29,7 +37,7 @@ const OWNED: [(&str, &str); 9] = [
     ("datafusion_proto", "sql"),
     ("sqlparser", "sql"),
     ("arrow", "sql"),
-    ("pgwire", "server"),
+    ("pgwire", "server/node"),
 ];
 
 /// The tables of dependencies in a manifest.
@@ -60,7 +68,9 @@ fn crates_use_only_what_is_below_them() {
     for (folder, allowed) in ALLOWED {
         for dependency in dependencies(folder) {
             if let Some(other) = dependency.strip_prefix("meridian-") {
-                assert!(allowed.contains(&other), "{folder} must not depend on {other}");
+                let other = other.replace('-', "/");
+                let is_allowed = allowed.iter().any(|lower| Path::new(&other).starts_with(lower));
+                assert!(is_allowed, "{folder} must not depend on {other}");
             }
         }
     }
@@ -69,10 +79,11 @@ fn crates_use_only_what_is_below_them() {
 #[test]
 fn what_defines_a_layer_is_a_dependency_of_that_layer_only() {
     for (name, owner) in OWNED {
-        let owner = owner.split('/').next().expect("a folder");
+        let owner = owner.split("/src").next().expect("a folder");
         for (folder, _) in ALLOWED {
             let named = dependencies(folder).iter().any(|d| d.replace('-', "_") == name);
-            assert!(!named || folder == owner, "{folder} must not depend on {name}");
+            let at_home = Path::new(folder).starts_with(owner);
+            assert!(!named || at_home, "{folder} must not depend on {name}");
         }
     }
 }
@@ -100,14 +111,21 @@ fn what_defines_a_layer_is_named_in_that_layer_only() {
     }
 }
 
-/// The crates whose top-level modules still import each other in cycles.
-const CYCLIC: [&str; 2] = ["sql", "server"];
-
 #[test]
 fn top_level_modules_do_not_import_each_other_in_cycles() {
     for (folder, _) in ALLOWED {
         let cyclic = in_cycles(module_graph(folder));
-        assert_eq!(cyclic.is_empty(), !CYCLIC.contains(&folder), "{folder}: {cyclic:?}");
+        assert!(cyclic.is_empty(), "{folder}: {cyclic:?}");
+    }
+}
+
+#[test]
+fn nothing_below_the_session_uses_it() {
+    let graph = module_graph("sql");
+    let users = graph.iter().filter(|(_, used)| used.contains("session"));
+    assert_eq!(users.map(|(user, _)| user).collect::<Vec<_>>(), ["engine"]);
+    for (lower, higher) in [("rewrite", "plan"), ("exec", "plan"), ("plan", "context")] {
+        assert!(graph[higher].contains(lower), "{higher} is not above {lower}");
     }
 }
 
@@ -116,7 +134,7 @@ fn engines_do_not_use_each_other_and_only_the_assembly_chooses_one() {
     let graph = module_graph("txn");
     for engine in ["spanner", "calvin"] {
         let users = graph.iter().filter(|(_, used)| used.contains(engine));
-        let users: Vec<_> = users.map(|(user, _)| user).filter(|user| *user != "compat").collect();
+        let users: Vec<_> = users.map(|(user, _)| user).collect();
         assert_eq!(users, ["node"], "the modules that use {engine}");
     }
     let (root, mut sources) = (workspace().join("txn/src"), BTreeMap::new());
@@ -142,7 +160,9 @@ fn module_graph(folder: &str) -> BTreeMap<String, BTreeSet<String>> {
     for (path, text) in &sources {
         let path = path.strip_prefix(&root).expect("inside").with_extension("");
         let parts: Vec<_> = path.iter().map(|part| part.to_string_lossy().into_owned()).collect();
-        if parts.iter().any(|part| part.ends_with("tests") || part == "bin" || part == "main") {
+        // The modules of released paths re-export from everywhere.
+        let is_exempt = |part: &String| ["bin", "main", "compat"].contains(&part.as_str());
+        if parts.iter().any(|part| part.ends_with("tests") || is_exempt(part)) {
             continue;
         }
         let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use meridian_lab::Client;
-use meridian_server::lab::SessionClient;
+use meridian_server_harness::clients::SessionClient;
 use meridian_tests::virtual_cluster::{session, start_with};
 use meridian_truetime::{CostModel, EnvironmentExt, World};
 use meridian_txn::{CommitProtocol, failpoints};

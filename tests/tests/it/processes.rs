@@ -187,7 +187,7 @@ async fn who_is_not_who_it_claims_to_be_is_refused() {
 
     // A second process with the number of a node that runs, on another disk and on the same.
     let error = refused(&cluster, "impostor", &cluster.config_beside(2, "elsewhere")).await;
-    assert!(error.contains("must not run as node 2") && error.contains("new id"), "{error}");
+    assert!(error.contains("cannot run as node 2") && error.contains("new id"), "{error}");
     let error = refused(&cluster, "twin", &cluster.config_beside(2, "data2")).await;
     assert!(error.contains("in use"), "{error}");
     // It did no harm.
@@ -209,7 +209,7 @@ async fn who_is_not_who_it_claims_to_be_is_refused() {
     let away = whole.with_extension("away");
     std::fs::rename(&whole, &away).expect("moved");
     let error = refused(&cluster, "wiped", &cluster.config(2)).await;
-    assert!(error.contains("must not run as node 2") && error.contains("new id"), "{error}");
+    assert!(error.contains("cannot run as node 2") && error.contains("new id"), "{error}");
     let third = cluster.config_beside(3, "data2.away");
     let error = refused(&cluster, "third", &third).await;
     assert!(error.contains("belongs to node 2 of cluster test, not to node 3"), "{error}");
@@ -227,7 +227,7 @@ async fn who_is_not_who_it_claims_to_be_is_refused() {
     cluster.spawn(2);
     cluster.spawn(1);
     assert_eq!(cluster.ended(2).await, Some(1), "{}", cluster.stderr(2));
-    assert!(cluster.stderr(2).contains("must not run as node 2"), "{}", cluster.stderr(2));
+    assert!(cluster.stderr(2).contains("cannot run as node 2"), "{}", cluster.stderr(2));
     cluster.spawn(3);
     cluster.up(3).await;
     let third = cluster.connect(3).await;

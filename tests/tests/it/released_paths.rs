@@ -86,3 +86,110 @@ fn an_old_path_names_the_same_type_as_the_new_one() {
         TypeId::of::<meridian_lab::histories::lists::Step>()
     );
 }
+use meridian_replication::feed::{Applier as _, Entry as _, Progress as _};
+use meridian_replication::net::grpc::{
+    GrpcTransport as _, Latency as _, MeetError as _, Passport as _, Refusal as _, Verdict as _,
+    serve as _,
+};
+use meridian_replication::net::sim::{
+    LinkSettings as _, LinkView as _, Sent as _, SimulatedNetwork as _,
+};
+use meridian_replication::net::topology::{Topology as _, TopologyError as _, WITHIN_REGION as _};
+use meridian_replication::net::{
+    GrpcTransport as _, Incoming as _, LinkSettings as _, LinkView as _, MAX_MESSAGE as _,
+    NetError as _, Outgoing as _, Registry as _, STREAM_WINDOW as _, Sent as _, Service as _,
+    ServiceError as _, ServiceName as _, SimulatedNetwork as _, Topology as _, TopologyError as _,
+    Transport as _,
+};
+use meridian_replication::raft::lease::{
+    Bond as _, Help as _, Parting as _, Promised as _, Promises as _, Tenure as _,
+};
+use meridian_replication::raft::{
+    ConfirmError as _, Host as _, ProposeError as _, Replica as _, ReplicaStatus as _,
+    Submitted as _, Timing as _, birth as _, death as _,
+};
+use meridian_replication::state_machine::{Members as _, Position as _, StateMachine as _};
+use meridian_replication::tablet::{
+    Generation as _, Placement as _, PlacementChange as _, TabletDescriptor as _,
+};
+use meridian_replication::{
+    Applier as _, ConfirmError as _, Entry as _, Generation as _, Host as _, Intake as _,
+    Members as _, Placement as _, PlacementChange as _, Position as _, Progress as _,
+    ProposeError as _, Replica as _, ReplicaStatus as _, StateMachine as _, Submitted as _,
+    TabletDescriptor as _, Timing as _, birth as _, death as _, rows_in_chunks as _,
+};
+use meridian_server::banner::banner as _;
+use meridian_server::cli::{
+    Address as _, Cli as _, Command as _, DemoArgs as _, LabCommand as _, StartArgs as _,
+    StatusArgs as _,
+};
+use meridian_server::cluster::{Cluster as _, ClusterError as _, ClusterOptions as _};
+use meridian_server::config::{ConfigError as _, DataPlace as _, DemoConfig as _, NodeConfig as _};
+use meridian_server::demo::{DemoError as _, run as _};
+use meridian_server::lab::calibrate::{CalibrateArgs as _, CalibrateError as _, run as _};
+use meridian_server::lab::check::{CheckArgs as _, CheckError as _, Promise as _, run as _};
+use meridian_server::lab::compare::{CompareArgs as _, run as _};
+use meridian_server::lab::sweep::{
+    AlsoArgs as _, OneArgs as _, OutputArgs as _, RunArgs as _, SweepError as _, one as _,
+    one_real as _, run as _,
+};
+use meridian_server::lab::trace::{TraceArgs as _, TraceError as _, run as _};
+use meridian_server::lab::wire::WireDatabase as _;
+use meridian_server::lab::workload::{
+    InitArgs as _, Isolation as _, LoadingArgs as _, MeasuringArgs as _, NoChoice as _,
+    RowSizes as _, RunArgs as _, ServerArgs as _, SimpleCommand as _, SmallbankChoice as _,
+    TpcbSizes as _, TpccCommand as _, WorkloadCommand as _, WorkloadError as _, YcsbChoice as _,
+    run as _,
+};
+use meridian_server::lab::{NodeTime as _, SessionClient as _};
+use meridian_server::node::config::{ConfigError as _, Entry as _, StartConfig as _};
+use meridian_server::node::{StartError as _, run as _};
+use meridian_server::pg::{FrontEnd as _, Limits as _, NodeSource as _};
+use meridian_server::placement::PlacementArgs as _;
+use meridian_server::sim::{
+    Clocks as _, Kind as _, Numbers as _, SimArgs as _, SimError as _, run as _,
+};
+use meridian_server::splits::{Limit as _, SplitArgs as _};
+use meridian_server::status::{StatusError as _, run as _};
+use meridian_sql::catalog::{
+    CatalogSnapshot as _, CheckInfo as _, CheckOption as _, ColumnInfo as _, ForeignKey as _,
+    IndexInfo as _, Interleaved as _, MAX_CHECKS as _, OnDelete as _, OwnedBy as _,
+    ReferentialAction as _, SequenceInfo as _, SourceColumn as _, Statistics as _, Subject as _,
+    TableInfo as _, ViewInfo as _, ViewSource as _,
+};
+use meridian_sql::cluster_view::{
+    ClockChange as _, ClockRow as _, ClusterView as _, Effect as _, LinkChange as _, LinkRow as _,
+    LockRow as _, NodeRow as _, Place as _, ReplicaRow as _, TabletRow as _,
+};
+use meridian_sql::error::{ErrorFields as _, SqlError as _, SqlState as _};
+use meridian_sql::fragment::{Access as _, Fragment as _};
+use meridian_sql::pg_catalog::{
+    Backend as _, PgCatalog as _, SessionInfo as _, SessionNumbers as _, SystemView as _,
+    rewrite_query as _,
+};
+use meridian_sql::row::{
+    KeyColumn as _, RowCodec as _, RowColumn as _, RowDecoder as _, RowEncoder as _,
+    RowSchema as _, key_type as _,
+};
+use meridian_sql::tablets::{
+    FragmentRead as _, ReadError as _, SYSTEM_TABLET as _, Tablets as _, Transaction as _,
+    Visit as _,
+};
+use meridian_sql::types::assign::{
+    assign as _, assign_array as _, cast as _, cast_array as _, check as _,
+};
+use meridian_sql::types::binary::{decode as _, encode as _};
+use meridian_sql::types::text::{
+    encode as _, format as _, format_scalar as _, parse as _, parse_stored as _,
+};
+use meridian_sql::types::{
+    BaseType as _, MAX_NUMERIC_PRECISION as _, PG_TYPE_KEY as _, PgType as _, SessionFormat as _,
+    TimeZone as _, TypeFacts as _, normalize_json as _,
+};
+use meridian_sql::{
+    Backend as _, ColumnDescription as _, CopyWriter as _, Engine as _, Notice as _, Outcome as _,
+    PgType as _, Prepared as _, SERVER_VERSION as _, STACK as _, ScalarValue as _, Series as _,
+    Session as _, SessionParameters as _, SqlError as _, SqlState as _, Statement as _,
+    TransactionStatus as _, arrow as _,
+};
+use meridian_truetime::marks::{Leader as _, Passed as _};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use meridian_lab::{Client, ClientError, Reply};
-use meridian_server::lab::SessionClient;
+use meridian_server_harness::clients::SessionClient;
 use meridian_tests::virtual_cluster::{session, start};
 use meridian_truetime::{CostModel, EnvironmentExt, World};
 use tokio::sync::oneshot;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_lab::Client;
-use meridian_server::cluster::Cluster;
-use meridian_server::lab::SessionClient;
+use meridian_server_harness::clients::SessionClient;
+use meridian_server_node::cluster::Cluster;
 use meridian_tests::virtual_cluster::{session, start, start_with};
 use meridian_truetime::{ClockSettings, CostModel, EnvironmentExt, MAX_EPSILON, World};
 use meridian_txn::CommitProtocol;

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 pub enum TxnError {
     /// What the request had read has changed, a concurrent write came first, or an older transaction
     /// needed the locks. Retry from the read.
-    #[error("a concurrent transaction came first")]
+    #[error("conflict with a concurrent transaction")]
     Conflict,
     /// Another transaction holds locks, for longer than this one waits.
     #[error("another transaction has locked the keys")]
@@ -71,7 +71,7 @@ pub enum TxnError {
         reason: String,
     },
     /// The write is larger than a tablet takes at once.
-    #[error("the write has {size} bytes, more than the {limit} that are allowed")]
+    #[error("the write has {size} bytes, but the limit is {limit}")]
     TooLarge {
         /// The request's size in bytes.
         size: usize,
@@ -122,10 +122,7 @@ pub enum TxnError {
 impl TxnError {
     /// A read of what is yet to come.
     pub(crate) fn in_the_future() -> Self {
-        Self::refused(
-            "the timestamp of the read lies in the future",
-            "Read at a timestamp that has passed.",
-        )
+        Self::refused("the read timestamp is in the future", "Read at a timestamp that has passed.")
     }
 
     /// A request that makes no sense, with a hint.

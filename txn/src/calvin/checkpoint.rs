@@ -161,7 +161,7 @@ impl Calvin {
         self.set_maps(Maps::read(&self.data.snapshot()?, &self.partitions, done.through)?);
         // What became of it isn't known here.
         for (_, waiting) in std::mem::take(&mut *self.results()) {
-            let reason = "the node was away for long, and has begun anew with a copy".to_owned();
+            let reason = "the node was far behind, and has restarted from a checkpoint".to_owned();
             let _ = waiting.send(Err(TxnError::Unknown { reason }));
         }
         self.copies.send_modify(|copies| *copies += 1);
@@ -272,7 +272,7 @@ pub(super) async fn take(calvin: &Weak<Calvin>, lacking: Timestamp) -> Option<Ti
             match calvin.copy(other, lacking).await {
                 Ok(()) => {
                     let through = calvin.progress().done.through;
-                    tracing::info!(from = %other, %through, "this node has begun anew with a copy");
+                    tracing::info!(from = %other, %through, "this node has restarted from a checkpoint");
                     return Some(through);
                 }
                 Err(error) => tracing::info!(from = %other, %error, "no copy"),

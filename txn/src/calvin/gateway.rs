@@ -117,7 +117,7 @@ impl Calvin {
             let shown = Box::pin(visible.wait_for(|visible| *visible >= at));
             let is_late = self.uncertainty.timeout(READ, shown).await.is_err();
             if is_late && self.progress().strides == strides {
-                return Err(unavailable("what is sequenced isn't executed"));
+                return Err(unavailable("sequenced transactions are not being executed"));
             }
         }
     }
@@ -141,9 +141,7 @@ impl Calvin {
             let mut copies = self.copies.subscribe();
             let copied = Box::pin(copies.wait_for(|copies| is_complete(*copies)));
             if !matches!(self.env.timeout(READ, copied).await, Ok(Ok(_))) {
-                return Err(unavailable(
-                    "the node was away for long, and copies what it has missed",
-                ));
+                return Err(unavailable("the node is catching up from a checkpoint"));
             }
         }
     }
@@ -151,7 +149,7 @@ impl Calvin {
 
 impl Node {
     pub(super) fn calvin_or_else(&self) -> Result<&Arc<Calvin>, TxnError> {
-        let none = || TxnError::Internal("nothing is sequenced here".to_owned());
+        let none = || TxnError::Internal("this node runs no sequencer".to_owned());
         self.calvin().ok_or_else(none)
     }
 
@@ -213,7 +211,7 @@ impl Node {
                 at < progress.frontier
             };
             if self.env().moment().since(since) > patience + self.uncertainty().allowance() {
-                return Err(unavailable("some sequencer closes no epochs"));
+                return Err(unavailable("a sequencer is not closing epochs"));
             }
             // An epoch that isn't over yet is closed by itself, if anything is in it.
             let ahead = at.since(self.clock().now().middle());
@@ -278,7 +276,7 @@ impl Node {
                 }
             }
             if self.env().moment() > give_up {
-                return Err(unavailable("the region's sequencer takes no input"));
+                return Err(unavailable("the region's sequencer accepts no transactions"));
             }
         }
     }
@@ -423,7 +421,8 @@ impl Node {
         if known.replica.leads().is_none() {
             return Err(not_leader(known.replica.probable_leader()));
         }
-        let stops = || TxnError::Unknown { reason: "the sequencer's leader stops".to_owned() };
+        let stops =
+            || TxnError::Unknown { reason: "the sequencer's leader is stopping".to_owned() };
         match ask {
             Ask::Sequence(input) => {
                 let (tell, logged) = oneshot::channel();

@@ -59,7 +59,7 @@ async fn run(node: Weak<Node>, retention: Duration) {
         }
         calvin.compare(&node);
         if let Err(error) = calvin.forget(&node, retention) {
-            tracing::debug!(%error, "what is executed everywhere is still kept");
+            tracing::debug!(%error, "could not truncate the sequencer log");
         }
     }
 }
@@ -102,9 +102,10 @@ impl Calvin {
             return;
         };
         let here = node.id();
-        let why = format!("the copy on {here} has diverged from that on {other} as of {through}");
+        let why =
+            format!("the replica on {here} has diverged from that on {other} as of {through}");
         if 2 * differing.len() > self.partitions.equals().count() {
-            tracing::error!("{why}: it executes and serves nothing any more");
+            tracing::error!("{why}: it has stopped executing and serving");
             self.watchdog.task_failed(EXECUTOR, &why);
             let _ = self.diverged.set(why);
         } else {
@@ -189,7 +190,9 @@ async fn collect(node: Weak<Node>, retention: Duration) {
                 before = calvin.progress().done;
                 due = due.filter(|_| horizon < wanted);
             }
-            Err(error) => tracing::debug!(%error, "no horizon was agreed on"),
+            Err(error) => {
+                tracing::debug!(%error, "could not agree on a garbage collection threshold");
+            }
         }
     }
 }

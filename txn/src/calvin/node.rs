@@ -133,12 +133,12 @@ fn create(
         if (known, divided) != (calendar, partitions) {
             return Err(TxnError::refused(
                 format!("the cluster was created with {known}, each with {divided} partitions"),
-                "The length of epochs and the numbers of regions and partitions stay as they are.",
+                "The epoch length and the numbers of regions and partitions cannot be changed.",
             ));
         }
         if view.record(VOTERS)?.is_some_and(|known| known != voters) {
             return Err(TxnError::refused(
-                "with this list of nodes, others would vote in the sequencers than when the cluster was created",
+                "this list of nodes would change the voters of the sequencers",
                 "Keep the first nodes as they were, and add new ones at the end, in a region that has no fewer than the \
                  others.",
             ));

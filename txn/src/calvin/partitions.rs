@@ -46,7 +46,7 @@ impl Partitions {
                 format!(
                     "{count} partitions need as many nodes in each region, and {region} has {nodes}"
                 ),
-                "Every region has a copy of everything. Name fewer partitions, or more nodes.",
+                "Every region has a copy of everything. Use fewer partitions or more nodes.",
             ));
         }
         nodes.sort_by_key(|(member, _)| (member.id != id, member.round_trip, member.id));

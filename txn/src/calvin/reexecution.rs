@@ -10,7 +10,7 @@
 //!
 //! Each read waits for what comes before and writes there ([`reads`](super::reads)), and nothing that comes later is seen.
 //! Whatever else a procedure could
-//! depend on is in the input, or the procedure is refused ([`Procedures::run`]). What it writes must lie under the locks that
+//! depend on is in the input, or the procedure is refused (`Procedures::run`). What it writes must lie under the locks that
 //! the first run's writes have got it: what comes later may be executed already where those don't reach. Else it ends with
 //! [`TxnError::Conflict`], everywhere alike, and its gateway begins anew.
 //!
@@ -54,7 +54,7 @@ impl Calvin {
         change: &Change,
         call: &[u8],
     ) -> Result<Result<Computed, TxnError>, TxnError> {
-        let stops = |_| TxnError::Internal("the node stops".to_owned());
+        let stops = |_| TxnError::Internal("the node is stopping".to_owned());
         let mut known = self.procedures.subscribe();
         let procedures = known.wait_for(Option::is_some).await.map_err(stops)?.clone();
         let Some(procedures) = procedures else { return Ok(Err(TxnError::Conflict)) };

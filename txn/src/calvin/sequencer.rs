@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use meridian_replication::{
-    Members, Position, ProposeError, Replica, StateMachine, Submitted, TabletDescriptor, birth,
+    Members, Position, ProposeError, Replica, StateMachine, Submitted, TabletDescriptor,
+    bootstrap_group,
 };
 use meridian_storage::{DataSnapshot, DataStore, KeyRange, TabletId, WriteBatch};
 use meridian_truetime::{Env, EnvironmentExt, Moment, Timestamp, TrueTime};
@@ -148,7 +149,7 @@ pub(super) fn create(
     Head::default().record(sequencer, batch);
     let (voters, learners) = (descriptor.voters.clone(), descriptor.read_only.clone());
     let members = Members { voters, learners, joint: false };
-    let born = birth(group_id(sequencer), &members, batch);
+    let born = bootstrap_group(group_id(sequencer), &members, batch);
     born.map_err(|error| TxnError::Internal(error.to_string()))
 }
 

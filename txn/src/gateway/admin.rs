@@ -40,7 +40,7 @@ impl Node {
         let descriptor = self.tablet_of(&key).await?;
         if descriptor.id == SYSTEM_TABLET {
             return Err(TxnError::refused(
-                "the system tablet can't be split",
+                "the system tablet cannot be split",
                 "Split at a key of a table of your own.",
             ));
         }
@@ -91,7 +91,7 @@ impl Node {
                 let inside = descriptor.range.contains(end) && descriptor.range.start != *end;
                 if inside && !directory_begins(end, descriptor) {
                     return Err(TxnError::refused(
-                        "a range can't begin or end inside a directory",
+                        "a range cannot begin or end inside a directory",
                         "Its ends are keys of the root table.",
                     ));
                 }
@@ -126,7 +126,7 @@ impl Node {
         self.refresh_directory().await?;
         match self.tablet_map().get(tablet) {
             Some(_) if tablet == SYSTEM_TABLET => Err(TxnError::refused(
-                "the system tablet stays where it is",
+                "the system tablet cannot be moved",
                 "Its replicas are on the cluster's first nodes.",
             )),
             Some(descriptor) => Ok(descriptor),

@@ -21,7 +21,7 @@ pub(crate) async fn run(node: Weak<Node>) {
         let Some(node) = node.upgrade() else { return };
         let pause = node.env().sleep(INTERVAL);
         if let Err(error) = reconcile(&node).await {
-            tracing::debug!(node = %node.id(), %error, "the directory could not be compared");
+            tracing::debug!(node = %node.id(), %error, "could not compare replicas with the tablet map");
         }
         node.engine().resume_changes(&node);
         drop(node);
@@ -49,7 +49,9 @@ async fn give_up_plans(
         let keys = vec![(directory_key(descriptor.id), Some(*version))];
         let reads = ReadSet { keys, ..ReadSet::default() };
         match node.write_if_free(reads, vec![directory_delete(descriptor.id)?]).await {
-            Ok(_) => tracing::info!(tablet = %descriptor.id, "was planned for nothing"),
+            Ok(_) => {
+                tracing::info!(tablet = %descriptor.id, "removing a tablet whose table was never committed");
+            }
             Err(TxnError::Locked | TxnError::Conflict) => {}
             Err(error) => return Err(error),
         }

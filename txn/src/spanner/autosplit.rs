@@ -155,7 +155,7 @@ fn at_rest(tablet: &Tablet) -> Result<TabletDescriptor, TxnError> {
     let state = state.ok_or(TxnError::NoSuchTablet { tablet: tablet.id() })?;
     state.check_frozen()?;
     if state.joint || state.target.is_some() {
-        let reason = "its replicas are on their way".to_owned();
+        let reason = "its replicas are being moved".to_owned();
         return Err(TxnError::Unavailable { tablet: tablet.id(), reason });
     }
     Ok(state.descriptor)
@@ -178,7 +178,7 @@ async fn split_by_size(
     }
     let Some(key) = middle.key() else {
         if policy.one_directory(size) {
-            tracing::warn!(tablet = %id, bytes = counted, "can't be split: it is one directory");
+            tracing::warn!(tablet = %id, bytes = counted, "cannot be split: it is one directory");
         }
         return Ok(());
     };

@@ -113,7 +113,7 @@ impl Layout for Spanner {
             let now = node.known(tablet).await?;
             if now.range.end.as_ref().is_some_and(|now| *now < boundary) {
                 return Err(TxnError::refused(
-                    format!("{right} is no neighbour of {tablet} any more"),
+                    format!("{right} is no longer a neighbour of {tablet}"),
                     "One of the two was split meanwhile.",
                 ));
             }
@@ -252,7 +252,7 @@ impl Node {
             }
             let late = TxnError::Unavailable {
                 tablet,
-                reason: "its replicas are still on their way".to_owned(),
+                reason: "its replicas are still being moved".to_owned(),
             };
             self.pause(PAUSE.1, deadline, late).await?;
         }

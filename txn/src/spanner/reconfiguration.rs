@@ -56,7 +56,7 @@ pub(crate) async fn follow_events(node: Weak<Node>, mut events: UnboundedReceive
                 // Not here: ending a replica may take as long as its network does.
                 node.env().spawn(async move {
                     if let Err(error) = removing.remove_tablet(tablet).await {
-                        tracing::warn!(%tablet, %error, "what is left of it was not removed");
+                        tracing::warn!(%tablet, %error, "could not remove its remaining data");
                     }
                 });
             }
@@ -88,7 +88,7 @@ pub(crate) fn reconfigure(node: &Arc<Node>, tablet: Tablet) {
                 break;
             }
             if let Err(error) = round(&node, &tablet, &before).await {
-                tracing::debug!(tablet = %tablet.id(), %error, "could not be seen to");
+                tracing::debug!(tablet = %tablet.id(), %error, "could not be reconfigured");
                 break;
             }
             if tablet.machine().state().as_ref() == Some(&before) {
@@ -197,7 +197,7 @@ async fn try_to_enter(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Resul
         (None, None | Some(DirectoryRow::Planned { .. })) => {
             return Err(TxnError::Unavailable {
                 tablet: id,
-                reason: "its parent is not in the directory yet".to_owned(),
+                reason: "its parent is not in the tablet map yet".to_owned(),
             });
         }
     };

@@ -27,8 +27,8 @@ pub(crate) fn directory_begins(key: &[u8], descriptor: &TabletDescriptor) -> boo
 pub(crate) fn check_boundary(key: &[u8], descriptor: &TabletDescriptor) -> Result<(), TxnError> {
     if !directory_begins(key, descriptor) {
         return Err(TxnError::refused(
-            "a tablet can't be split inside a directory",
-            "Split at a key of the root table: its rows and all that is interleaved in them stay \
+            "a tablet cannot be split inside a directory",
+            "Split at a key of the root table. A root row and its interleaved rows stay \
              together.",
         ));
     }

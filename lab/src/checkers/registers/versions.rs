@@ -72,14 +72,14 @@ impl<'h> Versions<'h> {
                 }
                 let Some(Write { transaction: writer, .. }) = self.writes.get(&(*key, *value))
                 else {
-                    let text = format!("{value} was written to {key} by nobody");
+                    let text = format!("no transaction wrote {value} to {key}");
                     self.report(Kind::Garbage, &[reader], &text);
                     continue;
                 };
                 let writer = *writer;
                 if self.history[writer].status == Status::Failed {
                     let text =
-                        format!("T1 read {value} in {key}, which T2 had written and took back");
+                        format!("T1 read {value} in {key}, which the aborted T2 had written");
                     self.report(Kind::G1a, &[reader, writer], &text);
                 } else if !std::mem::replace(&mut self.committed[writer], true) {
                     pending.push(writer);
@@ -104,7 +104,7 @@ impl<'h> Versions<'h> {
                     let known = now.insert(*key, *value);
                     let writer = self.writes.get(&(*key, *value)).map(|write| write.transaction);
                     if known.map_or(writer == Some(reader), |known| known != *value) {
-                        let text = format!("T1 doesn't find {key} as it has left it");
+                        let text = format!("T1 does not read its own write of {key}");
                         return self.report(Kind::Internal, &[reader], &text);
                     }
                     if known.is_none() {

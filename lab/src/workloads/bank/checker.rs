@@ -13,7 +13,7 @@ pub(super) fn judge(history: &[Operation<Step>], accounts: u64) -> Vec<String> {
     for (line, operation) in (1..).zip(history) {
         match &operation.value {
             Step::Audit(Some(sum)) if operation.status == Status::Ok && *sum != total => {
-                wrong.push(format!("line {line}: all accounts have {sum}, not {total}"));
+                wrong.push(format!("line {line}: the accounts sum to {sum}, not {total}"));
             }
             Step::Books(balances, ledger) if operation.status == Status::Ok => {
                 last = Some((balances, ledger));
@@ -39,7 +39,7 @@ fn entries(history: &[Operation<Step>], ledger: &[Transfer]) -> Vec<String> {
     for entry in ledger {
         let id = entry.id;
         match transfers.remove(&id) {
-            None => wrong.push(format!("entry {id} is in the ledger once too often")),
+            None => wrong.push(format!("entry {id} is in the ledger too many times")),
             Some((_, Status::Failed)) => wrong.push(format!("entry {id} had failed")),
             Some((transfer, _)) if transfer != *entry => {
                 wrong.push(format!("it was {transfer:?}, the ledger has {entry:?}"));
@@ -48,7 +48,7 @@ fn entries(history: &[Operation<Step>], ledger: &[Transfer]) -> Vec<String> {
         }
     }
     let lost = transfers.iter().filter(|(_, (_, status))| *status == Status::Ok);
-    wrong.extend(lost.map(|(id, _)| format!("entry {id} was acknowledged, and isn't there")));
+    wrong.extend(lost.map(|(id, _)| format!("entry {id} was acknowledged but is missing")));
     wrong
 }
 
@@ -87,7 +87,7 @@ fn sheet(
     }
     let total: i64 = balances.iter().map(|(_, balance)| balance).sum();
     if total != accounts.cast_signed() * BALANCE || !found.is_empty() {
-        wrong.push(format!("in the end all accounts have {total}: {balances:?}"));
+        wrong.push(format!("the final balances sum to {total}: {balances:?}"));
     }
     wrong
 }
@@ -146,7 +146,7 @@ mod tests {
         assert_eq!(with(ok, entered.clone(), &after, &[transfer]), "");
         assert_eq!(
             with(ok, entered.clone(), &before, &[]),
-            "entry 7 was acknowledged, and isn't there"
+            "entry 7 was acknowledged but is missing"
         );
         assert_eq!(with(failed, entered.clone(), &after, &[transfer]), "entry 7 had failed");
         let twice = [transfer; 2];
@@ -155,14 +155,14 @@ mod tests {
         assert_eq!(
             lost,
             "account 0 has Some(100), by the ledger 90; \
-             in the end all accounts have 210: [(0, 100), (1, 110)]"
+             the final balances sum to 210: [(0, 100), (1, 110)]"
         );
         let silent = Step::Silent(transfer);
         assert_eq!(with(Status::Unknown, silent.clone(), &before, &[]), "");
         assert_eq!(with(Status::Unknown, silent.clone(), &after, &[]), "");
         assert!(!with(ok, silent, &before, &[]).is_empty());
         let audit = with(ok, Step::Audit(Some(190)), &before, &[]);
-        assert_eq!(audit, "line 1: all accounts have 190, not 200");
+        assert_eq!(audit, "line 1: the accounts sum to 190, not 200");
         assert_eq!(with(ok, Step::Audit(None), &before, &[]), "");
     }
 }

@@ -50,7 +50,7 @@ fn unexplained(history: &[Operation<Step>], table: &Rows) -> Vec<String> {
             value = old;
         }
         if value != *key {
-            wrong.push(format!("row {key} had {value} once, which nobody has given it"));
+            wrong.push(format!("row {key} had the value {value}, which no transaction wrote"));
         }
     }
     let lost = lost.iter().map(|(key, new)| format!("row {key} got {new}, which was lost"));
@@ -107,7 +107,10 @@ mod tests {
             ("", vec![change(ok, 0, 5), change(unknown, 5, 6), look(5, 5)]),
             ("", vec![change(ok, 0, 5), change(unknown, 5, 6), look(6, 6)]),
             ("row 0 got 5, which was lost", vec![change(ok, 0, 5), look(0, 0)]),
-            ("row 0 had 5 once, which nobody has given it", vec![change(failed, 0, 5), look(5, 5)]),
+            (
+                "row 0 had the value 5, which no transaction wrote",
+                vec![change(failed, 0, 5), look(5, 5)],
+            ),
             // Both began with the first value.
             ("row 0 got 5, which was lost", vec![change(ok, 0, 5), change(ok, 0, 6), look(6, 6)]),
             (

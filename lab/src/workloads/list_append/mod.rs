@@ -236,7 +236,7 @@ impl Workload for ListAppend {
         let last = history.iter().max_by_key(|operation| operation.invoked);
         let lost = last.map_or_else(Vec::new, |last| lost(history, &last.value));
         wrong.extend(lost.iter().map(|(key, element)| {
-            format!("{element} was appended to list {key}, and is not there in the end")
+            format!("{element} was appended to list {key} but is missing at the end")
         }));
         wrong
     }

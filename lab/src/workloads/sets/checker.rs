@@ -72,8 +72,8 @@ pub(super) fn judge(history: &[Operation<Step>], real_time: bool) -> Vec<String>
                 let some = elements.iter().filter(|(key, _)| predicate.holds(**key));
                 let states = some.filter_map(|(key, element)| {
                     match (found.contains(key), may_be(element)) {
-                        (true, (false, _)) => Some(format!("has {key}, which can't be there")),
-                        (false, (_, false)) => Some(format!("hasn't {key}, which must be there")),
+                        (true, (false, _)) => Some(format!("has {key}, which cannot exist yet")),
+                        (false, (_, false)) => Some(format!("lacks {key}, which must exist")),
                         _ => None,
                     }
                 });
@@ -106,7 +106,7 @@ fn torn(
             let deleted = elements[other].deletion.is_some_and(|asked| asked <= read.completed);
             predicate.holds(**other) && !found.contains(other) && !deleted
         });
-        Some(format!("has {one}, but not {}, which came with it", missing?))
+        Some(format!("has {one}, but not {}, which was inserted with it", missing?))
     });
     torn.collect()
 }

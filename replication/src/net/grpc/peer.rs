@@ -19,7 +19,7 @@ use meridian_truetime::env::{Env, EnvironmentExt};
 use tokio::sync::watch;
 use tonic::transport::{Channel, Endpoint};
 
-use super::passport::MeetError;
+use super::identity::MeetError;
 use super::proto::mesh_client::MeshClient;
 use super::{CONNECTION_WINDOW, ENVELOPE, MAX_FRAME, WINDOW};
 use crate::net::traffic_class::TrafficClass;

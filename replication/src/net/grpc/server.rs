@@ -18,7 +18,7 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::passport::{Beginning, Claim, Passport, check_version};
+use super::identity::{Beginning, Claim, NodeIdentity, check_version};
 use super::peer::{KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT};
 use super::proto::mesh_server::{Mesh, MeshServer};
 use super::proto::{CallRequest, CallResponse, Frame, MeetRequest, MeetResponse};
@@ -35,7 +35,7 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 /// A node as the others' server.
 pub(super) struct MeshNode {
     pub home: Home,
-    pub passport: Option<Arc<Passport>>,
+    pub passport: Option<Arc<NodeIdentity>>,
     pub traffic: Arc<Traffic>,
 }
 
@@ -91,7 +91,7 @@ impl MeshNode {
     fn admit(&self, metadata: &MetadataMap) -> Result<NodeId, Status> {
         let text = |key| metadata.get(key).and_then(|value| value.to_str().ok());
         let node = |key| text(key).and_then(|text| text.parse().ok()).map(NodeId::new);
-        let missing = || Status::invalid_argument("not addressed as one Meridian node to another");
+        let missing = || Status::invalid_argument("the request is not from a Meridian node");
         let (from, to) = node(FROM).zip(node(TO)).ok_or_else(missing)?;
         let version = text(PROTOCOL).and_then(|text| text.parse().ok());
         if let Err(refusal) = check_version(self.home.id, from, version) {
@@ -129,7 +129,7 @@ impl Mesh for Serving {
     async fn meet(&self, request: Request<MeetRequest>) -> Result<Response<MeetResponse>, Status> {
         let from = self.node.admit(request.metadata())?;
         let Some(passport) = &self.node.passport else {
-            return Err(Status::unimplemented("this node introduces itself to nobody"));
+            return Err(Status::unimplemented("this node has no identity"));
         };
         let MeetRequest { voters, done } = request.into_inner();
         let theirs = Beginning { voters: voters.into_iter().map(NodeId::new).collect(), done };

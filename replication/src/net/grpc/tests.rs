@@ -301,7 +301,7 @@ fn a_server_that_stops_answers_its_calls_and_breaks_its_streams() {
 /// A node with an identity on a disk of its own.
 struct Citizen {
     transport: GrpcTransport,
-    passport: Arc<Passport>,
+    passport: Arc<NodeIdentity>,
     address: String,
 }
 
@@ -311,7 +311,7 @@ async fn citizen(id: u64, cluster: &str, disk: &SimulatedDisk, proposal: &[u64])
     let env: Env = World::real(NEXT.fetch_add(1, Ordering::Relaxed)).node(id);
     let identity = Identity::open(&env, disk, cluster, NodeId::new(id)).expect("its own");
     let proposal = proposal.iter().copied().map(NodeId::new).collect();
-    let passport = Arc::new(Passport::new(Arc::new(identity), proposal));
+    let passport = Arc::new(NodeIdentity::new(Arc::new(identity), proposal));
     let registry = Registry::new();
     let echo = Echo {
         env: env.clone(),

@@ -11,12 +11,13 @@ use datafusion::arrow::compute::{concat, sort_to_indices, take_arrays};
 use datafusion::arrow::datatypes::Int64Type;
 use datafusion::arrow::error::ArrowError;
 use datafusion::sql::sqlparser::ast;
+use meridian_sql_types::{SqlError, SqlState};
 
 use super::{Conflicts, Met};
-use crate::dml::{Changes, Stored, Work, rows};
-use crate::error::{SqlError, SqlState};
-use crate::plan::errors::sql_error;
-use crate::session::{Parameters, QueryError};
+use crate::dml::changes::{Changes, Stored};
+use crate::dml::{Work, rows};
+use crate::error_mapping::{QueryError, sql_error};
+use crate::plan::Parameters;
 
 type Place = Vec<u8>;
 

@@ -6,9 +6,9 @@
 //! | rule that is left out | reason |
 //! |---|---|
 //! | `SimplifyExpressions` | unsound; see [`simplify`], which replaces it |
-//! | `RewriteSetComparison`, `DecorrelatePredicateSubquery`, `ScalarSubqueryToJoin`, `DecorrelateLateralJoin` | [`super::subqueries`] has removed what they rewrite; their NOT IN ignores NULL unless its left side is a column |
+//! | `RewriteSetComparison`, `DecorrelatePredicateSubquery`, `ScalarSubqueryToJoin`, `DecorrelateLateralJoin` | [`super::decorrelate`] has removed what they rewrite; their NOT IN ignores NULL unless its left side is a column |
 //! | `UnionsToFilter` | drops computed columns (<https://github.com/apache/datafusion/issues/25071>) |
-//! | `EliminateJoin` | relies on keys that DataFusion tracks wrongly; see [`super::keys`] |
+//! | `EliminateJoin` | relies on keys that DataFusion tracks wrongly; see `normalize::functional_dependencies` |
 //! | `PropagateEmptyRelation` | its NULL columns lose the types that Arrow does not have |
 //! | `SingleDistinctToGroupBy` | regroups with DataFusion's own `sum`, whose types differ from ours |
 //! | `EliminateGroupByConstant`, `FilterNullJoinKeys`, `ExtractLeafExpressions`, `PushDownLeafProjections` | no gain for these plans |
@@ -16,12 +16,13 @@
 //! | `TopKAggregation`, `WindowTopN`, `LimitPushPastWindows` | discard rows early; not verified for NULL and NaN |
 //! | `HashJoinBuffering`, `TopKRepartition` | plans have one partition |
 
-mod appended;
+mod checked_arithmetic;
+mod duplicate_names;
 mod dynamic_filters;
-mod homonyms;
 mod ordering;
 pub(super) mod simplify;
 mod subtotals;
+mod union_order;
 
 use std::sync::Arc;
 
@@ -29,13 +30,14 @@ use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{NullEquality, Result};
 use datafusion::logical_expr::{Expr, LogicalPlan};
-use datafusion::optimizer::{self as logical, ApplyOrder, OptimizerConfig, OptimizerRule};
-use datafusion::physical_optimizer::{self as physical, PhysicalOptimizerRule};
+use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
+use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::ExecutionPlan;
+use datafusion::{optimizer as logical, physical_optimizer as physical};
 
-use super::checked::{CheckedArithmetic, CheckedOperands};
-use super::recursion::Recursion;
-use crate::scan::{DividedAggregates, FirstByIndex};
+use self::checked_arithmetic::{CheckedArithmetic, CheckedOperands};
+use crate::exec::recursion::Recursion;
+use crate::exec::scan::{DividedAggregates, FirstByIndex};
 
 type LogicalRule = Arc<dyn OptimizerRule + Send + Sync>;
 type PhysicalRule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
@@ -75,7 +77,7 @@ pub(super) fn physical_rules() -> Vec<PhysicalRule> {
     vec![
         Arc::new(Recursion),
         Arc::new(subtotals::Subtotals),
-        Arc::new(appended::Appended),
+        Arc::new(union_order::Appended),
         Arc::new(ordering::SeparateLimits),
         Arc::new(OutputRequirements::new_add_mode()),
         Arc::new(physical::join_selection::JoinSelection::new()),
@@ -90,7 +92,7 @@ pub(super) fn physical_rules() -> Vec<PhysicalRule> {
         Arc::new(projections()),
         Arc::new(physical::pushdown_sort::PushdownSort::new()),
         Arc::new(physical::ensure_coop::EnsureCooperative::new()),
-        Arc::new(homonyms::Homonyms),
+        Arc::new(duplicate_names::Homonyms),
         Arc::new(FilterPushdown::new_post_optimization()),
         Arc::new(dynamic_filters::OnlyInScans),
         Arc::new(physical::sanity_checker::SanityCheckPlan::new()),

@@ -35,12 +35,12 @@ use datafusion::logical_expr::{
 };
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
 use datafusion::physical_expr::create_physical_expr;
+use meridian_sql_functions::arithmetic::checked::checked;
+use meridian_sql_functions::arithmetic::numeric::digits;
+use meridian_sql_functions::short_circuit::first_not_null;
+use meridian_sql_types::order::{holds_jsonb, key_type};
 
-use crate::plan::checked::checked;
-use crate::plan::comparison::compares;
-use crate::plan::guards::first_not_null;
-use crate::plan::numeric::digits;
-use crate::types::order::{holds_jsonb, key_type};
+use crate::plan::analyze::comparison::compares;
 
 /// The rule that simplifies the expressions of each node.
 #[derive(Debug)]
@@ -78,7 +78,7 @@ impl OptimizerRule for Simplify {
 }
 
 /// The columns that the expressions of a node can name.
-pub(in crate::plan) fn input_schema(plan: &LogicalPlan) -> Result<DFSchema> {
+pub(crate) fn input_schema(plan: &LogicalPlan) -> Result<DFSchema> {
     match plan {
         LogicalPlan::TableScan(scan) if !scan.filters.is_empty() => {
             DFSchema::try_from_qualified_schema(scan.table_name.clone(), &scan.source.schema())
@@ -88,10 +88,7 @@ pub(in crate::plan) fn input_schema(plan: &LogicalPlan) -> Result<DFSchema> {
 }
 
 /// Simplifies an expression whose operands have been coerced.
-pub(in crate::plan) fn simplify(
-    expr: Expr,
-    context: &SimplifyContext,
-) -> Result<Transformed<Expr>> {
+pub(crate) fn simplify(expr: Expr, context: &SimplifyContext) -> Result<Transformed<Expr>> {
     expr.transform_up(|expr| {
         let schema = context.schema();
         let simplified = match expr {

@@ -14,7 +14,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use meridian_lab::Client;
 use meridian_replication::net::{Incoming, Outgoing, Service, ServiceError, ServiceName};
-use meridian_server::cluster::Cluster;
+use meridian_server_node::cluster::Cluster;
 use meridian_storage::NodeId;
 use meridian_tests::virtual_cluster::{session, start_with};
 use meridian_truetime::{CostModel, EnvironmentExt, World, seeds};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::{Either, select};
 use meridian_replication::net::Topology;
-use meridian_server::cluster::{Cluster, ClusterOptions};
+use meridian_server_node::cluster::{Cluster, ClusterOptions};
 use meridian_storage::DiskFaults;
 use meridian_truetime::{CostModel, World};
 use meridian_txn::CommitProtocol;
@@ -89,7 +89,8 @@ fn crash_at(protocol: CommitProtocol, node: u64, syncs: u64) -> bool {
         check(&cluster, unknown).await;
         let has_crashed = disk.failures() > 0;
         assert!(
-            has_crashed || world.reached().contains_key(meridian_replication::points::INSTALLED)
+            has_crashed
+                || world.reached().contains_key(meridian_replication::failpoints::INSTALLED)
         );
         has_crashed
     })

@@ -2,7 +2,7 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_server::cluster::Cluster;
+use meridian_server_node::cluster::Cluster;
 use meridian_tests::virtual_cluster::start_with;
 use meridian_truetime::{CostModel, World};
 use meridian_txn::CommitProtocol;

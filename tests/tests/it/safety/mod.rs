@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_lab::{Client, ClientError, Reply};
-use meridian_server::cluster::Cluster;
+use meridian_server_node::cluster::Cluster;
 use meridian_tests::virtual_cluster::session;
 use meridian_truetime::EnvironmentExt;
 use meridian_txn::{CommitProtocol, convergence};

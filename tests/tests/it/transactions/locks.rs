@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meridian_server::lab::SessionClient;
+use meridian_server_harness::clients::SessionClient;
 use meridian_tests::virtual_cluster::session;
 use meridian_truetime::EnvironmentExt;
 

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_lab::{Client, Reply};
-use meridian_server::cluster::Cluster;
-use meridian_server::lab::SessionClient;
+use meridian_server_harness::clients::SessionClient;
+use meridian_server_node::cluster::Cluster;
 use meridian_storage::DiskFaults;
 use meridian_tests::virtual_cluster::{session, start};
 use meridian_truetime::{CostModel, Env, EnvironmentExt, World};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use meridian_replication::net::Topology;
-use meridian_server::cluster::{Cluster, ClusterOptions};
-use meridian_server::lab::SessionClient;
+use meridian_server_harness::clients::SessionClient;
+use meridian_server_node::cluster::{Cluster, ClusterOptions};
 use meridian_tests::virtual_cluster::{session, start};
 use meridian_truetime::{ClockSettings, CostModel, EnvironmentExt, World};
 

@@ -80,7 +80,7 @@ impl Transaction {
     }
 
     /// It consists of this one call of a procedure and of nothing else: where transactions are sequenced, it may be run
-    /// anew at its place in their order ([`Procedures`](crate::Procedures)).
+    /// anew at its place in their order (`Procedures`).
     pub fn repeats(&self, call: Vec<u8>) {
         if self.node.engine().snapshot().is_some() {
             self.state().read.call = Some(call);

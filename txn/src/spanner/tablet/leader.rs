@@ -219,7 +219,7 @@ impl Tablet {
             let locks = Locks::new(Env::clone(&inner.env), inner.env.random());
             let leadership = Arc::new(Leadership::new(term, allocator, last_write, locks));
             if let Err(error) = self.take_up(&leadership) {
-                tracing::error!(tablet = %inner.id, %error, "can't take up what is prepared");
+                tracing::error!(tablet = %inner.id, %error, "could not recover prepared transactions");
                 continue;
             }
             inner.leadership.send_replace(Some(Arc::clone(&leadership)));

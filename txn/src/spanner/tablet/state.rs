@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meridian_replication::{Generation, Members, TabletDescriptor, birth, death};
+use meridian_replication::{Generation, Members, TabletDescriptor, bootstrap_group, remove_group};
 use meridian_storage::{DataSnapshot, KeyRange, KeyReader, TabletId, WriteBatch};
 use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -282,7 +282,8 @@ pub(crate) fn creation(descriptor: &TabletDescriptor) -> Result<WriteBatch, TxnE
 pub(super) fn bear(state: &State, batch: &mut WriteBatch) -> Result<(), TxnError> {
     let id = state.descriptor.id;
     batch.put_record(state_record(id), encode(state)?);
-    birth(id, &state.members(), batch).map_err(|error| TxnError::Internal(error.to_string()))
+    bootstrap_group(id, &state.members(), batch)
+        .map_err(|error| TxnError::Internal(error.to_string()))
 }
 
 /// The batch that removes a tablet's rows and records from a data file.
@@ -299,6 +300,6 @@ pub(crate) fn removal(
         batch.delete_record(record?.0);
     }
     batch.delete_record(wanted_record(tablet));
-    death(tablet, &mut batch);
+    remove_group(tablet, &mut batch);
     Ok(batch)
 }

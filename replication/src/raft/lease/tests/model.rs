@@ -1,5 +1,5 @@
 //! The voters of one group, each on a node of its own, and the messages between them: what
-//! `raft::heart` does with leases, and as much of Raft as it takes to elect leaders.
+//! `raft::heartbeats` does with leases, and as much of Raft as it takes to elect leaders.
 
 use std::time::Duration;
 

@@ -17,7 +17,7 @@
 
 use std::collections::BTreeSet;
 
-use meridian_replication::death;
+use meridian_replication::remove_group;
 use meridian_storage::{DataSnapshot, StorageError, TabletId, WriteBatch};
 
 use super::{TabletMachine, record};
@@ -162,7 +162,7 @@ impl TabletMachine {
             for record in view.records(&records(tablet))? {
                 batch.delete_record(record?.0);
             }
-            death(tablet, batch);
+            remove_group(tablet, batch);
         }
         Ok(())
     }
@@ -215,7 +215,7 @@ pub(super) fn change_plan(state: &mut State, command: Command, events: &mut Vec<
         }
         Command::Move { generation, preferred_leader, target } => {
             if state.target.is_some() || state.joint {
-                let reason = "its replicas are on their way".to_owned();
+                let reason = "its replicas are being moved".to_owned();
                 Err(TxnError::Unavailable { tablet: state.descriptor.id, reason })
             } else if generation != state.descriptor.generation {
                 Err(state.moved())
@@ -254,7 +254,7 @@ pub(super) fn freeze(
         Ok(()) if state.prepared > 0 => state.check_prepared().map(|()| state.last_write),
         Ok(()) if state.joint || state.target.is_some() => Err(TxnError::Unavailable {
             tablet: state.descriptor.id,
-            reason: "its replicas are on their way".to_owned(),
+            reason: "its replicas are being moved".to_owned(),
         }),
         Ok(()) if unchanged.is_some_and(|known| known.right != state.descriptor.generation) => {
             Err(state.moved())

@@ -1,0 +1,188 @@
+//! A SQL session as a workload's client.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use meridian_lab::benchmarks::Terminal;
+use meridian_lab::{Client, ClientError, Reply};
+use meridian_sql::arrow::array::{Array, RecordBatch};
+use meridian_sql::types::{SessionFormat, text};
+use meridian_sql::{ColumnDescription, Outcome, Prepared, Series, Session, SqlError};
+
+use super::copied;
+
+/// A session in this process, as a workload's client.
+pub struct SessionClient {
+    session: Session,
+    /// Statements that have come before, by their texts.
+    prepared: BTreeMap<String, Prepared>,
+}
+
+impl SessionClient {
+    /// Runs statements in `session`.
+    #[must_use]
+    pub fn new(session: Session) -> Self {
+        Self { session, prepared: BTreeMap::new() }
+    }
+
+    /// What a statement has come to; an error ends its transaction.
+    fn told(&mut self, reply: Result<Reply, SqlError>) -> Result<Reply, ClientError> {
+        reply.map_err(|error| {
+            self.session.fail(&error);
+            ClientError::new(error.sqlstate.code(), &error.message)
+        })
+    }
+
+    /// The statements of a text, one transaction unless they say otherwise; the reply of the last.
+    async fn run_all(&mut self, sql: &str) -> Result<Reply, SqlError> {
+        let mut reply = Reply::default();
+        let statements = self.session.parse(sql)?;
+        let series = if statements.len() == 1 { Series::Alone } else { Series::Part };
+        for statement in statements {
+            let prepared = self.session.prepare(&statement, &[]).await?;
+            let outcome = self.session.execute(&prepared, Vec::new(), series).await?;
+            reply = answered(outcome).await?;
+        }
+        self.session.finish().await?;
+        Ok(reply)
+    }
+
+    async fn run_prepared(&mut self, sql: &str, values: &[String]) -> Result<Reply, SqlError> {
+        let prepared = match self.prepared.get(sql) {
+            Some(prepared) => prepared.clone(),
+            None => {
+                let statement = self.session.parse_one(sql)?;
+                let prepared = self.session.prepare(&statement, &[]).await?;
+                self.prepared.insert(sql.to_owned(), prepared.clone());
+                prepared
+            }
+        };
+        let format = SessionFormat::default();
+        let values = prepared.parameters().iter().zip(values);
+        let values = values.map(|(own, value)| text::parse(*own, value, &format));
+        let values = values.collect::<Result<_, _>>()?;
+        let outcome = self.session.execute(&prepared, values, Series::Alone).await?;
+        let reply = answered(outcome).await?;
+        self.session.finish().await?;
+        Ok(reply)
+    }
+
+    async fn copy_in(&mut self, sql: &str, rows: &str) -> Result<Reply, SqlError> {
+        let statement = self.session.parse_one(sql)?;
+        let prepared = self.session.prepare(&statement, &[]).await?;
+        let outcome = self.session.execute(&prepared, Vec::new(), Series::Alone).await?;
+        let Outcome::CopyIn { .. } = outcome else {
+            return Err(SqlError::unsupported("rows are for COPY FROM STDIN"));
+        };
+        self.session.copy(rows.as_bytes()).await?;
+        let tag = self.session.copy_done().await?;
+        self.session.finish().await?;
+        Ok(Reply { rows: Vec::new(), tag })
+    }
+}
+
+/// What a client on the wire would be told.
+async fn answered(outcome: Outcome) -> Result<Reply, SqlError> {
+    Ok(match outcome {
+        Outcome::Rows { columns, mut batches, tag, counted } => {
+            let mut rows = Vec::new();
+            while let Some(batch) = batches.next().await {
+                append(&mut rows, &columns, &batch?)?;
+            }
+            let tag = if counted { format!("{tag} {}", rows.len()) } else { tag.into() };
+            Reply { rows, tag }
+        }
+        Outcome::Done { tag } => Reply { rows: Vec::new(), tag },
+        Outcome::Empty => Reply::default(),
+        Outcome::CopyIn { .. } | Outcome::CopyOut { .. } => {
+            return Err(SqlError::unsupported("COPY sends or takes rows"));
+        }
+    })
+}
+
+fn append(
+    rows: &mut Vec<Vec<Option<String>>>,
+    columns: &[ColumnDescription],
+    batch: &RecordBatch,
+) -> Result<(), SqlError> {
+    let format = SessionFormat::default();
+    for row in 0..batch.num_rows() {
+        let mut values = Vec::with_capacity(columns.len());
+        for (column, array) in columns.iter().zip(batch.columns()) {
+            values.push(if array.is_null(row) {
+                None
+            } else {
+                Some(text::format(array, row, column.pg_type, &format)?)
+            });
+        }
+        rows.push(values);
+    }
+    Ok(())
+}
+
+impl fmt::Debug for SessionClient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SessionClient").finish_non_exhaustive()
+    }
+}
+
+impl SessionClient {
+    fn text<'a>(&'a mut self, sql: &'a str) -> BoxFuture<'a, Result<Reply, ClientError>> {
+        Box::pin(async move {
+            let reply = self.run_all(sql).await;
+            self.told(reply)
+        })
+    }
+
+    fn statement<'a>(
+        &'a mut self,
+        sql: &'a str,
+        values: &'a [String],
+    ) -> BoxFuture<'a, Result<Reply, ClientError>> {
+        Box::pin(async move {
+            let reply = self.run_prepared(sql, values).await;
+            self.told(reply)
+        })
+    }
+
+    fn rows<'a>(
+        &'a mut self,
+        sql: &'a str,
+        rows: String,
+    ) -> BoxFuture<'a, Result<u64, ClientError>> {
+        Box::pin(async move {
+            let reply = self.copy_in(sql, &rows).await;
+            self.told(reply).map(|reply| copied(&reply.tag))
+        })
+    }
+}
+
+// These forward without `async_trait` to keep the build short (see `docs/development.md`).
+impl Client for SessionClient {
+    fn execute<'s: 'f, 'q: 'f, 'f>(
+        &'s mut self,
+        sql: &'q str,
+    ) -> BoxFuture<'f, Result<Reply, ClientError>> {
+        self.text(sql)
+    }
+}
+
+impl Terminal for SessionClient {
+    fn run<'s: 'f, 'q: 'f, 'v: 'f, 'f>(
+        &'s mut self,
+        sql: &'q str,
+        values: &'v [String],
+    ) -> BoxFuture<'f, Result<Reply, ClientError>> {
+        self.statement(sql, values)
+    }
+
+    fn copy<'s: 'f, 'q: 'f, 'f>(
+        &'s mut self,
+        sql: &'q str,
+        rows: String,
+    ) -> BoxFuture<'f, Result<u64, ClientError>> {
+        self.rows(sql, rows)
+    }
+}

@@ -1,0 +1,203 @@
+//! Sessions on any PostgreSQL server, over the wire.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use async_trait::async_trait;
+use bytes::{Bytes, BytesMut};
+use futures::{SinkExt, TryStreamExt};
+use meridian_lab::benchmarks::{Terminal, Terminals};
+use meridian_lab::{Client, ClientError, Database, Reply};
+use meridian_sql::PgType;
+use meridian_sql::types::{SessionFormat, binary, text};
+use meridian_truetime::{Env, EnvironmentExt};
+use postgres_types::{Format, FromSql, IsNull, ToSql, Type};
+use tokio_postgres::{Config, NoTls, Row, SimpleQueryMessage, Statement};
+
+/// Servers that take turns: the nodes of a cluster, or one server alone.
+#[derive(Debug)]
+pub struct WireDatabase {
+    env: Env,
+    servers: Vec<Config>,
+    next: AtomicUsize,
+}
+
+impl WireDatabase {
+    /// Sessions at these servers; their connections are tasks of `env`.
+    #[must_use]
+    pub fn new(env: Env, servers: Vec<Config>) -> Self {
+        Self { env, servers, next: AtomicUsize::new(0) }
+    }
+}
+
+/// One session. The command tag isn't passed on by the library underneath: it is put together from the
+/// statement and the number of rows, so a COMMIT always seems to have committed. Who commits after an
+/// error has to know that.
+struct WireClient {
+    connection: tokio_postgres::Client,
+    /// Statements that have come before, by their texts.
+    prepared: BTreeMap<String, Statement>,
+}
+
+/// A parameter as text, of whatever type the server takes it for.
+#[derive(Debug)]
+struct Text<'a>(&'a str);
+
+impl ToSql for Text<'_> {
+    fn to_sql(&self, _: &Type, out: &mut BytesMut) -> Result<IsNull, Box<dyn Error + Sync + Send>> {
+        out.extend_from_slice(self.0.as_bytes());
+        Ok(IsNull::No)
+    }
+
+    fn accepts(_: &Type) -> bool {
+        true
+    }
+
+    fn encode_format(&self, _: &Type) -> Format {
+        Format::Text
+    }
+
+    postgres_types::to_sql_checked!();
+}
+
+/// A value as text, whatever its type.
+struct Shown(String);
+
+impl<'a> FromSql<'a> for Shown {
+    fn from_sql(own: &Type, raw: &'a [u8]) -> Result<Self, Box<dyn Error + Sync + Send>> {
+        let pg_type = PgType::from_oid(own.oid(), -1).ok_or("unsupported parameter type")?;
+        let value = binary::decode(pg_type, raw)?;
+        Ok(Self(text::format_scalar(&value, pg_type, &SessionFormat::default())?))
+    }
+
+    fn accepts(_: &Type) -> bool {
+        true
+    }
+}
+
+fn cells(row: &Row) -> Result<Vec<Option<String>>, tokio_postgres::Error> {
+    let cell = |at| Ok(row.try_get::<_, Option<Shown>>(at)?.map(|shown| shown.0));
+    (0..row.len()).map(cell).collect()
+}
+
+fn client_error(error: &tokio_postgres::Error) -> ClientError {
+    match error.as_db_error() {
+        Some(error) => ClientError::new(error.code().code(), error.message()),
+        // The connection has broken.
+        None => ClientError::new("08006", &error.to_string()),
+    }
+}
+
+impl WireDatabase {
+    async fn session(&self, place: usize) -> Result<WireClient, ClientError> {
+        let server = self.servers.get(place % self.servers.len().max(1));
+        let server = server.ok_or_else(|| ClientError::new("08001", "there is no server"))?;
+        let connected = server.connect(NoTls).await;
+        let (client, connection) = connected.map_err(|error| client_error(&error))?;
+        self.env.spawn(async move {
+            // An error here is an error of the client's next statement.
+            let _ = connection.await;
+        });
+        Ok(WireClient { connection: client, prepared: BTreeMap::new() })
+    }
+}
+
+#[async_trait]
+impl Database for WireDatabase {
+    async fn connect(&self) -> Result<Box<dyn Client>, ClientError> {
+        Ok(Box::new(self.session(self.next.fetch_add(1, Ordering::Relaxed)).await?))
+    }
+}
+
+/// The servers stand for regions.
+#[async_trait]
+impl Terminals for WireDatabase {
+    async fn open(&self, region: usize) -> Result<Box<dyn Terminal>, ClientError> {
+        Ok(Box::new(self.session(region).await?))
+    }
+}
+
+#[async_trait]
+impl Terminal for WireClient {
+    async fn run(&mut self, sql: &str, values: &[String]) -> Result<Reply, ClientError> {
+        let run = async {
+            let statement = match self.prepared.get(sql) {
+                Some(statement) => statement.clone(),
+                None => {
+                    let statement = self.connection.prepare(sql).await?;
+                    self.prepared.insert(sql.to_owned(), statement.clone());
+                    statement
+                }
+            };
+            let values = values.iter().map(|value| Text(value));
+            let rows = self.connection.query_raw(&statement, values).await?;
+            let mut rows = std::pin::pin!(rows);
+            let mut reply = Reply::default();
+            while let Some(row) = rows.try_next().await? {
+                reply.rows.push(cells(&row)?);
+            }
+            reply.tag = tag(sql, rows.rows_affected().unwrap_or_default());
+            Ok(reply)
+        };
+        run.await.map_err(|error| client_error(&error))
+    }
+
+    async fn copy(&mut self, sql: &str, rows: String) -> Result<u64, ClientError> {
+        let copy = async {
+            let to = self.connection.copy_in(sql).await?;
+            let mut to = std::pin::pin!(to);
+            to.send(Bytes::from(rows)).await?;
+            to.finish().await
+        };
+        copy.await.map_err(|error| client_error(&error))
+    }
+}
+
+#[async_trait]
+impl Client for WireClient {
+    async fn execute(&mut self, sql: &str) -> Result<Reply, ClientError> {
+        let messages =
+            self.connection.simple_query(sql).await.map_err(|error| client_error(&error))?;
+        let mut reply = Reply::default();
+        for message in messages {
+            match message {
+                // Another statement of the same text begins.
+                SimpleQueryMessage::RowDescription(_) => reply.rows.clear(),
+                SimpleQueryMessage::Row(row) => {
+                    let columns = (0..row.len()).map(|column| row.get(column).map(str::to_owned));
+                    reply.rows.push(columns.collect());
+                }
+                SimpleQueryMessage::CommandComplete(count) => reply.tag = tag(sql, count),
+                _ => {}
+            }
+        }
+        Ok(reply)
+    }
+}
+
+/// The tag of a statement that stands alone.
+fn tag(sql: &str, count: u64) -> String {
+    let verb = sql.split_whitespace().next().unwrap_or_default().to_uppercase();
+    match verb.as_str() {
+        "INSERT" => format!("INSERT 0 {count}"),
+        "SELECT" | "UPDATE" | "DELETE" => format!("{verb} {count}"),
+        _ => verb,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tag_is_what_the_server_says() {
+        for (sql, expected) in [
+            ("INSERT INTO t VALUES (1), (2)", "INSERT 0 2"),
+            ("update t set v = 1", "UPDATE 2"),
+            ("COMMIT", "COMMIT"),
+        ] {
+            assert_eq!(tag(sql, 2), expected);
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! The workload `pairs`, which counts causal reversals.
+//!
+//! One client inserts a row near one node. After the answer, another client inserts a row near
+//! another node. The rows are in different tablets and the sessions share nothing, so only the
+//! nodes' clocks order the two. Let θ1 and θ2 be the clock offsets, A the time from the first
+//! timestamp to its answer, and g the gap from there to the second timestamp:
+//!
+//! ```text
+//!            s1 assigned          answered       s2 assigned
+//!   true time ──┼─────────A───────────┼──────g───────┼────▶
+//!
+//!   s1 = t1 + θ1,  s2 = t1 + A + g + θ2:   s1 > s2  exactly when  θ1 - θ2 > A + g
+//! ```
+//!
+//! (Under `commit_wait` both also have ε added, which changes nothing.) A read at a timestamp
+//! between the two then sees the second row but not the first. Serializability allows this *causal
+//! reverse*, and external consistency forbids it. Commit wait makes A at least 2ε, and correct
+//! clocks are never further apart. Without commit wait, A is the replication time, so long links
+//! hide the anomaly and short ones show it.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use meridian_lab::benchmarks::rows::{Rows, TABLET};
+use meridian_lab::benchmarks::{Crowd, Done, Latencies, Measured, Terminals};
+use meridian_lab::experiments::Operation;
+use meridian_lab::experiments::outcome::Outcome;
+use meridian_lab::{Client, ClientError, commit};
+use meridian_truetime::{EnvironmentExt, Timestamp};
+
+use super::testbed::{Testbed, TestbedError, failed};
+
+/// From one pair to the next.
+const PAUSE: Duration = Duration::from_millis(300);
+
+/// Two tablets, led in the first two regions.
+pub(super) fn tables() -> Rows {
+    Rows {
+        operation: Operation::Insert,
+        participants: 2,
+        spread: true,
+        hot: Some(1),
+        crowd: Crowd::default(),
+        inserted: AtomicU64::default(),
+    }
+}
+
+/// As many pairs as fit into the time.
+pub(super) async fn perform(testbed: &Testbed<'_>) -> Result<Outcome, TestbedError> {
+    let regions = testbed.topology.regions().to_vec();
+    testbed.env.sleep(testbed.settings.warm_up.0).await;
+    let (terminals, began, failed) = (testbed.terminals(), testbed.env.moment(), failed("a pair"));
+    let mut reader = terminals.open(0).await.map_err(&failed)?;
+    let (mut latencies, mut pairs, mut reversed, mut seen) = (Vec::new(), 0_u64, 0_u64, 0_u64);
+    while testbed.env.moment().since(began) < testbed.settings.duration.0 {
+        testbed.env.sleep(PAUSE).await;
+        pairs += 1;
+        let rows = [pairs, pairs + TABLET];
+        let asked = testbed.env.moment();
+        let mut timestamps = [Timestamp::MIN; 2];
+        for (region, row) in rows.iter().enumerate() {
+            // Nobody carries a timestamp from one tablet to the other.
+            let mut client = terminals.open(region).await.map_err(&failed)?;
+            client
+                .execute(&format!("INSERT INTO rows VALUES ({row}, 0)"))
+                .await
+                .map_err(&failed)?;
+            let told = commit::last_commit(&mut *client).await.map_err(&failed)?;
+            let nothing = || failed(ClientError::new("XX001", "a commit without a timestamp"));
+            timestamps[region] = told.and_then(|text| text.parse().ok()).ok_or_else(nothing)?;
+        }
+        let took = testbed.env.moment().since(asked).as_micros();
+        latencies.push(Latencies(vec![(u64::try_from(took).unwrap_or(u64::MAX), 1)]));
+        if timestamps[0] > timestamps[1] {
+            reversed += 1;
+            let sees = sees_second_only(&mut *reader, rows, timestamps).await.map_err(&failed)?;
+            seen += u64::from(sees);
+        }
+    }
+    #[expect(clippy::cast_precision_loss, reason = "there are few")]
+    let share = |count: u64| count as f64 / pairs.max(1) as f64;
+    let done =
+        Done { kind: 0, region: 0, latencies: Latencies::together(&latencies), rolled_back: 0 };
+    let costs = [("reversed", share(reversed)), ("seen", share(seen))];
+    Ok(Outcome {
+        regions,
+        kinds: vec!["pair".to_owned()],
+        measured: Measured {
+            window: testbed.settings.duration.0,
+            done: vec![done],
+            ..Measured::default()
+        },
+        violations: None,
+        floors: BTreeMap::new(),
+        costs: costs.map(|(name, share)| (name.to_owned(), share)).into(),
+        digest: testbed.digest(),
+    })
+}
+
+/// Whether a read at a timestamp between the two finds the second row without the first.
+async fn sees_second_only(
+    client: &mut dyn Client,
+    [first, second]: [u64; 2],
+    timestamps: [Timestamp; 2],
+) -> Result<bool, ClientError> {
+    // The first microsecond that has the second one.
+    let at = Timestamp::from_nanos(timestamps[1].as_nanos().div_ceil(1_000) * 1_000);
+    let sql = format!("SELECT k FROM rows WHERE k IN ({first}, {second}) AS OF SYSTEM TIME '{at}'");
+    let rows = client.execute(&sql).await?.numbers::<u64, 1>()?;
+    Ok(rows == [[second]])
+}

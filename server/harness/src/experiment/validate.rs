@@ -1,0 +1,76 @@
+//! The checks of an experiment that need its topologies and service times. They all happen before
+//! the first run starts.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+
+use meridian_lab::experiments::{Experiment, ExperimentError, MAX_CLIENTS, MAX_NODES, Settings};
+use meridian_replication::net::{Topology, TopologyError};
+use meridian_server_node::options::check_epsilon;
+
+use super::service_times::ServiceTimes;
+use super::setup::{clients_at, leader, topology};
+
+/// The key that is wrong, and why.
+type Problem = (&'static str, String);
+
+fn of<E: Display>(key: &'static str) -> impl Fn(E) -> Problem {
+    move |error| (key, error.to_string())
+}
+
+/// Checks that the files and regions that an experiment names exist, and that its clusters can be
+/// built.
+///
+/// # Errors
+/// The first problem found.
+pub fn validate(experiment: &Experiment) -> Result<(), ExperimentError> {
+    let (mut topologies, mut service_times) = (BTreeMap::new(), BTreeSet::new());
+    let checked = experiment.runs.iter().try_for_each(|(_, settings)| {
+        if service_times.insert(&settings.service_times) {
+            ServiceTimes::load(&settings.service_times).map_err(of("service-times"))?;
+        }
+        let topology = match topologies.entry((&settings.topology, &settings.only)) {
+            Entry::Occupied(loaded) => loaded.into_mut(),
+            Entry::Vacant(entry) => {
+                entry.insert(topology(settings).map_err(|error| match error {
+                    TopologyError::NoSuchRegion { .. } => of("only")(error),
+                    _ => of("topology")(error),
+                })?)
+            }
+        };
+        check_run(settings, topology)
+    });
+    checked.map_err(|(key, problem)| experiment.error(key, &problem))
+}
+
+fn check_run(settings: &Settings, topology: &Topology) -> Result<(), Problem> {
+    check_epsilon(settings.epsilon.0).map_err(of("epsilon"))?;
+    leader(settings, topology).map_err(of("leader"))?;
+    let client_regions = clients_at(settings, topology).map_err(of("from"))?.len() as u64;
+    for fault in &settings.faults {
+        topology.region(&fault.region).map_err(of("fault"))?;
+    }
+    let (load, regions) = (&settings.workload, topology.regions().len() as u64);
+    if load.name == "pairs" && regions < 2 {
+        return Err(("topology", "the workload pairs needs two regions".to_owned()));
+    }
+    let nodes = regions * settings.nodes;
+    if nodes > MAX_NODES {
+        return Err((
+            "nodes",
+            format!("the cluster has {nodes} nodes, but the limit is {MAX_NODES}"),
+        ));
+    }
+    if u64::from(settings.replicas) > nodes {
+        let problem = format!("{} replicas need as many nodes, not {nodes}", settings.replicas);
+        return Err(("replicas", problem));
+    }
+    let per_region = if load.per_node == Some(true) { settings.nodes } else { 1 };
+    let clients = load.clients.unwrap_or(1) * per_region * client_regions;
+    if clients > MAX_CLIENTS {
+        let problem = format!("the run has {clients} clients, but the limit is {MAX_CLIENTS}");
+        return Err(("clients", problem));
+    }
+    Ok(())
+}

@@ -1,0 +1,428 @@
+//! Runs one plan on a cluster in virtual time, and checks the result.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures::future::{BoxFuture, FutureExt, join_all};
+use meridian_lab::checkers::{Lease, Level, leases};
+use meridian_lab::workloads::recorder::Pace;
+use meridian_lab::workloads::trial::{Trial, Verdict};
+use meridian_lab::{ClientError, Environment, Outcome, workloads};
+use meridian_replication::Failure;
+use meridian_server_node::cluster::{Cluster, ClusterError, ClusterOptions};
+use meridian_storage::{DiskFaults, TabletId};
+use meridian_truetime::failpoints::Leader;
+use meridian_truetime::{Env, EnvironmentExt, Moment, Timestamp, World};
+use meridian_txn::{TabletStatus, convergence};
+
+use super::event_log::EventLog;
+use super::fault::Change;
+use super::large_rows::{self, LargeRows};
+use super::plan::{Load, Plan, up_to};
+use super::report::Report;
+use super::sessions::RandomGateway;
+use crate::clients::{ClientTime, NodeTime};
+use crate::common::{client_env, digest, promised_level, user_tablets};
+
+/// How long a cluster whose nodes all run and hear each other may take to come to rest.
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(120);
+/// Between two checks whether it has.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Added to the 2ε by which two correct clocks can differ.
+const CLOCK_SLACK: Duration = Duration::from_millis(250);
+/// How long an operator waits for a change of a tablet.
+const PATIENCE: Duration = Duration::from_secs(8);
+
+/// For so long at most a tablet stays split that is put together again.
+const MEANWHILE: Duration = Duration::from_secs(1);
+
+/// What everybody who takes part has.
+pub(super) struct Simulation {
+    pub cluster: Arc<Cluster>,
+    /// Time and chance of those who are no node's.
+    pub env: Env,
+    pub events: EventLog,
+    pub database: RandomGateway,
+    pub large_rows: LargeRows,
+    /// The node whose files may be damaged.
+    damaged: Option<u64>,
+    /// Whether a transaction may outlast the versions that it reads.
+    outlasts_retention: bool,
+    /// When the faults are over.
+    until: Moment,
+    /// Where tables can be split.
+    splits: Vec<(String, u64)>,
+    regions: Vec<String>,
+    wrong: Mutex<Vec<String>>,
+}
+
+impl Simulation {
+    /// Something must not be.
+    pub fn violation(&self, what: String) {
+        self.events.log(&self.env, || format!("WRONG: {what}"));
+        self.wrong.lock().unwrap_or_else(PoisonError::into_inner).push(what);
+    }
+
+    /// What a simulation does must succeed.
+    pub fn expect<T, E: std::fmt::Display>(&self, what: &str, done: Result<T, E>) -> Option<T> {
+        done.map_err(|error| self.violation(format!("{what}: {error}"))).ok()
+    }
+
+    /// Waits so long, but not longer than faults last.
+    pub async fn pause(&self, time: Duration) {
+        let until = self.env.moment().plus(time).min(self.until);
+        self.env.sleep_until(until).await;
+    }
+
+    /// Starts a node, if it doesn't run.
+    pub async fn start(&self, node: u64) {
+        let failures = || self.cluster.disk(node).map_or(0, |disk| disk.failures());
+        let before = failures();
+        let started = self.cluster.start_node(node).await;
+        let is_damage = matches!(&started, Err(ClusterError::Storage(error)) if error.is_damage());
+        if started.is_err() && (is_damage || failures() > before) {
+            return self.events.log(&self.env, || format!("node {node} has no working disk"));
+        }
+        self.expect("a node starts", started);
+    }
+
+    /// Stops a node as an operator would. Whether it ran.
+    pub async fn stop(&self, node: u64) -> bool {
+        self.expect("a node stops", self.cluster.stop_node(node).await) == Some(true)
+    }
+
+    fn pick(&self, pick: u64) -> Option<(TabletId, Vec<TabletStatus>)> {
+        let mut tablets = user_tablets(&self.cluster);
+        let count = u64::try_from(tablets.len()).ok().filter(|count| *count > 0)?;
+        let place = usize::try_from(pick % count).ok()?;
+        let id = *tablets.keys().nth(place)?;
+        tablets.remove_entry(&id)
+    }
+
+    /// Who leads one of the tablets.
+    pub fn leader(&self, pick: u64) -> Option<u64> {
+        let (_, replicas) = self.pick(pick)?;
+        let leads = |status: &&TabletStatus| status.leader == Some(status.node);
+        let leader = replicas.iter().filter(leads).max_by_key(|status| status.term);
+        leader.map(|status| status.node.get())
+    }
+
+    /// An operator changes a tablet. It may fail, but it must not do harm. Whether it was done.
+    pub async fn change(&self, pick: u64, change: Change) -> bool {
+        let call = match change {
+            Change::SplitAndMerge => {
+                let split = self.call(pick, Change::Split);
+                let Some(right) = self.operate(split).await else { return false };
+                self.pause(up_to(&mut self.env.fork_rng(), MEANWHILE)).await;
+                self.left_of(&right).map(|left| format!("merge({})", left.get()))
+            }
+            change => self.call(pick, change),
+        };
+        self.operate(call).await.is_some_and(|answer| answer != "f")
+    }
+
+    /// The left neighbour of a tablet.
+    fn left_of(&self, right: &str) -> Option<TabletId> {
+        let tablets = user_tablets(&self.cluster);
+        let mut all = tablets.values().flatten().map(|status| &status.descriptor);
+        let start = &all.clone().find(|tablet| tablet.id.get().to_string() == right)?.range.start;
+        all.find(|tablet| tablet.range.end.as_ref() == Some(start)).map(|tablet| tablet.id)
+    }
+
+    /// How that is asked for.
+    fn call(&self, pick: u64, change: Change) -> Option<String> {
+        let (tablet, replicas) = self.pick(pick)?;
+        let tablet = tablet.get();
+        let voters = &replicas[0].descriptor.voters;
+        let place = usize::try_from(pick / 1_000).unwrap_or_default();
+        let split = self.splits.get(place % self.splits.len().max(1));
+        Some(match (change, split) {
+            (Change::Split, Some((table, key))) => format!("split('{table}', {key})"),
+            (Change::Merge, _) => format!("merge({tablet})"),
+            (Change::Transfer(to), _) => format!("transfer_leader({tablet}, {to})"),
+            (Change::Move(to), _) => {
+                format!("move_replica({tablet}, {}, {to})", voters[place % voters.len()].get())
+            }
+            (Change::Lead(region), Some((table, _))) => {
+                let region = &self.regions[usize::try_from(region).unwrap_or_default()];
+                format!("place('{table}', leader_region => '{region}')")
+            }
+            (Change::Voters(voters), Some((table, _))) => {
+                format!("place('{table}', voters => {voters})")
+            }
+            (Change::SplitAndMerge, _) | (_, None) => return None,
+        })
+    }
+
+    /// Asks for it; the first answer.
+    async fn operate(&self, call: Option<String>) -> Option<String> {
+        let call = call?;
+        let asked = self.database.ask(&format!("SELECT meridian.{call}"), PATIENCE).await;
+        if let Err(error) = &asked {
+            // It may make no sense any more, or not yet.
+            let refused = error.sqlstate == "22023";
+            if !refused && !is_fault(self, error) {
+                self.violation(format!("{call} failed: {error}"));
+            }
+        }
+        asked.ok()?.rows.into_iter().next()?.into_iter().next()?
+    }
+
+    /// Ends all faults.
+    async fn heal(&self) {
+        for node in self.cluster.numbers() {
+            let resumed = self.cluster.resume_node(node);
+            self.expect("a node is resumed", resumed);
+        }
+        self.cluster.network().heal();
+        for disk in self.cluster.numbers().into_iter().filter_map(|node| self.cluster.disk(node)) {
+            disk.set_faults(DiskFaults::default());
+        }
+        // A node that has failed must come back by itself.
+        for node in self.cluster.numbers() {
+            if self.cluster.trouble(node).is_none() {
+                self.start(node).await;
+            }
+        }
+    }
+
+    /// Waits until all nodes run undamaged, everything is in its place and all replicas are equal.
+    async fn converge(&self) {
+        let patience = self.database.patience(CONVERGENCE_TIMEOUT);
+        let give_up = self.env.moment().plus(patience);
+        while let Err(why) = self.check_converged().await {
+            if self.env.moment() > give_up {
+                return self.violation(format!(
+                    "the cluster has not converged {patience:?} after the last fault: {why}"
+                ));
+            }
+            self.env.sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn check_converged(&self) -> Result<(), String> {
+        if let Some(node) = self.damaged.and_then(|node| self.cluster.node(node)) {
+            node.verify_storage().await.map_err(|error| error.to_string())?;
+        }
+        let working = |number| match (self.cluster.node(number), self.cluster.trouble(number)) {
+            (Some(node), None) => Ok(node),
+            (_, trouble) => Err(format!("node {number}: {}", trouble.unwrap_or("stopped".into()))),
+        };
+        let nodes =
+            || self.cluster.numbers().into_iter().map(working).collect::<Result<Vec<_>, _>>();
+        convergence::wait(&nodes()?, Duration::ZERO).await?;
+        // The comparison may have met damage.
+        nodes().map(drop)
+    }
+}
+
+/// Whether faults explain that error: the client is to try again, the outcome is unknown, a node is
+/// ending or has lost its disk, or the plan has an outage longer than the retention.
+pub(super) fn is_fault(sim: &Simulation, error: &ClientError) -> bool {
+    match error.sqlstate.as_str() {
+        "57P01" | "58030" => true,
+        "72000" => sim.outlasts_retention,
+        _ => error.outcome != Outcome::Failed,
+    }
+}
+
+fn options(plan: &Plan) -> ClusterOptions {
+    let nodes = plan.clocks.len();
+    let (splits, protocol, piece) = (plan.splits, plan.protocol, plan.piece);
+    let options = ClusterOptions::in_memory(plan.topology.clone(), nodes, plan.epsilon);
+    // Each region closes each epoch, and tells all nodes.
+    let epoch = meridian_txn::EPOCH * u32::try_from(plan.regions().len()).unwrap_or(1);
+    let (retention, log_keep) = (plan.retention.unwrap_or(options.retention), plan.log_keep);
+    let partitions = plan.partitions;
+    ClusterOptions { splits, protocol, retention, piece, epoch, partitions, log_keep, ..options }
+}
+
+/// Plays a plan to its end, in a virtual world. Call it once in a process, on a thread that has done
+/// nothing before.
+pub(super) fn play(plan: &Plan, events: EventLog) -> (Report, Vec<Arc<dyn Trial>>) {
+    World::run_virtual(plan.seed, plan.costs, |world| async move {
+        let mut report = Report::of(plan);
+        let cluster = match Cluster::start(world.clone(), options(plan)).await {
+            Ok(cluster) => cluster,
+            Err(error) => {
+                report.violations.push(format!("could not start the cluster: {error}"));
+                return (report, Vec::new());
+            }
+        };
+        let env = |label| client_env(&world, label);
+        let named =
+            |(at, load): (u64, &Load)| workloads::named(load.workload, plan.seed.wrapping_add(at));
+        let trials: Vec<Arc<dyn Trial>> = (0..).zip(&plan.loads).filter_map(named).collect();
+        let (largest_epsilon, longest_outage) =
+            (plan.largest_epsilon(), plan.severity.longest_outage);
+        let mut sim = Simulation {
+            database: RandomGateway {
+                cluster: Arc::clone(&cluster),
+                env: env(1),
+                events,
+                pauses: false,
+                largest_epsilon,
+                longest_outage,
+                expects_damage: plan.severity.damaged.is_some(),
+            },
+            large_rows: LargeRows::default(),
+            damaged: plan.severity.damaged,
+            outlasts_retention: plan.retention.is_some_and(|kept| longest_outage * 2 > kept),
+            env: env(0),
+            until: Moment::START,
+            splits: trials.iter().flat_map(|trial| trial.splits()).collect(),
+            regions: plan.regions().to_vec(),
+            wrong: Mutex::default(),
+            cluster,
+            events,
+        };
+        prepare(&sim, plan, &trials).await;
+        // Without commit wait, a clock that is behind sees what there is only when that has passed.
+        sim.env.sleep(2 * largest_epsilon + CLOCK_SLACK).await;
+        for (node, clock) in (1..).zip(&plan.clocks) {
+            if let Some(simulated) = sim.cluster.clock(node) {
+                sim.expect("a clock is set", simulated.set(*clock));
+            }
+        }
+        if plan.holds_up {
+            world.hold_up();
+        }
+        sim.until = sim.env.moment().plus(plan.lasts);
+        for name in run(&sim, plan, &trials, &env).await {
+            *report.faults.entry(name.to_owned()).or_default() += 1;
+        }
+        sim.events.log(&sim.env, || "all faults have ended".to_owned());
+        sim.heal().await;
+        sim.converge().await;
+        sim.env.sleep(2 * largest_epsilon + CLOCK_SLACK).await;
+        for trial in &trials {
+            let time = ClientTime { time: NodeTime(env(2)), largest_epsilon };
+            if let Err(error) = trial.finish(&sim.database, &time).await {
+                sim.violation(format!(
+                    "the healed cluster does not serve {}: {error}",
+                    trial.name()
+                ));
+            }
+        }
+        if plan.severity.bandwidth.is_some() {
+            sim.large_rows.check(&sim).await;
+        }
+        check_failures(&sim);
+        for trial in &trials {
+            check_history(&sim, &mut report, &**trial, promised_level(plan.protocol));
+        }
+        check_leaders(&sim, &world);
+        let mut wrong = sim.wrong.lock().unwrap_or_else(PoisonError::into_inner);
+        report.violations = std::mem::take(&mut *wrong);
+        drop(wrong);
+        report.reached = world.reached().into_iter().map(|(at, n)| (at.to_owned(), n)).collect();
+        report.lasted = NodeTime(env(3)).now();
+        report.digest = digest(&sim.cluster);
+        (report, trials)
+    })
+}
+
+/// Creates the workloads' tables, and lets them lie apart, led from everywhere.
+async fn prepare(sim: &Simulation, plan: &Plan, trials: &[Arc<dyn Trial>]) {
+    sim.cluster.network().set_bandwidth(plan.severity.bandwidth);
+    let disks = sim.cluster.numbers().into_iter().filter_map(|node| sim.cluster.disk(node));
+    for disk in disks.filter(|_| plan.severity.cuts_groups) {
+        disk.cut_groups(sim.env.random());
+    }
+    let mut statements: Vec<String> = trials.iter().flat_map(|trial| trial.schema()).collect();
+    statements.extend(plan.severity.bandwidth.map(|_| large_rows::SCHEMA.to_owned()));
+    let regions = sim.regions.iter().cycle().skip(1);
+    for ((table, key), region) in sim.splits.iter().zip(regions) {
+        if sim.env.random().is_multiple_of(2) {
+            // It may be split there later, while it is used.
+            continue;
+        }
+        let place = format!("'{table}', leader_region => '{region}', from_key => {key}");
+        statements.push(format!("SELECT meridian.split('{table}', {key})"));
+        statements.push(format!("SELECT meridian.place({place})"));
+    }
+    for sql in statements {
+        let done = sim.database.ask(&sql, CONVERGENCE_TIMEOUT).await;
+        sim.expect(&sql, done);
+    }
+}
+
+/// The first phase: clients, and what befalls them. The faults that had an effect.
+async fn run(
+    sim: &Simulation,
+    plan: &Plan,
+    trials: &[Arc<dyn Trial>],
+    env: &dyn Fn(u64) -> Env,
+) -> Vec<&'static str> {
+    let began = sim.env.moment();
+    let mut running: Vec<BoxFuture<'_, Option<&'static str>>> = Vec::new();
+    let mut label = 100;
+    for (load, trial) in plan.loads.iter().zip(trials) {
+        let until = sim.until.since(Moment::START);
+        let pace = Pace { until, think: load.think, stay: load.stay };
+        for _ in 0..load.clients {
+            label += 2;
+            let largest_epsilon = sim.database.largest_epsilon;
+            let time = ClientTime { time: NodeTime(env(label)), largest_epsilon };
+            let env = env(label + 1);
+            let database = RandomGateway { env, pauses: load.pauses, ..sim.database.clone() };
+            let client = async move {
+                trial.client(&database, &time, pace).await;
+                None
+            };
+            running.push(client.boxed());
+        }
+    }
+    for (at, fault) in &plan.faults {
+        let happens = async move {
+            sim.env.sleep_until(began.plus(*at)).await;
+            sim.events.log(&sim.env, || fault.to_string());
+            fault.happen(sim).await.then(|| fault.name())
+        };
+        running.push(happens.boxed());
+    }
+    join_all(running).await.into_iter().flatten().collect()
+}
+
+/// Nodes have stopped by themselves only for what was done to their disks.
+fn check_failures(sim: &Simulation) {
+    for node in sim.cluster.numbers() {
+        let is_explained = |failure: &Failure| match failure {
+            Failure::Storage(error) => !error.is_damage() || sim.damaged == Some(node),
+            Failure::Task { .. } => false,
+        };
+        if let Some(failure) = sim.cluster.failures(node).iter().find(|it| !is_explained(it)) {
+            sim.violation(format!("node {node} has stopped: {failure}"));
+        }
+    }
+}
+
+/// No two leaders of a tablet could have acted at one time.
+fn check_leaders(sim: &Simulation, world: &World) {
+    let lease = |(leader, (from, until)): (Leader, (Timestamp, Timestamp))| Lease {
+        tablet: leader.group,
+        term: leader.term,
+        from: from.as_nanos(),
+        until: until.as_nanos(),
+        holder: leader.node,
+    };
+    for violation in leases(&world.acted().into_iter().map(lease).collect::<Vec<_>>()) {
+        sim.violation(violation);
+    }
+}
+
+fn check_history(sim: &Simulation, report: &mut Report, trial: &dyn Trial, level: Level) {
+    let Verdict { ok, failed, unknown, errors, violations } = trial.verdict(level);
+    report.ok += ok;
+    report.failed += failed;
+    report.unknown += unknown;
+    for (count, error) in errors.values() {
+        if !is_fault(sim, error) {
+            sim.violation(format!("{} clients of {} got the error {error}", count, trial.name()));
+        }
+    }
+    for violation in violations {
+        sim.violation(format!("{}: {violation}", trial.name()));
+    }
+}

@@ -1,0 +1,108 @@
+//! Sessions of simulated clients, each on a random running node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use meridian_lab::{Client, ClientError, Database, Reply};
+use meridian_server_node::cluster::Cluster;
+use meridian_truetime::{Env, EnvironmentExt};
+
+use super::event_log::EventLog;
+use crate::clients::in_process::InProcessSession;
+use crate::common;
+
+/// A client is gone after this: a paused node would keep it longer.
+const PATIENCE: Duration = Duration::from_secs(20);
+/// The message of a node that has found a wrong checksum.
+const DAMAGE_REFUSED: &str = "a replica holds damaged data";
+
+/// Where clients connect: any node that runs, another one each time.
+#[derive(Clone, Debug)]
+pub struct RandomGateway {
+    pub(super) cluster: Arc<Cluster>,
+    pub(super) env: Env,
+    pub(super) events: EventLog,
+    /// Whether clients take their time now and then before they go on, also in the middle of a
+    /// transaction.
+    pub(super) pauses: bool,
+    /// The largest uncertainty of any clock during the run.
+    pub(super) largest_epsilon: Duration,
+    /// Clients wait out the longest outage, to hear what a node says after it.
+    pub(super) longest_outage: Duration,
+    /// Whether the plan damages a node's files.
+    pub(super) expects_damage: bool,
+}
+
+/// A client's session.
+struct Connection {
+    node: u64,
+    env: Env,
+    events: EventLog,
+    pauses: bool,
+    expects_damage: bool,
+    session: InProcessSession,
+}
+
+impl RandomGateway {
+    /// How long to wait for what takes at most `base` when clocks are good.
+    pub(super) fn patience(&self, base: Duration) -> Duration {
+        common::timeout(base + self.longest_outage, self.largest_epsilon)
+    }
+
+    fn open(&self) -> Result<Connection, ClientError> {
+        let none = || ClientError::new("57P03", "no node is running");
+        let numbers = self.cluster.numbers().into_iter();
+        let running: Vec<u64> = numbers.filter(|n| self.cluster.node(*n).is_some()).collect();
+        let count = u64::try_from(running.len()).ok().filter(|count| *count > 0);
+        let pick = self.env.random() % count.ok_or_else(none)?;
+        let node = running[usize::try_from(pick).unwrap_or_default()];
+        let session = InProcessSession::open(
+            &self.cluster,
+            node,
+            Arc::clone(&self.env),
+            self.patience(PATIENCE),
+        )?;
+        let (env, events, pauses) = (Arc::clone(&self.env), self.events, self.pauses);
+        Ok(Connection { node, env, events, pauses, expects_damage: self.expects_damage, session })
+    }
+
+    /// Runs one statement in a session of its own, for no longer than that.
+    pub(super) async fn ask(&self, sql: &str, patience: Duration) -> Result<Reply, ClientError> {
+        let mut connection = self.open()?;
+        let asked =
+            self.env.timeout(self.patience(patience), Box::pin(connection.execute(sql))).await;
+        asked.unwrap_or_else(|_| Err(ClientError::new("08006", "the client timed out")))
+    }
+}
+
+#[async_trait]
+impl Database for RandomGateway {
+    async fn connect(&self) -> Result<Box<dyn Client>, ClientError> {
+        Ok(Box::new(self.open()?))
+    }
+}
+
+#[async_trait]
+impl Client for Connection {
+    async fn execute(&mut self, sql: &str) -> Result<Reply, ClientError> {
+        if self.pauses && self.env.random().is_multiple_of(6) {
+            self.env.sleep(Duration::from_micros(self.env.random() % 1_500_000)).await;
+        }
+        let began = self.env.moment();
+        let result = self.session.execute(sql).await;
+        self.events.log(&self.env, || {
+            let took = self.env.moment().since(began);
+            let outcome = match &result {
+                Ok(reply) => format!("{}, {} rows", reply.tag, reply.rows.len()),
+                Err(error) => error.to_string(),
+            };
+            format!("at {}, {:.1} ms: {sql}: {outcome}", self.node, took.as_secs_f64() * 1e3)
+        });
+        // To a workload XX001 means a wrong answer. A refusal to serve damage is a disk failure.
+        result.map_err(|error| match self.expects_damage && error.message == DAMAGE_REFUSED {
+            true => ClientError::new("58030", &error.message),
+            false => error,
+        })
+    }
+}

@@ -1,0 +1,263 @@
+//! One node of a real cluster as a server process, over gRPC: what `meridian start` runs.
+//!
+//! ```text
+//!   configuration ─▶ listeners ─▶ folder and identity ─▶ handshake with peers ─▶ node ─▶ clients
+//! ```
+//!
+//! Nothing is written before the configuration is valid and the addresses are bound. The node then
+//! presents its identity ([`NodeIdentity`]) to every peer that it reaches, and exits if one rejects
+//! it, at startup or later.
+//!
+//! When its storage fails, the node restarts inside the process. Any other failure ends the
+//! process.
+//!
+//! **Cluster bootstrap.** All nodes must agree on the initial replicas of the system tablet, also
+//! after the list of nodes has grown. A new node therefore asks its peers for them. If none knows,
+//! it waits for all would-be initial voters, and then creates the cluster. Waiting for all, not a
+//! majority, keeps nodes that lost their disks from creating a second cluster while a node of the
+//! first is down.
+
+mod bootstrap;
+pub mod config;
+mod info;
+mod run;
+mod view;
+
+use std::convert::Infallible;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_replication::Failure;
+use meridian_replication::net::grpc::NodeIdentity;
+use meridian_sql::SqlError;
+use meridian_storage::{FolderDisk, Identity, NodeId, StorageError};
+use meridian_truetime::{Env, EnvironmentExt, SystemClock, TrueTime, World};
+use meridian_txn::{Node, TxnError};
+use tokio::net::TcpListener;
+use tokio::runtime::Handle;
+use tokio::sync::{oneshot, watch};
+
+use self::bootstrap::Refused;
+use self::config::{ConfigError, StartConfig};
+use self::run::{Process, Run};
+use crate::console::{StopSignals, say};
+use crate::options::fresh_seed;
+use crate::pg::{FrontEnd, Limits, NodeSource};
+use crate::recovery::Recovery;
+
+/// How long sessions may take to end when the node stops.
+const DRAIN: Duration = Duration::from_secs(2);
+/// How long the system tablet may take to serve before the terminal is told that it doesn't.
+const QUIET: Duration = Duration::from_secs(4);
+
+/// Why a node can't run, or not any more.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The configuration doesn't hold together.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    /// An address is taken or isn't this machine's.
+    #[error("can't listen at {address} for {whom}: {error}")]
+    Listen {
+        /// Host and port.
+        address: String,
+        /// The other nodes or clients.
+        whom: &'static str,
+        /// What the system says.
+        error: io::Error,
+    },
+    /// The folder can't be used.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    /// It must not run as the node that it claims to be.
+    #[error(transparent)]
+    Refused(#[from] Refused),
+    /// The node doesn't come up.
+    #[error("could not start node {}: {error}", node.get())]
+    Start {
+        /// The node.
+        node: NodeId,
+        /// Why.
+        error: TxnError,
+    },
+    /// The SQL engine can't be set up.
+    #[error("node {} can't serve SQL: {error}", node.get())]
+    Engine {
+        /// The node.
+        node: NodeId,
+        /// Why.
+        error: SqlError,
+    },
+    /// Signals or the terminal don't work.
+    #[error("{0}")]
+    Io(#[from] io::Error),
+    /// A task without which the node cannot work has ended.
+    #[error("the node has stopped: {0}")]
+    Failed(Failure),
+}
+
+impl StartError {
+    /// What can be done about it.
+    #[must_use]
+    pub fn hint(&self) -> Option<String> {
+        match self {
+            Self::Listen { error, .. } if error.kind() == io::ErrorKind::AddrInUse => {
+                Some("Another process uses it, perhaps another node; correct one of them.".into())
+            }
+            Self::Listen { .. } => {
+                Some("It must be an address of this machine, or 0.0.0.0 with the port.".into())
+            }
+            Self::Storage(error) => error.hint().map(str::to_owned),
+            Self::Failed(_) => Some("Start the node again, and report this as a defect.".into()),
+            Self::Refused(refused) => Some(refused.hint()),
+            Self::Config(_) | Self::Start { .. } | Self::Engine { .. } | Self::Io(_) => None,
+        }
+    }
+}
+
+/// Runs a node until it is told to stop by SIGINT or SIGTERM, or must stop because another process
+/// is the node that this one claims to be.
+///
+/// # Errors
+/// If it can't start, or must stop.
+pub async fn run(config: StartConfig, computing: Handle) -> Result<(), StartError> {
+    let mut stop = StopSignals::new()?;
+    let peers = listen(&config.listen, "the other nodes").await?;
+    let clients = listen(&config.sql, "clients").await?;
+    let process = open(config, peers, computing)?;
+    let (shutdown, stopping) = watch::channel(false);
+    let condition = Arc::clone(&process.condition);
+    let source: NodeSource = Arc::new(move || condition.engine());
+    let front_end = FrontEnd::new(Arc::clone(&process.env), source, Limits::default(), stopping);
+    let (accepting, accepting_ended) = oneshot::channel::<()>();
+    let accept = front_end.clone().serve(clients);
+    let accept = async move {
+        accept.await;
+        drop(accepting);
+    };
+    let mut run = Run::new(&process, 0)?;
+    let failure = tokio::select! {
+        Err(error) = supervise(&process, &mut run, accept) => Some(error),
+        refused = bootstrap::exposed(&process.passport) => Some(refused.into()),
+        _ = accepting_ended => {
+            let (task, reason) = ("the listener for clients".into(), "it has ended".into());
+            Some(StartError::Failed(Failure::Task { task, reason }))
+        }
+        () = stop.next() => None,
+    };
+    if let Some(failure) = failure {
+        let _ = process.env.timeout(DRAIN, run.abort()).await;
+        return Err(failure);
+    }
+    // A second signal ends the process at once.
+    process.env.spawn(async move {
+        stop.next().await;
+        std::process::exit(130);
+    });
+    say("\nStopping.")?;
+    shutdown.send_replace(true);
+    if process.env.timeout(DRAIN, front_end.drained()).await.is_err() {
+        tracing::warn!("some sessions did not end in time");
+    }
+    run.stop(&process.env).await;
+    Ok(())
+}
+
+/// Takes the data folder, and checks that it is this node's.
+fn open(config: StartConfig, peers: TcpListener, computing: Handle) -> Result<Process, StartError> {
+    let world = World::real_with_computing(fresh_seed(), computing);
+    let env: Env = world.node(0);
+    let disk = Arc::new(FolderDisk::open(&config.data_dir)?);
+    let identity = Arc::new(Identity::open(&env, &*disk, &config.cluster, config.id)?);
+    let clock: Arc<dyn TrueTime> = Arc::new(SystemClock::new(config.epsilon));
+    Ok(Process {
+        passport: Arc::new(NodeIdentity::new(identity, config.first_voters())),
+        config: Arc::new(config),
+        started: clock.now().earliest,
+        peers: peers.into_std()?,
+        condition: Arc::default(),
+        world,
+        env,
+        clock,
+        disk,
+    })
+}
+
+/// Starts the node, and starts it again whenever its storage fails. `accept` serves clients from
+/// the end of the first attempt on.
+async fn supervise(
+    process: &Process,
+    run: &mut Run,
+    accept: impl Future<Output = ()> + Send + 'static,
+) -> Result<Infallible, StartError> {
+    let (id, is_alone) = (process.config.id.get(), process.config.peers().is_empty());
+    let (mut recovery, mut accept) = (Recovery::default(), Some(accept));
+    let (mut has_served, mut runs) = (false, 0);
+    loop {
+        let started = match run.start(process, &mut recovery).await {
+            Ok(node) => Ok(node),
+            Err(StartError::Storage(error)) if error.is_damage() && !is_alone => Err(error),
+            Err(StartError::Storage(error)) if !error.is_damage() && runs > 0 => Err(error),
+            Err(error) => return Err(error),
+        };
+        accept.take().into_iter().for_each(|accept| process.env.spawn(accept));
+        let failure = match started {
+            Ok(node) => {
+                if !std::mem::replace(&mut has_served, true) {
+                    say(&banner(&process.config))?;
+                    node.env().spawn(announce(Arc::clone(&node), Arc::clone(&process.env)));
+                }
+                run.failed(&node).await
+            }
+            Err(error) => Failure::Storage(error),
+        };
+        process.condition.set_failed(failure.clone());
+        let Some(pause) = recovery.failed(id, failure.clone(), process.env.moment()) else {
+            return Err(StartError::Failed(failure));
+        };
+        runs += 1;
+        std::mem::replace(run, Run::new(process, runs)?).abort().await;
+        process.env.sleep(pause).await;
+    }
+}
+
+async fn listen(address: &str, whom: &'static str) -> Result<TcpListener, StartError> {
+    let listener = TcpListener::bind(address).await;
+    listener.map_err(|error| StartError::Listen { address: address.to_owned(), whom, error })
+}
+
+/// Says when the cluster serves, and that it doesn't if that takes long.
+async fn announce(node: Arc<Node>, env: Env) {
+    if let Ok(Ok(())) = env.timeout(QUIET, node.ready()).await {
+        return;
+    }
+    let _ = say("Waiting for a majority of the system tablet's replicas.");
+    while node.ready().await.is_err() {
+        env.sleep(Duration::from_secs(1)).await;
+    }
+    let _ = say("The cluster is ready.");
+}
+
+fn banner(config: &StartConfig) -> String {
+    let region = config.own().map_or("", |own| own.region.as_str());
+    let (host, port) = config.sql.rsplit_once(':').unwrap_or((&config.sql, "5433"));
+    let host = if host == "0.0.0.0" || host == "[::]" { "127.0.0.1" } else { host };
+    format!(
+        "Meridian {} is running: node {} of cluster {}, in {region}.\n\n\
+         Connect with       psql -h {} -p {port}\n\
+         Other nodes at     {}\n\
+         Clock uncertainty  {} (of the system's clock, as declared)\n\
+         Added latency      {}\n\
+         Data               {}\n\n\
+         Press Ctrl-C to stop.",
+        env!("CARGO_PKG_VERSION"),
+        config.id.get(),
+        config.cluster,
+        host.trim_matches(['[', ']']),
+        config.listen,
+        humantime::format_duration(config.epsilon),
+        config.topology.as_ref().map_or("none", |topology| topology.name()),
+        config.data_dir.display(),
+    )
+}

@@ -1,0 +1,196 @@
+//! One run of the node inside its process: from opening the storage until it stops or fails.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use meridian_replication::net::grpc::NodeIdentity;
+use meridian_replication::net::{GrpcTransport, Registry};
+use meridian_replication::{Failure, Timing};
+use meridian_sql::Engine;
+use meridian_storage::{Disk, FolderDisk, Health, NodeId, Storage, StorageOptions, completion};
+use meridian_truetime::{Env, EnvironmentExt, NodeEnvironment, Timestamp, TrueTime, World};
+use meridian_txn::{CalvinOptions, CommitProtocol, Node, NodeOptions};
+use tokio::net::TcpListener;
+use tokio::sync::oneshot;
+
+use super::config::StartConfig;
+use super::info::{self, NodeService};
+use super::view::View;
+use super::{DRAIN, StartError, bootstrap};
+use crate::recovery::{self, Recovery};
+
+/// What outlives the runs of a node.
+pub(super) struct Process {
+    pub config: Arc<StartConfig>,
+    pub world: World,
+    /// Its tasks end with the process.
+    pub env: Env,
+    pub clock: Arc<dyn TrueTime>,
+    pub started: Timestamp,
+    pub disk: Arc<FolderDisk>,
+    pub passport: Arc<NodeIdentity>,
+    pub peers: std::net::TcpListener,
+    pub condition: Arc<Condition>,
+}
+
+/// How the node is doing, for its clients and for other nodes.
+#[derive(Default)]
+pub(super) struct Condition(Mutex<Current>);
+
+#[derive(Default)]
+struct Current {
+    failure: Option<Failure>,
+    serving: Option<(Arc<Engine>, Env, Health)>,
+}
+
+impl Condition {
+    fn lock(&self) -> MutexGuard<'_, Current> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Where new sessions run.
+    pub fn engine(&self) -> Option<(Arc<Engine>, Env)> {
+        self.lock().serving.as_ref().map(|(engine, env, _)| (Arc::clone(engine), Arc::clone(env)))
+    }
+
+    /// The `state` in `meridian.nodes`.
+    pub fn state(&self) -> String {
+        let current = self.lock();
+        let health = current.serving.as_ref().map(|(.., health)| health);
+        let usual = if health.is_some() { "running" } else { "starting" };
+        recovery::state(current.failure.as_ref(), health).unwrap_or_else(|| usual.to_owned())
+    }
+
+    pub fn set_failed(&self, failure: Failure) {
+        *self.lock() = Current { failure: Some(failure), serving: None };
+    }
+}
+
+/// It answers other nodes from its creation on, so that they can ask why the node does not start.
+pub(super) struct Run {
+    env: Arc<NodeEnvironment>,
+    registry: Registry,
+    transport: GrpcTransport,
+    /// Dropping it stops the listener.
+    listening: oneshot::Sender<()>,
+    listener_ended: oneshot::Receiver<std::io::Result<()>>,
+    storage: Option<Storage>,
+    node: Option<Arc<Node>>,
+}
+
+impl Run {
+    /// `number` tells it from the earlier runs of this process.
+    pub fn new(process: &Process, number: u64) -> Result<Self, StartError> {
+        let Process { config, clock, started, condition, .. } = process;
+        let (env, registry) = (process.world.node(config.id.get() | number << 32), Registry::new());
+        let transport = GrpcTransport::with_passport(
+            Arc::clone(&process.passport),
+            config.peers(),
+            bootstrap::latencies(config),
+            Arc::clone(&env) as Env,
+            registry.clone(),
+        );
+        let service = NodeService {
+            config: Arc::clone(config),
+            clock: Arc::clone(clock),
+            started: *started,
+            transport: transport.clone(),
+            condition: Arc::clone(condition),
+        };
+        registry.register(info::SERVICE, Arc::new(service));
+        let (server, listener) =
+            (transport.clone(), TcpListener::from_std(process.peers.try_clone()?)?);
+        let ((listening, stop), (ended, listener_ended)) = (oneshot::channel(), oneshot::channel());
+        process.env.spawn(async move {
+            let _ = ended.send(server.serve(listener, async { stop.await.unwrap_or(()) }).await);
+        });
+        Ok(Self { env, registry, transport, listening, listener_ended, storage: None, node: None })
+    }
+
+    /// Meets the other nodes, opens the storage and starts serving.
+    pub async fn start(
+        &mut self,
+        process: &Process,
+        recovery: &mut Recovery,
+    ) -> Result<Arc<Node>, StartError> {
+        let (config, env) = (&process.config, Arc::clone(&self.env) as Env);
+        let (id, others): (_, Vec<NodeId>) = (config.id, config.peers().into_keys().collect());
+        recovery.prepare(&env, &*process.disk, &self.transport, (id, &others)).await?;
+        recovery::migrate(&*process.disk)?;
+        let disk = Arc::clone(&process.disk) as Arc<dyn Disk>;
+        let storage = Storage::open(Arc::clone(&env), disk, StorageOptions::default())?;
+        let health = self.storage.insert(storage.clone()).health().clone();
+        let voters = bootstrap::gather(config, &process.passport, &self.transport, &env).await?;
+        let started = Node::start(self.options(process, &voters, storage)).await;
+        let node = started.map_err(|error| match recovery::trouble(&health) {
+            Some(cause) => StartError::Storage(cause),
+            None => StartError::Start { node: id, error },
+        })?;
+        self.node = Some(Arc::clone(&node));
+        let view = View::new(Arc::clone(config), &node, self.transport.clone());
+        let engine = Engine::new(Arc::clone(&node), Arc::new(view), config.protocol)
+            .map_err(|error| StartError::Engine { node: id, error })?;
+        *process.condition.lock() = Current { failure: None, serving: Some((engine, env, health)) };
+        recovery.started(id.get());
+        node.claim_leadership().await;
+        Ok(node)
+    }
+
+    fn options(&self, process: &Process, voters: &[NodeId], storage: Storage) -> NodeOptions {
+        let config = &process.config;
+        NodeOptions {
+            id: config.id,
+            members: config.members(voters),
+            env: Arc::clone(&self.env) as Env,
+            clock: Arc::clone(&process.clock),
+            storage,
+            transport: Arc::new(self.transport.clone()),
+            registry: self.registry.clone(),
+            timing: Timing::for_round_trip(config.max_round_trip),
+            voters: voters.len(),
+            placement: config.placement.clone(),
+            splits: config.splits,
+            retention: config.retention,
+            piece: meridian_txn::PIECE,
+            calvin: (config.protocol == CommitProtocol::Calvin)
+                .then_some(CalvinOptions { epoch: config.epoch, partitions: config.partitions }),
+        }
+    }
+
+    /// Waits until the node can no longer work.
+    pub async fn failed(&mut self, node: &Node) -> Failure {
+        tokio::select! {
+            failure = node.watchdog().failed() => failure,
+            ended = &mut self.listener_ended => {
+                let error = ended.ok().and_then(Result::err);
+                let reason = error.map_or_else(|| "it has ended".to_owned(), |it| it.to_string());
+                Failure::Task { task: "the listener for other nodes".to_owned(), reason }
+            }
+        }
+    }
+
+    /// Ends the node where it stands, as a crash would. It must not vote or write any more.
+    pub async fn abort(self) {
+        self.registry.clear();
+        self.storage.iter().for_each(Storage::release);
+        self.env.halt();
+        if let Some(node) = &self.node {
+            node.shutdown().await;
+        }
+    }
+
+    /// Lets the node finish what it has begun.
+    pub async fn stop(self, process: &Env) {
+        drop(self.listening);
+        if let Some(node) = &self.node {
+            node.shutdown().await;
+        }
+        if let Some(storage) = &self.storage {
+            // Only spares the next start from replaying the logs.
+            let (done, flushed) = completion();
+            storage.data.flush(done);
+            let _ = flushed.await;
+        }
+        let _ = process.timeout(DRAIN, self.listener_ended).await;
+        self.env.halt();
+    }
+}

@@ -1,0 +1,263 @@
+//! `meridian lab compare`: the standard comparison of protocols, configured by flags.
+
+use clap::Args;
+use meridian_lab::experiments::{Experiment, ExperimentError};
+
+use super::run::{AlsoArgs, OutputArgs, SweepError, perform};
+
+/// The options of `meridian lab compare`. They become a file, which is where they are checked.
+#[derive(Clone, Debug, Args)]
+pub struct CompareArgs {
+    /// Shipped topologies or CSV files
+    #[arg(long, value_name = "NAME|FILE,...", value_delimiter = ',', default_value = "us-eu-3")]
+    pub topology: Vec<String>,
+    /// Use only these regions of the topology, in this order
+    #[arg(long, value_name = "REGION,...", value_delimiter = ',')]
+    pub only: Vec<String>,
+    /// Uncertainties of the clocks, up to 10s
+    #[arg(
+        long,
+        value_name = "DURATION,...",
+        value_delimiter = ',',
+        default_value = "0ms,4ms,40ms"
+    )]
+    pub epsilon: Vec<String>,
+    /// Commit protocols
+    #[arg(
+        long,
+        value_name = "NAME,...",
+        value_delimiter = ',',
+        default_value = "commit_wait,two_phase,calvin"
+    )]
+    pub protocol: Vec<String>,
+    /// Epoch lengths of `calvin` [default: 10ms]
+    #[arg(long, value_name = "DURATION,...", value_delimiter = ',')]
+    pub epoch: Vec<String>,
+    /// Nodes in each region
+    #[arg(long, value_name = "N,...", value_delimiter = ',')]
+    pub nodes: Vec<u64>,
+    /// Replicas of each tablet
+    #[arg(long, value_name = "N,...", value_delimiter = ',')]
+    pub replicas: Vec<u64>,
+    /// Region of the leaders
+    #[arg(long, value_name = "REGION,...", value_delimiter = ',')]
+    pub leader: Vec<String>,
+    /// Workload: `rows`, `tpcc`, `tpcb`, `ycsb`, `smallbank` or `micro` [default: `micro` with low
+    /// and high contention, in one partition and in two; `rows` with --operation or --participants]
+    #[arg(long, value_name = "NAME")]
+    pub workload: Option<String>,
+    /// `tpcc`, `micro`: whether a transaction is one CALL of a procedure
+    #[arg(long, value_name = "BOOL,...", value_delimiter = ',', num_args = 0..=1, default_missing_value = "true")]
+    pub procedures: Vec<bool>,
+    /// `ycsb`: the mix, from `a` to `f`
+    #[arg(long, value_name = "LETTER,...", value_delimiter = ',')]
+    pub mix: Vec<String>,
+    /// `ycsb`, `smallbank`, `micro`: number of rows
+    #[arg(long, value_name = "N,...", value_delimiter = ',')]
+    pub rows: Vec<u64>,
+    /// `ycsb`, `smallbank`, `tpcb`, `micro`: number of tablets of each table
+    #[arg(long, value_name = "N,...", value_delimiter = ',')]
+    pub partitions: Vec<u64>,
+    /// `micro`: share of transactions that span two partitions
+    #[arg(long, value_name = "SHARE,...", value_delimiter = ',')]
+    pub distributed: Vec<f64>,
+    /// `rows`: insert, update, read or `stale_read`
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    pub operation: Vec<String>,
+    /// `rows`: number of tablets in a transaction
+    #[arg(long, value_name = "N,...", value_delimiter = ',')]
+    pub participants: Vec<u64>,
+    /// `rows`, `smallbank`, `micro`: number of hot rows that all clients choose from
+    #[arg(long, value_name = "N,...", value_delimiter = ',')]
+    pub hot: Vec<u64>,
+    /// Clients in each region
+    #[arg(long, value_name = "N,...", value_delimiter = ',')]
+    pub clients: Vec<u64>,
+    /// The region where the clients are, or `leader` [default: all]
+    #[arg(long, value_name = "REGION,...", value_delimiter = ',')]
+    pub from: Vec<String>,
+    /// `tpcc`: number of warehouses
+    #[arg(long, value_name = "N,...", value_delimiter = ',')]
+    pub warehouses: Vec<u64>,
+    /// `tpcc`: fraction of the specified number of rows
+    #[arg(long, value_name = "SHARE,...", value_delimiter = ',')]
+    pub scale: Vec<f64>,
+    /// `tpcc`: the share of items that come from another warehouse
+    #[arg(long, value_name = "SHARE,...", value_delimiter = ',')]
+    pub remote: Vec<f64>,
+    /// `tpcc`: no keying or think time
+    #[arg(long)]
+    pub no_wait: bool,
+    /// Duration of the measurement
+    #[arg(long, value_name = "DURATION", default_value = "10s")]
+    pub duration: String,
+    /// Warm-up time before measurement starts
+    #[arg(long, value_name = "DURATION", default_value = "2s")]
+    pub warm_up: String,
+    /// Number of repetitions of each run
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    pub repetitions: u64,
+    /// Random seed
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    pub seed: u64,
+    /// What is to be done beside that.
+    #[command(flatten)]
+    pub also: AlsoArgs,
+    /// Where the results go, and how it is run.
+    #[command(flatten)]
+    pub output: OutputArgs,
+}
+
+/// A line for what is given; a list if there are several.
+fn line<T>(text: &mut String, key: &str, values: &[T], written: impl Fn(&T) -> String) {
+    match values {
+        [] => {}
+        [only] => *text += &format!("{key} = {}\n", written(only)),
+        several => {
+            let list: Vec<_> = several.iter().map(written).collect();
+            *text += &format!("{key} = [{}]\n", list.join(", "));
+        }
+    }
+}
+
+/// These values, unless some are given.
+fn or<T: Clone>(given: &mut Vec<T>, default: &[T]) {
+    if given.is_empty() {
+        given.extend_from_slice(default);
+    }
+}
+
+impl CompareArgs {
+    /// Where no workload is named, it is the one in which the protocols differ most (`docs/experiments/compare.md`).
+    fn completed(mut self) -> Self {
+        if self.workload.is_some() {
+            return self;
+        }
+        if !self.operation.is_empty() || !self.participants.is_empty() {
+            return Self { workload: Some("rows".to_owned()), ..self };
+        }
+        or(&mut self.hot, &[1_000, 10]);
+        let hot = self.hot.iter().max().copied().unwrap_or_default();
+        or(&mut self.rows, &[hot.saturating_add(9_000)]);
+        or(&mut self.distributed, &[0.0, 1.0]);
+        or(&mut self.clients, &[4]);
+        or(&mut self.procedures, &[true]);
+        Self { workload: Some("micro".to_owned()), ..self }
+    }
+
+    /// The experiment, as a file would have it.
+    fn text(&self) -> String {
+        let quoted = |text: &String| toml::Value::from(text.as_str()).to_string();
+        let mut text = "name = \"compare\"\n".to_owned();
+        line(&mut text, "topology", &self.topology, quoted);
+        if !self.only.is_empty() {
+            let names = self.only.iter().map(|name| name.trim()).collect::<Vec<_>>();
+            text += &format!("only = {}\n", toml::Value::from(names));
+        }
+        line(&mut text, "nodes", &self.nodes, u64::to_string);
+        line(&mut text, "replicas", &self.replicas, u64::to_string);
+        line(&mut text, "leader", &self.leader, quoted);
+        line(&mut text, "epsilon", &self.epsilon, quoted);
+        line(&mut text, "protocol", &self.protocol, quoted);
+        line(&mut text, "epoch", &self.epoch, quoted);
+        line(&mut text, "warm-up", std::slice::from_ref(&self.warm_up), quoted);
+        line(&mut text, "duration", std::slice::from_ref(&self.duration), quoted);
+        line(&mut text, "repetitions", &[self.repetitions], u64::to_string);
+        line(&mut text, "seed", &[self.seed], u64::to_string);
+        text += "\n[workload]\n";
+        line(&mut text, "name", self.workload.as_slice(), quoted);
+        line(&mut text, "procedures", &self.procedures, bool::to_string);
+        line(&mut text, "mix", &self.mix, quoted);
+        line(&mut text, "rows", &self.rows, u64::to_string);
+        line(&mut text, "partitions", &self.partitions, u64::to_string);
+        line(&mut text, "distributed", &self.distributed, |share| format!("{share:?}"));
+        line(&mut text, "operation", &self.operation, quoted);
+        line(&mut text, "participants", &self.participants, u64::to_string);
+        line(&mut text, "hot", &self.hot, u64::to_string);
+        line(&mut text, "clients", &self.clients, u64::to_string);
+        line(&mut text, "from", &self.from, quoted);
+        line(&mut text, "warehouses", &self.warehouses, u64::to_string);
+        line(&mut text, "scale", &self.scale, |scale| format!("{scale:?}"));
+        line(&mut text, "remote", &self.remote, |share| format!("{share:?}"));
+        line(&mut text, "waits", if self.no_wait { &[false] } else { &[] }, bool::to_string);
+        self.also.added(text)
+    }
+}
+
+/// Names the option in place of the line.
+fn of_option(error: ExperimentError, text: &str) -> ExperimentError {
+    let line = error.line.and_then(|line| text.lines().nth(line - 1));
+    let key = line.and_then(|line| line.split(" = ").next()).unwrap_or("the options");
+    let option = match key {
+        "name" => "--workload".to_owned(),
+        "the options" => key.to_owned(),
+        key => format!("--{key}"),
+    };
+    ExperimentError { file: option, line: None, problem: error.problem }
+}
+
+/// Runs the experiment.
+///
+/// # Errors
+/// [`SweepError`].
+pub async fn run(args: CompareArgs) -> Result<(), SweepError> {
+    let args = args.completed();
+    let text = args.text();
+    let experiment =
+        Experiment::read("compare.toml", &text).map_err(|error| of_option(error, &text))?;
+    match perform(experiment, &args.output).await {
+        Err(SweepError::Experiment(error)) => Err(of_option(error, &text).into()),
+        done => done,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::cli::{Cli, Command, LabCommand};
+
+    fn read(args: &[&str]) -> Result<Experiment, String> {
+        let cli = Cli::try_parse_from([&["meridian", "lab", "compare"], args].concat());
+        let Command::Lab(LabCommand::Compare(args)) = cli.expect("parses").into_command() else {
+            panic!("another command");
+        };
+        let text = args.completed().text();
+        let read = Experiment::read("compare.toml", &text);
+        read.map_err(|error| of_option(error, &text).to_string())
+    }
+
+    #[test]
+    fn options_become_an_experiment() {
+        let experiment = read(&["--operation", "read", "--epsilon", "0ms,4ms", "--clients", "1,8"])
+            .expect("valid");
+        assert_eq!(experiment.swept, ["epsilon", "protocol", "clients"]);
+        assert_eq!(experiment.runs.len(), 12);
+        read(&["--workload", "tpcc", "--warehouses", "3", "--no-wait"]).expect("valid");
+    }
+
+    #[test]
+    fn without_options_it_is_the_shipped_experiment() {
+        let text = include_str!("../../../../docs/experiments/compare.toml");
+        let mut shipped = Experiment::read("compare.toml", text).expect("valid");
+        for (_, settings) in &mut shipped.runs {
+            (settings.title, settings.about) = Default::default();
+        }
+        let default = read(&[]).expect("valid");
+        assert_eq!(default.swept, ["epsilon", "protocol", "distributed", "hot"]);
+        assert_eq!(default.runs, shipped.runs);
+    }
+
+    #[test]
+    fn mistakes_are_told_with_their_option() {
+        let error = read(&["--epsilon", "4"]).expect_err("no unit");
+        assert!(error.starts_with("--epsilon: \"4\": "), "{error}");
+        let error = read(&["--protocol", "paxos"]).expect_err("unknown");
+        assert!(error.starts_with("--protocol: unknown variant `paxos`"), "{error}");
+        assert_eq!(
+            read(&["--workload", "tpcc", "--clients", "3"]).expect_err("foreign"),
+            "--clients: the workload tpcc has no clients"
+        );
+    }
+}

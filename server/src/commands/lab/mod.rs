@@ -1,0 +1,8 @@
+//! The subcommands of `meridian lab`.
+
+pub mod calibrate;
+pub mod check;
+pub mod compare;
+pub mod list;
+pub mod run;
+pub mod trace;

@@ -1,0 +1,7 @@
+//! The subcommands, one module each.
+
+pub mod demo;
+pub mod lab;
+pub mod sim;
+pub mod status;
+pub mod workload;

@@ -1,0 +1,129 @@
+//! Faults in Meridian's own protocols ([`meridian_truetime::mutants`]) that simulations have to find.
+
+use meridian_server_harness::simulation::Kind;
+use meridian_server_node::console::say;
+use meridian_txn::CommitProtocol::{self, Calvin, CommitWait, TwoPhase};
+
+use super::campaign::{Task, run_all};
+use super::{SimArgs, SimError};
+
+/// A mutant.
+struct Mutant {
+    name: &'static str,
+    /// What is wrong with it.
+    what: &'static str,
+    protocol: CommitProtocol,
+    /// Within so many seeds it has to be found.
+    within: u64,
+    /// With faults of that kind alone.
+    kind: Option<Kind>,
+}
+
+const fn mutant(
+    name: &'static str,
+    what: &'static str,
+    protocol: CommitProtocol,
+    within: u64,
+) -> Mutant {
+    Mutant { name, what, protocol, within, kind: None }
+}
+
+impl Mutant {
+    const fn under(self, kind: Kind) -> Self {
+        Self { kind: Some(kind), ..self }
+    }
+}
+
+const ALL: &[Mutant] = &[
+    mutant(
+        "no-commit-wait",
+        "commits don't wait until their timestamp has passed",
+        CommitWait,
+        100,
+    ),
+    mutant(
+        "visible-early",
+        "a version is visible before its timestamp has passed",
+        CommitWait,
+        100,
+    ),
+    mutant("read-locks-unconfirmed", "nobody asks whether read locks were lost", TwoPhase, 100),
+    mutant("vote-before-log", "a participant votes before its log has the vote", TwoPhase, 100),
+    mutant("outcome-forgotten", "a coordinator forgets what its log says", TwoPhase, 100),
+    mutant("no-range-locks", "locks on ranges keep nobody out", TwoPhase, 100),
+    mutant("lease-ignored", "a new leader doesn't wait for the old one's lease", CommitWait, 100),
+    mutant("read-raises-no-floor", "writes get timestamps that were read at", CommitWait, 100),
+    mutant("closed-too-high", "timestamps are closed above pending writes", TwoPhase, 1_000),
+    mutant("log-not-synced", "the Raft log isn't synced", TwoPhase, 100),
+    mutant("applied-twice", "an entry of the log is applied twice", CommitWait, 100),
+    mutant("done-twice", "a request that comes twice is carried out twice", CommitWait, 100),
+    mutant("locks-survive-split", "a split leaves the lock table as it is", TwoPhase, 400)
+        .under(Kind::Tablets),
+    mutant("doubt-ignored", "readers don't wait for transactions in doubt", TwoPhase, 100),
+    mutant(
+        "chance-executed",
+        "random() is let through where all nodes run a procedure",
+        Calvin,
+        200,
+    ),
+    mutant("locks-out-of-order", "inputs don't wait for those before them", Calvin, 100),
+    mutant(
+        "epoch-closed-by-time",
+        "a sequencer that is silent is taken to have nothing",
+        Calvin,
+        100,
+    ),
+    mutant("absences-not-validated", "nobody asks whether what was missing is there", Calvin, 100),
+    mutant("forgotten-is-aborted", "a forgotten outcome counts as an abort", CommitWait, 400)
+        .under(Kind::Outages),
+    mutant("purge-in-two-steps", "a log is purged by two writes, unrepaired", CommitWait, 400)
+        .under(Kind::Disks),
+    mutant("deadline-ignores-size", "an append gets a fixed time", CommitWait, 100)
+        .under(Kind::Bulk),
+    mutant("checksums-unverified", "pages are read without their checksums", CommitWait, 100)
+        .under(Kind::Disks),
+    mutant("failure-ignored", "a node whose disk has failed stays up", CommitWait, 100)
+        .under(Kind::Disks),
+];
+
+/// Runs seeds with each until one has violations.
+pub(super) fn hunt(args: &SimArgs, wanted: &str) -> Result<(), SimError> {
+    let mut survivors = Vec::new();
+    for Mutant { name, what, protocol, within, kind } in ALL {
+        if wanted != "all" && wanted != *name {
+            continue;
+        }
+        let task = |seed| Task {
+            protocol: *protocol,
+            kinds: kind.map(|kind| vec![kind]),
+            faults: None,
+            mutant: Some(name),
+            ..Task::of(args, seed)
+        };
+        let tasks: Vec<Task> = (args.from..args.from + within).map(task).collect();
+        let (mut found, mut runs) = (None, 0);
+        run_all(&tasks, args.jobs, |task, report| {
+            runs += 1;
+            if let Some(violation) = report.violations.into_iter().next() {
+                found.get_or_insert((task.command(), violation));
+            }
+            found.is_none()
+        })?;
+        match found {
+            Some((command, violation)) => {
+                let first = violation.lines().next().unwrap_or_default();
+                say(&format!(
+                    "{name}: found after {runs} runs\n    {what}\n    {first}\n    {command}"
+                ))?;
+            }
+            None => {
+                say(&format!("{name}: NOT FOUND in {runs} runs\n    {what}"))?;
+                survivors.push(*name);
+            }
+        }
+    }
+    if survivors.is_empty() {
+        return Ok(());
+    }
+    Err(SimError::Violated(format!("mutants have survived: {}", survivors.join(", "))))
+}

@@ -1,0 +1,120 @@
+//! Computes the index entries of a table's rows.
+//!
+//! An index is a table whose rows are entries ([`IndexInfo`](crate::IndexInfo)). They are stored in
+//! tablets, and are locked, written and committed with the rows that they belong to.
+
+use std::sync::Arc;
+
+use datafusion::arrow::array::{Array, ArrayRef, BinaryArray};
+use meridian_sql_types::row::RowCodec;
+use meridian_sql_types::{SessionFormat, SqlError, SqlState};
+
+use crate::codec;
+use crate::model::table::TableInfo;
+
+/// A key and what is stored there.
+pub type Pair = (Vec<u8>, Vec<u8>);
+
+/// Makes the entries of one index.
+#[derive(Debug)]
+pub struct Entries {
+    /// The index.
+    pub index: Arc<TableInfo>,
+    codec: RowCodec,
+    /// Where the index's columns are among the table's; none for the key of the row.
+    sources: Vec<Option<usize>>,
+}
+
+impl Entries {
+    /// For an index of that table.
+    ///
+    /// # Errors
+    /// When the index has a column of a type that isn't stored.
+    pub fn new(table: &TableInfo, index: &Arc<TableInfo>) -> Result<Self, SqlError> {
+        let source = |id: u32| table.columns.iter().position(|column| column.id == id);
+        let sources = index.columns.iter().map(|column| source(column.id)).collect();
+        Ok(Self { codec: codec::row_codec(index)?, index: Arc::clone(index), sources })
+    }
+
+    /// Whether no two rows may have the same entry.
+    #[must_use]
+    pub fn are_unique(&self) -> bool {
+        self.index.index.is_some_and(|index| index.unique)
+    }
+
+    /// Whether one of the indexed columns is NULL, so that the row is like no other.
+    pub fn has_null(&self, columns: &[ArrayRef], row: usize) -> bool {
+        let indexed = self.index.index.map_or(0, |index| index.indexed);
+        self.sources[..indexed].iter().flatten().any(|&source| columns[source].is_null(row))
+    }
+
+    /// The entries of rows, given all their columns and their keys.
+    ///
+    /// # Errors
+    /// `XX000` if these aren't the table's.
+    pub fn of(&self, columns: &[ArrayRef], keys: &[Vec<u8>]) -> Result<Vec<Pair>, SqlError> {
+        let row_key = || {
+            let key =
+                |(row, key): (usize, &'_ Vec<u8>)| self.has_null(columns, row).then(|| key.clone());
+            Arc::new(keys.iter().enumerate().map(key).collect::<BinaryArray>()) as ArrayRef
+        };
+        let column = |source: &Option<usize>| match source {
+            Some(source) => Arc::clone(&columns[*source]),
+            None => row_key(),
+        };
+        let columns: Vec<ArrayRef> = self.sources.iter().map(column).collect();
+        let encoder = self.codec.encoder(&columns)?;
+        Ok((0..keys.len()).map(|row| (encoder.key(row), encoder.value(row))).collect())
+    }
+
+    /// The key, in its table, of the row that an entry belongs to.
+    ///
+    /// # Errors
+    /// `XX001`
+    pub fn row_of(
+        &self,
+        table: (&TableInfo, &RowCodec),
+        (key, value): (&[u8], &[u8]),
+    ) -> Result<Vec<u8>, SqlError> {
+        let entry = self.codec.decode_scalars(key, value)?;
+        let (table, codec) = table;
+        let column = |position: &usize| {
+            let place = self.sources.iter().position(|source| *source == Some(*position));
+            place.and_then(|place| entry.get(place).cloned())
+        };
+        let key: Option<Vec<_>> = table.primary_key.iter().map(column).collect();
+        codec.key_of(&key.ok_or_else(|| SqlError::corrupted("an index entry without its row"))?)
+    }
+}
+
+/// `(a, b)=(1, x)`, as far as an entry's key tells the indexed columns.
+fn indexed_values(index: &TableInfo, key: &[u8]) -> Option<String> {
+    let codec = codec::row_codec(index).ok()?;
+    let mut values = codec.decode_key(key).ok()?;
+    values.truncate(index.index?.indexed);
+    codec.describe_values(&values, &SessionFormat::default()).ok()
+}
+
+/// `23505` for an entry that is there already.
+#[must_use]
+pub fn duplicate_entry(table: &TableInfo, index: &TableInfo, key: &[u8]) -> SqlError {
+    let error = SqlError::unique(&table.schema, &table.name, &index.name);
+    match indexed_values(index, key) {
+        Some(values) => error.detail(format!("Key {values} already exists.")),
+        None => error,
+    }
+}
+
+/// `23505` for rows that no unique index can be made of.
+#[must_use]
+pub fn not_unique(table: &TableInfo, index: &TableInfo, key: &[u8]) -> SqlError {
+    let message = format!("could not create unique index \"{}\"", index.name);
+    let error = SqlError::new(SqlState::UNIQUE_VIOLATION, message)
+        .schema(&table.schema)
+        .table(&table.name)
+        .constraint(&index.name);
+    match indexed_values(index, key) {
+        Some(values) => error.detail(format!("Key {values} is duplicated.")),
+        None => error,
+    }
+}

@@ -1,0 +1,176 @@
+//! The arguments of one call of a function.
+
+use std::borrow::Cow;
+use std::cell::RefCell;
+
+use bigdecimal::BigDecimal;
+use datafusion::arrow::array::types::IntervalMonthDayNano;
+use datafusion::arrow::array::{Array, ArrayRef, AsArray};
+use meridian_sql_types::{PgType, SessionFormat, SqlError, Value, text};
+
+use crate::pattern_syntax::Compiled;
+
+/// An argument for all rows, converted to what the function takes.
+pub(crate) struct Argument {
+    pub(crate) array: ArrayRef,
+    pub(crate) pg_type: PgType,
+    /// What it was before: `Unknown` for a quoted literal.
+    pub(crate) given: PgType,
+    /// The same value for all rows.
+    pub(crate) single: bool,
+}
+
+/// One row's arguments. What is asked for as a type is of that type: the signature says so. Of NULL, which only
+/// lenient functions see, it is empty, zero or false.
+pub(crate) struct Call<'a> {
+    pub(crate) arguments: &'a [Argument],
+    pub(crate) row: usize,
+    pub(crate) format: &'a SessionFormat,
+    /// The regular expression that was last used.
+    pub(crate) compiled: &'a RefCell<Option<Compiled>>,
+}
+
+impl<'a> Call<'a> {
+    fn at(&self, at: usize) -> Option<(&'a dyn Array, usize)> {
+        let argument = self.arguments.get(at)?;
+        let row = if argument.single { 0 } else { self.row };
+        (!argument.array.is_null(row)).then_some((argument.array.as_ref(), row))
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.arguments.len()
+    }
+
+    /// Whether it is NULL, or not given.
+    pub(crate) fn is_null(&self, at: usize) -> bool {
+        self.at(at).is_none()
+    }
+
+    pub(crate) fn pg_type(&self, at: usize) -> PgType {
+        self.arguments.get(at).map_or(PgType::Unknown, |argument| argument.pg_type)
+    }
+
+    /// The type that the statement gives it.
+    pub(crate) fn given_type(&self, at: usize) -> PgType {
+        self.arguments.get(at).map_or(PgType::Unknown, |argument| argument.given)
+    }
+
+    pub(crate) fn value(&self, at: usize) -> Value {
+        self.at(at).map_or(Value::Null, |(array, row)| Value::of(array, row))
+    }
+
+    pub(crate) fn text(&self, at: usize) -> &'a str {
+        let text = self.at(at).and_then(|(array, row)| Some((array.as_string_opt::<i32>()?, row)));
+        text.map_or("", |(texts, row)| texts.value(row))
+    }
+
+    /// A text with the trailing blanks that it has if it is a `char(n)`.
+    pub(crate) fn padded(&self, at: usize) -> Cow<'a, str> {
+        let text = self.text(at);
+        let PgType::Char(Some(length)) = self.given_type(at) else { return text.into() };
+        let missing =
+            usize::try_from(length).unwrap_or_default().saturating_sub(text.chars().count());
+        (text.to_owned() + &" ".repeat(missing)).into()
+    }
+
+    pub(crate) fn bytes(&self, at: usize) -> &'a [u8] {
+        let bytes = self.at(at).and_then(|(array, row)| Some((array.as_binary_opt::<i32>()?, row)));
+        bytes.map_or(&[], |(bytes, row)| bytes.value(row))
+    }
+
+    pub(crate) fn int(&self, at: usize) -> i64 {
+        self.given_int(at).unwrap_or(0)
+    }
+
+    pub(crate) fn given_int(&self, at: usize) -> Option<i64> {
+        match self.value(at) {
+            Value::Int(value) => Some(value),
+            _ => None,
+        }
+    }
+
+    #[expect(clippy::cast_precision_loss, reason = "as PostgreSQL does")]
+    pub(crate) fn float(&self, at: usize) -> f64 {
+        match self.value(at) {
+            Value::Float(value) => value,
+            Value::Int(value) => value as f64,
+            Value::Number(value) => value.to_string().parse().unwrap_or(f64::NAN),
+            _ => 0.0,
+        }
+    }
+
+    pub(crate) fn bool(&self, at: usize) -> bool {
+        self.value(at) == Value::Bool(true)
+    }
+
+    pub(crate) fn number(&self, at: usize) -> BigDecimal {
+        match self.value(at) {
+            Value::Number(value) => value,
+            Value::Int(value) => value.into(),
+            _ => BigDecimal::default(),
+        }
+    }
+
+    pub(crate) fn interval(&self, at: usize) -> IntervalMonthDayNano {
+        match self.value(at) {
+            Value::Interval(value) => value,
+            _ => IntervalMonthDayNano::default(),
+        }
+    }
+
+    pub(crate) fn list(&self, at: usize) -> Vec<Value> {
+        match self.value(at) {
+            Value::List(items) => items,
+            _ => Vec::new(),
+        }
+    }
+
+    /// The texts in an array, without NULLs.
+    pub(crate) fn texts(&self, at: usize) -> Vec<String> {
+        let text = |item| match item {
+            Value::Text(text) => Some(text.into_owned()),
+            _ => None,
+        };
+        self.list(at).into_iter().filter_map(text).collect()
+    }
+
+    /// The text that PostgreSQL shows a value of any type as; of NULL, nothing.
+    pub(crate) fn shown(&self, at: usize) -> Result<Option<String>, SqlError> {
+        let Some((array, row)) = self.at(at) else { return Ok(None) };
+        text::format(array, row, self.pg_type(at), self.format).map(Some)
+    }
+
+    /// The same for each element of an array, of any number of dimensions.
+    pub(crate) fn items_shown(&self, at: usize) -> Result<Vec<Option<String>>, SqlError> {
+        let mut shown = Vec::new();
+        if let Some((array, row)) = self.at(at)
+            && let Some(list) = array.as_list_opt::<i32>()
+        {
+            self.show_items(&list.value(row), self.pg_type(at).base().plain(), &mut shown)?;
+        }
+        Ok(shown)
+    }
+
+    fn show_items(
+        &self,
+        items: &ArrayRef,
+        element: PgType,
+        shown: &mut Vec<Option<String>>,
+    ) -> Result<(), SqlError> {
+        for row in 0..items.len() {
+            if let Some(list) = items.as_list_opt::<i32>() {
+                self.show_items(&list.value(row), element, shown)?;
+            } else if items.is_null(row) {
+                shown.push(None);
+            } else {
+                shown.push(Some(text::format(items, row, element, self.format)?));
+            }
+        }
+        Ok(())
+    }
+
+    /// The array that an argument is, and the row in it.
+    pub(crate) fn raw(&self, at: usize) -> Option<(&'a dyn Array, usize)> {
+        self.at(at)
+    }
+}

@@ -1,0 +1,347 @@
+//! Array functions. Subscripts begin at 1.
+
+use std::cmp::Ordering;
+
+use bigdecimal::BigDecimal;
+use meridian_sql_types::{BaseType, SqlError, SqlState, Value};
+
+use super::{intervals, patterns};
+use crate::arguments::Call;
+use crate::function::{Functions, Outcome, of};
+
+/// As btrees order values of one type: NULL behind all others, and NaN behind all other numbers.
+pub(super) fn compare(one: &Value, other: &Value) -> Ordering {
+    match (one, other) {
+        (Value::Null, Value::Null) => Ordering::Equal,
+        (Value::Null, _) => Ordering::Greater,
+        (_, Value::Null) => Ordering::Less,
+        (Value::Bool(one), Value::Bool(other)) => one.cmp(other),
+        (Value::Int(one), Value::Int(other)) => one.cmp(other),
+        (Value::Float(one), Value::Float(other)) => {
+            one.partial_cmp(other).unwrap_or_else(|| one.is_nan().cmp(&other.is_nan()))
+        }
+        (Value::Number(one), Value::Number(other)) => one.cmp(other),
+        (Value::Number(one), Value::Int(other)) => one.cmp(&BigDecimal::from(*other)),
+        (Value::Int(one), Value::Number(other)) => BigDecimal::from(*one).cmp(other),
+        (Value::Text(one), Value::Text(other)) => one.cmp(other),
+        (Value::Bytes(one), Value::Bytes(other)) => one.cmp(other),
+        (Value::Interval(one), Value::Interval(other)) => intervals::compare(*one, *other),
+        (Value::List(one), Value::List(other)) => {
+            let pairs = one.iter().zip(other).map(|(one, other)| compare(one, other));
+            pairs.fold(Ordering::Equal, Ordering::then).then(one.len().cmp(&other.len()))
+        }
+        // Values of one type are of one kind.
+        _ => Ordering::Equal,
+    }
+}
+
+fn same(one: &Value, other: &Value) -> bool {
+    compare(one, other).is_eq()
+}
+
+/// The lengths of the dimensions; none of an empty array.
+fn dimensions(value: &Value) -> Vec<usize> {
+    match value {
+        Value::List(items) if !items.is_empty() => {
+            let mut all = vec![items.len()];
+            all.extend(items.first().map(dimensions).unwrap_or_default());
+            all
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// All elements, whatever the dimensions.
+fn flat(value: Value) -> Vec<Value> {
+    match value {
+        Value::List(items) => items.into_iter().flat_map(flat).collect(),
+        other => vec![other],
+    }
+}
+
+/// All elements of an argument. Those of an array of records are not taken apart.
+fn elements(call: &Call<'_>, argument: usize) -> Vec<Value> {
+    match call.pg_type(argument).base() {
+        BaseType::Record => call.list(argument),
+        _ => flat(call.value(argument)),
+    }
+}
+
+fn length(call: &Call<'_>) -> Option<usize> {
+    let place = usize::try_from(call.int(1)).ok()?.checked_sub(1)?;
+    dimensions(&call.value(0)).get(place).copied()
+}
+
+fn concatenated(one: Value, other: Value) -> Outcome {
+    let (depth, other_depth) = (dimensions(&one).len(), dimensions(&other).len());
+    let (Value::List(mut items), Value::List(others)) = (one.clone(), other.clone()) else {
+        return Ok(if one == Value::Null { other } else { one });
+    };
+    if items.is_empty() || others.is_empty() {
+        return Ok(if items.is_empty() { other } else { one });
+    }
+    match (depth, other_depth) {
+        (one, other) if one == other => items.extend(others),
+        (one, other) if one == other + 1 => items.push(Value::List(others)),
+        (one, other) if one + 1 == other => {
+            return Ok(std::iter::once(Value::List(items)).chain(others).collect());
+        }
+        _ => return Err(incompatible()),
+    }
+    let all = Value::List(items);
+    let lengths = |item: &Value| dimensions(item);
+    match &all {
+        Value::List(items) if items.windows(2).any(|two| lengths(&two[0]) != lengths(&two[1])) => {
+            Err(incompatible())
+        }
+        _ => Ok(all),
+    }
+}
+
+fn incompatible() -> SqlError {
+    SqlError::new(SqlState::ARRAY_SUBSCRIPT_ERROR, "cannot concatenate incompatible arrays")
+        .detail("Arrays with differing dimensions are not compatible for concatenation.")
+}
+
+/// The elements of the first argument, for a function that knows one dimension only.
+fn line(call: &Call<'_>) -> Result<Vec<Value>, SqlError> {
+    let items = call.list(0);
+    if matches!(items.first(), Some(Value::List(_))) && call.pg_type(0).base() != BaseType::Record {
+        return Err(SqlError::unsupported(
+            "this function does not support multidimensional arrays",
+        ));
+    }
+    Ok(items)
+}
+
+/// An array that was built from arrays, if they all have the same dimensions.
+fn rectangular(call: &Call<'_>) -> Outcome {
+    let items = call.list(0);
+    let shapes: Vec<_> = items.iter().map(dimensions).collect();
+    if shapes.iter().any(|shape| *shape != shapes[0]) {
+        let message =
+            "multidimensional arrays must have array expressions with matching dimensions";
+        return Err(SqlError::new(SqlState::ARRAY_SUBSCRIPT_ERROR, message));
+    }
+    Ok(Value::List(if shapes.iter().all(Vec::is_empty) { Vec::new() } else { items }))
+}
+
+/// The same for `array_agg` of arrays, none of which may be NULL or empty.
+fn accumulated(call: &Call<'_>) -> Outcome {
+    let items = call.list(0);
+    let first = items.first().map(dimensions);
+    for item in &items {
+        let (state, what) = match dimensions(item) {
+            _ if *item == Value::Null => (SqlState::NULL_VALUE_NOT_ALLOWED, "null arrays"),
+            own if Some(&own) != first.as_ref() => {
+                (SqlState::ARRAY_SUBSCRIPT_ERROR, "arrays of different dimensionality")
+            }
+            own if own.is_empty() => (SqlState::ARRAY_SUBSCRIPT_ERROR, "empty arrays"),
+            _ => continue,
+        };
+        return Err(SqlError::new(state, format!("cannot accumulate {what}")));
+    }
+    Ok(Value::List(items))
+}
+
+fn append(call: &Call<'_>) -> Outcome {
+    concatenated(call.value(0), Value::List(vec![call.value(1)]))
+}
+
+fn prepend(call: &Call<'_>) -> Outcome {
+    concatenated(Value::List(vec![call.value(0)]), call.value(1))
+}
+
+/// Whether an element of the first array is one of the second's; NULL is none.
+fn has(items: &[Value], wanted: &Value) -> bool {
+    *wanted != Value::Null && items.iter().any(|item| same(item, wanted))
+}
+
+fn contains(whole: &[Value], part: &[Value]) -> Value {
+    part.iter().all(|item| has(whole, item)).into()
+}
+
+fn positions(call: &Call<'_>) -> Result<impl Iterator<Item = usize>, SqlError> {
+    let (items, wanted) = (line(call)?.into_iter().enumerate(), call.value(1));
+    Ok(items.filter(move |(_, item)| same(item, &wanted)).map(|(at, _)| at + 1))
+}
+
+fn position(call: &Call<'_>) -> Outcome {
+    let items = call.list(0);
+    let may_be_found =
+        if call.is_null(1) { items.contains(&Value::Null) } else { !items.is_empty() };
+    if call.len() > 2 && call.is_null(2) && may_be_found {
+        return Err(SqlError::new(
+            SqlState::NULL_VALUE_NOT_ALLOWED,
+            "initial position must not be null",
+        ));
+    }
+    let from = usize::try_from(call.given_int(2).unwrap_or(1)).unwrap_or(0);
+    Ok(positions(call)?.find(|at| *at >= from).into())
+}
+
+fn fill(call: &Call<'_>) -> Outcome {
+    let lengths = call.list(1);
+    let [Value::Int(length)] = lengths.as_slice() else {
+        return Err(SqlError::unsupported("array_fill with several dimensions is not supported"));
+    };
+    let length = usize::try_from(*length).unwrap_or(0);
+    if length > 1 << 24 {
+        let message = "array size exceeds the maximum allowed (134217727)";
+        return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+    }
+    Ok(Value::List(vec![call.value(0); length]))
+}
+
+fn trimmed(call: &Call<'_>) -> Outcome {
+    let mut items = call.list(0);
+    let gone = usize::try_from(call.int(1)).ok().filter(|gone| *gone <= items.len());
+    let Some(gone) = gone else {
+        let message = format!("number of elements to trim must be between 0 and {}", items.len());
+        return Err(SqlError::new(SqlState::ARRAY_SUBSCRIPT_ERROR, message));
+    };
+    items.truncate(items.len() - gone);
+    Ok(Value::List(items))
+}
+
+fn subscript(call: &Call<'_>) -> Outcome {
+    let place = usize::try_from(call.int(1)).ok().and_then(|place| place.checked_sub(1));
+    let mut items = call.list(0);
+    Ok(match place {
+        Some(place) if place < items.len() => items.swap_remove(place),
+        _ => Value::Null,
+    })
+}
+
+/// From one subscript to another.
+fn slice(call: &Call<'_>) -> Outcome {
+    let items = call.list(0);
+    let length = i64::try_from(items.len()).unwrap_or(i64::MAX);
+    let (from, to) = (call.int(1).max(1), call.int(2).min(length));
+    let at = |place: i64| usize::try_from(place).unwrap_or(0);
+    Ok(if from > to {
+        Value::List(Vec::new())
+    } else {
+        items.into_iter().skip(at(from - 1)).take(at(to - from + 1)).collect()
+    })
+}
+
+fn subscripts(call: &Call<'_>) -> Outcome {
+    let places = 1..=length(call).unwrap_or(0);
+    Ok(if call.bool(2) { places.rev().collect() } else { places.collect() })
+}
+
+/// `x < ANY (array)`, by the operator's name: what is known of one element, or of `all`.
+fn quantified(call: &Call<'_>, all: bool) -> Outcome {
+    let (operator, value) = (call.text(0).to_owned(), call.value(1));
+    if call.is_null(2) {
+        return Ok(Value::Null);
+    }
+    let items = elements(call, 2);
+    let mut unknown = value == Value::Null && !items.is_empty();
+    for item in &items {
+        if *item == Value::Null || value == Value::Null {
+            unknown = true;
+            continue;
+        }
+        let order = compare(&value, item);
+        let holds = match operator.as_str() {
+            "=" => order.is_eq(),
+            "<>" => order.is_ne(),
+            "<" => order.is_lt(),
+            "<=" => order.is_le(),
+            ">" => order.is_gt(),
+            ">=" => order.is_ge(),
+            like => patterns::holds(call, like, &value, item)?,
+        };
+        if holds != all {
+            return Ok(holds.into());
+        }
+    }
+    Ok(if unknown { Value::Null } else { all.into() })
+}
+
+fn comparisons() -> Vec<Functions> {
+    vec![
+        of("@>(array, array) bool", |c| Ok(contains(&elements(c, 0), &elements(c, 1)))),
+        of("<@(array, array) bool", |c| Ok(contains(&elements(c, 1), &elements(c, 0)))),
+        of("&&(array, array) bool", |c| {
+            let whole = elements(c, 0);
+            Ok(elements(c, 1).iter().any(|item| has(&whole, item)).into())
+        }),
+        of("any_of(text, element, array) bool", |c| quantified(c, false)).lenient(),
+        of("all_of(text, element, array) bool", |c| quantified(c, true)).lenient(),
+    ]
+}
+
+pub(super) fn functions() -> Vec<Functions> {
+    let mut functions = comparisons();
+    functions.extend([
+        of("array_length(array, int4) int4; array_upper(array, int4) int4", |c| {
+            Ok(length(c).into())
+        }),
+        of("array_lower(array, int4) int4", |c| Ok(length(c).map(|_| 1).into())),
+        of("cardinality(array) int4", |c| Ok(elements(c, 0).len().into())),
+        of("array_ndims(array) int4", |c| {
+            let dimensions = dimensions(&c.value(0)).len();
+            Ok((dimensions > 0).then_some(dimensions).into())
+        }),
+        of("array_dims(array) text", |c| {
+            let shown: String =
+                dimensions(&c.value(0)).iter().map(|length| format!("[1:{length}]")).collect();
+            Ok((!shown.is_empty()).then_some(shown).into())
+        }),
+        of("array_append(array, element) array; ||(array, element) array", append).lenient(),
+        of("array_prepend(element, array) array; ||(element, array) array", prepend).lenient(),
+        of("array_cat(array, array) array; ||(array, array) array", |c| {
+            concatenated(c.value(0), c.value(1))
+        })
+        .lenient(),
+        of("array_remove(array, element) array", |c| {
+            if c.is_null(0) {
+                return Ok(Value::Null);
+            }
+            let gone = c.value(1);
+            Ok(line(c)?.into_iter().filter(|item| !same(item, &gone)).collect())
+        })
+        .lenient(),
+        of("array_replace(array, element, element) array", |c| {
+            if c.is_null(0) {
+                return Ok(Value::Null);
+            }
+            let (from, to) = (c.value(1), c.value(2));
+            let replaced = |item| if same(&item, &from) { to.clone() } else { item };
+            Ok(line(c)?.into_iter().map(replaced).collect())
+        })
+        .lenient(),
+        of("array_position(array, element) int4; array_position(array, element, int4) int4", |c| {
+            if c.is_null(0) { Ok(Value::Null) } else { position(c) }
+        })
+        .lenient(),
+        of("array_positions(array, element) int4[]", |c| {
+            if c.is_null(0) { Ok(Value::Null) } else { Ok(positions(c)?.collect()) }
+        })
+        .lenient(),
+        of("array_fill(element, int4[]) array", fill).lenient(),
+        of("rectangular(array) array", rectangular),
+        of("accumulated(array) array", accumulated),
+        of("trim_array(array, int4) array", trimmed),
+        of("array_subscript(array, int4) item", subscript),
+        of("array_part(array, int4, int4) array", slice),
+        of(
+            "generate_subscripts(array, int4) setof int4; generate_subscripts(array, int4, bool) setof int4",
+            subscripts,
+        ),
+        // As many numbers as the longest of some arrays has elements, for WITH ORDINALITY.
+        of("ordinals(any...) setof int8", |c| {
+            let longest = (0..c.len()).map(|at| c.list(at).len()).max().unwrap_or(0);
+            Ok((1..=longest).collect())
+        })
+        .lenient(),
+        // The same from another subscript on: the catalogs' vectors begin with 0.
+        of("array_subscripts(array, int4, int4) setof int4", |c| {
+            Ok((c.int(2)..).take(length(c).unwrap_or(0)).collect())
+        }),
+    ]);
+    functions
+}

@@ -1,0 +1,389 @@
+//! The adapter through which DataFusion calls a function.
+
+use std::cell::RefCell;
+use std::fmt;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+use datafusion::arrow::array::{Array, ArrayRef, AsArray, new_null_array};
+use datafusion::arrow::compute::cast;
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
+use datafusion::common::{Result, ScalarValue, internal_err};
+use datafusion::logical_expr::{
+    ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl,
+    Signature as Accepts, Volatility,
+};
+use meridian_sql_types::error::external;
+use meridian_sql_types::value::{self, NODE_MEMORY};
+use meridian_sql_types::{
+    BaseType, PgType, SessionFormat, SqlError, SqlState, Value, assign, session_format, text,
+};
+
+use crate::arguments::{Argument, Call};
+use crate::function::{Body, Function, Functions, Outcome, SessionBody};
+use crate::signature::{Given, Kind, Signature, resolve};
+
+/// The functions of one name.
+#[derive(Clone)]
+pub(crate) struct Udf {
+    name: &'static str,
+    overloads: Arc<[Function]>,
+    accepts: Accepts,
+}
+
+impl Udf {
+    pub(crate) fn new(overloads: &[Function]) -> Self {
+        let by_change = |volatility| match volatility {
+            Volatility::Immutable => 0,
+            Volatility::Stable => 1,
+            Volatility::Volatile => 2,
+        };
+        let volatility = overloads.iter().map(|function| function.volatility);
+        let volatility = volatility.max_by_key(|volatility| by_change(*volatility));
+        Self {
+            name: overloads.first().map_or("", |function| function.signature.name),
+            overloads: overloads.into(),
+            accepts: Accepts::user_defined(volatility.unwrap_or(Volatility::Immutable)),
+        }
+    }
+
+    /// The one function that a call means, whatever becomes known of its arguments.
+    pub(crate) fn settled(function: &Function) -> Self {
+        Self::new(std::slice::from_ref(function))
+    }
+
+    #[cfg(test)]
+    pub(crate) fn signatures(&self) -> impl Iterator<Item = &Signature> {
+        self.overloads.iter().map(|function| &function.signature)
+    }
+
+    pub(crate) fn rows(&self) -> Option<PgType> {
+        self.overloads.iter().find_map(|function| match function.signature.returns {
+            Kind::Rows(rows) => Some(rows),
+            _ => None,
+        })
+    }
+
+    pub(crate) fn resolve(&self, given: &[Given]) -> Result<&Function, SqlError> {
+        resolve(self.name, &self.overloads, |function: &Function| &function.signature, given)
+    }
+}
+
+impl fmt::Debug for Udf {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Udf").field(&self.name).finish()
+    }
+}
+
+impl PartialEq for Udf {
+    fn eq(&self, other: &Self) -> bool {
+        let session = |this: &Self| match &this.overloads.first()?.body {
+            Body::Plain(_) => None,
+            Body::OfSession(body) => Some(Arc::as_ptr(body).cast::<()>()),
+        };
+        self.name == other.name && session(self) == session(other)
+    }
+}
+
+impl Eq for Udf {}
+
+impl Hash for Udf {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.name.hash(state);
+    }
+}
+
+pub(crate) fn given(fields: &[FieldRef], constants: &[Option<&ScalarValue>]) -> Vec<Given> {
+    let constant = |at: usize| constants.get(at).copied().flatten();
+    fields.iter().enumerate().map(|(at, field)| Given::of(field, constant(at))).collect()
+}
+
+impl ScalarUDFImpl for Udf {
+    fn name(&self) -> &str {
+        self.name
+    }
+
+    fn signature(&self) -> &Accepts {
+        &self.accepts
+    }
+
+    fn return_type(&self, _: &[DataType]) -> Result<DataType> {
+        internal_err!("{} answers by its arguments", self.name)
+    }
+
+    /// What isn't taken is refused when the answer's type is asked for, which knows more of the arguments.
+    fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
+        Ok(types.to_vec())
+    }
+
+    fn return_field_from_args(&self, args: ReturnFieldArgs) -> Result<FieldRef> {
+        let given = given(args.arg_fields, args.scalar_arguments);
+        let function = self.resolve(&given).map_err(external)?;
+        let fields = args.arg_fields;
+        let data_type = match function.signature.returns {
+            Kind::Is(PgType::Regtype) if matches!(function.body, Body::Plain(_)) => {
+                // By name: there is no catalog to look an object id up.
+                let told = PgType::Regtype.field(self.name, true).with_data_type(DataType::Utf8);
+                return Ok(Arc::new(told));
+            }
+            Kind::Item => {
+                let item = fields.iter().find_map(|field| match field.data_type() {
+                    DataType::List(item) | DataType::LargeList(item) => Some(item),
+                    _ => None,
+                });
+                let item =
+                    item.map_or(Field::new("", DataType::Null, true), |item| item.as_ref().clone());
+                let item = told(item, given.first().map(|array| array.pg_type.base()));
+                return Ok(Arc::new(item.with_name(self.name).with_nullable(true)));
+            }
+            Kind::Rows(pg_type) => {
+                DataType::List(Arc::new(pg_type.field(Field::LIST_FIELD_DEFAULT_NAME, true)))
+            }
+            Kind::Is(pg_type) => return Ok(Arc::new(pg_type.field(self.name, true))),
+            Kind::Any | Kind::Element => {
+                let element = element(&function.signature, &given, fields);
+                return Ok(Arc::new(
+                    element.as_ref().clone().with_name(self.name).with_nullable(true),
+                ));
+            }
+            Kind::Array => {
+                let element = element(&function.signature, &given, fields);
+                let depth = depth(&function.signature, fields);
+                (1..depth).fold(DataType::List(element), |list, _| DataType::new_list(list, true))
+            }
+        };
+        Ok(Arc::new(Field::new(self.name, data_type, true)))
+    }
+
+    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let constants: Vec<_> = args.args.iter().map(constant).collect();
+        let given = given(&args.arg_fields, &constants);
+        let function = self.resolve(&given).map_err(external)?;
+        let format = session_format(&args.config_options)?;
+        let is_scalar = args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)))
+            && function.volatility != Volatility::Volatile;
+        let rows = if is_scalar { 1 } else { args.number_rows };
+        let element = element(&function.signature, &given, &args.arg_fields);
+        let mut arguments = Vec::with_capacity(given.len());
+        for (at, (arg, given)) in args.args.iter().zip(&given).enumerate() {
+            let (array, single) = match arg {
+                ColumnarValue::Scalar(value) => (value.to_array()?, true),
+                ColumnarValue::Array(array) => (Arc::clone(array), false),
+            };
+            let target = function.signature.parameter(at);
+            let argument = converted(array, given.pg_type, target, &element, &format)?;
+            arguments.push(Argument { single, ..argument });
+        }
+        let answers = match &function.body {
+            Body::Plain(body) => {
+                function.answers(*body, &arguments, rows, args.return_field.data_type(), &format)
+            }
+            Body::OfSession(body) => call_in_session(function, body.as_ref(), &arguments, rows),
+        };
+        let array = value::array(args.return_field.data_type(), answers.map_err(external)?.iter());
+        if is_scalar {
+            return Ok(ColumnarValue::Scalar(single(&array)?));
+        }
+        Ok(ColumnarValue::Array(array))
+    }
+}
+
+/// The only value of an array. A list keeps what is known of its elements.
+fn single(array: &ArrayRef) -> Result<ScalarValue> {
+    match array.as_list_opt::<i32>() {
+        Some(list) => Ok(ScalarValue::List(Arc::new(list.clone()))),
+        None => ScalarValue::try_from_array(array, 0),
+    }
+}
+
+fn constant(value: &ColumnarValue) -> Option<&ScalarValue> {
+    match value {
+        ColumnarValue::Scalar(value) => Some(value),
+        ColumnarValue::Array(_) => None,
+    }
+}
+
+impl Function {
+    fn answers(
+        &self,
+        body: fn(&Call<'_>) -> Outcome,
+        arguments: &[Argument],
+        rows: usize,
+        returns: &DataType,
+        format: &SessionFormat,
+    ) -> Result<Vec<Value>, SqlError> {
+        let compiled = RefCell::new(None);
+        let mut answers = Vec::with_capacity(rows);
+        let mut size = 0;
+        for row in 0..rows {
+            // A function has no access to the query's pool, and its results can be of any size.
+            size += answers.last().map_or(0, Value::size);
+            if size > NODE_MEMORY {
+                let name = self.signature.name;
+                let detail = format!("The results of {name} exceed {NODE_MEMORY} bytes.");
+                return Err(SqlError::new(SqlState::OUT_OF_MEMORY, "out of memory").detail(detail));
+            }
+            let call = Call { arguments, row, format, compiled: &compiled };
+            let is_null = self.strict && (0..arguments.len()).any(|at| call.is_null(at));
+            answers.push(if is_null { Value::Null } else { body(&call)?.within(returns)? });
+        }
+        Ok(answers)
+    }
+}
+
+fn call_in_session(
+    function: &Function,
+    body: &SessionBody,
+    arguments: &[Argument],
+    rows: usize,
+) -> Result<Vec<Value>, SqlError> {
+    let answer = |row| {
+        let at = |argument: &Argument| if argument.single { 0 } else { row };
+        let values: Vec<Value> =
+            arguments.iter().map(|arg| Value::of(&arg.array, at(arg))).collect();
+        let is_null = function.strict && values.contains(&Value::Null);
+        if is_null { Ok(Value::Null) } else { body(&values) }
+    };
+    (0..rows).map(answer).collect()
+}
+
+/// The field of an array's elements, with the type that only the array's own field tells.
+fn told(element: Field, base: Option<BaseType>) -> Field {
+    match base.map(BaseType::plain) {
+        Some(own @ (PgType::Json | PgType::Jsonb | PgType::Varchar(_) | PgType::Char(_)))
+            if element.data_type() == &DataType::Utf8 && element.metadata().is_empty() =>
+        {
+            own.field(element.name(), true)
+        }
+        _ => element,
+    }
+}
+
+/// The innermost elements of a list.
+fn innermost(field: &FieldRef) -> &FieldRef {
+    match field.data_type() {
+        DataType::List(item) | DataType::LargeList(item) => innermost(item),
+        _ => field,
+    }
+}
+
+/// What the elements and arrays of a call are made of.
+fn element(signature: &Signature, given: &[Given], fields: &[FieldRef]) -> FieldRef {
+    let common = signature.element(given).unwrap_or(PgType::Unknown);
+    let mut found: Option<FieldRef> = None;
+    for (at, (given, field)) in given.iter().zip(fields).enumerate() {
+        if !matches!(signature.parameter(at), Kind::Element | Kind::Array)
+            || given.pg_type == PgType::Unknown
+        {
+            continue;
+        }
+        let own = &Arc::new(told(innermost(field).as_ref().clone(), Some(given.pg_type.base())));
+        let same = PgType::of_field(own).base() == common.base()
+            && found.as_ref().is_none_or(|found| found.data_type() == own.data_type());
+        // Of different numbers each keeps its scale.
+        found = Some(if same { Arc::clone(own) } else { Arc::new(common.field("", true)) });
+    }
+    let (name, nullable) = (Field::LIST_FIELD_DEFAULT_NAME, true);
+    match found {
+        Some(found) => Arc::new(found.as_ref().clone().with_name(name).with_nullable(nullable)),
+        None if common == PgType::Unknown => Arc::new(PgType::Text.field(name, nullable)),
+        None => Arc::new(common.field(name, nullable)),
+    }
+}
+
+/// The dimensions of an array that is answered: as many as the arguments have at most.
+fn depth(signature: &Signature, fields: &[FieldRef]) -> usize {
+    let depth = |(at, field): (usize, &FieldRef)| {
+        let (mut depth, mut data_type) = (0, field.data_type());
+        while let DataType::List(item) | DataType::LargeList(item) = data_type {
+            (depth, data_type) = (depth + 1, item.data_type());
+        }
+        if signature.parameter(at) == Kind::Array { depth } else { 1 }
+    };
+    fields.iter().enumerate().map(depth).max().unwrap_or(1).max(1)
+}
+
+/// An argument as its function takes it.
+fn converted(
+    array: ArrayRef,
+    source: PgType,
+    target: Kind,
+    element: &Field,
+    format: &SessionFormat,
+) -> Result<Argument> {
+    let element_type = PgType::of_field(element);
+    let own = match target {
+        Kind::Is(PgType::Array(element)) => Some(element.plain().field("item", true)),
+        _ => None,
+    };
+    let target = match target {
+        Kind::Is(target) => target,
+        Kind::Any | Kind::Item | Kind::Rows(_) => {
+            if source == PgType::Unknown {
+                PgType::Text
+            } else {
+                source
+            }
+        }
+        Kind::Element => element_type,
+        // The catalogs' vectors are read as they are.
+        Kind::Array if matches!(source, PgType::Int2Vector | PgType::OidVector) => source,
+        Kind::Array => PgType::Array(element_type.base()),
+    };
+    let argument = |array| Ok(Argument { array, pg_type: target, given: source, single: false });
+    let data_type = array.data_type();
+    if data_type.is_null() {
+        return argument(new_null_array(&target.arrow_type(), array.len()));
+    }
+    if matches!(data_type, DataType::Utf8View | DataType::LargeUtf8) {
+        return converted(
+            cast(&array, &DataType::Utf8)?,
+            source,
+            Kind::Is(target),
+            element,
+            format,
+        );
+    }
+    if source == PgType::Unknown && !target.is_string() {
+        // A literal, and so the same for all rows.
+        let literal = ScalarValue::try_from_array(&array, 0)?;
+        let ScalarValue::Utf8(Some(written)) = literal else {
+            return argument(new_null_array(&target.arrow_type(), array.len()));
+        };
+        let value = text::parse(target, &written, format).map_err(external)?;
+        return argument(value.to_array_of_size(array.len())?);
+    }
+    let same = source.base() == target.base() && source.is_array() == target.is_array();
+    // Integers are numerics, too.
+    let as_it_is = same
+        || source == PgType::Unknown
+        || target == PgType::UnboundedNumeric && source.is_number()
+        || source.is_string() && target.is_string();
+    let numbers = target == PgType::Array(BaseType::Numeric);
+    if as_it_is || numbers {
+        return argument(array);
+    }
+    if target.is_array() && (!source.is_array() || element_type.is_oid()) {
+        return argument(cast(&array, &list_like(data_type, own.as_ref().unwrap_or(element)))?);
+    }
+    argument(assign::cast_array(&array, source, target, format).map_err(external)?)
+}
+
+/// The type of arrays of as many dimensions, with these elements.
+fn list_like(data_type: &DataType, element: &Field) -> DataType {
+    match data_type {
+        DataType::List(item) if matches!(item.data_type(), DataType::List(_)) => {
+            DataType::new_list(list_like(item.data_type(), element), true)
+        }
+        _ => DataType::List(Arc::new(element.clone())),
+    }
+}
+
+/// The functions as DataFusion calls them, one for each name.
+#[must_use]
+pub fn bound(functions: Vec<Functions>) -> Vec<ScalarUDF> {
+    let mut all: Vec<Function> = functions.into_iter().flat_map(|functions| functions.0).collect();
+    all.sort_by_key(|function| function.signature.name);
+    let same = |one: &Function, other: &Function| one.signature.name == other.signature.name;
+    all.chunk_by(same).map(|overloads| ScalarUDF::from(Udf::new(overloads))).collect()
+}

@@ -1,0 +1,113 @@
+//! Constructors and accessors for pieces of syntax.
+
+use datafusion::sql::sqlparser::ast::{
+    Array, BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList,
+    FunctionArguments, Ident, ObjectName, Value,
+};
+
+use crate::identifier::fold;
+
+/// A function called with these arguments.
+#[must_use]
+pub fn call(name: &str, args: Vec<Expr>) -> Expr {
+    let args = args.into_iter().map(|arg| FunctionArg::Unnamed(FunctionArgExpr::Expr(arg)));
+    call_with(name, args.collect())
+}
+
+/// `count(*)`
+#[must_use]
+pub fn count() -> Expr {
+    call_with("count", vec![FunctionArg::Unnamed(FunctionArgExpr::Wildcard)])
+}
+
+fn call_with(name: &str, args: Vec<FunctionArg>) -> Expr {
+    let list = FunctionArgumentList { duplicate_treatment: None, args, clauses: Vec::new() };
+    function(name, list)
+}
+
+/// A function called with this list of arguments.
+#[must_use]
+pub fn function(name: &str, list: FunctionArgumentList) -> Expr {
+    Expr::Function(Function {
+        name: ObjectName::from(vec![Ident::new(name)]),
+        uses_odbc_syntax: false,
+        parameters: FunctionArguments::None,
+        args: FunctionArguments::List(list),
+        filter: None,
+        null_treatment: None,
+        over: None,
+        within_group: Vec::new(),
+    })
+}
+
+/// `NULL`
+#[must_use]
+pub fn null() -> Expr {
+    Expr::value(Value::Null)
+}
+
+/// An integer literal.
+#[must_use]
+pub fn number(number: u32) -> Expr {
+    Expr::value(Value::Number(number.to_string(), false))
+}
+
+/// The expression, with NULL left in its place.
+pub fn take(expr: &mut Expr) -> Expr {
+    std::mem::replace(expr, null())
+}
+
+/// The items of a string literal such as `'{a,b}'`, if they are plain words or numbers.
+fn items(expr: &Expr) -> Option<Vec<&str>> {
+    let Expr::Value(value) = expr else { return None };
+    let Value::SingleQuotedString(text) = &value.value else { return None };
+    let inside = text.strip_prefix('{')?.strip_suffix('}')?;
+    let is_plain = |item: &str| {
+        let plain = item.chars().all(|c| c.is_alphanumeric() || "_-.".contains(c));
+        plain && !item.is_empty() && !item.eq_ignore_ascii_case("null")
+    };
+    let items: Vec<&str> = inside.split(',').map(str::trim).collect();
+    items.iter().all(|item| is_plain(item)).then_some(items)
+}
+
+/// A string literal.
+#[must_use]
+pub fn string(text: &str) -> Expr {
+    Expr::value(Value::SingleQuotedString(text.to_owned()))
+}
+
+/// The items of such a literal, each as a string, whose type the context gives.
+pub fn list_literal(expr: &Expr) -> Option<Vec<Expr>> {
+    Some(items(expr)?.into_iter().map(string).collect())
+}
+
+/// The array that such a literal is: of numbers if it holds nothing else.
+#[must_use]
+pub fn array_literal(expr: &Expr) -> Option<Expr> {
+    let items = items(expr)?;
+    let numbers = items.iter().all(|item| item.parse::<i64>().is_ok());
+    let item = |item: &str| {
+        if numbers { Expr::value(Value::Number(item.to_owned(), false)) } else { string(item) }
+    };
+    Some(Expr::Array(Array { elem: items.into_iter().map(item).collect(), named: true }))
+}
+
+/// The name of a column, without its relation's.
+pub fn column_name(expr: &Expr) -> Option<String> {
+    match expr {
+        Expr::Identifier(name) => Some(fold(name)),
+        Expr::CompoundIdentifier(parts) => parts.last().map(fold),
+        _ => None,
+    }
+}
+
+/// An operator that stands behind CASE and the functions above, with nothing to its right: DataFusion asks what
+/// it means while it plans, when the types of their parts are known.
+pub const TYPED: &str = "its own type";
+
+/// Has the planner look at an expression's type ([`TYPED`]).
+pub fn typed(expr: &mut Expr) {
+    let left = Box::new(take(expr));
+    let right = Box::new(Expr::value(Value::Null));
+    *expr = Expr::BinaryOp { left, op: BinaryOperator::Custom(TYPED.to_owned()), right };
+}

@@ -1,0 +1,109 @@
+//! Operands that sqlparser does not read, or reads as something else.
+
+use datafusion::sql::sqlparser::ast::{CastKind, DataType, Expr};
+use datafusion::sql::sqlparser::keywords::Keyword;
+use datafusion::sql::sqlparser::parser::{Parser, ParserError};
+use datafusion::sql::sqlparser::tokenizer::Token;
+
+use crate::limits::MAX_RECURSION;
+
+/// The words with which a query goes on after a part of it in parentheses.
+const CONTINUATIONS: [Keyword; 7] = [
+    Keyword::UNION,
+    Keyword::INTERSECT,
+    Keyword::EXCEPT,
+    Keyword::ORDER,
+    Keyword::LIMIT,
+    Keyword::OFFSET,
+    Keyword::FETCH,
+];
+
+fn keyword(token: &Token) -> Keyword {
+    match token {
+        Token::Word(word) => word.keyword,
+        _ => Keyword::NoKeyword,
+    }
+}
+
+/// Whether a query begins here that sqlparser would take for an expression: `VALUES (1)` or
+/// `(SELECT 1) UNION SELECT 2`.
+pub(super) fn begins_query(parser: &Parser) -> bool {
+    let at = |place| &parser.peek_nth_token_ref(place).token;
+    if keyword(at(0)) == Keyword::VALUES {
+        return *at(1) == Token::LParen;
+    }
+    if *at(0) != Token::LParen || parser.get_current_token().token != Token::LParen {
+        return false;
+    }
+    let first = (1..=MAX_RECURSION).map(at).find(|token| **token != Token::LParen).map(keyword);
+    matches!(first, Some(Keyword::SELECT | Keyword::VALUES | Keyword::WITH))
+        && after_parentheses(parser, 0).is_some_and(|next| {
+            // `array_agg((SELECT 1) ORDER BY x)` is no query.
+            CONTINUATIONS[..3].contains(&keyword(&next))
+        })
+}
+
+/// `x IN ((SELECT 1), 2)`: a list that begins with a subquery, which sqlparser takes for the only one. What comes
+/// behind that tells; to try both would take twice as long for each such list inside of another.
+pub(super) fn in_list(parser: &mut Parser, expr: &Expr) -> Option<Result<Expr, ParserError>> {
+    let negated = parser.peek_keyword(Keyword::NOT);
+    let at = |place| &parser.peek_nth_token_ref(usize::from(negated) + place).token;
+    let begins = matches!(at(0), Token::Word(word) if word.keyword == Keyword::IN)
+        && *at(1) == Token::LParen
+        && *at(2) == Token::LParen
+        && matches!(at(3), Token::Word(word) if word.keyword == Keyword::SELECT);
+    if !begins || !ends_operand(parser, 1) {
+        return None;
+    }
+    let list = |parser: &mut Parser| {
+        let _ = parser.parse_keyword(Keyword::NOT);
+        parser.expect_keyword_is(Keyword::IN)?;
+        parser.expect_token(&Token::LParen)?;
+        let list = parser.parse_comma_separated(Parser::parse_expr)?;
+        parser.expect_token(&Token::RParen)?;
+        Ok(Expr::InList { expr: Box::new(expr.clone()), list, negated })
+    };
+    Some(list(parser))
+}
+
+/// Whether the parentheses that open inside `outer` others enclose one of several operands.
+fn ends_operand(parser: &Parser, outer: usize) -> bool {
+    after_parentheses(parser, outer)
+        .is_some_and(|next| next != Token::RParen && !CONTINUATIONS.contains(&keyword(&next)))
+}
+
+/// The token after the next parentheses that open inside `outer` others.
+fn after_parentheses(parser: &Parser, outer: usize) -> Option<Token> {
+    let tokens = (0..).map(|place| parser.peek_nth_token_no_skip(place).token);
+    let mut tokens = tokens
+        .take_while(|token| *token != Token::EOF)
+        .filter(|token| !matches!(token, Token::Whitespace(_)));
+    let mut depth = 0;
+    tokens.find(|token| {
+        depth += usize::from(*token == Token::LParen);
+        depth = depth.saturating_sub(usize::from(*token == Token::RParen));
+        *token == Token::RParen && depth == outer
+    })?;
+    tokens.next()
+}
+
+/// `INTERVAL (2) '1.234 s'`, as a cast.
+pub(super) fn precise_interval(parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
+    let at = |place| &parser.peek_nth_token_ref(place).token;
+    if keyword(at(0)) != Keyword::INTERVAL
+        || *at(1) != Token::LParen
+        || !matches!(at(4), Token::SingleQuotedString(_))
+    {
+        return None;
+    }
+    parser.advance_token();
+    Some(parser.parse_optional_precision().and_then(|precision| {
+        Ok(Expr::Cast {
+            kind: CastKind::DoubleColon,
+            expr: Box::new(Expr::Value(parser.parse_value()?)),
+            data_type: DataType::Interval { fields: None, precision },
+            array: false,
+            format: None,
+        })
+    }))
+}

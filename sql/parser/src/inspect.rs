@@ -1,0 +1,65 @@
+//! Tests for the shape of a parsed statement.
+
+use std::ops::ControlFlow;
+
+use datafusion::sql::sqlparser::ast;
+
+/// Whether there is a subquery in it.
+pub fn has_subquery<T: ast::Visit>(part: &T) -> bool {
+    struct Subqueries;
+    impl ast::Visitor for Subqueries {
+        type Break = ();
+        fn pre_visit_query(&mut self, _: &ast::Query) -> ControlFlow<()> {
+            ControlFlow::Break(())
+        }
+    }
+    part.visit(&mut Subqueries).is_break()
+}
+
+/// Whether the statement is nothing but a select list.
+#[must_use]
+pub fn is_bare(query: &ast::Query, select: &ast::Select) -> bool {
+    is_basic(query, select) && select.from.is_empty() && select.selection.is_none()
+}
+
+/// Whether the statement is nothing but a select list, FROM and WHERE.
+#[must_use]
+pub fn is_basic(query: &ast::Query, select: &ast::Select) -> bool {
+    let groups = match &select.group_by {
+        ast::GroupByExpr::All(_) => false,
+        ast::GroupByExpr::Expressions(expressions, modifiers) => {
+            expressions.is_empty() && modifiers.is_empty()
+        }
+    };
+    query.with.is_none()
+        && query.order_by.is_none()
+        && query.limit_clause.is_none()
+        && query.fetch.is_none()
+        && query.locks.is_empty()
+        && query.pipe_operators.is_empty()
+        && select.distinct.is_none()
+        && select.top.is_none()
+        && select.exclude.is_none()
+        && select.into.is_none()
+        && select.lateral_views.is_empty()
+        && select.prewhere.is_none()
+        && select.connect_by.is_empty()
+        && select.cluster_by.is_empty()
+        && select.distribute_by.is_empty()
+        && select.sort_by.is_empty()
+        && select.having.is_none()
+        && select.qualify.is_none()
+        && groups
+}
+
+/// Whether the call has arguments and nothing else.
+#[must_use]
+pub fn is_plain(function: &ast::Function, list: &ast::FunctionArgumentList) -> bool {
+    matches!(function.parameters, ast::FunctionArguments::None)
+        && function.filter.is_none()
+        && function.null_treatment.is_none()
+        && function.over.is_none()
+        && function.within_group.is_empty()
+        && list.duplicate_treatment.is_none()
+        && list.clauses.is_empty()
+}

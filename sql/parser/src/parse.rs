@@ -1,0 +1,355 @@
+//! Splits a text into statements and parses them within the [`limits`].
+
+use std::sync::Arc;
+
+use datafusion::sql::sqlparser::ast;
+use datafusion::sql::sqlparser::keywords::Keyword;
+use datafusion::sql::sqlparser::parser::{Parser, ParserError};
+use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
+use meridian_sql_types::SqlError;
+
+use crate::grammar::{Grammar, bare_trim, plain_table, split_signs, substring_similar};
+use crate::limits::{self, MAX_RECURSION};
+use crate::statement::{Kind, Statement, control, copy, cursor, definition};
+use crate::tokens::{Offsets, syntax_error, tokenize};
+
+/// Splits a text at its semicolons and parses each statement; empty ones are left out.
+///
+/// # Errors
+/// `42601` with the position, `54000` or `54001` for a text too long or too deep.
+pub fn parse(sql: &str) -> Result<Vec<Statement>, SqlError> {
+    let tokens = tokenize(sql)?;
+    let offsets = Offsets::new(sql);
+    let mut statements = Vec::new();
+    for piece in tokens.split(|token| token.token == Token::SemiColon) {
+        if let Some(statement) = parse_piece(sql, piece, &offsets)? {
+            statements.push(statement);
+        }
+    }
+    Ok(statements)
+}
+
+/// Parses the only statement of a text, which may be empty.
+///
+/// # Errors
+/// As [`parse`]; `42601` if there are several.
+pub fn parse_one(sql: &str) -> Result<Statement, SqlError> {
+    let mut statements = parse(sql)?;
+    if statements.len() > 1 {
+        return Err(SqlError::syntax("cannot insert multiple commands into a prepared statement"));
+    }
+    Ok(statements.pop().unwrap_or_else(|| Statement {
+        sql: Arc::from(sql),
+        before: None,
+        kind: Kind::Empty,
+        as_of: None,
+    }))
+}
+
+/// Parses a text that is a query.
+///
+/// # Errors
+/// As [`parse_one`].
+pub fn parse_query(sql: &str) -> Result<ast::Query, SqlError> {
+    match parse_one(sql)?.ast().map(AsRef::as_ref) {
+        Some(ast::Statement::Query(query)) => Ok(ast::Query::clone(query)),
+        _ => Err(SqlError::internal("a text that is no query")),
+    }
+}
+
+/// Parses a lone expression (a column's default).
+///
+/// # Errors
+/// As [`parse`].
+pub fn parse_expression(sql: &str) -> Result<ast::Expr, SqlError> {
+    parse_part(sql, tokenize(sql)?, expression)
+}
+
+/// Parses an expression, for [`parse_part`].
+///
+/// # Errors
+/// A syntax error.
+pub fn expression(parser: &mut Parser<'_>) -> Result<ast::Expr, ParserError> {
+    parser.parse_expr()
+}
+
+/// Parses tokens of a text that are a part of a statement.
+///
+/// # Errors
+/// As [`parse`].
+pub fn parse_part<T>(
+    sql: &str,
+    mut tokens: Vec<TokenWithSpan>,
+    part: impl FnOnce(&mut Parser<'_>) -> Result<T, ParserError>,
+) -> Result<T, SqlError> {
+    limits::tokens::check(&tokens)?;
+    split_signs(&mut tokens);
+    bare_trim(&mut tokens);
+    substring_similar(&mut tokens);
+    with_parser(tokens, |parser| {
+        let parsed = part(parser).map_err(|e| syntax_error(sql, 0, &e))?;
+        match parser.peek_token().token {
+            Token::EOF => Ok(parsed),
+            other => Err(SqlError::syntax(format!("syntax error at or near \"{other}\""))),
+        }
+    })
+}
+
+/// Parses tokens of a text that are a statement, if there are any.
+///
+/// # Errors
+/// As [`parse`].
+pub fn parse_tokens(sql: &str, tokens: &[TokenWithSpan]) -> Result<Option<Statement>, SqlError> {
+    parse_piece(sql, tokens, &Offsets::new(sql))
+}
+
+/// Runs `read` on a parser of the tokens, with limits on its recursion and on its work.
+fn with_parser<T>(
+    tokens: Vec<TokenWithSpan>,
+    read: impl FnOnce(&mut Parser<'_>) -> Result<T, SqlError>,
+) -> Result<T, SqlError> {
+    Grammar::with_budget(tokens.len(), |grammar| {
+        let parser = Parser::new(grammar).with_recursion_limit(MAX_RECURSION);
+        read(&mut parser.with_tokens_with_locations(tokens))
+    })?
+}
+
+fn parse_piece(
+    sql: &str,
+    tokens: &[TokenWithSpan],
+    offsets: &Offsets,
+) -> Result<Option<Statement>, SqlError> {
+    let is_space = |token: &&TokenWithSpan| matches!(token.token, Token::Whitespace(_));
+    let mut solid = tokens.iter().filter(|token| !is_space(token) && token.token != Token::EOF);
+    let Some(first) = solid.next() else {
+        return Ok(None);
+    };
+    let last = solid.next_back().unwrap_or(first);
+    limits::tokens::check(tokens)?;
+    let start = offsets.byte(sql, first.span.start);
+    let end = offsets.byte(sql, last.span.end).max(start);
+    let located = |e: &ParserError| unread(tokens).unwrap_or_else(|| syntax_error(sql, end, e));
+    let (mut read, as_of) = control::without_time(tokens);
+    plain_table(&mut read);
+    split_signs(&mut read);
+    bare_trim(&mut read);
+    substring_similar(&mut read);
+    let kind = with_parser(read, |parser| {
+        let kind = parse_kind(parser).map_err(|e| located(&e))?;
+        let rest = parser.peek_token();
+        if rest.token != Token::EOF {
+            let position = offsets.character(sql, rest.span.start);
+            let message = format!("syntax error at or near \"{}\"", rest.token);
+            let error = || SqlError::syntax(message).position(position);
+            return Err(unread(tokens).unwrap_or_else(error));
+        }
+        Ok(kind)
+    })?;
+    // The queries inside other kinds of statements are checked when they are planned.
+    if let Kind::Sql(statement) = &kind {
+        limits::syntax::check(statement.as_ref())?;
+    }
+    let text = sql.get(start..end).unwrap_or(sql);
+    if as_of.is_some() && !reads(&kind) {
+        return Err(SqlError::syntax(
+            "AS OF SYSTEM TIME is allowed only in SELECT and BEGIN READ ONLY",
+        ));
+    }
+    let before = Some(offsets.character(sql, first.span.start) - 1);
+    Ok(Some(Statement { sql: Arc::from(text), before, kind, as_of }))
+}
+
+fn parse_kind(parser: &mut Parser<'_>) -> Result<Kind, ParserError> {
+    Ok(if let Some(control) = control::parse(parser)? {
+        Kind::Control(Arc::new(control))
+    } else if let Some(cursor) = cursor::parse(parser)? {
+        Kind::Cursor(Arc::new(cursor))
+    } else if let Some(copying) = copy::parse(parser)? {
+        Kind::Copy(Arc::new(copying))
+    } else if let Some(own) = definition::parse(parser)? {
+        Kind::Definition(Arc::new(own))
+    } else {
+        let statement = parser.parse_statement()?;
+        match definition::select_into(&statement) {
+            Some(own) => Kind::Definition(Arc::new(own)),
+            None => Kind::Sql(Arc::new(statement)),
+        }
+    })
+}
+
+/// What PostgreSQL has and the parser doesn't know, if a statement that it couldn't read has that.
+fn unread(tokens: &[TokenWithSpan]) -> Option<SqlError> {
+    let words: Vec<String> = tokens
+        .iter()
+        .filter_map(|token| match &token.token {
+            Token::Word(word) if word.quote_style.is_none() => Some(word.value.to_uppercase()),
+            _ => None,
+        })
+        .collect();
+    let has = |feature: &[&str]| words.windows(feature.len()).any(|words| words == feature);
+    let features = [
+        ["ALTER", "SEQUENCE"],
+        ["EXCLUDE", "CURRENT"],
+        ["EXCLUDE", "GROUP"],
+        ["EXCLUDE", "NO"],
+        ["EXCLUDE", "TIES"],
+        ["SETS", "GROUPING"],
+        ["SETS", "ROLLUP"],
+        ["SETS", "CUBE"],
+        ["LIKE", "ALL"],
+        ["ILIKE", "ALL"],
+        ["BREADTH", "FIRST"],
+        ["DEPTH", "FIRST"],
+        ["BY", "DISTINCT"],
+        ["OVERRIDING", "SYSTEM"],
+        ["OVERRIDING", "USER"],
+        ["RECURSIVE", "VIEW"],
+        ["ROWS", "FROM"],
+        ["SCHEMA", "CREATE"],
+        ["WITH", "SECURITY_BARRIER"],
+    ];
+    if let Some(feature) = features.iter().find(|feature| has(*feature)) {
+        return Some(SqlError::unsupported(format!("{} is not supported", feature.join(" "))));
+    }
+    let target = words.iter().skip_while(|word| *word != "CONFLICT");
+    if has(&["ON", "CONFLICT"]) && target.take_while(|word| *word != "DO").any(|it| it == "WHERE") {
+        return Some(SqlError::unsupported("ON CONFLICT (...) WHERE is not supported"));
+    }
+    let solid = tokens.iter().map(|token| &token.token);
+    let solid: Vec<_> = solid.filter(|token| !matches!(token, Token::Whitespace(_))).collect();
+    let is = |token: &Token, keyword| matches!(token, Token::Word(word) if word.keyword == keyword);
+    let (message, hint) = solid.windows(3).find_map(|three| match *three {
+        [set, Token::Word(_), Token::LBracket] if is(set, Keyword::SET) => {
+            Some(("setting one element of an array", "Set the whole array."))
+        }
+        [set, value, Token::LParen]
+            if is(set, Keyword::SET)
+                && (is(value, Keyword::NULL) || is(value, Keyword::DEFAULT))
+                && has(&["ON", "DELETE", "SET"]) =>
+        {
+            Some(("a column list after SET NULL or SET DEFAULT", "Leave out the list."))
+        }
+        [Token::RParen, Token::Period, Token::Mul] => {
+            Some(("expanding a row with (...).*", "Name the columns, or write table.*."))
+        }
+        _ => None,
+    })?;
+    Some(SqlError::unsupported(format!("{message} is not supported")).hint(hint))
+}
+
+/// Whether a statement does nothing but read.
+fn reads(kind: &Kind) -> bool {
+    match kind {
+        Kind::Sql(ast) => match ast.as_ref() {
+            ast::Statement::Explain { statement, .. } => {
+                matches!(statement.as_ref(), ast::Statement::Query(_))
+            }
+            ast::Statement::Query(query) => !matches!(
+                *query.body,
+                ast::SetExpr::Insert(_) | ast::SetExpr::Update(_) | ast::SetExpr::Delete(_)
+            ),
+            _ => false,
+        },
+        Kind::Empty | Kind::Control(_) | Kind::Copy(_) | Kind::Cursor(_) | Kind::Definition(_) => {
+            false
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use meridian_sql_types::SqlState;
+
+    #[test]
+    fn a_text_is_split_at_its_semicolons() {
+        let statements = parse("select 1; ;\n insert into t values (';') ; -- end\n").expect("ok");
+        let texts: Vec<_> = statements.iter().map(Statement::sql).collect();
+        assert_eq!(texts, ["select 1", "insert into t values (';')"]);
+        assert!(parse(" ; -- nothing").expect("ok").is_empty());
+        assert!(parse_one("").expect("ok").is_empty());
+        assert_eq!(parse_one("select 1; select 2").unwrap_err().sqlstate, SqlState::SYNTAX_ERROR);
+    }
+
+    #[test]
+    fn syntax_errors_say_where() {
+        for (sql, message, position) in [
+            ("selec 1", "syntax error at or near \"selec\"", Some(1)),
+            ("select 1;\nselect (1 from t", "syntax error at or near \"from\"", Some(21)),
+            ("select (1", "syntax error at end of input", Some(10)),
+            ("select 'ä', 'abc", "unterminated quoted string at or near \"'abc\"", Some(13)),
+            ("select 1 2", "syntax error at or near \"2\"", Some(10)),
+        ] {
+            let error = parse(sql).unwrap_err();
+            assert_eq!(error.sqlstate, SqlState::SYNTAX_ERROR, "{sql}");
+            assert_eq!((error.message.as_str(), error.position), (message, position), "{sql}");
+        }
+    }
+
+    #[test]
+    fn deep_statements_are_refused_before_anything_recurses() {
+        let hostile = [
+            format!("select {}1", "1 + ".repeat(100_000)),
+            format!("select {}1{}", "(".repeat(100_000), ")".repeat(100_000)),
+            format!("select {}1", "- ".repeat(100_000)),
+            format!("select {}true", "not ".repeat(100_000)),
+            format!("select 1{}", "::int".repeat(100_000)),
+            format!("select 1{}", "[1]".repeat(100_000)),
+            format!("select 1{}", " union select 1".repeat(100_000)),
+            format!("select {}1{}", "case when true then ".repeat(9_999), " end".repeat(9_999)),
+            format!("select 1 from t where {}a", "a = 1 or ".repeat(100_000)),
+            format!("select {}", "f(".repeat(100_000)),
+            format!("select * from t{}", " join t using (a)".repeat(100_000)),
+            format!("{}select 1", "explain ".repeat(100_000)),
+            ")".repeat(10_000),
+        ];
+        for sql in hostile {
+            let error = parse(&sql).unwrap_err();
+            let code = error.sqlstate;
+            let start = &sql[..20];
+            assert!(
+                code == SqlState::STATEMENT_TOO_COMPLEX || code == SqlState::SYNTAX_ERROR,
+                "{start}: {error:?}"
+            );
+        }
+    }
+
+    /// sqlparser looks ahead by parsing; nested, that must not multiply.
+    #[test]
+    fn nested_statements_parse_in_linear_time() {
+        let nested = [
+            ("f(", ")"),
+            ("array[", "]"),
+            ("case when ", " then 1 end"),
+            ("(select ", ")"),
+            ("cast(", " as int)"),
+            ("exists(select ", ")"),
+            ("1 in (", ")"),
+            ("row(", ")"),
+            ("extract(year from ", ")"),
+            ("substring(", " from 1)"),
+            ("trim(", ")"),
+            ("position(", " in 'x')"),
+            ("count(*) filter (where ", ")"),
+            ("sum(1) over (order by ", ")"),
+            ("array(select ", ")"),
+            ("overlay(", " placing 'a' from 1)"),
+        ];
+        for (open, close) in nested {
+            let sql = format!("select {}a{} from t", open.repeat(15), close.repeat(15));
+            assert!(parse(&sql).is_ok(), "{sql}");
+        }
+        for (open, close) in [("(select * from ", ") x"), ("(t join ", " on true)")] {
+            let sql = format!("select * from {}t{}", open.repeat(15), close.repeat(15));
+            assert!(parse(&sql).is_ok(), "{sql}");
+        }
+    }
+
+    #[test]
+    fn wide_statements_are_accepted() {
+        let rows = vec!["(1, 'a', -2 + 3)"; 5_000].join(", ");
+        assert_eq!(parse(&format!("insert into t values {rows}")).expect("ok").len(), 1);
+        let list = vec!["1"; 5_000].join(", ");
+        assert_eq!(parse(&format!("select * from t where a in ({list})")).expect("ok").len(), 1);
+    }
+}

@@ -1,0 +1,448 @@
+//! The statement context: the part of a session that queries, DML and DDL run in.
+
+mod reads;
+pub(crate) mod settings;
+pub(crate) mod staleness;
+pub(crate) mod transaction;
+mod watch;
+
+pub(crate) use reads::Survey;
+pub(crate) use transaction::Series;
+pub(crate) use watch::Watch;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+use datafusion::execution::session_state::SessionState;
+use datafusion::logical_expr::ScalarUDF;
+use datafusion::logical_expr::planner::ExprPlanner;
+use meridian_sql_catalog::CatalogSnapshot;
+use meridian_sql_functions::random;
+use meridian_sql_parser::Statement;
+use meridian_sql_types::error::not_deterministic;
+use meridian_sql_types::{Notice, SessionFormat, SqlError};
+use meridian_truetime::{Timestamp, mutants};
+use meridian_txn::{Age, CommitProtocol, CommitReport};
+
+use self::settings::Settings;
+use self::transaction::Block;
+use crate::exec::cursors::Cursors;
+use crate::exec::scan::HighWater;
+use crate::plan::cache::Variant;
+use crate::plan::resources::expr_planners;
+use crate::plan::scope::Spent;
+use crate::plan::{Relations, Resources, Scope, views};
+use crate::system::meridian;
+use crate::system::pg_catalog::{Backend, PgCatalog, SessionInfo, SessionNumbers};
+use crate::tablets::sequences::Numbers;
+use crate::tablets::{Tablets, Transaction};
+
+/// The settings that say what a statement means.
+const PLANNING: [&str; 5] =
+    ["TimeZone", "DateStyle", "extra_float_digits", "search_path", "meridian.max_transaction_size"];
+
+/// What a client says of itself when it connects.
+#[derive(Clone, Debug, Default)]
+pub struct SessionParameters {
+    /// The user's name.
+    pub user: String,
+    /// The database's name.
+    pub database: String,
+    /// Its connection.
+    pub backend: Backend,
+    /// Initial values of settings, by name.
+    pub options: BTreeMap<String, String>,
+}
+
+/// What a statement runs in: the settings, the open transaction and the catalog as that
+/// transaction sees it. It cannot run other statements; only the session can.
+#[derive(Debug)]
+pub(crate) struct StatementContext {
+    resources: Arc<Resources>,
+    user: String,
+    database: String,
+    backend: Backend,
+    settings: Settings,
+    /// Counts changes of the settings.
+    epoch: u64,
+    high_water: HighWater,
+    notices: Vec<Notice>,
+    changes: Vec<(String, String)>,
+    /// The transaction of several statements that is open.
+    block: Option<Block>,
+    /// The age of a transaction that lost a conflict, for the next one.
+    retries: Option<Age>,
+    /// The transaction whose commit is in progress.
+    committing: Option<Arc<dyn Transaction>>,
+    /// Whether it re-executes a procedure, which must give the same result on every node.
+    deterministic: bool,
+    /// What the settings were before the block whose commit is under way.
+    before: Option<Settings>,
+    /// What planning the present statement has taken.
+    planning: Arc<Spent>,
+    /// Collects what EXPLAIN ANALYZE shows of the current write.
+    pub(crate) watch: Option<Watch>,
+    /// The last commit.
+    last_commit: Option<(CommitProtocol, CommitReport)>,
+    /// DataFusion's state with this session's functions, for one snapshot and epoch.
+    prepared_state: Mutex<Option<PreparedState>>,
+    cursors: Cursors,
+    /// The index that the current statement backfills.
+    pub(crate) backfilling: Option<u64>,
+    /// The values of sequences that the session has taken.
+    numbers: Arc<Numbers>,
+}
+
+#[derive(Clone)]
+struct PreparedState {
+    catalog: u64,
+    epoch: u64,
+    state: Arc<SessionState>,
+    relations: Arc<dyn Relations>,
+    database: Arc<str>,
+    search_path: Arc<[String]>,
+    /// The settings that planning looks at, written out.
+    settings: Arc<str>,
+    format: SessionFormat,
+    planners: Arc<[Arc<dyn ExprPlanner>]>,
+}
+
+impl std::fmt::Debug for PreparedState {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("PreparedState").field("catalog", &self.catalog).finish_non_exhaustive()
+    }
+}
+
+/// Registers a function under its name and aliases, in place of any other.
+fn register(state: &mut SessionState, function: ScalarUDF) {
+    use datafusion::execution::FunctionRegistry;
+    // The error case is a registry that doesn't take functions.
+    let _ = state.register_udf(Arc::new(function));
+}
+
+impl StatementContext {
+    pub(crate) fn new(
+        resources: Arc<Resources>,
+        parameters: SessionParameters,
+    ) -> Result<Self, SqlError> {
+        let mut settings = Settings::new(&parameters.user, resources.protocol);
+        for (name, value) in &parameters.options {
+            settings.start_with(name, value)?;
+        }
+        let numbers = Arc::new(Numbers::new(&resources.sequences));
+        Ok(Self {
+            numbers,
+            resources,
+            user: parameters.user,
+            database: parameters.database,
+            backend: parameters.backend,
+            settings,
+            epoch: 0,
+            high_water: HighWater::default(),
+            notices: Vec::new(),
+            changes: Vec::new(),
+            block: None,
+            retries: None,
+            committing: None,
+            deterministic: false,
+            before: None,
+            last_commit: None,
+            planning: Arc::default(),
+            watch: None,
+            cursors: Cursors::default(),
+            backfilling: None,
+            prepared_state: Mutex::default(),
+        })
+    }
+
+    /// A context for re-executing a procedure, with a given transaction, catalog and `now()`.
+    pub(crate) fn deterministic(
+        resources: &Arc<Resources>,
+        parameters: SessionParameters,
+        (txn, catalog): (Arc<dyn Transaction>, Arc<CatalogSnapshot>),
+        began: Timestamp,
+    ) -> Result<Self, SqlError> {
+        let mut context = Self::new(Arc::clone(resources), parameters)?;
+        context.deterministic = true;
+        // No numbers, whatever the engine has of them.
+        context.numbers = Arc::new(Numbers::new(&Arc::default()));
+        context.block = Some(context.block_of(txn, catalog, began));
+        Ok(context)
+    }
+
+    /// The point in time that a statement itself names.
+    pub(crate) fn as_of(&self, statement: &Statement) -> Result<Option<Timestamp>, SqlError> {
+        let Some(time) = statement.as_of() else { return Ok(None) };
+        if self.block.is_some() {
+            return Err(SqlError::unsupported("AS OF SYSTEM TIME inside a transaction")
+                .detail("A transaction reads at one timestamp.")
+                .hint("Say it once: BEGIN READ ONLY AS OF SYSTEM TIME ..."));
+        }
+        self.point_in_time(time).map(Some)
+    }
+
+    /// Begins a transaction for a statement that itself names a time to read as of; whether it does.
+    pub(crate) async fn begin_in_the_past(
+        &mut self,
+        statement: &Statement,
+    ) -> Result<bool, SqlError> {
+        let Some(at) = self.as_of(statement)? else { return Ok(false) };
+        self.block = Some(self.past_block(at, true).await?);
+        Ok(true)
+    }
+
+    /// How many bytes a transaction may write.
+    pub(crate) fn max_transaction_size(&self) -> usize {
+        self.settings.max_transaction_size()
+    }
+
+    /// What the statement in hand is planned in.
+    pub(crate) fn scope(&self) -> Scope {
+        let scope = self.scope_in(self.catalog());
+        match self.reads_as_of() {
+            Some(at) => scope.reading_as_of(at),
+            None => scope,
+        }
+    }
+
+    pub(crate) fn scope_in(&self, snapshot: Arc<CatalogSnapshot>) -> Scope {
+        let prepared = self.state_for(&snapshot);
+        let began = self.block.as_ref().map(|block| block.began);
+        Scope {
+            resources: Arc::clone(&self.resources),
+            snapshot,
+            relations: prepared.relations,
+            session: prepared.state,
+            own: OnceLock::new(),
+            now: began.unwrap_or_else(|| self.resources.tablets.now().middle()).to_utc(),
+            database: prepared.database,
+            search_path: prepared.search_path,
+            settings: prepared.settings,
+            format: prepared.format,
+            constants: None,
+            within: views::Within::default(),
+            planners: prepared.planners,
+            numbers: Arc::clone(&self.numbers),
+            planning: Arc::clone(&self.planning),
+            past: None,
+            seen: Some(Variant::default()),
+            deterministic: self.deterministic,
+        }
+    }
+
+    fn state_for(&self, snapshot: &Arc<CatalogSnapshot>) -> PreparedState {
+        let mut cached = self.prepared_state.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(cached) = cached.as_ref()
+            && cached.catalog == snapshot.version
+            && cached.epoch == self.epoch
+        {
+            return cached.clone();
+        }
+        let postgres =
+            PgCatalog::new(Arc::clone(snapshot), meridian::views(), Arc::new(self.info()));
+        let mut state = self.resources.base.clone();
+        for function in postgres.functions() {
+            register(&mut state, function);
+        }
+        if self.deterministic && !mutants::is("chance-executed") {
+            for function in random::functions(None) {
+                register(&mut state, ScalarUDF::clone(&function));
+            }
+        }
+        let (format, search_path) = (self.format(), self.settings.search_path(&self.user));
+        state.config_mut().options_mut().execution.time_zone = Some(format.to_string());
+        let relations = self.resources.relations(Arc::clone(snapshot), postgres.schemas());
+        // Plans have functions in them.
+        let deterministic = if self.deterministic { " determined" } else { "" };
+        let settings = format!("{:?} {search_path:?} {format}{deterministic}", self.database);
+        let fresh = PreparedState {
+            catalog: snapshot.version,
+            epoch: self.epoch,
+            state: Arc::new(state),
+            relations,
+            database: self.database.as_str().into(),
+            search_path: search_path.into(),
+            settings: settings.into(),
+            planners: expr_planners(&format),
+            format,
+        };
+        *cached = Some(fresh.clone());
+        fresh
+    }
+
+    /// How values are written for the client.
+    pub(crate) fn format(&self) -> SessionFormat {
+        self.settings.format()
+    }
+
+    fn info(&self) -> SessionInfo {
+        SessionInfo {
+            user: self.user.clone(),
+            database: self.database.clone(),
+            backend: self.backend.clone(),
+            numbers: SessionNumbers(Some(Arc::clone(&self.numbers))),
+            is_determined: self.deterministic,
+            cursors: self.cursors.clone(),
+            settings: self
+                .settings
+                .all()
+                .map(|(name, value, _)| (name.to_lowercase(), value.to_owned()))
+                .collect(),
+        }
+    }
+
+    /// The catalog, with what the session's transaction has changed.
+    pub(crate) fn catalog(&self) -> Arc<CatalogSnapshot> {
+        let catalog = &self.resources.catalog;
+        if let Some(kept) = self.kept_catalog() {
+            return kept;
+        }
+        self.catalog_changes().over(&catalog.snapshot(), || catalog.new_version())
+    }
+
+    /// Reads the catalog again, with everything that was committed at or before `min`; in a transaction
+    /// that only reads, as it was then.
+    pub(crate) async fn refresh(&self, min: Timestamp) -> Result<Arc<CatalogSnapshot>, SqlError> {
+        if self.deterministic {
+            return Ok(self.catalog());
+        }
+        match self.keeps_catalog_of() {
+            Some(at) => self.correct_catalog(self.resources.catalog.as_of(at).await?),
+            None => drop(self.resources.catalog.refresh(min).await?),
+        }
+        Ok(self.catalog())
+    }
+
+    /// Reads the catalog again; whether it is another than the one of that version.
+    pub(crate) async fn refresh_if_older(&self, version: u64) -> Result<bool, SqlError> {
+        Ok(self.refresh(Timestamp::MIN).await?.version != version)
+    }
+
+    /// A statement begins that may take numbers of sequences.
+    pub(crate) fn begin_numbers(&self) {
+        self.numbers.begin();
+    }
+
+    /// Gets the numbers of a sequence for want of which a statement has ended, if that is why it did.
+    pub(crate) async fn answer_numbers(&self) -> Result<bool, SqlError> {
+        if self.deterministic {
+            return if self.numbers.are_missing() { Err(not_deterministic()) } else { Ok(false) };
+        }
+        let tablets = self.resources.tablets.as_ref();
+        self.numbers.answer(tablets, (self.settings.protocol(), self.lock_wait())).await
+    }
+
+    /// What others need to know of the session to run a procedure as it would.
+    pub(crate) fn parameters(&self) -> SessionParameters {
+        let settings = self.settings.all().filter(|(name, ..)| PLANNING.contains(name));
+        SessionParameters {
+            user: self.user.clone(),
+            database: self.database.clone(),
+            backend: Backend::default(),
+            options: settings.map(|(name, value, _)| (name.to_owned(), value.to_owned())).collect(),
+        }
+    }
+
+    pub(crate) fn user(&self) -> &str {
+        &self.user
+    }
+
+    pub(crate) fn resources(&self) -> &Arc<Resources> {
+        &self.resources
+    }
+
+    pub(crate) fn high_water(&self) -> &HighWater {
+        &self.high_water
+    }
+
+    pub(crate) fn notice(&mut self, notice: Notice) {
+        self.notices.push(notice);
+    }
+
+    /// How long the client may take between two statements of a transaction.
+    pub(crate) fn idle_timeout(&self) -> Option<Duration> {
+        self.block.as_ref().and(self.settings.idle_in_transaction_timeout())
+    }
+
+    /// What the client is to be told since the last call.
+    pub(crate) fn take_notices(&mut self) -> Vec<Notice> {
+        std::mem::take(&mut self.notices)
+    }
+
+    /// Reported settings that changed since the last call: `ParameterStatus`.
+    pub(crate) fn take_parameter_changes(&mut self) -> Vec<(String, String)> {
+        std::mem::take(&mut self.changes)
+    }
+
+    /// How long the last statement was planned, so far.
+    pub(crate) fn planning(&self) -> Duration {
+        self.planning.get()
+    }
+
+    /// How long the last commit took.
+    pub(crate) fn last_commit(&self) -> Duration {
+        self.last_commit.map_or(Duration::ZERO, |(_, report)| report.took())
+    }
+
+    /// Ends the transaction that [`Self::begin_in_the_past`] began.
+    pub(crate) fn end_in_the_past(&mut self) {
+        self.block = None;
+    }
+
+    /// Forgets what was measured of the previous statement.
+    pub(crate) fn begin_statement(&mut self) {
+        self.planning.reset();
+        self.watch = None;
+    }
+
+    /// Whether a transaction of several statements is open, explicit or implicit.
+    pub(crate) fn in_block(&self) -> bool {
+        self.block.is_some()
+    }
+
+    pub(crate) fn is_deterministic(&self) -> bool {
+        self.deterministic
+    }
+
+    pub(crate) fn database(&self) -> &str {
+        &self.database
+    }
+
+    pub(crate) fn tablets(&self) -> &Arc<dyn Tablets> {
+        &self.resources.tablets
+    }
+
+    pub(crate) fn cursors(&self) -> &Cursors {
+        &self.cursors
+    }
+
+    pub(crate) fn numbers(&self) -> &Numbers {
+        &self.numbers
+    }
+
+    pub(crate) fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    /// The caller must call [`Self::settings_changed`] afterwards.
+    pub(crate) fn settings_mut(&mut self) -> &mut Settings {
+        &mut self.settings
+    }
+
+    /// Invalidates what depends on the settings, and queues `changes` for the client.
+    pub(crate) fn settings_changed(&mut self, changes: impl IntoIterator<Item = (String, String)>) {
+        self.changes.extend(changes);
+        self.epoch += 1;
+    }
+
+    /// Records a commit that another node has made for this session.
+    pub(crate) fn record_commit(&mut self, seen: Timestamp, report: CommitReport) {
+        self.high_water.raise(seen);
+        self.last_commit = Some((self.settings.protocol(), report));
+    }
+
+    pub(crate) fn commit_report(&self) -> CommitReport {
+        self.last_commit.unwrap_or_default().1
+    }
+}

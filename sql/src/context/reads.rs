@@ -1,0 +1,129 @@
+//! Chooses how a statement reads: under a transaction's locks, or at a snapshot timestamp.
+
+use std::sync::Arc;
+
+use datafusion::execution::runtime_env::RuntimeEnv;
+use datafusion::physical_plan::ExecutionPlan;
+use meridian_storage::TabletId;
+use meridian_truetime::Timestamp;
+use meridian_txn::{ReadAt, TxnError, Wait};
+
+use super::StatementContext;
+use super::staleness::ReadStaleness;
+use crate::exec::memory;
+use crate::exec::recursion::RecursionExec;
+use crate::exec::scan::operator::Part;
+use crate::exec::scan::{Modes, Reads, ScanContext, ScanExec, Under};
+
+impl StatementContext {
+    /// How the scans of a query read: in a transaction, or at a timestamp.
+    pub(crate) async fn reading(
+        &self,
+        survey: impl FnOnce() -> Survey,
+        modes: Modes,
+        wait: Wait,
+    ) -> Result<Arc<ScanContext>, TxnError> {
+        let reads = match (self.block_txn(), self.block_reads()) {
+            (Some(txn), _) if self.tries_again() => {
+                Reads::Under(Under::new(txn, modes.for_writing(), wait))
+            }
+            (Some(txn), _) => Reads::Under(Under::new(txn, modes, wait)),
+            (None, Some(reads)) => reads,
+            (None, None) => self.lone_reads(survey()).await?,
+        };
+        Ok(self.statement(reads))
+    }
+
+    /// DataFusion's runtime for one query, with the session's limit on memory.
+    pub(crate) fn query_runtime(&self) -> Arc<RuntimeEnv> {
+        memory::limited(&self.resources.runtime, self.settings.max_query_memory())
+    }
+
+    /// What the scans of a statement share that reads like this.
+    pub(crate) fn statement(&self, reads: Reads) -> Arc<ScanContext> {
+        let readers = Arc::clone(self.resources.tablets.readers());
+        Arc::new(ScanContext::new(reads, self.high_water.clone(), readers))
+    }
+
+    /// Whether tablets have leaders, whose locks keep what is read as it is.
+    pub(crate) fn has_leaders(&self) -> bool {
+        self.settings.protocol().has_leaders()
+    }
+
+    /// The timestamp of a strong read of several tablets that begins now.
+    pub(crate) async fn strong(&self) -> Result<Timestamp, TxnError> {
+        self.resources.tablets.present(self.settings.protocol()).await
+    }
+
+    /// How a query alone reads.
+    async fn lone_reads(&self, survey: Survey) -> Result<Reads, TxnError> {
+        let tablets = &self.resources.tablets;
+        let now = tablets.now().earliest;
+        Ok(match self.settings.read_staleness() {
+            ReadStaleness::Strong => Reads::At(survey.read_at(self).await?),
+            ReadStaleness::Exact(by) => Reads::Stale(now.minus(by)),
+            ReadStaleness::Max(by) => {
+                let safe = tablets.safe_time_near(&survey.read).await?.min(now.prev());
+                let at = safe.max(now.minus(by)).max(self.high_water.get());
+                self.high_water.raise(at);
+                Reads::Stale(at)
+            }
+        })
+    }
+}
+
+/// What a plan reads.
+#[derive(Default)]
+pub(crate) struct Survey {
+    /// The tablets, one by one.
+    read: Vec<TabletId>,
+    /// Others are read too, or some again and again.
+    repeats: bool,
+    /// The time from which on its indexes are complete.
+    since: Timestamp,
+}
+
+impl Survey {
+    /// Of a scan of these parts, by their own key.
+    pub(crate) fn of_parts(parts: &[Part]) -> Self {
+        Self { read: parts.iter().map(|part| part.tablet.id).collect(), ..Self::default() }
+    }
+
+    /// A lone scan of one tablet leaves the timestamp to its leader, if it has one; else all scans read at one that is
+    /// chosen here.
+    async fn read_at(&self, context: &StatementContext) -> Result<ReadAt, TxnError> {
+        let min = context.high_water().get().max(self.since);
+        let protocol = context.settings().protocol();
+        Ok(if self.read.len() <= 1 && !self.repeats && protocol.has_leaders() {
+            let now = context.tablets().now();
+            ReadAt::Strong { min, began: protocol.present(now) }
+        } else {
+            ReadAt::Exact(context.strong().await?.max(min))
+        })
+    }
+
+    pub(crate) fn of(plan: &dyn ExecutionPlan) -> Self {
+        let mut survey = Self::default();
+        survey.look_at(plan);
+        survey
+    }
+
+    fn look_at(&mut self, plan: &dyn ExecutionPlan) {
+        if let Some(scan) = plan.downcast_ref::<ScanExec>() {
+            let own = &scan.scan().parts;
+            let (index, enough) = scan.index().map_or((&[][..], false), |(path, enough)| {
+                let since = path.index.index.map_or(Timestamp::MIN, |index| index.since);
+                self.since = self.since.max(since);
+                (&path.parts, enough)
+            });
+            let own = own.iter().filter(|_| !enough);
+            self.read.extend(own.chain(index).map(|part| part.tablet.id));
+            // Which tablets those are, a join will tell.
+            self.repeats |= !scan.joined_by().is_empty();
+        }
+        self.repeats |= plan.is::<RecursionExec>();
+        for child in plan.children() {
+            self.look_at(child.as_ref());
+        }
+    }
+}

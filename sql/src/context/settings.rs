@@ -1,0 +1,633 @@
+//! The settings that SET, SHOW and RESET know.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use meridian_sql_parser::search_path::{path_entries, schemas_of};
+use meridian_sql_types::{SessionFormat, SqlError, SqlState, TimeZone};
+use meridian_txn::CommitProtocol;
+
+use super::staleness::ReadStaleness;
+
+/// The version of PostgreSQL whose catalogs and behaviour clients find.
+pub const SERVER_VERSION: &str = "15.10 (Meridian)";
+
+/// What values a setting takes.
+#[derive(Clone, Copy, Debug)]
+enum Kind {
+    /// Anything.
+    Text,
+    /// `on` and `off`, and their synonyms.
+    Bool,
+    /// An integer in a range.
+    Integer(i64, i64),
+    /// A duration; in milliseconds without a unit.
+    Duration,
+    /// One of these.
+    Choice(&'static [&'static str]),
+    /// A number of bytes.
+    Size,
+    /// A time zone.
+    Zone,
+    /// `ISO`, and the order in which day, month and year are read.
+    DateStyle,
+    /// How old reads may be.
+    Staleness,
+    /// Schemas.
+    Path,
+    /// Changes results in PostgreSQL, and is supported only at its default.
+    Fixed,
+    /// Can't be changed.
+    ReadOnly,
+}
+
+struct Setting {
+    /// As SHOW writes it.
+    name: &'static str,
+    default: &'static str,
+    kind: Kind,
+    /// Whether the client is told of changes.
+    reported: bool,
+    description: &'static str,
+}
+
+const fn setting(
+    name: &'static str,
+    default: &'static str,
+    kind: Kind,
+    reported: bool,
+    description: &'static str,
+) -> Setting {
+    Setting { name, default, kind, reported, description }
+}
+
+/// Every isolation level is accepted and runs as serializable.
+const ISOLATION: Kind =
+    Kind::Choice(&["serializable", "repeatable read", "read committed", "read uncommitted"]);
+
+/// All settings, by name.
+const SETTINGS: &[Setting] = &[
+    setting("application_name", "", Kind::Text, true, "The name of the client application."),
+    setting(
+        "array_nulls",
+        "on",
+        Kind::Fixed,
+        false,
+        "Whether NULL in an array literal means a null value.",
+    ),
+    setting("backslash_quote", "safe_encoding", Kind::Fixed, false, "Whether \\' is a quote."),
+    setting("bytea_output", "hex", Kind::Fixed, false, "The output format of bytea."),
+    setting(
+        "client_encoding",
+        "UTF8",
+        Kind::Choice(&["UTF8", "utf-8", "unicode"]),
+        true,
+        "The client's character set.",
+    ),
+    setting(
+        "client_min_messages",
+        "notice",
+        Kind::Choice(&[
+            "debug5", "debug4", "debug3", "debug2", "debug1", "log", "notice", "warning", "error",
+        ]),
+        false,
+        "The message levels that are sent to the client.",
+    ),
+    setting(
+        "DateStyle",
+        "ISO, MDY",
+        Kind::DateStyle,
+        true,
+        "The input and output format of dates.",
+    ),
+    setting("default_table_access_method", "heap", Kind::Text, false, "Accepted."),
+    setting(
+        "default_tablespace",
+        "",
+        Kind::Text,
+        false,
+        "Accepted and ignored: there are no tablespaces.",
+    ),
+    setting("default_transaction_isolation", "serializable", ISOLATION, false, "As asked for."),
+    setting(
+        "default_transaction_read_only",
+        "off",
+        Kind::Bool,
+        true,
+        "Whether new transactions are read-only.",
+    ),
+    setting(
+        "extra_float_digits",
+        "1",
+        Kind::Integer(-15, 3),
+        false,
+        "Above 0, floats are written exactly; otherwise they are rounded.",
+    ),
+    setting(
+        "idle_in_transaction_session_timeout",
+        "0",
+        Kind::Duration,
+        false,
+        "The maximum idle time between the statements of a transaction.",
+    ),
+    setting("in_hot_standby", "off", Kind::ReadOnly, true, "Whether the server is read-only."),
+    setting("integer_datetimes", "on", Kind::ReadOnly, true, "Times are integers."),
+    setting("IntervalStyle", "postgres", Kind::Fixed, true, "The output format of intervals."),
+    setting("is_superuser", "on", Kind::ReadOnly, true, "Whether the user is a superuser."),
+    setting(
+        "lc_collate",
+        "C",
+        Kind::ReadOnly,
+        false,
+        "The collation: text is sorted by its bytes.",
+    ),
+    setting("lock_timeout", "0", Kind::Duration, false, "The maximum wait for a lock."),
+    setting(
+        "max_identifier_length",
+        "63",
+        Kind::ReadOnly,
+        false,
+        "The maximum length of an identifier.",
+    ),
+    setting(
+        "meridian.commit_protocol",
+        "commit_wait",
+        Kind::Choice(&["commit_wait", "two_phase", "calvin"]),
+        false,
+        "The commit protocol: commit_wait, two_phase or calvin.",
+    ),
+    setting(
+        "meridian.last_commit",
+        "",
+        Kind::ReadOnly,
+        false,
+        "The timestamp of the session's last commit, and the duration of its phases.",
+    ),
+    setting(
+        "meridian.max_query_memory",
+        "1073741824",
+        Kind::Size,
+        false,
+        "The memory limit for the sorts, joins, aggregates and windows of a query.",
+    ),
+    setting(
+        "meridian.max_transaction_size",
+        "268435456",
+        Kind::Size,
+        false,
+        "The maximum size of the keys and values that a transaction writes.",
+    ),
+    setting(
+        "meridian.min_read_timestamp",
+        "",
+        Kind::Text,
+        false,
+        "The lower bound on the timestamps of the session's reads.",
+    ),
+    setting(
+        "meridian.read_staleness",
+        "strong",
+        Kind::Staleness,
+        false,
+        "How stale read-only statements may be: strong, exact 10s, max 10s.",
+    ),
+    setting("quote_all_identifiers", "off", Kind::Fixed, false, "Names are quoted if needed."),
+    setting("row_security", "on", Kind::Bool, false, "Accepted."),
+    setting(
+        "search_path",
+        "\"$user\", public",
+        Kind::Path,
+        false,
+        "The schemas that are searched for unqualified names.",
+    ),
+    setting("server_encoding", "UTF8", Kind::ReadOnly, true, "The server's character set."),
+    setting("server_version", SERVER_VERSION, Kind::ReadOnly, true, "The version."),
+    setting("server_version_num", "150010", Kind::ReadOnly, false, "The version as a number."),
+    setting("session_authorization", "", Kind::ReadOnly, true, "The user."),
+    setting(
+        "standard_conforming_strings",
+        "on",
+        Kind::Fixed,
+        true,
+        "Backslashes in strings are literal.",
+    ),
+    setting(
+        "statement_timeout",
+        "0",
+        Kind::Duration,
+        false,
+        "The maximum duration of a statement.",
+    ),
+    setting("synchronous_commit", "on", Kind::Text, false, "Always on."),
+    setting(
+        "TimeZone",
+        "UTC",
+        Kind::Zone,
+        true,
+        "The time zone for displaying and interpreting timestamps.",
+    ),
+    setting(
+        "timezone_abbreviations",
+        "Default",
+        Kind::Fixed,
+        false,
+        "The set of time zone abbreviations.",
+    ),
+    setting("transaction_isolation", "serializable", ISOLATION, false, "Always serializable."),
+    setting(
+        "transaction_read_only",
+        "off",
+        Kind::Bool,
+        false,
+        "Whether the current transaction is read-only.",
+    ),
+    setting("transform_null_equals", "off", Kind::Fixed, false, "x = NULL is always null."),
+    setting("xmloption", "content", Kind::Text, false, "Accepted."),
+];
+
+/// The values of one session.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Settings {
+    changed: BTreeMap<&'static str, String>,
+    /// SET LOCAL: until the transaction ends.
+    local: BTreeMap<&'static str, String>,
+    /// What RESET goes back to: given at the connection's start.
+    initial: BTreeMap<&'static str, String>,
+}
+
+impl Settings {
+    /// The defaults.
+    pub(crate) fn new(user: &str, protocol: CommitProtocol) -> Self {
+        let initial = BTreeMap::from([
+            ("session_authorization", user.to_owned()),
+            ("meridian.commit_protocol", protocol.name().to_owned()),
+        ]);
+        Self { changed: BTreeMap::new(), local: BTreeMap::new(), initial }
+    }
+
+    /// A value given at the connection's start. Unknown names are ignored, as drivers send many.
+    ///
+    /// # Errors
+    /// `22023` for a value that the setting doesn't take.
+    pub(crate) fn start_with(&mut self, name: &str, value: &str) -> Result<(), SqlError> {
+        if let Some(setting) = find(name)
+            && !matches!(setting.kind, Kind::ReadOnly)
+        {
+            let value = normalized(setting, value, self.value(setting))?;
+            self.check_protocol(setting, &value)?;
+            self.initial.insert(setting.name, value);
+        }
+        Ok(())
+    }
+
+    /// The present value, and the name as SHOW writes it.
+    ///
+    /// # Errors
+    /// `42704` for an unknown name.
+    pub(crate) fn get(&self, name: &str) -> Result<(&'static str, &str), SqlError> {
+        let setting = find(name).ok_or_else(|| unknown(name))?;
+        Ok((setting.name, self.value(setting)))
+    }
+
+    fn value<'s>(&'s self, setting: &'s Setting) -> &'s str {
+        let maps = [&self.local, &self.changed, &self.initial];
+        let given = maps.into_iter().find_map(|map| map.get(setting.name));
+        given.map_or(setting.default, String::as_str)
+    }
+
+    /// Changes a value; what the client has to be told, if anything.
+    ///
+    /// # Errors
+    /// `42704` for an unknown name, `22023` for a value it doesn't take, `55P02` for one that can't
+    /// be changed.
+    pub(crate) fn set(
+        &mut self,
+        name: &str,
+        value: &str,
+    ) -> Result<Option<(String, String)>, SqlError> {
+        self.set_for(name, value, false)
+    }
+
+    /// The same; with `local`, until the end of the transaction.
+    pub(crate) fn set_for(
+        &mut self,
+        name: &str,
+        value: &str,
+        local: bool,
+    ) -> Result<Option<(String, String)>, SqlError> {
+        let setting = find(name).ok_or_else(|| unknown(name))?;
+        if matches!(setting.kind, Kind::ReadOnly) {
+            let message = format!("parameter \"{}\" cannot be changed", setting.name);
+            return Err(SqlError::new(SqlState::CANT_CHANGE_RUNTIME_PARAM, message));
+        }
+        let value = normalized(setting, value, self.value(setting))?;
+        self.check_protocol(setting, &value)?;
+        if local {
+            self.local.insert(setting.name, value.clone());
+        } else {
+            self.local.remove(setting.name);
+            self.changed.insert(setting.name, value.clone());
+        }
+        Ok(setting.reported.then(|| (setting.name.to_owned(), value)))
+    }
+
+    /// Some clusters have one protocol for good.
+    fn check_protocol(&self, setting: &Setting, wanted: &str) -> Result<(), SqlError> {
+        let has_leaders = CommitProtocol::named(wanted).is_none_or(CommitProtocol::has_leaders);
+        let stays = has_leaders == self.protocol().has_leaders();
+        if setting.name != "meridian.commit_protocol" || stays {
+            return Ok(());
+        }
+        let message = format!("cannot change the commit protocol to \"{wanted}\" in this cluster");
+        Err(SqlError::new(SqlState::CANT_CHANGE_RUNTIME_PARAM, message)
+            .detail("Whether a cluster uses \"calvin\" is fixed when it is created.")
+            .hint("Start another cluster with --protocol."))
+    }
+
+    /// Back to the initial value.
+    ///
+    /// # Errors
+    /// `42704` for an unknown name.
+    pub(crate) fn reset(&mut self, name: &str) -> Result<Option<(String, String)>, SqlError> {
+        let setting = find(name).ok_or_else(|| unknown(name))?;
+        let changed = self.local.remove(setting.name).is_some();
+        let changed = self.changed.remove(setting.name).is_some() || changed;
+        let report = changed && setting.reported;
+        Ok(report.then(|| (setting.name.to_owned(), self.value(setting).to_owned())))
+    }
+
+    /// Everything back to its initial value.
+    pub(crate) fn reset_all(&mut self) -> Vec<(String, String)> {
+        let changed: Vec<_> = self.changed.keys().chain(self.local.keys()).copied().collect();
+        changed.into_iter().filter_map(|name| self.reset(name).ok().flatten()).collect()
+    }
+
+    /// Name, value and description of every setting.
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&'static str, &str, &'static str)> {
+        SETTINGS.iter().map(|s| (s.name, self.value(s), s.description))
+    }
+
+    /// Those that a client is told at the start.
+    pub(crate) fn reported(&self) -> Vec<(String, String)> {
+        let reported = SETTINGS.iter().filter(|setting| setting.reported);
+        reported.map(|s| (s.name.to_owned(), self.value(s).to_owned())).collect()
+    }
+
+    pub(crate) fn format(&self) -> SessionFormat {
+        let value = |name| self.get(name).map_or("", |(_, value)| value);
+        // SET has refused values that do not parse.
+        SessionFormat::new(value("TimeZone"), value("DateStyle"), value("extra_float_digits"))
+            .unwrap_or_default()
+    }
+
+    /// The transaction is over: what was set for it is forgotten.
+    pub(crate) fn end_local(&mut self) {
+        self.local.clear();
+    }
+
+    pub(crate) fn is_on(&self, name: &str) -> bool {
+        self.get(name).is_ok_and(|(_, value)| value == "on")
+    }
+
+    pub(crate) fn statement_timeout(&self) -> Option<Duration> {
+        self.timeout("statement_timeout")
+    }
+
+    pub(crate) fn lock_timeout(&self) -> Option<Duration> {
+        self.timeout("lock_timeout")
+    }
+
+    pub(crate) fn idle_in_transaction_timeout(&self) -> Option<Duration> {
+        self.timeout("idle_in_transaction_session_timeout")
+    }
+
+    /// None stands for none.
+    fn timeout(&self, name: &str) -> Option<Duration> {
+        let millis = self.get(name).ok()?.1.parse().ok()?;
+        (millis > 0).then(|| Duration::from_millis(millis))
+    }
+
+    /// How many bytes the operators of a query may hold.
+    pub(crate) fn max_query_memory(&self) -> usize {
+        let size = self.get("meridian.max_query_memory").ok();
+        size.and_then(|(_, size)| size.parse().ok()).unwrap_or(usize::MAX)
+    }
+
+    /// How many bytes a transaction may write.
+    pub(crate) fn max_transaction_size(&self) -> usize {
+        let size = self.get("meridian.max_transaction_size").ok();
+        size.and_then(|(_, size)| size.parse().ok()).unwrap_or(usize::MAX)
+    }
+
+    /// How the session's transactions commit.
+    pub(crate) fn protocol(&self) -> CommitProtocol {
+        let name = self.get("meridian.commit_protocol").map_or("", |(_, name)| name);
+        CommitProtocol::named(name).unwrap_or_default()
+    }
+
+    pub(crate) fn read_staleness(&self) -> ReadStaleness {
+        let value = self.get("meridian.read_staleness").ok();
+        value.and_then(|(_, value)| ReadStaleness::parse(value)).unwrap_or(ReadStaleness::Strong)
+    }
+
+    /// The schemas in which unqualified names are looked for.
+    pub(crate) fn search_path(&self, user: &str) -> Vec<String> {
+        schemas_of(self.get("search_path").map_or("public", |(_, path)| path), user)
+    }
+}
+
+fn find(name: &str) -> Option<&'static Setting> {
+    SETTINGS.iter().find(|setting| setting.name.eq_ignore_ascii_case(name))
+}
+
+fn unknown(name: &str) -> SqlError {
+    let message = format!("unrecognized configuration parameter \"{name}\"");
+    SqlError::new(SqlState::UNDEFINED_OBJECT, message)
+}
+
+fn normalized(setting: &Setting, value: &str, current: &str) -> Result<String, SqlError> {
+    let invalid = || {
+        let message = format!("invalid value for parameter \"{}\": \"{value}\"", setting.name);
+        SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
+    };
+    let lower = value.to_ascii_lowercase();
+    match setting.kind {
+        Kind::Text => Ok(value.to_owned()),
+        Kind::Path => match path_entries(value) {
+            Ok(_) => Ok(value.to_owned()),
+            Err(_) => Err(invalid().detail("List syntax is invalid.")),
+        },
+        Kind::ReadOnly => Err(invalid()),
+        Kind::Fixed if value.eq_ignore_ascii_case(setting.default) => Ok(setting.default.into()),
+        Kind::Fixed => Err(SqlError::unsupported(format!(
+            "parameter \"{}\" supports only the value \"{}\"",
+            setting.name, setting.default
+        ))),
+        Kind::Bool => match lower.as_str() {
+            "on" | "true" | "yes" | "1" | "t" | "y" => Ok("on".to_owned()),
+            "off" | "false" | "no" | "0" | "f" | "n" => Ok("off".to_owned()),
+            _ => Err(SqlError::new(
+                SqlState::INVALID_PARAMETER_VALUE,
+                format!("parameter \"{}\" requires a Boolean value", setting.name),
+            )),
+        },
+        Kind::Integer(low, high) => match value.trim().parse::<i64>() {
+            Ok(number) if (low..=high).contains(&number) => Ok(number.to_string()),
+            _ => Err(invalid()),
+        },
+        Kind::Staleness => match ReadStaleness::parse(&lower) {
+            Some(_) => Ok(lower.trim().to_owned()),
+            None => Err(invalid().hint("Write 'strong', 'exact 10s' or 'max 10s'.")),
+        },
+        Kind::Duration => milliseconds(&lower).map(|ms| ms.to_string()).ok_or_else(invalid),
+        Kind::Size => {
+            let size = bytes(&lower).filter(|size| *size > 0).ok_or_else(invalid)?;
+            Ok(size.to_string())
+        }
+        Kind::Choice(choices) => {
+            // asyncpg sends the name of its encoding in quotes, which PostgreSQL ignores.
+            let given = match setting.name {
+                "client_encoding" => lower.trim_matches('\''),
+                _ => &lower,
+            };
+            let found = choices.iter().find(|choice| choice.eq_ignore_ascii_case(given));
+            let found = found.ok_or_else(invalid)?;
+            Ok(match (setting.name, *found) {
+                ("client_encoding", _) => "UTF8",
+                ("transaction_isolation" | "default_transaction_isolation", _) => "serializable",
+                (_, choice) => choice,
+            }
+            .to_owned())
+        }
+        Kind::DateStyle => {
+            let mut order = None;
+            for part in lower.split(',').map(str::trim) {
+                let given = match part {
+                    "iso" => continue,
+                    "dmy" | "euro" | "european" => "DMY",
+                    "ymd" => "YMD",
+                    "mdy" | "us" | "noneuro" | "noneuropean" => "MDY",
+                    "german" | "postgres" | "sql" => {
+                        return Err(SqlError::unsupported("only DateStyle ISO is supported"));
+                    }
+                    _ => return Err(invalid()),
+                };
+                if order.replace(given).is_some_and(|before| before != given) {
+                    return Err(invalid().detail("Conflicting \"datestyle\" specifications."));
+                }
+            }
+            // Without an order, the current one stays.
+            Ok(order.map_or_else(|| current.to_owned(), |order| format!("ISO, {order}")))
+        }
+        Kind::Zone => {
+            let value = value.trim_matches('\'');
+            let local = matches!(lower.as_str(), "default" | "local");
+            let zone = if local { Ok(TimeZone::utc()) } else { TimeZone::parse(value) };
+            zone.map(|zone| zone.name().to_owned()).map_err(|_| invalid())
+        }
+    }
+}
+
+/// `1500`, `64kB`, `512MB`, `1GB`
+fn bytes(text: &str) -> Option<usize> {
+    let text = text.trim();
+    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+    let number: usize = text[..digits].parse().ok()?;
+    let factor = match text[digits..].trim() {
+        "" | "b" => 1,
+        "kb" => 1 << 10,
+        "mb" => 1 << 20,
+        "gb" => 1 << 30,
+        _ => return None,
+    };
+    number.checked_mul(factor)
+}
+
+/// `1500`, `1500ms`, `2s`, `5min`, `1h`, `1d`
+fn milliseconds(text: &str) -> Option<u64> {
+    let text = text.trim();
+    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+    let number: u64 = text[..digits].parse().ok()?;
+    let factor = match text[digits..].trim() {
+        "" | "ms" => 1,
+        "s" => 1_000,
+        "min" => 60_000,
+        "h" => 3_600_000,
+        "d" => 86_400_000,
+        _ => return None,
+    };
+    number.checked_mul(factor).filter(|&ms| i32::try_from(ms).is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nobody_chooses_a_protocol_that_the_cluster_does_not_have() {
+        let name = "meridian.commit_protocol";
+        for (own, other) in [("calvin", "two_phase"), ("two_phase", "calvin")] {
+            let protocol = CommitProtocol::named(own).expect("known");
+            let mut settings = Settings::new("me", protocol);
+            let refused = [settings.start_with(name, other), settings.set(name, other).map(drop)];
+            for refused in refused {
+                assert_eq!(refused.unwrap_err().sqlstate, SqlState::CANT_CHANGE_RUNTIME_PARAM);
+            }
+            assert_eq!(settings.protocol(), protocol);
+            settings.start_with(name, own).expect("it has that");
+        }
+    }
+
+    #[test]
+    fn names_are_sorted_and_found_whatever_their_case() {
+        let lower: Vec<_> = SETTINGS.iter().map(|s| s.name.to_ascii_lowercase()).collect();
+        assert!(lower.is_sorted(), "{lower:?}");
+        let settings = Settings::new("me", CommitProtocol::default());
+        assert_eq!(settings.get("timezone").expect("known"), ("TimeZone", "UTC"));
+        let error = settings.get("nonsense").unwrap_err();
+        assert_eq!(error.sqlstate, SqlState::UNDEFINED_OBJECT);
+    }
+
+    #[test]
+    fn values_are_checked_and_normalized() {
+        let mut settings = Settings::new("me", CommitProtocol::default());
+        for (name, value, expected) in [
+            ("statement_timeout", "2s", Some("2000")),
+            ("statement_timeout", "2 weeks", None),
+            ("datestyle", "iso, dmy", Some("ISO, DMY")),
+            ("datestyle", "german", None),
+            ("timezone", "-3", Some("<-03>+03")),
+            ("timezone", "Middle/Earth", None),
+            ("transaction_isolation", "read committed", Some("serializable")),
+            ("extra_float_digits", "3", Some("3")),
+            ("extra_float_digits", "4", None),
+            ("client_encoding", "latin1", None),
+            ("meridian.max_transaction_size", "2MB", Some("2097152")),
+            ("meridian.max_transaction_size", "2 rows", None),
+            ("row_security", "maybe", None),
+            ("server_version", "16", None),
+        ] {
+            let result = settings.set(name, value);
+            match expected {
+                Some(expected) => {
+                    result.expect(name);
+                    assert_eq!(settings.get(name).expect("known").1, expected, "{name}");
+                }
+                None => assert!(result.is_err(), "{name} = {value}"),
+            }
+        }
+        let reports = settings.reset_all();
+        assert!(reports.contains(&("TimeZone".to_owned(), "UTC".to_owned())), "{reports:?}");
+        assert!(settings.statement_timeout().is_none());
+    }
+
+    #[test]
+    fn the_connections_own_values_are_what_reset_goes_back_to() {
+        let mut settings = Settings::new("me", CommitProtocol::default());
+        settings.start_with("application_name", "psql").expect("taken");
+        settings.start_with("unheard_of", "x").expect("ignored");
+        settings.set("application_name", "other").expect("taken");
+        settings.reset("application_name").expect("known");
+        assert_eq!(settings.get("application_name").expect("known").1, "psql");
+    }
+}

@@ -1,0 +1,766 @@
+//! Explicit and implicit transactions, and savepoints.
+//!
+//! # Guarantees
+//!
+//! As in PostgreSQL (its manual, chapters 13.2 and 55.2.2.1):
+//!
+//! * Outside of a transaction block, a single statement is a transaction. The server retries it after
+//!   a conflict if no result was sent yet. The statements of one message, or of one series up to a
+//!   Sync, form one implicit transaction.
+//! * A failed statement leaves no trace. Its block then accepts only its end, or ROLLBACK TO.
+//! * Every isolation level is accepted, and runs as serializable.
+//!
+//! A read-write transaction reads under locks and buffers its writes until the commit
+//! ([`Transaction`]). A READ ONLY transaction and an autocommit SELECT read one snapshot and block
+//! no writer.
+//!
+//! # Caveats
+//!
+//! * A transaction that is retried after a conflict takes update locks on all that it reads. Otherwise
+//!   transactions that read and then write one row would keep aborting each other.
+//! * ROLLBACK TO undoes changes but releases no locks, and does not recover from `40001`. After
+//!   ROLLBACK, the next transaction keeps the failed one's priority, so that it wins eventually.
+//! * Changes to the cluster (ALTER TABLE ... SET, functions of `meridian`) cannot be undone. They are
+//!   refused in a block, and commit an implicit transaction before they run.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use meridian_sql_catalog::{CatalogChanges, CatalogSnapshot};
+use meridian_sql_parser::statement::control::{Control, Modes};
+use meridian_sql_parser::{Kind, Statement};
+use meridian_sql_types::{Notice, SqlError, SqlState};
+use meridian_truetime::Timestamp;
+use meridian_txn::{Age, CommitReport, ReadAt, Readers, Reading, Savepoint, Wait};
+
+use super::StatementContext;
+use super::settings::Settings;
+use super::staleness::ReadStaleness;
+use crate::error_mapping::txn_error;
+use crate::exec::scan::Reads;
+use crate::outcome::{Outcome, TransactionStatus};
+use crate::tablets::Transaction;
+
+/// A transaction of several statements.
+#[derive(Debug)]
+pub(super) struct Block {
+    /// Nobody said BEGIN: it ends with its series of statements.
+    implicit: bool,
+    read_only: bool,
+    /// It is another attempt at one that has lost a conflict.
+    again: bool,
+    stage: Stage,
+    work: Work,
+    /// What it has changed in the catalog.
+    catalog: CatalogChanges,
+    /// The catalog that it began to read with, if it only reads: it sees one schema.
+    kept: Kept,
+    savepoints: Vec<Point>,
+    /// `now()`.
+    pub(super) began: Timestamp,
+    /// What ROLLBACK goes back to.
+    settings: Settings,
+}
+
+/// A catalog, and whether it is certainly that of when the transaction reads.
+type Kept = Mutex<Option<(Arc<CatalogSnapshot>, bool)>>;
+
+/// How far a block has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// No statement has used it.
+    Fresh,
+    Used,
+    /// A statement has failed.
+    Failed,
+}
+
+/// What a block reads and writes with.
+#[derive(Debug)]
+enum Work {
+    /// Nothing so far.
+    None,
+    Writes(Arc<dyn Transaction>),
+    /// How everything is read; what is there then is kept until the end.
+    Reads(Reads, Reading),
+}
+
+impl Work {
+    /// To read everything as of one time.
+    fn at(at: Timestamp, reads: impl FnOnce(Timestamp) -> Reads, readers: &Arc<Readers>) -> Self {
+        Self::Reads(reads(at), readers.read_at(at))
+    }
+}
+
+#[derive(Debug)]
+struct Point {
+    name: String,
+    /// None: there was no transaction yet.
+    at: Option<Savepoint>,
+    catalog: CatalogChanges,
+    read_only: bool,
+    settings: Settings,
+    /// How many cursors had been declared.
+    cursors: usize,
+}
+
+/// How a statement reaches the session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Series {
+    /// It is all that its message, or series of messages, holds.
+    Alone,
+    /// Others may belong to it.
+    Part,
+}
+
+impl StatementContext {
+    /// Whether a transaction block is open.
+    pub(crate) fn transaction_status(&self) -> TransactionStatus {
+        match &self.block {
+            Some(Block { stage: Stage::Failed, .. }) => TransactionStatus::Failed,
+            Some(Block { implicit: false, .. }) => TransactionStatus::InTransaction,
+            _ => TransactionStatus::Idle,
+        }
+    }
+
+    /// Refuses what a failed transaction refuses.
+    pub(crate) fn check_not_failed(&self) -> Result<(), SqlError> {
+        match &self.block {
+            Some(Block { stage: Stage::Failed, .. }) => Err(SqlError::new(
+                SqlState::IN_FAILED_SQL_TRANSACTION,
+                "current transaction is aborted, commands ignored until end of transaction block",
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that a statement may run in the transaction's present state.
+    ///
+    /// # Errors
+    /// `25P02` if the transaction has failed and the statement does not end or roll it back.
+    pub(crate) fn check_may_run(&self, statement: &Statement) -> Result<(), SqlError> {
+        let exits = |control: &Control| {
+            matches!(
+                control,
+                Control::Commit { .. } | Control::RollBack { .. } | Control::RollBackTo(_)
+            )
+        };
+        match statement.kind() {
+            Kind::Control(control) if exits(control) => Ok(()),
+            _ => self.check_not_failed(),
+        }
+    }
+
+    /// How many savepoints the transaction has.
+    pub(crate) fn savepoint_count(&self) -> usize {
+        self.block.as_ref().map_or(0, |block| block.savepoints.len())
+    }
+
+    /// A message failed. What it belongs to is undone: all of a series of statements, and in a block
+    /// everything, unless it has a savepoint to go back to.
+    pub(crate) fn fail(&mut self, error: &SqlError) {
+        let Some(block) = &mut self.block else { return };
+        if let Work::Writes(txn) = &block.work
+            && error.sqlstate == SqlState::SERIALIZATION_FAILURE
+        {
+            self.retries = Some(txn.age());
+        }
+        if block.implicit {
+            self.roll_back();
+        } else {
+            block.stage = Stage::Failed;
+            let before = block.savepoints.last().map_or(&block.settings, |point| &point.settings);
+            let before = before.clone();
+            if block.savepoints.is_empty() {
+                self.give_up_work();
+            }
+            self.restore(before);
+        }
+    }
+
+    /// A series of statements is at its end: what nobody has begun is committed.
+    ///
+    /// # Errors
+    /// As COMMIT.
+    pub(crate) fn finish(&mut self) -> BoxFuture<'_, Result<(), SqlError>> {
+        Box::pin(async move {
+            match &self.block {
+                Some(Block { implicit: true, .. }) => self.commit().await,
+                _ => Ok(()),
+            }
+        })
+    }
+
+    /// Takes the transaction whose commit was interrupted, if there is one.
+    pub(crate) fn take_committing(&mut self) -> Option<Arc<dyn Transaction>> {
+        self.committing.take()
+    }
+
+    /// Ends the settings of a block whose commit was interrupted.
+    pub(crate) fn end_interrupted_commit(&mut self, canceled: bool) {
+        if let Some(before) = self.before.take() {
+            self.end_settings(if canceled { Err(before) } else { Ok(()) });
+        }
+    }
+
+    /// Makes sure that there is a transaction of several statements.
+    pub(crate) fn open_series(&mut self) {
+        if self.block.is_none() {
+            self.block = Some(self.new_block(true, &Modes::default()));
+        }
+    }
+
+    /// A transaction that reads as of a time, and knows the tables of then.
+    pub(super) async fn past_block(
+        &self,
+        at: Timestamp,
+        implicit: bool,
+    ) -> Result<Block, SqlError> {
+        let work = Work::at(at, Reads::Stale, self.resources.tablets.readers());
+        let then = self.resources.catalog.around(at).await?;
+        let modes = Modes { read_only: Some(true), ..Modes::default() };
+        let kept = Mutex::new(Some((then, false)));
+        Ok(Block { work, kept, ..self.new_block(implicit, &modes) })
+    }
+
+    fn new_block(&self, implicit: bool, modes: &Modes) -> Block {
+        let default = self.settings.is_on("default_transaction_read_only");
+        Block {
+            implicit,
+            read_only: modes.read_only.unwrap_or(default),
+            again: false,
+            stage: Stage::Fresh,
+            work: Work::None,
+            catalog: CatalogChanges::default(),
+            kept: Kept::default(),
+            savepoints: Vec::new(),
+            began: self.resources.tablets.now().middle(),
+            settings: self.settings.clone(),
+        }
+    }
+
+    /// A block with a transaction and a catalog that are given.
+    pub(super) fn block_of(
+        &self,
+        txn: Arc<dyn Transaction>,
+        catalog: Arc<CatalogSnapshot>,
+        began: Timestamp,
+    ) -> Block {
+        let kept = Mutex::new(Some((catalog, true)));
+        let modes = Modes { read_only: Some(false), ..Modes::default() };
+        Block { work: Work::Writes(txn), kept, began, ..self.new_block(true, &modes) }
+    }
+
+    /// When the transaction of the block began, as `now()` tells.
+    pub(crate) fn began(&self) -> Option<Timestamp> {
+        self.block.as_ref().map(|block| block.began)
+    }
+
+    /// A statement is about to use the transaction of the block, if there is one.
+    pub(crate) async fn use_block(&mut self) -> Result<(), SqlError> {
+        let Some(block) = &mut self.block else { return Ok(()) };
+        block.stage = Stage::Used;
+        let strong = match block.work {
+            Work::None if block.read_only => self.strong().await.map_err(|e| txn_error(&e))?,
+            _ => Timestamp::MIN,
+        };
+        let Some(block) = &mut self.block else { return Ok(()) };
+        let seen = self.high_water.get();
+        if let Work::None = block.work {
+            block.work = if block.read_only {
+                let now = self.resources.tablets.now().earliest;
+                let readers = self.resources.tablets.readers();
+                let at_leaders = |at| Reads::At(ReadAt::Exact(at));
+                match self.settings.read_staleness() {
+                    ReadStaleness::Strong => Work::at(strong.max(seen), at_leaders, readers),
+                    ReadStaleness::Exact(by) => Work::at(now.minus(by), Reads::Stale, readers),
+                    ReadStaleness::Max(by) => {
+                        Work::at(now.minus(by).max(seen), Reads::Stale, readers)
+                    }
+                }
+            } else {
+                let age = self.retries.take();
+                block.again = age.is_some();
+                Work::Writes(self.resources.tablets.begin(age, self.settings.protocol(), seen))
+            };
+        }
+        Ok(())
+    }
+
+    /// The read-write transaction that statements belong to.
+    pub(crate) fn block_txn(&self) -> Option<&Arc<dyn Transaction>> {
+        match &self.block.as_ref()?.work {
+            Work::Writes(txn) => Some(txn),
+            Work::None | Work::Reads(..) => None,
+        }
+    }
+
+    /// What the session's transaction has changed in the catalog.
+    pub(crate) fn catalog_changes(&self) -> &CatalogChanges {
+        static NONE: CatalogChanges = CatalogChanges::new();
+        self.block.as_ref().map_or(&NONE, |block| &block.catalog)
+    }
+
+    /// The catalog that a transaction has to stay with, because it only reads and has begun to.
+    pub(super) fn kept_catalog(&self) -> Option<Arc<CatalogSnapshot>> {
+        let kept = self.block.as_ref()?.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        kept.as_ref().map(|(snapshot, _)| Arc::clone(snapshot))
+    }
+
+    /// When the transaction reads, if it stays with a catalog: that may have been out of date, and tablets may
+    /// have learnt of new versions since.
+    pub(super) fn keeps_catalog_of(&self) -> Option<Timestamp> {
+        let Block { work: Work::Reads(_, reading), kept, .. } = self.block.as_ref()? else {
+            return None;
+        };
+        let kept = kept.lock().unwrap_or_else(PoisonError::into_inner);
+        kept.as_ref()?;
+        Some(reading.at())
+    }
+
+    /// The catalog as it was when the transaction reads.
+    pub(super) fn correct_catalog(&self, exact: Arc<CatalogSnapshot>) {
+        if let Some(block) = &self.block {
+            let mut kept = block.kept.lock().unwrap_or_else(PoisonError::into_inner);
+            let same = |kept: &CatalogSnapshot| {
+                kept.relations().eq(exact.relations())
+                    && kept.views == exact.views
+                    && kept.schemas() == exact.schemas()
+            };
+            if !kept.as_ref().is_some_and(|(kept, known)| *known && same(kept)) {
+                *kept = Some((exact, true));
+            }
+        }
+    }
+
+    /// A transaction that only reads has read something.
+    pub(crate) fn keep_catalog(&mut self) {
+        let snapshot = self.catalog();
+        if let Some(Block { work: Work::Reads(..), kept, .. }) = &mut self.block {
+            let kept = kept.get_mut().unwrap_or_else(PoisonError::into_inner);
+            kept.get_or_insert((snapshot, false));
+        }
+    }
+
+    /// The session's transaction changes something in the catalog.
+    pub(crate) fn change_catalog(&mut self, change: impl FnOnce(&mut CatalogChanges)) {
+        if let Some(block) = &mut self.block {
+            change(&mut block.catalog);
+        }
+    }
+
+    /// Whether the block's transaction is another attempt at one that has lost a conflict.
+    pub(super) fn tries_again(&self) -> bool {
+        self.block.as_ref().is_some_and(|block| block.again)
+    }
+
+    /// How the block's transaction reads, if it only reads.
+    pub(crate) fn block_reads(&self) -> Option<Reads> {
+        match &self.block.as_ref()?.work {
+            Work::Reads(reads, _) => Some(reads.clone()),
+            Work::None | Work::Writes(_) => None,
+        }
+    }
+
+    /// Refuses to write in a transaction that only reads.
+    pub(crate) fn check_may_write(&self, what: &str) -> Result<(), SqlError> {
+        let read_only = match &self.block {
+            Some(block) => block.read_only,
+            None => self.settings.is_on("default_transaction_read_only"),
+        };
+        if !read_only {
+            return Ok(());
+        }
+        let message = format!("cannot execute {what} in a read-only transaction");
+        Err(SqlError::new(SqlState::READ_ONLY_SQL_TRANSACTION, message))
+    }
+
+    /// Refuses what can't be undone, in a block; commits a series before it.
+    pub(crate) async fn stand_alone(&mut self, what: &str) -> Result<(), SqlError> {
+        self.check_outside(what)?;
+        self.finish().await
+    }
+
+    /// Refuses what can't be undone, in a block.
+    pub(crate) fn check_outside(&self, what: &str) -> Result<(), SqlError> {
+        if self.block.as_ref().is_some_and(|block| !block.implicit) {
+            let message = format!("{what} cannot run inside a transaction block");
+            return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        }
+        Ok(())
+    }
+
+    /// `SHOW meridian.last_commit`: when the session's last commit was, and where its time went.
+    pub(crate) fn shown_commit(&self) -> String {
+        let Some((protocol, report)) = &self.last_commit else { return String::new() };
+        let CommitReport {
+            at,
+            epsilon,
+            participants,
+            reconnaissance,
+            lock_wait,
+            gateway,
+            phases,
+            notify,
+        } = report;
+        let name = protocol.name();
+        let at = if *at == Timestamp::MIN { "null".to_owned() } else { format!("\"{at}\"") };
+        let ms = |duration: &Duration| format!("{:.3}", duration.as_secs_f64() * 1_000.0);
+        let fields = [
+            ("timestamp", at),
+            ("protocol", format!("\"{name}\"")),
+            ("participants", participants.to_string()),
+            ("epsilon_ms", epsilon.as_ref().map_or("null".to_owned(), ms)),
+            ("gateway_ms", ms(gateway)),
+            ("lock_wait_ms", ms(lock_wait)),
+            ("prepare_ms", ms(&phases.prepare)),
+            ("replicate_ms", ms(&phases.replicate)),
+            ("commit_wait_ms", ms(&phases.wait)),
+            ("reconnaissance_ms", ms(reconnaissance)),
+            ("epoch_wait_ms", ms(&phases.epoch)),
+            ("schedule_wait_ms", ms(&phases.schedule)),
+            ("remote_reads_ms", ms(&phases.remote)),
+            ("execute_ms", ms(&phases.execute)),
+            ("notify_ms", ms(notify)),
+        ];
+        let fields = fields.map(|(name, value)| format!("\"{name}\": {value}"));
+        format!("{{{}}}", fields.join(", "))
+    }
+
+    /// How long a statement waits for locks.
+    pub(crate) fn lock_wait(&self) -> Wait {
+        self.settings.lock_timeout().map_or(Wait::Forever, Wait::For)
+    }
+
+    /// Begins a transaction for one statement, as old as an earlier attempt.
+    pub(crate) fn begin_alone(&self, age: Option<Age>) -> Arc<dyn Transaction> {
+        let txn =
+            self.resources.tablets.begin(age, self.settings.protocol(), self.high_water.get());
+        txn.set_wait(self.lock_wait());
+        txn
+    }
+
+    /// Commits a transaction; what it has seen, the session has seen.
+    pub(crate) async fn commit_txn(
+        &mut self,
+        txn: &Arc<dyn Transaction>,
+    ) -> Result<(), meridian_txn::TxnError> {
+        self.committing = Some(Arc::clone(txn));
+        let committed = txn.commit().await;
+        self.committing = None;
+        self.high_water.raise(txn.seen());
+        self.high_water.raise(committed?);
+        self.last_commit = Some((self.settings.protocol(), txn.report()));
+        Ok(())
+    }
+
+    /// Ends the block's transaction without effect; the block stays.
+    fn give_up_work(&mut self) {
+        let Some(block) = &mut self.block else { return };
+        if let Work::Writes(txn) = std::mem::replace(&mut block.work, Work::None) {
+            txn.roll_back();
+            self.high_water.raise(txn.seen());
+        }
+    }
+
+    pub(crate) fn roll_back(&mut self) {
+        self.cursors.go_back_to(0);
+        self.give_up_work();
+        if let Some(block) = self.block.take() {
+            self.restore(block.settings);
+        }
+    }
+
+    async fn commit(&mut self) -> Result<(), SqlError> {
+        if self.block.is_some()
+            && let Err(error) = self.cursors.hold().await
+        {
+            self.roll_back();
+            return Err(error);
+        }
+        let committed = self.commit_block().await;
+        match committed {
+            Ok(()) => self.cursors.outlive(),
+            Err(_) => self.cursors.go_back_to(0),
+        }
+        committed
+    }
+
+    async fn commit_block(&mut self) -> Result<(), SqlError> {
+        let Some(Block { work, settings, catalog, .. }) = self.block.take() else { return Ok(()) };
+        if let Work::Writes(txn) = work {
+            txn.set_wait(self.lock_wait());
+            for (table, version, fenced) in catalog.new_versions() {
+                match fenced {
+                    Some(range) => txn.fences(table, version, range.clone()),
+                    None => txn.alters(table, version),
+                }
+            }
+            self.before = Some(settings.clone());
+            let committed = self.commit_txn(&txn).await;
+            self.before = None;
+            if let Err(error) = committed {
+                if error == meridian_txn::TxnError::Conflict {
+                    self.retries = Some(txn.age());
+                }
+                self.end_settings(Err(settings));
+                return Err(txn_error(&error));
+            }
+            if !catalog.is_empty()
+                && let Err(error) = self.refresh(self.high_water.get()).await
+            {
+                // The change stands; whoever needs it will read it.
+                tracing::debug!(%error, "could not reload the catalog after a change");
+            }
+        }
+        self.end_settings(Ok(()));
+        Ok(())
+    }
+
+    /// A block has ended: what it has set stays, but for SET LOCAL, or is as it was before.
+    fn end_settings(&mut self, committed: Result<(), Settings>) {
+        let settings = committed.err().unwrap_or_else(|| {
+            let mut settings = self.settings.clone();
+            settings.end_local();
+            settings
+        });
+        self.restore(settings);
+    }
+
+    /// Puts settings in place of the present ones; the client hears of those that it is told.
+    fn restore(&mut self, settings: Settings) {
+        if self.settings == settings {
+            return;
+        }
+        let before = self.settings.reported();
+        self.settings = settings;
+        let changed = self.settings.reported().into_iter().zip(before);
+        self.changes.extend(changed.filter(|(now, before)| now != before).map(|(now, _)| now));
+        self.epoch += 1;
+    }
+
+    /// Runs a statement about the transaction that it stands in.
+    pub(crate) async fn control(
+        &mut self,
+        control: &Control,
+        series: Series,
+    ) -> Result<Outcome, SqlError> {
+        match control {
+            Control::Commit { .. } | Control::RollBack { .. } | Control::RollBackTo(_) => {}
+            _ => self.check_not_failed()?,
+        }
+        let tag = match control {
+            Control::Begin { tag, modes } => {
+                self.begin(modes).await?;
+                tag
+            }
+            Control::Commit { chain } => {
+                let failed = self.block.as_ref().is_some_and(|block| block.stage == Stage::Failed);
+                self.expect_block("COMMIT", *chain)?;
+                let modes = self.modes();
+                if failed {
+                    self.roll_back();
+                } else {
+                    self.commit().await?;
+                }
+                self.chain(*chain, &modes);
+                if failed { "ROLLBACK" } else { "COMMIT" }
+            }
+            Control::RollBack { chain } => {
+                self.expect_block("ROLLBACK", *chain)?;
+                let modes = self.modes();
+                self.roll_back();
+                self.chain(*chain, &modes);
+                "ROLLBACK"
+            }
+            Control::Savepoint(name) => {
+                let (settings, cursors) = (self.settings.clone(), self.cursors.declared());
+                let block = self.block_for("SAVEPOINT")?;
+                let at = match &block.work {
+                    Work::Writes(txn) => Some(txn.savepoint()),
+                    Work::None | Work::Reads(..) => None,
+                };
+                let catalog = block.catalog.clone();
+                let (name, read_only) = (name.clone(), block.read_only);
+                block.savepoints.push(Point { name, at, catalog, read_only, settings, cursors });
+                "SAVEPOINT"
+            }
+            Control::Release(name) => {
+                let block = self.block_for("RELEASE SAVEPOINT")?;
+                let place = block.find(name)?;
+                block.savepoints.truncate(place);
+                "RELEASE"
+            }
+            Control::RollBackTo(name) => {
+                let block = self.block_for("ROLLBACK TO SAVEPOINT")?;
+                let place = block.find(name)?;
+                let settings = block.savepoints[place].settings.clone();
+                let cursors = block.savepoints[place].cursors;
+                block.savepoints.truncate(place + 1);
+                block.stage = Stage::Used;
+                block.catalog = block.savepoints[place].catalog.clone();
+                block.read_only = block.savepoints[place].read_only;
+                let at = block.savepoints[place].at;
+                match (&block.work, at) {
+                    (Work::Writes(txn), Some(at)) => txn.roll_back_to(at),
+                    // Everything came later.
+                    (Work::Writes(_), None) => self.give_up_work(),
+                    (Work::None | Work::Reads(..), _) => {}
+                }
+                self.cursors.go_back_to(cursors);
+                self.restore(settings);
+                "ROLLBACK"
+            }
+            Control::Set(modes) => {
+                if series == Series::Part {
+                    self.open_series();
+                }
+                self.set_modes(modes)?;
+                "SET"
+            }
+            Control::SetDefaults(modes) => {
+                no_time(modes)?;
+                if let Some(read_only) = modes.read_only {
+                    let on = if read_only { "on" } else { "off" };
+                    let change = self.settings.set("default_transaction_read_only", on)?;
+                    self.changes.extend(change);
+                    self.epoch += 1;
+                }
+                "SET"
+            }
+        };
+        Ok(Outcome::Done { tag: tag.to_owned() })
+    }
+
+    async fn begin(&mut self, modes: &Modes) -> Result<(), SqlError> {
+        let at = match &modes.as_of {
+            Some(_) if modes.read_only == Some(false) || self.block.is_some() => {
+                return no_time(modes);
+            }
+            Some(time) => Some(self.point_in_time(time)?),
+            None => None,
+        };
+        if let Some(at) = at {
+            self.block = Some(self.past_block(at, false).await?);
+            return Ok(());
+        }
+        match &mut self.block {
+            // What came before in the same series belongs to the block.
+            Some(block) if block.implicit => {
+                block.implicit = false;
+                if modes.read_only.is_some() {
+                    return self.set_modes(modes);
+                }
+            }
+            Some(_) => {
+                self.notice(warning(
+                    SqlState::ACTIVE_SQL_TRANSACTION,
+                    "there is already a transaction in progress",
+                ));
+                return self.set_modes(modes);
+            }
+            None => self.block = Some(self.new_block(false, modes)),
+        }
+        Ok(())
+    }
+
+    /// COMMIT and ROLLBACK outside of a block do nothing but to say so.
+    fn expect_block(&mut self, what: &str, chain: bool) -> Result<(), SqlError> {
+        if self.block.as_ref().is_some_and(|block| !block.implicit) {
+            return Ok(());
+        }
+        if chain {
+            return Err(only_in_blocks(&format!("{what} AND CHAIN")));
+        }
+        self.notice(warning(
+            SqlState::NO_ACTIVE_SQL_TRANSACTION,
+            "there is no transaction in progress",
+        ));
+        Ok(())
+    }
+
+    fn modes(&self) -> Modes {
+        let read_only = self.block.as_ref().map(|block| block.read_only);
+        Modes { read_only, ..Modes::default() }
+    }
+
+    fn chain(&mut self, chain: bool, modes: &Modes) {
+        if chain {
+            self.block = Some(self.new_block(false, modes));
+        }
+    }
+
+    fn block_for(&mut self, what: &str) -> Result<&mut Block, SqlError> {
+        match &mut self.block {
+            Some(block) if !block.implicit => Ok(block),
+            _ => Err(only_in_blocks(what)),
+        }
+    }
+
+    fn set_modes(&mut self, modes: &Modes) -> Result<(), SqlError> {
+        no_time(modes)?;
+        let Some(block) = self.block.as_mut() else {
+            self.notice(warning(
+                SqlState::NO_ACTIVE_SQL_TRANSACTION,
+                "SET TRANSACTION can only be used in transaction blocks",
+            ));
+            return Ok(());
+        };
+        let too_late = |what: &str| {
+            let message = format!("{what} must be set before any query");
+            Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message))
+        };
+        if modes.isolation.is_some_and(|level| level != "serializable")
+            && block.stage != Stage::Fresh
+        {
+            return too_late("SET TRANSACTION ISOLATION LEVEL");
+        }
+        if let Some(read_only) = modes.read_only {
+            if !read_only && block.read_only && block.stage != Stage::Fresh {
+                return too_late("transaction read-write mode");
+            }
+            // What was begun as read-write goes on under locks, and writes no more.
+            block.read_only = read_only;
+        }
+        Ok(())
+    }
+
+    /// `SET transaction_read_only`.
+    pub(crate) fn set_read_only(&mut self, read_only: bool) -> Result<(), SqlError> {
+        self.set_modes(&Modes { read_only: Some(read_only), ..Modes::default() })
+    }
+
+    /// `SHOW transaction_read_only`.
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.check_may_write("").is_err()
+    }
+}
+
+impl Block {
+    /// The last savepoint of that name.
+    fn find(&self, name: &str) -> Result<usize, SqlError> {
+        self.savepoints.iter().rposition(|point| point.name == name).ok_or_else(|| {
+            let message = format!("savepoint \"{name}\" does not exist");
+            SqlError::new(SqlState::INVALID_SAVEPOINT_SPECIFICATION, message)
+        })
+    }
+}
+
+fn no_time(modes: &Modes) -> Result<(), SqlError> {
+    match modes.as_of {
+        Some(_) => Err(SqlError::syntax(
+            "AS OF SYSTEM TIME is allowed only in the BEGIN of a READ ONLY transaction",
+        )),
+        None => Ok(()),
+    }
+}
+
+fn only_in_blocks(what: &str) -> SqlError {
+    let message = format!("{what} can only be used in transaction blocks");
+    SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message)
+}
+
+fn warning(code: SqlState, message: &str) -> Notice {
+    Notice { severity: "WARNING", ..Notice::new(code, message) }
+}

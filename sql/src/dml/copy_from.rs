@@ -1,0 +1,293 @@
+//! Inserts the rows of COPY FROM.
+
+use std::sync::Arc;
+
+use datafusion::arrow::array::{Array, ArrayRef, BooleanArray};
+use datafusion::arrow::datatypes::{Field, Schema};
+use datafusion::arrow::record_batch::{RecordBatch, RecordBatchOptions};
+use datafusion::common::ScalarValue;
+use datafusion::common::tree_node::TreeNode;
+use datafusion::logical_expr::LogicalPlan;
+use datafusion::sql::planner::object_name_to_table_reference;
+use datafusion::sql::sqlparser::ast;
+use meridian_sql_catalog::TableInfo;
+use meridian_sql_catalog::codec::{self, display, whole_table};
+use meridian_sql_parser::fold;
+use meridian_sql_parser::inspect::has_subquery;
+use meridian_sql_types::{PgType, SqlError, SqlState, binary, text};
+
+use super::changes::part;
+use super::returning::Joined;
+use super::target::{self, Target};
+use super::values::{Defaults, Evaluator};
+use super::{Dml, Verb, Work, Write, reading_plan, rows, run_alone, run_in, source_query};
+use crate::context::StatementContext;
+use crate::copy::{Copied, Field as Given, Record};
+use crate::error_mapping::{QueryError, sql_error, txn_error};
+use crate::plan::{Parameters, Scope};
+use crate::query::Reading;
+use crate::tablets::Transaction;
+
+fn no_parameters() -> Parameters {
+    Parameters::default()
+}
+
+/// The table that a COPY fills, and the names of the columns that come; the condition makes sense.
+pub(crate) fn copied_columns(
+    scope: &Scope,
+    table: &ast::ObjectName,
+    columns: &[ast::Ident],
+    filter: Option<&ast::Expr>,
+) -> Result<(Arc<TableInfo>, Vec<String>), SqlError> {
+    let reference =
+        object_name_to_table_reference(table.clone(), true).map_err(|e| sql_error(&e))?;
+    if scope.view_named(&reference).is_some() {
+        let message = format!("cannot copy to view \"{}\"", reference.table());
+        return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
+            .hint("To enable copying to a view, provide an INSTEAD OF INSERT trigger."));
+    }
+    let table = target::table(scope, table)?;
+    let positions = target::all_or_these(&table, columns)?;
+    if let Some(filter) = filter {
+        condition(scope, &table, filter, &[])?;
+    }
+    let names = positions.into_iter().map(|position| table.columns[position].name.clone());
+    let names = names.collect();
+    Ok((table, names))
+}
+
+/// A table's name and all of its columns.
+type Columns = (String, Vec<String>);
+
+/// The columns of a table that is read, if it is known, and the names of those that are copied.
+pub(crate) fn readable_columns(
+    scope: &Scope,
+    table: &ast::ObjectName,
+    columns: &[ast::Ident],
+) -> Result<(Option<Columns>, Vec<String>), SqlError> {
+    let reference =
+        object_name_to_table_reference(table.clone(), true).map_err(|e| sql_error(&e))?;
+    let mut names: Vec<String> = Vec::new();
+    for name in columns.iter().map(fold) {
+        if names.contains(&name) {
+            let message = format!("column \"{name}\" specified more than once");
+            return Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message));
+        }
+        names.push(name);
+    }
+    // Who reads it says what is wrong.
+    let Ok(provider) = scope.resolve(&reference) else { return Ok((None, names)) };
+    let schema = provider.schema();
+    let all: Vec<String> = schema.fields().iter().map(|field| field.name().clone()).collect();
+    if names.is_empty() {
+        names.clone_from(&all);
+    }
+    Ok((Some((reference.table().to_owned(), all)), names))
+}
+
+/// Keeps others out of a table of which very many rows are added: one lock in place of theirs.
+pub(crate) async fn lock_copied(
+    context: &StatementContext,
+    copied: &Copied,
+) -> Result<(), SqlError> {
+    let table = target::table(&context.scope(), &copied.table)?;
+    let Some(txn) = context.block_txn() else { return Ok(()) };
+    let locked = txn.lock(&whole_table(&table), context.lock_wait()).await;
+    locked.map_err(|error| txn_error(&error))
+}
+
+fn adding<'a>(copied: &'a Copied, rows: &'a [Record]) -> Dml<'a> {
+    Dml { with: None, write: Verb::Copy(copied, rows) }
+}
+
+/// Adds rows that a client copies, in the session's transaction or in one of their own; how many there are.
+pub(crate) async fn copy(
+    context: &mut StatementContext,
+    copied: &Copied,
+    alone: bool,
+) -> Result<u64, SqlError> {
+    let (copy, none) = (adding(copied, &copied.rows), no_parameters());
+    if !alone {
+        let txn = context.block_txn().ok_or_else(|| SqlError::internal("in no transaction"))?;
+        let txn = Arc::clone(txn);
+        return match run_in(context, &txn, &copy, &none).await {
+            Ok(written) => Ok(written.count),
+            Err(error) => Err(first_wrong(context, &txn, copied, error).await),
+        };
+    }
+    match run_alone(context, &copy, &none).await {
+        Ok(written) => Ok(written.count),
+        Err(error) => {
+            let txn = context.begin_alone(None);
+            let error = first_wrong(context, &txn, copied, error).await;
+            txn.roll_back();
+            Err(error)
+        }
+    }
+}
+
+/// What is wrong with the first row that can't be added, after all together have failed with that error.
+async fn first_wrong(
+    context: &StatementContext,
+    txn: &Arc<dyn Transaction>,
+    copied: &Copied,
+    error: SqlError,
+) -> SqlError {
+    let for_a_row = |error: &SqlError| {
+        ["0A", "22", "23"].iter().any(|class| error.sqlstate.code().starts_with(class))
+    };
+    let (mut rest, mut size) = (copied.rows.as_slice(), copied.rows.len());
+    if !for_a_row(&error) {
+        return error;
+    }
+    while !rest.is_empty() {
+        let (rows, behind) = rest.split_at(size.clamp(1, rest.len()));
+        match run_in(context, txn, &adding(copied, rows), &no_parameters()).await {
+            Ok(_) => rest = behind,
+            Err(error) if rows.len() == 1 => return copied.blame(&rows[0], error),
+            Err(error) if !for_a_row(&error) => return error,
+            Err(_) => size = rows.len() / 2,
+        }
+    }
+    error
+}
+
+/// What adding rows as they came comes to.
+pub(super) async fn plan(
+    work: &Work<'_>,
+    copied: &Copied,
+    given: &[Record],
+) -> Result<Write, QueryError> {
+    let scope = work.scope;
+    let table = target::table(scope, &copied.table)?;
+    let targets = target::all_or_these(&table, &copied.columns)?;
+    let malformed = |message| SqlError::new(SqlState::BAD_COPY_FILE_FORMAT, message);
+    if let Some(row) = given.iter().find(|row| row.fields.len() > targets.len()) {
+        let message = "extra data after last expected column".to_owned();
+        return Err(copied.blame(row, malformed(message)).into());
+    }
+    let columns = {
+        let parameters = no_parameters();
+        let evaluator = Evaluator::new(scope, &parameters);
+        let defaults = Defaults::new(&evaluator, &table)?;
+        let column = |position: usize| {
+            let Some(source) = targets.iter().position(|&target| target == position) else {
+                return defaults.array(&table, position, given.len());
+            };
+            let pg_type = table.columns[position].pg_type;
+            let null = ScalarValue::try_from(&pg_type.arrow_type()).map_err(|e| sql_error(&e))?;
+            let value = |row: &Record| {
+                let value = match row.fields.get(source) {
+                    Some(Given::Text(value)) => text::parse_stored(pg_type, value, &scope.format),
+                    Some(Given::Binary(value)) => match binary::decode(pg_type, value) {
+                        // A number has its scale with it, as a text has.
+                        Ok(value) if pg_type == PgType::UnboundedNumeric || pg_type.is_array() => {
+                            text::parse_stored(pg_type, &display(&value, pg_type), &scope.format)
+                        }
+                        value => value,
+                    },
+                    Some(Given::Null) => return Ok(null.clone()),
+                    None => {
+                        let column = &copied.names[source];
+                        let message = format!("missing data for column \"{column}\"");
+                        return Err(copied.blame(row, malformed(message)));
+                    }
+                };
+                value.map_err(|error| error.context(copied.place(row, source)))
+            };
+            let values: Result<Vec<_>, _> = given.iter().map(value).collect();
+            ScalarValue::iter_to_array(values?).map_err(|e| sql_error(&e))
+        };
+        (0..table.columns.len()).map(column).collect::<Result<Vec<_>, _>>()?
+    };
+    let columns = match &copied.filter {
+        Some(filter) => part(&columns, &wanted(work, &table, filter, &columns).await?)?,
+        None => columns,
+    };
+    let mut changes = work.changes();
+    work.stored(&table)?.add(&columns, &mut changes)?;
+    let count = columns.first().map_or(given.len(), Array::len) as u64;
+    let target = Target::itself(&table);
+    let joined = Joined::default();
+    Ok(Write { target, changes, count, rows: vec![columns], joined })
+}
+
+/// For which of these rows the condition is true.
+async fn wanted(
+    work: &Work<'_>,
+    table: &Arc<TableInfo>,
+    filter: &ast::Expr,
+    columns: &[ArrayRef],
+) -> Result<BooleanArray, QueryError> {
+    let (scope, plan) = condition(work.scope, table, filter, columns)?;
+    let limit = work.context.max_transaction_size();
+    let read = Reading::run(work.context, &scope, &plan, work.under(table), limit).await?;
+    let mut wanted = Vec::new();
+    for batch in &read.batches {
+        let met = batch.column(0).as_any().downcast_ref::<BooleanArray>();
+        let is_met = |row| Some(met.is_some_and(|met| met.is_valid(row) && met.value(row)));
+        wanted.extend((0..batch.num_rows()).map(is_met));
+    }
+    Ok(BooleanArray::from(wanted))
+}
+
+/// The same scope, in which a table has these rows. Any column may be NULL: that is looked at later.
+fn as_they_came(
+    scope: &Scope,
+    table: &Arc<TableInfo>,
+    columns: &[ArrayRef],
+) -> Result<Scope, SqlError> {
+    let shown = codec::shown_schema(table);
+    let fields = shown.fields().iter().map(|field| {
+        let field = Field::clone(field);
+        field.with_nullable(true)
+    });
+    let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
+    let mut batches = Vec::new();
+    if let Some(first) = columns.first() {
+        let options = RecordBatchOptions::new().with_row_count(Some(first.len()));
+        let shown = columns[..table.shown()].to_vec();
+        let batch = RecordBatch::try_new_with_options(Arc::clone(&schema), shown, &options);
+        batches.push(batch.map_err(|error| sql_error(&error.into()))?);
+    }
+    rows::replace(scope, table, schema, batches)
+}
+
+/// The plan that finds out for which of these rows the condition of a COPY is true, and where it is planned.
+fn condition(
+    scope: &Scope,
+    table: &Arc<TableInfo>,
+    filter: &ast::Expr,
+    columns: &[ArrayRef],
+) -> Result<(Scope, LogicalPlan), SqlError> {
+    if has_subquery(filter) {
+        return Err(SqlError::unsupported("cannot use subquery in COPY FROM WHERE condition"));
+    }
+    let alias = ast::Ident::with_quote('"', "\u{1}");
+    let item = ast::SelectItem::ExprWithAlias { expr: filter.clone(), alias };
+    let name = [&table.schema, &table.name].map(|name| ast::Ident::with_quote('"', name));
+    let from = source_query::from(&ast::ObjectName::from(name.to_vec()), None)?;
+    let query = source_query::select(None, vec![item], vec![from], None)?;
+    let scope = as_they_came(scope, table, columns)?;
+    let plan = reading_plan(&scope, &query, &no_parameters())?;
+    for (what, state, found) in [
+        ("aggregate", SqlState::GROUPING_ERROR, {
+            plan.exists(|plan| Ok(matches!(plan, LogicalPlan::Aggregate(_))))
+        }),
+        ("window", SqlState::WINDOWING_ERROR, {
+            plan.exists(|plan| Ok(matches!(plan, LogicalPlan::Window(_))))
+        }),
+    ] {
+        if found.unwrap_or(true) {
+            let message = format!("{what} functions are not allowed in COPY FROM WHERE conditions");
+            return Err(SqlError::new(state, message));
+        }
+    }
+    match PgType::of_field(plan.schema().field(0)) {
+        PgType::Bool | PgType::Unknown => Ok((scope, plan)),
+        other => {
+            let message = format!("argument of WHERE must be type boolean, not type {other}");
+            Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message))
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Builds the syntax of the query that a write is computed from.
+
+use datafusion::sql::sqlparser::ast;
+use meridian_sql_parser::{fold, parse_query};
+use meridian_sql_types::SqlError;
+
+use super::target::Target;
+
+/// `SELECT items FROM tables WHERE condition`
+pub(super) fn select(
+    with: Option<&ast::With>,
+    projection: Vec<ast::SelectItem>,
+    from: Vec<ast::TableWithJoins>,
+    selection: Option<ast::Expr>,
+) -> Result<ast::Query, SqlError> {
+    let mut query = parse_query("SELECT 1")?;
+    if let ast::SetExpr::Select(select) = query.body.as_mut() {
+        select.projection = projection;
+        select.from = from;
+        select.selection = selection;
+    }
+    query.with = with.cloned();
+    Ok(query)
+}
+
+/// Qualifies the first table of a query with its schema if a WITH query has its name. The target of a
+/// write is never a WITH query.
+pub(super) fn of_target(mut query: ast::Query, target: &Target) -> Result<ast::Query, SqlError> {
+    if let (Some(with), ast::SetExpr::Select(select)) = (&query.with, query.body.as_mut())
+        && let Some(ast::TableFactor::Table { name, .. }) =
+            select.from.first_mut().map(|from| &mut from.relation)
+        && let [ast::ObjectNamePart::Identifier(own)] = name.0.as_slice()
+        && with.cte_tables.iter().any(|table| fold(&table.alias.name) == fold(own))
+    {
+        if target.is_view() {
+            let message = "a WITH query with the name of the view that is written is not supported";
+            return Err(SqlError::unsupported(message));
+        }
+        let schema = ast::Ident::with_quote('"', &*target.table.schema);
+        name.0.insert(0, ast::ObjectNamePart::Identifier(schema));
+    }
+    Ok(query)
+}
+
+/// A table as it stands behind FROM.
+pub(super) fn from(
+    name: &ast::ObjectName,
+    alias: Option<&ast::Ident>,
+) -> Result<ast::TableWithJoins, SqlError> {
+    let alias = alias.map(|alias| format!(" AS {alias}")).unwrap_or_default();
+    let query = parse_query(&format!("SELECT 1 FROM {name}{alias}"))?;
+    let table = match *query.body {
+        ast::SetExpr::Select(mut select) => select.from.pop(),
+        _ => None,
+    };
+    table.ok_or_else(|| SqlError::internal("a table is none"))
+}
+
+/// A query with the common tables of the statement around it.
+pub(super) fn under(with: Option<&ast::With>, query: &ast::Query) -> ast::Query {
+    let mut query = query.clone();
+    if let Some(with) = with {
+        let mut outer = with.clone();
+        if let Some(own) = query.with.take() {
+            outer.recursive |= own.recursive;
+            outer.cte_tables.extend(own.cte_tables);
+        }
+        query.with = Some(outer);
+    }
+    query
+}

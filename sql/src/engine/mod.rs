@@ -1,0 +1,65 @@
+//! Assembles the SQL engine of a node, and registers its services.
+
+mod reexecution;
+
+use std::sync::Arc;
+
+use meridian_sql_types::SqlError;
+use meridian_truetime::EnvironmentExt;
+use meridian_txn::{CommitProtocol, Node};
+
+use self::reexecution::Reexecutor;
+use crate::cluster_view::ClusterView;
+use crate::context::SessionParameters;
+use crate::ddl;
+use crate::plan::Resources;
+use crate::session::{self, ForwardService, Session};
+use crate::tablets::Tablets;
+use crate::tablets::cluster::{ClusterTablets, FragmentService, SERVICE};
+
+/// The SQL engine of one node.
+#[derive(Debug)]
+pub struct Engine {
+    pub(crate) resources: Arc<Resources>,
+}
+
+impl Engine {
+    /// An engine over a node of a cluster. It also serves other nodes: it runs the fragments of
+    /// their queries and the writes that they forward, and re-executes sequenced procedures.
+    ///
+    /// # Errors
+    /// When DataFusion cannot be set up.
+    pub fn new(
+        node: Arc<Node>,
+        cluster: Arc<dyn ClusterView>,
+        protocol: CommitProtocol,
+    ) -> Result<Arc<Self>, SqlError> {
+        let tablets = Arc::new(ClusterTablets::new(Arc::clone(&node)));
+        let engine = Self::over(tablets, cluster, protocol)?;
+        let (weak, resources) = (Arc::downgrade(&node), Arc::downgrade(&engine.resources));
+        let fragments = FragmentService::new(weak.clone(), Arc::clone(&engine.resources.functions));
+        node.registry().register(SERVICE, Arc::new(fragments));
+        let forwarded = ForwardService::new(weak.clone(), resources.clone());
+        node.registry().register(session::FORWARD, Arc::new(forwarded));
+        node.set_procedures(Arc::new(Reexecutor::new(weak.clone(), resources.clone())));
+        node.env().spawn(ddl::backfill_recovery::resume_abandoned(resources, weak));
+        Ok(engine)
+    }
+
+    /// An engine over any implementation of [`Tablets`].
+    pub(crate) fn over(
+        tablets: Arc<dyn Tablets>,
+        cluster: Arc<dyn ClusterView>,
+        protocol: CommitProtocol,
+    ) -> Result<Arc<Self>, SqlError> {
+        Ok(Arc::new(Self { resources: Resources::new(tablets, cluster, protocol)? }))
+    }
+
+    /// A session of one client.
+    ///
+    /// # Errors
+    /// `22023` for an option with an invalid value.
+    pub fn session(self: &Arc<Self>, parameters: SessionParameters) -> Result<Session, SqlError> {
+        Session::open(Arc::clone(&self.resources), parameters)
+    }
+}

@@ -1,0 +1,24 @@
+//! Execution: the physical operators that Meridian adds to DataFusion's, and their resources.
+
+pub(crate) mod compute_task;
+pub(crate) mod cursors;
+pub(crate) mod memory;
+pub(crate) mod recursion;
+pub(crate) mod scan;
+
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::physical_expr::{EquivalenceProperties, Partitioning};
+use datafusion::physical_plan::PlanProperties;
+use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType};
+
+/// The properties of an operator with one partition, about whose rows nothing is known.
+pub(crate) fn single_partition(schema: SchemaRef) -> Arc<PlanProperties> {
+    Arc::new(PlanProperties::new(
+        EquivalenceProperties::new(schema),
+        Partitioning::UnknownPartitioning(1),
+        EmissionType::Incremental,
+        Boundedness::Bounded,
+    ))
+}

@@ -1,0 +1,160 @@
+//! Chooses the access path of a scan: the primary key or an index.
+//!
+//! The path with the fewest estimated rows wins ([`expected`]). The estimate starts from ANALYZE's
+//! row count. Each key column that the filters fix divides it by the column's number of distinct
+//! values, and bounds on the next column divide it by four. Statistics of very small tables
+//! ([`FEW`]) are ignored. A row fetched through an index counts three times, and the primary key
+//! wins a tie. Joins use the same estimate ([`Paths::rows`]).
+//!
+//! A read as of a time before an index was ready ([`ReadsAsOf`]) does not use it.
+
+use std::sync::Arc;
+
+use datafusion::execution::TaskContext;
+use datafusion::logical_expr::Expr;
+use datafusion::logical_expr::utils::split_conjunction;
+use meridian_sql_catalog::{Statistics, TableInfo};
+use meridian_truetime::Timestamp;
+use meridian_txn::TxnError;
+
+use super::operator::Part;
+use super::provider::locate;
+use super::ranges::{Narrowed, narrowed};
+use crate::tablets::Tablets;
+
+/// What a table has besides its own key.
+#[derive(Clone, Debug)]
+pub(crate) struct Ways {
+    pub(crate) indexes: Arc<[Arc<TableInfo>]>,
+    /// What ANALYZE has found there.
+    pub(crate) counted: Option<Arc<Statistics>>,
+    /// The functions that every node has.
+    pub(crate) functions: Arc<TaskContext>,
+}
+
+/// An index, and where in its tablets the entries lie that a scan reads.
+#[derive(Clone, Debug)]
+pub(crate) struct Path {
+    pub(crate) index: Arc<TableInfo>,
+    pub(crate) parts: Vec<Part>,
+}
+
+/// In DataFusion's settings: the earliest time that the statement may read as of, if that isn't now.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReadsAsOf(pub(crate) Timestamp);
+
+/// What leads to a table's rows.
+#[derive(Clone, Debug)]
+pub(super) struct Paths {
+    pub(super) ways: Ways,
+    /// About how many rows will come.
+    pub(super) rows: usize,
+    /// The one to take, if that isn't the table's own key.
+    pub(super) best: Option<Path>,
+    /// All, for who wants another order.
+    pub(super) all: Arc<[Path]>,
+}
+
+/// Whether an index has all the columns of a table that a scan returns or looks at.
+pub(super) fn covers(
+    table: &TableInfo,
+    index: &TableInfo,
+    projection: &[usize],
+    filters: &[Expr],
+) -> bool {
+    index.covers(projection.iter().map(|&position| table.columns[position].id))
+        && filters.iter().all(|filter| has_columns(index, filter))
+}
+
+/// Whether a filter looks at nothing but columns that an index has too.
+pub(super) fn has_columns(index: &TableInfo, filter: &Expr) -> bool {
+    filter.column_refs().into_iter().all(|column| index.position(&column.name).is_some())
+}
+
+impl Paths {
+    /// Looks for them, `own` being what the filters leave of the table's own key.
+    pub(super) async fn find(
+        tablets: &dyn Tablets,
+        (table, ways): (&TableInfo, &Ways),
+        own: &Narrowed,
+        (projection, filters): (&[usize], &[Expr]),
+        past: Option<Timestamp>,
+    ) -> Result<Self, TxnError> {
+        let whole = 2 * table.primary_key.len();
+        let counted = ways.counted.as_deref();
+        let rows = expected((table, own), whole, counted);
+        let (mut best, mut cost, mut all) = (None, rows, Vec::new());
+        for index in ways.indexes.iter() {
+            // Nothing leads to fewer rows than a whole key.
+            if own.told >= whole {
+                break;
+            }
+            let Some(info) = index.index.filter(|info| info.ready) else { continue };
+            // One that the transaction has made itself has no time yet.
+            if past.is_some_and(|past| past < info.since || info.since == Timestamp::MIN) {
+                continue;
+            }
+            let entries = narrowed(index, filters);
+            // A unique index has any number of rows with a NULL.
+            let is_unique = info.unique && !asks_for_null(filters);
+            let whole = if is_unique { 2 * info.indexed } else { usize::MAX };
+            let found = expected((index, &entries), whole, counted);
+            let told = entries.told;
+            let parts = locate(tablets, entries.ranges).await?;
+            let path = Path { index: Arc::clone(index), parts };
+            let each = if covers(table, index, projection, filters) { 1 } else { LOOKUP };
+            if told > 0 && found.saturating_mul(each) < cost {
+                cost = found.saturating_mul(each);
+                best = Some(path.clone());
+            }
+            // No order is worth reading more for it.
+            if told >= own.told {
+                all.push(path);
+            }
+        }
+        // The other filters are the same for all.
+        let told = filters.iter().flat_map(split_conjunction).count();
+        let others = told.saturating_sub(own.told.div_ceil(2)).min(8);
+        let all_rows = counted.map_or(usize::MAX, |counted| size(counted.rows));
+        let rows = (rows.min(cost) >> others).clamp(1, all_rows);
+        Ok(Self { ways: ways.clone(), rows, best, all: all.into() })
+    }
+}
+
+fn asks_for_null(filters: &[Expr]) -> bool {
+    filters.iter().flat_map(split_conjunction).any(|filter| matches!(filter, Expr::IsNull(_)))
+}
+
+/// How many rows a table is taken to have that was never counted, and how many different values a column.
+const ROWS: usize = 100_000;
+const DISTINCT: usize = 100;
+/// A table that had fewer rows when it was counted may have grown to anything.
+const FEW: u64 = 1_000;
+
+/// How many rows could be read in the time that it takes to look one up.
+const LOOKUP: usize = 3;
+
+fn size(count: u64) -> usize {
+    usize::try_from(count).unwrap_or(usize::MAX).max(1)
+}
+
+/// How many rows come by way of a key, of which there is one where `whole` is told.
+fn expected(
+    (key, found): (&TableInfo, &Narrowed),
+    whole: usize,
+    counted: Option<&Statistics>,
+) -> usize {
+    if found.told >= whole {
+        return found.ranges.len();
+    }
+    let known = counted.filter(|counted| counted.rows >= FEW);
+    let distinct = |column: u32| {
+        let values = known.and_then(|counted| counted.distinct.get(&column));
+        values.map_or(DISTINCT, |values| size(*values))
+    };
+    let rows = counted.map_or(ROWS, |counted| size(counted.rows.max(FEW)));
+    let fixed = key.key_columns().take(found.told / 2);
+    let rest = fixed.fold(rows, |rows, column| rows / distinct(column.id));
+    let rest = if found.told % 2 == 1 { rest / 4 } else { rest };
+    rest.max(1).saturating_mul(found.ranges.len())
+}

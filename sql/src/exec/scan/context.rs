@@ -1,0 +1,146 @@
+//! What the scans of one statement share: their timestamp or transaction, and the session's
+//! high-water mark.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use meridian_sql_catalog::TableInfo;
+use meridian_truetime::Timestamp;
+use meridian_txn::{Changes, Mode, ReadAt, Readers, Reading, Wait};
+
+use crate::tablets::Transaction;
+
+/// The highest timestamp that a session has seen; its later reads are no older.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct HighWater(Arc<AtomicU64>);
+
+impl HighWater {
+    pub(crate) fn get(&self) -> Timestamp {
+        Timestamp::from_nanos(self.0.load(Ordering::Acquire))
+    }
+
+    pub(crate) fn raise(&self, to: Timestamp) {
+        self.0.fetch_max(to.as_nanos(), Ordering::AcqRel);
+    }
+}
+
+/// Which locks the scans of a statement take, by table: shared ones where nothing is said.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Modes {
+    tables: BTreeMap<u64, Mode>,
+    others: Option<Mode>,
+}
+
+impl Modes {
+    pub(crate) fn set(&mut self, table: u64, mode: Mode) {
+        let at = self.tables.entry(table).or_insert(mode);
+        *at = mode.max(*at);
+    }
+
+    /// All scans take locks to write.
+    pub(crate) fn for_writing(self) -> Self {
+        Self { others: Some(Mode::Update), ..self }
+    }
+
+    /// Those that a scan of a table takes, or of an index: who is going to lock a row to write it comes to
+    /// its entry in the same way.
+    pub(crate) fn of(&self, table: &TableInfo) -> Mode {
+        let others = self.others.unwrap_or(Mode::Shared);
+        let table = table.index.map_or(table.id, |index| index.table);
+        self.tables.get(&table).copied().unwrap_or(others).max(others)
+    }
+}
+
+/// Reads in a read-write transaction.
+#[derive(Clone, Debug)]
+pub(crate) struct Under {
+    pub(crate) txn: Arc<dyn Transaction>,
+    pub(crate) modes: Modes,
+    pub(crate) wait: Wait,
+    /// What the transaction had written when the statement began.
+    pub(crate) own: Arc<Changes>,
+    /// Of these tables, only rows with these keys are read.
+    pub(crate) only: Arc<Keys>,
+}
+
+/// Keys by the table.
+pub(crate) type Keys = BTreeMap<u64, BTreeSet<Vec<u8>>>;
+
+impl Under {
+    pub(crate) fn new(txn: &Arc<dyn Transaction>, modes: Modes, wait: Wait) -> Self {
+        Self { txn: Arc::clone(txn), modes, wait, own: txn.changes(), only: Arc::default() }
+    }
+
+    /// Whether the rows of that table are to be locked, whatever is read of them.
+    pub(crate) fn locks_rows_of(&self, table: &TableInfo) -> bool {
+        self.only.contains_key(&table.id) || self.modes.tables.contains_key(&table.id)
+    }
+
+    /// Of these tables, only rows with these keys are read.
+    pub(crate) fn only(self, keys: Keys) -> Self {
+        Self { only: Arc::new(keys), ..self }
+    }
+}
+
+/// How the scans of a statement read.
+#[derive(Clone, Debug)]
+pub(crate) enum Reads {
+    /// The versions of one timestamp, at the leaders.
+    At(ReadAt),
+    /// The versions of one timestamp, at the nearest replicas that have them.
+    Stale(Timestamp),
+    /// The versions of one timestamp, at the leaders, and what a transaction has written itself.
+    Beside(Timestamp, Arc<Changes>),
+    /// What is there, under locks.
+    Under(Under),
+}
+
+impl Reads {
+    /// The one timestamp, where it is known before.
+    pub(crate) fn at(&self) -> Option<Timestamp> {
+        match self {
+            Self::At(ReadAt::Exact(at)) | Self::Stale(at) | Self::Beside(at, _) => Some(*at),
+            Self::At(_) | Self::Under(_) => None,
+        }
+    }
+
+    /// Since when indexes have to be complete that are read: where rows are picked by their keys, none is
+    /// good enough.
+    pub(crate) fn past(&self) -> Option<Timestamp> {
+        match self {
+            Self::Under(under) if !under.only.is_empty() => Some(Timestamp::MIN),
+            reads => reads.at(),
+        }
+    }
+}
+
+/// Handed to the scans through DataFusion's task context.
+#[derive(Debug)]
+pub(crate) struct ScanContext {
+    reads: Reads,
+    pub(crate) high_water: HighWater,
+    readers: Arc<Readers>,
+    /// Keeps what is there at its timestamp, as soon as that is known.
+    reading: OnceLock<Reading>,
+}
+
+impl ScanContext {
+    pub(crate) fn new(reads: Reads, high_water: HighWater, readers: Arc<Readers>) -> Self {
+        let reading = reads.at().map(|at| readers.read_at(at).into()).unwrap_or_default();
+        Self { reads, high_water, readers, reading }
+    }
+
+    pub(crate) fn reads(&self) -> &Reads {
+        &self.reads
+    }
+
+    /// A scan's leader answered. What is read under locks the session has seen when the transaction
+    /// ends.
+    pub(crate) fn saw(&self, at: Timestamp) {
+        if let Reads::At(_) = self.reads {
+            self.high_water.raise(at);
+            self.reading.get_or_init(|| self.readers.read_at(at));
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Dynamic filter pushdown: a scan reads only the keys that the other side of a join has.
+//!
+//! DataFusion's hash join reads its build side first. It then gives the scans of the probe side a
+//! *dynamic filter*: the join keys if they are few, else their minimum and maximum. A scan that
+//! expects one chooses its ranges and its index when its first row is requested. A few rows joined
+//! with a large table thus become lookups, and nothing else is read or locked.
+//!
+//! DataFusion chooses the build side by the estimated row counts. The join compares all rows again,
+//! so a value that is not understood here costs time, never correctness.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::{DataType, Schema};
+use datafusion::common::{Result, ScalarValue};
+use datafusion::functions::core::expr_fn::r#struct;
+use datafusion::logical_expr::expr::InList;
+use datafusion::logical_expr::{BinaryExpr, Expr, Operator, col};
+use datafusion::physical_expr::expressions::{self, CastExpr, Column, InListExpr, Literal};
+use datafusion::physical_expr::utils::collect_columns;
+use datafusion::physical_expr::{
+    DynamicFilterTracking, PhysicalExpr, ScalarFunctionExpr, split_conjunction,
+};
+use datafusion::physical_expr_common::physical_expr::snapshot_physical_expr;
+
+/// Filters that are known when the statement has begun.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Joined(Arc<[Arc<dyn PhysicalExpr>]>);
+
+impl Joined {
+    /// Those of the filters that aren't known yet.
+    pub(super) fn of(filters: impl Iterator<Item = Arc<dyn PhysicalExpr>>) -> Self {
+        let is_dynamic =
+            |filter: &Arc<_>| DynamicFilterTracking::classify(filter).contains_dynamic_filter();
+        Self(filters.filter(is_dynamic).collect())
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn filters(&self) -> &[Arc<dyn PhysicalExpr>] {
+        &self.0
+    }
+
+    /// The names of the columns that they are about.
+    pub(super) fn columns(&self) -> BTreeSet<String> {
+        let columns = self.0.iter().flat_map(collect_columns);
+        columns.map(|column| column.name().to_owned()).collect()
+    }
+
+    /// What of them is known by now and can say something of keys, over the columns of `schema`.
+    pub(super) fn known(&self, schema: &Schema) -> Result<Vec<Expr>> {
+        let mut known = Vec::new();
+        for filter in self.0.iter() {
+            let now = snapshot_physical_expr(Arc::clone(filter))?;
+            let parts = split_conjunction(&now);
+            known.extend(parts.into_iter().filter_map(|part| condition(part, schema)));
+        }
+        Ok(known)
+    }
+}
+
+/// A comparison of columns with given values.
+fn condition(expr: &Arc<dyn PhysicalExpr>, schema: &Schema) -> Option<Expr> {
+    if let Some(compared) = expr.downcast_ref::<expressions::BinaryExpr>() {
+        let (left, right) = (column(compared.left(), schema)?, value(compared.right())?);
+        let is_order = matches!(compared.op(), Operator::GtEq | Operator::LtEq);
+        let right = Box::new(Expr::Literal(right, None));
+        let (left, op) = (Box::new(left), *compared.op());
+        return is_order.then_some(Expr::BinaryExpr(BinaryExpr { left, op, right }));
+    }
+    let among = expr.downcast_ref::<InListExpr>().filter(|among| !among.negated())?;
+    let list = among.list().iter().map(|item| Some(Expr::Literal(value(item)?, None)));
+    let list = list.collect::<Option<Vec<_>>>()?;
+    let expr = match among.expr().downcast_ref::<ScalarFunctionExpr>() {
+        // Several columns are compared as one value.
+        Some(row) if row.name() == "struct" => {
+            let nothing = Expr::Literal(ScalarValue::Null, None);
+            let part = |part| column(part, schema).unwrap_or_else(|| nothing.clone());
+            r#struct(row.args().iter().map(part).collect())
+        }
+        _ => column(among.expr(), schema)?,
+    };
+    Some(Expr::InList(InList { expr: Box::new(expr), list, negated: false }))
+}
+
+fn value(expr: &Arc<dyn PhysicalExpr>) -> Option<ScalarValue> {
+    Some(expr.downcast_ref::<Literal>()?.value().clone())
+}
+
+/// A column whose values are equal exactly where the bytes of their keys are; also one that was made wider to
+/// be compared.
+fn column(expr: &Arc<dyn PhysicalExpr>, schema: &Schema) -> Option<Expr> {
+    if let Some(cast) = expr.downcast_ref::<CastExpr>() {
+        let from = cast.expr().data_type(schema).ok()?;
+        let widens = from.is_signed_integer()
+            && matches!(cast.cast_type(), DataType::Int32 | DataType::Int64)
+            && from.primitive_width() <= cast.cast_type().primitive_width();
+        return if widens { column(cast.expr(), schema) } else { None };
+    }
+    let column = expr.downcast_ref::<Column>()?;
+    let field = schema.fields().get(column.index())?;
+    let differs =
+        field.data_type().is_floating() || matches!(field.data_type(), DataType::Interval(_));
+    (!differs).then(|| col(datafusion::common::Column::new_unqualified(field.name())))
+}

@@ -1,0 +1,637 @@
+//! The physical operator that scans a table.
+
+use std::borrow::Cow;
+use std::collections::{BTreeSet, VecDeque};
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use datafusion::arrow::compute::SortOptions;
+use datafusion::arrow::datatypes::{DataType, SchemaRef};
+use datafusion::common::config::ConfigOptions;
+use datafusion::common::stats::Precision;
+use datafusion::common::tree_node::TreeNodeRecursion;
+use datafusion::common::{DataFusionError, Result, Statistics};
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::logical_expr::utils::split_conjunction;
+use datafusion::logical_expr::{BinaryExpr, Expr, Operator};
+use datafusion::physical_expr::expressions::Column;
+use datafusion::physical_expr::{
+    AcrossPartitions, ConstExpr, EquivalenceProperties, LexOrdering, Partitioning, PhysicalExpr,
+    PhysicalSortExpr,
+};
+use datafusion::physical_plan::coop::cooperative;
+use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType, SchedulingType};
+use datafusion::physical_plan::filter_pushdown::{
+    ChildPushdownResult, FilterPushdownPhase, FilterPushdownPropagation,
+};
+use datafusion::physical_plan::metrics::{BaselineMetrics, ExecutionPlanMetricsSet, MetricsSet};
+use datafusion::physical_plan::sort_pushdown::SortOrderPushdownResult;
+use datafusion::physical_plan::sorts::sort::SortExec;
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use datafusion::physical_plan::{
+    DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, StatisticsArgs,
+    apply_expression_roots,
+};
+use futures::future::{BoxFuture, FutureExt};
+use futures::stream::{BoxStream, StreamExt, TryStreamExt};
+use meridian_sql_catalog::{TableInfo, codec};
+use meridian_sql_types::{SqlError, SqlState};
+use meridian_storage::{KeyRange, Order, TabletId};
+use meridian_truetime::Timestamp;
+use meridian_txn::{ReadAt, TabletDescriptor, TxnError, Wait};
+
+use super::access_path::{Path, Paths, Ways, has_columns};
+use super::context::{Reads, ScanContext, Under};
+use super::dynamic_filter::Joined;
+use super::index_scan;
+use super::provider::locate;
+use super::ranges::narrowed;
+use super::read_your_writes::Own;
+use crate::error_mapping::ReadError;
+use crate::tablets::fragment::partial_aggregate::Partial;
+use crate::tablets::fragment::{Access, Fragment};
+use crate::tablets::{FragmentRead, Tablets, Visit};
+
+/// The ranges of one tablet that a scan reads.
+#[derive(Clone, Debug)]
+pub(crate) struct Part {
+    pub(crate) tablet: TabletDescriptor,
+    pub(crate) ranges: Vec<KeyRange>,
+}
+
+/// What a scan reads, and how.
+#[derive(Clone, Debug)]
+pub(crate) struct Scan {
+    pub(crate) table: Arc<TableInfo>,
+    pub(crate) parts: Vec<Part>,
+    pub(crate) projection: Vec<usize>,
+    pub(crate) filters: Vec<Expr>,
+    /// What comes in place of the rows.
+    pub(crate) partial: Option<Partial>,
+    pub(crate) limit: Option<usize>,
+    pub(crate) reverse: bool,
+}
+
+/// Reads a table in the order of its primary key, or in that of an index.
+#[derive(Clone, Debug)]
+pub(crate) struct ScanExec {
+    scan: Scan,
+    paths: Paths,
+    tablets: Arc<dyn Tablets>,
+    schema: SchemaRef,
+    properties: Arc<PlanProperties>,
+    metrics: ExecutionPlanMetricsSet,
+    visits: Visits,
+    /// What a join will ask for.
+    joined: Joined,
+}
+
+/// The tablets that were visited so far, and what it took.
+pub(crate) type Visits = Arc<Mutex<Vec<(TabletId, Visit)>>>;
+
+impl ScanExec {
+    pub(super) fn new(scan: Scan, paths: Paths, tablets: Arc<dyn Tablets>) -> Self {
+        let (schema, equivalences) = match &scan.partial {
+            None => Self::rows(&scan, &paths),
+            Some(partial) => (partial.schema(), EquivalenceProperties::new(partial.schema())),
+        };
+        let properties = PlanProperties::new(
+            equivalences,
+            Partitioning::UnknownPartitioning(1),
+            EmissionType::Incremental,
+            Boundedness::Bounded,
+        )
+        .with_scheduling_type(SchedulingType::Cooperative);
+        let metrics = ExecutionPlanMetricsSet::new();
+        let (properties, visits) = (Arc::new(properties), Visits::default());
+        let joined = Joined::default();
+        Self { scan, paths, tablets, schema, properties, metrics, visits, joined }
+    }
+
+    /// The rows' columns, and what is known of their order.
+    fn rows(scan: &Scan, paths: &Paths) -> (SchemaRef, EquivalenceProperties) {
+        let schema = codec::projected_schema(&scan.table, &scan.projection);
+        let mut equivalences = EquivalenceProperties::new(Arc::clone(&schema));
+        if let Some(ordering) = LexOrdering::new(ordering(scan, paths.best.as_ref())) {
+            equivalences.add_ordering(ordering);
+        }
+        let constants = scan.projection.iter().enumerate().filter_map(|(place, &position)| {
+            let name = &scan.table.columns[position].name;
+            let column: Arc<dyn PhysicalExpr> = Arc::new(Column::new(name, place));
+            is_fixed(scan, name).then(|| ConstExpr::new(column, AcrossPartitions::default()))
+        });
+        // Fails only for expressions that aren't columns.
+        let _ = equivalences.add_constants(constants.collect::<Vec<_>>());
+        (schema, equivalences)
+    }
+
+    /// The same, of which only what that makes of the rows is wanted.
+    pub(super) fn grouped(&self, partial: Partial) -> Self {
+        let joined = self.joined.clone();
+        let scan = self.with(self.paths.clone(), |scan| scan.partial = Some(partial));
+        Self { joined, ..scan }
+    }
+
+    /// Those that a leader can call.
+    pub(super) fn functions(&self) -> &Arc<TaskContext> {
+        &self.paths.ways.functions
+    }
+
+    /// Looks for the keys that a scan has to read and for the best way to them, given its filters and what
+    /// else is `known` of its rows.
+    pub(super) async fn find(
+        scan: Scan,
+        known: &[Expr],
+        ways: &Ways,
+        tablets: Arc<dyn Tablets>,
+        past: Option<Timestamp>,
+    ) -> Result<Self> {
+        let filters = match known {
+            [] => Cow::Borrowed(&scan.filters),
+            known => Cow::Owned([&scan.filters, known].concat()),
+        };
+        let failed = |error| external(ReadError::Txn(error));
+        let own = narrowed(&scan.table, &filters);
+        let (table, read) =
+            ((scan.table.as_ref(), ways), (scan.projection.as_slice(), filters.as_slice()));
+        let paths = Paths::find(tablets.as_ref(), table, &own, read, past).await;
+        let paths = paths.map_err(failed)?;
+        let parts = locate(tablets.as_ref(), own.ranges).await.map_err(failed)?;
+        drop(filters);
+        Ok(Self::new(Scan { parts, ..scan }, paths, tablets))
+    }
+
+    /// The same, in the same order, of no more than what the join has asked for by now.
+    async fn told(&self, past: Option<Timestamp>) -> Result<Arc<dyn ExecutionPlan>> {
+        let rows = codec::projected_schema(&self.scan.table, &self.scan.projection);
+        let (known, tablets) = (self.joined.known(&rows)?, Arc::clone(&self.tablets));
+        let scan = self.scan.clone();
+        let found = Self::find(scan, &known, &self.paths.ways, tablets, past).await?;
+        let (metrics, visits) = (self.metrics.clone(), Arc::clone(&self.visits));
+        let found = Arc::new(Self { metrics, visits, ..found });
+        Ok(match self.properties.output_ordering() {
+            Some(order) if !found.properties.eq_properties.ordering_satisfy(order.clone())? => {
+                Arc::new(SortExec::new(order.clone(), found))
+            }
+            _ => found,
+        })
+    }
+
+    /// The columns of which a join will tell the values.
+    pub(crate) fn joined_by(&self) -> BTreeSet<String> {
+        self.joined.columns()
+    }
+
+    pub(crate) fn visits(&self) -> Vec<(TabletId, Visit)> {
+        self.visits.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn scan(&self) -> &Scan {
+        &self.scan
+    }
+
+    /// The index that leads to the rows, if one does, and whether it has all that is asked for.
+    pub(crate) fn index(&self) -> Option<(&Path, bool)> {
+        let path = self.paths.best.as_ref()?;
+        Some((path, index_scan::is_enough(&self.scan, path)))
+    }
+
+    fn with(&self, paths: Paths, change: impl FnOnce(&mut Scan)) -> Self {
+        let mut scan = self.scan.clone();
+        change(&mut scan);
+        Self::new(scan, paths, Arc::clone(&self.tablets))
+    }
+
+    /// The same rows in that order, by way of `path` or by the table's own key.
+    fn ordered(&self, path: Option<&Path>, order: &[PhysicalSortExpr]) -> Result<Option<Self>> {
+        // The limit of a scan is a limit of its order, so it can't be turned round under one.
+        if self.scan.limit.is_some() {
+            return Ok(None);
+        }
+        for reverse in [self.scan.reverse, !self.scan.reverse] {
+            let paths = Paths { best: path.cloned(), ..self.paths.clone() };
+            let candidate = self.with(paths, |scan| scan.reverse = reverse);
+            if candidate.properties.eq_properties.ordering_satisfy(order.iter().cloned())? {
+                return Ok(Some(candidate));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The first rows in that order by way of an index, where it would be the whole table otherwise.
+    pub(super) fn first_by_index(
+        &self,
+        order: &[PhysicalSortExpr],
+        rows: usize,
+    ) -> Result<Option<Self>> {
+        if self.paths.best.is_some() {
+            return Ok(None);
+        }
+        for path in self.paths.all.iter() {
+            // A filter that the entries can't pass or fail may let hardly any row through.
+            let decides = |filter| has_columns(&path.index, filter);
+            if self.scan.filters.iter().all(decides)
+                && let Some(scan) = self.ordered(Some(path), order)?
+            {
+                return Ok(Some(scan.with(scan.paths.clone(), |scan| scan.limit = Some(rows))));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// The order of the rows: by the columns of the key that they are read by, as far as they are all in the
+/// projection. A column whose encoded order isn't Arrow's ends it.
+fn ordering(scan: &Scan, path: Option<&Path>) -> Vec<PhysicalSortExpr> {
+    let key = path.map_or(&scan.table, |path| &path.index);
+    let mut ordering = Vec::new();
+    for (place, column) in key.key_columns().enumerate() {
+        let descending = scan.reverse != (key.key_order(place) == Order::Desc);
+        let options = SortOptions { descending, nulls_first: descending };
+        let fixed = is_fixed(scan, &column.name);
+        let in_projection =
+            scan.projection.iter().position(|&p| scan.table.columns[p].id == column.id);
+        let Some(place) = in_projection else {
+            // Where all rows have the same value, the order is that of the columns behind.
+            if fixed {
+                continue;
+            }
+            break;
+        };
+        if matches!(column.pg_type.arrow_type(), DataType::Interval(_)) {
+            break;
+        }
+        let column: Arc<dyn PhysicalExpr> = Arc::new(Column::new(&column.name, place));
+        ordering.push(PhysicalSortExpr::new(column, options));
+    }
+    ordering
+}
+
+/// Whether the filters let only one value of the column pass.
+fn is_fixed(scan: &Scan, name: &str) -> bool {
+    let fixes = |filter: &Expr| match filter {
+        Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) => {
+            matches!((left.as_ref(), right.as_ref()),
+                (Expr::Column(c), Expr::Literal(..)) | (Expr::Literal(..), Expr::Column(c))
+                    if c.name == name)
+        }
+        _ => false,
+    };
+    scan.filters.iter().flat_map(split_conjunction).any(fixes)
+}
+
+/// How many parts are opened at once. Each leader then filters its rows and sends what its stream
+/// has room for, while the rows before them are being read.
+const AT_ONCE: usize = 16;
+/// How often a part whose tablet has changed is looked for again.
+const ATTEMPTS: u32 = 20;
+
+pub(crate) type Batches = BoxStream<'static, Result<datafusion::arrow::record_batch::RecordBatch>>;
+
+/// Opens the parts, several at once unless a limit may make most of them needless; their rows come
+/// in the order of the parts.
+pub(crate) fn read(
+    scan: Scan,
+    tablets: Arc<dyn Tablets>,
+    statement: Arc<ScanContext>,
+    visits: Visits,
+) -> Batches {
+    let mut parts = scan.parts.clone();
+    if scan.reverse {
+        parts.reverse();
+    }
+    let limit = scan.limit;
+    let at_once = if limit.is_some() { 1 } else { AT_ONCE };
+    let parts = futures::stream::iter(parts);
+    let opening = Opening { scan: Arc::new(scan), tablets, statement, visits };
+    let opened = parts.map(move |part| {
+        let reads = opening.statement.reads().clone();
+        opening.clone().open(part, reads, 0)
+    });
+    let batches = opened.buffered(at_once).try_flatten();
+    match limit {
+        None => batches.boxed(),
+        Some(limit) => limited(batches.boxed(), limit),
+    }
+}
+
+/// What reading the parts of a scan takes.
+#[derive(Clone)]
+struct Opening {
+    scan: Arc<Scan>,
+    tablets: Arc<dyn Tablets>,
+    statement: Arc<ScanContext>,
+    visits: Visits,
+}
+
+impl Opening {
+    /// Opens a part wherever its keys are by now: its tablet may have been split or merged since the
+    /// statement was planned. `lost` is how often whoever read it was lost before anything came.
+    fn open(self, part: Part, mut reads: Reads, lost: u32) -> BoxFuture<'static, Result<Batches>> {
+        let opened = async move {
+            let mut waiting = VecDeque::from([part]);
+            let mut opened: Vec<Batches> = Vec::new();
+            let mut attempts = 0;
+            while let Some(part) = waiting.pop_front() {
+                let read = match open_in(&self.scan, &part, self.tablets.as_ref(), &reads).await {
+                    Ok(read) => read,
+                    Err(ReadError::Txn(TxnError::Moved { .. } | TxnError::NoSuchTablet { .. }))
+                        if attempts < ATTEMPTS =>
+                    {
+                        attempts += 1;
+                        let located = locate(self.tablets.as_ref(), part.ranges).await;
+                        let mut parts = located.map_err(|error| external(ReadError::Txn(error)))?;
+                        if let Reads::At(ReadAt::Strong { min, began }) = reads
+                            && parts.len() > 1
+                        {
+                            // One leader can't pick the timestamp for another. Nothing was read so
+                            // far: a statement that leaves it to a leader has one part.
+                            reads = Reads::At(ReadAt::Exact(began.max(min)));
+                        }
+                        if self.scan.reverse {
+                            parts.reverse();
+                        }
+                        for part in parts.into_iter().rev() {
+                            waiting.push_front(part);
+                        }
+                        continue;
+                    }
+                    Err(error) => return Err(external(error)),
+                };
+                self.statement.saw(read.at);
+                let visit = (part.tablet.id, read.visit);
+                self.visits.lock().unwrap_or_else(PoisonError::into_inner).push(visit);
+                opened.push(self.clone().followed(part, &reads, read, lost));
+            }
+            Ok(futures::stream::iter(opened).flatten().boxed())
+        };
+        opened.boxed()
+    }
+
+    /// The rows of a part. If who reads them is lost, another goes on, at the same timestamp; under locks
+    /// nobody can, for they are lost as well, and beside a transaction nobody does.
+    fn followed(self, part: Part, reads: &Reads, read: FragmentRead, lost: u32) -> Batches {
+        let reads = match reads {
+            Reads::At(_) => Reads::At(ReadAt::Exact(read.at)),
+            Reads::Stale(at) => Reads::Stale(*at),
+            Reads::Under(_) | Reads::Beside(..) => return read.batches.map_err(external).boxed(),
+        };
+        let batches = read.batches.flat_map(move |batch| match batch {
+            Err(ReadError::CutOff { left: Some(left), .. }) if lost < ATTEMPTS => {
+                let lost = if left == part.ranges { lost + 1 } else { 0 };
+                let rest = Part { tablet: part.tablet.clone(), ranges: left };
+                let rest = self.clone().open(rest, reads.clone(), lost);
+                futures::stream::once(rest).try_flatten().left_stream()
+            }
+            batch => {
+                let batch = batch.map_err(external);
+                futures::stream::once(futures::future::ready(batch)).right_stream()
+            }
+        });
+        batches.boxed()
+    }
+}
+
+/// Opens a part in its tablet.
+async fn open_in(
+    scan: &Scan,
+    part: &Part,
+    tablets: &dyn Tablets,
+    reads: &Reads,
+) -> std::result::Result<FragmentRead, ReadError> {
+    let mut fragment = Fragment {
+        table: Arc::clone(&scan.table),
+        ranges: part.ranges.clone(),
+        projection: scan.projection.clone(),
+        filters: scan.filters.clone(),
+        partial: scan.partial.clone(),
+        limit: scan.limit,
+        reverse: scan.reverse,
+        access: Access::At(ReadAt::Exact(Timestamp::MIN)),
+    };
+    let tablet = part.tablet.id;
+    let Under { txn, modes, wait, own, only } = match reads {
+        Reads::At(at) => {
+            fragment.access = Access::At(*at);
+            return tablets.fragment(tablet, fragment).await;
+        }
+        Reads::Stale(at) => {
+            fragment.access = Access::Stale(*at);
+            return tablets.fragment_near(tablet, fragment).await;
+        }
+        Reads::Beside(at, changes) => {
+            fragment.access = Access::At(ReadAt::Exact(*at));
+            let own = Own::over(&mut fragment, changes, tablets.env()).await?;
+            return laid(own, tablets.fragment(tablet, fragment).await?);
+        }
+        Reads::Under(under) => under,
+    };
+    let table = &scan.table;
+    if let Some(keys) = only.get(&table.id) {
+        fragment.ranges = points(&part.ranges, keys);
+        if fragment.ranges.is_empty() {
+            let node = tablets.leader(&part.tablet);
+            let visit = Visit { node, round_trips: 0, lock_wait: Duration::ZERO };
+            let batches = futures::stream::empty().boxed();
+            return Ok(FragmentRead { at: Timestamp::MIN, hold: None, visit, batches });
+        }
+    }
+    txn.planned_under(table.id, table.version)?;
+    let own = Own::over(&mut fragment, own, tablets.env()).await?;
+    let read = txn.fragment(tablet, fragment, modes.of(table), *wait).await;
+    let read = read.map_err(|error| match error {
+        ReadError::Txn(TxnError::Locked) if *wait == Wait::For(Duration::ZERO) => {
+            let message = format!("could not obtain lock on row in relation \"{}\"", table.name);
+            SqlError::new(SqlState::LOCK_NOT_AVAILABLE, message).into()
+        }
+        error => error,
+    })?;
+    laid(own, read)
+}
+
+/// What was read, with the transaction's own changes.
+fn laid(own: Option<Own>, read: FragmentRead) -> std::result::Result<FragmentRead, ReadError> {
+    let Some(own) = own else { return Ok(read) };
+    let FragmentRead { at, hold, visit, batches } = read;
+    Ok(FragmentRead { at, hold, visit, batches: own.lay(batches)? })
+}
+
+/// The keys that lie in these ranges.
+fn points(ranges: &[KeyRange], keys: &BTreeSet<Vec<u8>>) -> Vec<KeyRange> {
+    let inside = |key: &&Vec<u8>| ranges.iter().any(|range| range.contains(key));
+    keys.iter().filter(inside).map(|key| KeyRange::point(key.clone())).collect()
+}
+
+fn limited(
+    batches: BoxStream<'static, Result<datafusion::arrow::record_batch::RecordBatch>>,
+    limit: usize,
+) -> BoxStream<'static, Result<datafusion::arrow::record_batch::RecordBatch>> {
+    futures::stream::try_unfold((batches, limit), |(mut batches, left)| async move {
+        if left == 0 {
+            return Ok(None);
+        }
+        let Some(batch) = batches.try_next().await? else {
+            return Ok(None);
+        };
+        let batch = if batch.num_rows() > left { batch.slice(0, left) } else { batch };
+        let left = left - batch.num_rows();
+        Ok(Some((batch, (batches, left))))
+    })
+    .boxed()
+}
+
+/// Carries an error through DataFusion; [`error_mapping`](crate::error_mapping) finds it again.
+pub(crate) fn external(error: ReadError) -> DataFusionError {
+    DataFusionError::External(Box::new(error))
+}
+
+impl DisplayAs for ScanExec {
+    fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&title(self))
+    }
+}
+
+impl ExecutionPlan for ScanExec {
+    fn name(&self) -> &'static str {
+        "TabletScan"
+    }
+
+    fn schema(&self) -> SchemaRef {
+        Arc::clone(&self.schema)
+    }
+
+    fn properties(&self) -> &Arc<PlanProperties> {
+        &self.properties
+    }
+
+    fn children(&self) -> Vec<&Arc<dyn ExecutionPlan>> {
+        Vec::new()
+    }
+
+    fn apply_expressions(
+        &self,
+        f: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
+    ) -> Result<TreeNodeRecursion> {
+        apply_expression_roots(self.joined.filters(), f)
+    }
+
+    /// Takes note of what a join will ask for. The rows of a scan that ends early are others under a filter.
+    fn handle_child_pushdown_result(
+        &self,
+        _: FilterPushdownPhase,
+        pushed: ChildPushdownResult,
+        _: &ConfigOptions,
+    ) -> Result<FilterPushdownPropagation<Arc<dyn ExecutionPlan>>> {
+        let filters = pushed.parent_filters.iter().map(|pushed| Arc::clone(&pushed.filter));
+        let joined = Joined::of(filters);
+        let result = FilterPushdownPropagation::all_unsupported(pushed);
+        if joined.is_empty() || self.scan.limit.is_some() {
+            return Ok(result);
+        }
+        Ok(result.with_updated_node(Arc::new(Self { joined, ..self.clone() })))
+    }
+
+    fn statistics_from_inputs(
+        &self,
+        _: &[Arc<Statistics>],
+        _: &StatisticsArgs,
+    ) -> Result<Arc<Statistics>> {
+        let rows = self.paths.rows.min(self.scan.limit.unwrap_or(usize::MAX));
+        let unknown = Statistics::new_unknown(&self.schema);
+        Ok(Arc::new(unknown.with_num_rows(Precision::Inexact(rows))))
+    }
+
+    fn with_new_children(
+        self: Arc<Self>,
+        _: Vec<Arc<dyn ExecutionPlan>>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        Ok(self)
+    }
+
+    fn execute(
+        &self,
+        partition: usize,
+        context: Arc<TaskContext>,
+    ) -> Result<SendableRecordBatchStream> {
+        let statement = context.session_config().get_extension::<ScanContext>();
+        let Some(statement) = statement else {
+            return datafusion::common::internal_err!("a scan outside of a statement");
+        };
+        if !self.joined.is_empty() {
+            let (scan, past) = (self.clone(), statement.reads().past());
+            let told = async move { scan.told(past).await?.execute(partition, context) };
+            let batches = futures::stream::once(told).try_flatten();
+            return Ok(Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.schema), batches)));
+        }
+        let metrics = BaselineMetrics::new(&self.metrics, partition);
+        let (tablets, visits) = (Arc::clone(&self.tablets), Arc::clone(&self.visits));
+        let scan = self.scan.clone();
+        let batches = match &self.paths.best {
+            None => read(scan, tablets, statement, visits),
+            Some(path) => index_scan::read_by(scan, path, tablets, statement, visits)?,
+        };
+        let env = Arc::clone(self.tablets.env());
+        let mut last = env.moment();
+        let ended = futures::stream::once(futures::future::ready(None));
+        let counted = batches.map(Some).chain(ended).filter_map(move |batch| {
+            let now = env.moment();
+            metrics.elapsed_compute().add_duration(now.since(std::mem::replace(&mut last, now)));
+            if let Some(Ok(batch)) = &batch {
+                metrics.record_output(batch.num_rows());
+            }
+            futures::future::ready(batch)
+        });
+        let stream = RecordBatchStreamAdapter::new(Arc::clone(&self.schema), counted);
+        Ok(Box::pin(cooperative(stream)))
+    }
+
+    fn metrics(&self) -> Option<MetricsSet> {
+        Some(self.metrics.clone_inner())
+    }
+
+    fn supports_limit_pushdown(&self) -> bool {
+        false
+    }
+
+    fn with_fetch(&self, limit: Option<usize>) -> Option<Arc<dyn ExecutionPlan>> {
+        Some(Arc::new(self.with(self.paths.clone(), |scan| scan.limit = limit)))
+    }
+
+    fn fetch(&self) -> Option<usize> {
+        self.scan.limit
+    }
+
+    fn try_pushdown_sort(
+        &self,
+        order: &[PhysicalSortExpr],
+    ) -> Result<SortOrderPushdownResult<Arc<dyn ExecutionPlan>>> {
+        // Another index is as good if it has all the columns.
+        let others =
+            self.paths.all.iter().filter(|path| {
+                self.paths.best.is_none() && index_scan::is_enough(&self.scan, path)
+            });
+        for path in std::iter::once(self.paths.best.as_ref()).chain(others.map(Some)) {
+            if let Some(scan) = self.ordered(path, order)? {
+                return Ok(SortOrderPushdownResult::Exact { inner: Arc::new(scan) });
+            }
+        }
+        Ok(SortOrderPushdownResult::Unsupported)
+    }
+}
+
+pub(crate) fn kind(exec: &ScanExec) -> &'static str {
+    match exec.index() {
+        None => "Tablet Scan",
+        Some((_, true)) => "Index Only Scan",
+        Some((_, false)) => "Index Scan",
+    }
+}
+
+pub(crate) fn title(exec: &ScanExec) -> String {
+    let (scan, how) = (exec.scan(), kind(exec));
+    let by = exec.index().map(|(path, _)| format!(" using {}", path.index.name));
+    let by = by.unwrap_or_default();
+    let direction = if scan.reverse { " backward" } else { "" };
+    format!("{how}{direction}{by} on {}.{}", scan.table.schema, scan.table.name)
+}

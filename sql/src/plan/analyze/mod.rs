@@ -1,0 +1,145 @@
+//! Type analysis: gives the literals, casts, operators and calls of a new plan PostgreSQL's types
+//! and semantics.
+
+pub(crate) mod cast;
+pub(crate) mod common_type;
+pub(super) mod comparison;
+mod grouping;
+pub(super) mod guards;
+pub(crate) mod literals;
+pub(crate) mod operator_functions;
+mod operators;
+mod windows;
+
+use std::sync::Arc;
+
+use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::{DFSchema, Result, ScalarValue};
+use datafusion::logical_expr::expr::Placeholder;
+use datafusion::logical_expr::expr_rewriter::NamePreserver;
+use datafusion::logical_expr::utils::merge_schema;
+use datafusion::logical_expr::{BinaryExpr, Cast, Expr, ExprSchemable, LogicalPlan, Operator, lit};
+use meridian_sql_functions as functions;
+use meridian_sql_functions::aggregates;
+use meridian_sql_functions::arithmetic::float;
+use meridian_sql_types::{PgType, SessionFormat};
+
+use self::literals::type_of;
+use super::cte::recursive;
+
+/// Settles quoted literals and casts everywhere in a fresh plan. Constants are read in a format of their own:
+/// a view's are those of when it was made.
+pub(crate) fn coerce(
+    plan: LogicalPlan,
+    constants: &SessionFormat,
+    format: &SessionFormat,
+) -> Result<LogicalPlan> {
+    let settled = plan.transform_up_with_subqueries(|node| {
+        let node = match node {
+            LogicalPlan::Union(union) => common_type::union(union, (constants, format))?,
+            LogicalPlan::Join(join) => common_type::set_operation(join, (constants, format))?,
+            LogicalPlan::RecursiveQuery(query) => {
+                LogicalPlan::RecursiveQuery(recursive::typed(query, (constants, format))?)
+            }
+            node => node,
+        };
+        let schema = merge_schema(&node.inputs());
+        let names = NamePreserver::new(&node);
+        let limits = matches!(node, LogicalPlan::Limit(_));
+        let sorts = matches!(node, LogicalPlan::Sort(_));
+        let formats = (constants, format);
+        let settled = |expr: Expr| {
+            let name = names.save(&expr);
+            let mut expr = coerce_expression(expr, &schema, formats)?;
+            if sorts {
+                comparison::to_key(&mut expr, &schema);
+            }
+            Ok(Transformed::yes(name.restore(expr)))
+        };
+        let node = node.map_expressions(|expr| match expr {
+            Expr::GroupingSet(_) => expr.map_children(settled),
+            _ if limits => settled(operators::cast(expr, PgType::Int8)),
+            _ => settled(expr),
+        })?;
+        // An input's types may have changed below.
+        grouping::merged(node.data.recompute_schema()?).map(Transformed::yes)
+    })?;
+    Ok(settled.data)
+}
+
+/// Settles an expression that stands alone.
+pub(crate) fn coerce_expression(
+    expr: Expr,
+    schema: &DFSchema,
+    formats: cast::Formats<'_>,
+) -> Result<Expr> {
+    Ok(expr.transform_up(|expr| coerce_expr(expr, schema, formats))?.data)
+}
+
+fn coerce_expr(
+    expr: Expr,
+    schema: &DFSchema,
+    (constants, format): cast::Formats<'_>,
+) -> Result<Transformed<Expr>> {
+    match expr {
+        Expr::InList(list) => {
+            comparison::in_list(list, schema, (constants, format)).map(Transformed::yes)
+        }
+        Expr::Between(between) => {
+            comparison::between(between, schema, (constants, format)).map(Transformed::yes)
+        }
+        // A pattern sees the blanks of a `char(n)`.
+        Expr::Like(mut like) if matches!(type_of(&like.expr, schema), Some(PgType::Char(_))) => {
+            *like.expr = functions::call("with_padding", vec![*like.expr]).unwrap_or_default();
+            Ok(Transformed::yes(Expr::Like(like)))
+        }
+        Expr::Cast(Cast { expr: inner, field }) => {
+            let target = PgType::of_field(&field);
+            if let Expr::Placeholder(Placeholder { id, field: None }) = *inner {
+                let field = Arc::new(target.field("", true));
+                let typed = Expr::Placeholder(Placeholder { id, field: Some(field) });
+                return Ok(Transformed::yes(typed));
+            }
+            cast::coerce(*inner, (target, field), schema, (constants, format))
+        }
+        Expr::ScalarFunction(call) => {
+            let call = functions::coerce_arguments(call, schema, constants)?;
+            common_type::call(call, schema, (constants, format))
+                .map(|call| Transformed::yes(call.data))
+        }
+        Expr::Case(case) => common_type::case(case, schema, (constants, format)),
+        Expr::BinaryExpr(binary) => operators::settled(binary, schema, (constants, format)),
+        Expr::AggregateFunction(mut call) => {
+            let params = &mut call.params;
+            guards::filter_arguments(&mut params.args, params.filter.as_deref(), schema);
+            for by in &mut params.order_by {
+                let key = std::slice::from_mut(&mut by.expr);
+                guards::filter_arguments(key, params.filter.as_deref(), schema);
+            }
+            aggregates::coerce_arguments(&call.func, &mut params.args, schema)?;
+            if params.distinct && call.func.name() == "count" {
+                params.args.iter_mut().for_each(|argument| comparison::to_key(argument, schema));
+            }
+            comparison::to_sort_keys(&mut params.order_by, schema);
+            Ok(Transformed::yes(Expr::AggregateFunction(call)))
+        }
+        Expr::WindowFunction(mut call) => {
+            windows::coerce(&mut call, schema, (constants, format))?;
+            Ok(Transformed::yes(Expr::WindowFunction(call)))
+        }
+        Expr::Negative(inner) => match type_of(&inner, schema) {
+            // There is one more integer below zero than above.
+            Some(PgType::Int2 | PgType::Int4 | PgType::Int8) => {
+                let zero = ScalarValue::new_zero(&inner.get_type(schema)?)?;
+                let negative = BinaryExpr::new(Box::new(lit(zero)), Operator::Minus, inner);
+                operators::settled(negative, schema, (constants, format))
+                    .map(|e| Transformed::yes(e.data))
+            }
+            own => Ok(match own.and_then(|own| float::negated(&inner, own)) {
+                Some(negated) => Transformed::yes(negated),
+                None => Transformed::no(Expr::Negative(inner)),
+            }),
+        },
+        other => Ok(Transformed::no(other)),
+    }
+}

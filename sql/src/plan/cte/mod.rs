@@ -1,0 +1,4 @@
+//! Common table expressions: materialized and recursive WITH queries.
+
+pub(super) mod materialized;
+pub(crate) mod recursive;

@@ -1,0 +1,173 @@
+//! WITH RECURSIVE: PostgreSQL's checks and column types.
+//!
+//! The recursive term reads the rows of the previous step from a *work table*.
+//! [`crate::exec::recursion`] runs the steps.
+
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
+use datafusion::common::tree_node::TreeNodeRecursion;
+use datafusion::common::{Column, DataFusionError, Result};
+use datafusion::datasource::{provider_as_source, source_as_provider};
+use datafusion::logical_expr::{
+    Expr, ExprSchemable, JoinType, LogicalPlan, Projection, RecursiveQuery, TableScan, TableSource,
+};
+use meridian_sql_functions::arithmetic::numeric::{self, Operation};
+use meridian_sql_types::error::external;
+use meridian_sql_types::{PgType, SqlError, SqlState};
+
+use crate::exec::recursion::WorkTable;
+use crate::plan::analyze::cast::{self, Formats};
+use crate::plan::analyze::common_type::common_type;
+
+/// The work table for a non-recursive term with these columns. Later steps may give a `numeric`
+/// more digits.
+pub(crate) fn work_table(name: &str, first: &Schema) -> Arc<dyn TableSource> {
+    let column = |field: &FieldRef| match PgType::of_field(field) {
+        own if numeric::is_numeric(own) => PgType::UnboundedNumeric.field(field.name(), true),
+        own if is_plain(field.data_type()) => own.field(field.name(), true),
+        _ => field.as_ref().clone(),
+    };
+    let schema = Arc::new(Schema::new(first.fields().iter().map(column).collect::<Vec<Field>>()));
+    provider_as_source(Arc::new(WorkTable { name: name.to_owned(), schema }))
+}
+
+/// Whether PostgreSQL's name of a type says all about it.
+fn is_plain(data_type: &DataType) -> bool {
+    match data_type {
+        DataType::List(item) => !item.data_type().is_nested(),
+        other => !other.is_nested(),
+    }
+}
+
+/// The name of the recursive query, if a scan reads its work table.
+fn work_table_name(scan: &TableScan) -> Option<String> {
+    let provider = source_as_provider(&scan.source).ok()?;
+    provider.downcast_ref::<WorkTable>().map(|table| table.name.clone())
+}
+
+/// The work tables that a plan reads, except those of recursive queries inside it.
+fn outer_work_tables(plan: &LogicalPlan) -> Vec<(String, SchemaRef)> {
+    let (mut read, mut own) = (Vec::new(), Vec::new());
+    // The closure never fails.
+    let _ = plan.apply_with_subqueries(|node| {
+        match node {
+            LogicalPlan::RecursiveQuery(query) => own.push(query.name.clone()),
+            LogicalPlan::TableScan(scan) => {
+                read.extend(work_table_name(scan).map(|name| (name, scan.source.schema())));
+            }
+            _ => {}
+        }
+        Ok(TreeNodeRecursion::Continue)
+    });
+    read.retain(|(name, _)| !own.contains(name));
+    read
+}
+
+pub(super) fn reads_outer_work_table(plan: &LogicalPlan) -> bool {
+    !outer_work_tables(plan).is_empty()
+}
+
+fn misplaced(name: &str, place: &str) -> DataFusionError {
+    let message = format!("recursive reference to query \"{name}\" must not appear {place}");
+    external(SqlError::new(SqlState::INVALID_RECURSION, message))
+}
+
+/// Refuses recursive terms for which repeating a step is not defined.
+fn check(name: &str, term: &LogicalPlan) -> Result<()> {
+    let reads = |plan: &LogicalPlan| outer_work_tables(plan).iter().any(|(own, _)| own == name);
+    term.apply_subqueries(|subquery| match reads(subquery) {
+        true => Err(misplaced(name, "within a subquery")),
+        false => Ok(TreeNodeRecursion::Continue),
+    })?;
+    match term {
+        LogicalPlan::Aggregate(it) if !it.aggr_expr.is_empty() && reads_directly(&it.input) => {
+            let message =
+                "aggregate functions are not allowed in a recursive query's recursive term";
+            Err(external(SqlError::new(SqlState::INVALID_RECURSION, message)))
+        }
+        LogicalPlan::Join(join) if join.join_type == JoinType::Full && reads(term) => {
+            Err(misplaced(name, "within an outer join"))
+        }
+        _ => term.inputs().into_iter().filter(|it| reads(it)).try_for_each(|it| check(name, it)),
+    }
+}
+
+/// Whether a work table is in the FROM clause that a plan stands for.
+fn reads_directly(plan: &LogicalPlan) -> bool {
+    match plan {
+        LogicalPlan::TableScan(scan) => work_table_name(scan).is_some(),
+        LogicalPlan::Projection(_) => false,
+        _ => plan.inputs().into_iter().any(reads_directly),
+    }
+}
+
+/// Checks a fresh recursive query, and removes the casts by which DataFusion forces its recursive
+/// term into the types of the other one. They would round silently.
+pub(crate) fn prepared(mut query: RecursiveQuery) -> Result<RecursiveQuery> {
+    check(&query.name, &query.recursive_term)?;
+    let LogicalPlan::Projection(term) = query.recursive_term.as_ref() else { return Ok(query) };
+    // A cast that the statement has written is inside a call; see `dialect`.
+    let uncast = |(expr, column): (&Expr, Column)| match expr.clone().unalias() {
+        Expr::Cast(cast) => cast.expr.alias_qualified(column.relation, column.name),
+        _ => expr.clone(),
+    };
+    let columns = term.expr.iter().zip(term.schema.columns()).map(uncast).collect();
+    let term = Projection::try_new(columns, Arc::clone(&term.input))?;
+    query.recursive_term = Arc::new(LogicalPlan::Projection(term));
+    Ok(query)
+}
+
+/// Gives both terms the types of the work table.
+pub(crate) fn typed(query: RecursiveQuery, formats: Formats<'_>) -> Result<RecursiveQuery> {
+    let RecursiveQuery { name, static_term, recursive_term, is_distinct, .. } = query;
+    let mut tables = outer_work_tables(&recursive_term).into_iter();
+    let Some((_, wanted)) = tables.find(|(own, _)| *own == name) else {
+        return RecursiveQuery::try_new(name, static_term, recursive_term, is_distinct);
+    };
+    let columns = wanted.fields().iter().zip(recursive_term.schema().fields());
+    for (place, (first, later)) in columns.enumerate() {
+        let (first, own) = (PgType::of_field(first), PgType::of_field(later));
+        // A quoted literal or NULL is a text by now, and may be read as any type.
+        if own != PgType::Text
+            && let Some(overall) = common_type("UNION", [first, own])?
+            && overall.oid() != first.oid()
+        {
+            let message = format!(
+                "recursive query \"{name}\" column {} has type {} in non-recursive term but type \
+                 {} overall",
+                place + 1,
+                first.display_name(),
+                overall.display_name()
+            );
+            let error = SqlError::new(SqlState::DATATYPE_MISMATCH, message)
+                .hint("Cast the output of the non-recursive term to the correct type.");
+            return Err(external(error));
+        }
+    }
+    let first = converted(static_term, &wanted, formats)?;
+    RecursiveQuery::try_new(name, first, converted(recursive_term, &wanted, formats)?, is_distinct)
+}
+
+fn converted(
+    term: Arc<LogicalPlan>,
+    wanted: &Schema,
+    formats: Formats<'_>,
+) -> Result<Arc<LogicalPlan>> {
+    let schema = term.schema();
+    let convert = |((column, own), wanted): ((Column, &FieldRef), &FieldRef)| {
+        let (value, target) = (Expr::Column(column.clone()), PgType::of_field(wanted));
+        if own.data_type() == wanted.data_type() && own.metadata() == wanted.metadata() {
+            return Ok(value);
+        }
+        let value = match cast::to(value, target, schema, formats)? {
+            value if numeric::is_numeric(target) => numeric::call(Operation::Own, vec![value]),
+            value if is_plain(wanted.data_type()) => cast::itself(value, target),
+            value => value.cast_to(wanted.data_type(), schema)?,
+        };
+        Ok(value.alias_qualified(column.relation, column.name))
+    };
+    let columns = schema.columns().into_iter().zip(schema.fields()).zip(wanted.fields());
+    let columns = columns.map(convert).collect::<Result<_>>()?;
+    Ok(Arc::new(LogicalPlan::Projection(Projection::try_new(columns, term)?)))
+}

@@ -1,0 +1,388 @@
+//! The scope that a statement is planned in: a catalog snapshot, settings, and name resolution.
+
+use std::borrow::Cow;
+use std::ops::ControlFlow;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use chrono::{DateTime, Utc};
+use datafusion::catalog::TableProvider;
+use datafusion::common::{Result, TableReference};
+use datafusion::execution::session_state::SessionState;
+use datafusion::logical_expr::Volatility;
+use datafusion::logical_expr::planner::{ContextProvider, ExprPlanner};
+use datafusion::sql::sqlparser::ast;
+use meridian_sql_catalog as catalog;
+use meridian_sql_catalog::admin_functions::check;
+use meridian_sql_catalog::{CatalogSnapshot, PUBLIC, SequenceInfo, TableInfo, ViewInfo};
+use meridian_sql_parser::identifier::identifiers;
+use meridian_sql_parser::search_path::with_system;
+use meridian_sql_parser::{fold, quote_identifier};
+use meridian_sql_types::{DateOrder, SessionFormat, SqlError, SqlState};
+use meridian_truetime::Timestamp;
+
+use super::cache::Variant;
+use super::resources::{Resources, expr_planners};
+use super::views;
+use crate::exec::scan::{ReadsAsOf, TabletTable};
+use crate::rewrite::Resolver;
+use crate::system::meridian;
+use crate::tablets::sequences::Numbers;
+
+/// Finds tables that aren't the catalog's own rows.
+pub(crate) trait Relations: Send + Sync {
+    /// The table of that schema and name.
+    fn table(&self, schema: &str, name: &str) -> Option<Arc<dyn TableProvider>>;
+
+    /// The view of that schema and name that users created.
+    fn view(&self, schema: &str, name: &str) -> Option<Arc<ViewInfo>>;
+
+    /// Whether there is such a schema.
+    fn has_schema(&self, schema: &str) -> bool;
+}
+
+/// What one statement is planned in.
+#[derive(Clone)]
+pub(crate) struct Scope {
+    pub(crate) resources: Arc<Resources>,
+    pub(crate) snapshot: Arc<CatalogSnapshot>,
+    pub(crate) relations: Arc<dyn Relations>,
+    /// DataFusion's state with the session's functions and settings.
+    pub(crate) session: Arc<SessionState>,
+    /// The same for this statement, made when it is asked for.
+    pub(crate) own: OnceLock<Box<SessionState>>,
+    /// When the statement's transaction began.
+    pub(crate) now: DateTime<Utc>,
+    pub(crate) database: Arc<str>,
+    pub(crate) search_path: Arc<[String]>,
+    /// The settings that planning looks at, written out.
+    pub(crate) settings: Arc<str>,
+    pub(crate) format: SessionFormat,
+    /// How constants are read, if otherwise.
+    pub(crate) constants: Option<SessionFormat>,
+    /// The views that it is in.
+    pub(crate) within: views::Within,
+    pub(crate) planners: Arc<[Arc<dyn ExprPlanner>]>,
+    /// The session's, of sequences.
+    pub(crate) numbers: Arc<Numbers>,
+    /// Counts what planning takes.
+    pub(crate) planning: Arc<Spent>,
+    /// The earliest time that the statement may read as of, if that isn't now.
+    pub(crate) past: Option<Timestamp>,
+    /// How it sees its tables; `None` if something else stands in the place of one.
+    pub(crate) seen: Option<Variant>,
+    /// Whatever it comes to must depend on the data alone, for other nodes do the same.
+    pub(crate) deterministic: bool,
+}
+
+/// Time that adds up.
+#[derive(Debug, Default)]
+pub(crate) struct Spent(AtomicU64);
+
+impl Spent {
+    pub(crate) fn get(&self) -> Duration {
+        Duration::from_nanos(self.0.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn reset(&self) {
+        self.0.store(0, Ordering::Relaxed);
+    }
+
+    pub(super) fn add(&self, time: Duration) {
+        self.0.fetch_add(u64::try_from(time.as_nanos()).unwrap_or_default(), Ordering::Relaxed);
+    }
+}
+
+/// Relations, with another in the place of one.
+struct Replaced {
+    others: Arc<dyn Relations>,
+    schema: String,
+    name: String,
+    by: Arc<dyn TableProvider>,
+}
+
+/// Relations as they may have been before.
+struct Then(Arc<dyn Relations>);
+
+impl Relations for Then {
+    fn table(&self, schema: &str, name: &str) -> Option<Arc<dyn TableProvider>> {
+        let found = self.0.table(schema, name)?;
+        Some(match found.downcast_ref::<TabletTable>() {
+            Some(table) => Arc::new(table.then()),
+            None => found,
+        })
+    }
+
+    fn view(&self, schema: &str, name: &str) -> Option<Arc<ViewInfo>> {
+        self.0.view(schema, name)
+    }
+
+    fn has_schema(&self, schema: &str) -> bool {
+        self.0.has_schema(schema)
+    }
+}
+
+impl Relations for Replaced {
+    fn table(&self, schema: &str, name: &str) -> Option<Arc<dyn TableProvider>> {
+        if schema == self.schema && name == self.name {
+            return Some(Arc::clone(&self.by));
+        }
+        self.others.table(schema, name)
+    }
+
+    fn view(&self, schema: &str, name: &str) -> Option<Arc<ViewInfo>> {
+        self.others.view(schema, name)
+    }
+
+    fn has_schema(&self, schema: &str) -> bool {
+        self.others.has_schema(schema)
+    }
+}
+
+impl Scope {
+    /// DataFusion's state for this statement, which tells planning the time.
+    pub(crate) fn state(&self) -> &SessionState {
+        self.own.get_or_init(|| {
+            let mut state = SessionState::clone(&self.session);
+            let options = Arc::clone(state.config_options());
+            let properties = state.execution_props_mut();
+            properties.mark_start_execution(options);
+            properties.query_execution_start_time = Some(self.now);
+            if let Some(past) = self.past {
+                state.config_mut().set_extension(Arc::new(ReadsAsOf(past)));
+            }
+            Box::new(state)
+        })
+    }
+
+    /// The same scope, in which something else stands in a table's place.
+    pub(crate) fn replacing(&self, table: &Arc<TableInfo>, by: Arc<dyn TableProvider>) -> Self {
+        self.placing((&table.schema, &table.name), by)
+    }
+
+    /// The same scope, in which something else stands under a schema and a name.
+    pub(crate) fn placing(&self, (schema, name): (&str, &str), by: Arc<dyn TableProvider>) -> Self {
+        let (others, schema) = (Arc::clone(&self.relations), schema.to_owned());
+        let relations = Arc::new(Replaced { others, schema, name: name.to_owned(), by });
+        Self { relations, seen: None, ..self.clone() }
+    }
+
+    /// The same, for a statement that needs a table's key, though nobody else sees it.
+    pub(crate) fn with_key(&self, table: &Arc<TableInfo>) -> Cow<'_, Self> {
+        let found = self.relations.table(&table.schema, &table.name);
+        match found.as_deref().and_then(|found| found.downcast_ref::<TabletTable>()) {
+            Some(found) if table.shown() < table.columns.len() => {
+                let seen = self.seen.map(|seen| Variant { whole: Some(table.id), ..seen });
+                Cow::Owned(Self { seen, ..self.replacing(table, Arc::new(found.whole())) })
+            }
+            _ => Cow::Borrowed(self),
+        }
+    }
+
+    /// The same, for defaults and CHECK constraints. They are stored as text, which must mean the
+    /// same under every `DateStyle`.
+    pub(crate) fn for_stored_expressions(&self) -> Cow<'_, Self> {
+        if self.format.date_order() == DateOrder::Mdy {
+            return Cow::Borrowed(self);
+        }
+        let format = self.format.clone().with_date_order(DateOrder::Mdy);
+        Cow::Owned(Self { planners: expr_planners(&format), format, seen: None, ..self.clone() })
+    }
+
+    /// The same, for a statement that reads as of a time, or a later one.
+    pub(crate) fn reading_as_of(mut self, at: Timestamp) -> Self {
+        self.relations = Arc::new(Then(self.relations));
+        self.past = Some(at);
+        self.seen = self.seen.map(|seen| Variant { past: true, ..seen });
+        self.own = OnceLock::new();
+        self
+    }
+
+    /// The table that a name stands for.
+    ///
+    /// # Errors
+    /// `42P01` if there is none, `42809` if it is an index, `0A000` for a sequence; what keeps a view from
+    /// being planned.
+    pub(crate) fn resolve(
+        &self,
+        name: &TableReference,
+    ) -> Result<Arc<dyn TableProvider>, SqlError> {
+        let found = match name {
+            TableReference::Bare { table } => {
+                with_system(&self.search_path).find_map(|schema| self.relation(schema, table))
+            }
+            TableReference::Partial { schema, table } => self.relation(schema, table),
+            TableReference::Full { catalog, schema, table } => {
+                if *catalog != self.database {
+                    return Err(SqlError::unsupported(format!(
+                        "cross-database references are not implemented: \"{catalog}.{schema}.{table}\""
+                    )));
+                }
+                self.relation(schema, table)
+            }
+        };
+        found.unwrap_or_else(|| {
+            if let Some(index) = self.index_named(name) {
+                return Err(not_opened(&index));
+            }
+            Err(match self.sequence_named(name.schema(), name.table()) {
+                Some(_) => SqlError::unsupported("a sequence as a table is not supported")
+                    .hint("Use nextval, currval and setval, or pg_sequences."),
+                None => undefined_table(name),
+            })
+        })
+    }
+
+    /// The table or view of that schema and name.
+    fn relation(
+        &self,
+        schema: &str,
+        name: &str,
+    ) -> Option<Result<Arc<dyn TableProvider>, SqlError>> {
+        match self.relations.table(schema, name) {
+            Some(table) => Some(Ok(table)),
+            None if (schema, name) == (catalog::SYSTEM_SCHEMA, check::NAME) => {
+                Some(Ok(self.check_relation()))
+            }
+            None => self.relations.view(schema, name).map(|view| views::expand(self, &view)),
+        }
+    }
+
+    /// The hidden relation behind `meridian.check`, whose argument is resolved in this scope.
+    fn check_relation(&self) -> Arc<dyn TableProvider> {
+        let Resources { tablets, catalog, protocol, .. } = self.resources.as_ref();
+        let (tablets, catalog, scope) = (Arc::clone(tablets), Arc::clone(catalog), self.clone());
+        let checker = meridian::check::Checker { tablets, catalog, protocol: *protocol };
+        meridian::check::relation(checker, Box::new(move |name| user_table(&scope, name)))
+    }
+
+    /// The view that a name stands for.
+    pub(crate) fn view_named(&self, name: &TableReference) -> Option<Arc<ViewInfo>> {
+        self.snapshot.view(self.schema_with(name.schema(), name.table())?, name.table()).cloned()
+    }
+
+    /// Where users have created what a name stands for.
+    pub(super) fn schema_with<'n>(
+        &'n self,
+        schema: Option<&'n str>,
+        name: &str,
+    ) -> Option<&'n str> {
+        let is_there = |schema: &&str| self.snapshot.is_taken(schema, name);
+        schema.or_else(|| self.search_path.iter().map(String::as_str).find(is_there))
+    }
+
+    /// A relation's name as an identifier, with its schema where it isn't found without.
+    pub(crate) fn shown_name(&self, schema: &str, name: &str) -> String {
+        let own = quote_identifier(name);
+        if self.schema_with(None, name) == Some(schema) {
+            return own;
+        }
+        format!("{}.{own}", quote_identifier(schema))
+    }
+
+    /// Whether a statement may mean other relations by now than this gateway knows, and no tablet would say so:
+    /// somebody may have created one in a schema that the search path has in front of that where it was found.
+    /// Where that is `public`, the tablets would say so (`crate::ddl`).
+    pub(crate) fn may_be_hidden<V: ast::Visit>(&self, statement: &V) -> bool {
+        if self.search_path.iter().skip(1).all(|schema| schema == PUBLIC) {
+            return false;
+        }
+        let found = ast::visit_relations(statement, |name| {
+            let [ast::ObjectNamePart::Identifier(name)] = name.0.as_slice() else {
+                return ControlFlow::Continue(());
+            };
+            let schema = self.schema_with(None, &fold(name));
+            if schema.is_some_and(|schema| schema != PUBLIC && schema != self.search_path[0]) {
+                return ControlFlow::Break(());
+            }
+            ControlFlow::Continue(())
+        });
+        found.is_break()
+    }
+
+    /// The index that a name stands for.
+    pub(crate) fn index_named(&self, name: &TableReference) -> Option<Arc<TableInfo>> {
+        self.relation_named(name).filter(|relation| relation.index.is_some())
+    }
+
+    /// The sequence that a name stands for.
+    pub(crate) fn sequence_named(
+        &self,
+        schema: Option<&str>,
+        name: &str,
+    ) -> Option<Arc<SequenceInfo>> {
+        self.snapshot.sequence(self.schema_with(schema, name)?, name).cloned()
+    }
+
+    /// The table of the catalog that a name stands for.
+    pub(crate) fn table_named(&self, name: &TableReference) -> Option<Arc<TableInfo>> {
+        self.relation_named(name).filter(|relation| relation.index.is_none())
+    }
+
+    fn relation_named(&self, name: &TableReference) -> Option<Arc<TableInfo>> {
+        let schema = self.schema_with(name.schema(), name.table())?;
+        self.snapshot.relation(schema, name.table()).cloned()
+    }
+}
+
+fn not_opened(index: &TableInfo) -> SqlError {
+    SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is an index", index.name))
+}
+
+pub(crate) fn undefined_table(name: &TableReference) -> SqlError {
+    let parts = [name.catalog(), name.schema(), Some(name.table())];
+    let parts: Vec<&str> = parts.into_iter().flatten().collect();
+    let message = format!("relation \"{}\" does not exist", parts.join("."));
+    SqlError::new(SqlState::UNDEFINED_TABLE, message).name(parts)
+}
+
+impl Resolver for Scope {
+    fn table(&self, name: &TableReference) -> Option<Arc<dyn TableProvider>> {
+        self.resolve(name).ok()
+    }
+
+    fn schema_of(&self, relation: &str) -> Option<&str> {
+        self.schema_with(None, relation)
+    }
+
+    fn is_aggregate(&self, function: &str) -> bool {
+        self.get_aggregate_meta(function).is_some()
+    }
+
+    fn is_volatile(&self, function: &str) -> bool {
+        let function = self.session.scalar_functions().get(function);
+        function.is_some_and(|function| function.signature().volatility == Volatility::Volatile)
+    }
+}
+
+/// The table of that name, as `regclass` would read it, if tablets of its own hold it.
+pub(crate) fn user_table(scope: &Scope, name: &str) -> Result<Arc<TableInfo>, SqlError> {
+    let parts = identifiers(name)?;
+    let reference = match parts.as_slice() {
+        [table] => TableReference::bare(table.as_str()),
+        [schema, table] => TableReference::partial(schema.as_str(), table.as_str()),
+        [database, schema, table] => {
+            TableReference::full(database.as_str(), schema.as_str(), table.as_str())
+        }
+        _ => return Err(SqlError::new(SqlState::INVALID_NAME, "invalid name syntax")),
+    };
+    let provider = match scope.resolve(&reference) {
+        // Inside a view, only the tables in the view's FROM clauses resolve.
+        Err(error) if error.sqlstate == SqlState::UNDEFINED_TABLE => {
+            return scope.table_named(&reference).ok_or(error);
+        }
+        provider => provider?,
+    };
+    let Some(table) = provider.downcast_ref::<TabletTable>() else {
+        let message = format!("\"{}\" is not a table", reference.table());
+        return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
+    };
+    let table = table.table();
+    if table.is_system() {
+        let message = format!("permission denied for table {}", table.name);
+        return Err(SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
+            .detail("The system tablet cannot be split or moved."));
+    }
+    Ok(Arc::clone(table))
+}

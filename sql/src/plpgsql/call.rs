@@ -1,0 +1,240 @@
+//! CALL: evaluates the arguments, runs the procedure, and retries it after conflicts.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use datafusion::arrow::datatypes::Schema;
+use datafusion::arrow::record_batch::RecordBatch;
+use datafusion::common::ScalarValue;
+use datafusion::sql::sqlparser::ast;
+use futures::StreamExt;
+use meridian_sql_catalog::{Argument, ProcedureInfo};
+use meridian_sql_parser::parameters::{parameter_count, placeholder};
+use meridian_sql_parser::statement::definition::Mode;
+use meridian_sql_parser::{fold, parse_expression};
+use meridian_sql_types::{ColumnDescription, PgType, SqlError, SqlState};
+use meridian_truetime::Timestamp;
+use meridian_txn::TxnError;
+
+use super::reexecution::{Answer, SequencedCall, is_of_the_server, pack};
+use super::{Executor, WANDERS, compiled, interpreter, named};
+use crate::context::SessionParameters;
+use crate::dml;
+use crate::error_mapping::{sql_error, txn_error};
+use crate::outcome::Outcome;
+use crate::plan::{Parameters, Scope};
+use crate::tablets::backoff::Backoff;
+use crate::tablets::serialization::{decode, encode};
+
+fn missing(name: &str) -> SqlError {
+    SqlError::new(SqlState::UNDEFINED_FUNCTION, format!("procedure {name} does not exist"))
+}
+
+/// What a CALL gives for each argument.
+fn given<'c>(
+    procedure: &ProcedureInfo,
+    call: &'c ast::Function,
+) -> Result<Vec<Option<&'c ast::Expr>>, SqlError> {
+    let arguments: &[ast::FunctionArg] = match &call.args {
+        ast::FunctionArguments::None => &[],
+        ast::FunctionArguments::List(list) => &list.args,
+        ast::FunctionArguments::Subquery(_) => {
+            return Err(SqlError::syntax("syntax error in CALL"));
+        }
+    };
+    let mut given = vec![None; procedure.arguments.len()];
+    let none = || {
+        let (name, signature) = (&procedure.name, procedure.signature());
+        SqlError::new(
+            SqlState::UNDEFINED_FUNCTION,
+            format!("procedure {name} does not exist with these arguments"),
+        )
+        .detail(format!("The procedure is {signature}. Output parameters need arguments too."))
+    };
+    for (place, argument) in arguments.iter().enumerate() {
+        let (place, value) = match argument {
+            ast::FunctionArg::Unnamed(value) => (place, value),
+            ast::FunctionArg::Named { name, arg, .. } => {
+                let name = fold(name);
+                let place = procedure.arguments.iter().position(|own| own.name == name);
+                (place.ok_or_else(none)?, arg)
+            }
+            ast::FunctionArg::ExprNamed { .. } => return Err(none()),
+        };
+        let ast::FunctionArgExpr::Expr(value) = value else { return Err(none()) };
+        match given.get_mut(place) {
+            Some(slot @ None) => *slot = Some(value),
+            _ => return Err(none()),
+        }
+    }
+    let complete = given.iter().zip(&procedure.arguments);
+    if complete.into_iter().any(|(given, own)| given.is_none() && own.default.is_none()) {
+        return Err(none());
+    }
+    Ok(given)
+}
+
+fn results(procedure: &ProcedureInfo) -> Option<Arc<[ColumnDescription]>> {
+    let column = |argument: &Argument| ColumnDescription::new(&argument.name, argument.pg_type);
+    let columns: Arc<[_]> = procedure.results().map(column).collect();
+    (!columns.is_empty()).then_some(columns)
+}
+
+/// The types of a CALL's parameters, and the columns of what it answers.
+pub(crate) fn describe(
+    scope: &Scope,
+    call: &ast::Function,
+    given_types: &[Option<PgType>],
+) -> Result<(Vec<PgType>, Option<Arc<[ColumnDescription]>>), SqlError> {
+    let name = named(&call.name)?;
+    let procedure = scope.snapshot.procedure(&name).ok_or_else(|| missing(&name))?;
+    let mut types = given_types.to_vec();
+    types.resize(parameter_count(call)?.max(types.len()), None);
+    for (value, argument) in given(procedure, call)?.into_iter().zip(&procedure.arguments) {
+        if let Some(place) = value.and_then(placeholder)
+            && let Some(slot @ None) = types.get_mut(place)
+        {
+            *slot = Some(argument.pg_type);
+        }
+    }
+    let types = types.into_iter().map(|of| of.unwrap_or(PgType::Text)).collect();
+    Ok((types, results(procedure)))
+}
+
+/// One row of arguments.
+pub(super) fn row<'a>(
+    values: impl Iterator<Item = (&'a Argument, &'a ScalarValue)>,
+) -> Result<RecordBatch, SqlError> {
+    let (mut fields, mut arrays) = (Vec::new(), Vec::new());
+    for (argument, value) in values {
+        let array = value.to_array().map_err(|error| sql_error(&error))?;
+        let field = argument.pg_type.field(&argument.name, true);
+        fields.push(field.with_data_type(array.data_type().clone()));
+        arrays.push(array);
+    }
+    let row = RecordBatch::try_new(Arc::new(Schema::new(fields)), arrays);
+    row.map_err(|error| sql_error(&error.into()))
+}
+
+/// CALL; a transaction of its own if it comes `alone`.
+pub(crate) async fn call(
+    executor: &mut dyn Executor,
+    call: &ast::Function,
+    parameters: &Parameters,
+    alone: bool,
+) -> Result<Outcome, SqlError> {
+    if !alone {
+        executor.context_mut().open_series();
+        executor.context_mut().use_block().await?;
+        return match attempt(executor, call, parameters, false).await {
+            Ok((procedure, values)) => answered(&procedure, &values),
+            Err(error) => Err(confirmed(executor, error).await),
+        };
+    }
+    let mut again = Backoff::new(executor.context().tablets().as_ref());
+    loop {
+        executor.context_mut().open_series();
+        executor.context_mut().use_block().await?;
+        let txn = executor.context().block_txn().cloned();
+        let done = match attempt(executor, call, parameters, true).await {
+            Ok(done) => match executor.context_mut().finish().await {
+                Ok(()) => Ok(done),
+                Err(error) => {
+                    if error.sqlstate == SqlState::SERIALIZATION_FAILURE
+                        && let Ok(program) = compiled(&*executor, &done.0)
+                    {
+                        program.wanders.store(WANDERS, Ordering::Relaxed);
+                    }
+                    Err(error)
+                }
+            },
+            Err(error) => Err(confirmed(executor, error).await),
+        };
+        let error = match done {
+            Ok((procedure, values)) => {
+                let Some(answer) = txn.and_then(|txn| txn.answer()) else {
+                    return answered(&procedure, &values);
+                };
+                let answer: Answer = decode(&answer).map_err(|error| txn_error(&error))?;
+                return answered(&procedure, &answer.tell(executor)?);
+            }
+            Err(error) => error,
+        };
+        executor.context_mut().fail(&error);
+        if error.sqlstate != SqlState::SERIALIZATION_FAILURE || !again.pause().await {
+            return Err(error);
+        }
+        executor.context_mut().take_notices();
+    }
+}
+
+/// Why a procedure has failed, as of now: where transactions are sequenced, it was run on a snapshot, and what it has found
+/// wrong may have been mended by the time that it was called.
+async fn confirmed(executor: &dyn Executor, error: SqlError) -> SqlError {
+    let may_be_stale = !executor.context().resources().protocol.has_leaders()
+        && error.sqlstate != SqlState::SERIALIZATION_FAILURE
+        && !is_of_the_server(error.sqlstate);
+    let Some(txn) = executor.context().block_txn().filter(|_| may_be_stale) else { return error };
+    txn.check_locks().await.map_or_else(|stale| txn_error(&stale), |()| error)
+}
+
+fn answered(procedure: &ProcedureInfo, values: &[ScalarValue]) -> Result<Outcome, SqlError> {
+    let Some(columns) = results(procedure) else {
+        return Ok(Outcome::Done { tag: "CALL".to_owned() });
+    };
+    let all = procedure.arguments.iter().zip(values);
+    let row = row(all.filter(|(argument, _)| argument.mode != Mode::In))?;
+    let batches = futures::stream::iter([Ok(row)]).boxed();
+    Ok(Outcome::Rows { columns, batches, tag: "CALL", counted: false })
+}
+
+/// Runs a procedure in the session's transaction, which consists of nothing else if it `repeats`; its arguments, as they
+/// are then.
+async fn attempt(
+    executor: &mut dyn Executor,
+    call: &ast::Function,
+    parameters: &Parameters,
+    repeats: bool,
+) -> Result<(Arc<ProcedureInfo>, Vec<ScalarValue>), SqlError> {
+    let name = named(&call.name)?;
+    if executor.context().catalog().procedure(&name).is_none() {
+        executor.context().refresh(Timestamp::MIN).await?;
+    }
+    let procedure =
+        executor.context().catalog().procedure(&name).cloned().ok_or_else(|| missing(&name))?;
+    let program = compiled(&*executor, &procedure)?;
+    let mut values = Vec::new();
+    {
+        let scope = executor.context().scope();
+        for (value, argument) in given(&procedure, call)?.into_iter().zip(&procedure.arguments) {
+            let default = argument.default.as_deref().map(parse_expression).transpose()?;
+            let value = value.or(default.as_ref()).filter(|_| argument.mode != Mode::Out);
+            values.push(match value {
+                Some(value) => dml::evaluate(&scope, value, parameters, argument.pg_type)?,
+                None => ScalarValue::try_from(&argument.pg_type.arrow_type())
+                    .map_err(|error| sql_error(&error))?,
+            });
+        }
+    }
+    let repeats = repeats
+        && !executor.context().resources().protocol.has_leaders()
+        && program.is_closed(&executor.context().scope())
+        && !program.wanders();
+    let arguments = repeats.then(|| pack(&procedure, &values)).transpose()?;
+    let done = interpreter::Run::new(&procedure, &program, values, None)?.all(executor).await;
+    if executor.context().catalog().procedure(&name).is_none_or(|now| now.id != procedure.id) {
+        // It was replaced meanwhile, whatever the old one has come to.
+        return Err(txn_error(&TxnError::Conflict));
+    }
+    let (values, trail) = done?;
+    if let (Some(arguments), Some(txn), Some(began)) =
+        (arguments, executor.context().block_txn(), executor.context().began())
+    {
+        let SessionParameters { user, database, options: settings, .. } =
+            executor.context().parameters();
+        let id = procedure.id;
+        let call = SequencedCall { name, id, user, database, settings, began, arguments, trail };
+        txn.repeats(encode(&call).map_err(|error| txn_error(&error))?.to_vec());
+    }
+    Ok((procedure, values))
+}

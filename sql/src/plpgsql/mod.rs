@@ -1,0 +1,150 @@
+//! Stored procedures in a subset of PL/pgSQL (PostgreSQL's manual, chapter 43): variables, queries,
+//! conditions, loops and errors. CALL runs one as a transaction, or as part of the current one, in
+//! one round trip from the client.
+//!
+//! ```sql
+//! CREATE PROCEDURE transfer(source int, target int, amount numeric, INOUT rest numeric)
+//! LANGUAGE plpgsql AS $$
+//! BEGIN
+//!   UPDATE accounts SET balance = balance - amount WHERE id = source RETURNING balance INTO rest;
+//!   IF rest < 0 THEN
+//!     RAISE EXCEPTION 'account % has not enough', source;
+//!   END IF;
+//!   UPDATE accounts SET balance = balance + amount WHERE id = target;
+//! END $$;
+//! ```
+//!
+//! # Stale definitions
+//!
+//! A gateway with a stale catalog (see [`crate::ddl`]) may run a procedure that was replaced.
+//! Replacing or dropping one therefore raises the versions of the tables that it names. Their
+//! tablets refuse the old statements, and the gateway reloads the catalog and sees the change.
+//!
+//! # Caveats
+//!
+//! * Procedures are in `public`, cannot be overloaded, and cannot call each other.
+//! * A procedure that names no table can be stale.
+//! * Under Calvin, a re-executed procedure ([`deterministic`]) is limited to the statements of its first
+//!   run ([`budget`]). One of them may still meet far more rows, and later transactions wait for it.
+//! * There are no EXCEPTION blocks, cursors, EXECUTE or COMMIT.
+
+mod budget;
+mod call;
+mod deterministic;
+mod interpreter;
+mod names;
+mod parser;
+mod program;
+mod reexecution;
+
+pub(crate) use call::{call, describe};
+pub(crate) use reexecution::reexecute;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use datafusion::common::ScalarValue;
+use datafusion::sql::sqlparser::ast;
+use futures::future::BoxFuture;
+use meridian_sql_catalog::{PUBLIC, ProcedureInfo};
+use meridian_sql_parser::{Statement, fold};
+use meridian_sql_types::{PgType, SqlError};
+
+use self::program::Program;
+use crate::context::StatementContext;
+use crate::outcome::Outcome;
+use crate::plan::Scope;
+use crate::prepared::Prepared;
+
+/// The programs that were run, by their procedures' ids, each as of a catalog and a session's settings.
+#[derive(Debug, Default)]
+pub(crate) struct Programs(BTreeMap<u64, (u64, Arc<str>, Arc<Program>)>);
+
+impl Programs {
+    pub(crate) fn get(
+        &mut self,
+        scope: &Scope,
+        of: &ProcedureInfo,
+    ) -> Result<Arc<Program>, SqlError> {
+        let version = scope.snapshot.version;
+        if let Some((known, settings, program)) = self.0.get(&of.id)
+            && (*known, settings) == (version, &scope.settings)
+        {
+            return Ok(Arc::clone(program));
+        }
+        let program = Arc::new(read(scope, of)?);
+        self.0.retain(|id, _| scope.snapshot.procedures().values().any(|own| own.id == *id));
+        self.0.insert(of.id, (version, Arc::clone(&scope.settings), Arc::clone(&program)));
+        Ok(program)
+    }
+}
+
+/// Reads a procedure's text.
+///
+/// # Errors
+/// `42601`, `0A000` and others for what is wrong with it.
+pub(crate) fn read(scope: &Scope, procedure: &ProcedureInfo) -> Result<Program, SqlError> {
+    parser::read(scope, procedure).map_err(|mut error| {
+        // It would be one in the text of the statement.
+        error.position = None;
+        error
+    })
+}
+
+/// So many calls of a procedure aren't run anew after one was in vain.
+const WANDERS: u32 = 100;
+
+impl Program {
+    /// Whether one of its last calls was run anew in vain.
+    fn wanders(&self) -> bool {
+        let one_less = |left: u32| left.checked_sub(1);
+        self.wanders.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less).is_ok()
+    }
+
+    /// The relations that its statements name.
+    pub(crate) fn relations(&self) -> &[ast::ObjectName] {
+        &self.relations
+    }
+}
+
+/// The name of a procedure, which is in `public`.
+pub(crate) fn named(name: &ast::ObjectName) -> Result<String, SqlError> {
+    let parts: Vec<_> = name.0.iter().filter_map(|part| part.as_ident().map(fold)).collect();
+    match parts.as_slice() {
+        [name] => Ok(name.clone()),
+        [schema, name] if schema == PUBLIC => Ok(name.clone()),
+        _ => {
+            Err(SqlError::unsupported("procedures outside of the schema public are not supported"))
+        }
+    }
+}
+
+/// Runs the SQL statements of a procedure. The session implements it.
+pub(crate) trait Executor: Send + Sync {
+    fn context(&self) -> &StatementContext;
+
+    fn context_mut(&mut self) -> &mut StatementContext;
+
+    /// The cache of compiled procedures.
+    fn programs(&self) -> &Mutex<Programs>;
+
+    fn prepare<'a>(
+        &'a self,
+        statement: &'a Statement,
+        types: &'a [Option<PgType>],
+    ) -> BoxFuture<'a, Result<Prepared, SqlError>>;
+
+    /// Runs a statement as part of the context's transaction.
+    fn execute<'a>(
+        &'a mut self,
+        prepared: &'a Prepared,
+        parameters: Vec<ScalarValue>,
+    ) -> BoxFuture<'a, Result<Outcome, SqlError>>;
+}
+
+/// The program of a procedure, under the executor's current catalog and settings.
+fn compiled(executor: &dyn Executor, of: &ProcedureInfo) -> Result<Arc<Program>, SqlError> {
+    let scope = executor.context().scope();
+    executor.programs().lock().unwrap_or_else(PoisonError::into_inner).get(&scope, of)
+}

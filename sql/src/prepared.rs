@@ -1,0 +1,50 @@
+//! A prepared statement, with the types of its parameters and result.
+
+use std::sync::Arc;
+
+use meridian_sql_parser::Statement;
+use meridian_sql_types::{ColumnDescription, PgType};
+
+use crate::plan::Parameters;
+
+/// A statement with the types of its parameters and of its result.
+#[derive(Clone, Debug)]
+pub struct Prepared {
+    pub(crate) inner: Arc<PreparedInner>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct PreparedInner {
+    pub(crate) statement: Statement,
+    pub(crate) parameters: Vec<PgType>,
+    pub(crate) columns: Option<Arc<[ColumnDescription]>>,
+    /// Parameters that were constants: then a client gives none.
+    pub(crate) constants: Parameters,
+}
+
+impl Prepared {
+    /// The types of `$1`, `$2`, ...
+    #[must_use]
+    pub fn parameters(&self) -> &[PgType] {
+        &self.inner.parameters
+    }
+
+    /// The result's columns, if it has rows.
+    #[must_use]
+    pub fn columns(&self) -> Option<&Arc<[ColumnDescription]>> {
+        self.inner.columns.as_ref()
+    }
+
+    /// The same for a client that isn't told of its columns before it runs: they may be others then.
+    #[must_use]
+    pub fn untold(self) -> Self {
+        let told = PreparedInner::clone(&self.inner);
+        Self { inner: Arc::new(PreparedInner { columns: None, ..told }) }
+    }
+
+    /// The statement.
+    #[must_use]
+    pub fn statement(&self) -> &Statement {
+        &self.inner.statement
+    }
+}

@@ -1,0 +1,237 @@
+//! Runs SELECT, and the source queries of writes.
+
+mod locking;
+mod point_read;
+pub(crate) mod single_table;
+mod skip_locked;
+
+pub(crate) use locking::Locking;
+pub(crate) use point_read::Point;
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+
+use datafusion::arrow::record_batch::RecordBatch;
+use datafusion::common::DataFusionError;
+use datafusion::common::tree_node::TreeNodeRecursion;
+use datafusion::execution::TaskContext;
+use datafusion::execution::memory_pool::MemoryConsumer;
+use datafusion::logical_expr::LogicalPlan;
+use datafusion::physical_plan::empty::EmptyExec;
+use datafusion::physical_plan::filter::FilterExec;
+use datafusion::physical_plan::limit::{GlobalLimitExec, LocalLimitExec};
+use datafusion::physical_plan::placeholder_row::PlaceholderRowExec;
+use datafusion::physical_plan::projection::ProjectionExec;
+use datafusion::physical_plan::{ExecutionPlan, execute_stream};
+use datafusion::sql::sqlparser::ast;
+use futures::stream::{BoxStream, StreamExt, TryStreamExt};
+use meridian_sql_parser::parse_query;
+use meridian_sql_types::{ColumnDescription, SqlError, SqlState};
+use meridian_truetime::Timestamp;
+
+use crate::context::StatementContext;
+use crate::error_mapping::{QueryError, Staleness, panicked, sql_error};
+use crate::exec::scan::{Reads, ScanContext, ScanExec, Under, tablet_provider};
+use crate::exec::{compute_task, memory};
+use crate::outcome::Outcome;
+use crate::plan::template::plan;
+use crate::plan::{Parameters, Scope, result_columns, views};
+use crate::system::meridian;
+
+/// How often a query is planned again because the catalog or the directory had moved on.
+const ATTEMPTS: usize = 4;
+
+/// Runs a query. With its text, its plan is kept for the next time.
+pub(crate) async fn select(
+    context: &StatementContext,
+    sql: Option<Arc<str>>,
+    query: &ast::Query,
+    parameters: &Parameters,
+) -> Result<Outcome, SqlError> {
+    let mut attempt = 1;
+    context.begin_numbers();
+    loop {
+        let catalog = context.catalog().version;
+        let error = match try_select(context, sql.clone(), query, parameters).await {
+            Ok(outcome) => return Ok(outcome),
+            Err(error) => error,
+        };
+        if context.answer_numbers().await? {
+            continue;
+        }
+        if attempt == ATTEMPTS {
+            return Err(error.sql);
+        }
+        attempt += 1;
+        match error.staleness {
+            // Outside of a transaction, the next attempt takes a new timestamp.
+            Staleness::No
+                if error.sql.sqlstate == SqlState::SNAPSHOT_TOO_OLD && !context.in_block() => {}
+            Staleness::No => return Err(error.sql),
+            Staleness::Possible => {
+                if !context.refresh_if_older(catalog).await? {
+                    return Err(error.sql);
+                }
+            }
+            Staleness::Certain(at) => {
+                context.refresh(at).await?;
+            }
+        }
+    }
+}
+
+/// Runs a query of the server's own, as part of what the session does.
+pub(crate) async fn read(context: &StatementContext, sql: &str) -> Result<Outcome, SqlError> {
+    let none = Parameters::default();
+    select(context, None, &parse_query(sql)?, &none).await
+}
+
+async fn try_select(
+    context: &StatementContext,
+    sql: Option<Arc<str>>,
+    query: &ast::Query,
+    parameters: &Parameters,
+) -> Result<Outcome, QueryError> {
+    let mut scope = context.scope();
+    let began = context.tablets().env().moment();
+    if let Some(point) = Point::of(&scope, query, parameters) {
+        scope.spent_since(began);
+        return point.read(context).await;
+    }
+    let locking = Locking::of(context, &scope, query)?;
+    scope = locking.scope(scope);
+    let query = &locking.query;
+    let mut planned = plan(&scope, sql.clone(), query, parameters)?;
+    if shows_catalog(&planned)?
+        || views::may_have_changed(&scope, query, &planned)?
+        || scope.may_be_hidden(query)
+    {
+        // What is shown has to be there for every gateway, also what another has just created.
+        let fresh = context.refresh(Timestamp::MIN).await?;
+        if fresh.version != scope.snapshot.version {
+            scope = locking.scope(context.scope());
+            planned = plan(&scope, sql, query, parameters)?;
+        }
+    }
+    let plan = planned;
+    let columns = result_columns(&plan);
+    let physical = scope.physical(&plan).await?;
+    let statement = locking.reading(context, &scope, parameters, physical.as_ref()).await?;
+    answered(context, columns, start(context, &scope, physical, statement)?).await
+}
+
+/// Rows on their way to a client.
+pub(crate) async fn answered(
+    context: &StatementContext,
+    columns: Arc<[ColumnDescription]>,
+    mut batches: BoxStream<'static, Result<RecordBatch, DataFusionError>>,
+) -> Result<Outcome, QueryError> {
+    // With the first batch the query is on its way; until then it can begin again.
+    let first = batches.try_next().await?;
+    if context.numbers().are_taken() {
+        // It may want more of a sequence than there are at hand: nothing is sent before it has all.
+        let reserved = MemoryConsumer::new("Result").register(&context.query_runtime().memory_pool);
+        let mut all = Vec::new();
+        while let Some(batch) = batches.try_next().await? {
+            let size = memory::size_of_rows(&batch);
+            reserved.try_grow(size)?;
+            all.push((batch, reserved.split(size)));
+        }
+        batches = futures::stream::iter(all).map(|(batch, _reserved)| Ok(batch)).boxed();
+    }
+    let rest = futures::stream::iter(first.map(Ok)).chain(batches);
+    let rest = AssertUnwindSafe(rest.map_err(|e: DataFusionError| sql_error(&e))).catch_unwind();
+    let batches = rest.map(|batch| batch.unwrap_or_else(|panic| Err(panicked(&*panic)))).boxed();
+    Ok(Outcome::Rows { columns, batches, tag: "SELECT", counted: true })
+}
+
+/// Whether the plan reads relations that are made of the catalog: those that no tablet holds, but
+/// for views of the cluster, which are there to be looked at when no tablet can be read.
+fn shows_catalog(plan: &LogicalPlan) -> Result<bool, SqlError> {
+    let mut found = false;
+    plan.apply_with_subqueries(|node| {
+        if let LogicalPlan::TableScan(scan) = node {
+            found |= tablet_provider(&scan.source).is_none()
+                && !meridian::shows_the_cluster(&scan.source);
+        }
+        Ok(if found { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
+    })
+    .map_err(|e| sql_error(&e))?;
+    Ok(found)
+}
+
+pub(crate) fn start(
+    context: &StatementContext,
+    scope: &Scope,
+    physical: Arc<dyn ExecutionPlan>,
+    statement: Arc<ScanContext>,
+) -> Result<BoxStream<'static, Result<RecordBatch, DataFusionError>>, DataFusionError> {
+    let config = scope.session.config().clone().with_extension(statement);
+    let (runtime, id) = (context.query_runtime(), String::new());
+    let physical = memory::meter_windows(physical, &runtime.memory_pool)?;
+    // What runs has its functions with it.
+    let (scalar, higher, aggregate, window) = Default::default();
+    let task = TaskContext::new(None, id, config, scalar, higher, aggregate, window, runtime);
+    let batches = execute_stream(Arc::clone(&physical), Arc::new(task))?;
+    let long = computes(physical.as_ref());
+    Ok(if long { compute_task::stream(context.tablets().env(), batches) } else { batches.boxed() })
+}
+
+/// Whether a plan does more than to pass on rows as they come, and so may compute for long before
+/// its next batch.
+fn computes(plan: &dyn ExecutionPlan) -> bool {
+    let passes_on = plan.is::<ScanExec>()
+        || plan.is::<FilterExec>()
+        || plan.is::<ProjectionExec>()
+        || plan.is::<GlobalLimitExec>()
+        || plan.is::<LocalLimitExec>()
+        || plan.is::<PlaceholderRowExec>()
+        || plan.is::<EmptyExec>();
+    !passes_on || plan.children().into_iter().any(|child| computes(child.as_ref()))
+}
+
+/// The rows that a write is computed from.
+pub(crate) struct Reading {
+    pub(crate) batches: Vec<RecordBatch>,
+}
+
+impl Reading {
+    /// Runs the reading part of a write to completion, holding at most `limit` bytes.
+    pub(crate) async fn run(
+        context: &StatementContext,
+        scope: &Scope,
+        plan: &LogicalPlan,
+        under: Under,
+        limit: usize,
+    ) -> Result<Self, QueryError> {
+        let physical = scope.physical(plan).await?;
+        Self::of(context, scope, physical, under, limit).await
+    }
+
+    /// The same of what is planned already.
+    pub(crate) async fn of(
+        context: &StatementContext,
+        scope: &Scope,
+        physical: Arc<dyn ExecutionPlan>,
+        under: Under,
+        limit: usize,
+    ) -> Result<Self, QueryError> {
+        if let Some(watch) = &context.watch {
+            watch.reads(&physical);
+        }
+        let statement = context.statement(Reads::Under(under));
+        let mut stream = start(context, scope, physical, statement)?;
+        let (mut batches, mut size) = (Vec::new(), 0);
+        while let Some(batch) = stream.try_next().await? {
+            size += batch.get_array_memory_size();
+            if size > limit {
+                let message = "the statement reads more rows than a transaction may write";
+                return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+                    .hint("Split the statement into several.")
+                    .into());
+            }
+            batches.push(batch);
+        }
+        Ok(Self { batches })
+    }
+}

@@ -1,0 +1,200 @@
+//! Clauses of a query that DataFusion would ignore, refuse, or read differently.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::ControlFlow;
+
+use datafusion::sql::sqlparser::ast::{
+    BinaryOperator, Cte, DataType, Distinct, Expr, GroupByExpr, OrderByExpr, OrderByKind,
+    OrderByOptions, Query, Select, SelectItem, SetExpr, SetOperator, Value, visit_relations,
+};
+use meridian_sql_parser::build::{self, typed};
+use meridian_sql_parser::fold;
+use meridian_sql_types::{SqlError, SqlState};
+
+use super::{cast_to, order};
+use crate::rewrite::output_names;
+
+/// Resolves the positions in DISTINCT ON, and puts its expressions in front of ORDER BY. DataFusion
+/// insists on that order; `normalize` removes them and applies PostgreSQL's rule.
+pub(super) fn distinct_on(query: &mut Query) -> Result<(), SqlError> {
+    let SetExpr::Select(select) = query.body.as_mut() else { return Ok(()) };
+    let Some(Distinct::On(keys)) = &mut select.distinct else { return Ok(()) };
+    let order = query.order_by.as_mut().map(|order| &mut order.kind);
+    let order = match order {
+        Some(OrderByKind::Expressions(order)) => Some(order),
+        _ => None,
+    };
+    for key in keys.iter_mut() {
+        resolve(key, &select.projection)?;
+    }
+    let Some(order) = order else { return Ok(()) };
+    for by in order.iter_mut() {
+        resolve(&mut by.expr, &select.projection)?;
+    }
+    let options = OrderByOptions { asc: None, nulls_first: None };
+    let first = keys.iter().map(|key| OrderByExpr { expr: key.clone(), options, with_fill: None });
+    order.splice(0..0, first);
+    Ok(())
+}
+
+/// Replaces the position or the name of a selected column by its expression.
+fn resolve(expr: &mut Expr, items: &[SelectItem]) -> Result<(), SqlError> {
+    let selected = |item: &SelectItem| match item {
+        SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => {
+            Some(expr.clone())
+        }
+        _ => None,
+    };
+    match &*expr {
+        Expr::Identifier(name) => {
+            let named = |item: &&SelectItem| {
+                matches!(item, SelectItem::ExprWithAlias { alias, .. }
+                    if output_names::shown(&fold(alias)) == fold(name))
+            };
+            // DataFusion takes a name for that of a selected column, if there is one.
+            if let Some(SelectItem::ExprWithAlias { alias, .. }) = items.iter().find(named) {
+                *expr = Expr::Identifier(alias.clone());
+            }
+        }
+        Expr::Value(value) => {
+            let Value::Number(digits, _) = &value.value else { return Ok(()) };
+            let before = digits.parse().ok().filter(|n| *n > 0).and_then(|n: usize| items.get(..n));
+            if items
+                .iter()
+                .take(before.map_or(items.len(), <[_]>::len))
+                .any(|it| selected(it).is_none())
+            {
+                return Err(SqlError::unsupported(
+                    "DISTINCT ON with a position after * is not supported",
+                ));
+            }
+            *expr = match before.and_then(<[_]>::last) {
+                Some(SelectItem::ExprWithAlias { alias, .. }) => Expr::Identifier(alias.clone()),
+                Some(SelectItem::UnnamedExpr(selected)) => selected.clone(),
+                _ => {
+                    let message = format!("position {digits} is not in select list");
+                    return Err(SqlError::new(SqlState::INVALID_COLUMN_REFERENCE, message));
+                }
+            };
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Checks a query of WITH RECURSIVE, and hides the casts in the select list of its recursive term,
+/// so that `recursive` can tell them from those that DataFusion adds.
+pub(super) fn recursive(table: &mut Cte) -> Result<(), SqlError> {
+    let Query { body, order_by, limit_clause, fetch, .. } = table.query.as_mut();
+    let SetExpr::SetOperation { op: SetOperator::Union, right, .. } = body.as_mut() else {
+        return Ok(());
+    };
+    let name = fold(&table.alias.name);
+    let reads_itself = visit_relations(right, |relation| match relation.0.as_slice() {
+        [only] if only.as_ident().is_some_and(|it| fold(it) == name) => ControlFlow::Break(()),
+        _ => ControlFlow::Continue(()),
+    });
+    if order_by.is_some() || limit_clause.is_some() || fetch.is_some() {
+        if reads_itself.is_break() {
+            let message = "ORDER BY, LIMIT and OFFSET in a recursive query are not implemented";
+            return Err(SqlError::unsupported(message));
+        }
+        // DataFusion would drop these clauses from a union that it takes for recursive.
+        let mut inner = table.query.clone();
+        (inner.order_by, inner.limit_clause, inner.fetch, inner.with) = (None, None, None, None);
+        *table.query.body = SetExpr::Query(inner);
+        return Ok(());
+    }
+    let mut term = right.as_mut();
+    while let SetExpr::Query(query) = term {
+        term = query.body.as_mut();
+    }
+    if let (true, SetExpr::Select(select)) = (reads_itself.is_break(), term) {
+        for item in &mut select.projection {
+            if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item
+                && is_cast(expr)
+            {
+                typed(expr);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Whether an expression is planned as a cast.
+fn is_cast(expr: &Expr) -> bool {
+    match expr {
+        Expr::Nested(inner) | Expr::UnaryOp { expr: inner, .. } => is_cast(inner),
+        Expr::Value(value) => matches!(value.value, Value::Number(..)),
+        other => matches!(other, Expr::Cast { .. } | Expr::TypedString(_) | Expr::Interval(_)),
+    }
+}
+
+/// Moves each query of WITH RECURSIVE behind those that it reads. DataFusion knows only the earlier
+/// ones, and would read a table of the same name.
+pub(super) fn in_dependency_order(tables: &mut Vec<Cte>) -> Result<(), SqlError> {
+    let reads = |table: Cte| {
+        let mut names = BTreeSet::new();
+        let _: ControlFlow<()> = visit_relations(&table.query, |relation| {
+            if let [only] = relation.0.as_slice() {
+                names.extend(only.as_ident().map(fold));
+            }
+            ControlFlow::Continue(())
+        });
+        let inner = table.query.with.iter().flat_map(|with| &with.cte_tables);
+        for own in inner.chain([&table]) {
+            names.remove(&fold(&own.alias.name));
+        }
+        (table, names)
+    };
+    let mut later: BTreeSet<String> = tables.iter().map(|table| fold(&table.alias.name)).collect();
+    let mut waiting: VecDeque<_> = tables.drain(..).map(reads).collect();
+    while !waiting.is_empty() {
+        let ready = waiting.iter().position(|(_, names)| names.is_disjoint(&later));
+        let Some((table, _)) = ready.and_then(|place| waiting.remove(place)) else {
+            let message = "mutual recursion between WITH items is not implemented";
+            return Err(SqlError::unsupported(message));
+        };
+        later.remove(&fold(&table.alias.name));
+        tables.push(table);
+    }
+    Ok(())
+}
+
+/// Parentheses in GROUP BY, `GROUP BY ()`, and HAVING without GROUP BY, which makes one group of all rows.
+pub(super) fn grouping(select: &mut Select) {
+    let GroupByExpr::Expressions(groups, _) = &mut select.group_by else { return };
+    let written = groups.len();
+    let items = |group| match group {
+        Expr::Tuple(items) => items,
+        other => vec![other],
+    };
+    *groups = groups.drain(..).flat_map(items).collect();
+    groups.iter_mut().for_each(order::unwrap);
+    // A column that is also in a grouping set goes first. That tells it from the columns that
+    // DataFusion appends; see [`normalize`](crate::plan::normalize).
+    let sets = groups.iter().filter_map(|group| match group {
+        Expr::Rollup(sets) | Expr::Cube(sets) | Expr::GroupingSets(sets) => Some(sets.concat()),
+        _ => None,
+    });
+    let in_sets: Vec<_> = sets.flatten().filter_map(|it| build::column_name(&it)).collect();
+    groups.sort_by_key(|group| build::column_name(group).is_none_or(|it| !in_sets.contains(&it)));
+    if groups.is_empty() && (written > 0 || select.having.is_some()) {
+        let (left, right) = (Box::new(build::count()), Box::new(build::number(0)));
+        let always = Expr::BinaryOp { left, op: BinaryOperator::GtEq, right };
+        let and = |left, right| Expr::BinaryOp {
+            left: Box::new(left),
+            op: BinaryOperator::And,
+            right: Box::new(Expr::Nested(Box::new(right))),
+        };
+        select.having = Some(select.having.take().into_iter().fold(always, and));
+    }
+}
+
+/// A quoted literal where a condition is expected is a boolean.
+pub(super) fn condition(expr: &mut Expr) {
+    if matches!(expr, Expr::Value(it) if matches!(it.value, Value::SingleQuotedString(_) | Value::Null))
+    {
+        cast_to(expr, DataType::Boolean);
+    }
+}

@@ -1,0 +1,105 @@
+//! Rewrites ORDER BY on output columns to column positions.
+//!
+//! PostgreSQL looks a name up among the output columns first, and matches an expression with an
+//! equal one in the select list. DataFusion also looks in FROM and finds two, or with DISTINCT
+//! none. Both understand a position.
+
+use std::ops::ControlFlow;
+
+use datafusion::sql::sqlparser::ast::{
+    Distinct, Expr, OrderByKind, Query, SelectItem, SetExpr, Value,
+};
+use meridian_sql_parser::{build, fold};
+use meridian_sql_types::{SqlError, SqlState};
+
+use crate::rewrite::output_names::shown;
+
+/// The name and the expression of a column of the result.
+fn column(item: &SelectItem) -> Option<(String, &Expr)> {
+    match item {
+        SelectItem::ExprWithAlias { expr, alias } => Some((shown(&fold(alias)).to_owned(), expr)),
+        SelectItem::UnnamedExpr(expr) => {
+            let name = match expr {
+                Expr::Identifier(name) => fold(name),
+                Expr::CompoundIdentifier(names) => fold(names.last()?),
+                _ => String::new(),
+            };
+            Some((name, expr))
+        }
+        _ => None,
+    }
+}
+
+/// Removes the parentheses around a position or a name in ORDER BY and DISTINCT ON.
+pub(super) fn without_parentheses(query: &mut Query) {
+    if let Some(OrderByKind::Expressions(by)) = query.order_by.as_mut().map(|it| &mut it.kind) {
+        by.iter_mut().for_each(|by| unwrap(&mut by.expr));
+    }
+    if let SetExpr::Select(select) = query.body.as_mut()
+        && let Some(Distinct::On(keys)) = &mut select.distinct
+    {
+        keys.iter_mut().for_each(unwrap);
+    }
+}
+
+pub(super) fn unwrap(expr: &mut Expr) {
+    while let Expr::Nested(inner) = expr {
+        *expr = build::take(inner);
+    }
+}
+
+/// Puts numbers for what is selected; an error if a name is that of different columns.
+pub(crate) fn by_number(query: &mut Query) -> ControlFlow<SqlError> {
+    let SetExpr::Select(select) = query.body.as_ref() else { return ControlFlow::Continue(()) };
+    let columns: Option<Vec<_>> = select.projection.iter().map(column).collect();
+    let Some(OrderByKind::Expressions(by)) = query.order_by.as_mut().map(|order| &mut order.kind)
+    else {
+        return ControlFlow::Continue(());
+    };
+    if matches!(select.distinct, Some(Distinct::On(_))) {
+        return ControlFlow::Continue(());
+    }
+    let Some(columns) = columns else {
+        // Who knows how many columns `*` has: what was given a name is called by that.
+        by.iter_mut().for_each(|by| by_alias(&mut by.expr, &select.projection));
+        return ControlFlow::Continue(());
+    };
+    for by in by {
+        let named = match &by.expr {
+            // A number is that of a column, also where the same number is selected.
+            Expr::Value(_) => continue,
+            Expr::Identifier(name) => {
+                let name = fold(name);
+                let mut all = columns.iter().enumerate().filter(|(_, column)| column.0 == name);
+                let first = all.next();
+                // The same column twice is no question.
+                if first.is_some_and(|(_, first)| all.any(|(_, other)| other.1 != first.1)) {
+                    let message = format!("ORDER BY \"{name}\" is ambiguous");
+                    return ControlFlow::Break(SqlError::new(SqlState::AMBIGUOUS_COLUMN, message));
+                }
+                first
+            }
+            _ => None,
+        };
+        let found = named
+            .or_else(|| columns.iter().enumerate().find(|(_, column)| *column.1 == by.expr))
+            .map(|(place, _)| place + 1);
+        if let Some(place) = found {
+            by.expr = Expr::value(Value::Number(place.to_string(), true));
+        }
+    }
+    ControlFlow::Continue(())
+}
+
+/// Puts the whole alias for a name, with what makes it unique.
+fn by_alias(expr: &mut Expr, items: &[SelectItem]) {
+    let Expr::Identifier(name) = expr else { return };
+    let wanted = fold(name);
+    let known = items.iter().find_map(|item| match item {
+        SelectItem::ExprWithAlias { alias, .. } if shown(&fold(alias)) == wanted => Some(alias),
+        _ => None,
+    });
+    if let Some(alias) = known {
+        *name = alias.clone();
+    }
+}

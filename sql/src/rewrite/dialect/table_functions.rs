@@ -1,0 +1,466 @@
+//! Rewrites set-returning functions in FROM into subqueries that unnest arrays.
+//!
+//! | written | becomes |
+//! |---|---|
+//! | `FROM unnest(a, b) AS t(x, y)` | `FROM (SELECT unnest(a), unnest(b)) AS t(x, y)` |
+//! | `FROM jsonb_each(t.doc)` | `FROM LATERAL (SELECT unnest(jsonb_object_keys(t.doc)) AS key, ...) AS jsonb_each` |
+//! | `... WITH ORDINALITY` | another column, `unnest(ordinals(a)) AS ordinality` |
+//! | `FROM generate_series(1, 3) AS n` | a series of DataFusion's, with an integer column `n` |
+
+use std::ops::ControlFlow;
+
+use datafusion::sql::sqlparser::ast::{
+    CastKind, DataType, ExceptSelectItem, Expr, Function, FunctionArg, FunctionArgExpr, Ident,
+    ObjectName, OrderByKind, Query, Select, SelectItem, SetExpr, TableAlias, TableAliasColumnDef,
+    TableFactor, TableWithJoins, UnaryOperator, Value, Visit, VisitMut, Visitor, VisitorMut,
+};
+use meridian_sql_catalog::SYSTEM_SCHEMA;
+use meridian_sql_catalog::admin_functions::check;
+use meridian_sql_functions::rows_of;
+use meridian_sql_parser::{build, fold, parse_query};
+use meridian_sql_types::PgType;
+
+use super::{is_called, rows};
+use crate::rewrite::join_using;
+
+/// Functions whose column has a name of its own.
+const OF_VALUES: [&str; 4] = [
+    "json_array_elements",
+    "json_array_elements_text",
+    "jsonb_array_elements",
+    "jsonb_array_elements_text",
+];
+
+/// Among the columns of a SELECT, a row for each of a call's answers.
+pub(super) fn taken_apart(call: &Function) -> Option<Expr> {
+    rows_of(&name_of(&call.name)?)?;
+    Some(rows_out(Expr::Function(call.clone())))
+}
+
+/// The name of a function that answers rows.
+pub(super) fn named_rows(call: &Function) -> Option<String> {
+    name_of(&call.name).filter(|name| rows_of(name).is_some())
+}
+
+/// The rows of an array.
+fn rows_out(array: Expr) -> Expr {
+    let of = match &array {
+        Expr::Function(call) => name_of(&call.name).and_then(|name| rows_of(&name)),
+        _ => None,
+    };
+    let mut rows = build::call("unnest", vec![array]);
+    if of.is_none() {
+        build::typed(&mut rows);
+    }
+    match of {
+        Some(PgType::Json) => build::call("json_known", vec![rows]),
+        Some(PgType::Jsonb) => build::call("jsonb_known", vec![rows]),
+        _ => rows,
+    }
+}
+
+fn name_of(name: &ObjectName) -> Option<String> {
+    match name.0.as_slice() {
+        [name] => name.as_ident().map(fold),
+        [schema, name] if schema.as_ident().map(fold).as_deref() == Some("pg_catalog") => {
+            name.as_ident().map(fold)
+        }
+        _ => None,
+    }
+}
+
+pub(super) struct Tables;
+
+impl VisitorMut for Tables {
+    type Break = ();
+
+    /// `e ->> 'a' FROM jsonb_array_elements(x) AS e`: the alias stands for the one column.
+    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
+        let joined = select.from.iter().flat_map(|from| {
+            std::iter::once(&from.relation).chain(from.joins.iter().map(|join| &join.relation))
+        });
+        let aliases: Vec<Ident> = joined.filter_map(alias_of_value).collect();
+        if !aliases.is_empty() {
+            let _: ControlFlow<()> = select.visit(&mut Named(aliases));
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
+        sort_sets(query);
+        ControlFlow::Continue(())
+    }
+
+    /// What is left of rows, whose columns have names as in PostgreSQL.
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+        rows::name_fields(expr);
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<()> {
+        let subquery = check_call(factor).or_else(|| Called::of(factor)?.subquery());
+        if let Some(subquery) = subquery {
+            *factor = subquery;
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// Turns `(a JOIN b USING (k)) AS j` into a subquery, in which the columns are merged.
+pub(super) fn named_join(factor: &mut TableFactor) -> Option<()> {
+    let TableFactor::NestedJoin { table_with_joins, alias: alias @ Some(_) } = factor else {
+        return None;
+    };
+    let mut query =
+        parse_query("SELECT *").ok().filter(|_| join_using::merges(table_with_joins))?;
+    selected(&mut query)?.from.push(table_with_joins.as_ref().clone());
+    *factor = subquery(query, alias.take())?;
+    Some(())
+}
+
+fn subquery(query: Query, name: Option<TableAlias>) -> Option<TableFactor> {
+    let mut outer = parse_query("SELECT 1 FROM (SELECT 1) AS t").ok()?;
+    let mut factor = selected(&mut outer)?.from.pop()?.relation;
+    if let TableFactor::Derived { subquery, alias, .. } = &mut factor {
+        **subquery = query;
+        *alias = name.or(alias.take());
+    }
+    Some(factor)
+}
+
+/// Sorts the rows of a set-returning select list in an outer query. DataFusion cannot sort them by a
+/// value that is not selected, and would not keep the rows of one set in their order.
+fn sort_sets(query: &mut Query) -> Option<()> {
+    let SetExpr::Select(select) = query.body.as_mut() else { return None };
+    let OrderByKind::Expressions(order) = &mut query.order_by.as_mut()?.kind else { return None };
+    let is_alias = |name: &Ident| {
+        let mut items = select.projection.iter();
+        items.any(|item| matches!(item, SelectItem::ExprWithAlias { alias, .. } if alias == name))
+    };
+    let keys = order.iter_mut().map(|by| &mut by.expr).filter(|key| match key {
+        Expr::Identifier(name) => !is_alias(name),
+        other => !matches!(other, Expr::Value(_)),
+    });
+    let keys: Vec<&mut Expr> = keys.collect();
+    if select.distinct.is_some() || !returns_sets(&select.projection) {
+        return None;
+    }
+    let mut names = Vec::new();
+    for (place, key) in keys.into_iter().enumerate() {
+        let name = Ident::with_quote('"', format!("\u{1}sort key {place}"));
+        let expr = std::mem::replace(key, Expr::Identifier(name.clone()));
+        select.projection.push(SelectItem::ExprWithAlias { expr, alias: name.clone() });
+        names.push(name);
+    }
+    let mut outer = parse_query("SELECT * ORDER BY row_number() OVER ()").ok()?;
+    if let OrderByKind::Expressions(last) = outer.order_by.take()?.kind {
+        order.extend(last);
+    }
+    let mut inner = parse_query("SELECT 1").ok()?;
+    std::mem::swap(&mut inner.body, &mut query.body);
+    let select = selected(&mut outer)?;
+    select.from.push(TableWithJoins { relation: subquery(inner, None)?, joins: Vec::new() });
+    if let [SelectItem::Wildcard(options)] = select.projection.as_mut_slice()
+        && let Some(first_element) = names.pop()
+    {
+        options.opt_except = Some(ExceptSelectItem { first_element, additional_elements: names });
+    }
+    query.body = outer.body;
+    Some(())
+}
+
+/// Whether a select list calls a set-returning function outside of its subqueries.
+fn returns_sets(items: &[SelectItem]) -> bool {
+    struct Sets {
+        depth: usize,
+    }
+    impl Visitor for Sets {
+        type Break = ();
+
+        fn pre_visit_query(&mut self, _: &Query) -> ControlFlow<()> {
+            self.depth += 1;
+            ControlFlow::Continue(())
+        }
+
+        fn post_visit_query(&mut self, _: &Query) -> ControlFlow<()> {
+            self.depth -= 1;
+            ControlFlow::Continue(())
+        }
+
+        fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
+            match expr {
+                Expr::Function(call) if self.depth == 0 && is_called(&call.name, "unnest") => {
+                    ControlFlow::Break(())
+                }
+                _ => ControlFlow::Continue(()),
+            }
+        }
+    }
+    items.iter().any(|item| Visit::visit(item, &mut Sets { depth: 0 }).is_break())
+}
+
+/// The subquery that replaces `meridian.check(...)`.
+fn check_call(factor: &TableFactor) -> Option<TableFactor> {
+    let TableFactor::Table { name, args: Some(args), alias, with_ordinality, .. } = factor else {
+        return None;
+    };
+    let parts: Vec<String> = name.0.iter().filter_map(|part| part.as_ident().map(fold)).collect();
+    if parts != [SYSTEM_SCHEMA, check::NAME] {
+        return None;
+    }
+    let argument = match args.args.as_slice() {
+        _ if *with_ordinality => None,
+        [FunctionArg::Unnamed(FunctionArgExpr::Expr(argument))] => Some(argument),
+        [FunctionArg::Named { name, arg: FunctionArgExpr::Expr(argument), .. }] => {
+            (fold(name) == check::ARGUMENT).then_some(argument)
+        }
+        _ => None,
+    };
+    let mut query = parse_query(&check::query()).ok()?;
+    match (&mut selected(&mut query)?.selection, argument) {
+        (Some(Expr::BinaryOp { right, .. }), Some(argument)) => **right = argument.clone(),
+        // The scan reports that it has no argument.
+        (selection, _) => *selection = None,
+    }
+    let (name, arguments) = (check::NAME.to_owned(), argument.into_iter().cloned().collect());
+    Called { name, arguments, alias: alias.clone(), with_ordinality: false }.derived(query)
+}
+
+fn alias_of_value(factor: &TableFactor) -> Option<Ident> {
+    let called = Called::of(factor)?;
+    let alias = called.alias.as_ref().filter(|alias| alias.columns.is_empty())?;
+    let is_one = OF_VALUES.contains(&called.name.as_str()) && !called.with_ordinality;
+    is_one.then(|| alias.name.clone())
+}
+
+struct Named(Vec<Ident>);
+
+impl VisitorMut for Named {
+    type Break = ();
+
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+        if let Expr::Identifier(name) = expr
+            && self.0.iter().any(|alias| fold(alias) == fold(name))
+        {
+            *expr = Expr::CompoundIdentifier(vec![name.clone(), Ident::new("value")]);
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// A call in FROM.
+struct Called {
+    name: String,
+    arguments: Vec<Expr>,
+    alias: Option<TableAlias>,
+    with_ordinality: bool,
+}
+
+impl Called {
+    fn of(factor: &TableFactor) -> Option<Self> {
+        let (name, arguments, alias, with_ordinality) = match factor {
+            TableFactor::Table { name, args: Some(args), alias, with_ordinality, .. } => {
+                (name_of(name)?, args.args.as_slice(), alias, with_ordinality)
+            }
+            TableFactor::Function { name, args, alias, with_ordinality, .. } => {
+                (name_of(name)?, args.as_slice(), alias, with_ordinality)
+            }
+            TableFactor::UNNEST {
+                alias, array_exprs, with_offset: false, with_ordinality, ..
+            } => {
+                let (name, arguments) = ("unnest".to_owned(), array_exprs.clone());
+                let (alias, with_ordinality) = (alias.clone(), *with_ordinality);
+                return Some(Self { name, arguments, alias, with_ordinality });
+            }
+            _ => return None,
+        };
+        let argument = |argument: &FunctionArg| match argument {
+            FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(expr.clone()),
+            _ => None,
+        };
+        let arguments = arguments.iter().map(argument).collect::<Option<_>>()?;
+        Some(Self { name, arguments, alias: alias.clone(), with_ordinality: *with_ordinality })
+    }
+
+    /// The columns: their names, and the arrays of their values.
+    fn columns(&self) -> Option<Vec<(String, Expr)>> {
+        let call = |name: &str| build::call(name, self.arguments.clone());
+        let (key, value) = ("key".to_owned(), "value".to_owned());
+        let alias = self.alias.as_ref().map(|alias| fold(&alias.name));
+        Some(match self.name.as_str() {
+            "unnest" => {
+                let name = alias.filter(|_| self.arguments.len() == 1);
+                let name = name.unwrap_or_else(|| "unnest".to_owned());
+                let column = |(at, array): (usize, &Expr)| {
+                    let mark = if at == 0 { String::new() } else { format!("\u{1}{at}") };
+                    (format!("{name}{mark}"), array.clone())
+                };
+                self.arguments.iter().enumerate().map(column).collect()
+            }
+            name @ ("json_each" | "json_each_text" | "jsonb_each" | "jsonb_each_text") => {
+                let (kind, text) = name.split_once("_each").unwrap_or((name, ""));
+                let values = format!("{kind}_object_values{text}");
+                vec![(key, call(&format!("{kind}_object_keys"))), (value, call(&values))]
+            }
+            name if OF_VALUES.contains(&name) => vec![(value, call(name))],
+            name if rows_of(name).is_some() => {
+                vec![(alias.unwrap_or_else(|| name.to_owned()), call(name))]
+            }
+            _ => return None,
+        })
+    }
+
+    fn subquery(self) -> Option<TableFactor> {
+        if let Some(records) = self.records() {
+            return Some(records);
+        }
+        if let Some(series) = self.series() {
+            return Some(series);
+        }
+        let Some(columns) = self.columns() else { return self.one_row() };
+        let arrays: Vec<Expr> = columns.iter().map(|(_, array)| array.clone()).collect();
+        let mut items: Vec<SelectItem> =
+            columns.into_iter().map(|(name, array)| item(rows_out(array), &name)).collect();
+        if self.with_ordinality {
+            let ordinals = rows_out(build::call("ordinals", arrays));
+            items.push(item(ordinals, "ordinality"));
+        }
+        let mut query = parse_query("SELECT 1").ok()?;
+        selected(&mut query)?.projection = items;
+        self.derived(query)
+    }
+
+    /// Any other function, which answers one value.
+    fn one_row(self) -> Option<TableFactor> {
+        let alias = self.alias.as_ref().map(|alias| fold(&alias.name));
+        let name = alias.unwrap_or_else(|| self.name.clone());
+        let mut query = parse_query("SELECT 1").ok()?;
+        let projection = &mut selected(&mut query)?.projection;
+        *projection = vec![item(build::call(&self.name, self.arguments.clone()), &name)];
+        if self.with_ordinality {
+            projection.push(item(build::number(1), "ordinality"));
+        }
+        self.derived(query)
+    }
+
+    /// What stands in the function's place, under its name.
+    fn derived(self, query: Query) -> Option<TableFactor> {
+        let named = self.alias.is_some();
+        let mut factor = subquery(query, self.alias)?;
+        if let TableFactor::Derived { lateral, alias: Some(alias), .. } = &mut factor {
+            *lateral = self.arguments.iter().any(names_columns);
+            if !named {
+                alias.name = Ident::new(self.name);
+            }
+        }
+        Some(factor)
+    }
+
+    /// Integers one after the other, which are never all there at once.
+    fn series(&self) -> Option<TableFactor> {
+        let numbers: Option<Vec<i64>> = self.arguments.iter().map(integer).collect();
+        if self.name != "generate_series" || self.with_ordinality || numbers.as_ref()?.len() < 2 {
+            return None;
+        }
+        let numbers = numbers?;
+        let shown: Vec<String> = numbers.iter().map(ToString::to_string).collect();
+        let sql = format!("SELECT value AS x FROM generate_series({})", shown.join(", "));
+        let mut query = parse_query(&sql).ok()?;
+        let name = self.alias.as_ref().map_or(self.name.clone(), |alias| fold(&alias.name));
+        if let SelectItem::ExprWithAlias { alias, .. } =
+            selected(&mut query)?.projection.first_mut()?
+        {
+            *alias = Ident::with_quote('"', name);
+        }
+        let (name, arguments) = (self.name.clone(), Vec::new());
+        Self { name, arguments, alias: self.alias.clone(), with_ordinality: false }.derived(query)
+    }
+
+    /// `jsonb_to_recordset(x) AS t(a int, b text)`, and the same of one record.
+    fn records(&self) -> Option<TableFactor> {
+        let is_set = match self.name.as_str() {
+            "json_to_recordset" | "jsonb_to_recordset" => true,
+            "json_to_record" | "jsonb_to_record" => false,
+            _ => return None,
+        };
+        let elements = self.name.replace("to_recordset", "array_elements");
+        let alias = self.alias.as_ref()?;
+        let record = Expr::Identifier(Ident::new("record"));
+        let field = |column: &TableAliasColumnDef| {
+            let data_type = column.data_type.clone()?;
+            let name = Value::SingleQuotedString(fold(&column.name));
+            let operator =
+                if matches!(data_type, DataType::JSON | DataType::JSONB) { "->" } else { "->>" };
+            let member = parse_query(&format!("SELECT record {operator} 'x'")).ok()?;
+            let SetExpr::Select(select) = *member.body else { return None };
+            let Some(SelectItem::UnnamedExpr(Expr::BinaryOp { op, .. })) =
+                select.projection.into_iter().next()
+            else {
+                return None;
+            };
+            let (left, right) = (Box::new(record.clone()), Box::new(Expr::value(name)));
+            let member = Expr::Nested(Box::new(Expr::BinaryOp { left, op, right }));
+            let (kind, expr) = (CastKind::DoubleColon, Box::new(member));
+            let cast = Expr::Cast { kind, expr, data_type, array: false, format: None };
+            Some(item(cast, &fold(&column.name)))
+        };
+        let items = alias.columns.iter().map(field).collect::<Option<Vec<_>>>()?;
+        let of_text = if self.name.starts_with("jsonb") { DataType::JSONB } else { DataType::JSON };
+        let document = Expr::Cast {
+            kind: CastKind::DoubleColon,
+            expr: Box::new(self.arguments.first()?.clone()),
+            data_type: of_text,
+            array: false,
+            format: None,
+        };
+        let records =
+            if is_set { rows_out(build::call(&elements, vec![document])) } else { document };
+        let mut query = parse_query("SELECT 1 FROM (SELECT 1) AS records").ok()?;
+        let select = selected(&mut query)?;
+        select.projection = items;
+        if let TableFactor::Derived { subquery, .. } = &mut select.from.first_mut()?.relation {
+            selected(subquery)?.projection = vec![item(records, "record")];
+        }
+        let alias = Some(TableAlias { columns: Vec::new(), ..alias.clone() });
+        let (name, arguments) = (self.name.clone(), self.arguments.clone());
+        Self { name, arguments, alias, with_ordinality: false }.derived(query)
+    }
+}
+
+fn item(expr: Expr, name: &str) -> SelectItem {
+    SelectItem::ExprWithAlias { expr, alias: Ident::with_quote('"', name) }
+}
+
+fn selected(query: &mut Query) -> Option<&mut Select> {
+    match query.body.as_mut() {
+        SetExpr::Select(select) => Some(select),
+        _ => None,
+    }
+}
+
+fn integer(expr: &Expr) -> Option<i64> {
+    match expr {
+        Expr::Value(value) => match &value.value {
+            Value::Number(digits, _) => digits.parse().ok(),
+            _ => None,
+        },
+        Expr::UnaryOp { op: UnaryOperator::Minus, expr } => integer(expr).map(|number| -number),
+        Expr::Nested(inner) => integer(inner),
+        _ => None,
+    }
+}
+
+/// Whether columns are named in an expression, which are those to its left.
+fn names_columns(expr: &Expr) -> bool {
+    struct Columns;
+    impl Visitor for Columns {
+        type Break = ();
+        fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
+            match expr {
+                Expr::Identifier(_) | Expr::CompoundIdentifier(_) => ControlFlow::Break(()),
+                _ => ControlFlow::Continue(()),
+            }
+        }
+    }
+    expr.visit(&mut Columns).is_break()
+}

@@ -1,0 +1,395 @@
+//! The rewrites that need a table's column names.
+//!
+//! - A whole-row reference, as in `json_agg(t)` or `row_to_json(t.*)`, becomes a record of the columns.
+//! - An alias that names only the first columns, as in `FROM t AS x (a)`, is completed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+
+use datafusion::common::TableReference;
+use datafusion::sql::sqlparser::ast::helpers::attached_token::AttachedToken;
+use datafusion::sql::sqlparser::ast::{
+    BinaryOperator, CaseWhen, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments,
+    Ident, ObjectName, ObjectNamePart, Query, Select, SelectItem, SetExpr, TableAlias,
+    TableAliasColumnDef, TableFactor, Value, Visit, VisitMut, Visitor, VisitorMut,
+};
+use meridian_sql_parser::column_name::name_of;
+use meridian_sql_parser::{build, fold};
+use meridian_sql_types::SqlError;
+
+use super::dialect::{by_number, name_fields};
+use super::output_names::{beside, shown};
+use super::{Resolver, aliases, join_using};
+
+type Columns = Vec<Ident>;
+
+/// Puts records in the place of tables' names, and completes what aliases name.
+pub(super) fn rewrite(resolver: &dyn Resolver, query: &mut Query) -> Result<(), SqlError> {
+    match query.visit(&mut Records {
+        resolver,
+        queries: BTreeMap::new(),
+        outermost: true,
+        around: Vec::new(),
+    }) {
+        ControlFlow::Continue(()) => Ok(()),
+        ControlFlow::Break(error) => Err(error),
+    }
+}
+
+/// Who knows the columns of tables.
+pub(super) struct Records<'s> {
+    resolver: &'s dyn Resolver,
+    /// The queries in WITH.
+    queries: BTreeMap<String, Columns>,
+    /// Whether no query was met yet: the first one is around all others.
+    outermost: bool,
+    /// The FROM clauses of the SELECTs around the present place.
+    around: Vec<Vec<TableFactor>>,
+}
+
+impl VisitorMut for Records<'_> {
+    type Break = SqlError;
+
+    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<SqlError> {
+        for table in query.with.iter_mut().flat_map(|with| &mut with.cte_tables) {
+            if let Some(columns) = self.of_query(&table.query, Some(&table.alias)) {
+                let renamed = self.unhide(&mut table.query, false);
+                complete(&mut table.alias, &columns, renamed);
+                self.queries.insert(fold(&table.alias.name), columns);
+            }
+        }
+        let outermost = std::mem::take(&mut self.outermost);
+        if outermost {
+            self.unhide(query, false);
+        }
+        if let SetExpr::Select(select) = query.body.as_mut() {
+            match join_using::write_out(self, select) {
+                Ok(None) => {}
+                Ok(Some(mut merged)) => {
+                    if outermost {
+                        join_using::set_apart(select);
+                    }
+                    // What `*` stands for has names now.
+                    by_number(query)?;
+                    let _: ControlFlow<()> = VisitMut::visit(&mut query.order_by, &mut merged);
+                }
+                Err(error) => return ControlFlow::Break(error),
+            }
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<SqlError> {
+        let is_derived = matches!(factor, TableFactor::Derived { .. });
+        if named_columns(factor).is_some_and(|alias| is_derived || !alias.columns.is_empty())
+            && let Some(columns) = self.columns(factor)
+        {
+            let renamed = match factor {
+                TableFactor::Derived { subquery, .. } => self.unhide(subquery, false),
+                _ => false,
+            };
+            named_columns(factor).into_iter().for_each(|alias| complete(alias, &columns, renamed));
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
+        if let Expr::Subquery(subquery)
+        | Expr::InSubquery { subquery, .. }
+        | Expr::Exists { subquery, .. } = expr
+        {
+            self.unhide(subquery, true);
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_select(&mut self, _: &mut Select) -> ControlFlow<SqlError> {
+        self.around.pop();
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<SqlError> {
+        // In a branch of UNION.
+        if let Err(error) = join_using::write_out(self, select) {
+            return ControlFlow::Break(error);
+        }
+        self.around.push(aliases::factors(select).cloned().collect());
+        let factors = self.around.last().map_or(&[][..], Vec::as_slice);
+        let named: Vec<(Ident, &TableFactor)> =
+            factors.iter().filter_map(|factor| Some((alias(factor)?, factor))).collect();
+        let mut wanted =
+            Wanted { names: named.iter().map(|(name, _)| fold(name)).collect(), found: false };
+        let _: ControlFlow<()> = Visit::visit(&*select, &mut wanted);
+        if !wanted.found {
+            return ControlFlow::Continue(());
+        }
+        let tables: Vec<(Ident, Columns)> = named
+            .into_iter()
+            .filter_map(|(name, factor)| Some((name, self.columns(factor)?)))
+            .collect();
+        let (joined, records, inside) = (factors.len() > 1, &*self, Vec::new());
+        for item in &mut select.projection {
+            if let SelectItem::UnnamedExpr(expr @ Expr::Identifier(name)) = &*item
+                && tables.iter().any(|(table, _)| fold(table) == fold(name))
+                && !tables.iter().flat_map(|(_, columns)| columns).any(|it| fold(it) == fold(name))
+            {
+                *item = SelectItem::ExprWithAlias { expr: expr.clone(), alias: name.clone() };
+            }
+        }
+        let _: ControlFlow<()> = select.visit(&mut Whole { tables, joined, records, inside });
+        ControlFlow::Continue(())
+    }
+}
+
+pub(super) fn alias(factor: &TableFactor) -> Option<Ident> {
+    match factor {
+        TableFactor::Table { alias: Some(alias), .. }
+        | TableFactor::Derived { alias: Some(alias), .. } => Some(alias.name.clone()),
+        TableFactor::Table { name, .. } => name.0.last()?.as_ident().cloned(),
+        _ => None,
+    }
+}
+
+fn renamed(columns: Columns, alias: Option<&TableAlias>) -> Columns {
+    let given = alias.map(|alias| alias.columns.as_slice()).unwrap_or_default();
+    let name =
+        |(at, column): (usize, Ident)| given.get(at).map_or(column, |given| given.name.clone());
+    let mut taken = BTreeSet::new();
+    // DataFusion would add a visible suffix to a name that is repeated.
+    let unique = |(at, name): (usize, Ident)| match taken.insert(fold(&name)) {
+        true => name,
+        false => Ident::with_quote('"', format!("{}{at}", beside(&name).value)),
+    };
+    columns.into_iter().enumerate().map(name).enumerate().map(unique).collect()
+}
+
+fn named_columns(factor: &mut TableFactor) -> Option<&mut TableAlias> {
+    match factor {
+        TableFactor::Table { alias, args: None, .. } | TableFactor::Derived { alias, .. } => {
+            alias.as_mut()
+        }
+        _ => None,
+    }
+}
+
+/// Lists all columns in an alias that names only some, or whose query gives them other names.
+fn complete(alias: &mut TableAlias, columns: &[Ident], renamed: bool) {
+    let marked = columns.iter().any(|name| shown(&name.value) != name.value);
+    if alias.columns.is_empty() && !renamed && !marked {
+        return;
+    }
+    let others = columns.iter().skip(alias.columns.len()).cloned();
+    let others = others.map(|name| TableAliasColumnDef { name, data_type: None });
+    alias.columns.extend(others);
+}
+
+impl Records<'_> {
+    /// See [`unhide`](super::aliases::unhide). A `correlated` query also sees the columns of those around it.
+    fn unhide(&self, query: &mut Query, correlated: bool) -> bool {
+        aliases::unhide(query, |select| {
+            let outer = self.around.iter().flatten().filter(|_| correlated);
+            let columns = aliases::factors(select).chain(outer).filter_map(|it| self.columns(it));
+            columns.flatten().map(|name| fold(&name)).collect()
+        })
+    }
+
+    /// The columns of a query, if they can be told from its text.
+    fn of_query(&self, query: &Query, alias: Option<&TableAlias>) -> Option<Columns> {
+        Some(renamed(self.of_body(&query.body)?, alias))
+    }
+
+    fn of_body(&self, body: &SetExpr) -> Option<Columns> {
+        match body {
+            SetExpr::Select(select) => {
+                let columns = select.projection.iter().map(|item| self.of_item(select, item));
+                Some(columns.collect::<Option<Vec<_>>>()?.concat())
+            }
+            SetExpr::Query(query) => self.of_body(&query.body),
+            SetExpr::SetOperation { left, .. } => self.of_body(left),
+            SetExpr::Values(values) => {
+                let columns = 1..=values.rows.first()?.content.len();
+                Some(columns.map(|number| Ident::new(format!("column{number}"))).collect())
+            }
+            _ => None,
+        }
+    }
+
+    fn of_item(&self, select: &Select, item: &SelectItem) -> Option<Columns> {
+        match item {
+            SelectItem::UnnamedExpr(expr) => Some(vec![Ident::with_quote('"', name_of(expr, 0)?)]),
+            SelectItem::ExprWithAlias { alias, .. } => Some(vec![alias.clone()]),
+            SelectItem::Wildcard(_) => {
+                let mut names = Vec::new();
+                for mut table in select.from.clone() {
+                    let columns = join_using::joined(self, &mut table).ok()??;
+                    names.extend(columns.into_iter().map(|column| column.name));
+                }
+                Some(names)
+            }
+            _ => None,
+        }
+    }
+
+    /// The columns of a table, if they can be told.
+    pub(super) fn columns(&self, factor: &TableFactor) -> Option<Columns> {
+        match factor {
+            TableFactor::Derived { subquery, alias, .. } => self.of_query(subquery, alias.as_ref()),
+            TableFactor::Table { name, alias, args: None, .. } => {
+                let parts: Option<Vec<String>> =
+                    name.0.iter().map(|part| part.as_ident().map(fold)).collect();
+                let name = match parts?.as_slice() {
+                    [table] if self.queries.contains_key(table) => {
+                        return Some(renamed(self.queries.get(table)?.clone(), alias.as_ref()));
+                    }
+                    [table] => TableReference::bare(table.clone()),
+                    [schema, table] => TableReference::partial(schema.clone(), table.clone()),
+                    _ => return None,
+                };
+                let table = self.resolver.table(&name)?;
+                let schema = table.schema();
+                let column = |name: &String| Ident::with_quote('"', name);
+                // Some have a name that nobody sees.
+                let names = schema.fields().iter().map(|field| field.name());
+                let columns = names.filter(|name| !shown(name).is_empty()).map(column).collect();
+                Some(renamed(columns, alias.as_ref()))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Whether any table's name is used as a value.
+struct Wanted {
+    names: Vec<String>,
+    found: bool,
+}
+
+impl Visitor for Wanted {
+    type Break = ();
+
+    fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
+        self.found |= match expr {
+            Expr::Identifier(name) => self.names.contains(&fold(name)),
+            Expr::Function(call) => whole_rows(call).any(|name| self.names.contains(&fold(name))),
+            _ => false,
+        };
+        if self.found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    }
+}
+
+/// The `t` of `f(t.*)`.
+fn whole_rows(call: &Function) -> impl Iterator<Item = &Ident> {
+    let arguments = match &call.args {
+        FunctionArguments::List(list) => list.args.as_slice(),
+        _ => &[],
+    };
+    arguments.iter().filter_map(|argument| match argument {
+        FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(name)) => last(name),
+        _ => None,
+    })
+}
+
+fn last(name: &ObjectName) -> Option<&Ident> {
+    name.0.last().and_then(ObjectNamePart::as_ident)
+}
+
+struct Whole<'r, 's> {
+    tables: Vec<(Ident, Columns)>,
+    /// With others, of which an outer join may leave nothing but NULLs.
+    joined: bool,
+    records: &'r Records<'s>,
+    /// What names mean something else in the SELECTs around the present place, from its own table's inwards.
+    inside: Vec<BTreeSet<String>>,
+}
+
+impl Whole<'_, '_> {
+    /// In `ROW(t.*)`, the wildcard stands for the columns one by one.
+    fn spread(&self, argument: FunctionArg) -> Vec<FunctionArg> {
+        let FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(name)) = &argument else {
+            return vec![argument];
+        };
+        let name = last(name).map(fold);
+        let found = self.tables.iter().find(|(table, _)| Some(fold(table)) == name);
+        let Some((table, columns)) = found else { return vec![argument] };
+        let value = |column: &Ident| Expr::CompoundIdentifier(vec![table.clone(), column.clone()]);
+        columns.iter().map(|it| FunctionArg::Unnamed(FunctionArgExpr::Expr(value(it)))).collect()
+    }
+
+    fn record(&self, name: &Ident) -> Option<Expr> {
+        let (table, columns) = self.tables.iter().find(|(table, _)| fold(table) == fold(name))?;
+        let value = |column: &Ident| Expr::CompoundIdentifier(vec![table.clone(), column.clone()]);
+        let pair = |column: &Ident| {
+            let name = Value::SingleQuotedString(shown(&fold(column)).to_owned());
+            [Expr::value(name), value(column)]
+        };
+        let record = build::call("record_of", columns.iter().flat_map(pair).collect());
+        if !self.joined {
+            return Some(record);
+        }
+        let known = build::call("num_nonnulls", columns.iter().map(value).collect());
+        let (left, right) = (Box::new(known), Box::new(build::number(0)));
+        let condition = Expr::BinaryOp { left, op: BinaryOperator::Gt, right };
+        Some(Expr::Case {
+            case_token: AttachedToken::empty(),
+            end_token: AttachedToken::empty(),
+            operand: None,
+            conditions: vec![CaseWhen { condition, result: record }],
+            else_result: None,
+        })
+    }
+}
+
+impl VisitorMut for Whole<'_, '_> {
+    type Break = ();
+
+    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
+        let mut names = BTreeSet::new();
+        for factor in aliases::factors(select) {
+            let columns = self.records.columns(factor);
+            names.extend(columns.iter().flatten().map(fold));
+            // A subquery has tables of its own.
+            if !self.inside.is_empty() {
+                names.extend(alias(factor).as_ref().map(fold));
+            }
+        }
+        self.inside.push(names);
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_select(&mut self, _: &mut Select) -> ControlFlow<()> {
+        self.inside.pop();
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+        match expr {
+            Expr::Identifier(name) => {
+                if !self.inside.iter().any(|names| names.contains(&fold(name)))
+                    && let Some(record) = self.record(name)
+                {
+                    *expr = record;
+                }
+            }
+            Expr::Function(call) if call.name.to_string().eq_ignore_ascii_case("row") => {
+                if let FunctionArguments::List(list) = &mut call.args {
+                    list.args = list.args.drain(..).flat_map(|it| self.spread(it)).collect();
+                }
+                name_fields(expr);
+            }
+            Expr::Function(call) => {
+                let FunctionArguments::List(list) = &mut call.args else {
+                    return ControlFlow::Continue(());
+                };
+                for argument in &mut list.args {
+                    if let FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(name)) = argument
+                        && let Some(record) = last(name).and_then(|name| self.record(name))
+                    {
+                        *argument = FunctionArg::Unnamed(FunctionArgExpr::Expr(record));
+                    }
+                }
+            }
+            _ => {}
+        }
+        ControlFlow::Continue(())
+    }
+}

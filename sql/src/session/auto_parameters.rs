@@ -1,0 +1,216 @@
+//! Automatic parameterization: replaces integer literals by parameters, so that similar statements
+//! share a plan.
+//!
+//! Many clients write values into the text (psql, `pgbench -M simple`, scripts). In a single-table
+//! statement, the integers that are compared with or added to integer columns become parameters,
+//! and the rest is planned once for each catalog version:
+//!
+//! | written | planned |
+//! |---|---|
+//! | `UPDATE t SET n = n + 7 WHERE k = 5` | `UPDATE t SET n = n + $1 WHERE k = $2` |
+//!
+//! Only WHERE and SET are changed, because elsewhere a number may be a column position or a
+//! grouping key. If the statement has an error, the original is planned, so that the error points
+//! into its text.
+
+use std::sync::Arc;
+
+use datafusion::sql::sqlparser::ast::{self, BinaryOperator, Expr, UnaryOperator, Value};
+use meridian_sql_parser::Statement;
+use meridian_sql_parser::parameters::parameter_count;
+use meridian_sql_types::{PgType, SessionFormat, text};
+
+use crate::plan::{Parameters, Scope};
+use crate::query::Point;
+use crate::query::single_table::SingleTable;
+
+/// A statement that has parameters in place of its integers, and those.
+pub(super) struct Parameterized {
+    pub(super) statement: Statement,
+    pub(super) constants: Parameters,
+}
+
+impl Parameterized {
+    /// What others may share with the statement, if it is of that kind.
+    pub(super) fn of(scope: &Scope, statement: &Statement) -> Option<Self> {
+        let ast = statement.ast().filter(|_| statement.as_of().is_none())?;
+        let from = match ast.as_ref() {
+            ast::Statement::Query(query) if query.with.is_none() => match query.body.as_ref() {
+                ast::SetExpr::Select(select) => select.from.as_slice(),
+                _ => return None,
+            },
+            ast::Statement::Update(update) if update.from.is_none() => {
+                std::slice::from_ref(&update.table)
+            }
+            ast::Statement::Delete(delete) if delete.using.is_none() => match &delete.from {
+                ast::FromTable::WithFromKeyword(from) => from.as_slice(),
+                ast::FromTable::WithoutKeyword(_) => return None,
+            },
+            _ => return None,
+        };
+        let [from] = from else { return None };
+        let only = SingleTable::of(scope, from)?;
+        if parameter_count(ast.as_ref()).ok()? > 0 {
+            return None;
+        }
+        let mut taking = Taking { only, constants: Parameters::default() };
+        let mut general = ast::Statement::clone(ast);
+        match &mut general {
+            ast::Statement::Query(query) => {
+                // It needs no plan at all.
+                if Point::of(scope, query, &Parameters::default()).is_some() {
+                    return None;
+                }
+                if let ast::SetExpr::Select(select) = query.body.as_mut() {
+                    select.selection.iter_mut().for_each(|condition| taking.take(condition));
+                }
+            }
+            ast::Statement::Update(update) => {
+                update.assignments.iter_mut().for_each(|new| taking.take(&mut new.value));
+                update.selection.iter_mut().for_each(|condition| taking.take(condition));
+            }
+            ast::Statement::Delete(delete) => {
+                delete.selection.iter_mut().for_each(|condition| taking.take(condition));
+            }
+            _ => {}
+        }
+        let Taking { constants, .. } = taking;
+        let taken = !constants.types.is_empty();
+        taken.then(|| Self { statement: Statement::of(Arc::new(general)), constants })
+    }
+}
+
+struct Taking {
+    only: SingleTable,
+    constants: Parameters,
+}
+
+impl Taking {
+    fn take(&mut self, expr: &mut Expr) {
+        match expr {
+            Expr::Nested(inner) => self.take(inner),
+            Expr::BinaryOp { left, op, right } => match op {
+                BinaryOperator::And | BinaryOperator::Or => {
+                    self.take(left);
+                    self.take(right);
+                }
+                BinaryOperator::Eq
+                | BinaryOperator::NotEq
+                | BinaryOperator::Lt
+                | BinaryOperator::LtEq
+                | BinaryOperator::Gt
+                | BinaryOperator::GtEq => {
+                    if let Some(of) = self.integer(left) {
+                        self.replace(right, of);
+                    }
+                }
+                BinaryOperator::Plus | BinaryOperator::Minus if self.integer(left).is_some() => {
+                    self.replace(right, PgType::Int4);
+                }
+                _ => {}
+            },
+            Expr::Between { expr, low, high, .. } => {
+                if let Some(of) = self.integer(expr) {
+                    self.replace(low, of);
+                    self.replace(high, of);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// The type of a column, if it is one of integers.
+    fn integer(&self, expr: &Expr) -> Option<PgType> {
+        let of = self.only.table.columns[self.only.column(expr)?].pg_type;
+        matches!(of, PgType::Int2 | PgType::Int4 | PgType::Int8).then_some(of)
+    }
+
+    /// Puts a parameter of that type in the place of an integer that fits it.
+    fn replace(&mut self, expr: &mut Expr, of: PgType) {
+        let (sign, digits) = match &*expr {
+            Expr::UnaryOp { op: UnaryOperator::Minus, expr } => ("-", expr.as_ref()),
+            other => ("", other),
+        };
+        let Expr::Value(value) = digits else { return };
+        let Value::Number(digits, false) = &value.value else { return };
+        let written = format!("{sign}{digits}");
+        let Ok(value) = text::parse(of, &written, &SessionFormat::default()) else { return };
+        self.constants.types.push(of);
+        self.constants.values.push(value);
+        *expr = Expr::value(Value::Placeholder(format!("${}", self.constants.types.len())));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::tests::{Bench, with_bench};
+
+    use super::*;
+
+    const TABLES: &str = "\
+        create table t (k int primary key, n int, small smallint, big bigint, r real, s text); \
+        insert into t values (1, 10, 1, 1, 1.5, 'a'), (2, 20, 2, null, 2.5, 'b'), (3, 30, 3, 3, 3, null)";
+
+    fn general(bench: &Bench, sql: &str) -> Option<String> {
+        let statement = bench.session.parse_one(sql).expect("parsed");
+        let general = Parameterized::of(&bench.session.context.scope(), &statement)?;
+        let values: Vec<_> =
+            general.constants.values.iter().map(|value| format!("{value:?}")).collect();
+        Some(format!("{} | {}", general.statement.sql(), values.join(", ")))
+    }
+
+    #[test]
+    fn integers_beside_columns_are_taken_out() {
+        with_bench(|mut b| async move {
+            b.ok(TABLES).await;
+            for (sql, expected) in [
+                (
+                    "update t set n = n + -7, s = 'b' where k = 5",
+                    "UPDATE t SET n = n + $1, s = 'b' WHERE k = $2 | Int32(-7), Int32(5)",
+                ),
+                (
+                    "select n + 1 from t as x where x.small < 3 and (big = 4 or r > 1) order by 1",
+                    "SELECT n + 1 FROM t AS x WHERE x.small < $1 AND (big = $2 OR r > 1) ORDER BY 1 \
+                     | Int16(3), Int64(4)",
+                ),
+                (
+                    "delete from t where k between 5 and 9",
+                    "DELETE FROM t WHERE k BETWEEN $1 AND $2 | Int32(5), Int32(9)",
+                ),
+            ] {
+                assert_eq!(general(&b, sql).as_deref(), Some(expected), "{sql}");
+            }
+            for sql in [
+                "select n from t where k = 1",
+                "select n from t where small = 40000",
+                "select n from t where k > $1 and n = 1",
+                "select t.n from t, t as u where t.k < 2",
+                "with t as (select 1 as k) select k from t where k < 2",
+                "insert into t values (1)",
+                "select n from t group by n having n > 3",
+            ] {
+                assert_eq!(general(&b, sql), None, "{sql}");
+            }
+        });
+    }
+
+    #[test]
+    fn they_mean_what_they_did() {
+        with_bench(|mut b| async move {
+            b.ok(TABLES).await;
+            for (sql, expected) in [
+                ("select k from t where n > 15 and small < 3", "[k]\n2"),
+                ("select k from t where big >= 3 or n = 10 order by 1", "[k]\n1\n3"),
+                ("update t set n = n - 5 where k = 2 returning n, n + 1 as m", "[n|m]\n15|16"),
+                ("update t set n = n + 2147483647 where k = 2", "ERROR 22003"),
+                ("update t set small = small + 1 where k between 1 and 2", "UPDATE 2"),
+                ("select small from t where k < 3 order by k", "[small]\n2\n3"),
+                ("delete from t where k <> 2", "DELETE 2"),
+                ("select nothing from t where k < 3", "ERROR 42703"),
+            ] {
+                let answer = b.run(sql).await;
+                assert!(answer.starts_with(expected), "{sql}: {answer}");
+            }
+        });
+    }
+}

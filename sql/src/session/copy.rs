@@ -1,0 +1,232 @@
+//! Runs COPY FROM and COPY TO.
+//!
+//! Incoming rows go to the transaction in groups, so memory is bounded. Outside of a block a COPY
+//! is one transaction. With `batch_size` it commits each batch, and an error says how many rows
+//! were committed.
+//!
+//! A group with a bad row is retried in parts until the first bad row is known. Errors are
+//! therefore those of PostgreSQL, which handles one row at a time, and name the line.
+//!
+//! # Caveats
+//!
+//! * No file of the server is read or written, and FREEZE has no effect.
+//! * Constraints are checked for each group. A row that refers to another row of its table must come
+//!   after it, or in the same group.
+
+use datafusion::sql::sqlparser::ast;
+use futures::future::BoxFuture;
+use meridian_sql_parser::parse_query;
+use meridian_sql_parser::statement::copy::{Copying, Source};
+use meridian_sql_types::{SqlError, SqlState};
+
+use super::Session;
+use crate::copy::binary::BinaryReader;
+use crate::copy::options::{Format, Options};
+use crate::copy::reader::Reader;
+use crate::copy::{Copied, CopyWriter, Record, options_of};
+use crate::dml;
+use crate::outcome::Outcome;
+
+/// So many rows, or bytes of them, go to the transaction at a time.
+const GROUP: (usize, usize) = (1_000, 1 << 20);
+/// A batch that is committed has no more bytes, however many rows it was to have.
+const LARGEST_BATCH: usize = 16 << 20;
+
+/// After so many rows the transaction locks all of the table, in place of every row.
+const MANY: u64 = 10_000;
+
+/// The rows of a COPY ... FROM STDIN, on their way into their table.
+#[derive(Debug)]
+pub(crate) struct CopyIn {
+    rows: Copied,
+    reader: AnyReader,
+    /// The size of what is gathered.
+    bytes: usize,
+    /// So many were added, and so many were taken from the client for that.
+    count: u64,
+    taken: u64,
+    /// So many rows are committed at a time.
+    batch: Option<usize>,
+    locked: bool,
+}
+
+#[derive(Debug)]
+enum AnyReader {
+    Lines(Reader),
+    Binary(BinaryReader),
+}
+
+impl CopyIn {
+    /// The next row that is whole; `all`: no more will come.
+    fn next(&mut self, all: bool) -> Result<Option<Record>, SqlError> {
+        match &mut self.reader {
+            AnyReader::Lines(reader) => reader.next(all),
+            AnyReader::Binary(reader) => reader.next(all),
+        }
+    }
+
+    /// Takes all rows that are whole.
+    async fn take(&mut self, session: &mut Session, all: bool) -> Result<(), SqlError> {
+        loop {
+            match self.next(all) {
+                Ok(Some(row)) => {
+                    self.bytes += row.size();
+                    self.rows.rows.push(row);
+                }
+                Ok(None) if all => return self.flush(session).await,
+                Ok(None) => return Ok(()),
+                Err(error) => {
+                    // What came before may be wrong, too.
+                    self.flush(session).await?;
+                    let place = error.context.clone();
+                    let place =
+                        place.map(|place| format!("COPY {}, {place}", self.rows.table_name()));
+                    return Err(self.so_far(match place {
+                        Some(place) => error.context(place),
+                        None => error,
+                    }));
+                }
+            }
+            let (rows, bytes) = match self.batch {
+                Some(batch) => (batch, LARGEST_BATCH),
+                None => GROUP,
+            };
+            if self.rows.rows.len() >= rows || self.bytes >= bytes {
+                self.flush(session).await?;
+            }
+        }
+    }
+
+    /// Adds what is gathered.
+    async fn flush(&mut self, session: &mut Session) -> Result<(), SqlError> {
+        if self.rows.rows.is_empty() {
+            return Ok(());
+        }
+        if self.batch.is_none() && self.taken >= MANY && !self.locked {
+            dml::lock_copied(&session.context, &self.rows).await?;
+            self.locked = true;
+        }
+        let added = dml::copy(&mut session.context, &self.rows, self.batch.is_some()).await;
+        self.count += added.map_err(|error| self.so_far(error))?;
+        self.taken += self.rows.rows.len() as u64;
+        self.rows.rows.clear();
+        self.bytes = 0;
+        Ok(())
+    }
+
+    /// Says how much is there, if anything stays.
+    fn so_far(&self, error: SqlError) -> SqlError {
+        if self.batch.is_none() || error.hint.is_some() {
+            return error;
+        }
+        let (taken, count) = (self.taken, self.count);
+        error.hint(format!("The first {taken} rows were committed before ({count} were added)."))
+    }
+}
+
+/// A COPY in parts.
+pub(crate) struct Copy<'a> {
+    copying: &'a Copying,
+    options: Options,
+}
+
+impl<'a> Copy<'a> {
+    /// With options that make sense.
+    pub(crate) fn of(copying: &'a Copying) -> Result<Self, SqlError> {
+        Ok(Self { copying, options: options_of(copying)? })
+    }
+
+    /// Whether it commits as it goes.
+    pub(crate) fn commits(&self) -> bool {
+        self.options.batch.is_some()
+    }
+
+    /// Begins to take rows.
+    pub(crate) fn begin_in(self, session: &mut Session) -> Result<Outcome, SqlError> {
+        let (Source::Table(table, columns), false) =
+            (&self.copying.source, self.copying.of_the_server)
+        else {
+            return Err(of_the_server("from"));
+        };
+        let filter = self.copying.filter.clone();
+        let scope = session.context.scope();
+        let (info, names) = dml::copied_columns(&scope, table, columns, filter.as_deref())?;
+        let all: Vec<String> = info.columns.iter().map(|column| column.name.clone()).collect();
+        self.options.check_columns(&names, Some((&info.name, &all[..info.shown()])))?;
+        let (width, batch) = (names.len(), self.options.batch);
+        let binary = self.options.format == Format::Binary;
+        let reader = if binary {
+            AnyReader::Binary(BinaryReader::new(names.clone()))
+        } else {
+            AnyReader::Lines(Reader::new(self.options, names.clone()))
+        };
+        let (table, columns) = (table.clone(), columns.clone());
+        let rows = Copied { table, columns, names, filter, rows: Vec::new() };
+        let (bytes, count, taken, locked) = Default::default();
+        session.copying = Some(CopyIn { rows, reader, bytes, count, taken, batch, locked });
+        Ok(Outcome::CopyIn { columns: width, binary })
+    }
+
+    /// The statement whose rows are sent, and how.
+    pub(crate) fn out(self, session: &Session) -> Result<(ast::Statement, CopyWriter), SqlError> {
+        if self.copying.of_the_server {
+            return Err(of_the_server("to"));
+        }
+        let statement = match &self.copying.source {
+            Source::Statement(statement) => ast::Statement::clone(statement),
+            Source::Table(table, columns) => {
+                let (info, names) =
+                    dml::readable_columns(&session.context.scope(), table, columns)?;
+                self.options
+                    .check_columns(&names, info.as_ref().map(|(t, a)| (t.as_str(), &a[..])))?;
+                let columns: Vec<_> = columns.iter().map(ToString::to_string).collect();
+                let columns = if columns.is_empty() { "*".to_owned() } else { columns.join(", ") };
+                let query = parse_query(&format!("SELECT {columns} FROM {table}"))?;
+                ast::Statement::Query(Box::new(query))
+            }
+        };
+        Ok((statement, CopyWriter::new(self.options)))
+    }
+}
+
+fn of_the_server(direction: &str) -> SqlError {
+    SqlError::unsupported(format!(
+        "COPY {direction} a file or program of the server is not supported"
+    ))
+    .hint("Use STDIN and STDOUT, or psql's \\copy.")
+}
+
+impl Session {
+    /// Takes more of what a client copies into a table, after [`Outcome::CopyIn`].
+    ///
+    /// # Errors
+    /// What is wrong with the rows so far; the COPY is over.
+    pub fn copy<'a>(&'a mut self, data: &'a [u8]) -> BoxFuture<'a, Result<(), SqlError>> {
+        Box::pin(async move {
+            let Some(mut copying) = self.copying.take() else {
+                return Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, "no COPY in progress"));
+            };
+            match &mut copying.reader {
+                AnyReader::Lines(reader) => reader.add(data),
+                AnyReader::Binary(reader) => reader.add(data),
+            }
+            copying.take(self, false).await?;
+            self.copying = Some(copying);
+            Ok(())
+        })
+    }
+
+    /// The client has sent everything; the command tag.
+    ///
+    /// # Errors
+    /// What is wrong with the last rows.
+    pub fn copy_done(&mut self) -> BoxFuture<'_, Result<String, SqlError>> {
+        Box::pin(async move {
+            let Some(mut copying) = self.copying.take() else {
+                return Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, "no COPY in progress"));
+            };
+            copying.take(self, true).await?;
+            Ok(format!("COPY {}", copying.count))
+        })
+    }
+}

@@ -1,0 +1,129 @@
+//! Named prepared statements, of the wire protocol and of PREPARE.
+
+use std::sync::Arc;
+
+use datafusion::sql::sqlparser::ast;
+use meridian_sql_parser::{Statement, fold};
+use meridian_sql_types::{PgType, SqlError, SqlState};
+
+use super::Session;
+use crate::context::Series;
+use crate::dml::{self, Dml};
+use crate::outcome::Outcome;
+use crate::plan::Parameters;
+use crate::prepared::Prepared;
+
+/// How many a session may keep.
+const MOST: usize = 10_000;
+
+impl Session {
+    /// Keeps a statement under a name; the empty name's is replaced.
+    ///
+    /// # Errors
+    /// `42P05` if the name is taken, `54000` if there are too many.
+    pub fn keep(&mut self, name: String, statement: Prepared) -> Result<(), SqlError> {
+        if !name.is_empty() && self.kept.contains_key(&name) {
+            let message = format!("prepared statement \"{name}\" already exists");
+            return Err(SqlError::new(SqlState::DUPLICATE_PREPARED_STATEMENT, message));
+        }
+        if self.kept.len() >= MOST {
+            let message = format!("a session can keep at most {MOST} prepared statements");
+            return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+                .hint("Close those that are no longer needed."));
+        }
+        self.kept.insert(name, statement);
+        Ok(())
+    }
+
+    /// The statement of that name.
+    ///
+    /// # Errors
+    /// `26000` if there is none.
+    pub fn kept(&self, name: &str) -> Result<&Prepared, SqlError> {
+        self.kept.get(name).ok_or_else(|| {
+            let message = if name.is_empty() {
+                "unnamed prepared statement does not exist".to_owned()
+            } else {
+                format!("prepared statement \"{name}\" does not exist")
+            };
+            SqlError::new(SqlState::INVALID_SQL_STATEMENT_NAME, message)
+        })
+    }
+
+    /// Forgets the statement of that name, if there is one.
+    pub fn forget(&mut self, name: &str) {
+        self.kept.remove(name);
+    }
+
+    /// PREPARE, EXECUTE and DEALLOCATE.
+    pub(super) async fn run_kept(
+        &mut self,
+        statement: &ast::Statement,
+        series: Series,
+    ) -> Result<Outcome, SqlError> {
+        let done = |tag: &str| Ok(Outcome::Done { tag: tag.to_owned() });
+        match statement {
+            ast::Statement::Prepare { name, data_types, statement } => {
+                if !matches!(**statement, ast::Statement::Query(_)) && Dml::of(statement).is_none()
+                {
+                    let what = statement.to_string();
+                    let word = what.split_whitespace().next().unwrap_or_default();
+                    return Err(SqlError::syntax(format!("syntax error at or near \"{word}\""))
+                        .detail("Only SELECT, INSERT, UPDATE, DELETE and VALUES are prepared."));
+                }
+                // A parameter has no length or precision.
+                let plain = |own: PgType| if own.is_array() { own } else { own.base().plain() };
+                let types = data_types.iter().map(|it| PgType::from_sql(it).map(plain).map(Some));
+                let types = types.collect::<Result<Vec<_>, _>>()?;
+                let statement = Statement::of(Arc::new(ast::Statement::clone(statement)));
+                let prepared = self.prepare(&statement, &types).await?;
+                self.keep(fold(name), prepared)?;
+                done("PREPARE")
+            }
+            ast::Statement::Execute { parameters, .. } => {
+                let name = executed(statement)?;
+                let prepared = self.kept(&name)?.clone();
+                let types = prepared.parameters();
+                if types.len() != parameters.len() {
+                    let message =
+                        format!("wrong number of parameters for prepared statement \"{name}\"");
+                    let (expected, got) = (types.len(), parameters.len());
+                    return Err(SqlError::syntax(message)
+                        .detail(format!("Expected {expected} parameters but got {got}.")));
+                }
+                let scope = self.context.scope();
+                let none = Parameters::default();
+                let value = |(expr, pg_type)| dml::evaluate(&scope, expr, &none, pg_type);
+                let values = parameters.iter().zip(types.iter().copied()).map(value);
+                let values = values.collect::<Result<Vec<_>, _>>()?;
+                drop(scope);
+                self.execute(&prepared, values, series).await
+            }
+            ast::Statement::Deallocate { name, .. } => {
+                if name.quote_style.is_none() && name.value.eq_ignore_ascii_case("all") {
+                    self.kept.clear();
+                    return done("DEALLOCATE ALL");
+                }
+                let name = fold(name);
+                self.kept(&name)?;
+                self.forget(&name);
+                done("DEALLOCATE")
+            }
+            _ => Err(SqlError::internal("not about a prepared statement")),
+        }
+    }
+}
+
+/// The name of the statement that an EXECUTE runs.
+pub(super) fn executed(statement: &ast::Statement) -> Result<String, SqlError> {
+    let ast::Statement::Execute { name: Some(name), immediate, into, using, .. } = statement else {
+        return Err(SqlError::syntax("EXECUTE needs the name of a prepared statement"));
+    };
+    if *immediate || !into.is_empty() || !using.is_empty() {
+        return Err(SqlError::unsupported("this EXECUTE is not supported"));
+    }
+    match name.0.as_slice() {
+        [ast::ObjectNamePart::Identifier(name)] => Ok(fold(name)),
+        _ => Err(SqlError::syntax("EXECUTE needs the name of a prepared statement")),
+    }
+}

@@ -1,0 +1,4 @@
+//! The system tables: PostgreSQL's catalogs and the schema `meridian`.
+
+pub(crate) mod meridian;
+pub mod pg_catalog;

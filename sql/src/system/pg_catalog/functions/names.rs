@@ -1,0 +1,143 @@
+//! Input and output of `regclass` and the other object id types.
+
+use meridian_sql_functions::Outcome;
+use meridian_sql_parser::identifier::identifiers;
+use meridian_sql_parser::quote_identifier;
+use meridian_sql_types::{SqlError, SqlState, Value};
+
+use super::text_of;
+use crate::system::pg_catalog::state::CatalogState;
+use crate::system::pg_catalog::types;
+
+/// An object id stands for itself, `-` for none; anything else is a name to look up.
+fn by_number_or<'a>(args: &'a [Value], look_up: impl FnOnce(&'a str) -> Outcome) -> Outcome {
+    match &args[0] {
+        Value::Text(text) if text == "-" => Ok(Value::Int(0)),
+        Value::Text(text) => match text.parse::<u32>() {
+            Ok(oid) => Ok(oid.into()),
+            Err(_) => look_up(text),
+        },
+        cell => Ok(cell.as_oid().into()),
+    }
+}
+
+pub(super) fn regclass_in(world: &CatalogState, args: &[Value]) -> Outcome {
+    by_number_or(args, |text| Ok(relation_by_text(world, text)?.into()))
+}
+
+/// The object id of the relation that a text names as SQL would: folded unless quoted, with a
+/// schema or without.
+fn relation_by_text(world: &CatalogState, text: &str) -> Result<u32, SqlError> {
+    let parts = identifiers(text)?;
+    let relation = match parts.as_slice() {
+        [name] => world.find_relation(None, name),
+        [schema, name] | [_, schema, name] => world.find_relation(Some(schema), name),
+        _ => None,
+    };
+    relation.map(|relation| relation.oid()).ok_or_else(|| {
+        let name = parts.join(".");
+        SqlError::new(SqlState::UNDEFINED_TABLE, format!("relation \"{name}\" does not exist"))
+    })
+}
+
+pub(super) fn regclass_out(world: &CatalogState, args: &[Value]) -> Outcome {
+    Ok(args[0]
+        .as_oid()
+        .map(|oid| if oid == 0 { "-".into() } else { world.regclass_name(oid) })
+        .into())
+}
+
+pub(super) fn regnamespace_in(world: &CatalogState, args: &[Value]) -> Outcome {
+    by_number_or(args, |text| {
+        let name = identifiers(text)?.join(".");
+        world.namespace_oid(&name).map(Value::from).ok_or_else(|| {
+            let message = format!("schema \"{name}\" does not exist");
+            SqlError::new(SqlState::INVALID_SCHEMA_NAME, message)
+        })
+    })
+}
+
+pub(super) fn regnamespace_out(world: &CatalogState, args: &[Value]) -> Outcome {
+    let name = args[0].as_oid().and_then(|oid| world.namespace_name(oid));
+    Ok(name.map_or_else(|| text_of(&args[0]), quote_identifier).into())
+}
+
+pub(super) fn regproc_in(_: &CatalogState, args: &[Value]) -> Outcome {
+    by_number_or(args, |text| {
+        let name = text.strip_prefix("pg_catalog.").unwrap_or(text);
+        let known = types::functions().into_iter().find(|(_, known)| *known == name);
+        known.map(|(oid, _)| Value::from(oid)).ok_or_else(|| {
+            let message = format!("function \"{text}\" does not exist");
+            SqlError::new(SqlState::UNDEFINED_FUNCTION, message)
+        })
+    })
+}
+
+pub(super) fn regproc_out(_: &CatalogState, args: &[Value]) -> Outcome {
+    let Some(oid) = args[0].as_oid() else { return Ok(Value::Null) };
+    let name = types::functions().get(&oid).map(|name| (*name).to_owned());
+    Ok(name.unwrap_or_else(|| if oid == 0 { "-".to_owned() } else { oid.to_string() }).into())
+}
+
+pub(super) fn regrole_in(world: &CatalogState, args: &[Value]) -> Outcome {
+    by_number_or(args, |text| {
+        let name = identifiers(text)?.join(".");
+        let role = world.roles().into_iter().find(|(_, role)| *role == name);
+        role.map(|(oid, _)| Value::from(oid)).ok_or_else(|| {
+            SqlError::new(SqlState::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist"))
+        })
+    })
+}
+
+pub(super) fn regtype_in(_: &CatalogState, args: &[Value]) -> Outcome {
+    by_number_or(args, |text| {
+        let info = types::by_name(text.strip_prefix("pg_catalog.").unwrap_or(text));
+        info.map(|info| info.oid.into()).ok_or_else(|| SqlError::undefined_type(text))
+    })
+}
+
+pub(super) fn regtype_out(_: &CatalogState, args: &[Value]) -> Outcome {
+    let Some(oid) = args[0].as_oid() else { return Ok(Value::Null) };
+    Ok(match types::by_oid(oid) {
+        Some(_) => types::format_type(oid, None),
+        None if oid == 0 => "-".to_owned(),
+        None => oid.to_string(),
+    }
+    .into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::system::pg_catalog::functions::library::call;
+    use crate::system::pg_catalog::sample;
+
+    #[test]
+    fn names_are_looked_up_as_sql_writes_them() {
+        let world = sample::world();
+        let oid = |name| world.snapshot.table("public", name).map(|table| table.oid());
+        for (text, name) in [
+            ("accounts", "accounts"),
+            ("ACCOUNTS", "accounts"),
+            ("public.accounts", "accounts"),
+            (" public . \"accounts\" ", "accounts"),
+            ("\"Odd Name\"", "Odd Name"),
+        ] {
+            let found = call("regclassin", &[Value::from(text)]).unwrap();
+            assert_eq!(found, Value::from(oid(name)), "{text}");
+        }
+        assert_eq!(call("regclassin", &[Value::from("pg_class")]).unwrap(), Value::Int(1259));
+        assert_eq!(call("regclassin", &[Value::from("17")]).unwrap(), Value::Int(17));
+        for (text, code) in [
+            ("nothing", SqlState::UNDEFINED_TABLE),
+            ("\"ACCOUNTS\"", SqlState::UNDEFINED_TABLE),
+            ("a.", SqlState::INVALID_NAME),
+            ("\"a", SqlState::INVALID_NAME),
+            ("", SqlState::INVALID_NAME),
+        ] {
+            let error = call("regclassin", &[Value::from(text)]).unwrap_err();
+            assert_eq!(error.sqlstate, code, "{text}");
+            assert_eq!(call("to_regclass", &[Value::from(text)]).unwrap(), Value::Null);
+        }
+    }
+}

@@ -1,0 +1,691 @@
+//! The rows of the relations in `pg_catalog`. A relation without a function here is always empty.
+
+mod fixed;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use meridian_sql_catalog::{
+    CheckInfo, ColumnInfo, ForeignKey, IndexInfo, OnDelete, OwnedBy, ReferentialAction,
+    SequenceInfo, TableInfo,
+};
+use meridian_sql_types::{PgType, Value};
+use meridian_storage::Order;
+
+use super::definition::{self, Definition};
+use super::state::{BTREE, CatalogState, HEAP, OWNER, OWNER_NAME, Relation};
+use super::types::{self, TypeInfo};
+
+pub(super) type Row = Vec<Value>;
+/// Makes the rows of one relation.
+pub(super) type Rows = fn(&CatalogState, &Definition) -> Vec<Row>;
+
+/// What makes the rows of a relation of `pg_catalog`; nothing if it never has any.
+pub(crate) fn of(name: &str) -> Option<Rows> {
+    Some(match name {
+        "pg_am" => fixed::access_methods,
+        "pg_attrdef" => defaults,
+        "pg_attribute" => attributes,
+        "pg_authid" | "pg_roles" => fixed::roles,
+        "pg_class" => classes,
+        "pg_collation" => fixed::collations,
+        "pg_constraint" => constraints,
+        "pg_cursors" => fixed::cursors,
+        "pg_database" => fixed::databases,
+        "pg_depend" => dependencies,
+        "pg_description" => fixed::descriptions,
+        "pg_index" => indexes,
+        "pg_indexes" => index_list,
+        "pg_language" => fixed::languages,
+        "pg_namespace" => fixed::namespaces,
+        "pg_opclass" => fixed::operator_classes,
+        "pg_proc" => fixed::functions,
+        "pg_sequence" => sequences,
+        "pg_sequences" => sequence_list,
+        "pg_settings" => fixed::settings,
+        "pg_shadow" | "pg_user" => fixed::users,
+        "pg_shdescription" => fixed::shared_descriptions,
+        "pg_tables" => tables,
+        "pg_tablespace" => fixed::tablespaces,
+        "pg_type" => fixed::all_types,
+        "pg_views" => views,
+        _ => return None,
+    })
+}
+
+/// The object id of a relation of `pg_catalog`.
+fn catalog_oid(name: &str) -> u32 {
+    let relations = definition::relations("pg_catalog");
+    relations.and_then(|relations| relations.get(name)).map_or(0, |found| found.oid)
+}
+
+fn user_tables(world: &CatalogState) -> impl Iterator<Item = &TableInfo> {
+    world.snapshot.tables.iter().map(AsRef::as_ref)
+}
+
+/// The number of a column as the catalogs count: from 1.
+fn attribute_number(position: usize) -> Value {
+    Value::from(position + 1)
+}
+
+fn has_index(world: &CatalogState, relation: Relation) -> bool {
+    let Relation::Table(table) = relation else { return false };
+    !table.primary_key.is_empty() || world.snapshot.indexes_of(table.id).next().is_some()
+}
+
+/// What a sequence has where a table has columns.
+const SEQUENCE_COLUMNS: [(&str, PgType); 3] =
+    [("last_value", PgType::Int8), ("log_cnt", PgType::Int8), ("is_called", PgType::Bool)];
+
+/// The columns of an index that were named when it was created.
+fn seen_columns(index: &TableInfo) -> &[ColumnInfo] {
+    &index.columns[..index.index.map_or(0, |index| index.indexed + index.included)]
+}
+
+fn classes(world: &CatalogState, definition: &Definition) -> Vec<Row> {
+    // PostgreSQL keeps foreign keys with triggers, on both sides; psql looks for them only there.
+    let referring = world.foreign_keys().map(|(table, parent, ..)| (table, parent));
+    let with_triggers: BTreeSet<u64> = world
+        .interleaved()
+        .chain(referring)
+        .flat_map(|(table, parent)| [table.id, parent.id])
+        .collect();
+    let row = |relation: Relation| {
+        let triggers = match relation {
+            Relation::Table(table) => with_triggers.contains(&table.id),
+            _ => false,
+        };
+        let (kind, access, columns) = match relation {
+            Relation::Table(table) => ('r', HEAP, table.columns.len()),
+            Relation::PrimaryKey(table) => ('i', BTREE, table.primary_key.len()),
+            Relation::Index(index) => ('i', BTREE, seen_columns(index).len()),
+            Relation::Sequence(_) => ('S', 0, SEQUENCE_COLUMNS.len()),
+            Relation::View(view) => ('v', 0, view.columns.len()),
+            Relation::SystemView(view, _) => ('v', 0, view.columns.len()),
+            Relation::System(system) if system.kind == 'r' => ('r', HEAP, system.columns.len()),
+            Relation::System(system) => (system.kind, 0, system.columns.len()),
+        };
+        let checks = match relation {
+            Relation::Table(table) => table.checks.len(),
+            _ => 0,
+        };
+        let rows = match relation {
+            Relation::Table(table) => world.rows_of(table.id),
+            _ => None,
+        };
+        let check = match relation {
+            Relation::View(view) => {
+                view.check.map(|check| format!("check_option={}", check.name()))
+            }
+            _ => None,
+        };
+        let has_file = if kind == 'v' { 0 } else { relation.oid() };
+        definition.row([
+            ("oid", relation.oid().into()),
+            ("relname", relation.name().into()),
+            ("relnamespace", world.namespace_oid(relation.schema()).into()),
+            ("relowner", OWNER.into()),
+            ("relam", access.into()),
+            ("relfilenode", has_file.into()),
+            ("reltuples", rows.map_or(Value::Int(-1), Value::from)),
+            ("relhasindex", has_index(world, relation).into()),
+            ("relpersistence", 'p'.into()),
+            ("relkind", kind.into()),
+            ("relnatts", columns.into()),
+            ("relchecks", checks.into()),
+            ("relhasrules", (kind == 'v').into()),
+            ("relhastriggers", triggers.into()),
+            ("relispopulated", true.into()),
+            ("reloptions", check.map(|check| Value::List(vec![check.into()])).into()),
+            ("relreplident", if kind == 'r' { 'd' } else { 'n' }.into()),
+        ])
+    };
+    world.relations().map(row).collect()
+}
+
+/// A column of a relation, of whatever kind, as `pg_attribute` shows it.
+struct Attribute<'a> {
+    relation: u32,
+    name: &'a str,
+    type_oid: u32,
+    modifier: i32,
+    not_null: bool,
+    has_default: bool,
+    /// `a` or `d` for an identity column.
+    identity: &'static str,
+}
+
+/// The letter for how a column comes to its identity.
+fn identity(world: &CatalogState, table: &TableInfo, column: &ColumnInfo) -> &'static str {
+    match world.snapshot.sequence_of(table.id, column.id) {
+        Some((_, OwnedBy::Always)) => "a",
+        Some((_, OwnedBy::ByDefault)) => "d",
+        _ => "",
+    }
+}
+
+fn attributes(world: &CatalogState, definition: &Definition) -> Vec<Row> {
+    let attributes = world.relations().flat_map(|relation| Attribute::all(world, relation));
+    attributes.map(|(position, attribute)| attribute.row(definition, position)).collect()
+}
+
+impl<'a> Attribute<'a> {
+    /// The columns of a relation, with their positions.
+    fn all(world: &CatalogState, relation: Relation<'a>) -> Vec<(usize, Self)> {
+        let oid = relation.oid();
+        let typed = |name: &'a str, pg_type: PgType| Self {
+            relation: oid,
+            name,
+            type_oid: pg_type.oid(),
+            modifier: pg_type.typmod(),
+            not_null: false,
+            has_default: false,
+            identity: "",
+        };
+        let attributes: Vec<Self> = match relation {
+            Relation::Table(table) => {
+                let of_column = |column: &'a ColumnInfo| Self {
+                    not_null: !column.nullable,
+                    has_default: column.default.is_some()
+                        && identity(world, table, column).is_empty(),
+                    identity: identity(world, table, column),
+                    ..typed(&column.name, column.pg_type)
+                };
+                table.columns.iter().map(of_column).collect()
+            }
+            Relation::PrimaryKey(table) => {
+                table.key_columns().map(|column| typed(&column.name, column.pg_type)).collect()
+            }
+            Relation::Index(index) => {
+                let columns = seen_columns(index).iter();
+                columns.map(|column| typed(&column.name, column.pg_type)).collect()
+            }
+            Relation::Sequence(_) => {
+                SEQUENCE_COLUMNS.iter().map(|(name, pg_type)| typed(name, *pg_type)).collect()
+            }
+            Relation::View(view) => {
+                view.columns.iter().map(|column| typed(&column.name, column.pg_type)).collect()
+            }
+            Relation::SystemView(view, _) => {
+                view.columns.iter().map(|(name, pg_type)| typed(name, *pg_type)).collect()
+            }
+            Relation::System(system) => {
+                let of_column = |column: &'static definition::Column| Self {
+                    relation: oid,
+                    name: column.name,
+                    type_oid: types::oid_of(column.type_name),
+                    modifier: -1,
+                    not_null: column.not_null,
+                    has_default: false,
+                    identity: "",
+                };
+                system.columns.iter().map(of_column).collect()
+            }
+        };
+        attributes.into_iter().enumerate().collect()
+    }
+
+    fn dimensions(&self) -> i32 {
+        PgType::from_oid(self.type_oid, -1).is_some_and(PgType::is_array).into()
+    }
+
+    fn row(&self, definition: &Definition, position: usize) -> Row {
+        let info = types::by_oid(self.type_oid);
+        let facts = |of: fn(&TypeInfo) -> Value| info.map_or(Value::Null, of);
+        definition.row([
+            ("attrelid", self.relation.into()),
+            ("attname", self.name.to_owned().into()),
+            ("atttypid", self.type_oid.into()),
+            ("attstattarget", (-1).into()),
+            ("attlen", facts(|info| info.length.into())),
+            ("attnum", attribute_number(position)),
+            ("attndims", self.dimensions().into()),
+            ("attcacheoff", (-1).into()),
+            ("atttypmod", self.modifier.into()),
+            ("attbyval", facts(|info| info.by_value.into())),
+            ("attalign", facts(|info| info.align.into())),
+            ("attstorage", facts(|info| info.storage.into())),
+            ("attnotnull", self.not_null.into()),
+            ("atthasdef", self.has_default.into()),
+            ("attidentity", self.identity.into()),
+            ("attislocal", true.into()),
+            ("attcollation", facts(|info| info.collation.into())),
+        ])
+    }
+}
+
+/// The object ids of defaults follow from the table's and the column's, above those of relations.
+fn default_oid(table: &TableInfo, position: usize) -> u32 {
+    let position = u32::try_from(position).unwrap_or(u32::MAX);
+    0x8000_0000_u32.wrapping_add(table.oid().wrapping_mul(1024)).wrapping_add(position)
+}
+
+fn defaults(world: &CatalogState, definition: &Definition) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for table in user_tables(world) {
+        for (position, column) in table.columns.iter().enumerate() {
+            let default = column.default.as_ref();
+            let default = default.filter(|_| identity(world, table, column).is_empty());
+            if let Some(default) = default {
+                rows.push(definition.row([
+                    ("oid", default_oid(table, position).into()),
+                    ("adrelid", table.oid().into()),
+                    ("adnum", attribute_number(position)),
+                    ("adbin", world.default_text(default).into()),
+                ]));
+            }
+        }
+    }
+    rows
+}
+
+fn key_numbers(table: &TableInfo) -> Value {
+    table.primary_key.iter().map(|&position| position + 1).collect()
+}
+
+/// Where the columns of an index are in its table.
+fn positions(table: &TableInfo, index: &TableInfo) -> Vec<usize> {
+    let position = |column: &ColumnInfo| table.columns.iter().position(|own| own.id == column.id);
+    seen_columns(index).iter().filter_map(position).collect()
+}
+
+fn indexes(world: &CatalogState, definition: &Definition) -> Vec<Row> {
+    let row = |oid: u32, table: &TableInfo, columns: &[usize], keys: usize| {
+        let info = |column: usize| types::by_oid(table.columns[column].pg_type.oid());
+        let collation = |&column: &usize| info(column).map_or(0, |info| info.collation);
+        let class = |&column: &usize| info(column).map_or(0, fixed::operator_class_oid);
+        let columns = columns.iter();
+        definition.row([
+            ("indexrelid", oid.into()),
+            ("indrelid", table.oid().into()),
+            ("indnatts", columns.len().into()),
+            ("indnkeyatts", keys.into()),
+            ("indisunique", true.into()),
+            ("indisprimary", true.into()),
+            ("indimmediate", true.into()),
+            ("indisvalid", true.into()),
+            ("indisready", true.into()),
+            ("indislive", true.into()),
+            ("indkey", columns.clone().map(|&position| position + 1).collect()),
+            ("indcollation", columns.clone().take(keys).map(collation).collect()),
+            ("indclass", columns.take(keys).map(class).collect()),
+            ("indoption", (0..keys).map(|_| 0).collect()),
+        ])
+    };
+    let primary_key = |table: &TableInfo| {
+        row(table.primary_key_oid(), table, &table.primary_key, table.primary_key.len())
+    };
+    let index = |(index, table, info): (&TableInfo, &TableInfo, IndexInfo)| {
+        let mut row = row(index.oid(), table, &positions(table, index), info.indexed);
+        // Descending, with NULLs first.
+        let option = |place| if index.key_order(place) == Order::Desc { 3 } else { 0 };
+        let own = [
+            ("indisunique", info.unique.into()),
+            ("indisprimary", false.into()),
+            ("indisvalid", info.ready.into()),
+            ("indoption", (0..info.indexed).map(option).collect()),
+        ];
+        definition.set(&mut row, own);
+        row
+    };
+    world.keyed_tables().map(primary_key).chain(world.indexes().map(index)).collect()
+}
+
+fn index_list(world: &CatalogState, definition: &Definition) -> Vec<Row> {
+    let row = |table: &TableInfo, index: Relation| {
+        definition.row([
+            ("schemaname", (&table.schema).into()),
+            ("tablename", (&table.name).into()),
+            ("indexname", index.name().into()),
+            ("indexdef", world.index_definition(index, 0, false).into()),
+        ])
+    };
+    let primary_keys = world.keyed_tables().map(|table| row(table, Relation::PrimaryKey(table)));
+    let indexes = world.indexes().map(|(index, table, _)| row(table, Relation::Index(index)));
+    primary_keys.chain(indexes).collect()
+}
+
+fn sequences(world: &CatalogState, definition: &Definition) -> Vec<Row> {
+    let row = |sequence: &Arc<SequenceInfo>| {
+        definition.row([
+            ("seqrelid", sequence.oid().into()),
+            ("seqtypid", sequence.pg_type.oid().into()),
+            ("seqstart", Value::Int(sequence.start)),
+            ("seqincrement", Value::Int(sequence.increment)),
+            ("seqmax", Value::Int(sequence.max)),
+            ("seqmin", Value::Int(sequence.min)),
+            ("seqcache", Value::Int(sequence.cache)),
+            ("seqcycle", sequence.cycles.into()),
+        ])
+    };
+    world.snapshot.sequences.iter().map(row).collect()
+}
+
+/// Without the last value: that is a row that others write to.
+fn sequence_list(world: &CatalogState, definition: &Definition) -> Vec<Row> {
+    let row = |sequence: &Arc<SequenceInfo>| {
+        definition.row([
+            ("schemaname", (&sequence.schema).into()),
+            ("sequencename", (&sequence.name).into()),
+            ("sequenceowner", OWNER_NAME.into()),
+            ("data_type", sequence.pg_type.oid().into()),
+            ("start_value", Value::Int(sequence.start)),
+            ("min_value", Value::Int(sequence.min)),
+            ("max_value", Value::Int(sequence.max)),
+            ("increment_by", Value::Int(sequence.increment)),
+            ("cycle", sequence.cycles.into()),
+            ("cache_size", Value::Int(sequence.cache)),
+        ])
+    };
+    world.snapshot.sequences.iter().map(row).collect()
+}
+
+/// The letter for what becomes of referring rows.
+fn action(action: ReferentialAction) -> char {
+    match action {
+        ReferentialAction::NoAction => 'a',
+        ReferentialAction::Restrict => 'r',
+        ReferentialAction::Cascade => 'c',
+        ReferentialAction::SetNull => 'n',
+        ReferentialAction::SetDefault => 'd',
+    }
+}
+
+/// Where columns are, as the catalogs count, given by their ids.
+fn numbers(table: &TableInfo, ids: &[u32]) -> Value {
+    table.positions_of(ids).map(|position| position + 1).collect()
+}
+
+/// The object id of the index that a foreign key rests on.
+pub(super) fn referred_index(world: &CatalogState, parent: &TableInfo, key: &ForeignKey) -> u32 {
+    let same = |columns: Vec<u32>| {
+        columns.len() == key.parent_columns.len()
+            && columns.iter().all(|column| key.parent_columns.contains(column))
+    };
+    if same(parent.key_columns().map(|column| column.id).collect()) {
+        return parent.primary_key_oid();
+    }
+    let mut indexes = world.snapshot.indexes_of(parent.id);
+    let index = indexes.find(|index| {
+        index.index.is_some_and(|info| info.unique)
+            && same(index.indexed_columns().map(|column| column.id).collect())
+    });
+    index.map_or(0, |index| index.oid())
+}
+
+/// Primary keys, UNIQUE constraints, checks, foreign keys and, as such, what tables are interleaved in.
+fn constraints(world: &CatalogState, definition: &Definition) -> Vec<Row> {
+    // Its index has the same object id.
+    let key = |oid: u32, name: String, table: &TableInfo, kind: char, columns: Value| {
+        definition.row([
+            ("oid", oid.into()),
+            ("conname", name.into()),
+            ("connamespace", world.namespace_oid(&table.schema).into()),
+            ("contype", kind.into()),
+            ("convalidated", true.into()),
+            ("conrelid", table.oid().into()),
+            ("conindid", oid.into()),
+            ("confupdtype", ' '.into()),
+            ("confdeltype", ' '.into()),
+            ("confmatchtype", ' '.into()),
+            ("conislocal", true.into()),
+            ("connoinherit", true.into()),
+            ("conkey", columns),
+        ])
+    };
+    let primary_key = |table: &TableInfo| {
+        key(table.primary_key_oid(), table.primary_key_name(), table, 'p', key_numbers(table))
+    };
+    let unique = |(index, table, info): (&TableInfo, &TableInfo, IndexInfo)| {
+        let columns = positions(table, index).iter().map(|&position| position + 1).collect();
+        info.constraint.then(|| key(index.oid(), index.name.clone(), table, 'u', columns))
+    };
+    let foreign_key = |(table, parent): (&TableInfo, &TableInfo)| {
+        let on_delete = match table.interleaved.map(|interleaved| interleaved.on_delete) {
+            Some(OnDelete::Cascade) => 'c',
+            _ => 'a',
+        };
+        let own = table.primary_key.iter().take(parent.primary_key.len());
+        definition.row([
+            ("oid", table.interleave_oid().into()),
+            ("conname", table.interleave_name().into()),
+            ("connamespace", world.namespace_oid(&table.schema).into()),
+            ("contype", 'f'.into()),
+            ("convalidated", true.into()),
+            ("conrelid", table.oid().into()),
+            ("conindid", parent.primary_key_oid().into()),
+            ("confrelid", parent.oid().into()),
+            ("confupdtype", 'a'.into()),
+            ("confdeltype", on_delete.into()),
+            ("confmatchtype", 's'.into()),
+            ("conislocal", true.into()),
+            ("connoinherit", true.into()),
+            ("conkey", own.map(|&position| position + 1).collect()),
+            ("confkey", key_numbers(parent)),
+        ])
+    };
+    let check = |table: &TableInfo| {
+        let check = |(place, check): (usize, &CheckInfo)| {
+            definition.row([
+                ("oid", table.check_oid(place).into()),
+                ("conname", check.name.clone().into()),
+                ("connamespace", world.namespace_oid(&table.schema).into()),
+                ("contype", 'c'.into()),
+                ("convalidated", true.into()),
+                ("conrelid", table.oid().into()),
+                ("confupdtype", ' '.into()),
+                ("confdeltype", ' '.into()),
+                ("confmatchtype", ' '.into()),
+                ("conislocal", true.into()),
+            ])
+        };
+        table.checks.iter().enumerate().map(check).collect::<Vec<_>>()
+    };
+    let reference = |(table, parent, key, oid): (&TableInfo, &TableInfo, &ForeignKey, u32)| {
+        definition.row([
+            ("oid", oid.into()),
+            ("conname", (&key.name).into()),
+            ("connamespace", world.namespace_oid(&table.schema).into()),
+            ("contype", 'f'.into()),
+            ("convalidated", true.into()),
+            ("conrelid", table.oid().into()),
+            ("conindid", referred_index(world, parent, key).into()),
+            ("confrelid", parent.oid().into()),
+            ("confupdtype", action(key.on_update).into()),
+            ("confdeltype", action(key.on_delete).into()),
+            ("confmatchtype", 's'.into()),
+            ("conislocal", true.into()),
+            ("connoinherit", true.into()),
+            ("conkey", numbers(table, &key.columns)),
+            ("confkey", numbers(parent, &key.parent_columns)),
+        ])
+    };
+    let primary_keys = world.keyed_tables().map(primary_key);
+    let keys = primary_keys.chain(world.indexes().filter_map(unique));
+    let foreign_keys = world.interleaved().map(foreign_key);
+    let foreign_keys = foreign_keys.chain(world.foreign_keys().map(reference));
+    keys.chain(foreign_keys).chain(user_tables(world).flat_map(check)).collect()
+}
+
+/// An index belongs to its constraint, and that to its table; a foreign key needs the other table.
+fn dependencies(world: &CatalogState, definition: &Definition) -> Vec<Row> {
+    let (class, constraint) = (catalog_oid("pg_class"), catalog_oid("pg_constraint"));
+    let mut rows = Vec::new();
+    for table in world.keyed_tables() {
+        rows.push(definition.row([
+            ("classid", class.into()),
+            ("objid", table.primary_key_oid().into()),
+            ("refclassid", constraint.into()),
+            ("refobjid", table.primary_key_oid().into()),
+            ("deptype", 'i'.into()),
+        ]));
+        for column in &table.primary_key {
+            rows.push(definition.row([
+                ("classid", constraint.into()),
+                ("objid", table.primary_key_oid().into()),
+                ("refclassid", class.into()),
+                ("refobjid", table.oid().into()),
+                ("refobjsubid", attribute_number(*column)),
+                ("deptype", 'a'.into()),
+            ]));
+        }
+    }
+    for (index, table, info) in world.indexes() {
+        if info.constraint {
+            rows.push(definition.row([
+                ("classid", class.into()),
+                ("objid", index.oid().into()),
+                ("refclassid", constraint.into()),
+                ("refobjid", index.oid().into()),
+                ("deptype", 'i'.into()),
+            ]));
+        }
+        for column in positions(table, index) {
+            rows.push(definition.row([
+                ("classid", if info.constraint { constraint } else { class }.into()),
+                ("objid", index.oid().into()),
+                ("refclassid", class.into()),
+                ("refobjid", table.oid().into()),
+                ("refobjsubid", attribute_number(column)),
+                ("deptype", 'a'.into()),
+            ]));
+        }
+    }
+    for sequence in &world.snapshot.sequences {
+        let Some((table, column, kind)) = sequence.owner else { continue };
+        let Some(table) = world.snapshot.table_by_id(table) else { continue };
+        for position in table.positions_of(&[column]) {
+            rows.push(definition.row([
+                ("classid", class.into()),
+                ("objid", sequence.oid().into()),
+                ("refclassid", class.into()),
+                ("refobjid", table.oid().into()),
+                ("refobjsubid", attribute_number(position)),
+                ("deptype", if kind == OwnedBy::Serial { 'a' } else { 'i' }.into()),
+            ]));
+        }
+    }
+    for (table, parent) in world.interleaved() {
+        for (of, how) in [(table, 'a'), (parent, 'n')] {
+            for column in of.primary_key.iter().take(parent.primary_key.len()) {
+                rows.push(definition.row([
+                    ("classid", constraint.into()),
+                    ("objid", table.interleave_oid().into()),
+                    ("refclassid", class.into()),
+                    ("refobjid", of.oid().into()),
+                    ("refobjsubid", attribute_number(*column)),
+                    ("deptype", how.into()),
+                ]));
+            }
+        }
+    }
+    rows
+}
+
+fn tables(world: &CatalogState, definition: &Definition) -> Vec<Row> {
+    let row = |relation: Relation| {
+        let has_indexes = match relation {
+            Relation::Table(_) => has_index(world, relation),
+            Relation::System(system) if system.kind == 'r' => false,
+            _ => return None,
+        };
+        Some(definition.row([
+            ("schemaname", relation.schema().to_owned().into()),
+            ("tablename", relation.name().into()),
+            ("tableowner", OWNER_NAME.into()),
+            ("hasindexes", has_indexes.into()),
+            ("hasrules", false.into()),
+            ("hastriggers", false.into()),
+            ("rowsecurity", false.into()),
+        ]))
+    };
+    world.relations().filter_map(row).collect()
+}
+
+fn views(world: &CatalogState, definition: &Definition) -> Vec<Row> {
+    let row = |relation: Relation| {
+        let is_view = match relation {
+            Relation::View(_) | Relation::SystemView(..) => true,
+            Relation::System(system) => system.kind == 'v',
+            _ => false,
+        };
+        is_view.then(|| {
+            definition.row([
+                ("schemaname", relation.schema().to_owned().into()),
+                ("viewname", relation.name().into()),
+                ("viewowner", OWNER_NAME.into()),
+                ("definition", world.view_definition(relation.oid(), false).into()),
+            ])
+        })
+    };
+    world.relations().filter_map(row).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::system::pg_catalog::sample;
+
+    fn column(name: &str, column: &str) -> Vec<Value> {
+        let definition = &definition::relations("pg_catalog").unwrap()[name];
+        let position = definition.columns.iter().position(|c| c.name == column).unwrap();
+        let rows = of(name).unwrap()(&sample::interleaved(), definition);
+        rows.into_iter().map(|mut row| row.swap_remove(position)).collect()
+    }
+
+    #[test]
+    fn object_ids_are_unique_in_each_catalog_that_has_them() {
+        for definition in definition::relations("pg_catalog").unwrap().values() {
+            if of(definition.name).is_some() && definition.columns[0].name == "oid" {
+                let oids = column(definition.name, "oid");
+                let distinct: BTreeSet<String> = oids.iter().map(|o| format!("{o:?}")).collect();
+                assert_eq!(distinct.len(), oids.len(), "{}", definition.name);
+            }
+        }
+    }
+
+    #[test]
+    fn columns_that_name_an_object_name_one_that_is_there() {
+        for (from, by, to, key) in [
+            ("pg_class", "relnamespace", "pg_namespace", "oid"),
+            ("pg_attribute", "attrelid", "pg_class", "oid"),
+            ("pg_attribute", "atttypid", "pg_type", "oid"),
+            ("pg_attrdef", "adrelid", "pg_class", "oid"),
+            ("pg_index", "indexrelid", "pg_class", "oid"),
+            ("pg_index", "indrelid", "pg_class", "oid"),
+            ("pg_constraint", "conrelid", "pg_class", "oid"),
+            ("pg_constraint", "conindid", "pg_index", "indexrelid"),
+            ("pg_depend", "objid", "pg_constraint", "oid"),
+            ("pg_database", "dattablespace", "pg_tablespace", "oid"),
+            ("pg_database", "datdba", "pg_roles", "oid"),
+            ("pg_type", "typoutput", "pg_proc", "oid"),
+        ] {
+            let known = column(to, key);
+            let unknown = column(from, by).into_iter().find(|oid| !known.contains(oid));
+            assert_eq!(unknown, None, "{from}.{by} -> {to}.{key}");
+        }
+    }
+
+    #[test]
+    fn columns_that_may_not_be_null_are_not() {
+        for definition in definition::all() {
+            let Some(rows) = of(definition.name).filter(|_| definition.schema == "pg_catalog")
+            else {
+                continue;
+            };
+            for row in rows(&sample::interleaved(), definition) {
+                assert_eq!(row.len(), definition.columns.len());
+                for (cell, column) in row.iter().zip(&definition.columns) {
+                    let name = column.name;
+                    assert!(
+                        !(column.not_null && *cell == Value::Null),
+                        "{}.{name}",
+                        definition.name
+                    );
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Deparses a view's query as PostgreSQL does (`ruleutils.c`), for `pg_get_viewdef` and `pg_views`.
+//!
+//! PostgreSQL shows the analyzed query, with qualified columns, typed constants and implicit casts.
+//! This module reproduces that for the constructs whose rules it knows. For any other, it shows the
+//! query as it was written.
+
+mod calls;
+mod expr;
+mod from;
+mod names;
+mod query;
+mod text;
+mod typed;
+
+use meridian_sql_catalog::ViewInfo;
+use meridian_sql_parser::{parse_query, quote_identifier};
+use meridian_sql_types::SessionFormat;
+
+use self::names::Names;
+use self::query::Reader;
+use self::typed::Formats;
+use super::state::CatalogState;
+
+/// Something that this module doesn't know PostgreSQL's form of.
+#[derive(Clone, Copy, Debug)]
+struct Unknown;
+
+/// The query of a view; `pretty` without parentheses that needn't be.
+pub(super) fn definition(world: &CatalogState, view: &ViewInfo, pretty: bool) -> String {
+    match read(world, view) {
+        Ok(parts) => format!("{};", text::write(&parts, pretty)),
+        Err(Unknown) => as_written(world, view),
+    }
+}
+
+fn read(world: &CatalogState, view: &ViewInfo) -> Result<Vec<text::Part>, Unknown> {
+    let zone = SessionFormat::parse;
+    let now = world.session.settings.get("timezone").map_or("UTC", String::as_str);
+    let then = zone(&view.time_zone).map_err(|_| Unknown)?;
+    let formats = Formats { then, now: zone(now).map_err(|_| Unknown)? };
+    let query = parse_query(&view.query).map_err(|_| Unknown)?;
+    let reader = Reader { world, view, names: Names::new(), formats };
+    let columns: Vec<String> = view.columns.iter().map(|column| column.name.clone()).collect();
+    Ok(reader.query(&query, Some(&columns), true)?.parts)
+}
+
+/// The query in its own words. Tables that are called otherwise by now come under the names that it uses.
+fn as_written(world: &CatalogState, view: &ViewInfo) -> String {
+    let mut renamed = Vec::new();
+    for source in &view.sources {
+        let table = world.snapshot.table_by_id(source.relation);
+        let above = world.snapshot.view_by_id(source.relation);
+        let (oid, name, columns) = match (table, above) {
+            (Some(table), _) => (table.oid(), &table.name, table.columns.as_slice()),
+            (_, Some(view)) => (view.oid(), &view.name, view.columns.as_slice()),
+            _ => continue,
+        };
+        let named = source.columns.iter().filter_map(|then| {
+            let now = columns.iter().find(|now| now.id == then.id)?;
+            Some((now.name.as_str(), then.name.as_str()))
+        });
+        let named: Vec<_> = named.collect();
+        if *name != source.name || named.iter().any(|(now, then)| now != then) {
+            let columns = named.into_iter();
+            let columns = columns.map(|(now, then)| match (quote_identifier(now), now == then) {
+                (now, true) => now,
+                (now, false) => format!("{now} AS {}", quote_identifier(then)),
+            });
+            let columns = columns.collect::<Vec<_>>().join(", ");
+            let (then, now) = (quote_identifier(&source.name), world.regclass_name(oid));
+            renamed.push(format!("{then} AS (SELECT {columns} FROM {now})"));
+        }
+    }
+    if renamed.is_empty() {
+        return format!(" {};", view.query);
+    }
+    let name = quote_identifier(&view.name);
+    format!(" WITH {} SELECT * FROM ({}) {name};", renamed.join(", "), view.query)
+}

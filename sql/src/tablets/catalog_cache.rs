@@ -1,0 +1,175 @@
+//! A gateway's cache of the catalog. It is reloaded when a name is not found, when a tablet reports
+//! a newer schema, and after the gateway's own changes.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+
+use meridian_sql_catalog::store::bootstrap::{self, STATISTICS, TABLES};
+use meridian_sql_catalog::store::{self, system};
+use meridian_sql_catalog::{CatalogSnapshot, codec};
+use meridian_sql_types::SqlError;
+use meridian_storage::KeyRange;
+use meridian_truetime::Timestamp;
+use meridian_txn::{ReadAt, Row, SYSTEM_TABLET, ScanRequest};
+
+use super::Tablets;
+use crate::error_mapping::txn_error;
+
+/// A gateway's view of the catalog.
+#[derive(Debug)]
+pub(crate) struct CatalogCache {
+    tablets: Arc<dyn Tablets>,
+    current: RwLock<Current>,
+    /// One refresh at a time; those who wait take the result if it is young enough.
+    refreshing: tokio::sync::Mutex<()>,
+    /// The last version that a snapshot got.
+    versions: AtomicU64,
+}
+
+#[derive(Debug)]
+struct Current {
+    snapshot: Arc<CatalogSnapshot>,
+    /// A timestamp at which the catalog was like this.
+    since: Timestamp,
+    /// Another one of before, and such a timestamp of it: for who reads the past.
+    past: Option<(Timestamp, Arc<CatalogSnapshot>)>,
+    /// The rows that were last read as of a timestamp, and what they say. Procedures that are run anew find the same ones
+    /// again and again, and keep their plans as long as the version stays.
+    decoded: Option<(Vec<Row>, Arc<CatalogSnapshot>)>,
+    read_at: Timestamp,
+    /// Counts the refreshes that have begun.
+    begun: u64,
+    /// The latest of them that has succeeded.
+    succeeded: u64,
+}
+
+impl Current {
+    /// Whether the present snapshot says the same.
+    fn is(&self, other: &CatalogSnapshot) -> bool {
+        other.clone().with_version(self.snapshot.version) == *self.snapshot
+    }
+}
+
+impl CatalogCache {
+    pub(crate) fn new(tablets: Arc<dyn Tablets>) -> Self {
+        let snapshot = Arc::new(CatalogSnapshot::new(0, bootstrap::tables()));
+        let (since, past, read_at) = (Timestamp::MAX, None, Timestamp::MIN);
+        let current =
+            Current { snapshot, since, past, decoded: None, read_at, begun: 0, succeeded: 0 };
+        let current = RwLock::new(current);
+        let (refreshing, versions) = (tokio::sync::Mutex::default(), AtomicU64::default());
+        Self { tablets, current, refreshing, versions }
+    }
+
+    /// The present snapshot.
+    pub(crate) fn snapshot(&self) -> Arc<CatalogSnapshot> {
+        Arc::clone(&self.current().snapshot)
+    }
+
+    /// A number that no other snapshot of this gateway has.
+    pub(crate) fn new_version(&self) -> u64 {
+        self.versions.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    /// Reads the catalog at the system tablet's leader: what this answers holds everything that
+    /// was acknowledged before the call, or committed at or before `min`.
+    ///
+    /// # Errors
+    /// When the system tablet can't be read.
+    pub(crate) async fn refresh(&self, min: Timestamp) -> Result<Arc<CatalogSnapshot>, SqlError> {
+        let called_at = self.current().begun;
+        let _turn = self.refreshing.lock().await;
+        let (number, min) = {
+            let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
+            // A refresh that began after this call serves it as well, unless it failed.
+            if current.succeeded > called_at && current.read_at >= min {
+                return Ok(Arc::clone(&current.snapshot));
+            }
+            current.begun += 1;
+            (current.begun, current.read_at.max(min))
+        };
+        let at = ReadAt::Strong { min, began: self.tablets.now().latest };
+        let (read_at, rows) = read_rows(self.tablets.as_ref(), at).await?;
+        let fresh = store::decode(&rows)?.snapshot();
+        let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
+        current.read_at = current.read_at.max(read_at);
+        current.succeeded = number;
+        if !current.is(&fresh) {
+            let fresh = Arc::new(fresh.with_version(self.new_version()));
+            let before = std::mem::replace(&mut current.snapshot, fresh);
+            current.past = Some((std::mem::replace(&mut current.since, read_at), before));
+        }
+        Ok(Arc::clone(&current.snapshot))
+    }
+
+    /// A catalog to begin with for who reads as of a timestamp: that of then, or an earlier one. Whether it is
+    /// out of date shows as it does now: tablets refuse it, or a name isn't found; then [`Self::as_of`] has the
+    /// right one.
+    ///
+    /// # Errors
+    /// When the system tablet can't be read.
+    pub(crate) async fn around(&self, at: Timestamp) -> Result<Arc<CatalogSnapshot>, SqlError> {
+        let known = {
+            let current = self.current();
+            let present = (current.since, Arc::clone(&current.snapshot));
+            let all = [present].into_iter().chain(current.past.clone());
+            all.into_iter().find(|(since, _)| *since <= at).map(|(_, snapshot)| snapshot)
+        };
+        match known {
+            Some(known) => Ok(known),
+            None => self.as_of(at).await,
+        }
+    }
+
+    /// The catalog as it was at a timestamp.
+    ///
+    /// # Errors
+    /// When the system tablet can't be read.
+    pub(crate) async fn as_of(&self, at: Timestamp) -> Result<Arc<CatalogSnapshot>, SqlError> {
+        let (_, rows) = read_rows(self.tablets.as_ref(), ReadAt::Exact(at)).await?;
+        let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
+        let then = match current.decoded.take() {
+            Some((known, then)) if known == rows => then,
+            _ => match store::decode(&rows)?.snapshot() {
+                then if current.is(&then) => Arc::clone(&current.snapshot),
+                then => Arc::new(then.with_version(self.new_version())),
+            },
+        };
+        current.decoded = Some((rows, Arc::clone(&then)));
+        if then.version == current.snapshot.version {
+            current.since = current.since.min(at);
+        } else {
+            current.past = Some((at, Arc::clone(&then)));
+        }
+        Ok(then)
+    }
+
+    fn current(&self) -> RwLockReadGuard<'_, Current> {
+        self.current.read().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The rows that describe relations; and the timestamp that they were read at.
+pub(super) async fn read_rows(
+    tablets: &dyn Tablets,
+    mut at: ReadAt,
+) -> Result<(Timestamp, Vec<Row>), SqlError> {
+    // These tables lie side by side.
+    let first = codec::key_prefix(system(TABLES).as_ref());
+    let last = KeyRange::prefix(codec::key_prefix(system(STATISTICS).as_ref()));
+    let mut range = KeyRange { start: first, end: last.end };
+    let mut rows = Vec::new();
+    loop {
+        let request = ScanRequest { range: range.clone(), at, limit: u64::MAX, reverse: false };
+        let page = tablets.scan(SYSTEM_TABLET, request).await.map_err(|error| txn_error(&error))?;
+        let next = page.rows.last().map(|row| [row.key.as_slice(), &[0]].concat());
+        rows.extend(page.rows);
+        match next {
+            Some(next) if page.more => {
+                range.start = next;
+                at = ReadAt::Exact(page.at);
+            }
+            _ => return Ok((page.at, rows)),
+        }
+    }
+}

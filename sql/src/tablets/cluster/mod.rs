@@ -1,0 +1,591 @@
+//! The tablets of a cluster: local leaders are called directly, others over the network.
+//!
+//! A fragment goes to its tablet's leader as one stream of the service `"sql"`. The leader answers
+//! with a header (the read timestamp, or an error) and then the batches in Arrow's IPC format. A
+//! later error is the last message.
+//!
+//! Each batch carries a resume key. If the leader or the connection fails, the gateway continues
+//! from there at the new leader, because a snapshot is the same everywhere. A partial aggregate
+//! depends on all rows, so it is restarted instead. That is impossible once it exceeds [`HELD`]
+//! bytes, because the gateway has then passed on its first batches.
+//!
+//! Trait methods whose futures hold DataFusion's types forward to plain functions instead of being
+//! `async`, which keeps the build short (see `docs/development.md`).
+
+pub(crate) mod transaction;
+
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use datafusion::arrow::record_batch::RecordBatch;
+use datafusion::execution::TaskContext;
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use meridian_replication::Uncertainty;
+use meridian_replication::net::{Incoming, NetError, Outgoing, Service, ServiceError, ServiceName};
+use meridian_sql_types::SqlError;
+use meridian_storage::{DataSnapshot, Direction, KeyRange, KeyType, NodeId, Order, TabletId};
+use meridian_truetime::{Env, Timestamp, TtInterval};
+use meridian_txn::{
+    Age, CommitProtocol, Hold, Node, PlacementChange, ReadAt, ReadRanges, Readers, ReplicaCheck,
+    Row, ScanRequest, ScanResult, TabletDescriptor, TabletRead, TxnError,
+};
+use serde::{Deserialize, Serialize};
+
+use self::transaction::ClusterTransaction;
+use super::fragment::{self, Access, Fragment, Place, Placed, RowView, first_rows};
+use super::serialization::{decode, encode, read_batch, write_batch};
+use super::{FragmentRead, Tablets, Transaction, Visit};
+use crate::error_mapping::{ReadError, txn_error};
+
+/// The name of the service that runs fragments.
+pub(crate) const SERVICE: &str = "sql";
+/// How long a gateway waits for a leader's header.
+const HEADER: Duration = Duration::from_secs(5);
+
+/// The tablets of a cluster, through one of its nodes.
+#[derive(Clone, Debug)]
+pub(crate) struct ClusterTablets {
+    node: Arc<Node>,
+}
+
+impl ClusterTablets {
+    pub(crate) fn new(node: Arc<Node>) -> Self {
+        Self { node }
+    }
+
+    /// Runs a fragment wherever its tablet is, and notes what it reads if that is asked for.
+    async fn fragment_noted(
+        &self,
+        tablet: TabletId,
+        fragment: &Fragment,
+        read: Option<&ReadRanges>,
+    ) -> Result<FragmentRead, ReadError> {
+        let trips = &AtomicU32::default();
+        let attempt = |node| self.fragment_at(node, tablet, fragment, trips, read);
+        self.node.at_leader(tablet, attempt).await?
+    }
+
+    /// Runs a fragment at `leader`, if that leads.
+    async fn fragment_at(
+        &self,
+        leader: NodeId,
+        tablet: TabletId,
+        fragment: &Fragment,
+        trips: &AtomicU32,
+        read: Option<&ReadRanges>,
+    ) -> Result<Result<FragmentRead, ReadError>, TxnError> {
+        let noting = || read.map(|read| Noting::new(fragment, read.clone()));
+        let lost = |reason: &str| TxnError::Unavailable { tablet, reason: reason.to_owned() };
+        let uncertainty = self.node.uncertainty();
+        if leader == self.node.id() {
+            let opening = Box::pin(open(&self.node, tablet, fragment.clone()));
+            let opened = uncertainty.timeout(HEADER, opening).await;
+            let opened = opened.map_err(|_| lost("its leader did not answer in time"))??;
+            return Ok(opened
+                .map(|(header, batches)| header.read(leader, trips, noted(batches, noting()))));
+        }
+        let request = match fragment.encode().map(|fragment| Request { tablet, fragment }) {
+            Ok(request) => request,
+            Err(error) => return Ok(Err(error.into())),
+        };
+        trips.fetch_add(1, Ordering::Relaxed);
+        let failed = |error: &NetError| lost(&error.to_string());
+        let (outgoing, mut incoming) =
+            self.node.transport().open(leader, SERVICE).await.map_err(|e| failed(&e))?;
+        let request = encode(&request)?;
+        uncertainty.expect_transfer(request.len());
+        outgoing.send(request).await.map_err(|e| failed(&e))?;
+        let header = uncertainty.timeout(HEADER, incoming.next()).await;
+        let header = match header {
+            Err(_) => return Err(lost("its leader did not answer in time")),
+            Ok(None) => return Err(lost("its leader ended the stream")),
+            Ok(Some(Err(error))) => return Err(failed(&error)),
+            Ok(Some(Ok(header))) => decode::<Header>(&header)?,
+        };
+        match header {
+            Ok(opened) => {
+                let batches = receive(outgoing, incoming, fragment, noting());
+                Ok(Ok(opened.read(leader, trips, batches)))
+            }
+            Err(ReadError::Txn(error)) => Err(error),
+            Err(error) => Ok(Err(error)),
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Request {
+    tablet: TabletId,
+    fragment: Vec<u8>,
+}
+
+/// How a fragment was opened.
+#[derive(Serialize, Deserialize)]
+struct Opened {
+    at: Timestamp,
+    hold: Option<Hold>,
+    lock_wait: Duration,
+}
+
+type Header = Result<Opened, ReadError>;
+type Batches = BoxStream<'static, Result<RecordBatch, ReadError>>;
+
+impl Opened {
+    fn read(self, node: NodeId, trips: &AtomicU32, batches: Batches) -> FragmentRead {
+        let Self { at, hold, lock_wait } = self;
+        let visit = Visit { node, round_trips: trips.load(Ordering::Relaxed), lock_wait };
+        FragmentRead { at, hold, visit, batches }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+enum Message {
+    Batch(Vec<u8>, Option<Place>),
+    Failed(ReadError),
+    /// That was all. A stream that ends without it was cut off.
+    End,
+}
+
+/// A stream of batches that are on their way.
+struct Receiving {
+    /// Holding it keeps the stream's other direction open; dropping both cancels the fragment.
+    _outgoing: Outgoing,
+    incoming: Incoming,
+    ranges: Vec<KeyRange>,
+    reverse: bool,
+    /// How far they are read, once a batch has come.
+    place: Option<Place>,
+}
+
+impl Receiving {
+    async fn next(&mut self) -> Result<Option<(RecordBatch, Option<Place>)>, ReadError> {
+        let reason = match self.incoming.next().await {
+            Some(Ok(message)) => {
+                return match decode::<Message>(&message)? {
+                    Message::Failed(error) => Err(error),
+                    Message::End => Ok(None),
+                    Message::Batch(bytes, place) => {
+                        self.place.clone_from(&place);
+                        Ok(Some((read_batch(&bytes)?, place)))
+                    }
+                };
+            }
+            Some(Err(error)) => error.to_string(),
+            None => "The stream was cut off".to_owned(),
+        };
+        let left = match self.place.take() {
+            None => std::mem::take(&mut self.ranges),
+            Some(place) => place.rest_of(&self.ranges, self.reverse),
+        };
+        if left.is_empty() { Ok(None) } else { Err(ReadError::CutOff { left: Some(left), reason }) }
+    }
+}
+
+/// So many bytes of what comes in place of the rows wait at the gateway until they are all there.
+const HELD: usize = 1 << 20;
+
+/// Waits for all of these batches, as long as they aren't too many; whatever comes after the first of them can't
+/// be read elsewhere.
+async fn hold(mut batches: Batches) -> Result<Batches, ReadError> {
+    let (mut held, mut size) = (Vec::new(), 0);
+    while size < HELD {
+        let Some(batch) = batches.try_next().await? else {
+            return Ok(stream::iter(held).map(Ok).boxed());
+        };
+        size += batch.get_array_memory_size();
+        held.push(batch);
+    }
+    let rest = batches.map_err(|error| match error {
+        ReadError::CutOff { reason, .. } => ReadError::CutOff { left: None, reason },
+        error => error,
+    });
+    Ok(stream::iter(held).map(Ok).chain(rest).boxed())
+}
+
+/// Notes what a fragment has read, for a transaction that has to know it.
+struct Noting {
+    read: ReadRanges,
+    ranges: Vec<KeyRange>,
+    reverse: bool,
+    /// How many rows are wanted, if not all: what lies behind the last of them may change.
+    most: Option<usize>,
+}
+
+impl Noting {
+    fn new(fragment: &Fragment, read: ReadRanges) -> Self {
+        let most = fragment.limit.filter(|_| fragment.partial.is_none());
+        if most.is_none() {
+            read.add(fragment.ranges.clone());
+        }
+        Self { read, ranges: fragment.ranges.clone(), reverse: fragment.reverse, most }
+    }
+
+    /// So many rows have come, and it is read up to there.
+    fn came(&mut self, rows: usize, place: Option<Place>) {
+        let Some(most) = &mut self.most else { return };
+        *most = most.saturating_sub(rows);
+        let rest = place.map(|place| place.rest_of(&self.ranges, self.reverse)).unwrap_or_default();
+        self.read.add(self.ranges.iter().flat_map(|range| {
+            let parts = vec![range.clone()];
+            rest.iter().fold(parts, |parts, rest| {
+                parts.iter().flat_map(|part| part.without(rest)).collect()
+            })
+        }));
+    }
+
+    /// There is nothing more.
+    fn ended(self) {
+        if self.most.is_some_and(|most| most > 0) {
+            self.read.add(self.ranges);
+        }
+    }
+}
+
+/// Batches without their places, which are noted.
+fn noted(placed: Placed, noting: Option<Noting>) -> Batches {
+    let Some(noting) = noting else { return placed.map_ok(|(batch, _)| batch).boxed() };
+    let noted = stream::try_unfold((placed, noting), |(mut placed, mut noting)| async move {
+        let Some((batch, place)) = placed.try_next().await? else {
+            noting.ended();
+            return Ok(None);
+        };
+        noting.came(batch.num_rows(), place);
+        Ok(Some((batch, (placed, noting))))
+    });
+    noted.boxed()
+}
+
+/// The batches of a stream.
+fn receive(
+    outgoing: Outgoing,
+    incoming: Incoming,
+    fragment: &Fragment,
+    noting: Option<Noting>,
+) -> Batches {
+    let (ranges, reverse) = (fragment.ranges.clone(), fragment.reverse);
+    let receiving = Receiving { _outgoing: outgoing, incoming, ranges, reverse, place: None };
+    let batches = stream::try_unfold(receiving, |mut receiving| async {
+        Ok(receiving.next().await?.map(|batch| (batch, receiving)))
+    });
+    let batches = noted(batches.boxed(), noting);
+    match fragment.partial {
+        None => batches,
+        Some(_) => stream::once(hold(batches)).try_flatten().boxed(),
+    }
+}
+
+/// Opens a fragment at this node, if it leads the tablet.
+async fn open(
+    node: &Node,
+    tablet: TabletId,
+    fragment: Fragment,
+) -> Result<Result<(Opened, Placed), ReadError>, TxnError> {
+    let hull = match (fragment.ranges.first(), fragment.ranges.last()) {
+        (Some(first), Some(last)) => KeyRange { start: first.start.clone(), end: last.end.clone() },
+        _ => return Ok(Err(SqlError::internal("a fragment without ranges").into())),
+    };
+    let read = match fragment.access {
+        Access::At(at) => node.open_read(tablet, at, &hull).await?,
+        Access::Stale(at) => node.open_stale(tablet, at, &hull).await?,
+        Access::Locked(lock) => node.open_locked(tablet, lock, fragment.ranges.clone()).await?,
+    };
+    let TabletRead { at, hold, lock_wait, snapshot } = read;
+    let as_of = match fragment.access {
+        // What is locked is read as it is now. A snapshot is the same however far this node has come since.
+        Access::Locked(lock) if lock.snapshot.is_none() => Timestamp::MAX,
+        _ => at,
+    };
+    // After the view was opened: whoever changes the schema later is of no concern to it.
+    node.check_schema(tablet, (fragment.table.id, fragment.table.version), as_of)?;
+    let view = Arc::new(SnapshotView { at, snapshot });
+    let batches = fragment::run_placed(fragment, view, Arc::clone(node.env()));
+    Ok(batches.map(|batches| (Opened { at, hold, lock_wait }, batches)).map_err(ReadError::from))
+}
+
+struct SnapshotView {
+    at: Timestamp,
+    snapshot: DataSnapshot,
+}
+
+impl RowView for SnapshotView {
+    fn read(
+        &self,
+        range: &KeyRange,
+        reverse: bool,
+        rows: usize,
+        bytes: usize,
+    ) -> Result<(Vec<Row>, bool), SqlError> {
+        let storage = |e: meridian_storage::StorageError| txn_error(&e.into());
+        let direction = if reverse { Direction::Backward } else { Direction::Forward };
+        let scan = self.snapshot.scan(range, self.at, direction).map_err(storage)?;
+        let row = |row: meridian_storage::Row| Row { key: row.key, ts: row.ts, value: row.value };
+        first_rows(scan.map(|found| found.map(row).map_err(storage)), rows, bytes)
+    }
+}
+
+impl ClusterTablets {
+    fn read_at_leader(
+        &self,
+        tablet: TabletId,
+        fragment: Fragment,
+    ) -> BoxFuture<'_, Result<FragmentRead, ReadError>> {
+        Box::pin(async move { self.fragment_noted(tablet, &fragment, None).await })
+    }
+
+    fn read_nearest(
+        &self,
+        tablet: TabletId,
+        fragment: Fragment,
+    ) -> BoxFuture<'_, Result<FragmentRead, ReadError>> {
+        Box::pin(async move {
+            let (fragment, trips) = (&fragment, &AtomicU32::default());
+            let attempt = |node| self.fragment_at(node, tablet, fragment, trips, None);
+            self.node.at_nearest(tablet, attempt).await?
+        })
+    }
+}
+
+#[async_trait]
+impl Tablets for ClusterTablets {
+    fn env(&self) -> &Env {
+        self.node.env()
+    }
+
+    fn now(&self) -> TtInterval {
+        self.node.clock().now()
+    }
+
+    fn uncertainty(&self) -> Option<&Uncertainty> {
+        Some(self.node.uncertainty())
+    }
+
+    fn clock_margin(&self) -> Duration {
+        self.node.uncertainty().margin()
+    }
+
+    async fn present(&self, protocol: CommitProtocol) -> Result<Timestamp, TxnError> {
+        self.node.present(protocol).await
+    }
+
+    fn readers(&self) -> &Arc<Readers> {
+        self.node.readers()
+    }
+
+    async fn tablets(&self, range: &KeyRange) -> Result<Vec<TabletDescriptor>, TxnError> {
+        self.node.tablets(range).await
+    }
+
+    async fn scan(&self, tablet: TabletId, request: ScanRequest) -> Result<ScanResult, TxnError> {
+        self.node.scan(tablet, request).await
+    }
+
+    async fn get(
+        &self,
+        tablet: TabletId,
+        keys: Vec<Vec<u8>>,
+        at: ReadAt,
+    ) -> Result<(Timestamp, Vec<Option<Row>>), TxnError> {
+        self.node.get(tablet, keys, at).await
+    }
+
+    fn fragment<'s: 'f, 'f>(
+        &'s self,
+        tablet: TabletId,
+        fragment: Fragment,
+    ) -> BoxFuture<'f, Result<FragmentRead, ReadError>> {
+        self.read_at_leader(tablet, fragment)
+    }
+
+    fn fragment_near<'s: 'f, 'f>(
+        &'s self,
+        tablet: TabletId,
+        fragment: Fragment,
+    ) -> BoxFuture<'f, Result<FragmentRead, ReadError>> {
+        self.read_nearest(tablet, fragment)
+    }
+
+    async fn safe_time_near(&self, tablets: &[TabletId]) -> Result<Timestamp, TxnError> {
+        self.node.safe_time_near(tablets).await
+    }
+
+    async fn compare_replicas(
+        &self,
+        range: &KeyRange,
+        at: Timestamp,
+    ) -> Result<Vec<ReplicaCheck>, TxnError> {
+        self.node.compare_replicas(range, at).await
+    }
+
+    fn begin(
+        &self,
+        age: Option<Age>,
+        protocol: CommitProtocol,
+        after: Timestamp,
+    ) -> Arc<dyn Transaction> {
+        let inner = self.node.begin(age, protocol, after);
+        Arc::new(ClusterTransaction { inner, tablets: self.clone() })
+    }
+
+    async fn new_tablet_id(&self) -> Result<TabletId, TxnError> {
+        self.node.new_tablet_id().await
+    }
+
+    fn new_tablet(
+        &self,
+        id: TabletId,
+        range: KeyRange,
+        root_key: Vec<(KeyType, Order)>,
+        change: PlacementChange,
+    ) -> Result<TabletDescriptor, TxnError> {
+        self.node.new_tablet(id, range, root_key, change)
+    }
+
+    async fn plan_tablet(
+        &self,
+        root_key: Vec<(KeyType, Order)>,
+        change: PlacementChange,
+    ) -> Result<TabletDescriptor, TxnError> {
+        self.node.plan_tablet(root_key, change).await
+    }
+
+    async fn split(&self, key: Vec<u8>) -> Result<TabletId, TxnError> {
+        self.node.split(key).await
+    }
+
+    async fn merge(&self, tablet: TabletId) -> Result<TabletId, TxnError> {
+        self.node.merge(tablet).await
+    }
+
+    async fn place(
+        &self,
+        range: &KeyRange,
+        change: PlacementChange,
+    ) -> Result<Vec<TabletId>, TxnError> {
+        self.node.place(range, change).await
+    }
+
+    async fn transfer_leader(&self, tablet: TabletId, node: NodeId) -> Result<(), TxnError> {
+        self.node.transfer_leader(tablet, node).await
+    }
+
+    async fn move_replica(
+        &self,
+        tablet: TabletId,
+        from: NodeId,
+        to: NodeId,
+    ) -> Result<(), TxnError> {
+        self.node.move_replica(tablet, from, to).await
+    }
+
+    fn leader(&self, tablet: &TabletDescriptor) -> NodeId {
+        self.node.leader_hint(tablet.id).unwrap_or(tablet.preferred_leader)
+    }
+
+    fn led_elsewhere(&self, tablet: TabletId) -> Option<NodeId> {
+        self.node.leader_hint(tablet).filter(|leader| *leader != self.node.id())
+    }
+
+    fn forget_leader(&self, tablet: TabletId) {
+        self.node.forget_leader(tablet);
+    }
+
+    async fn open(
+        &self,
+        node: NodeId,
+        service: ServiceName,
+    ) -> Result<(Outgoing, Incoming), NetError> {
+        self.node.transport().open(node, service).await
+    }
+
+    fn region(&self, node: NodeId) -> Option<String> {
+        let member = self.node.members().iter().find(|member| member.id == node)?;
+        Some(member.region.clone())
+    }
+}
+
+/// Runs the fragments that other nodes send.
+pub(crate) struct FragmentService {
+    node: Weak<Node>,
+    functions: Arc<TaskContext>,
+}
+
+impl FragmentService {
+    pub(crate) fn new(node: Weak<Node>, functions: Arc<TaskContext>) -> Self {
+        Self { node, functions }
+    }
+
+    async fn open(&self, request: &[u8]) -> Result<(Opened, Placed), ReadError> {
+        let request: Request = decode(request)?;
+        let fragment = Fragment::decode(&request.fragment, &self.functions)?;
+        let node = self.node.upgrade().ok_or(TxnError::Unavailable {
+            tablet: request.tablet,
+            reason: "the node is stopping".to_owned(),
+        })?;
+        open(&node, request.tablet, fragment).await?
+    }
+
+    fn serve(
+        &self,
+        mut incoming: Incoming,
+        outgoing: Outgoing,
+    ) -> BoxFuture<'_, Result<(), ServiceError>> {
+        Box::pin(async move {
+            let Some(Ok(request)) = incoming.next().await else {
+                return Ok(());
+            };
+            let (header, batches): (Header, _) = match self.open(&request).await {
+                Ok((opened, batches)) => (Ok(opened), Some(batches)),
+                Err(error) => (Err(error), None),
+            };
+            let message = encode(&header).map_err(ServiceError::new)?;
+            // A send fails when the gateway has gone away: then nobody is interested any more.
+            if outgoing.send(message).await.is_err() {
+                return Ok(());
+            }
+            let Some(mut batches) = batches else {
+                return Ok(());
+            };
+            loop {
+                let message = match batches.next().await {
+                    None => Message::End,
+                    Some(Ok((batch, place))) => match write_batch(&batch) {
+                        Ok(bytes) => Message::Batch(bytes, place),
+                        Err(error) => Message::Failed(error.into()),
+                    },
+                    Some(Err(error)) => Message::Failed(error),
+                };
+                let last = !matches!(message, Message::Batch(..));
+                let bytes = encode(&message).map_err(ServiceError::new)?;
+                if let Some(node) = self.node.upgrade() {
+                    node.uncertainty().expect_transfer(bytes.len());
+                }
+                if outgoing.send(bytes).await.is_err() || last {
+                    return Ok(());
+                }
+            }
+        })
+    }
+}
+
+impl Service for FragmentService {
+    fn call<'s: 'f, 'f>(
+        &'s self,
+        _: NodeId,
+        _: Bytes,
+    ) -> BoxFuture<'f, Result<Bytes, ServiceError>> {
+        Box::pin(std::future::ready(Err(ServiceError::new("fragments come as streams"))))
+    }
+
+    fn stream<'s: 'f, 'f>(
+        &'s self,
+        _: NodeId,
+        incoming: Incoming,
+        outgoing: Outgoing,
+    ) -> BoxFuture<'f, Result<(), ServiceError>> {
+        self.serve(incoming, outgoing)
+    }
+}

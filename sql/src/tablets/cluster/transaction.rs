@@ -1,0 +1,180 @@
+//! Read-write transactions on a cluster's tablets.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use futures::future::BoxFuture;
+use meridian_storage::{KeyRange, TabletId};
+use meridian_truetime::Timestamp;
+use meridian_txn::{Age, Changes, CommitReport, Mode, Row, Savepoint, TxnError, Visits, Wait};
+
+use super::ClusterTablets;
+use crate::error_mapping::ReadError;
+use crate::tablets::Tablets;
+use crate::tablets::fragment::{Access, Fragment};
+use crate::tablets::{FragmentRead, Transaction, Visit};
+
+/// A transaction over the tablets of a cluster.
+#[derive(Debug)]
+pub(crate) struct ClusterTransaction {
+    pub(crate) inner: meridian_txn::Transaction,
+    pub(crate) tablets: ClusterTablets,
+}
+
+impl ClusterTransaction {
+    fn read_locked(
+        &self,
+        tablet: TabletId,
+        mut fragment: Fragment,
+        mode: Mode,
+        wait: Wait,
+    ) -> BoxFuture<'_, Result<FragmentRead, ReadError>> {
+        Box::pin(async move {
+            let locking = self.inner.locking(tablet, mode, wait)?;
+            if let Some(read) = self.inner.read_ranges() {
+                fragment.access = Access::Locked(locking.lock());
+                let read = self.tablets.fragment_noted(tablet, &fragment, Some(&read)).await;
+                if let Err(ReadError::Txn(TxnError::SchemaChanged { table, .. })) = &read {
+                    self.inner.not_planned(*table);
+                }
+                let read = read.map_err(|error| match error {
+                    ReadError::Txn(error) => ReadError::Txn(self.inner.read_error(error)),
+                    error => error,
+                })?;
+                self.inner.granted(&locking, read.at, read.hold)?;
+                return Ok(read);
+            }
+            loop {
+                // What went by before was spent waiting, and asking again.
+                let waited = locking.waited();
+                fragment.access = Access::Locked(locking.lock());
+                match self.tablets.fragment(tablet, fragment.clone()).await {
+                    Err(ReadError::Txn(error)) if locking.goes_on(&error) => {}
+                    Err(error) => return Err(error),
+                    Ok(mut read) => {
+                        read.visit.lock_wait += waited;
+                        let Visit { node, round_trips, lock_wait } = read.visit;
+                        self.inner.visited(tablet, node, round_trips);
+                        self.inner.waited(lock_wait);
+                        self.inner.granted(&locking, read.at, read.hold)?;
+                        return Ok(read);
+                    }
+                }
+            }
+        })
+    }
+}
+
+#[async_trait]
+impl Transaction for ClusterTransaction {
+    fn age(&self) -> Age {
+        self.inner.age()
+    }
+
+    fn seen(&self) -> Timestamp {
+        self.inner.seen()
+    }
+
+    fn planned_under(&self, table: u64, version: u64) -> Result<(), TxnError> {
+        self.inner.planned_under(table, version)
+    }
+
+    fn alters(&self, table: u64, version: u64) {
+        self.inner.alters(table, version);
+    }
+
+    fn fences(&self, table: u64, version: u64, range: KeyRange) {
+        self.inner.fences(table, version, range);
+    }
+
+    async fn lock(&self, range: &KeyRange, wait: Wait) -> Result<(), TxnError> {
+        self.inner.lock(range, wait).await
+    }
+
+    async fn check_locks(&self) -> Result<(), TxnError> {
+        self.inner.check_locks().await
+    }
+
+    fn set_wait(&self, wait: Wait) {
+        self.inner.set_wait(wait);
+    }
+
+    fn changes(&self) -> Arc<Changes> {
+        self.inner.changes()
+    }
+
+    fn size(&self) -> usize {
+        self.inner.size()
+    }
+
+    fn savepoint(&self) -> Savepoint {
+        self.inner.savepoint()
+    }
+
+    fn roll_back_to(&self, savepoint: Savepoint) {
+        self.inner.roll_back_to(savepoint);
+    }
+
+    async fn get(
+        &self,
+        keys: Vec<Vec<u8>>,
+        mode: Mode,
+        wait: Wait,
+    ) -> Result<Vec<Option<Row>>, TxnError> {
+        self.inner.get(keys, mode, wait).await
+    }
+
+    fn fragment<'s: 'f, 'f>(
+        &'s self,
+        tablet: TabletId,
+        fragment: Fragment,
+        mode: Mode,
+        wait: Wait,
+    ) -> BoxFuture<'f, Result<FragmentRead, ReadError>> {
+        self.read_locked(tablet, fragment, mode, wait)
+    }
+
+    fn insert(&self, key: Vec<u8>, value: Vec<u8>) -> Result<(), TxnError> {
+        self.inner.insert(key, value)
+    }
+
+    fn put(&self, key: Vec<u8>, value: Vec<u8>) {
+        self.inner.put(key, value);
+    }
+
+    fn delete(&self, key: Vec<u8>) {
+        self.inner.delete(key);
+    }
+
+    fn discard(&self, key: Vec<u8>) {
+        self.inner.discard(key);
+    }
+
+    async fn commit(&self) -> Result<Timestamp, TxnError> {
+        self.inner.commit().await
+    }
+
+    async fn cancel(&self) -> bool {
+        self.inner.cancel().await
+    }
+
+    fn report(&self) -> CommitReport {
+        self.inner.report()
+    }
+
+    fn take_visits(&self) -> Visits {
+        self.inner.take_visits()
+    }
+
+    fn roll_back(&self) {
+        self.inner.roll_back();
+    }
+
+    fn repeats(&self, call: Vec<u8>) {
+        self.inner.repeats(call);
+    }
+
+    fn answer(&self) -> Option<Vec<u8>> {
+        self.inner.answer()
+    }
+}

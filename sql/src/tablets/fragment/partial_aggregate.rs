@@ -1,0 +1,127 @@
+//! Partial aggregates, which a tablet's leader computes and sends in place of rows.
+//!
+//! An aggregate runs in two phases: the first at each tablet, the second at the gateway. `count(*)`
+//! over nine tablets transfers nine numbers.
+//!
+//! The first phase is a DataFusion plan in DataFusion's encoding. It runs at the gateway instead if
+//! it has no encoding, if the transaction's own writes overlap the rows, or if the rows are fetched
+//! through an index.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::arrow::record_batch::RecordBatch;
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::{DataFusionError, Result};
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_plan::empty::EmptyExec;
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
+use datafusion_proto::bytes::{physical_plan_from_bytes, physical_plan_to_bytes};
+use futures::StreamExt;
+use futures::stream::BoxStream;
+use meridian_sql_types::SqlError;
+
+use crate::error_mapping::{ReadError, sql_error, txn_cause};
+use crate::tablets::serialization;
+
+type Batches = BoxStream<'static, Result<RecordBatch, ReadError>>;
+
+/// The first step of an aggregate.
+#[derive(Clone)]
+pub struct Partial {
+    /// Over an [`EmptyExec`] in the place of the rows.
+    plan: Arc<dyn ExecutionPlan>,
+    context: Arc<TaskContext>,
+}
+
+impl Partial {
+    /// The step that a plan over nothing describes, if other nodes can be told of it.
+    pub(crate) fn new(plan: Arc<dyn ExecutionPlan>, context: &Arc<TaskContext>) -> Option<Self> {
+        let this = Self { plan, context: Arc::clone(context) };
+        // A function that is bound to a session has a name that nobody else knows.
+        Self::decode(&this.encode().ok()?, context).ok()?;
+        Some(this)
+    }
+
+    /// As bytes, for another node.
+    pub(crate) fn encode(&self) -> Result<Vec<u8>, SqlError> {
+        let bytes = physical_plan_to_bytes(Arc::clone(&self.plan)).map_err(|e| sql_error(&e))?;
+        Ok(serialization::seal(bytes.to_vec()))
+    }
+
+    /// From another node's bytes; `context` knows the functions.
+    pub(crate) fn decode(bytes: &[u8], context: &Arc<TaskContext>) -> Result<Self, SqlError> {
+        let bytes = serialization::verify(bytes)?;
+        let plan = physical_plan_from_bytes(bytes, context).map_err(|e| sql_error(&e))?;
+        Ok(Self { plan, context: Arc::clone(context) })
+    }
+
+    /// What it makes of rows.
+    pub(crate) fn schema(&self) -> SchemaRef {
+        self.plan.schema()
+    }
+
+    /// Computes it over these rows.
+    ///
+    /// # Errors
+    /// When the plan isn't one over rows like these.
+    pub(crate) fn of(&self, batches: Batches) -> Result<Batches, SqlError> {
+        let mut rows = Some(batches);
+        let plan = Arc::clone(&self.plan).transform_up(|plan| {
+            if !plan.is::<EmptyExec>() {
+                return Ok(Transformed::no(plan));
+            }
+            let schema = plan.schema();
+            let rows = Rows { schema: Arc::clone(&schema), batches: Mutex::new(rows.take()) };
+            let rows =
+                StreamingTableExec::try_new(schema, vec![Arc::new(rows)], None, [], false, None);
+            Ok(Transformed::yes(Arc::new(rows?) as _))
+        });
+        let plan = plan.data().map_err(|e| sql_error(&e))?;
+        let groups = plan.execute(0, Arc::clone(&self.context)).map_err(|e| sql_error(&e))?;
+        Ok(groups.map(|batch| batch.map_err(read_error)).boxed())
+    }
+}
+
+impl fmt::Debug for Partial {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Partial").field(&self.plan).finish()
+    }
+}
+
+/// The error that a tablet's read has ended with, out of DataFusion's.
+pub(crate) fn read_error(error: DataFusionError) -> ReadError {
+    match txn_cause(&error) {
+        Some(cause) => ReadError::Txn(cause.clone()),
+        None => ReadError::Sql(sql_error(&error)),
+    }
+}
+
+/// Rows as they come, once.
+struct Rows {
+    schema: SchemaRef,
+    batches: Mutex<Option<Batches>>,
+}
+
+impl fmt::Debug for Rows {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Rows")
+    }
+}
+
+impl PartitionStream for Rows {
+    fn schema(&self) -> &SchemaRef {
+        &self.schema
+    }
+
+    fn execute(&self, _: Arc<TaskContext>) -> SendableRecordBatchStream {
+        let batches = self.batches.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let batches = batches.unwrap_or_else(|| futures::stream::empty().boxed());
+        let batches =
+            batches.map(|batch| batch.map_err(|e| DataFusionError::External(Box::new(e))));
+        Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.schema), batches))
+    }
+}

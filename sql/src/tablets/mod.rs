@@ -1,0 +1,312 @@
+//! The interface through which SQL reads and writes tablets, and the services built directly on it.
+//!
+//! [`Tablets`] has one implementation for a cluster, and one in memory for tests.
+
+pub(crate) mod backoff;
+pub(crate) mod catalog_cache;
+pub(crate) mod cluster;
+pub mod fragment;
+pub(crate) mod row_ids;
+pub(crate) mod sequences;
+pub(crate) mod serialization;
+
+pub use meridian_txn::SYSTEM_TABLET;
+
+pub use crate::error_mapping::ReadError;
+
+use std::fmt::Debug;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use datafusion::arrow::record_batch::RecordBatch;
+use futures::stream::BoxStream;
+use meridian_replication::Uncertainty;
+use meridian_replication::net::{Incoming, NetError, Outgoing, ServiceName};
+use meridian_storage::{KeyRange, KeyType, NodeId, Order, TabletId};
+use meridian_truetime::{Env, Timestamp, TtInterval};
+use meridian_txn::{
+    Age, Changes, CommitProtocol, CommitReport, Hold, Mode, PlacementChange, ReadAt, Readers,
+    ReplicaCheck, Row, Savepoint, ScanRequest, ScanResult, TabletDescriptor, TxnError, Visits,
+    Wait,
+};
+
+use self::fragment::Fragment;
+
+/// The batches of a fragment, and the timestamp that they were read at.
+pub struct FragmentRead {
+    /// What the leader read at.
+    pub at: Timestamp,
+    /// Under which locks, if any.
+    pub hold: Option<Hold>,
+    /// What it took.
+    pub visit: Visit,
+    /// Dropping it stops the reading.
+    pub batches: BoxStream<'static, Result<RecordBatch, ReadError>>,
+}
+
+/// What it took to begin reading a tablet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Visit {
+    /// Who has read it.
+    pub node: NodeId,
+    /// How many requests went to other nodes, one after the other.
+    pub round_trips: u32,
+    /// The time spent waiting for locks.
+    pub lock_wait: Duration,
+}
+
+/// A read-write transaction. What it reads, nobody else writes until it ends; what it writes is kept
+/// at the gateway until it commits.
+#[async_trait]
+pub trait Transaction: Debug + Send + Sync {
+    /// How old it is; for another attempt.
+    fn age(&self) -> Age;
+
+    /// Everything that it has seen was committed up to here.
+    fn seen(&self) -> Timestamp;
+
+    /// It was planned under this version of a table's schema.
+    ///
+    /// # Errors
+    /// [`TxnError::SchemaChanged`] if an earlier part of it was planned under another.
+    fn planned_under(&self, table: u64, version: u64) -> Result<(), TxnError>;
+
+    /// Its commit gives a table this version of the schema: what it writes itself is planned under it.
+    fn alters(&self, table: u64, version: u64);
+
+    /// The same, and tablets that hold keys of `range`, which it has locked, refuse older plans from then
+    /// on; `u64::MAX` ends the table.
+    fn fences(&self, table: u64, version: u64, range: KeyRange);
+
+    /// Keeps everybody else out of a range until it ends.
+    async fn lock(&self, range: &KeyRange, wait: Wait) -> Result<(), TxnError>;
+
+    /// Makes sure that all that it has read is so still, if several tablets said it.
+    ///
+    /// # Errors
+    /// [`TxnError::Conflict`] when it isn't.
+    async fn check_locks(&self) -> Result<(), TxnError>;
+
+    /// How long its commit waits for the locks that it hasn't got yet.
+    fn set_wait(&self, wait: Wait);
+
+    /// Its changes so far; later ones are not seen there.
+    fn changes(&self) -> Arc<Changes>;
+
+    /// About how many bytes its changes take.
+    fn size(&self) -> usize;
+
+    /// A place to go back to.
+    fn savepoint(&self) -> Savepoint;
+
+    /// Takes back all changes since; its locks stay.
+    fn roll_back_to(&self, savepoint: Savepoint);
+
+    /// Rows by their keys, its own changes included.
+    async fn get(
+        &self,
+        keys: Vec<Vec<u8>>,
+        mode: Mode,
+        wait: Wait,
+    ) -> Result<Vec<Option<Row>>, TxnError>;
+
+    /// Runs a part of a plan beside the tablet, under locks on its ranges; without its own changes.
+    async fn fragment(
+        &self,
+        tablet: TabletId,
+        fragment: Fragment,
+        mode: Mode,
+        wait: Wait,
+    ) -> Result<FragmentRead, ReadError>;
+
+    /// Adds a row. If there is one already when it commits, that fails.
+    ///
+    /// # Errors
+    /// [`TxnError::DuplicateKey`] if there is one of its own.
+    fn insert(&self, key: Vec<u8>, value: Vec<u8>) -> Result<(), TxnError>;
+
+    /// Adds or replaces a row.
+    fn put(&self, key: Vec<u8>, value: Vec<u8>);
+
+    /// Removes a row, if it exists.
+    fn delete(&self, key: Vec<u8>);
+
+    /// Takes back what it has written there so far.
+    fn discard(&self, key: Vec<u8>);
+
+    /// Commits; the commit timestamp, or [`Timestamp::MIN`] if nothing was written.
+    async fn commit(&self) -> Result<Timestamp, TxnError>;
+
+    /// After its commit was given up where it stood: keeps it from taking effect, if that is still
+    /// possible. False if it may have been committed, or may yet be.
+    async fn cancel(&self) -> bool;
+
+    /// What its commit came to.
+    fn report(&self) -> CommitReport;
+
+    /// What its requests to tablets have come to since this was last asked.
+    fn take_visits(&self) -> Visits;
+
+    /// Ends it without effect.
+    fn roll_back(&self);
+
+    /// It consists of this one call of a procedure: where transactions are sequenced, it may be run anew.
+    fn repeats(&self, _: Vec<u8>) {}
+
+    /// What the procedure has answered, if it was run anew when this was committed.
+    fn answer(&self) -> Option<Vec<u8>> {
+        None
+    }
+}
+
+/// The tablets as a gateway reaches them.
+#[async_trait]
+pub trait Tablets: Debug + Send + Sync {
+    /// The node's environment.
+    fn env(&self) -> &Env;
+
+    /// `TT.now()`.
+    fn now(&self) -> TtInterval;
+
+    /// How much a large clock uncertainty adds to the distance between two nodes' clock readings,
+    /// and so to one commit wait.
+    fn clock_margin(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    /// What extends deadlines between nodes, if there is a network.
+    fn uncertainty(&self) -> Option<&Uncertainty> {
+        None
+    }
+
+    /// The timestamp of a strong read of several tablets that begins now: it sees all that was acknowledged before.
+    async fn present(&self, protocol: CommitProtocol) -> Result<Timestamp, TxnError> {
+        Ok(protocol.present(self.now()))
+    }
+
+    /// The timestamps at which this gateway reads.
+    fn readers(&self) -> &Arc<Readers>;
+
+    /// The tablets that hold the range's keys, in the order of their keys.
+    async fn tablets(&self, range: &KeyRange) -> Result<Vec<TabletDescriptor>, TxnError>;
+
+    /// Rows of a range, at the tablet's leader.
+    async fn scan(&self, tablet: TabletId, request: ScanRequest) -> Result<ScanResult, TxnError>;
+
+    /// Rows by their keys, at the tablet's leader.
+    async fn get(
+        &self,
+        tablet: TabletId,
+        keys: Vec<Vec<u8>>,
+        at: ReadAt,
+    ) -> Result<(Timestamp, Vec<Option<Row>>), TxnError>;
+
+    /// Runs a part of a plan beside the tablet.
+    async fn fragment(
+        &self,
+        tablet: TabletId,
+        fragment: Fragment,
+    ) -> Result<FragmentRead, ReadError>;
+
+    /// The same at the nearest replica that can serve the timestamp ([`Access::Stale`]).
+    ///
+    /// [`Access::Stale`]: crate::fragment::Access::Stale
+    async fn fragment_near(
+        &self,
+        tablet: TabletId,
+        fragment: Fragment,
+    ) -> Result<FragmentRead, ReadError>;
+
+    /// Up to which timestamp the nearest replicas of all of these tablets can serve reads now.
+    async fn safe_time_near(&self, tablets: &[TabletId]) -> Result<Timestamp, TxnError>;
+
+    /// Compares the replicas of a range's tablets at a timestamp; one result for each replica.
+    async fn compare_replicas(
+        &self,
+        _: &KeyRange,
+        _: Timestamp,
+    ) -> Result<Vec<ReplicaCheck>, TxnError> {
+        Ok(Vec::new())
+    }
+
+    /// Begins a transaction, as old as `age` says if it is another attempt at one that has failed. Its
+    /// commit timestamp will lie above `after`.
+    fn begin(
+        &self,
+        age: Option<Age>,
+        protocol: CommitProtocol,
+        after: Timestamp,
+    ) -> Arc<dyn Transaction>;
+
+    /// A tablet id that was never used.
+    async fn new_tablet_id(&self) -> Result<TabletId, TxnError>;
+
+    /// A descriptor for a new tablet: where its replicas go is decided here, by the cluster's
+    /// default placement with a change made to it.
+    ///
+    /// # Errors
+    /// [`TxnError::Refused`] when the nodes can't satisfy it.
+    fn new_tablet(
+        &self,
+        id: TabletId,
+        range: KeyRange,
+        root_key: Vec<(KeyType, Order)>,
+        change: PlacementChange,
+    ) -> Result<TabletDescriptor, TxnError>;
+
+    /// Makes the first tablet of a new root table, which serves when this returns; its id says the
+    /// table's ([`new_table`](meridian_txn::new_table)). It goes away by itself unless a transaction that
+    /// has locked its row in the directory makes that a live one.
+    async fn plan_tablet(
+        &self,
+        root_key: Vec<(KeyType, Order)>,
+        change: PlacementChange,
+    ) -> Result<TabletDescriptor, TxnError>;
+
+    /// Splits the tablet that holds `key` in front of it; the tablet that begins there.
+    async fn split(&self, key: Vec<u8>) -> Result<TabletId, TxnError>;
+
+    /// Merges a tablet with its right neighbour of the same root table; the tablet that is left.
+    async fn merge(&self, tablet: TabletId) -> Result<TabletId, TxnError>;
+
+    /// Changes where the replicas of a range's tablets should be, after splitting at its ends.
+    async fn place(
+        &self,
+        range: &KeyRange,
+        change: PlacementChange,
+    ) -> Result<Vec<TabletId>, TxnError>;
+
+    /// Hands a tablet's leadership to the replica on `node`.
+    async fn transfer_leader(&self, tablet: TabletId, node: NodeId) -> Result<(), TxnError>;
+
+    /// Moves a tablet's replica from one node to another.
+    async fn move_replica(
+        &self,
+        tablet: TabletId,
+        from: NodeId,
+        to: NodeId,
+    ) -> Result<(), TxnError>;
+
+    /// Who leads the tablet, as far as this node knows.
+    fn leader(&self, tablet: &TabletDescriptor) -> NodeId;
+
+    /// The other node that led the tablet when this one last asked it for something.
+    fn led_elsewhere(&self, tablet: TabletId) -> Option<NodeId>;
+
+    /// Who led the tablet doesn't answer: the next request looks for its leader again.
+    fn forget_leader(&self, tablet: TabletId);
+
+    /// Opens a stream to a service of another node.
+    ///
+    /// # Errors
+    /// If it is known at once that there can be none.
+    async fn open(
+        &self,
+        node: NodeId,
+        service: ServiceName,
+    ) -> Result<(Outgoing, Incoming), NetError>;
+
+    /// Where a node is.
+    fn region(&self, node: NodeId) -> Option<String>;
+}

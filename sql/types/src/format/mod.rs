@@ -1,0 +1,117 @@
+//! The settings of a session that decide how values are read and written as text.
+
+pub(crate) mod zone;
+
+use std::fmt;
+
+use datafusion::common::Result;
+use datafusion::common::config::ConfigOptions;
+
+use self::zone::TimeZone;
+use crate::error::{SqlError, external};
+
+/// A session's `TimeZone`, `DateStyle` and `extra_float_digits`. `IntervalStyle` is always
+/// `postgres`, and `bytea_output` is `hex`.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct SessionFormat {
+    /// The setting `TimeZone`.
+    pub time_zone: TimeZone,
+}
+
+/// The settings other than the time zone. They are kept inside [`TimeZone`], because programs build
+/// a [`SessionFormat`] with a struct literal, which another field would break.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct Style {
+    date_order: DateOrder,
+    /// `extra_float_digits`, if it is zero or less.
+    extra_float_digits: Option<i8>,
+}
+
+/// How an ambiguous date such as `03/04/05` is read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum DateOrder {
+    /// Month, day, year.
+    #[default]
+    Mdy,
+    /// Day, month, year.
+    Dmy,
+    /// Year, month, day.
+    Ymd,
+}
+
+impl DateOrder {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Mdy => "MDY",
+            Self::Dmy => "DMY",
+            Self::Ymd => "YMD",
+        }
+    }
+}
+
+impl SessionFormat {
+    /// The format for the values of the three settings, as SHOW prints them.
+    ///
+    /// # Errors
+    /// For an unknown time zone.
+    pub fn new(zone: &str, date_style: &str, float_digits: &str) -> Result<Self, SqlError> {
+        let mut orders = [DateOrder::Dmy, DateOrder::Ymd].into_iter();
+        let date_order = orders.find(|order| date_style.ends_with(order.name()));
+        let mut time_zone = TimeZone::parse(zone)?;
+        time_zone.style = Style {
+            date_order: date_order.unwrap_or_default(),
+            extra_float_digits: float_digits.parse().ok().filter(|digits| *digits <= 0),
+        };
+        Ok(Self { time_zone })
+    }
+
+    /// Reads what `Display` writes.
+    ///
+    /// # Errors
+    /// For a text that `Display` did not write.
+    pub fn parse(text: &str) -> Result<Self, SqlError> {
+        let mut parts = text.split('\n');
+        let mut next = || parts.next().unwrap_or_default();
+        Self::new(next(), next(), next())
+    }
+
+    /// The order of the fields in an ambiguous date.
+    #[must_use]
+    pub fn date_order(&self) -> DateOrder {
+        self.time_zone.style.date_order
+    }
+
+    /// The same format with another order of date fields.
+    #[must_use]
+    pub fn with_date_order(mut self, order: DateOrder) -> Self {
+        self.time_zone.style.date_order = order;
+        self
+    }
+
+    /// How many digits to add to a float type's precision. `None` asks for the shortest text that
+    /// is read back exactly.
+    pub(crate) fn extra_float_digits(&self) -> Option<i8> {
+        self.time_zone.style.extra_float_digits
+    }
+}
+
+/// The name of the time zone, followed by the other settings unless they are the defaults. Views
+/// store this form, and plans send it to other nodes.
+impl fmt::Display for SessionFormat {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.time_zone.name())?;
+        let style = self.time_zone.style;
+        if style == Style::default() {
+            return Ok(());
+        }
+        write!(f, "\n{}\n{}", style.date_order.name(), style.extra_float_digits.unwrap_or(1))
+    }
+}
+
+/// The format of the session for which a function is called.
+///
+/// # Errors
+/// If the options hold no valid format.
+pub fn session_format(options: &ConfigOptions) -> Result<SessionFormat> {
+    SessionFormat::parse(options.execution.time_zone.as_deref().unwrap_or("UTC")).map_err(external)
+}

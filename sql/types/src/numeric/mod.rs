@@ -1,0 +1,4 @@
+//! The type `numeric`.
+
+pub(crate) mod decimal;
+pub mod unconstrained;

@@ -1,0 +1,205 @@
+//! Unconstrained `numeric`, in which each value has its own scale.
+//!
+//! All decimals of an Arrow array have one scale. In PostgreSQL each numeric has its own, which is
+//! displayed (`1.50` is not `1.5`) and determines the scale of results: `10 / 4.0` is
+//! `2.5000000000000000`. Where the type does not fix the scale, a number is kept as `Decimal256(76,
+//! 38)`. It has 36 digits after the point, and its last two digits hold the display scale plus one:
+//!
+//! ```text
+//! 2.50   2.500000000000000000000000000000000000 03
+//! ```
+//!
+//! DataFusion passes such numbers on, sorts and converts them correctly. For arithmetic and
+//! equality the planner substitutes functions that know the format. A number that DataFusion has
+//! computed itself has zero in the last two digits, and is displayed without trailing zeros.
+//!
+//! Results with more than 36 digits after the point are rounded.
+
+use bigdecimal::num_bigint::{BigInt, Sign};
+use bigdecimal::{BigDecimal, RoundingMode, Signed, ToPrimitive, Zero};
+use datafusion::arrow::datatypes::i256;
+
+use crate::error::{SqlError, SqlState};
+use crate::pg_type::arrow::DIGITS;
+
+/// How many of them are shown is below this.
+const MARK: i128 = 100;
+/// The least number of significant digits of a quotient (`NUMERIC_MIN_SIG_DIGITS`).
+const SIGNIFICANT: i64 = 16;
+
+fn too_long() -> SqlError {
+    SqlError::unsupported(
+        "a numeric value of more than 38 digits before the point is not supported",
+    )
+}
+
+fn ten(power: i64) -> BigInt {
+    BigInt::from(10).pow(u32::try_from(power).unwrap_or_default())
+}
+
+/// Encodes a number with its scale.
+///
+/// # Errors
+/// If it has too many digits.
+pub fn pack(number: &BigDecimal) -> Result<i256, SqlError> {
+    let shown = number.fractional_digit_count().clamp(0, DIGITS.into());
+    let rounded = number.with_scale_round(DIGITS.into(), RoundingMode::HalfUp);
+    let (digits, _) = rounded.into_bigint_and_exponent();
+    let mark = BigInt::from(shown + 1);
+    let digits =
+        if digits.sign() == Sign::Minus { digits * MARK - mark } else { digits * MARK + mark };
+    let bytes = digits.to_signed_bytes_le();
+    if digits.magnitude() >= ten(76).magnitude() {
+        return Err(too_long());
+    }
+    let fill = if digits.sign() == Sign::Minus { 0xff } else { 0 };
+    let mut all = [fill; 32];
+    all[..bytes.len().min(32)].copy_from_slice(&bytes[..bytes.len().min(32)]);
+    Ok(i256::from_le_bytes(all))
+}
+
+/// The digits of a kept number as it is shown, and how many are behind the point.
+pub(crate) fn unpack(kept: i256) -> (i256, i8) {
+    let (hundred, ten) = (i256::from_i128(MARK), i256::from_i128(10));
+    let mark = kept.wrapping_rem(hundred).wrapping_abs().to_i128().unwrap_or_default();
+    let (mut digits, mut scale) = (kept.wrapping_div(hundred), DIGITS);
+    let shown = i8::try_from(mark - 1).unwrap_or(DIGITS);
+    while scale > shown.max(0) {
+        if mark == 0 && digits.wrapping_rem(ten) != i256::ZERO {
+            break;
+        }
+        digits = digits.wrapping_div(ten);
+        scale -= 1;
+    }
+    (digits, scale)
+}
+
+/// The same number without its scale, so that equal ones are equal.
+pub(crate) fn plain(kept: i256) -> i256 {
+    kept.wrapping_sub(kept.wrapping_rem(i256::from_i128(MARK)))
+}
+
+/// The number as rows hold it: how many digits are behind the point, and all of them in the fewest bytes.
+pub(crate) fn to_bytes(kept: i256) -> Vec<u8> {
+    let (digits, scale) = unpack(kept);
+    let mut bytes = digits.to_le_bytes().to_vec();
+    let fill = if digits.is_negative() { 0xff } else { 0 };
+    while let [.., before, last] = bytes.as_slice()
+        && *last == fill
+        && (*before ^ fill) & 0x80 == 0
+    {
+        bytes.pop();
+    }
+    bytes.insert(0, scale.to_le_bytes()[0]);
+    bytes
+}
+
+/// Reads it again; nothing if it is malformed.
+pub(crate) fn from_bytes(bytes: &[u8]) -> Option<i256> {
+    let (scale, digits) = bytes.split_first()?;
+    let scale = i64::from(*scale);
+    let number = BigDecimal::new(BigInt::from_signed_bytes_le(digits), scale);
+    (scale <= DIGITS.into() && !digits.is_empty()).then_some(())?;
+    pack(&number).ok()
+}
+
+/// The place of a number's first digit to the base of 10000, and that digit.
+fn first_digit(number: &BigDecimal) -> (i64, i64) {
+    let (digits, scale) = number.as_bigint_and_exponent();
+    if digits.is_zero() {
+        return (0, 0);
+    }
+    let length = i64::try_from(number.digits()).unwrap_or(i64::MAX);
+    let weight = (length - scale - 1).div_euclid(4);
+    let shift = scale + 4 * weight;
+    let digits = digits.abs();
+    let first = if shift >= 0 { digits / ten(shift) } else { digits * ten(-shift) };
+    (weight, first.to_i64().unwrap_or(i64::MAX))
+}
+
+/// The product, with the scales added up, as PostgreSQL has it: the library drops zeros where one factor is 1.
+#[must_use]
+pub fn product(left: &BigDecimal, right: &BigDecimal) -> BigDecimal {
+    let ((l, left), (r, right)) = (left.as_bigint_and_scale(), right.as_bigint_and_scale());
+    BigDecimal::new(l.as_ref() * r.as_ref(), left + right)
+}
+
+/// The remainder, with the larger scale of the two. The divisor is not zero.
+#[must_use]
+pub fn remainder(left: &BigDecimal, right: &BigDecimal) -> BigDecimal {
+    (left % right).with_scale(left.fractional_digit_count().max(right.fractional_digit_count()))
+}
+
+/// The quotient, with as many digits as PostgreSQL gives it.
+///
+/// Source: `select_div_scale` in `src/backend/utils/adt/numeric.c`.
+///
+/// # Errors
+/// `22012` for a division by zero.
+pub fn quotient(left: &BigDecimal, right: &BigDecimal) -> Result<BigDecimal, SqlError> {
+    if right.is_zero() {
+        return Err(SqlError::new(SqlState::DIVISION_BY_ZERO, "division by zero"));
+    }
+    let ((weight, first), (other_weight, other_first)) = (first_digit(left), first_digit(right));
+    let weight = weight - other_weight - i64::from(first <= other_first);
+    let ((digits, scale), (divisor, other)) =
+        (left.as_bigint_and_exponent(), right.as_bigint_and_exponent());
+    let wanted = (SIGNIFICANT - 4 * weight).max(scale).max(other).clamp(0, 1000);
+    let shift = wanted + other - scale;
+    let (digits, divisor) =
+        if shift >= 0 { (digits * ten(shift), divisor) } else { (digits, divisor * ten(-shift)) };
+    let (quotient, rest) = (&digits / &divisor, &digits % &divisor);
+    let up = rest.abs() * 2 >= divisor.abs();
+    let away = if digits.is_negative() == divisor.is_negative() { 1 } else { -1 };
+    Ok(BigDecimal::new(if up { quotient + away } else { quotient }, wanted))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn number(text: &str) -> BigDecimal {
+        text.parse().expect("a number")
+    }
+
+    #[test]
+    fn numbers_keep_their_scale() {
+        for text in ["0", "0.00", "1.50", "-1.50", "-0.001", "12345678901234567890.123456"] {
+            let (digits, scale) = unpack(pack(&number(text)).expect("short"));
+            let back = BigDecimal::new(digits.to_string().parse().expect("digits"), scale.into());
+            assert_eq!(
+                back.as_bigint_and_exponent(),
+                number(text).as_bigint_and_exponent(),
+                "{text}"
+            );
+        }
+        assert!(pack(&number("1e38")).is_err());
+    }
+
+    #[test]
+    fn equal_numbers_are_equal_without_it() {
+        let kept = |text| plain(pack(&number(text)).expect("short"));
+        assert_eq!(kept("1.50"), kept("1.5"));
+        assert_eq!(kept("-2"), kept("-2.000"));
+        assert_eq!(unpack(kept("2.500")), (i256::from_i128(25), 1));
+        assert_eq!(unpack(kept("200")), (i256::from_i128(200), 0));
+    }
+
+    /// From PostgreSQL 15.
+    #[test]
+    fn quotients_have_postgresqls_scale() {
+        for (left, right, expected) in [
+            ("1", "3", "0.33333333333333333333"),
+            ("10", "4", "2.5000000000000000"),
+            ("1", "1", "1.00000000000000000000"),
+            ("100", "7.0", "14.2857142857142857"),
+            ("-1", "8", "-0.12500000000000000000"),
+            ("2", "3", "0.66666666666666666667"),
+            ("1234567890", "7", "176366841.42857143"),
+            ("0.001", "3", "0.00033333333333333333"),
+        ] {
+            let quotient = quotient(&number(left), &number(right)).expect("divides");
+            assert_eq!(quotient.to_plain_string(), expected, "{left} / {right}");
+        }
+    }
+}
