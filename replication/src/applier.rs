@@ -233,7 +233,7 @@ impl Applier {
     /// Replaces the state by an image, durably.
     ///
     /// # Errors
-    /// When the image is incomplete, the data file fails, or the rows belong to somebody else.
+    /// When the image is incomplete, the data file fails, or another replica owns the rows.
     pub(crate) async fn install(&self, progress: Progress, image: Image) -> io::Result<()> {
         {
             let _guards = Guards::take(&self.applying, true);

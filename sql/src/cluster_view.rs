@@ -76,11 +76,11 @@ pub struct TabletRow {
     pub voters: Vec<NodeId>,
     /// Those that follow without voting.
     pub read_only: Vec<NodeId>,
-    /// Who should lead whenever it can.
+    /// The preferred leader.
     pub preferred_leader: NodeId,
     /// Where its replicas should be.
     pub placement: Placement,
-    /// Who leads, if that is known.
+    /// The current leader, if it is known.
     pub leader: Option<NodeId>,
     /// Where that is.
     pub leader_region: Option<String>,

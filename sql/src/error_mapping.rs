@@ -514,7 +514,7 @@ pub enum ReadError {
     /// The statement is wrong for the data (a division by zero in a filter).
     #[error(transparent)]
     Sql(#[from] SqlError),
-    /// The connection to who reads was lost.
+    /// The connection to the node that was reading was lost.
     #[error("the connection to the tablet's leader was lost: {reason}")]
     CutOff {
         /// What was not read yet, unless there is no going on from there.

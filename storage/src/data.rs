@@ -1,4 +1,4 @@
-//! Multi-version rows: the applied state of all of a node's tablets, in one file.
+//! Multi-version rows (MVCC): the applied state of all of a node's tablets, in one file.
 //!
 //! A row is never overwritten. Every write adds a *version*, named by its commit timestamp; a
 //! delete adds a version without a value, a *tombstone*. A read is always at a timestamp and sees,

@@ -34,7 +34,7 @@ macro_rules! points {
 /// One in so many points is slow.
 const SLOW: u32 = 4;
 
-/// How often somebody is held up at a slow one.
+/// The probability of a delay at a slow point.
 const HELD_UP: f64 = 0.15;
 
 /// For how long, at most.
@@ -51,7 +51,7 @@ pub struct Leader {
     pub node: u64,
 }
 
-/// Somebody came by a marked point.
+/// A failpoint was reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Passed {
     /// When.
@@ -62,7 +62,7 @@ pub struct Passed {
     pub point: &'static str,
 }
 
-/// Who came by where, in one world.
+/// The failpoints that were reached in one world.
 #[derive(Debug, Default)]
 pub(crate) struct Failpoints(Mutex<State>);
 
@@ -122,12 +122,12 @@ impl Failpoints {
         });
     }
 
-    /// Whoever leads a group on a node acts no more, unless it says so again.
+    /// The leader of a group on a node stops acting, until it records a new interval.
     pub(crate) fn ceases(&self, group: u64, node: u64, now: Timestamp) {
         self.with(|state| state.cease(group, node, now));
     }
 
-    /// Somebody comes by; for how long it is held up.
+    /// Counts a pass, and returns its delay.
     pub(crate) fn pass(&self, passed: Passed) -> Option<Duration> {
         let point = passed.point;
         self.with(|state| {

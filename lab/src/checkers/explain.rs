@@ -76,7 +76,10 @@ pub(super) fn cycle<S: Told>(path: &Path) -> String {
                 format!("T{one} read {key} before T{two} {written} {element} to it")
             }
             Why::Passed { key, element } => {
-                format!("T{two} {written} {element} to {key} after T{one} had read it")
+                format!(
+                    "T{two} {written} {element} to {key} after the version that T{one} read \
+                 or wrote had been replaced"
+                )
             }
             Why::Process => format!("one process ran T{one} and then T{two}"),
             Why::RealTime => format!("T{one} ended before T{two} began"),

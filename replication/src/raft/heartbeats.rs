@@ -67,7 +67,7 @@ pub(crate) struct Parted {
     ceased: u64,
 }
 
-/// One node's heart.
+/// One node's heartbeats and elections.
 #[derive(Debug)]
 pub(crate) struct Heartbeats {
     node: NodeId,
@@ -84,7 +84,7 @@ pub(crate) struct Heartbeats {
     due: Notify,
     /// The nodes that follow a group led here, as of the last look.
     followers: Mutex<BTreeSet<NodeId>>,
-    /// Held by who stands for election.
+    /// Held by the replica that is campaigning.
     standing: tokio::sync::Mutex<()>,
 }
 
@@ -115,7 +115,7 @@ struct Answer {
 }
 
 impl Heartbeats {
-    /// A heart that will beat once [`Heartbeats::run`] and [`Heartbeats::beats`] run.
+    /// Nothing is sent before [`Heartbeats::run`] and [`Heartbeats::beats`] run.
     pub(crate) fn new(
         node: NodeId,
         env: Env,
@@ -223,7 +223,7 @@ impl Heartbeats {
         }
     }
 
-    /// Another epoch, unless that one is over already: leaders here have to vouch anew.
+    /// Starts a new epoch, unless that one has ended already. Local leaders must then vouch again.
     fn renew(&self, epoch: Epoch) {
         let mut liveness = guard(&self.liveness);
         if liveness.epoch() == epoch {
@@ -275,7 +275,7 @@ impl Heartbeats {
         Parted { parting, ceased: tenure.ceased() }
     }
 
-    /// The replica didn't vote for it. If it leads, and hands over to nobody, it goes on.
+    /// The replica did not vote for it. If it leads and is not handing over, it continues.
     pub(crate) fn stay(&self, replica: &Replica, parted: Parted) {
         let Some(term) = replica.leads() else { return };
         let epoch = self.epoch();
@@ -327,9 +327,10 @@ impl Heartbeats {
         if node == self.node { Some(liveness.epoch()) } else { liveness.epoch_of(node) }
     }
 
-    /// The leader of that term, here, begins to act once nobody else does; above which timestamp.
+    /// Lets the local leader of that term act once no other leader does. Returns the timestamp
+    /// above which it may.
     pub(crate) async fn begin(&self, replica: &Replica, term: u64) -> Timestamp {
-        // It may have asked nobody for promises yet.
+        // It may not have requested any promises yet.
         self.due.notify_one();
         let parting = replica.pulse.parting(term).and(self.part(replica, self.node).parting);
         wait_until_after(&*self.env, &*self.clock, parting.until).await;
@@ -425,7 +426,7 @@ impl Heartbeats {
                 let mut leads = guard(&pulse.leads);
                 leads.filter(|(of, _)| *of == term).unwrap_or_else(|| *leads.insert((term, now))).1
             };
-            // Who was just elected has reached a majority.
+            // A leader that was just elected has reached a majority.
             let elected = now.since(since) <= self.timing.election_max;
             pulse.isolated.store(!elected && !self.reaches(&followers), Ordering::Relaxed);
             let bound = guard(&pulse.bound).get(&self.node).map(|(vouched, _)| *vouched);
@@ -454,7 +455,7 @@ impl Heartbeats {
         };
         let mut pause = match seen {
             _ if replica.votes_alone() => Duration::ZERO,
-            // Who begins misses nobody yet, and somebody may claim to lead.
+            // A new replica has not missed a leader yet, and one may announce itself.
             Standing::Unled => rng.random_range(shortest..longest),
             // The others have lost their leader just now, too.
             _ => rng.random_range(Duration::ZERO..shortest / 2),
@@ -556,9 +557,9 @@ impl Heartbeats {
         Some(Told { term, epoch: liveness.epoch(), contact, index, at })
     }
 
-    /// A replica ends here while the node goes on. If others may have to lead the group, whatever leaders
-    /// here have vouched for is to be heard anew. That disturbs all groups of the node, so not where the
-    /// group is over: its other replicas end, too.
+    /// A replica ends while the node continues. If another node may have to lead the group, local
+    /// leaders must vouch again. That disturbs all groups of the node, so it is skipped if the
+    /// whole group ends.
     pub(crate) fn ended(&self, replica: &Replica, group_is_over: bool) {
         if let Some(term) = replica.leads() {
             self.cease(replica.group, &replica.pulse, term);
@@ -588,7 +589,7 @@ impl Heartbeats {
                 replica.pulse.hands_over(term).is_none() && self.reaches(&followers)
             }
         };
-        // Who knows of a later term stands for one later still.
+        // A replica that knows a later term campaigns for a still later one.
         let knows_later = request.vote.leader_id.term > vote.leader_id.term + 1;
         if content && !knows_later {
             // It shall hear of its leader at once.

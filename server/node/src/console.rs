@@ -11,7 +11,7 @@ use tokio::signal::unix::{SignalKind, signal};
 pub fn say(text: &str) -> io::Result<()> {
     let mut out = io::stdout().lock();
     match writeln!(out, "{text}").and_then(|()| out.flush()) {
-        // Nobody reads any more; the server runs on.
+        // The reader is gone; the server keeps running.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         result => result,
     }

@@ -28,7 +28,7 @@ const AGAIN: Duration = Duration::from_secs(1);
 /// Why there is nothing to show.
 #[derive(Debug, thiserror::Error)]
 pub enum StatusError {
-    /// Nobody is there.
+    /// The server is unreachable.
     #[error("{address} can't be reached: {reason}")]
     Unreachable {
         /// Where.
@@ -36,7 +36,7 @@ pub enum StatusError {
         /// Why.
         reason: String,
     },
-    /// Somebody is there who doesn't answer as a node does.
+    /// The server does not answer as a Meridian node does.
     #[error("could not get the cluster's status from {address}: {reason}")]
     Answer {
         /// Where.
@@ -108,7 +108,7 @@ struct ReplicaStatus {
 /// If it can't be found out; with `--watch`, the first time only.
 pub async fn run(args: StatusArgs) -> Result<(), StatusError> {
     match look(args).await {
-        // Nobody reads any more.
+        // The reader is gone.
         Err(StatusError::Io(error)) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         done => done,
     }

@@ -37,8 +37,8 @@ pub struct CatalogChanges {
 enum Change {
     /// For its own statements it has the version that it was created with; its row has this one by now.
     Created(Arc<TableInfo>, u64),
-    /// For its own statements it is like this, under the version that it had before; its row has this one by
-    /// now. Where keys are given, nobody goes by older ones any more.
+    /// The definition that the transaction's own statements use, with the old version, and the new
+    /// version of its row. The tablets of the key range, if given, refuse older versions.
     Altered(Arc<TableInfo>, u64, Option<KeyRange>),
     /// Its rows lie among these keys.
     Dropped(KeyRange),
@@ -171,7 +171,7 @@ impl CatalogChanges {
         }
     }
 
-    /// It is like this now, and its row has that version. Who goes by an older one is kept out.
+    /// Records a new definition and version. Tablets will refuse plans with older versions.
     pub fn alter(&mut self, table: TableInfo, version: u64) {
         let change = if self.has_created(table.id) {
             Change::Created(Arc::new(table.clone()), version)

@@ -331,7 +331,7 @@ impl Settings {
         Ok(setting.reported.then(|| (setting.name.to_owned(), value)))
     }
 
-    /// Some clusters have one protocol for good.
+    /// A cluster cannot switch between protocols with and without leaders.
     fn check_protocol(&self, setting: &Setting, wanted: &str) -> Result<(), SqlError> {
         let has_leaders = CommitProtocol::named(wanted).is_none_or(CommitProtocol::has_leaders);
         let stays = has_leaders == self.protocol().has_leaders();

@@ -45,7 +45,7 @@ use crate::tablets::Transaction;
 /// A transaction of several statements.
 #[derive(Debug)]
 pub(super) struct Block {
-    /// Nobody said BEGIN: it ends with its series of statements.
+    /// It has no BEGIN, and ends with its series of statements.
     implicit: bool,
     read_only: bool,
     /// It is another attempt at one that has lost a conflict.
@@ -179,7 +179,7 @@ impl StatementContext {
         }
     }
 
-    /// A series of statements is at its end: what nobody has begun is committed.
+    /// Ends a series of statements, and commits its implicit transaction.
     ///
     /// # Errors
     /// As COMMIT.
@@ -510,7 +510,7 @@ impl StatementContext {
             if !catalog.is_empty()
                 && let Err(error) = self.refresh(self.high_water.get()).await
             {
-                // The change stands; whoever needs it will read it.
+                // The change is committed; a later statement will reload the catalog.
                 tracing::debug!(%error, "could not reload the catalog after a change");
             }
         }

@@ -24,7 +24,7 @@ impl Watch {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The write begins in a transaction, perhaps anew.
+    /// An attempt at the write begins in a transaction.
     pub(crate) fn begins(&self, txn: &Arc<dyn Transaction>) {
         self.watched().plan = None;
         // What came before is that of other statements.

@@ -8,7 +8,8 @@ use super::reader::{MAX_ROW, malformed};
 use super::{Field, Record};
 
 const SIGNATURE: &[u8] = b"PGCOPY\n\xff\r\n\0";
-/// Flags that whoever doesn't know them must not ignore; one of them, which is no more, is said by name.
+/// Flags that a reader must not ignore if it does not know them. One obsolete flag has its own
+/// error.
 const CRITICAL: u32 = 0xffff_0000;
 const OIDS: u32 = 1 << 16;
 

@@ -62,7 +62,7 @@ fn enter(
     Ok(())
 }
 
-/// A table was made anew: what was counted in it, as that catalog has it, goes on with it.
+/// Moves the statistics of a recreated table from that catalog to the new table.
 pub(super) fn hand_over(
     context: &mut StatementContext,
     txn: &dyn Transaction,

@@ -24,7 +24,8 @@ use crate::tablets::backoff::Backoff;
 /// How many rows get their entries in one transaction.
 const AT_ONCE: usize = 4_000;
 
-/// Adds entries for the rows of a range in a transaction; `beside_others` who write to the index too.
+/// Adds entries for the rows of a range in a transaction. `beside_others` says that other
+/// transactions write to the index too.
 pub(super) async fn add_entries(
     context: &StatementContext,
     txn: &Arc<dyn Transaction>,
@@ -75,8 +76,8 @@ async fn rows_of(
     Ok(read(scan, Arc::clone(tablets), context.statement(reads), Visits::default()))
 }
 
-/// The part of a range with the next rows, and the rest. It is found without locks: rows may come and go, and
-/// those who write them see to the index themselves.
+/// Splits off the part of a range that has the next rows. It takes no locks: concurrent writers
+/// maintain the index themselves.
 async fn next_part(
     context: &StatementContext,
     table: &Arc<TableInfo>,
@@ -101,7 +102,7 @@ async fn next_part(
     })
 }
 
-/// Adds entries beside others who write to the index: an entry may be there already, if it is the same.
+/// Adds entries while other transactions write to the index. An identical entry may exist already.
 async fn add_unique(
     context: &StatementContext,
     txn: &Arc<dyn Transaction>,

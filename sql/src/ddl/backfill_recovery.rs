@@ -112,7 +112,7 @@ async fn take_up(resources: &Arc<Resources>) -> Result<(), SqlError> {
     Ok(())
 }
 
-/// Claims an index whose claim has run out; false if somebody else was first.
+/// Claims an index whose claim has expired. Returns false if another node was first.
 async fn take(context: &mut StatementContext, index: u64) -> Result<bool, SqlError> {
     let txn = context.begin_alone(None);
     let there = txn.get(vec![build_key(index)?], Mode::Update, context.lock_wait()).await;

@@ -204,7 +204,7 @@ impl Found {
         })
     }
 
-    /// Locks its row in the catalog, so that nobody drops it; whether it is as this gateway knows it.
+    /// Locks its catalog row against a drop. Returns whether this gateway's catalog is current.
     async fn lock(
         &self,
         context: &StatementContext,
@@ -281,7 +281,7 @@ pub(super) fn follow(
     gone.cloned().try_for_each(|on| set(context, txn, on, None))
 }
 
-/// A relation was made anew: its comments, as that catalog has them, go on with it.
+/// Moves the comments of a recreated relation from that catalog to the new relation.
 pub(super) fn hand_over(
     context: &mut StatementContext,
     txn: &dyn Transaction,

@@ -93,7 +93,7 @@ pub(super) async fn add_reference(
     let key = new.resolve(&context.catalog(), table, parent)?;
     let mut changed = TableInfo::clone(table);
     foreign_keys::add(&mut changed, key.clone())?;
-    // From here on nobody else changes either.
+    // From here on no other transaction changes either.
     change_table(context, &*txn, table, changed).await?;
     if let Some(parent) = &other {
         change_table(context, &*txn, parent, TableInfo::clone(parent)).await?;
@@ -180,7 +180,7 @@ async fn add_primary_key(
     }
     columns::check_key(&new)?;
     let placement: PlacementChange = index::placement(context, table).await?;
-    // Nobody else changes the rows from here on.
+    // From here on no other transaction changes the rows.
     change_table(context, &*txn, table, TableInfo::clone(table)).await?;
     // The ids of added columns follow from the version: it goes on.
     new.version = context.catalog_changes().version_of(table);
@@ -337,7 +337,7 @@ pub(super) async fn drop(
         for (other, key) in resting {
             Box::pin(drop_of(context, other.id, &key)).await?;
         }
-        // Who refers to the table from now on has to know it without the index.
+        // A later foreign key to the table must see that the index is gone.
         let table = context.catalog().table_by_id(table.id).cloned();
         let table = table.ok_or_else(|| SqlError::internal("the table is gone"))?;
         change_table(context, &*txn, &table, TableInfo::clone(&table)).await?;

@@ -78,7 +78,7 @@ pub(super) async fn create_table(
             }
             return Err(duplicate_relation(&table));
         }
-        // From here on the name is this transaction's, and whoever wants it waits.
+        // From here on the name is locked, and other transactions that want it wait.
         let name = txn.get(
             vec![store::name_row_key(&table.schema, &table.name)?],
             Mode::Update,

@@ -10,6 +10,7 @@ use meridian_truetime::Timestamp;
 use super::create::create_table;
 use super::schema::new_name;
 use super::transaction;
+use crate::admin::cluster_call;
 use crate::context::StatementContext;
 use crate::dml;
 use crate::error_mapping::catalog_may_lag;
@@ -60,7 +61,13 @@ async fn columns(
     if parameter_count(query)? > 0 {
         return Err(SqlError::new(SqlState::UNDEFINED_PARAMETER, "there is no parameter $1"));
     }
-    let describe = |scope: &Scope| describe_query(scope, None, query, &mut Inference::new(vec![]));
+    let describe = |scope: &Scope| {
+        let mut inference = Inference::new(Vec::new());
+        match cluster_call(query) {
+            Some(call) => call.describe(scope, &mut inference),
+            None => describe_query(scope, None, query, &mut inference),
+        }
+    };
     let scope = context.scope();
     let answered = match describe(&scope) {
         Err(error)

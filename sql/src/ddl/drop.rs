@@ -205,7 +205,7 @@ pub(super) async fn take_all(
     Ok(())
 }
 
-/// Takes everything of these tables away, and keeps everybody out of their rows until the commit.
+/// Removes these tables, and locks their rows until the commit.
 pub(super) async fn take_away(
     context: &mut StatementContext,
     txn: &dyn Transaction,

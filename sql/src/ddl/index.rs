@@ -273,7 +273,7 @@ pub(super) async fn create_index(
             context.notice(Notice::new(SqlState::DUPLICATE_TABLE, message));
             return done();
         }
-        // From here on nobody writes to the table who doesn't know the index.
+        // From here on, tablets refuse writes that were planned without the index.
         change_table(context, &*txn, &table, TableInfo::clone(&table)).await?;
         let placement = placement(context, &table).await?;
         let index =
@@ -488,7 +488,7 @@ pub(super) async fn drop_index(
             continue;
         }
         for table in &tables {
-            // Who refers to the table from now on has to know it without the index.
+            // A later foreign key to the table must see that the index is gone.
             change_table(context, &*txn, table, TableInfo::clone(table)).await?;
         }
         drop::take_away(context, &*txn, &scope.snapshot, &indexes).await?;

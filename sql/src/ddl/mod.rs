@@ -331,8 +331,8 @@ fn reference(name: &ast::ObjectName) -> Result<TableReference, SqlError> {
     object_name_to_table_reference(name.clone(), true).map_err(|e| sql_error(&e))
 }
 
-/// Locks the rows of tables in the catalog, so that nobody else changes them; whether they are as this
-/// gateway knows them. If they aren't, it knows them now.
+/// Locks the catalog rows of tables. Returns whether this gateway's catalog was current for them,
+/// and reloads it if not.
 async fn lock_rows<'t>(
     context: &StatementContext,
     txn: &dyn Transaction,
@@ -358,8 +358,8 @@ async fn lock_rows<'t>(
     Ok(true)
 }
 
-/// Gives a table, whose row in the catalog the transaction has locked, another description. From the commit on
-/// nobody reads or writes its rows who knows it as it was before.
+/// Changes the definition of a table whose catalog row the transaction has locked. From the commit
+/// on, tablets refuse plans with the old definition.
 async fn change_table(
     context: &mut StatementContext,
     txn: &dyn Transaction,
@@ -380,14 +380,14 @@ async fn change_table(
     for (key, row) in rows {
         txn.put(key, row);
     }
-    // Who reads nothing but an index names nothing but the index.
+    // An index-only scan names only the index.
     comment::follow(context, txn, &new)?;
     let seen = old.index.is_none() && (new.name != old.name || new.columns != old.columns);
     context.change_catalog(|changes| changes.alter(new, version));
     if seen { change_indexes(context, txn, old.id).await } else { Ok(()) }
 }
 
-/// From the commit on nobody reads the indexes of a table who knows them as they were before.
+/// From the commit on, tablets refuse old plans that read the table's indexes.
 async fn change_indexes(
     context: &mut StatementContext,
     txn: &dyn Transaction,
@@ -403,8 +403,8 @@ async fn change_indexes(
     Ok(())
 }
 
-/// From the commit on nobody reads or writes these tables by a plan that was made before. Their rows in the
-/// catalog are locked.
+/// From the commit on, tablets refuse all earlier plans for these tables. Their catalog rows must
+/// be locked.
 async fn retire_plans(
     context: &mut StatementContext,
     txn: &dyn Transaction,
@@ -417,7 +417,8 @@ async fn retire_plans(
     Ok(())
 }
 
-/// Whoever changes this table from the commit on has to know a catalog of then. Its row there is locked.
+/// Raises a table's version, so that later changes of it need a current catalog. Its catalog row
+/// must be locked.
 fn raise(
     context: &mut StatementContext,
     txn: &dyn Transaction,

@@ -112,8 +112,8 @@ fn describe(new: &NewProcedure) -> Result<ProcedureInfo, SqlError> {
     Ok(ProcedureInfo { id: 0, name, arguments, body: new.body.clone() })
 }
 
-/// Locks the row of a procedure; whether there is one. If it `goes`, whoever knows only that one is kept out of the
-/// tables that it names.
+/// Locks the row of a procedure, and returns whether it exists. If it `goes`, the tables that it
+/// names refuse older plans.
 async fn take_away(
     context: &mut StatementContext,
     txn: &dyn Transaction,

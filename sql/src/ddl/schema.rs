@@ -103,7 +103,7 @@ pub(super) fn change(
     Ok(())
 }
 
-/// The schema and name of a relation that is to be created. Until the transaction ends, nobody drops the schema.
+/// The schema and name of a new relation. The schema cannot be dropped until the transaction ends.
 pub(super) async fn new_name(
     context: &mut StatementContext,
     txn: &dyn Transaction,
@@ -142,8 +142,8 @@ pub(super) async fn new_name(
     Err(never_the_same())
 }
 
-/// A relation gets that name: from the commit on nobody goes by a plan in which the name alone stands for one in
-/// `public`.
+/// A relation takes this name. From the commit on, tablets refuse plans that resolved the bare name
+/// to `public`.
 pub(super) async fn hide(
     context: &mut StatementContext,
     txn: &dyn Transaction,
@@ -255,7 +255,7 @@ pub(super) async fn rename(
         if !lock(context, &*txn, &names, Mode::Update).await? {
             continue;
         }
-        // Now nobody adds anything.
+        // No other transaction can add to the schema now.
         context.refresh(txn.seen()).await?;
         let [from, to] = &names;
         let snapshot = context.catalog();

@@ -291,7 +291,7 @@ pub(super) fn enter(
     Ok(())
 }
 
-/// Has views go on with a table that was made anew.
+/// Points views at a recreated table.
 pub(super) fn hand_over(
     context: &mut StatementContext,
     txn: &dyn Transaction,

@@ -30,7 +30,7 @@ pub(super) struct Changes {
     lost: Vec<Lost>,
 }
 
-/// Who refers to a place.
+/// The table and constraint that require a referenced key.
 pub(super) struct Need {
     pub(super) child: Arc<TableInfo>,
     pub(super) target: Arc<Target>,
@@ -50,7 +50,7 @@ struct Change {
     removed: bool,
     /// The statement puts this there.
     new: Option<Vec<u8>>,
-    /// What is put there may take the place of what nobody has read.
+    /// Whether the write may replace a row that was not read.
     replaces: bool,
     /// While a unique index is made, another row may have the entry: only these go.
     own: Vec<Vec<u8>>,
@@ -165,23 +165,24 @@ impl Changes {
         }
     }
 
-    /// Rows that others may refer to, and that nobody has asked about.
+    /// The next removed rows whose referencing rows have not been checked.
     pub(super) fn next_lost(&mut self) -> Option<Lost> {
         self.lost.pop()
     }
 
-    /// Where something has to be, and who says so. What the statement wrote first and took back may have said it.
+    /// The keys that must exist, with the constraints that require them. A write that the statement
+    /// has undone may have added one.
     pub(super) fn needs(&self) -> impl Iterator<Item = (&Vec<u8>, &Need)> {
         self.needs.iter().map(|((place, ..), need)| (place, need))
     }
 
-    /// How many times rows were lost that nobody has asked about.
+    /// How many batches of removed rows are still unchecked.
     pub(super) fn losses(&self) -> usize {
         self.lost.len()
     }
 
-    /// Makes one loss of all changes of a table's rows since, so that who refers to them follows all at once:
-    /// one after the other, what had followed the first could follow the next.
+    /// Merges the table's removals since then into one batch, so that referential actions see them
+    /// all at once. One after the other, a row that followed the first could also follow the next.
     pub(super) fn lose_at_once(&mut self, since: usize) -> Result<(), SqlError> {
         let lost = self.lost.split_off(since);
         let Some(first) = lost.first().filter(|_| lost.len() > 1) else {
@@ -271,7 +272,7 @@ impl Stored {
         Ok((0..columns.first().map_or(0, Array::len)).map(|row| encoder.key(row)).collect())
     }
 
-    /// What these rows refer to has to be there; what they referred to before, somebody has looked at.
+    /// Requires the keys that these rows refer to. What they referred to before is checked already.
     fn refer(
         &self,
         old: Option<&[ArrayRef]>,

@@ -75,7 +75,7 @@ pub(crate) fn readable_columns(
         }
         names.push(name);
     }
-    // Who reads it says what is wrong.
+    // Planning the statement will report the error.
     let Ok(provider) = scope.resolve(&reference) else { return Ok((None, names)) };
     let schema = provider.schema();
     let all: Vec<String> = schema.fields().iter().map(|field| field.name().clone()).collect();

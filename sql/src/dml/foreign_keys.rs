@@ -218,8 +218,8 @@ impl Follow {
         Ok(Self { stored, target, old, new, places })
     }
 
-    /// Whether another row has taken the place of a lost one, and those that referred to it may stay. Who has to
-    /// follow a row follows it.
+    /// Whether another row has replaced a removed one, so that its referencing rows may stay.
+    /// Cascading actions still apply.
     fn is_taken(&self, place: &[u8], changes: &Changes) -> bool {
         use ReferentialAction::{NoAction, Restrict};
         let stay = self.new.is_none() || matches!(self.target.key.on_update, NoAction | Restrict);

@@ -251,7 +251,7 @@ async fn run_alone(
     }
 }
 
-/// A statement is done: if somebody watches, they are told.
+/// Reports the end of a statement to EXPLAIN ANALYZE, if it is watching.
 fn watched(context: &StatementContext, txn: &Arc<dyn Transaction>, written: Written) -> Written {
     if let Some(watch) = &context.watch {
         watch.ends(txn);
@@ -259,8 +259,8 @@ fn watched(context: &StatementContext, txn: &Arc<dyn Transaction>, written: Writ
     written
 }
 
-/// Deletes all rows of a table in the session's transaction. Whoever calls this does the same to all tables that
-/// are interleaved there or refer there: so nobody looks for such rows.
+/// Deletes all rows of a table in the session's transaction. The caller also truncates all
+/// interleaved and referencing tables, so their rows are not checked.
 pub(crate) async fn truncate(context: &StatementContext, table: &str) -> Result<(), SqlError> {
     let txn = context.block_txn().ok_or_else(|| SqlError::internal("in no transaction"))?;
     let statement = parse_one(&format!("DELETE FROM {table}"))?;

@@ -51,7 +51,7 @@ fn read_only(name: &TableReference) -> SqlError {
     SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, message).detail("System tables are read-only.")
 }
 
-/// `55000` for a view of which nobody could say what to change.
+/// `55000` for a view that is not automatically updatable.
 fn not_updatable(verb: &str, view: &ViewInfo, why: &str) -> SqlError {
     let (what, doing) = match verb {
         "INSERT" => ("insert into", "inserting into"),

@@ -125,7 +125,7 @@ impl<'a> Assigning<'a> {
         let (mut count, mut written) = (0, Vec::new());
         let mut batches = reading.batches;
         if let Some(first) = batches.first().filter(|_| stored.is_referenced()) {
-            // Who refers to these rows follows all of them at once.
+            // Referential actions see all these rows at once.
             let all = concat_batches(&first.schema(), &batches);
             batches = vec![all.map_err(|error| sql_error(&error.into()))?];
         }

@@ -23,7 +23,7 @@ use crate::error_mapping::panicked;
 const AHEAD: usize = 2;
 type Batch = Result<RecordBatch, DataFusionError>;
 
-/// Ends the task when nobody waits for its batches any more.
+/// Ends the task when its stream is dropped.
 struct Task(AbortHandle);
 
 impl Drop for Task {

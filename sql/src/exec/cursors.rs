@@ -249,7 +249,7 @@ impl Rows {
         Err(SqlError::internal("a cursor has lost its place"))
     }
 
-    /// Drops what nobody can ask for again.
+    /// Drops the rows that cannot be fetched again.
     fn forget(&mut self) {
         while !self.scroll
             && let Some(first) = self.kept.front()

@@ -27,7 +27,7 @@ pub(crate) struct PlanKey {
 pub(crate) struct Variant {
     /// As they may have been before.
     pub(crate) past: bool,
-    /// One of them with a key that nobody sees: its number.
+    /// The id of a table whose hidden key is visible.
     pub(crate) whole: Option<u64>,
 }
 

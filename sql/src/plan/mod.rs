@@ -1,9 +1,10 @@
-//! Planning: from a rewritten query to a physical plan.
+//! Planning: from a parsed query to a physical plan.
 //!
-//! [`planner`] runs the phases in this order:
+//! [`template::plan`] is the entry point. It and [`planner`] run the phases in this order:
 //!
 //! | phase | work |
 //! |---|---|
+//! | [`rewrite`](crate::rewrite) | changes the syntax |
 //! | DataFusion's `SqlToRel` | resolves names in a [`Scope`], expanding [`views`] |
 //! | [`normalize`] | changes the shape of the plan |
 //! | [`analyze`] | gives expressions PostgreSQL's types and semantics |
@@ -12,7 +13,8 @@
 //! | [`optimizer`] | runs a fixed list of rules |
 //! | [`fast_path`], or DataFusion's physical planner | builds the operators |
 //!
-//! [`template`] caches the optimized plan with placeholders for its parameters.
+//! [`template`] caches the plan with placeholders for its parameters. A plan that calls a stable
+//! function is cached unoptimized, because the optimizer replaces the call by its value.
 
 pub(crate) mod analyze;
 pub(crate) mod cache;

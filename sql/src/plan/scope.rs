@@ -168,7 +168,7 @@ impl Scope {
         Self { relations, seen: None, ..self.clone() }
     }
 
-    /// The same, for a statement that needs a table's key, though nobody else sees it.
+    /// The same, for a statement that needs a table's hidden key.
     pub(crate) fn with_key(&self, table: &Arc<TableInfo>) -> Cow<'_, Self> {
         let found = self.relations.table(&table.schema, &table.name);
         match found.as_deref().and_then(|found| found.downcast_ref::<TabletTable>()) {
@@ -281,9 +281,9 @@ impl Scope {
         format!("{}.{own}", quote_identifier(schema))
     }
 
-    /// Whether a statement may mean other relations by now than this gateway knows, and no tablet would say so:
-    /// somebody may have created one in a schema that the search path has in front of that where it was found.
-    /// Where that is `public`, the tablets would say so (`crate::ddl`).
+    /// Whether a name in the statement may be hidden by a relation that this gateway does not know,
+    /// in an earlier schema of the search path, without any tablet noticing. For relations in
+    /// `public`, the tablets would notice (`crate::ddl`).
     pub(crate) fn may_be_hidden<V: ast::Visit>(&self, statement: &V) -> bool {
         if self.search_path.iter().skip(1).all(|schema| schema == PUBLIC) {
             return false;

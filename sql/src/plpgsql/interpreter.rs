@@ -66,7 +66,7 @@ pub(super) struct Run<'r> {
     /// Of the last statement.
     count: u64,
     trail: Budget,
-    /// That of the first run, if all nodes run it anew.
+    /// The budget from the first run, during a re-execution.
     first: Option<&'r Budget>,
 }
 
@@ -154,8 +154,8 @@ impl<'r> Run<'r> {
         .boxed()
     }
 
-    /// Counts a step, or a round of a loop, which may be empty: others have a turn now and then, and who wants to end it. Where
-    /// all nodes run the same, nobody could.
+    /// Counts a step or a loop iteration, and yields now and then so that other tasks and
+    /// cancellation can run. A re-execution cannot be canceled.
     async fn count_step(&mut self) -> Result<(), SqlError> {
         self.trail.steps += 1;
         if self.trail.steps.is_multiple_of(TURN) {

@@ -92,11 +92,11 @@ pub(crate) fn read(scope: &Scope, procedure: &ProcedureInfo) -> Result<Program, 
     })
 }
 
-/// So many calls of a procedure aren't run anew after one was in vain.
+/// After a failed re-execution, this many calls of the procedure are not re-executed.
 const WANDERS: u32 = 100;
 
 impl Program {
-    /// Whether one of its last calls was run anew in vain.
+    /// Whether a recent re-execution has failed.
     fn wanders(&self) -> bool {
         let one_less = |left: u32| left.checked_sub(1);
         self.wanders.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less).is_ok()

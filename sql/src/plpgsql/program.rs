@@ -20,8 +20,8 @@ pub(crate) struct Program {
     /// The relations that its statements name.
     pub(super) relations: Vec<ast::ObjectName>,
     pub(super) operations: Operations,
-    /// For so many calls it isn't worth while to have it run anew where transactions are sequenced: it would write other
-    /// rows than those that are locked for it.
+    /// For how many more calls re-execution is skipped, because it would probably write rows that
+    /// are not locked for it.
     pub(super) wanders: AtomicU32,
 }
 
@@ -102,12 +102,12 @@ pub(super) struct Step {
 
 #[derive(Debug)]
 pub(super) enum What {
-    /// A variable begins anew, with a value or without.
+    /// Initializes a variable, with or without a value.
     Declare(usize, Option<Expression>),
     Assign(usize, Expression),
     /// A statement, and where its first row goes; whether that must be the only one.
     Sql(Sql, Option<(Vec<usize>, bool)>),
-    /// PERFORM: a query whose rows nobody wants.
+    /// PERFORM: a query whose rows are discarded.
     Perform(Sql),
     /// What to do if one of these is the first that holds, and if none does.
     If(Vec<(Expression, Vec<Step>)>, Vec<Step>),

@@ -38,7 +38,7 @@ pub(super) struct SequencedCall {
 /// The levels of RAISE that are no errors.
 pub(super) const SEVERITIES: [&str; 5] = ["DEBUG", "LOG", "INFO", "NOTICE", "WARNING"];
 
-/// What a procedure has come to that was run anew.
+/// The result of a re-execution.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Answer {
     /// Each with its severity, message and detail.

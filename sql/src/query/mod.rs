@@ -225,7 +225,7 @@ impl Reading {
         while let Some(batch) = stream.try_next().await? {
             size += batch.get_array_memory_size();
             if size > limit {
-                let message = "the statement reads more rows than a transaction may write";
+                let message = "the statement reads more data than a transaction may write";
                 return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
                     .hint("Split the statement into several.")
                     .into());

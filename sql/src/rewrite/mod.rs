@@ -1,4 +1,10 @@
 //! Rewrites a query's syntax from PostgreSQL's dialect into what DataFusion plans correctly.
+//!
+//! | entry point | applies |
+//! |---|---|
+//! | [`rewritten`] | the rewrites that depend only on the text |
+//! | [`resolve_names`] | those that need the catalog |
+//! | [`dialect::rewrite_expression`] | those for a lone expression, such as a default |
 
 mod aliases;
 pub(crate) mod catalog_queries;

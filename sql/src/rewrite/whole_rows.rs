@@ -2,6 +2,7 @@
 //!
 //! - A whole-row reference, as in `json_agg(t)` or `row_to_json(t.*)`, becomes a record of the columns.
 //! - An alias that names only the first columns, as in `FROM t AS x (a)`, is completed.
+//! - The same pass applies [`join_using`](super::join_using) and [`aliases`](super::aliases).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -36,7 +37,7 @@ pub(super) fn rewrite(resolver: &dyn Resolver, query: &mut Query) -> Result<(), 
     }
 }
 
-/// Who knows the columns of tables.
+/// The visitor, which can look up the columns of tables.
 pub(super) struct Records<'s> {
     resolver: &'s dyn Resolver,
     /// The queries in WITH.
@@ -248,7 +249,7 @@ impl Records<'_> {
                 let table = self.resolver.table(&name)?;
                 let schema = table.schema();
                 let column = |name: &String| Ident::with_quote('"', name);
-                // Some have a name that nobody sees.
+                // Some columns have a hidden name.
                 let names = schema.fields().iter().map(|field| field.name());
                 let columns = names.filter(|name| !shown(name).is_empty()).map(column).collect();
                 Some(renamed(columns, alias.as_ref()))

@@ -74,7 +74,7 @@ const CANCEL: Duration = Duration::from_secs(2);
 /// A statement, and all that it depends on besides the data.
 #[derive(Debug, Serialize, Deserialize)]
 struct Request {
-    /// Whoever doesn't lead these, with these keys, refuses.
+    /// A node that does not lead these tablets, with these keys, refuses.
     tablets: Vec<(TabletId, KeyRange)>,
     sql: String,
     types: Vec<PgType>,
@@ -194,7 +194,7 @@ impl Session {
             return Ok(None);
         };
         let statement = prepared.statement();
-        // What PREPARE has kept was written anew.
+        // The text of a PREPARE statement was regenerated, so check that it parses to the same.
         let again = parse_one(statement.sql());
         if !again.is_ok_and(|again| again.ast() == statement.ast()) {
             return Ok(None);
@@ -209,7 +209,7 @@ impl Session {
         if outgoing.send(request).await.is_err() {
             return Ok(None);
         }
-        // Whoever drops this future asks what became of it ([`Session::interrupted`]).
+        // A caller that drops this future must ask for its outcome ([`Session::interrupted`]).
         let Forwarded { incoming, .. } = self.forwarded.insert(Forwarded { outgoing, incoming });
         let outcome = outcome(&*tablets, incoming).await;
         self.forwarded = None;
@@ -323,7 +323,7 @@ impl ForwardService {
                 if let Some(resources) = &resources {
                     expect_transfer(&*resources.tablets, &answer);
                 }
-                // Fails when the gateway is gone: then nobody is interested any more.
+                // This fails only when the gateway is gone.
                 if outgoing.send(answer).await.is_err() {
                     break;
                 }

@@ -22,7 +22,7 @@ pub(super) struct SessionFunction {
 }
 
 enum Does {
-    /// Sets a parameter, until the end of the transaction or for good.
+    /// Sets a parameter, for the transaction or for the session.
     Configure {
         name: String,
         value: String,

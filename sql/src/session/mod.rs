@@ -1,4 +1,7 @@
 //! A client's session, which dispatches each statement to the module that runs it.
+//!
+//! A new statement gets an arm in `Session::run`. If sqlparser lacks its syntax, it also gets a
+//! [`Kind`] in the parser crate, and an arm in `Session::execute_statement`.
 
 mod auto_parameters;
 mod copy;
@@ -308,7 +311,7 @@ impl Session {
             if copy.commits() {
                 self.context.stand_alone("COPY with batch_size").await?;
             } else {
-                // All of it is one transaction, whoever commits it.
+                // The whole COPY is one transaction, explicit or implicit.
                 self.context.open_series();
                 self.context.use_block().await?;
             }

@@ -77,7 +77,7 @@ impl Session {
         self.context.fail(error);
     }
 
-    /// A series of statements is at its end: what nobody has begun is committed.
+    /// Ends a series of statements, and commits its implicit transaction.
     ///
     /// # Errors
     /// As COMMIT.

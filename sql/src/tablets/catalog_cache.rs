@@ -20,7 +20,7 @@ use crate::error_mapping::txn_error;
 pub(crate) struct CatalogCache {
     tablets: Arc<dyn Tablets>,
     current: RwLock<Current>,
-    /// One refresh at a time; those who wait take the result if it is young enough.
+    /// One refresh at a time. Waiters take its result if it is recent enough.
     refreshing: tokio::sync::Mutex<()>,
     /// The last version that a snapshot got.
     versions: AtomicU64,
@@ -31,10 +31,10 @@ struct Current {
     snapshot: Arc<CatalogSnapshot>,
     /// A timestamp at which the catalog was like this.
     since: Timestamp,
-    /// Another one of before, and such a timestamp of it: for who reads the past.
+    /// An earlier snapshot and a timestamp at which it was current, for reads in the past.
     past: Option<(Timestamp, Arc<CatalogSnapshot>)>,
-    /// The rows that were last read as of a timestamp, and what they say. Procedures that are run anew find the same ones
-    /// again and again, and keep their plans as long as the version stays.
+    /// The rows that were last read as of a timestamp, and their snapshot. Re-executions read the
+    /// same rows repeatedly, and keep their plans while the version is unchanged.
     decoded: Option<(Vec<Row>, Arc<CatalogSnapshot>)>,
     read_at: Timestamp,
     /// Counts the refreshes that have begun.
@@ -102,9 +102,8 @@ impl CatalogCache {
         Ok(Arc::clone(&current.snapshot))
     }
 
-    /// A catalog to begin with for who reads as of a timestamp: that of then, or an earlier one. Whether it is
-    /// out of date shows as it does now: tablets refuse it, or a name isn't found; then [`Self::as_of`] has the
-    /// right one.
+    /// A first catalog for a read as of a timestamp: the one of that time, or an earlier one. If
+    /// tablets refuse it or a name is not found, [`Self::as_of`] returns the exact one.
     ///
     /// # Errors
     /// When the system tablet can't be read.

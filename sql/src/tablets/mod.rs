@@ -48,7 +48,7 @@ pub struct FragmentRead {
 /// What it took to begin reading a tablet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Visit {
-    /// Who has read it.
+    /// The node that served the read.
     pub node: NodeId,
     /// How many requests went to other nodes, one after the other.
     pub round_trips: u32,
@@ -56,8 +56,8 @@ pub struct Visit {
     pub lock_wait: Duration,
 }
 
-/// A read-write transaction. What it reads, nobody else writes until it ends; what it writes is kept
-/// at the gateway until it commits.
+/// A read-write transaction. It locks what it reads until it ends, and buffers its writes at the
+/// gateway until it commits.
 #[async_trait]
 pub trait Transaction: Debug + Send + Sync {
     /// How old it is; for another attempt.
@@ -79,7 +79,7 @@ pub trait Transaction: Debug + Send + Sync {
     /// on; `u64::MAX` ends the table.
     fn fences(&self, table: u64, version: u64, range: KeyRange);
 
-    /// Keeps everybody else out of a range until it ends.
+    /// Locks a range exclusively until the transaction ends.
     async fn lock(&self, range: &KeyRange, wait: Wait) -> Result<(), TxnError>;
 
     /// Makes sure that all that it has read is so still, if several tablets said it.
@@ -151,10 +151,11 @@ pub trait Transaction: Debug + Send + Sync {
     /// Ends it without effect.
     fn roll_back(&self);
 
-    /// It consists of this one call of a procedure: where transactions are sequenced, it may be run anew.
+    /// Declares that the transaction is this one call of a procedure, which a sequenced protocol
+    /// may re-execute.
     fn repeats(&self, _: Vec<u8>) {}
 
-    /// What the procedure has answered, if it was run anew when this was committed.
+    /// The procedure's result, if it was re-executed at the commit.
     fn answer(&self) -> Option<Vec<u8>> {
         None
     }
@@ -288,13 +289,13 @@ pub trait Tablets: Debug + Send + Sync {
         to: NodeId,
     ) -> Result<(), TxnError>;
 
-    /// Who leads the tablet, as far as this node knows.
+    /// The tablet's leader, as far as this node knows.
     fn leader(&self, tablet: &TabletDescriptor) -> NodeId;
 
     /// The other node that led the tablet when this one last asked it for something.
     fn led_elsewhere(&self, tablet: TabletId) -> Option<NodeId>;
 
-    /// Who led the tablet doesn't answer: the next request looks for its leader again.
+    /// Forgets an unresponsive leader, so that the next request looks for it again.
     fn forget_leader(&self, tablet: TabletId);
 
     /// Opens a stream to a service of another node.

@@ -153,7 +153,7 @@ async fn change(
         };
         match changed {
             Ok(()) => return Ok(()),
-            // Numbers that nobody has seen may be lost.
+            // Values that were never handed out may be lost.
             Err(TxnError::Conflict | TxnError::Unknown { .. }) if again.pause().await => {}
             Err(error) => return Err(txn_error(&error)),
         }

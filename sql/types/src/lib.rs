@@ -13,7 +13,7 @@
 //! | `smallint`, `integer`, `bigint` | `Int16`, `Int32`, `Int64` | |
 //! | `real`, `double precision` | `Float32`, `Float64` | NaN equals NaN and is the greatest, as in PostgreSQL |
 //! | `numeric(p,s)` | `Decimal128(p, s)` | p ≤ 38, 0 ≤ s ≤ p; neither NaN nor infinity |
-//! | `numeric` | `Decimal256(76, 38)` | each with its own scale: `free`; literals and sums have decimals of theirs |
+//! | `numeric` | `Decimal256(76, 38)` | each with its own scale ([`numeric::unconstrained`]); literals and sums have decimals of theirs |
 //! | `text`, `varchar(n)`, `json`, `jsonb` | `Utf8` | jsonb in PostgreSQL's normal form |
 //! | `char(n)` | `Utf8` | without its trailing blanks, which mean nothing; they come back on output |
 //! | `bytea` | `Binary` | |

@@ -141,7 +141,7 @@ impl fmt::Debug for NodeIdentity {
 }
 
 impl NodeIdentity {
-    /// The passport of a node that would begin a new cluster with the voters `proposal`.
+    /// The identity of a node that would create a new cluster with the voters `proposal`.
     #[must_use]
     pub fn new(identity: Arc<Identity>, proposal: Vec<NodeId>) -> Self {
         let exposed = watch::Sender::new(None);

@@ -31,9 +31,8 @@ impl WireDatabase {
     }
 }
 
-/// One session. The command tag isn't passed on by the library underneath: it is put together from the
-/// statement and the number of rows, so a COMMIT always seems to have committed. Who commits after an
-/// error has to know that.
+/// One session. The client library hides the command tag, so it is rebuilt from the statement and
+/// the row count. A COMMIT therefore always seems to have committed, even after an error.
 struct WireClient {
     connection: tokio_postgres::Client,
     /// Statements that have come before, by their texts.

@@ -60,7 +60,7 @@ pub(super) async fn perform(testbed: &Testbed<'_>) -> Result<Outcome, TestbedErr
         let asked = testbed.env.moment();
         let mut timestamps = [Timestamp::MIN; 2];
         for (region, row) in rows.iter().enumerate() {
-            // Nobody carries a timestamp from one tablet to the other.
+            // A new session carries no timestamp from one tablet to the other.
             let mut client = terminals.open(region).await.map_err(&failed)?;
             client
                 .execute(&format!("INSERT INTO rows VALUES ({row}, 0)"))

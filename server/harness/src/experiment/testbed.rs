@@ -36,19 +36,19 @@ use crate::clients::NodeTime;
 use crate::clients::in_process::RegionalTerminals;
 use crate::common::{self, client_env, promised_level, running_nodes, user_tablets};
 
-/// How long a cluster may take to come to rest once its tables are loaded.
+/// How long the replicas may take to converge after the tables are loaded.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_mins(10);
 /// How long a client waits for an answer when clocks are perfect.
 const TIMEOUT: Duration = Duration::from_mins(1);
 
-/// For so long nobody does anything, to see what a cluster says to itself.
+/// How long the cluster is left idle, to measure its background traffic.
 const IDLE: Duration = Duration::from_secs(10);
 /// Between loading and the runs.
 const LATER: Duration = Duration::from_hours(1);
 
 /// What is drawn while tables are loaded. No run may draw the same: what is numbered at random must differ.
 const LOADING: u64 = 0x6c6f_6164;
-/// Those who look whether transactions are kept apart: how many in each region, and how often they do something.
+/// The clients of the consistency checker: how many in each region, and their think time.
 const CHECKERS: (u32, Duration) = (1, Duration::from_millis(100));
 
 /// The file that tells when the tables were loaded.
@@ -229,7 +229,7 @@ impl<'a> Testbed<'a> {
         Ok(())
     }
 
-    /// Who looks whether transactions are kept apart, with tables of their own.
+    /// The workload that checks isolation, with its own tables.
     async fn checkers(&self) -> Result<Option<Arc<dyn Trial>>, TestbedError> {
         let trial = workloads::named("lists", self.settings.seed).filter(|_| self.settings.check);
         let Some(trial) = trial else { return Ok(None) };
@@ -243,7 +243,7 @@ impl<'a> Testbed<'a> {
         Ok(Some(trial))
     }
 
-    /// What must not be: in the histories of those who look, and in the tables of the benchmark.
+    /// The violations in the checker's histories and in the benchmark's tables.
     async fn violations(&self, trial: &dyn Trial) -> Result<Vec<String>, TestbedError> {
         self.converge().await?;
         let terminals = self.terminals();

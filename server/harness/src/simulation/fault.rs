@@ -38,7 +38,7 @@ pub(super) enum Fault {
     Epsilon { node: u64, settings: ClockSettings },
     /// A clock jumps to and fro, so often.
     Strobe { node: u64, settings: [ClockSettings; 2], every: Duration, times: usize },
-    /// Somebody changes a tablet.
+    /// An operator changes a tablet.
     Tablet { pick: u64, change: Change },
     /// One of the rare kinds.
     Severe(Severe),
@@ -69,14 +69,14 @@ impl Failure {
     }
 }
 
-/// Who doesn't hear whom.
+/// The shape of a network partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Cut {
     /// One node doesn't hear another.
     OneWay(u64, u64),
     /// Two nodes don't hear each other.
     Two(u64, u64),
-    /// A node hears nobody, and nobody it.
+    /// One node is cut off in both directions.
     Alone(u64),
     /// The same for the node that leads a tablet.
     Leader(u64),
@@ -129,7 +129,7 @@ pub(super) struct Draw {
     pub kinds: Vec<Kind>,
 }
 
-/// Kinds of faults. Many runs have only one or two: where nodes crash all the time, nobody gets far
+/// Kinds of faults. Many runs have only one or two, because with constant crashes no run gets far
 /// enough to be hurt by a split (Groce et al., *Swarm Testing*, ISSTA 2012).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Kind {
@@ -303,7 +303,7 @@ impl Fault {
         }
     }
 
-    /// Lets it happen, until it is over. Whether it had any effect, as far as somebody outside can tell.
+    /// Injects the fault and waits for its end. Returns whether it had a visible effect.
     pub(super) async fn happen(&self, sim: &Simulation) -> bool {
         match self {
             Self::Crash { nodes, writes, lasts } => crash(sim, nodes, *writes, *lasts).await,
@@ -404,7 +404,7 @@ fn set_clock(sim: &Simulation, node: u64, settings: ClockSettings) -> bool {
     set.is_some_and(|set| sim.expect("a clock is set", set).is_some())
 }
 
-/// The links of which that is true, from whom to whom.
+/// The directed links that satisfy a predicate.
 fn pairs(sim: &Simulation, wanted: impl Fn(u64, u64) -> bool) -> Vec<(u64, u64)> {
     let all = sim.cluster.numbers();
     let pairs = all.iter().flat_map(|a| all.iter().map(move |b| (*a, *b)));
@@ -444,7 +444,7 @@ impl Trouble {
 }
 
 impl Cut {
-    /// From whom nothing arrives where.
+    /// The directed links that are cut.
     pub(super) fn pairs(&self, sim: &Simulation) -> Vec<(u64, u64)> {
         let nodes = sim.cluster.numbers().len() as u64;
         let between = |apart: &dyn Fn(u64, u64) -> bool| pairs(sim, apart);

@@ -83,7 +83,7 @@ fn run_with_timeout<T: Send + 'static>(
     let (tell, told) = channel();
     let thread = std::thread::Builder::new().stack_size(meridian_sql::STACK);
     thread.spawn(move || {
-        // Too late, nobody listens any more.
+        // After the timeout the receiver is gone.
         let _ = tell.send(catch_unwind(AssertUnwindSafe(play)));
     })?;
     Ok(match told.recv_timeout(patience) {

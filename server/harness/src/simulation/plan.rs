@@ -66,11 +66,11 @@ pub struct Plan {
     pub(super) retention: Option<Duration>,
     /// How many entries a log keeps, if only a few.
     pub(super) log_keep: Option<u64>,
-    /// Whether somebody is held up at marked points.
+    /// Whether failpoints delay tasks.
     pub(super) holds_up: bool,
     /// For how long clients go on, and accidents happen.
     pub(super) lasts: Duration,
-    /// Who the clients are.
+    /// The workloads and their clients.
     pub(super) loads: Vec<Load>,
     /// What its rare faults need.
     pub(super) severity: Severity,
@@ -224,7 +224,7 @@ impl Plan {
         let piece = if severity.bandwidth.is_some() { meridian_txn::PIECE } else { piece };
         let per_region = usize::try_from(nodes / regions).unwrap_or(1);
         let partitions = if divides { per_region.min(3) } else { 1 };
-        // Who reads what is old would miss it.
+        // A workload that reads the past would miss it.
         let reads_back = loads.iter().any(|load| load.workload == "snapshots");
         let forgets = protocol == CommitProtocol::Calvin && !reads_back && rng.random_bool(0.3);
         let short = (severity.has_short_retention && !reads_back).then_some(SHORT_RETENTION);

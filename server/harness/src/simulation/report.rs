@@ -27,9 +27,10 @@ pub struct Report {
     pub ok: usize,
     /// How many have not.
     pub failed: usize,
-    /// Of how many nobody knows.
+    /// How many have an unknown outcome.
     pub unknown: usize,
-    /// What was to befall the cluster, and how often it did: a tablet that doesn't exist is not split.
+    /// The planned faults, and how often each had an effect. A tablet that does not exist is not
+    /// split.
     pub faults: BTreeMap<String, u64>,
     /// How many faults there were in the plan.
     pub planned: usize,

@@ -24,7 +24,7 @@ use super::sessions::RandomGateway;
 use crate::clients::{ClientTime, NodeTime};
 use crate::common::{client_env, digest, promised_level, user_tablets};
 
-/// How long a cluster whose nodes all run and hear each other may take to come to rest.
+/// How long the replicas of a healed cluster may take to converge.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Between two checks whether it has.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -37,10 +37,10 @@ const PATIENCE: Duration = Duration::from_secs(8);
 /// For so long at most a tablet stays split that is put together again.
 const MEANWHILE: Duration = Duration::from_secs(1);
 
-/// What everybody who takes part has.
+/// The state that the clients and faults of one run share.
 pub(super) struct Simulation {
     pub cluster: Arc<Cluster>,
-    /// Time and chance of those who are no node's.
+    /// Time and randomness for operators and faults.
     pub env: Env,
     pub events: EventLog,
     pub database: RandomGateway,
@@ -100,7 +100,7 @@ impl Simulation {
         tablets.remove_entry(&id)
     }
 
-    /// Who leads one of the tablets.
+    /// The node that leads one of the tablets.
     pub fn leader(&self, pick: u64) -> Option<u64> {
         let (_, replicas) = self.pick(pick)?;
         let leads = |status: &&TabletStatus| status.leader == Some(status.node);
@@ -348,7 +348,7 @@ async fn prepare(sim: &Simulation, plan: &Plan, trials: &[Arc<dyn Trial>]) {
     }
 }
 
-/// The first phase: clients, and what befalls them. The faults that had an effect.
+/// The first phase, with clients and faults. Returns the faults that had an effect.
 async fn run(
     sim: &Simulation,
     plan: &Plan,

@@ -56,7 +56,7 @@ pub struct ClusterOptions {
     pub epoch: Duration,
     /// Into how many partitions the nodes of a region then divide rows.
     pub partitions: usize,
-    /// So many entries are kept in a log for those who lag; by default thousands.
+    /// How many log entries are kept for lagging replicas; thousands by default.
     pub log_keep: Option<u64>,
 }
 
@@ -120,7 +120,7 @@ pub enum ClusterError {
         /// The greatest number that there is.
         nodes: usize,
     },
-    /// Nobody would be left to resume the others.
+    /// No node would be left to resume the others.
     #[error("node {node} is the last node that is not paused")]
     LastAwake {
         /// The node.

@@ -31,7 +31,7 @@ pub struct NodeConfig {
     pub port: u16,
 }
 
-/// A seed that nobody can guess: the keys of cancel requests are drawn from it too.
+/// An unpredictable seed. The secrets of cancel requests are drawn from it too.
 #[must_use]
 pub fn fresh_seed() -> u64 {
     RandomState::new().hash_one(())

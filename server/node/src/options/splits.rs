@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Smaller tablets than this are nobody's wish.
+/// The smallest size at which tablets may be split.
 const MIN_SIZE: u64 = 1 << 10;
 /// The longest window of requests.
 const MAX_WINDOW: Duration = Duration::from_mins(10);

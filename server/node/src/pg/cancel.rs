@@ -47,8 +47,8 @@ struct Entries {
 }
 
 impl Sessions {
-    /// Enters a session, which leaves when the returned value is dropped. Its number is drawn by chance,
-    /// as its secret is: who asks one node to cancel a session of another must not hit one there.
+    /// Registers a session until the returned value is dropped. Its number is random, like its
+    /// secret, so that a cancel request sent to the wrong node does not hit a session there.
     pub fn enter(self: &Arc<Self>, chance: u64) -> Registered {
         let mut entries = self.lock();
         let secret = u32::try_from(chance & u64::from(u32::MAX)).unwrap_or(0).cast_signed();

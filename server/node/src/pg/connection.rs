@@ -157,7 +157,7 @@ where
         encode_error(Severity::Error, error, &mut self.wire.output);
     }
 
-    /// Commits what the statements up to here have done together, if nobody said BEGIN.
+    /// Commits the implicit transaction, if there is one.
     async fn finish_series(&mut self) -> Result<(), Failure> {
         let work = self.session.finish();
         let finished = self.wire.run(&self.cancel, work).await;

@@ -69,7 +69,7 @@ pub fn bad_text(bytes: &[u8]) -> SqlError {
 /// Why a session ends.
 #[derive(Debug)]
 pub enum End {
-    /// The client said good bye or is gone; there is nobody to tell.
+    /// The client has terminated or disconnected, so no error is sent.
     Gone,
     /// The last thing that the client hears.
     Fatal(SqlError),

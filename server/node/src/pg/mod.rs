@@ -28,8 +28,8 @@
 //! one transaction unless the client begins and ends others. Every error goes to the session too
 //! ([`Session::fail`](meridian_sql::Session::fail)), for it fails the transaction that it occurs in.
 //!
-//! **Caveats.** There is no TLS and no password, so the command listens on the loopback address only.
-//! Function calls are refused.
+//! **Caveats.** There is no TLS and no password. The demo listens on loopback only; a real node
+//! listens wherever it is configured to. Function calls are refused.
 
 mod cancel;
 mod connection;

@@ -34,7 +34,7 @@ pub enum Request {
 /// The wishes of a client that starts a session.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Startup {
-    /// Who it says it is.
+    /// The user name that the client gave.
     pub user: String,
     /// The database it wants; the user's name if it doesn't say.
     pub database: String,
@@ -67,8 +67,8 @@ where
         if std::mem::replace(asked, true) {
             return Err(Violation::malformed("encryption was requested twice").into());
         }
-        // Whoever sends more before the answer isn't waiting for it: perhaps somebody in between,
-        // whose bytes would later pass for the client's (CVE-2021-23214).
+        // Bytes that arrive before the answer may come from a man in the middle, and would later
+        // pass for the client's (CVE-2021-23214).
         if !wire.input.is_empty() {
             return Err(Violation::malformed("received unencrypted data after SSL request").into());
         }

@@ -28,7 +28,7 @@ const LINGER: (usize, Duration) = (64 << 20, Duration::from_secs(2));
 pub struct Wire<R, W> {
     reader: R,
     writer: W,
-    /// What the client has sent and nobody has looked at.
+    /// Received bytes that are not parsed yet.
     pub input: BytesMut,
     /// What the client is still to be sent.
     pub output: BytesMut,
@@ -173,7 +173,7 @@ async fn vanished<R: AsyncRead + Unpin>(reader: &mut R, input: &mut BytesMut) {
 /// Completes when the server stops.
 async fn shut_down(shutdown: &mut watch::Receiver<bool>) {
     if shutdown.wait_for(|stopping| *stopping).await.is_err() {
-        // Whoever could say so is gone without saying so.
+        // The sender was dropped without a signal.
         std::future::pending::<()>().await;
     }
 }

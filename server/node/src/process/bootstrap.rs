@@ -84,7 +84,7 @@ pub(super) fn latencies(config: &StartConfig) -> BTreeMap<NodeId, Latency> {
     others.filter_map(|entry| Some((entry.id, latency(config.place(entry)?)))).collect()
 }
 
-/// Completes when another node finds out that this one is not who it claims to be.
+/// Completes when another node rejects this node's identity.
 pub(super) async fn exposed(passport: &NodeIdentity) -> Refused {
     let reason = passport.exposed().await;
     let identity = passport.identity();
@@ -105,7 +105,7 @@ pub(super) async fn gather(
 ) -> Result<Vec<NodeId>, StartError> {
     let identity = passport.identity();
     let proposal = config.first_voters();
-    // Who answered an earlier process may know more by now.
+    // A node that answered an earlier process may know more by now.
     let mut met = BTreeSet::from([config.id]);
     let mut told = Vec::new();
     let voters = loop {
@@ -138,7 +138,7 @@ pub(super) async fn gather(
     }
 }
 
-/// Introduces this node to all others that can be reached; who they are.
+/// Shakes hands with all reachable nodes, and returns them.
 async fn introduce(
     config: &StartConfig,
     transport: &GrpcTransport,
@@ -152,7 +152,7 @@ async fn introduce(
             Ok(()) => {
                 reached.insert(*peer);
             }
-            // That one is not who it should be; it is told, too, and it is logged.
+            // That node has the wrong identity. It is told so too, and the refusal is logged.
             Err(MeetError::Refused(Refusal { verdict: Verdict::Changed, .. })) => {}
             // It is logged. During an upgrade the other node's turn may be next.
             Err(MeetError::Refused(Refusal { verdict: Verdict::Version, .. })) => {}

@@ -444,7 +444,7 @@ fn check_nodes(parts: &[NodePart], text: &str) -> Result<Vec<Entry>, Problem> {
     Ok(entries)
 }
 
-/// Host and port at which somebody can be reached.
+/// Checks a host and port that other nodes connect to.
 fn check_address(address: &Spanned<String>) -> Result<&str, Problem> {
     let text = address.get_ref().as_str();
     let wrong = |why: &str| {

@@ -87,7 +87,7 @@ pub async fn run(config: DemoConfig, computing: Handle) -> Result<(), DemoError>
     }
     say(&banner(&config))?;
     stop.next().await;
-    // Whoever asks twice isn't kept waiting.
+    // A second signal exits at once.
     env.spawn(async move {
         stop.next().await;
         std::process::exit(130);

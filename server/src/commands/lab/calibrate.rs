@@ -58,7 +58,7 @@ impl From<TestbedError> for CalibrateError {
     }
 }
 
-/// Those who do something.
+/// The number of clients.
 const CLIENTS: u64 = 4;
 /// Rows that are there at first.
 const ROWS: u64 = 20_000;

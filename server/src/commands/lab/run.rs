@@ -143,7 +143,7 @@ pub enum SweepError {
     /// A plot can't be drawn.
     #[error("could not draw a plot: {0}")]
     Plot(String),
-    /// Somebody stopped it.
+    /// The user stopped it.
     #[error("stopped; the finished runs are in {}", .0.display())]
     Stopped(PathBuf),
     /// The terminal or a process doesn't work.
@@ -463,7 +463,7 @@ impl Sweep<'_> {
         })
     }
 
-    /// Whoever works ends soon.
+    /// Tells the workers to stop.
     fn stop(&self) {
         self.stopped.store(true, Ordering::Relaxed);
         for child in self.lock().iter_mut() {

@@ -68,7 +68,7 @@ impl Task {
         arguments
     }
 
-    /// How somebody repeats it.
+    /// The command that repeats it.
     pub fn command(&self) -> String {
         let mutant =
             self.mutant.map_or_else(String::new, |name| format!("MERIDIAN_MUTANT={name} "));

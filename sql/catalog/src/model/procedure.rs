@@ -15,7 +15,7 @@ pub(crate) type Procedures = BTreeMap<String, Arc<ProcedureInfo>>;
 /// Statements under a name.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ProcedureInfo {
-    /// Unique among relations and procedures, and never used again: whoever replaces it gives it another.
+    /// Unique among relations and procedures, and never reused: a replacement gets a new one.
     pub id: u64,
     /// Its name.
     pub name: String,

@@ -26,7 +26,7 @@ const ROW_ID: u32 = i32::MAX as u32;
 const ROW_KEY: u32 = ROW_ID - 1;
 
 impl ColumnInfo {
-    /// The key of a table that was given none: numbers that nobody sees. It is the last column.
+    /// The hidden row id of a table without a primary key. It is the last column.
     #[must_use]
     pub fn row_id() -> Self {
         let (id, name) = (ROW_ID, "\u{1}row id".to_owned());
@@ -41,7 +41,7 @@ impl ColumnInfo {
         Self { id, name, pg_type: PgType::Bytea, nullable: true, default: None }
     }
 
-    /// Whether nobody sees it.
+    /// Whether users cannot see it.
     #[must_use]
     pub fn is_hidden(&self) -> bool {
         [ROW_ID, ROW_KEY].contains(&self.id)
@@ -136,7 +136,7 @@ pub struct IndexInfo {
     pub included: usize,
     /// Bit n is set if the n-th indexed column is in descending order.
     pub descending: u32,
-    /// Since when it is so: who reads as of an earlier time must not rely on it.
+    /// When it got this state. A read as of an earlier time must not rely on it.
     pub since: Timestamp,
 }
 
@@ -256,7 +256,7 @@ impl TableInfo {
         self.interleaved.map_or(self.primary_key.len(), |interleaved| interleaved.root_key)
     }
 
-    /// How many columns there are for those who look: all but a hidden one, which is the last.
+    /// The number of visible columns: all but a hidden one, which is the last.
     #[must_use]
     pub fn shown(&self) -> usize {
         self.columns.iter().filter(|column| !column.is_hidden()).count()

@@ -51,7 +51,7 @@ pub(super) struct Paths {
     pub(super) rows: usize,
     /// The one to take, if that isn't the table's own key.
     pub(super) best: Option<Path>,
-    /// All, for who wants another order.
+    /// All paths, for a plan that wants another order.
     pub(super) all: Arc<[Path]>,
 }
 

@@ -43,8 +43,8 @@ impl Modes {
         Self { others: Some(Mode::Update), ..self }
     }
 
-    /// Those that a scan of a table takes, or of an index: who is going to lock a row to write it comes to
-    /// its entry in the same way.
+    /// The lock mode for a scan of a table or its index. A writer locks index entries in the same
+    /// mode as rows.
     pub(crate) fn of(&self, table: &TableInfo) -> Mode {
         let others = self.others.unwrap_or(Mode::Shared);
         let table = table.index.map_or(table.id, |index| index.table);

@@ -326,8 +326,8 @@ struct Opening {
 }
 
 impl Opening {
-    /// Opens a part wherever its keys are by now: its tablet may have been split or merged since the
-    /// statement was planned. `lost` is how often whoever read it was lost before anything came.
+    /// Opens a part at the tablets that hold its keys now, which a split or merge may have changed.
+    /// `lost` counts the readers that failed before sending anything.
     fn open(self, part: Part, mut reads: Reads, lost: u32) -> BoxFuture<'static, Result<Batches>> {
         let opened = async move {
             let mut waiting = VecDeque::from([part]);
@@ -369,8 +369,8 @@ impl Opening {
         opened.boxed()
     }
 
-    /// The rows of a part. If who reads them is lost, another goes on, at the same timestamp; under locks
-    /// nobody can, for they are lost as well, and beside a transaction nobody does.
+    /// The rows of a part. If the reading node fails, another continues at the same timestamp. That
+    /// is impossible under locks, which are lost too, and is not done beside a transaction.
     fn followed(self, part: Part, reads: &Reads, read: FragmentRead, lost: u32) -> Batches {
         let reads = match reads {
             Reads::At(_) => Reads::At(ReadAt::Exact(read.at)),

@@ -43,7 +43,7 @@ impl TabletTable {
         Self { table, ways, tablets, schema, constraints }
     }
 
-    /// The same with all columns, also one that nobody sees.
+    /// The same with all columns, including a hidden one.
     pub(crate) fn whole(&self) -> Self {
         let schema = codec::schema(&self.table);
         let (table, tablets) = (Arc::clone(&self.table), Arc::clone(&self.tablets));

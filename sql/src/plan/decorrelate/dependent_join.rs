@@ -28,7 +28,7 @@ use crate::plan::cte::materialized;
 use crate::plan::decorrelate;
 use crate::plan::normalize::grouping_sets;
 
-/// The columns of the rows around a query that it names, and their combinations.
+/// The outer columns that a correlated query names, and their distinct combinations.
 pub(super) struct DependentJoin<'u, 'f> {
     unnesting: &'u mut Unnesting<'f>,
     pub(super) columns: Vec<Column>,

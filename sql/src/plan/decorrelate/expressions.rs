@@ -79,7 +79,7 @@ fn into_outside(expr: Expr, around: &LogicalPlan) -> Result<Option<Expr>> {
 }
 
 impl Unnesting<'_> {
-    /// An expression without subqueries that look outside, over more columns.
+    /// Rewrites an expression so that it has no correlated subqueries, adding columns to its input.
     pub(super) fn expression(&mut self, expr: Expr, input: &mut LogicalPlan) -> Result<Expr> {
         if !contains_subquery(&expr) {
             return Ok(expr);

@@ -55,7 +55,7 @@ use super::analyze::cast::Formats;
 use super::analyze::comparison;
 use crate::plan;
 
-/// Rewrites a fresh plan so that no subquery in it looks at the rows around it.
+/// Rewrites a new plan so that no subquery in it is correlated.
 ///
 /// # Errors
 /// `0A000` for what can't be rewritten.

@@ -32,8 +32,8 @@ pub(crate) fn through(expr: Expr, schema: &DFSchema, columns: &[Expr]) -> Result
     Ok(inlined.data)
 }
 
-/// Takes off what is around the part that doesn't look outside. Nothing if there is more than conditions and
-/// columns. `only_whether`: it doesn't matter how often a row is there, and in which order.
+/// Pulls conditions and projections up from the uncorrelated part of a query. Returns `None` if
+/// other operators are correlated. With `only_whether`, duplicates and order do not matter.
 pub(super) fn pull_up(query: &LogicalPlan, only_whether: bool) -> Result<Option<Peeled>> {
     let mut output: Vec<_> = query.schema().columns().into_iter().map(Expr::Column).collect();
     let mut conditions = Vec::new();

@@ -32,7 +32,7 @@ impl PhysicalOptimizerRule for Homonyms {
             let Some(join) = join.filter(|join| is_ambiguous(join.right())) else {
                 return Ok(Transformed::no(plan));
             };
-            // One that has a filter gets no other, and nobody asks for this one.
+            // A join that has a filter gets no other, and no scan uses this one.
             let filter = Arc::new(DynamicFilterPhysicalExpr::new(Vec::new(), lit(true)));
             let join = HashJoinExecBuilder::from(join).build()?.with_dynamic_filter_expr(filter)?;
             Ok(Transformed::yes(Arc::new(join) as _))

@@ -298,9 +298,8 @@ fn show_names(body: &mut SetExpr) {
     }
 }
 
-/// Gives names to all but the first of the expressions that look alike: DataFusion wants each
-/// column of a select list to have its own. Nobody sees these names: the outermost list has been
-/// named before.
+/// Names all but the first of equal expressions, because DataFusion needs unique names in a select
+/// list. Clients do not see these names: the outermost list was named earlier.
 fn tell_apart(items: &mut [SelectItem]) {
     let mut seen = std::collections::BTreeSet::new();
     for (position, item) in items.iter_mut().enumerate() {

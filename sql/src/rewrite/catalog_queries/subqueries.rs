@@ -1,7 +1,7 @@
-//! Subqueries over the catalogs.
+//! Simplifies the subqueries over the system catalogs.
 //!
-//! DataFusion turns a correlated subquery into a join if it aggregates and if what ties it to the
-//! outer row are equalities. psql's queries do neither:
+//! A correlated subquery becomes a plain join if it aggregates and is correlated by equalities; any
+//! other needs the general method of `plan::decorrelate`. psql's queries do neither:
 //!
 //! ```sql
 //! SELECT (SELECT pg_get_expr(d.adbin, d.adrelid) FROM pg_attrdef d

@@ -60,7 +60,7 @@ pub(crate) fn by_number(query: &mut Query) -> ControlFlow<SqlError> {
         return ControlFlow::Continue(());
     }
     let Some(columns) = columns else {
-        // Who knows how many columns `*` has: what was given a name is called by that.
+        // The width of `*` is unknown here, so an aliased item is referred to by its alias.
         by.iter_mut().for_each(|by| by_alias(&mut by.expr, &select.projection));
         return ControlFlow::Continue(());
     };

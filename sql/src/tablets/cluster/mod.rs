@@ -299,7 +299,7 @@ async fn open(
         Access::Locked(lock) if lock.snapshot.is_none() => Timestamp::MAX,
         _ => at,
     };
-    // After the view was opened: whoever changes the schema later is of no concern to it.
+    // After the view was opened, so that later schema changes do not affect it.
     node.check_schema(tablet, (fragment.table.id, fragment.table.version), as_of)?;
     let view = Arc::new(SnapshotView { at, snapshot });
     let batches = fragment::run_placed(fragment, view, Arc::clone(node.env()));
@@ -542,7 +542,7 @@ impl FragmentService {
                 Err(error) => (Err(error), None),
             };
             let message = encode(&header).map_err(ServiceError::new)?;
-            // A send fails when the gateway has gone away: then nobody is interested any more.
+            // This fails only when the gateway is gone.
             if outgoing.send(message).await.is_err() {
                 return Ok(());
             }

@@ -224,7 +224,7 @@ pub(crate) fn run(
     Ok(run_placed(fragment, view, env)?.map_ok(|(batch, _)| batch).boxed())
 }
 
-/// The same for who may have to go on elsewhere.
+/// The same, with a resume key for each batch.
 ///
 /// # Errors
 /// When the fragment contradicts itself.

@@ -41,7 +41,7 @@ impl Partial {
     /// The step that a plan over nothing describes, if other nodes can be told of it.
     pub(crate) fn new(plan: Arc<dyn ExecutionPlan>, context: &Arc<TaskContext>) -> Option<Self> {
         let this = Self { plan, context: Arc::clone(context) };
-        // A function that is bound to a session has a name that nobody else knows.
+        // Other nodes do not know a function that is bound to a session.
         Self::decode(&this.encode().ok()?, context).ok()?;
         Some(this)
     }

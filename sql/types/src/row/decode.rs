@@ -154,9 +154,9 @@ impl RowDecoder {
     }
 }
 
-/// The column with anything in place of NULLs. A row has none in a column that can't be NULL only if that is
-/// new, and then the transaction that has added the column has written every row anew: this one is read, but
-/// never seen. (Who reads the past reads it without such columns, see `TabletTable::then`.)
+/// The column with placeholders for NULLs. A NOT NULL column is absent only if it is new, and the
+/// transaction that added it has rewritten every row, so this version is read but never returned.
+/// Reads of the past leave such columns out (`TabletTable::then`).
 fn filled(column: &ArrayRef) -> Result<ArrayRef, SqlError> {
     let data = column.to_data().into_builder().nulls(None).build();
     data.map(make_array).map_err(|error| {

@@ -72,7 +72,7 @@ fn leader(replicas: &[TabletStatus]) -> Option<&TabletStatus> {
     claims.max_by_key(|status| status.term)
 }
 
-/// Who knows best how the tablet is: without a leader, the replica that is the farthest.
+/// The best-informed replica: the leader, or else the one that is furthest ahead.
 fn best(replicas: &[TabletStatus]) -> Option<&TabletStatus> {
     leader(replicas).or_else(|| replicas.iter().max_by_key(|status| status.applied_index))
 }

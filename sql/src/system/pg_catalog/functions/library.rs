@@ -152,7 +152,7 @@ fn only_alone(name: &str) -> SqlError {
         .hint(format!("SELECT {name}(...) with constants, and nothing else in the statement."))
 }
 
-/// The session of a client: nodes that run its procedure anew know nothing of it.
+/// The client's session, which is not available to a re-execution.
 fn client(world: &CatalogState) -> Result<&SessionInfo, SqlError> {
     if world.session.is_determined { Err(not_deterministic()) } else { Ok(&world.session) }
 }
