@@ -98,7 +98,7 @@ fn unsupported(pattern: &str) -> SqlError {
 
 /// The ending of an ordinal number.
 pub(super) fn ending(number: i64) -> &'static str {
-    match (number % 100, number % 10) {
+    match ((number % 100).abs(), (number % 10).abs()) {
         (11..=13, _) => "th",
         (_, 1) => "st",
         (_, 2) => "nd",
@@ -135,30 +135,52 @@ struct Parts<'z> {
 type Shown = Result<(i64, usize), String>;
 
 impl Parts<'_> {
+    fn century(&self) -> i64 {
+        match self.year {
+            year if self.span => year / 100,
+            year @ 1.. => (year - 1) / 100 + 1,
+            year => year / 100 - 1,
+        }
+    }
+
+    /// PostgreSQL's `date2j`, which it also applies to the fields of an interval.
+    fn julian_day(&self) -> i64 {
+        let (year, month) = match self.month {
+            month @ 3.. => (self.year + 4800, month + 1),
+            month => (self.year + 4799, month + 13),
+        };
+        let century = year / 100;
+        year * 365 - 32_167 + year / 4 - century + century / 4 + 7834 * month / 256 + self.day
+    }
+
     /// What a pattern stands for, `fill` without padding.
     fn show(&self, pattern: &str, fill: bool) -> Result<Shown, SqlError> {
         let Self { year, month, day, days, seconds, fraction, offset, zone, span } = *self;
         let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
-        // What people count has no year 0.
-        let shown_year = if year > 0 || span { year } else { 1 - year };
-        let day_of_year = days - days_from_civil(year, 1, 1) + 1;
+        // The calendar has no year 0.
+        let without_zero = |year: i64| if year > 0 || span { year } else { 1 - year };
+        let shown_year = without_zero(year);
+        let day_of_year = if span { days } else { days - days_from_civil(year, 1, 1) + 1 };
         let weekday = (days + 4).rem_euclid(7);
         let (iso_year, week) = iso_week(days);
+        let iso_year = without_zero(iso_year);
         let name = |names: &[&str], at: i64| names[usize::try_from(at).unwrap_or(0)].to_owned();
         let number = |value: i64, width: usize| Ok((value, width));
+        // The sign of a negative field does not take the place of a digit.
+        let signed = |field: i64, value, width| number(value, width + usize::from(field < 0));
         let text =
             |text: String, width: usize| Err(if fill { text } else { format!("{text:<width$}") });
         // The months of a negative interval count back from December.
         let roman =
             name(&ROMAN, (month - i64::from(month > 0 || year >= 0 && month == 0)).rem_euclid(12));
-        let half = if hour < 12 { "AM" } else { "PM" };
+        let half = if hour % 24 < 12 { "AM" } else { "PM" };
         let era = if year > 0 { "AD" } else { "BC" };
         let dotted = |short: &str| format!("{}.{}.", &short[..1], &short[1..]);
         Ok(match pattern {
             "Y,YYY" => Err(format!("{},{:03}", shown_year / 1000, shown_year % 1000)),
-            "YYYY" => number(shown_year, 4),
-            "YYY" => number(shown_year % 1000, 3),
-            "YY" => number(shown_year % 100, 2),
+            "YYYY" => signed(shown_year, shown_year, 4),
+            "YYY" => signed(shown_year, shown_year % 1000, 3),
+            "YY" => signed(shown_year, shown_year % 100, 2),
             "Y" => number(shown_year % 10, 1),
             "IYYY" => number(iso_year, 4),
             "IYY" => number(iso_year % 1000, 3),
@@ -173,7 +195,7 @@ impl Parts<'_> {
             "MON" => Err(name(&MONTHS, month - 1)[..3].to_uppercase()),
             "Mon" => Err(name(&MONTHS, month - 1)[..3].to_owned()),
             "mon" => Err(name(&MONTHS, month - 1)[..3].to_lowercase()),
-            "MM" => number(month, 2),
+            "MM" => signed(month, month, 2),
             "DAY" => text(name(&DAYS, weekday).to_uppercase(), 9),
             "Day" => text(name(&DAYS, weekday), 9),
             "day" => text(name(&DAYS, weekday).to_lowercase(), 9),
@@ -183,10 +205,10 @@ impl Parts<'_> {
             "DDD" => number(day_of_year, 3),
             "DD" => number(day, 2),
             "D" => number(weekday + 1, 1),
-            "HH24" => number(hour, 2),
-            "HH12" | "HH" => number((hour + 11) % 12 + 1, 2),
-            "MI" => number(minute, 2),
-            "SS" => number(second, 2),
+            "HH24" => signed(hour, hour, 2),
+            "HH12" | "HH" => signed(hour, if hour % 12 == 0 { 12 } else { hour % 12 }, 2),
+            "MI" => signed(minute, minute, 2),
+            "SS" => signed(second, second, 2),
             "SSSSS" | "SSSS" => number(seconds, 1),
             "MS" | "FF3" => number(fraction / 1000, 3),
             "US" | "FF6" => number(fraction, 6),
@@ -202,14 +224,15 @@ impl Parts<'_> {
             "bc" | "ad" => Err(era.to_lowercase()),
             "B.C." | "A.D." => Err(dotted(era)),
             "b.c." | "a.d." => Err(dotted(era).to_lowercase()),
-            "CC" => number((shown_year + 99) / 100, 2),
+            "CC" => signed(self.century(), self.century(), 2),
             "WW" => number((day_of_year - 1) / 7 + 1, 2),
             "W" => number((day - 1) / 7 + 1, 1),
-            "Q" => number((month + 2) / 3, 1),
+            "Q" if month == 0 => Err(String::new()),
+            "Q" => number((month - 1) / 3 + 1, 1),
             "RM" | "rm" if span && month == 0 && year == 0 => Err(String::new()),
             "RM" => text(roman, 4),
             "rm" => text(roman.to_lowercase(), 4),
-            "J" => number(days + 2_440_588, 1),
+            "J" => number(self.julian_day(), 1),
             "TZ" => Err(zone.to_owned()),
             "tz" => Err(zone.to_lowercase()),
             "TZH" | "tzh" => Err(format!("{}{:02}", sign(offset), offset.abs() / 3600)),
@@ -247,7 +270,7 @@ pub fn span_to_char(
 ) -> Result<String, SqlError> {
     let (year, month, day) = (i64::from(months / 12), i64::from(months % 12), i64::from(days));
     let (seconds, fraction) = (micros / MICROS_PER_SECOND, micros % MICROS_PER_SECOND);
-    let (days, offset, zone, span) = (year * 365 + month * 30 + day, 0, "", true);
+    let (days, offset, zone, span) = (i64::from(months) * 30 + day, 0, "", true);
     shown(&Parts { year, month, day, days, seconds, fraction, offset, zone, span }, format)
 }
 
