@@ -26,8 +26,8 @@ a topology, over a simulated network with real latencies. Every node has its own
 connects *from* a region and sees that region's latency.
 
 `start` runs one node of a real cluster, whose nodes are processes that communicate over gRPC.
-`status` shows the state of either kind of cluster. `sim` runs clusters in virtual time with injected
-faults, and checks their guarantees.";
+`status` shows the state of either kind of cluster. `sim` runs clusters in virtual time with
+injected faults, and checks their guarantees.";
 
 const EXAMPLES: &str = "\
 Examples:

@@ -10,6 +10,7 @@ use std::sync::{Arc, LazyLock};
 use datafusion::execution::SessionStateDefaults;
 use datafusion::logical_expr::AggregateUDF;
 use datafusion::sql::sqlparser::ast;
+use meridian_sql_parser::inspect::visit_own_expressions;
 use meridian_sql_parser::{fold, parse_query};
 use meridian_sql_types::SqlError;
 
@@ -121,36 +122,19 @@ struct Calls {
 
 impl Calls {
     fn of(items: &[ast::SelectItem]) -> Self {
-        /// How deep it is in subqueries, and what it has found outside of them.
-        struct Look(usize, Calls);
-        impl ast::Visitor for Look {
-            type Break = ();
-            fn pre_visit_query(&mut self, _: &ast::Query) -> ControlFlow<()> {
-                self.0 += 1;
-                ControlFlow::Continue(())
+        let mut calls = Self::default();
+        let _: ControlFlow<()> = visit_own_expressions(&items.to_vec(), |expr| {
+            if let ast::Expr::Function(call) = expr {
+                let name = call.name.0.last().and_then(|part| part.as_ident()).map(fold);
+                let name = name.unwrap_or_default();
+                let sets = ["unnest", "generate_series", "regexp_split_to_table"];
+                calls.window |= call.over.is_some();
+                calls.aggregate |= call.over.is_none() && AGGREGATES.contains(&name);
+                calls.set |= sets.contains(&name.as_str());
             }
-            fn post_visit_query(&mut self, _: &ast::Query) -> ControlFlow<()> {
-                self.0 -= 1;
-                ControlFlow::Continue(())
-            }
-            fn pre_visit_expr(&mut self, expr: &ast::Expr) -> ControlFlow<()> {
-                if let (0, ast::Expr::Function(call)) = (self.0, expr) {
-                    let name = call.name.0.last().and_then(|part| part.as_ident()).map(fold);
-                    let name = name.unwrap_or_default();
-                    let sets = ["unnest", "generate_series", "regexp_split_to_table"];
-                    if call.over.is_some() {
-                        self.1.window = true;
-                    } else {
-                        self.1.aggregate |= AGGREGATES.contains(&name);
-                    }
-                    self.1.set |= sets.contains(&name.as_str());
-                }
-                ControlFlow::Continue(())
-            }
-        }
-        let mut look = Look(0, Self::default());
-        let _: ControlFlow<()> = ast::Visit::visit(&items.to_vec(), &mut look);
-        look.1
+            ControlFlow::Continue(())
+        });
+        calls
     }
 }
 

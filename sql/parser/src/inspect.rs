@@ -16,6 +16,35 @@ pub fn has_subquery<T: ast::Visit>(part: &T) -> bool {
     part.visit(&mut Subqueries).is_break()
 }
 
+/// Visits the expressions of `part`, outermost first, except for those inside its subqueries.
+pub fn visit_own_expressions<B>(
+    part: &impl ast::Visit,
+    visit: impl FnMut(&ast::Expr) -> ControlFlow<B>,
+) -> ControlFlow<B> {
+    struct Own<F> {
+        depth: usize,
+        visit: F,
+    }
+    impl<B, F: FnMut(&ast::Expr) -> ControlFlow<B>> ast::Visitor for Own<F> {
+        type Break = B;
+
+        fn pre_visit_query(&mut self, _: &ast::Query) -> ControlFlow<B> {
+            self.depth += 1;
+            ControlFlow::Continue(())
+        }
+
+        fn post_visit_query(&mut self, _: &ast::Query) -> ControlFlow<B> {
+            self.depth -= 1;
+            ControlFlow::Continue(())
+        }
+
+        fn pre_visit_expr(&mut self, expr: &ast::Expr) -> ControlFlow<B> {
+            if self.depth == 0 { (self.visit)(expr) } else { ControlFlow::Continue(()) }
+        }
+    }
+    part.visit(&mut Own { depth: 0, visit })
+}
+
 /// Whether the statement is nothing but a select list.
 #[must_use]
 pub fn is_bare(query: &ast::Query, select: &ast::Select) -> bool {

@@ -15,7 +15,8 @@ use datafusion::arrow::record_batch::{RecordBatch, RecordBatchOptions};
 use datafusion::common::TableReference;
 use datafusion::datasource::MemTable;
 use datafusion::sql::planner::ContextProvider;
-use datafusion::sql::sqlparser::ast::{self, Visit, VisitMut};
+use datafusion::sql::sqlparser::ast::{self, VisitMut};
+use meridian_sql_parser::inspect::visit_own_expressions;
 use meridian_sql_parser::{fold, parse_query};
 use meridian_sql_types::{ColumnDescription, SqlError, SqlState};
 
@@ -165,41 +166,21 @@ impl ast::VisitorMut for Bare {
     }
 }
 
-/// Refuses functions of several rows, but in subqueries.
-struct Summaries<'a> {
-    scope: &'a Scope,
-    depth: usize,
-}
-
-impl ast::Visitor for Summaries<'_> {
-    type Break = SqlError;
-
-    fn pre_visit_query(&mut self, _: &ast::Query) -> ControlFlow<SqlError> {
-        self.depth += 1;
-        ControlFlow::Continue(())
-    }
-
-    fn post_visit_query(&mut self, _: &ast::Query) -> ControlFlow<SqlError> {
-        self.depth -= 1;
-        ControlFlow::Continue(())
-    }
-
-    fn pre_visit_expr(&mut self, expr: &ast::Expr) -> ControlFlow<SqlError> {
+/// Refuses aggregate and window functions, except in subqueries.
+fn refuse_aggregates(scope: &Scope, query: &ast::Query) -> Result<(), SqlError> {
+    let found = visit_own_expressions(&query.body, |expr| {
         let ast::Expr::Function(call) = expr else { return ControlFlow::Continue(()) };
-        let name = call.name.to_string().to_lowercase();
         let (state, what) = if call.over.is_some() {
             (SqlState::WINDOWING_ERROR, "window")
-        } else if self.scope.get_aggregate_meta(&name).is_some() {
+        } else if scope.get_aggregate_meta(&call.name.to_string().to_lowercase()).is_some() {
             (SqlState::GROUPING_ERROR, "aggregate")
         } else {
             return ControlFlow::Continue(());
         };
-        if self.depth > 1 {
-            return ControlFlow::Continue(());
-        }
         let message = format!("{what} functions are not allowed in RETURNING");
         ControlFlow::Break(SqlError::new(state, message))
-    }
+    });
+    found.break_value().map_or(Ok(()), Err)
 }
 
 fn column(table: &str, name: &str) -> ast::SelectItem {
@@ -276,10 +257,7 @@ impl Returning<'_> {
         let joined = Joined::of(scope, Some(self), &target, &inference.fields())?;
         let (scope, query) = self.over(scope, &target, &joined, &[])?;
         let query = rewritten(&query)?;
-        let mut summaries = Summaries { scope: &scope, depth: 0 };
-        if let ControlFlow::Break(error) = Visit::visit(&query, &mut summaries) {
-            return Err(error);
-        }
+        refuse_aggregates(&scope, &query)?;
         let plan = scope.plan_query(query.clone(), &inference.fields())?;
         inference.learn(&plan)?;
         let plan = scope.plan_query(query, &inference.fields())?;

@@ -94,27 +94,9 @@ impl<'s> Evaluator<'s> {
             return Err(SqlError::unsupported("subqueries in VALUES are not supported")
                 .hint("Use INSERT ... SELECT."));
         }
-        // The rules for literals work on plans.
-        let plan = LogicalPlan::EmptyRelation(EmptyRelation {
-            produce_one_row: true,
-            schema: Arc::clone(&schema),
-        });
-        let plan = Projection::try_new(vec![planned.alias("value")], Arc::new(plan)).map_err(df)?;
-        let format = &self.scope.format;
-        let plan = coerce(LogicalPlan::Projection(plan), format, format).map_err(df)?;
-        let plan = bind(plan, &self.parameters.values)?;
-        let plan = self.scope.optimize(&plan)?;
-        let LogicalPlan::Projection(Projection { mut expr, .. }) = plan else {
-            return Err(SqlError::internal("the projection of a constant was optimized away"));
-        };
-        let Some(expr) = expr.pop() else {
-            return Err(SqlError::internal("the projection of a constant is empty"));
-        };
-        let expr = expr.unalias();
-        let props = self.scope.state().execution_props();
-        let context = PhysicalPlanningContext::default();
+        let physical = compile(self.scope, planned, &schema, &self.parameters.values)?;
         let physical =
-            create_physical_expr(&expr, &schema, props, &context).and_then(checked).map_err(df)?;
+            physical.ok_or_else(|| SqlError::internal("a constant was optimized away"))?;
         let options = RecordBatchOptions::new().with_row_count(Some(1));
         let row = RecordBatch::try_new_with_options(Arc::new(Schema::empty()), vec![], &options)
             .map_err(|e| sql_error(&e.into()))?;
@@ -123,6 +105,28 @@ impl<'s> Evaluator<'s> {
         let value = ScalarValue::try_from_array(&array, 0).map_err(df)?;
         Ok(Given::Value(value, PgType::of_field(&field)))
     }
+}
+
+/// Analyzes and optimizes a planned expression over one row, with `parameters` bound. Returns
+/// `None` if the optimizer has removed it.
+fn compile(
+    scope: &Scope,
+    planned: Expr,
+    schema: &Arc<DFSchema>,
+    parameters: &[ScalarValue],
+) -> Result<Option<Arc<dyn PhysicalExpr>>, SqlError> {
+    let df = |e| sql_error(&e);
+    // Analysis and optimization work on plans.
+    let row = EmptyRelation { produce_one_row: true, schema: Arc::clone(schema) };
+    let row = Arc::new(LogicalPlan::EmptyRelation(row));
+    let plan = Projection::try_new(vec![planned.alias("value")], row).map_err(df)?;
+    let plan = coerce(LogicalPlan::Projection(plan), &scope.format, &scope.format).map_err(df)?;
+    let plan = scope.optimize(&bind(plan, parameters)?)?;
+    let LogicalPlan::Projection(Projection { mut expr, .. }) = plan else { return Ok(None) };
+    let Some(expr) = expr.pop() else { return Ok(None) };
+    let (props, context) = (scope.state().execution_props(), PhysicalPlanningContext::default());
+    let physical = create_physical_expr(&expr.unalias(), schema, props, &context);
+    physical.and_then(checked).map(Some).map_err(df)
 }
 
 /// An expression that was planned once, over values that are given each time.
@@ -164,20 +168,7 @@ impl Formula {
         if depends.map_err(df)? {
             return Ok(None);
         }
-        // As for any other expression.
-        let row = EmptyRelation { produce_one_row: true, schema: Arc::clone(&schema) };
-        let row = Arc::new(LogicalPlan::EmptyRelation(row));
-        let plan = Projection::try_new(vec![planned.alias("value")], row).map_err(df)?;
-        let format = &scope.format;
-        let plan = coerce(LogicalPlan::Projection(plan), format, format).map_err(df)?;
-        let LogicalPlan::Projection(Projection { mut expr, .. }) = scope.optimize(&plan)? else {
-            return Ok(None);
-        };
-        let Some(expr) = expr.pop() else { return Ok(None) };
-        let props = scope.state().execution_props();
-        let context = PhysicalPlanningContext::default();
-        let physical = create_physical_expr(&expr.unalias(), &schema, props, &context);
-        let physical = physical.and_then(checked).map_err(df)?;
+        let Some(physical) = compile(scope, planned, &schema, &[])? else { return Ok(None) };
         let field = physical.return_field(&plain).map_err(df)?;
         let pg_type = PgType::of_field(&field);
         Ok(Some(Self { physical, schema: plain, pg_type }))

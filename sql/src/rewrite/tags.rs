@@ -12,9 +12,10 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause,
     FunctionArguments, GroupByExpr, Ident, OrderBy, Query, Select, SelectItem, SetExpr, Value,
-    Visit, VisitMut, Visitor, VisitorMut, WindowType, visit_expressions,
+    Visit, VisitMut, VisitorMut, WindowType, visit_expressions,
 };
 use meridian_sql_parser::column_name::name_of;
+use meridian_sql_parser::inspect::visit_own_expressions;
 use meridian_sql_parser::{build, fold};
 
 use super::Resolver;
@@ -204,46 +205,26 @@ fn tag_call(call: &mut Function, tag: u64) {
 /// A hash that is the same for all expressions that DataFusion may give one name. It covers their
 /// columns, literals, operators and functions outside of subqueries, in any order.
 fn outline(expr: &Expr) -> u64 {
-    struct Outline {
-        sum: u64,
-        depth: usize,
-    }
-    impl Visitor for Outline {
-        type Break = ();
-
-        fn pre_visit_query(&mut self, _: &Query) -> ControlFlow<()> {
-            self.depth += 1;
-            ControlFlow::Continue(())
-        }
-
-        fn post_visit_query(&mut self, _: &Query) -> ControlFlow<()> {
-            self.depth -= 1;
-            ControlFlow::Continue(())
-        }
-
-        fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
-            let hasher = &mut DefaultHasher::new();
-            match expr {
-                _ if self.depth > 0 => return ControlFlow::Continue(()),
-                Expr::Identifier(name) => Some(fold(name)).hash(hasher),
-                Expr::CompoundIdentifier(path) => path.last().map(fold).hash(hasher),
-                Expr::Value(literal) if literal.value != Value::Null => literal.value.hash(hasher),
-                Expr::TypedString(literal) => literal.value.value.hash(hasher),
-                Expr::BinaryOp { op, .. } if !matches!(op, BinaryOperator::Custom(_)) => {
-                    op.hash(hasher);
-                }
-                Expr::Function(call) => {
-                    (call.name.to_string().to_lowercase(), call.filter.is_some()).hash(hasher);
-                }
-                _ => return ControlFlow::Continue(()),
+    let mut sum = 0_u64;
+    let _: ControlFlow<()> = visit_own_expressions(expr, |expr| {
+        let hasher = &mut DefaultHasher::new();
+        match expr {
+            Expr::Identifier(name) => Some(fold(name)).hash(hasher),
+            Expr::CompoundIdentifier(path) => path.last().map(fold).hash(hasher),
+            Expr::Value(literal) if literal.value != Value::Null => literal.value.hash(hasher),
+            Expr::TypedString(literal) => literal.value.value.hash(hasher),
+            Expr::BinaryOp { op, .. } if !matches!(op, BinaryOperator::Custom(_)) => {
+                op.hash(hasher);
             }
-            self.sum = self.sum.wrapping_add(hasher.finish());
-            ControlFlow::Continue(())
+            Expr::Function(call) => {
+                (call.name.to_string().to_lowercase(), call.filter.is_some()).hash(hasher);
+            }
+            _ => return ControlFlow::Continue(()),
         }
-    }
-    let mut outline = Outline { sum: 0, depth: 0 };
-    let _ = Visit::visit(expr, &mut outline);
-    outline.sum
+        sum = sum.wrapping_add(hasher.finish());
+        ControlFlow::Continue(())
+    });
+    sum
 }
 
 fn is_volatile(resolver: &dyn Resolver, part: &impl Visit) -> bool {

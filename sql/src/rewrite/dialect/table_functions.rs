@@ -17,6 +17,7 @@ use datafusion::sql::sqlparser::ast::{
 use meridian_sql_catalog::SYSTEM_SCHEMA;
 use meridian_sql_catalog::admin_functions::check;
 use meridian_sql_functions::rows_of;
+use meridian_sql_parser::inspect::visit_own_expressions;
 use meridian_sql_parser::{build, fold, parse_query};
 use meridian_sql_types::PgType;
 
@@ -171,32 +172,11 @@ fn sort_sets(query: &mut Query) -> Option<()> {
 
 /// Whether a select list calls a set-returning function outside of its subqueries.
 fn returns_sets(items: &[SelectItem]) -> bool {
-    struct Sets {
-        depth: usize,
-    }
-    impl Visitor for Sets {
-        type Break = ();
-
-        fn pre_visit_query(&mut self, _: &Query) -> ControlFlow<()> {
-            self.depth += 1;
-            ControlFlow::Continue(())
-        }
-
-        fn post_visit_query(&mut self, _: &Query) -> ControlFlow<()> {
-            self.depth -= 1;
-            ControlFlow::Continue(())
-        }
-
-        fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
-            match expr {
-                Expr::Function(call) if self.depth == 0 && is_called(&call.name, "unnest") => {
-                    ControlFlow::Break(())
-                }
-                _ => ControlFlow::Continue(()),
-            }
-        }
-    }
-    items.iter().any(|item| Visit::visit(item, &mut Sets { depth: 0 }).is_break())
+    let find = |expr: &Expr| match expr {
+        Expr::Function(call) if is_called(&call.name, "unnest") => ControlFlow::Break(()),
+        _ => ControlFlow::Continue(()),
+    };
+    items.iter().any(|item| visit_own_expressions(item, find).is_break())
 }
 
 /// The subquery that replaces `meridian.check(...)`.
