@@ -90,6 +90,9 @@ impl Call<'_> {
                 Err(invalid("key value must be scalar, not array, composite, or json"))
             }
             Value::Bool(value) => operators::quoted(&value.to_string()),
+            _ if matches!(self.pg_type(at), PgType::Timestamp | PgType::Timestamptz) => {
+                self.json(at)
+            }
             _ => operators::quoted(&self.shown(at)?.unwrap_or_default()),
         }
     }

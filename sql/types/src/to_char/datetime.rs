@@ -177,7 +177,7 @@ impl Parts<'_> {
         let era = if year > 0 { "AD" } else { "BC" };
         let dotted = |short: &str| format!("{}.{}.", &short[..1], &short[1..]);
         Ok(match pattern {
-            "Y,YYY" => Err(format!("{},{:03}", shown_year / 1000, shown_year % 1000)),
+            "Y,YYY" => number(shown_year, 0),
             "YYYY" => signed(shown_year, shown_year, 4),
             "YYY" => signed(shown_year, shown_year % 1000, 3),
             "YY" => signed(shown_year, shown_year % 100, 2),
@@ -306,7 +306,10 @@ fn shown(parts: &Parts<'_>, format: &str) -> Result<String, SqlError> {
             Ok((number, width)) => {
                 let width = if fill { 0 } else { width };
                 // Writing to a string doesn't fail.
-                let _ = write!(out, "{number:0width$}");
+                let _ = match pattern {
+                    "Y,YYY" => write!(out, "{},{:03}", number / 1000, number % 1000),
+                    _ => write!(out, "{number:0width$}"),
+                };
                 match ordinal {
                     Some(true) => out.push_str(&ending(number).to_uppercase()),
                     Some(false) => out.push_str(ending(number)),

@@ -343,6 +343,12 @@ pub fn read(text: &str, format: &str) -> Result<BigDecimal, SqlError> {
         let message = format!("invalid input syntax for type numeric: \"{text}\"");
         SqlError::new(SqlState::INVALID_TEXT_REPRESENTATION, message)
     })?;
+    // Without a point in the text, the patterns of decimals have read whole digits too.
+    let places = shape.pieces.iter().filter(|piece| matches!(piece, Piece::Digit(_))).count();
+    let whole = digits.split('.').next().unwrap_or_default().trim_start_matches('0');
+    if whole.len() + shape.behind > places {
+        return Err(SqlError::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow"));
+    }
     Ok(if negative { -number } else { number })
 }
 
