@@ -713,7 +713,7 @@ address = "127.0.0.1:7003"
             (
                 "[[nodes]]\nid = 1",
                 "[placement]\nvoters = 5\n\n[[nodes]]\nid = 1",
-                "there are 3 nodes",
+                "the cluster has 3 nodes",
             ),
             (
                 "[[nodes]]\nid = 1",
