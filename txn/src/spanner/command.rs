@@ -29,7 +29,7 @@ pub(crate) enum Command {
     /// The same within the present placement, unless the replicas are on their way already or
     /// anything else has changed since `generation`.
     Move { generation: Generation, preferred_leader: NodeId, target: Target },
-    /// Who should lead.
+    /// Sets the tablet's preferred leader.
     Prefer { leader: NodeId },
     /// Serve nothing, because the left neighbour is to absorb this tablet; if `unchanged` is given,
     /// only as long as both are what they were then.

@@ -36,14 +36,14 @@ pub(crate) struct Read {
     remote: (Duration, Option<Moment>),
     /// All of it as of then.
     at: Option<Reading>,
-    /// It can't begin anew as of a later time ([`Node::begin_at`]).
+    /// The transaction cannot restart at a later timestamp ([`Node::begin_at`]).
     pub(crate) is_fixed: bool,
     pub(crate) ranges: ReadRanges,
     /// The schema versions that it makes the oldest that will do.
     pub(crate) raised: BTreeMap<u64, u64>,
-    /// The procedure that it consists of.
+    /// The encoded procedure call, if the transaction consists of that call only.
     pub(crate) call: Option<Vec<u8>>,
-    /// What that has answered, if it was run anew.
+    /// The result of `call`, if the procedure was re-executed.
     pub(crate) answer: Option<Vec<u8>>,
 }
 
@@ -79,8 +79,8 @@ impl Transaction {
         }
     }
 
-    /// It consists of this one call of a procedure and of nothing else: where transactions are sequenced, it may be run
-    /// anew at its place in their order (`Procedures`).
+    /// Declares that the transaction consists of this procedure call only. A protocol that sequences
+    /// transactions may then re-execute the call at its position in the sequence (`Procedures`).
     pub fn repeats(&self, call: Vec<u8>) {
         if self.node.engine().snapshot().is_some() {
             self.state().read.call = Some(call);
@@ -96,7 +96,7 @@ impl Transaction {
         }
     }
 
-    /// What the procedure has answered, if it was run anew: this counts, and not what it has said before.
+    /// Takes the procedure's result if it was re-executed. This replaces the first run's result.
     #[must_use]
     pub fn answer(&self) -> Option<Vec<u8>> {
         self.state().read.answer.take()
