@@ -31,31 +31,33 @@
 //!
 //! # Caveats
 //!
-//! A flush holds back commits for as long as the disk takes: redb has one writer. Pages that a
-//! snapshot can see are not reused while it lives, so a long-lived one lets the file grow.
+//! A large batch or the removal of a range waits for a flush that is in progress, because redb has
+//! one writer. Pages that a snapshot can see are not reused while it lives, so a long-lived one lets
+//! the file grow.
 
 mod batch;
 mod estimate;
+mod file;
+mod memtable;
+mod merge;
 mod rowkey;
 mod scan;
 #[cfg(test)]
 mod tests;
 
 use std::ops::Bound;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use meridian_truetime::{Env, Timestamp};
-use redb::{
-    Database, Durability, ReadOnlyTable, ReadTransaction, ReadableDatabase, ReadableTable,
-    TableDefinition,
-};
+use redb::{Database, TableDefinition};
 
 pub use self::batch::WriteBatch;
 use self::estimate::Sizes;
+use self::file::{DataFile, Layers};
+use self::merge::Entries;
 use self::rowkey::{RowKey, encode, split};
 pub use self::scan::{Direction, Records, Scan, Versions};
-use crate::database::{OpenFile, catching_panics};
+use crate::database::OpenFile;
 use crate::error::StorageError;
 use crate::pages::{PagedFile, reading};
 use crate::range::KeyRange;
@@ -68,13 +70,6 @@ pub(crate) const DATA_FILE: &str = "data.redb";
 const ROWS: TableDefinition<RowKey, Option<&[u8]>> = TableDefinition::new("rows");
 /// Records by name.
 const RECORDS: TableDefinition<&[u8], &[u8]> = TableDefinition::new("records");
-
-/// After so many batches the file is flushed without being asked.
-///
-/// If somebody reads while a flush goes on, redb (4.4 to 4.6) looks through the pages that each batch since then has
-/// freed whenever another one is committed, and takes longer every time: see `batches_applied_in_a_row` in
-/// `benches/storage.rs`.
-const MOST_VOLATILE: u64 = 400;
 
 /// A version of a row.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -107,16 +102,7 @@ struct Shared {
     /// Dropped first: it finishes what is waiting, then gives the file back.
     writer: Writer<()>,
     file: Arc<DataFile>,
-}
-
-#[derive(Debug)]
-struct DataFile {
-    database: Database,
-    pages: PagedFile,
-    /// How many batches were committed since the last flush began.
-    volatile: AtomicU64,
     sizes: Arc<Sizes>,
-    stopped: OnceLock<StorageError>,
 }
 
 fn failed(error: impl Into<redb::Error>) -> StorageError {
@@ -135,15 +121,9 @@ pub(crate) fn create_tables(database: &Database, batch: WriteBatch) -> Result<()
 
 impl DataStore {
     pub(crate) fn open(env: &Env, file: OpenFile) -> Result<Self, StorageError> {
-        let file = Arc::new(DataFile {
-            database: file.database,
-            pages: file.pages,
-            volatile: AtomicU64::new(0),
-            sizes: Arc::new(Sizes::new()),
-            stopped: OnceLock::new(),
-        });
+        let file = Arc::new(DataFile::new(file)?);
         let writer = Writer::start(env, "data writer", FlushSink(Arc::clone(&file)))?;
-        Ok(Self { shared: Arc::new(Shared { writer, file }) })
+        Ok(Self { shared: Arc::new(Shared { writer, file, sizes: Arc::new(Sizes::new()) }) })
     }
 
     /// Applies a batch: all of it is visible when this returns, or nothing ever. Not durable
@@ -157,15 +137,14 @@ impl DataStore {
         if batch.is_empty() {
             return Ok(());
         }
+        if let Some(error) = batch.failure() {
+            file.stop(error);
+            return Err(error.clone());
+        }
         let counted = batch.counted();
-        let committed = match batch.failure() {
-            Some(error) => Err(error.clone()),
-            None => catching_panics(DATA_FILE, || file.commit(batch).map_err(failed)),
-        };
-        let volatile = committed.inspect_err(|error| file.stop(error))?;
-        counted.tell(&file.sizes);
-        if volatile == MOST_VOLATILE {
-            // This one does not wait for it; the next one may.
+        let wants_flush = file.commit(batch)?;
+        counted.tell(&self.shared.sizes);
+        if wants_flush {
             self.flush(Box::new(|_| {}));
         }
         Ok(())
@@ -185,47 +164,12 @@ impl DataStore {
     pub fn snapshot(&self) -> Result<DataSnapshot, StorageError> {
         let file = &self.shared.file;
         file.check()?;
-        let transaction = file.database.begin_read().map_err(failed)?;
-        let rows = reading(|| transaction.open_table(ROWS).map_err(failed))?;
-        let sizes = Arc::clone(&file.sizes);
-        Ok(DataSnapshot { inner: Arc::new(Snapshot { rows, transaction, sizes }) })
+        let sizes = Arc::clone(&self.shared.sizes);
+        Ok(DataSnapshot { inner: Arc::new(Snapshot { layers: file.layers(), sizes }) })
     }
 
     pub(crate) fn pages(&self) -> &PagedFile {
         &self.shared.file.pages
-    }
-}
-
-impl DataFile {
-    fn check(&self) -> Result<(), StorageError> {
-        self.stopped.get().map_or(Ok(()), |error| Err(error.clone()))
-    }
-
-    fn stop(&self, cause: &StorageError) {
-        let _ = self.stopped.set(cause.stopped());
-        self.pages.health().report_failure(cause);
-    }
-
-    /// Returns how many batches now wait for a flush.
-    fn commit(&self, batch: WriteBatch) -> Result<u64, redb::Error> {
-        let mut transaction = self.database.begin_write()?;
-        transaction.set_durability(Durability::None)?;
-        batch.apply(&transaction)?;
-        // Counted before it is visible and under redb's writer lock: a flush that is requested by
-        // a reader of this batch finds the count, and a flush that takes the count waits for it.
-        let volatile = self.volatile.fetch_add(1, Ordering::AcqRel) + 1;
-        transaction.commit()?;
-        Ok(volatile)
-    }
-
-    /// A durable commit of nothing makes the ones before it durable. It also saves the free
-    /// lists (`quick_repair`), so that after a crash the file need not be walked.
-    fn flush(&self) -> Result<(), redb::Error> {
-        let mut transaction = self.database.begin_write()?;
-        transaction.set_durability(Durability::Immediate)?;
-        transaction.set_quick_repair(true);
-        transaction.commit()?;
-        Ok(())
     }
 }
 
@@ -239,11 +183,7 @@ impl Sink for FlushSink {
     }
 
     fn commit_batch(&mut self, _: Vec<()>) -> Result<(), StorageError> {
-        self.0.check()?;
-        if self.0.volatile.swap(0, Ordering::AcqRel) > 0 {
-            self.0.flush().map_err(failed)?;
-        }
-        Ok(())
+        self.0.flush()
     }
 
     fn stop(&mut self, cause: &StorageError) {
@@ -259,8 +199,7 @@ pub struct DataSnapshot {
 
 #[derive(Debug)]
 struct Snapshot {
-    rows: ReadOnlyTable<RowKey, Option<&'static [u8]>>,
-    transaction: ReadTransaction,
+    layers: Layers,
     sizes: Arc<Sizes>,
 }
 
@@ -280,14 +219,10 @@ impl DataSnapshot {
         at: Timestamp,
         take: impl FnOnce(Timestamp, Option<&[u8]>) -> T,
     ) -> Result<Option<T>, StorageError> {
-        let start = encode(key, at);
-        reading(|| {
-            let mut cursor =
-                self.inner.rows.lower_bound(Bound::Included(start.as_slice())).map_err(failed)?;
-            let Some((found, value)) = cursor.next().map_err(failed)? else { return Ok(None) };
-            let (found, ts) = split(found.value());
-            Ok((found == key).then(|| take(ts, value.value())))
-        })
+        let oldest = encode(key, Timestamp::MIN);
+        let versions = (Bound::Included(encode(key, at)), Bound::Included(oldest));
+        let found = reading(|| Entries::new(self, &versions, Direction::Forward)?.next())?;
+        Ok(found.map(|entry| take(split(entry.position()).1, entry.value())))
     }
 
     /// The timestamp of a key's newest version, tombstones included.
@@ -337,9 +272,12 @@ impl DataSnapshot {
     /// # Errors
     /// As for [`DataSnapshot::get`].
     pub fn record(&self, name: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+        let layers = &self.inner.layers;
+        if let Some(recent) = layers.memtables().find_map(|memtable| memtable.record(name)) {
+            return Ok(recent.as_deref().map(<[u8]>::to_vec));
+        }
         reading(|| {
-            let table = self.inner.transaction.open_table(RECORDS).map_err(failed)?;
-            let value = table.get(name).map_err(failed)?;
+            let value = layers.stored.records.get(name).map_err(failed)?;
             Ok(value.map(|value| value.value().to_vec()))
         })
     }
@@ -349,10 +287,7 @@ impl DataSnapshot {
     /// # Errors
     /// As for [`DataSnapshot::get`].
     pub fn records(&self, prefix: &[u8]) -> Result<Records, StorageError> {
-        reading(|| {
-            let table = self.inner.transaction.open_table(RECORDS).map_err(failed)?;
-            Records::new(&table, prefix)
-        })
+        reading(|| Records::new(&self.inner.layers, prefix))
     }
 
     /// About how many bytes of keys and values the range holds, old versions included. The first

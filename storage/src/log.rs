@@ -1,16 +1,16 @@
 //! The Raft logs of all of a node's tablets, in one file.
 //!
 //! One file, because a durable write costs the same whoever it is for: the entries of every group
-//! that are waiting go to disk in one commit (see `writer`).
+//! that are waiting go to disk in one commit (see `writer`), through a `journal`.
 //!
 //! A write changes the picture in memory first, and is readable on return: Raft sends an entry to
 //! the followers while the leader's own disk is still writing it. What memory holds is each
-//! group's bounds and metadata, and its *tail*: entries not yet durable, and before them, as far
+//! group's bounds and metadata, and its *tail*: entries not yet in the file, and before them, as far
 //! as a limit for the whole store allows, the most recent ones, since those are what followers
 //! read. Older entries are read from the file.
 //!
 //! ```text
-//!            purged      in the file only      in the file and in memory    not yet durable
+//!            purged      in the file only      in the file and in memory    not yet in the file
 //! index   ...... 40 | 41 42 43 ......... 90 | 91 92 ................. 99 | 100 101 102
 //!                     first                   first of the tail                     last
 //! ```
@@ -29,7 +29,9 @@
 //! their log, because a hole would surface only after a crash.
 
 mod file;
+mod journal;
 mod memory;
+mod sink;
 #[cfg(test)]
 mod tests;
 
@@ -43,10 +45,12 @@ use serde::{Deserialize, Serialize};
 use self::file::LogFile;
 pub(crate) use self::file::{LOG_FILE, create_tables};
 use self::memory::LogMemory;
-use crate::database::OpenFile;
+use self::sink::{Journaled, LogSink, SharedJournal};
+use crate::database::{OpenFile, catching_panics};
+use crate::disk::Disk;
 use crate::error::StorageError;
 use crate::ids::TabletId;
-use crate::writer::{Done, Sink, Writer};
+use crate::writer::{Done, Writer};
 
 /// What a group keeps beside its entries; the numbers are in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -80,8 +84,8 @@ impl LogMeta {
     }
 }
 
-/// A change of one group's log.
-#[derive(Clone, Debug)]
+/// A change of one group's log. The journal stores it, so its encoding must not change.
+#[derive(Clone, Debug, Serialize, Deserialize)]
 enum Change {
     /// Entries, and metadata that goes with them.
     Append(Vec<(u64, Bytes)>, Option<(LogMeta, Bytes)>),
@@ -112,15 +116,29 @@ struct Shared {
     writer: Writer<Operation>,
     memory: Arc<Mutex<LogMemory>>,
     file: Arc<LogFile>,
+    journal: SharedJournal,
 }
 
 impl LogStore {
-    pub(crate) fn open(env: &Env, file: OpenFile, tail_bytes: usize) -> Result<Self, StorageError> {
+    pub(crate) fn open(
+        env: &Env,
+        disk: &dyn Disk,
+        file: OpenFile,
+        tail_bytes: usize,
+    ) -> Result<Self, StorageError> {
         let file = Arc::new(LogFile::new(file));
+        let journal = catching_panics(LOG_FILE, || sink::recover(disk, &file))?;
+        let journal = Arc::new(Mutex::new(Some(journal)));
         let memory = Arc::new(Mutex::new(LogMemory::new(file.load()?, tail_bytes)));
-        let sink = LogSink { file: Arc::clone(&file), memory: Arc::clone(&memory) };
+        let sink = LogSink {
+            file: Arc::clone(&file),
+            journal: Arc::clone(&journal),
+            memory: Arc::clone(&memory),
+            tail_bytes,
+            journaled: Journaled::default(),
+        };
         let writer = Writer::start(env, "log writer", sink)?;
-        Ok(Self { shared: Arc::new(Shared { writer, memory, file }) })
+        Ok(Self { shared: Arc::new(Shared { writer, memory, file, journal }) })
     }
 
     /// Appends entries, which must continue the group's log without a hole. Creates the group if
@@ -240,6 +258,7 @@ impl LogStore {
     /// Closes the file at once; see [`Storage::release`](crate::Storage::release).
     pub fn release(&self) {
         self.shared.file.pages.release();
+        lock(&self.shared.journal).take();
     }
 
     fn submit(&self, group: TabletId, change: Change, done: Done) {
@@ -266,40 +285,6 @@ impl LogStore {
     }
 }
 
-fn lock(memory: &Mutex<LogMemory>) -> MutexGuard<'_, LogMemory> {
-    memory.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-struct LogSink {
-    file: Arc<LogFile>,
-    memory: Arc<Mutex<LogMemory>>,
-}
-
-impl Sink for LogSink {
-    type Operation = Operation;
-
-    fn weight(operation: &Operation) -> usize {
-        match &operation.change {
-            Change::Append(entries, _) => entries.iter().map(|(_, entry)| entry.len()).sum(),
-            Change::PutMeta(_, value) => value.len(),
-            Change::Truncate(_) | Change::Purge(..) | Change::Remove => 0,
-        }
-    }
-
-    fn ends_group(&self) -> bool {
-        self.file.pages.ends_group()
-    }
-
-    fn commit_batch(&mut self, group: Vec<Operation>) -> Result<(), StorageError> {
-        self.file.commit_batch(&group)?;
-        if let Some(last) = group.last() {
-            lock(&self.memory).durable(last.sequence);
-        }
-        Ok(())
-    }
-
-    fn stop(&mut self, cause: &StorageError) {
-        lock(&self.memory).stop(cause);
-        self.file.report_failure(cause);
-    }
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

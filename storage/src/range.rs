@@ -52,6 +52,12 @@ impl KeyRange {
         Self { start, end: Some(end) }
     }
 
+    /// Whether the range holds exactly one key.
+    #[must_use]
+    pub fn is_point(&self) -> bool {
+        self.end.as_deref().is_some_and(|end| end.strip_prefix(self.start.as_slice()) == Some(&[0]))
+    }
+
     /// Whether no key is in the range.
     #[must_use]
     pub fn is_empty(&self) -> bool {

@@ -78,7 +78,7 @@ impl Storage {
         let log = open_existing(disk, LOG_FILE, options.log_cache, &health)?;
         let data = open_existing(disk, DATA_FILE, options.data_cache, &health)?;
         Ok(Self {
-            logs: LogStore::open(&env, log, options.log_tail)?,
+            logs: LogStore::open(&env, disk, log, options.log_tail)?,
             data: DataStore::open(&env, data)?,
         })
     }
@@ -103,7 +103,7 @@ impl Storage {
         Self::migrate(disk, |_| {})?;
         let options = StorageOptions::default();
         let log = open_existing(disk, LOG_FILE, options.log_cache, &Health::default())?;
-        LogStore::open(env, log, options.log_tail)
+        LogStore::open(env, disk, log, options.log_tail)
     }
 
     /// Replaces both files by new ones, atomically. The old ones are kept as `NAME.damaged`.

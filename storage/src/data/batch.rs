@@ -4,6 +4,7 @@ use meridian_truetime::Timestamp;
 use redb::{Table, WriteTransaction};
 
 use super::estimate::{Sizes, weight};
+use super::memtable::{ENTRY_OVERHEAD, Memtable};
 use super::rowkey::{RowKey, encode_into, split};
 use super::scan::bounds;
 use super::{RECORDS, ROWS};
@@ -98,6 +99,42 @@ impl WriteBatch {
             }
         }
         counted
+    }
+
+    /// About how much memory the batch would take in a memtable.
+    pub(super) fn bytes(&self) -> usize {
+        let size = |change: &Change| match change {
+            Change::Put { key, value, .. } => key.len() + value.as_ref().map_or(0, Vec::len),
+            Change::PutRecord { name, value } => name.len() + value.len(),
+            Change::DeleteRecord { name } => name.len(),
+            Change::ClearRange(_) | Change::CollectGarbage { .. } => 0,
+        };
+        self.changes.iter().map(|change| size(change) + ENTRY_OVERHEAD).sum()
+    }
+
+    /// Whether it removes versions from a range, which a memtable cannot represent.
+    pub(super) fn removes_range(&self) -> bool {
+        let removes =
+            |it: &Change| matches!(it, Change::ClearRange(_) | Change::CollectGarbage { .. });
+        self.changes.iter().any(removes)
+    }
+
+    /// Applies a batch that [removes no range](Self::removes_range).
+    pub(super) fn add_to(&self, memtable: &mut Memtable) {
+        let mut buffer = Vec::new();
+        for change in &self.changes {
+            match change {
+                Change::Put { key, ts, value } => {
+                    encode_into(&mut buffer, key, *ts);
+                    memtable.put_row(&buffer, value.as_deref());
+                }
+                Change::PutRecord { name, value } => memtable.put_record(name, Some(value)),
+                Change::DeleteRecord { name } => memtable.put_record(name, None),
+                Change::ClearRange(_) | Change::CollectGarbage { .. } => {
+                    unreachable!("ranges are removed in the file")
+                }
+            }
+        }
     }
 
     pub(super) fn apply(self, transaction: &WriteTransaction) -> Result<(), redb::Error> {

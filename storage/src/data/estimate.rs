@@ -10,8 +10,9 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::scan::{bounds, entries};
-use super::{DataSnapshot, failed, split};
+use super::merge::Entries;
+use super::scan::{Direction, bounds};
+use super::{DataSnapshot, split};
 use crate::error::StorageError;
 use crate::range::KeyRange;
 
@@ -152,14 +153,14 @@ fn measure(
 ) -> Result<(u64, Option<Vec<u8>>), StorageError> {
     let mut last = Vec::new();
     let mut size = 0;
-    for entry in entries(snapshot, &bounds(range))? {
-        let (position, value) = entry.map_err(failed)?;
-        let (key, _) = split(position.value());
+    let mut entries = Entries::new(snapshot, &bounds(range), Direction::Forward)?;
+    while let Some(entry) = entries.next()? {
+        let (key, _) = split(entry.position());
         // All versions of a key are in one bucket.
         if size >= BUCKET && key != last {
             return Ok((size, Some(key.to_vec())));
         }
-        size += weight(key, value.value());
+        size += weight(key, entry.value());
         if key != last {
             last.clear();
             last.extend_from_slice(key);

@@ -1,11 +1,16 @@
 //! Iterators over a snapshot. They own what they need and may be sent to another thread.
 
+use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::sync::Arc;
 
 use meridian_truetime::Timestamp;
-use redb::{OwnedAccessGuard, OwnedRange, ReadOnlyTable};
+use redb::OwnedRange;
 
-use super::rowkey::{RowKey, encode, split};
+use super::file::Layers;
+use super::memtable::Value;
+use super::merge::{Entries, Entry};
+use super::rowkey::{encode, split};
 use super::{DataSnapshot, Row, failed};
 use crate::error::StorageError;
 use crate::pages::reading;
@@ -21,10 +26,7 @@ pub enum Direction {
     Backward,
 }
 
-type Entries = OwnedRange<RowKey, Option<&'static [u8]>>;
-type EntryKey = OwnedAccessGuard<RowKey>;
-type EntryValue = OwnedAccessGuard<Option<&'static [u8]>>;
-type Bounds = (Bound<Vec<u8>>, Bound<Vec<u8>>);
+pub(super) type Bounds = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 
 /// How many versions of a key are stepped over before the tree is descended again: a descent
 /// costs about as much as that many steps.
@@ -40,11 +42,6 @@ pub(super) fn bounds(range: &KeyRange) -> Bounds {
     (start, end)
 }
 
-pub(super) fn entries(snapshot: &DataSnapshot, bounds: &Bounds) -> Result<Entries, StorageError> {
-    let range = (bounds.0.as_ref().map(Vec::as_slice), bounds.1.as_ref().map(Vec::as_slice));
-    snapshot.inner.rows.range_owned::<&[u8]>(range).map_err(failed)
-}
-
 /// The rows of a range at a timestamp; see [`DataSnapshot::scan`].
 pub struct Scan {
     snapshot: DataSnapshot,
@@ -57,7 +54,7 @@ pub struct Scan {
     key: Vec<u8>,
     decided: bool,
     /// The first entry of the next key, met while the one before was decided.
-    ahead: Option<(EntryKey, EntryValue)>,
+    ahead: Option<Entry>,
     failed: bool,
 }
 
@@ -69,7 +66,7 @@ impl Scan {
         direction: Direction,
     ) -> Result<Self, StorageError> {
         let bounds = bounds(range);
-        let entries = entries(&snapshot, &bounds)?;
+        let entries = Entries::new(&snapshot, &bounds, direction)?;
         Ok(Self {
             snapshot,
             at,
@@ -86,9 +83,8 @@ impl Scan {
     fn forward(&mut self) -> Result<Option<Row>, StorageError> {
         let mut skipped = 0;
         loop {
-            let Some(entry) = self.entries.next() else { return Ok(None) };
-            let (position, value) = entry.map_err(failed)?;
-            let (key, ts) = split(position.value());
+            let Some(entry) = self.entries.next()? else { return Ok(None) };
+            let (key, ts) = split(entry.position());
             let is_older = self.decided && key == self.key;
             if is_older || ts > self.at {
                 skipped += 1;
@@ -99,7 +95,7 @@ impl Scan {
                     } else {
                         Bound::Included(encode(key, self.at))
                     };
-                    self.entries = entries(&self.snapshot, &self.bounds)?;
+                    self.entries = Entries::new(&self.snapshot, &self.bounds, self.direction)?;
                     skipped = 0;
                 }
                 continue;
@@ -108,7 +104,7 @@ impl Scan {
             self.decided = true;
             self.key.clear();
             self.key.extend_from_slice(key);
-            if let Some(value) = value.value() {
+            if let Some(value) = entry.value() {
                 return Ok(Some(Row { key: self.key.clone(), ts, value: value.to_vec() }));
             }
         }
@@ -118,13 +114,13 @@ impl Scan {
         loop {
             let first = match self.ahead.take() {
                 Some(entry) => entry,
-                None => match self.entries.next_back() {
-                    Some(entry) => entry.map_err(failed)?,
+                None => match self.entries.next()? {
+                    Some(entry) => entry,
                     None => return Ok(None),
                 },
             };
             self.key.clear();
-            self.key.extend_from_slice(split(first.0.value()).0);
+            self.key.extend_from_slice(split(first.position()).0);
             if let Some((ts, value)) = self.decide_backward(first)? {
                 return Ok(Some(Row { key: self.key.clone(), ts, value }));
             }
@@ -134,12 +130,12 @@ impl Scan {
     /// The row of the key whose oldest version is `entry`, if it exists at the timestamp.
     fn decide_backward(
         &mut self,
-        mut entry: (EntryKey, EntryValue),
+        mut entry: Entry,
     ) -> Result<Option<(Timestamp, Vec<u8>)>, StorageError> {
         let mut newest = None;
         let mut steps = 0;
         loop {
-            let (key, ts) = split(entry.0.value());
+            let (key, ts) = split(entry.position());
             if key != self.key {
                 self.ahead = Some(entry);
                 break;
@@ -154,9 +150,9 @@ impl Scan {
                 let found = self.snapshot.get(&self.key, self.at)?;
                 return Ok(found.and_then(|found| Some((found.ts, found.value?))));
             }
-            newest = Some((ts, entry.1));
-            match self.entries.next_back() {
-                Some(next) => entry = next.map_err(failed)?,
+            newest = Some((ts, entry));
+            match self.entries.next()? {
+                Some(next) => entry = next,
                 None => break,
             }
         }
@@ -166,7 +162,7 @@ impl Scan {
     /// Goes to the last entry before the newest version that the key can have.
     fn pass_key(&mut self) -> Result<(), StorageError> {
         self.bounds.1 = Bound::Excluded(encode(&self.key, Timestamp::MAX));
-        self.entries = entries(&self.snapshot, &self.bounds)?;
+        self.entries = Entries::new(&self.snapshot, &self.bounds, self.direction)?;
         Ok(())
     }
 }
@@ -195,12 +191,11 @@ pub(super) fn changed_between(
     before: Timestamp,
 ) -> Result<bool, StorageError> {
     let mut bounds = bounds(range);
-    let mut found = entries(snapshot, &bounds)?;
+    let mut found = Entries::new(snapshot, &bounds, Direction::Forward)?;
     let mut last: Option<Vec<u8>> = None;
     let mut skipped = 0;
-    while let Some(entry) = found.next() {
-        let (position, _) = entry.map_err(failed)?;
-        let (key, ts) = split(position.value());
+    while let Some(entry) = found.next()? {
+        let (key, ts) = split(entry.position());
         // A key's entries begin with its newest.
         if ts >= before {
             continue;
@@ -218,7 +213,7 @@ pub(super) fn changed_between(
         skipped += 1;
         if skipped == PATIENCE {
             bounds.0 = Bound::Excluded(encode(key, Timestamp::MIN));
-            found = entries(snapshot, &bounds)?;
+            found = Entries::new(snapshot, &bounds, Direction::Forward)?;
         }
     }
     Ok(false)
@@ -231,7 +226,7 @@ pub struct Versions {
 
 impl Versions {
     pub(super) fn new(snapshot: &DataSnapshot, range: &KeyRange) -> Result<Self, StorageError> {
-        Ok(Self { entries: Some(entries(snapshot, &bounds(range))?) })
+        Ok(Self { entries: Some(Entries::new(snapshot, &bounds(range), Direction::Forward)?) })
     }
 }
 
@@ -239,27 +234,60 @@ impl Iterator for Versions {
     type Item = Result<(Vec<u8>, Timestamp, Option<Vec<u8>>), StorageError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        Some(next_entry(&mut self.entries)?.map(|(position, value)| {
-            let (key, ts) = split(position.value());
-            (key.to_vec(), ts, value.value().map(<[u8]>::to_vec))
+        Some(next_entry(&mut self.entries, Entries::next)?.map(|entry| {
+            let (key, ts) = split(entry.position());
+            (key.to_vec(), ts, entry.value().map(<[u8]>::to_vec))
         }))
     }
 }
 
 /// Records by name; see [`DataSnapshot::records`].
 pub struct Records {
-    entries: Option<OwnedRange<&'static [u8], &'static [u8]>>,
+    entries: Option<MergedRecords>,
 }
 
+struct MergedRecords {
+    stored: OwnedRange<&'static [u8], &'static [u8]>,
+    /// The next record of the file, if it was read already.
+    peeked: Option<Record>,
+    recent: BTreeMap<Arc<[u8]>, Value>,
+}
+
+type Record = (Vec<u8>, Vec<u8>);
+
 impl Records {
-    pub(super) fn new(
-        table: &ReadOnlyTable<&'static [u8], &'static [u8]>,
-        prefix: &[u8],
-    ) -> Result<Self, StorageError> {
+    pub(super) fn new(layers: &Layers, prefix: &[u8]) -> Result<Self, StorageError> {
         let end = prefix_end(prefix);
         let end = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let range = (Bound::Included(prefix), end);
-        Ok(Self { entries: Some(table.range_owned::<&[u8]>(range).map_err(failed)?) })
+        let stored = layers.stored.records.range_owned::<&[u8]>(range).map_err(failed)?;
+        let mut recent = BTreeMap::new();
+        for (name, value) in layers.memtables().flat_map(|memtable| memtable.records(prefix)) {
+            recent.entry(name).or_insert(value);
+        }
+        Ok(Self { entries: Some(MergedRecords { stored, peeked: None, recent }) })
+    }
+}
+
+impl MergedRecords {
+    fn next(&mut self) -> Result<Option<Record>, StorageError> {
+        loop {
+            if self.peeked.is_none() {
+                let next = self.stored.next().transpose().map_err(failed)?;
+                self.peeked = next.map(|(name, value)| (name.value().into(), value.value().into()));
+            }
+            let stored = self.peeked.as_ref().map(|(name, _)| name.as_slice());
+            let recent = self.recent.first_entry();
+            let Some(recent) = recent.filter(|it| stored.is_none_or(|name| **it.key() <= *name))
+            else {
+                return Ok(self.peeked.take());
+            };
+            let (name, value) = recent.remove_entry();
+            self.peeked.take_if(|(stored, _)| **stored == *name);
+            if let Some(value) = value {
+                return Ok(Some((name.to_vec(), value.to_vec())));
+            }
+        }
     }
 }
 
@@ -267,17 +295,17 @@ impl Iterator for Records {
     type Item = Result<(Vec<u8>, Vec<u8>), StorageError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let entry = next_entry(&mut self.entries)?;
-        Some(entry.map(|(name, value)| (name.value().to_vec(), value.value().to_vec())))
+        next_entry(&mut self.entries, MergedRecords::next)
     }
 }
 
 /// The next entry of a range. After an error the range's position is undefined, so it is dropped.
-fn next_entry<T>(
-    entries: &mut Option<impl Iterator<Item = Result<T, redb::StorageError>>>,
+fn next_entry<R, T>(
+    entries: &mut Option<R>,
+    next: fn(&mut R) -> Result<Option<T>, StorageError>,
 ) -> Option<Result<T, StorageError>> {
     let range = entries.as_mut()?;
-    let entry = reading(|| range.next().transpose().map_err(failed));
+    let entry = reading(|| next(range));
     if entry.is_err() {
         *entries = None;
     }

@@ -170,6 +170,48 @@ proptest! {
         });
     }
 
+    /// As during a flush, the versions are spread over the file and two memtables.
+    #[test]
+    fn reads_merge_all_layers(
+        layers in prop::collection::vec(prop::collection::vec(step(), 0..40), 3),
+        probes in prop::collection::vec((key(), range(), time()), 20),
+    ) {
+        in_virtual_time(|env, disk| async move {
+            let (store, mut model) = (open(&env, &disk), Model::new());
+            let (mut records, mut frozen) = (BTreeMap::new(), None);
+            for (layer, steps) in layers.iter().enumerate() {
+                let mut batch = WriteBatch::new();
+                for step in steps {
+                    let Step::Put(key, _, value) = step.clone() else { continue };
+                    add(&mut batch, step);
+                    apply(&mut model, step);
+                    match value.clone() {
+                        Some(value) => batch.put_record(key.clone(), value),
+                        None => batch.delete_record(key.clone()),
+                    }
+                    records.insert(key, value);
+                }
+                store.commit(batch).expect("no fault");
+                match layer {
+                    0 => flush(&store).await.expect("no fault"),
+                    1 => frozen = Some(store.shared.file.freeze()),
+                    _ => {}
+                }
+            }
+            let during = store.snapshot().expect("readable");
+            store.shared.file.write(&frozen.expect("frozen"), None).expect("no fault");
+            for snapshot in [during, store.snapshot().expect("readable")] {
+                for (key, range, at) in &probes {
+                    check(&snapshot, &model, key, range, *at);
+                    let expected = records.iter().filter(|(name, _)| name.starts_with(key));
+                    let expected = expected.filter_map(|(name, it)| Some((name.clone(), it.clone()?)));
+                    assert!(snapshot.records(key).expect("readable").flatten().eq(expected));
+                    assert_eq!(snapshot.record(key).expect("readable"), records.get(key).cloned().flatten());
+                }
+            }
+        });
+    }
+
     /// The power fails in the middle of anything: what is found is the state after some commit at
     /// or behind the last flush that was answered, whole.
     #[test]

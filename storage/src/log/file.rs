@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 
 use bytes::Bytes;
-use meridian_truetime::mutants;
 use redb::{
-    Database, Durability, ReadTransaction, ReadableDatabase, ReadableTable, Table, TableDefinition,
+    Database, ReadTransaction, ReadableDatabase, ReadableTable, Table, TableDefinition, TableError,
     WriteTransaction,
 };
 
 use super::memory::Group;
-use super::{Change, LogMeta, Operation};
+use super::{Change, LogMeta};
 use crate::database::OpenFile;
 use crate::error::StorageError;
 use crate::ids::TabletId;
@@ -26,6 +25,9 @@ const ENTRIES: TableDefinition<(u64, u64), &[u8]> = TableDefinition::new("entrie
 const META: TableDefinition<(u64, u8), &[u8]> = TableDefinition::new("meta");
 /// Group to the highest purged index.
 const PURGED: TableDefinition<u64, u64> = TableDefinition::new("purged");
+
+/// The epoch of the journal that continues this file.
+const EPOCH: TableDefinition<(), u64> = TableDefinition::new("journal epoch");
 
 /// Bounds, purge point and metadata of a group.
 type GroupParts = (Option<(u64, u64)>, Option<u64>, BTreeMap<LogMeta, Bytes>);
@@ -96,26 +98,34 @@ impl LogFile {
         self.database.begin_read().map(LogReader).map_err(failed)
     }
 
-    /// Makes the changes durable, in order, all or none.
-    pub(super) fn commit_batch(&self, operations: &[Operation]) -> Result<(), StorageError> {
-        self.try_commit(operations).map_err(failed)
+    /// The journal's epoch whose changes are not in this file, if a journal belongs to it.
+    pub(super) fn epoch(&self) -> Result<Option<u64>, StorageError> {
+        match self.reader()?.0.open_table(EPOCH) {
+            Ok(table) => Ok(table.get(()).map_err(failed)?.map(|epoch| epoch.value())),
+            Err(TableError::TableDoesNotExist(_)) => Ok(None),
+            Err(error) => Err(failed(error)),
+        }
     }
 
-    fn try_commit(&self, operations: &[Operation]) -> Result<(), redb::Error> {
-        let mut transaction = self.database.begin_write()?;
-        let lazy = mutants::is("log-not-synced");
-        transaction.set_durability(if lazy { Durability::None } else { Durability::Immediate })?;
-        // With two syncs, damage to the commit can never pass for an interrupted write (`pages`).
-        let is_vote = |it: &Operation| matches!(it.change, Change::PutMeta(LogMeta::Vote, _));
-        transaction.set_two_phase_commit(operations.iter().any(is_vote));
-        {
+    /// Makes the changes durable, in order, all or none, together with the journal's next epoch.
+    pub(super) fn commit(
+        &self,
+        changes: &[(TabletId, Change)],
+        epoch: u64,
+        two_syncs: bool,
+    ) -> Result<(), StorageError> {
+        let commit = || -> Result<(), redb::Error> {
+            let mut transaction = self.database.begin_write()?;
+            transaction.set_two_phase_commit(two_syncs);
+            transaction.open_table(EPOCH)?.insert((), epoch)?;
             let mut tables = Tables::open(&transaction)?;
-            for operation in operations {
-                tables.apply(operation.group.get(), &operation.change)?;
+            for (group, change) in changes {
+                tables.apply(group.get(), change)?;
             }
-        }
-        transaction.commit()?;
-        Ok(())
+            drop(tables);
+            Ok(transaction.commit()?)
+        };
+        commit().map_err(failed)
     }
 }
 

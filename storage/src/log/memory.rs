@@ -9,6 +9,9 @@ use super::{Change, LogMeta};
 use crate::error::StorageError;
 use crate::ids::TabletId;
 
+/// About how much memory an entry takes beside its bytes.
+pub(super) const ENTRY_OVERHEAD: usize = 64;
+
 /// One group's log, as of the last submitted change.
 #[derive(Debug, Default)]
 pub(super) struct Group {
@@ -21,7 +24,7 @@ pub(super) struct Group {
 
 #[derive(Debug)]
 struct TailEntry {
-    /// The change that brought it. It is in the file once that one is durable.
+    /// The change that brought it. It is in the file after the next checkpoint.
     sequence: u64,
     entry: Bytes,
 }
@@ -29,7 +32,7 @@ struct TailEntry {
 impl TailEntry {
     /// What it is taken to occupy.
     fn size(&self) -> usize {
-        self.entry.len() + 64
+        self.entry.len() + ENTRY_OVERHEAD
     }
 }
 
@@ -129,7 +132,6 @@ pub(super) struct LogMemory {
     tail_bytes: usize,
     limit: usize,
     submitted: u64,
-    durable: u64,
     stopped: Option<StorageError>,
 }
 
@@ -142,7 +144,6 @@ impl LogMemory {
             tail_bytes: 0,
             limit,
             submitted: 0,
-            durable: 0,
             stopped: None,
         }
     }
@@ -258,11 +259,10 @@ impl LogMemory {
     }
 
     /// Everything up to that change is in the file, so the tail may be cut to its limit.
-    pub(super) fn durable(&mut self, sequence: u64) {
-        self.durable = sequence;
+    pub(super) fn stored(&mut self, through: u64) {
         while self.tail_bytes > self.limit {
             let Some((id, index, sequence)) = self.order.front().copied() else { break };
-            if sequence > self.durable {
+            if sequence > through {
                 break;
             }
             self.order.pop_front();

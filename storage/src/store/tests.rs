@@ -214,6 +214,8 @@ async fn fill(storage: &Storage) {
     let (done, appended) = completion();
     storage.logs.append(G, (0..ROWS).map(|n| (n.into(), value_of(n).into())).collect(), done);
     appended.await.expect("no fault");
+    // A vote moves the journal's entries into the log file.
+    use_it(storage).await;
 }
 
 /// Fails the test if anything differs from what [`fill`] wrote.
@@ -231,7 +233,7 @@ fn read_all(storage: &Storage) -> Result<(), StorageError> {
 /// A copy of a disk as a killed process leaves it: with everything that it has written.
 fn copy_of(disk: &SimulatedDisk) -> SimulatedDisk {
     let copy = SimulatedDisk::new();
-    for name in ["format", LOG_FILE, DATA_FILE] {
+    for name in ["format", LOG_FILE, DATA_FILE, "log.journal"] {
         disk.damage(name, |bytes| copy.damage(name, |new| new.clone_from(bytes)));
     }
     copy
@@ -309,7 +311,10 @@ fn a_damaged_page_fails_only_the_reads_that_need_it() {
 
         let mut batch = WriteBatch::new();
         batch.put([7], Timestamp::from_nanos(2), None);
-        assert!(storage.data.commit(batch).is_err_and(|error| error.is_damage()));
+        storage.data.commit(batch).expect("it stays in memory");
+        let (done, flushed) = completion();
+        storage.data.flush(done);
+        assert!(flushed.await.is_err_and(|error| error.is_damage()));
         assert!(storage.health().failure().is_some_and(|error| error.is_damage()));
     });
 }
@@ -380,5 +385,88 @@ fn a_crash_during_the_recovery_from_a_crash_is_not_taken_for_damage() {
             let again = open_on(&env, &copy_of(&copy)).and_then(|storage| read_all(&storage));
             again.unwrap_or_else(|error| panic!("seed {seed}, {syncs} syncs: {error}"));
         }
+    });
+}
+
+/// Appends three entries to another group, each with its own record in the journal.
+async fn fill_journal(storage: &Storage) -> Vec<(u64, Bytes)> {
+    let entries: Vec<(u64, Bytes)> = (1..=3).map(|n| (n.into(), value_of(n).into())).collect();
+    for entry in &entries {
+        let (done, appended) = completion();
+        storage.logs.append(TabletId::new(2), vec![entry.clone()], done);
+        appended.await.expect("no fault");
+    }
+    entries
+}
+
+#[test]
+fn a_flipped_bit_in_any_record_of_the_journal_is_reported() {
+    in_virtual_time(|env, disk| async move {
+        let storage = open_on(&env, &disk).expect("new");
+        let entries = fill_journal(&storage).await;
+        let mut reported = 0;
+        for byte in (0..900).step_by(7) {
+            let copy = copy_of(&disk);
+            copy.damage("log.journal", |bytes| bytes[byte] ^= 1);
+            match open_on(&env, &copy).and_then(|it| it.logs.entries(TabletId::new(2), 0..9)) {
+                Ok(found) => assert_eq!(found, entries, "byte {byte}"),
+                Err(error) => reported += usize::from(error.is_damage()),
+            }
+        }
+        assert!(reported >= 3 * value_of(0).len() / 7, "{reported}");
+        let copy = copy_of(&disk);
+        copy.damage("log.journal", Vec::clear);
+        assert!(open_on(&env, &copy).is_err_and(|error| error.is_damage()));
+    });
+}
+
+#[test]
+fn a_log_file_that_is_older_than_the_journal_is_reported() {
+    in_virtual_time(|env, disk| async move {
+        let storage = open_on(&env, &disk).expect("new");
+        let old = copy_of(&disk);
+        use_it(&storage).await;
+        fill_journal(&storage).await;
+        disk.damage("log.journal", |new| old.damage("log.journal", |old| old.clone_from(new)));
+        assert!(open_on(&env, &old).is_err_and(|error| error.is_damage()));
+    });
+}
+
+#[test]
+fn a_small_write_costs_one_sync_of_the_journal_and_touches_no_other_file() {
+    in_virtual_time(|env, disk| async move {
+        let storage = open_on(&env, &disk).expect("new");
+        let (before, syncs) = (copy_of(&disk), disk.syncs());
+        let entries = fill_journal(&storage).await;
+        for key in 0..1_000_u32 {
+            let mut batch = WriteBatch::new();
+            batch.put(key.to_be_bytes(), Timestamp::from_nanos(1), Some(value_of(0)));
+            storage.data.commit(batch).expect("no fault");
+        }
+        tokio::task::yield_now().await;
+        assert_eq!(disk.syncs() - syncs, entries.len() as u64);
+        for file in FILES {
+            disk.damage(file, |now| before.damage(file, |then| assert!(now == then, "{file}")));
+        }
+    });
+}
+
+#[test]
+fn entries_survive_a_crash_after_any_number_of_turns_of_the_journal() {
+    in_virtual_time(|env, disk| async move {
+        let mut entries: Vec<(u64, Bytes)> = Vec::new();
+        for appends in [1, 10, 11, 25] {
+            let storage = open_on(&env, &disk).expect("intact");
+            assert!(storage.logs.entries(G, 0..u64::MAX).expect("readable") == entries);
+            for _ in 0..appends {
+                let (index, (done, appended)) = (entries.len() as u64, completion());
+                entries.push((index, index.to_le_bytes().repeat(12_500).into()));
+                storage.logs.append(G, entries[entries.len() - 1..].to_vec(), done);
+                appended.await.expect("no fault");
+            }
+            disk.crash(appends);
+        }
+        let storage = open_on(&env, &disk).expect("intact");
+        assert!(storage.logs.entries(G, 0..u64::MAX).expect("readable") == entries);
     });
 }

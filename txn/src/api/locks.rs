@@ -88,8 +88,3 @@ pub struct Lock {
     /// Whom it waits for, if it isn't.
     pub waits_for: BTreeSet<TxnId>,
 }
-
-/// Whether a range is a single key's.
-pub(crate) fn is_key(range: &KeyRange) -> bool {
-    range.end.as_deref().is_some_and(|end| end.strip_prefix(range.start.as_slice()) == Some(&[0]))
-}

@@ -22,7 +22,6 @@ pub use data::{
 };
 pub use error::TxnError;
 pub(crate) use error::not_executed;
-pub(crate) use locks::is_key;
 pub use locks::{Age, Hold, Lock, Mode, Stamp, TxnId};
 pub use procedures::{Computed, Procedures};
 pub use status::{Member, TabletLock, TabletStatus};

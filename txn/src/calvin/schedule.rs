@@ -13,8 +13,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use meridian_storage::KeyRange;
 use meridian_truetime::Timestamp;
 
-use crate::api::is_key;
-
 /// A range, and whether it is written to.
 pub(super) type Lock = (KeyRange, bool);
 
@@ -64,7 +62,7 @@ impl Schedule {
             }
         }
         for (range, writes) in &locks {
-            if is_key(range) {
+            if range.is_point() {
                 let held = self.keys.entry(range.start.clone()).or_default();
                 *held.entry(at).or_default() |= writes;
             } else if !range.is_empty() {
@@ -80,7 +78,7 @@ impl Schedule {
     pub(super) fn done(&mut self, at: Timestamp) -> Vec<Timestamp> {
         let Some(Active { locks, after, .. }) = self.active.remove(&at) else { return Vec::new() };
         self.ranges.remove(&at);
-        for (range, _) in locks.iter().filter(|(range, _)| is_key(range)) {
+        for (range, _) in locks.iter().filter(|(range, _)| range.is_point()) {
             if let Some(held) = self.keys.get_mut(&range.start) {
                 held.remove(&at);
                 if held.is_empty() {

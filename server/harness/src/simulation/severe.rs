@@ -116,7 +116,7 @@ impl Severity {
         match rng.random_range(0..8) {
             0..3 => Severe::Damage {
                 node: *self.damaged.get_or_insert(node),
-                file: one_of(rng, &["data.redb", "data.redb", "log.redb"]),
+                file: one_of(rng, &["data.redb", "data.redb", "log.redb", "log.journal"]),
                 bits: one_of(rng, &[1, 4, 16]),
                 restarts: rng.random_bool(0.8),
             },

@@ -47,7 +47,7 @@ fn was_rebuilt(cluster: &Cluster, node: u64) -> bool {
 #[test]
 fn a_damaged_node_serves_nothing_wrong_and_is_rebuilt() {
     for (protocol, file) in
-        [(CommitWait, "data.redb"), (CommitWait, "log.redb"), (Calvin, "data.redb")]
+        [(CommitWait, "data.redb"), (CommitWait, "log.journal"), (Calvin, "data.redb")]
     {
         World::run_virtual(1, CostModel::default(), |world| async move {
             let cluster = filled(world, protocol).await;
@@ -59,7 +59,7 @@ fn a_damaged_node_serves_nothing_wrong_and_is_rebuilt() {
                         assert!(["XX001", "08006"].contains(&&*error.sqlstate), "{error}");
                     }
                 }
-                if let Some(node) = cluster.node(1).filter(|_| file == "log.redb") {
+                if let Some(node) = cluster.node(1).filter(|_| file == "log.journal") {
                     let _ = node.verify_storage().await;
                 }
                 sleep(&cluster, SECOND / 2).await;

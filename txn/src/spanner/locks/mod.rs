@@ -37,7 +37,7 @@ use meridian_storage::KeyRange;
 use meridian_truetime::mutants;
 use serde::{Deserialize, Serialize};
 
-use crate::api::{Age, Lock, Mode, TxnId, is_key};
+use crate::api::{Age, Lock, Mode, TxnId};
 
 /// What a request does when it can't be granted at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -241,7 +241,7 @@ impl LockTable {
     /// Whether a transaction holds a lock that permits as much, on all of the range.
     #[must_use]
     pub fn has(&self, owner: TxnId, range: &KeyRange, mode: Mode) -> bool {
-        let on_key = is_key(range)
+        let on_key = range.is_point()
             && self.keys.get(&range.start).is_some_and(|held| {
                 held.iter().any(|held| held.owner == owner && held.mode >= mode)
             });
@@ -314,7 +314,7 @@ impl LockTable {
                 holders.insert(held.owner);
             }
         };
-        if is_key(range) {
+        if range.is_point() {
             self.keys.get(&range.start).into_iter().flatten().for_each(&mut look);
         } else if !mutants::is("no-range-locks") {
             let keys = self.keys.range(range.start.clone()..);
@@ -345,7 +345,7 @@ impl LockTable {
     fn grant(&mut self, owner: TxnId, age: Age, range: KeyRange, mode: Mode) {
         let new = Owner { age, pinned: false, keys: Vec::new(), ranges: Vec::new() };
         let here = self.owners.entry(owner).or_insert(new);
-        if !is_key(&range) {
+        if !range.is_point() {
             let held = Held { owner, mode, end: range.end.clone() };
             self.ranges.entry(range.start.clone()).or_default().push(held);
             if mode == Mode::Exclusive {

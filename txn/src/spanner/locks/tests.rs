@@ -32,7 +32,7 @@ fn range(text: &str) -> KeyRange {
 fn show_range(range: &KeyRange) -> String {
     let start = String::from_utf8_lossy(&range.start);
     match &range.end {
-        _ if is_key(range) => start.into_owned(),
+        _ if range.is_point() => start.into_owned(),
         None => format!("{start}.."),
         Some(end) => format!("{start}..{}", String::from_utf8_lossy(end)),
     }

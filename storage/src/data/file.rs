@@ -1,0 +1,188 @@
+//! The data file with its memtables: where a commit goes, and how it reaches the disk.
+//!
+//! A redb transaction copies a page on every level of the tree, however little it writes. Small
+//! batches therefore go into a [`Memtable`], and a flush writes many of them in one transaction.
+//! Meanwhile that memtable is *frozen*: reads still see it, and commits go into a new one.
+//!
+//! Large batches and removals of ranges are *written through* instead: they go into the file at once,
+//! behind the contents of the memtable, so that the file always holds a prefix of the commits.
+
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use redb::{Database, Durability, ReadOnlyTable, ReadableDatabase};
+
+use super::batch::WriteBatch;
+use super::memtable::Memtable;
+use super::rowkey::RowKey;
+use super::{DATA_FILE, RECORDS, ROWS, failed};
+use crate::database::{OpenFile, catching_panics};
+use crate::error::StorageError;
+use crate::pages::PagedFile;
+
+/// A batch of this size is written through.
+const LARGE_BATCH: usize = 256 << 10;
+/// A flush is requested when the memtable reaches this size.
+const FLUSH_MEMTABLE: usize = 8 << 20;
+/// If flushes fall so far behind, commits are written through, and thus wait for them.
+const MAX_MEMTABLE: usize = 32 << 20;
+/// A flush is requested after so many bytes or batches were written through. Until then redb cannot
+/// reuse the pages that they have freed, and looks through all of those at each commit.
+const FLUSH_WRITTEN: (usize, usize) = (32 << 20, 400);
+
+/// Everything that a read looks at.
+#[derive(Clone, Debug)]
+pub(super) struct Layers {
+    active: Memtable,
+    frozen: Memtable,
+    pub(super) stored: Arc<Stored>,
+}
+
+impl Layers {
+    /// The memtables that hold anything, the newest first.
+    pub(super) fn memtables(&self) -> impl Iterator<Item = &Memtable> {
+        [&self.active, &self.frozen].into_iter().filter(|memtable| !memtable.is_empty())
+    }
+}
+
+/// The tables of the file after one of its transactions.
+#[derive(Debug)]
+pub(super) struct Stored {
+    pub(super) rows: ReadOnlyTable<RowKey, Option<&'static [u8]>>,
+    pub(super) records: ReadOnlyTable<&'static [u8], &'static [u8]>,
+}
+
+impl Stored {
+    fn open(database: &Database) -> Result<Arc<Self>, redb::Error> {
+        let transaction = database.begin_read()?;
+        let (rows, records) = (transaction.open_table(ROWS)?, transaction.open_table(RECORDS)?);
+        Ok(Arc::new(Self { rows, records }))
+    }
+}
+
+/// What was written through since the last flush.
+#[derive(Debug, Default)]
+struct Volatile {
+    bytes: usize,
+    batches: usize,
+}
+
+#[derive(Debug)]
+pub(super) struct DataFile {
+    /// Dropped before the database, which cannot close while its tables are open.
+    layers: Mutex<Layers>,
+    database: Database,
+    pub(super) pages: PagedFile,
+    /// Locked by whoever writes to the file.
+    volatile: Mutex<Volatile>,
+    stopped: OnceLock<StorageError>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl DataFile {
+    pub(super) fn new(OpenFile { database, pages }: OpenFile) -> Result<Self, StorageError> {
+        let stored = catching_panics(DATA_FILE, || Stored::open(&database).map_err(failed));
+        let stored = stored.map_err(|error| pages.health().failure().unwrap_or(error))?;
+        let (active, frozen, volatile, stopped) = Default::default();
+        let layers = Mutex::new(Layers { active, frozen, stored });
+        Ok(Self { layers, database, pages, volatile, stopped })
+    }
+
+    pub(super) fn check(&self) -> Result<(), StorageError> {
+        self.stopped.get().map_or(Ok(()), |error| Err(error.clone()))
+    }
+
+    pub(super) fn stop(&self, cause: &StorageError) {
+        let _ = self.stopped.set(cause.stopped());
+        self.pages.health().report_failure(cause);
+    }
+
+    pub(super) fn layers(&self) -> Layers {
+        lock(&self.layers).clone()
+    }
+
+    /// Makes a batch visible. Returns whether a flush should be requested.
+    pub(super) fn commit(&self, batch: WriteBatch) -> Result<bool, StorageError> {
+        let bytes = batch.bytes();
+        if bytes < LARGE_BATCH && !batch.removes_range() {
+            let active = &mut lock(&self.layers).active;
+            let before = active.bytes();
+            if before < MAX_MEMTABLE {
+                batch.add_to(active);
+                return Ok(before < FLUSH_MEMTABLE && active.bytes() >= FLUSH_MEMTABLE);
+            }
+        }
+        let mut volatile = lock(&self.volatile);
+        let frozen = self.freeze();
+        self.write(&frozen, Some(batch))?;
+        volatile.bytes += bytes + frozen.bytes();
+        volatile.batches += 1;
+        Ok(volatile.bytes >= FLUSH_WRITTEN.0 || volatile.batches >= FLUSH_WRITTEN.1)
+    }
+
+    /// Makes everything that was committed durable.
+    pub(super) fn flush(&self) -> Result<(), StorageError> {
+        let mut volatile = lock(&self.volatile);
+        let frozen = self.freeze();
+        if frozen.is_empty() && volatile.batches == 0 {
+            return self.check();
+        }
+        *volatile = Volatile::default();
+        self.write(&frozen, None)
+    }
+
+    /// Starts a new memtable, and returns the old one. The caller must write that to the file.
+    pub(super) fn freeze(&self) -> Memtable {
+        let mut layers = lock(&self.layers);
+        if self.stopped.get().is_none() {
+            layers.frozen = std::mem::take(&mut layers.active);
+        }
+        layers.frozen.clone()
+    }
+
+    /// Writes the frozen memtable, and then a batch that is written through. Without such a batch,
+    /// the file is made durable. A failure stops the store.
+    pub(super) fn write(
+        &self,
+        frozen: &Memtable,
+        batch: Option<WriteBatch>,
+    ) -> Result<(), StorageError> {
+        self.check()?;
+        let written = catching_panics(DATA_FILE, || self.try_write(frozen, batch).map_err(failed));
+        let stored = written.inspect_err(|error| self.stop(error))?;
+        let mut layers = lock(&self.layers);
+        let old =
+            (std::mem::take(&mut layers.frozen), std::mem::replace(&mut layers.stored, stored));
+        drop(layers);
+        drop(old);
+        Ok(())
+    }
+
+    fn try_write(
+        &self,
+        frozen: &Memtable,
+        batch: Option<WriteBatch>,
+    ) -> Result<Arc<Stored>, redb::Error> {
+        let mut transaction = self.database.begin_write()?;
+        frozen.write_to(&transaction)?;
+        match batch {
+            Some(batch) => {
+                batch.apply(&transaction)?;
+                transaction.set_durability(Durability::None)?;
+            }
+            // Saves the free lists, so that the file need not be walked after a crash.
+            None => transaction.set_quick_repair(true),
+        }
+        transaction.commit()?;
+        Stored::open(&self.database)
+    }
+}
+
+impl Drop for DataFile {
+    fn drop(&mut self) {
+        // After a failure, the Raft logs replay what is lost.
+        let _ = self.flush();
+    }
+}

@@ -1,0 +1,143 @@
+//! Iterates over the versions of a range in the memtables and the file together.
+
+use std::cmp::Ordering;
+use std::ops::Bound;
+
+use imbl::OrdMap;
+use redb::{Key, OwnedAccessGuard, OwnedRange};
+
+use super::memtable::{Position, Value};
+use super::rowkey::RowKey;
+use super::scan::{Bounds, Direction};
+use super::{DataSnapshot, failed};
+use crate::error::StorageError;
+
+type StoredValue = Option<&'static [u8]>;
+
+/// One version of a row.
+pub(super) enum Entry {
+    Stored(OwnedAccessGuard<RowKey>, OwnedAccessGuard<StoredValue>),
+    Recent(Position, Value),
+}
+
+impl Entry {
+    /// The row's key and the timestamp, [encoded](super::rowkey).
+    pub(super) fn position(&self) -> &[u8] {
+        match self {
+            Self::Stored(position, _) => position.value(),
+            Self::Recent(position, _) => &position.0,
+        }
+    }
+
+    /// `None` is a tombstone.
+    pub(super) fn value(&self) -> Option<&[u8]> {
+        match self {
+            Self::Stored(_, value) => value.value(),
+            Self::Recent(_, value) => value.as_deref(),
+        }
+    }
+}
+
+/// The versions between two bounds, in one direction.
+pub(super) struct Entries {
+    direction: Direction,
+    stored: OwnedRange<RowKey, StoredValue>,
+    /// The next entry of the file, if it was read already.
+    peeked: Option<Entry>,
+    /// The memtables that have entries left, the newest first.
+    recent: Vec<Cursor>,
+    /// The bound at which the iteration ends.
+    last: Bound<Vec<u8>>,
+}
+
+struct Cursor {
+    rows: OrdMap<Position, Value>,
+    next: (Position, Value),
+}
+
+impl Entries {
+    pub(super) fn new(
+        snapshot: &DataSnapshot,
+        bounds: &Bounds,
+        direction: Direction,
+    ) -> Result<Self, StorageError> {
+        let layers = &snapshot.inner.layers;
+        let range = (bounds.0.as_ref().map(Vec::as_slice), bounds.1.as_ref().map(Vec::as_slice));
+        let stored = layers.stored.rows.range_owned::<&[u8]>(range).map_err(failed)?;
+        let (first, last) = match direction {
+            Direction::Forward => range,
+            Direction::Backward => (range.1, range.0),
+        };
+        let first = first.map(|first| Position(first.into()));
+        let cursor = |rows: &OrdMap<Position, Value>| {
+            let next = seek(rows, (first.as_ref(), last), direction)?;
+            Some(Cursor { rows: rows.clone(), next })
+        };
+        let recent: Vec<_> = layers.memtables().filter_map(|table| cursor(&table.rows)).collect();
+        let last = if recent.is_empty() { Bound::Unbounded } else { last.map(<[u8]>::to_vec) };
+        Ok(Self { direction, stored, peeked: None, recent, last })
+    }
+
+    pub(super) fn next(&mut self) -> Result<Option<Entry>, StorageError> {
+        let stored = match self.peeked.take() {
+            Some(entry) => Some(entry),
+            None => self.next_stored()?,
+        };
+        let direction = self.direction;
+        // Of equal positions, this is the first, and so the newest.
+        let recent = self.recent.iter().map(|cursor| &cursor.next);
+        let Some(recent) = recent.min_by(|a, b| order(&a.0.0, &b.0.0, direction)) else {
+            return Ok(stored);
+        };
+        match stored.as_ref().map(|stored| order(stored.position(), &recent.0.0, direction)) {
+            Some(Ordering::Less) => return Ok(stored),
+            Some(Ordering::Greater) => self.peeked = stored,
+            Some(Ordering::Equal) | None => {}
+        }
+        let (position, value) = recent.clone();
+        let rest = (Bound::Excluded(&position), self.last.as_ref().map(Vec::as_slice));
+        self.recent.retain_mut(|cursor| {
+            cursor.next.0 != position
+                || seek(&cursor.rows, rest, direction).map(|next| cursor.next = next).is_some()
+        });
+        Ok(Some(Entry::Recent(position, value)))
+    }
+
+    fn next_stored(&mut self) -> Result<Option<Entry>, StorageError> {
+        let next = match self.direction {
+            Direction::Forward => self.stored.next(),
+            Direction::Backward => self.stored.next_back(),
+        };
+        let next = next.transpose().map_err(failed)?;
+        Ok(next.map(|(position, value)| Entry::Stored(position, value)))
+    }
+}
+
+/// Whether a position comes before or after another in that direction.
+fn order(a: &[u8], b: &[u8], direction: Direction) -> Ordering {
+    match direction {
+        Direction::Forward => RowKey::compare(a, b),
+        Direction::Backward => RowKey::compare(b, a),
+    }
+}
+
+/// The first entry of a memtable from one bound on, unless it lies beyond the other.
+fn seek(
+    rows: &OrdMap<Position, Value>,
+    (first, last): (Bound<&Position>, Bound<&[u8]>),
+    direction: Direction,
+) -> Option<(Position, Value)> {
+    let (position, value) = match (direction, first) {
+        (Direction::Forward, Bound::Included(first)) => rows.get_next(first),
+        (Direction::Forward, _) => rows.range::<_, Position>((first, Bound::Unbounded)).next(),
+        (Direction::Backward, _) => {
+            rows.range::<_, Position>((Bound::Unbounded, first)).next_back()
+        }
+    }?;
+    let is_within = match last {
+        Bound::Included(last) => order(&position.0, last, direction).is_le(),
+        Bound::Excluded(last) => order(&position.0, last, direction).is_lt(),
+        Bound::Unbounded => true,
+    };
+    is_within.then(|| (position.clone(), value.clone()))
+}
