@@ -1,4 +1,5 @@
-//! Configures the C library's allocator.
+//! Configures the C library's allocator, for programs that embed a node. The `meridian` command uses
+//! mimalloc instead.
 //!
 //! openraft sets aside queues of some 1.5 MB per replica, of which an idle one touches a few pages.
 //! What comes from the kernel is not there until it is touched; what the allocator takes from memory

@@ -5,7 +5,6 @@ use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 
 use clap::Parser;
-use meridian_server::allocator::configure_allocator;
 use meridian_server::cli::{Cli, Command, DemoArgs, LabCommand, StartArgs, StatusArgs};
 use meridian_server::commands::demo::config::DemoConfig;
 use meridian_server::commands::lab::calibrate::{self, CalibrateArgs};
@@ -21,8 +20,11 @@ use meridian_server_node::process::config::StartConfig;
 use tokio::runtime::{Handle, Runtime};
 use tracing_subscriber::EnvFilter;
 
+/// With glibc's allocator, statements take a sixth more CPU time, and loading a quarter more.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
-    configure_allocator();
     let done = match Cli::parse().into_command() {
         Command::Demo(args) => run_demo(*args),
         Command::Start(args) => run_start(args),
