@@ -10,7 +10,7 @@
 //!   own locks ──┘    one refuses, it is late, or an older one waits ──▶ Refuse
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use meridian_storage::TabletId;
@@ -44,7 +44,12 @@ pub(crate) enum Effect {
 #[derive(Debug, Default)]
 pub(crate) struct Coordinator {
     open: BTreeMap<TxnId, Open>,
-    outcomes: BTreeMap<TxnId, Remembered>,
+    /// The outcomes that some participant has yet to hear of.
+    untold: BTreeMap<TxnId, Untold>,
+    /// The others, with the time at which they expired.
+    told: BTreeMap<TxnId, Timestamp>,
+    /// The same in the order of that time.
+    by_expiry: BTreeSet<(Timestamp, TxnId)>,
 }
 
 /// One whose outcome isn't known yet.
@@ -69,12 +74,10 @@ struct Asked {
 }
 
 #[derive(Debug)]
-struct Remembered {
+struct Untold {
     decided: Decided,
-    /// Who has to be told is being told.
+    /// The participants are being told.
     telling: bool,
-    /// Everybody was told.
-    told: bool,
 }
 
 impl Open {
@@ -177,34 +180,50 @@ impl Coordinator {
 
     /// The log holds an outcome. `telling`: somebody tells the participants at present.
     pub(crate) fn remember(&mut self, decided: Decided, telling: bool) {
-        let remembered = Remembered { telling, told: false, decided };
-        self.outcomes.entry(remembered.decided.txn).or_insert(remembered);
+        let txn = decided.txn;
+        if self.told.contains_key(&txn) || self.untold.contains_key(&txn) {
+            return;
+        }
+        if decided.commit.is_some() && !decided.participants.is_empty() {
+            self.untold.insert(txn, Untold { decided, telling });
+        } else {
+            self.keep_until_expired(&decided);
+        }
+    }
+
+    fn keep_until_expired(&mut self, decided: &Decided) {
+        self.told.insert(decided.txn, decided.expires);
+        self.by_expiry.insert((decided.expires, decided.txn));
     }
 
     /// Everybody was told of an outcome, or not.
     pub(crate) fn told(&mut self, txn: TxnId, all: bool) {
-        if let Some(remembered) = self.outcomes.get_mut(&txn) {
-            (remembered.telling, remembered.told) = (false, all);
+        let Some(untold) = self.untold.remove(&txn) else { return };
+        if all {
+            self.keep_until_expired(&untold.decided);
+        } else {
+            self.untold.insert(txn, Untold { telling: false, ..untold });
         }
     }
 
     /// Outcomes are gone from the log.
     pub(crate) fn forgotten(&mut self, txns: &[TxnId]) {
-        self.outcomes.retain(|txn, _| !txns.contains(txn));
+        for txn in txns {
+            self.untold.remove(txn);
+            if let Some(expires) = self.told.remove(txn) {
+                self.by_expiry.remove(&(expires, *txn));
+            }
+        }
     }
 
     /// Whether somebody has yet to hear of an outcome from here.
     pub(crate) fn is_owed(&self) -> bool {
-        let owed = |memory: &Remembered| {
-            let Decided { commit, participants, .. } = &memory.decided;
-            !memory.told && commit.is_some() && !participants.is_empty()
-        };
-        !self.open.is_empty() || self.outcomes.values().any(owed)
+        !self.open.is_empty() || !self.untold.is_empty()
     }
 
     /// Whether there is nothing to see to.
     pub(crate) fn is_idle(&self) -> bool {
-        self.open.is_empty() && self.outcomes.is_empty()
+        !self.is_owed() && self.told.is_empty()
     }
 
     /// Time goes by; `earliest` has certainly passed.
@@ -219,16 +238,12 @@ impl Coordinator {
                 effects.push(Effect::Refuse(*txn, TxnError::Conflict));
             }
         }
-        for (txn, remembered) in &mut self.outcomes {
-            let Decided { commit, participants, expires, .. } = &remembered.decided;
-            let all_know = remembered.told || commit.is_none() || participants.is_empty();
-            if all_know && earliest > expires.plus(REMEMBERED) {
-                effects.push(Effect::Forget(*txn));
-            } else if !all_know && !remembered.telling {
-                remembered.telling = true;
-                effects.push(Effect::Tell(remembered.decided.clone()));
-            }
+        for untold in self.untold.values_mut().filter(|untold| !untold.telling) {
+            untold.telling = true;
+            effects.push(Effect::Tell(untold.decided.clone()));
         }
+        let is_over = |(expires, _): &&(Timestamp, TxnId)| earliest > expires.plus(REMEMBERED);
+        effects.extend(self.by_expiry.iter().take_while(is_over).map(|it| Effect::Forget(it.1)));
         effects
     }
 }
