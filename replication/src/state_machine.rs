@@ -57,6 +57,12 @@ pub trait StateMachine: Debug + Send + Sync + 'static {
     /// must be applied any more.
     fn is_over(&self) -> bool;
 
+    /// Whether followers may learn of commits a few milliseconds late, which saves messages. That is
+    /// the case if no commit waits for a follower to apply an entry.
+    fn followers_may_lag(&self) -> bool {
+        false
+    }
+
     /// The group has other members from here on.
     fn members_changed(&self, members: &Members, batch: &mut WriteBatch);
 

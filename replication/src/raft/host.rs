@@ -150,6 +150,7 @@ impl Host {
             timing: self.timing,
             heartbeats: Arc::downgrade(&self.heartbeats),
             pulse: Arc::clone(&pulse),
+            holds_notices: machine.followers_may_lag(),
         };
         let config = self.timing.config(&*self.env).validate().map_err(io::Error::other)?;
         let patience = Duration::from_millis(self.env.tokio_millis(self.timing.election_max));

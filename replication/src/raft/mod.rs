@@ -24,6 +24,7 @@
 //! * A node whose disk was wiped must not come back under its old id: it would have forgotten votes.
 //!   One that discards damaged files first records what it may have promised ([`RaftSummary`]).
 
+mod commit_notice;
 mod handover;
 mod heartbeats;
 mod host;

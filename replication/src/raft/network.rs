@@ -27,6 +27,7 @@ use openraft::{AnyError, OptionalSend};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::commit_notice::AppendTimes;
 use super::handover::Granted;
 use super::heartbeats::Heartbeats;
 use super::lease::{Help, Parting};
@@ -126,6 +127,8 @@ pub(crate) struct Network {
     /// Not a strong one: it holds the replicas, and they hold this.
     pub(crate) heartbeats: Weak<Heartbeats>,
     pub(crate) pulse: Arc<Pulse>,
+    /// Whether [commit notices](super::commit_notice) may be held back.
+    pub(crate) holds_notices: bool,
 }
 
 impl RaftNetworkFactory<RaftTypes> for Network {
@@ -259,8 +262,14 @@ impl RaftNetworkV2<RaftTypes> for Connection {
         }
         // Opened only when there is something to send: the input makes a sender wait that has just
         // failed, and without waiting for it an unreachable follower would be tried at once again.
-        let pipeline =
-            Pipeline { connection: self, input: Some(input), halves: None, under_way: 0 };
+        let pipeline = Pipeline {
+            connection: self,
+            input: Some(input),
+            halves: None,
+            under_way: 0,
+            appends: AppendTimes::default(),
+            notice: None,
+        };
         let answers = futures::stream::unfold(Some(pipeline), |pipeline| async move {
             let mut pipeline = pipeline?;
             let answer = pipeline.next().await?;
@@ -377,6 +386,8 @@ fn closed() -> RpcError {
 enum Event {
     Answer(Result<StreamAppendResult<RaftTypes>, RpcError>),
     Request(Box<AppendEntriesRequest<RaftTypes>>),
+    /// The commit notice was held long enough.
+    NoticeDue,
     End,
 }
 
@@ -388,6 +399,9 @@ struct Pipeline<'c, S> {
     halves: Option<(Outgoing, Incoming)>,
     /// Sent and not answered; answers come in the order of the requests.
     under_way: usize,
+    appends: AppendTimes,
+    /// A commit notice that is held back, and the end of its wait.
+    notice: Option<(Box<AppendEntriesRequest<RaftTypes>>, BoxFuture<'static, ()>)>,
 }
 
 impl<S> Pipeline<'_, S>
@@ -398,15 +412,18 @@ where
     async fn next(&mut self) -> Option<Result<StreamAppendResult<RaftTypes>, RpcError>> {
         let mut silence = self.connection.silence();
         loop {
-            if self.input.is_none() && self.under_way == 0 {
+            if self.input.is_none() && self.under_way == 0 && self.notice.is_none() {
                 return None;
             }
             let may_send = self.under_way < PIPELINE;
             let input = self.input.as_mut().filter(|_| may_send);
+            let due = self.notice.as_mut().map(|(_, due)| due);
             let send = async {
-                match input {
-                    Some(input) => input.next().await,
-                    None => std::future::pending().await,
+                let request = std::pin::pin!(or_never(input.map(StreamExt::next)));
+                match select(request, std::pin::pin!(or_never(due))).await {
+                    Either::Left((Some(request), _)) => Event::Request(Box::new(request)),
+                    Either::Left((None, _)) => Event::End,
+                    Either::Right(_) => Event::NoticeDue,
                 }
             };
             let incoming = self.halves.as_mut().filter(|_| self.under_way > 0);
@@ -423,10 +440,9 @@ where
             };
             let event = match select(std::pin::pin!(receive), std::pin::pin!(send)).await {
                 Either::Left((answer, _)) => Event::Answer(answer),
-                Either::Right((Some(request), _)) => Event::Request(Box::new(request)),
-                Either::Right((None, _)) => Event::End,
+                Either::Right((event, _)) => event,
             };
-            match event {
+            let request = match event {
                 Event::Answer(answer) => {
                     self.under_way -= 1;
                     return Some(answer);
@@ -435,16 +451,38 @@ where
                     if let Some(held) = self.held(&request) {
                         return Some(Ok(Ok(Some(held))));
                     }
-                    if self.under_way == 0 {
-                        silence = self.connection.silence();
-                    }
-                    if let Err(error) = self.send(*request).await {
-                        return Some(Err(error));
-                    }
+                    self.unless_held_back(request)
                 }
-                Event::End => self.input = None,
+                Event::NoticeDue => self.notice.take().map(|(notice, _)| notice),
+                Event::End => {
+                    self.input = None;
+                    self.notice.take().map(|(notice, _)| notice)
+                }
+            };
+            let Some(request) = request else { continue };
+            if self.under_way == 0 {
+                silence = self.connection.silence();
+            }
+            if let Err(error) = self.send(*request).await {
+                return Some(Err(error));
             }
         }
+    }
+
+    /// Returns the request if it is to be sent now. It supersedes any notice that is held.
+    fn unless_held_back(
+        &mut self,
+        request: Box<AppendEntriesRequest<RaftTypes>>,
+    ) -> Option<Box<AppendEntriesRequest<RaftTypes>>> {
+        let Network { env, holds_notices, .. } = &self.connection.network;
+        self.notice = None;
+        if !request.entries.is_empty() {
+            self.appends.record(env.moment());
+        } else if *holds_notices && let Some(due) = self.appends.hold_until(env.moment()) {
+            self.notice = Some((request, env.sleep_until(due)));
+            return None;
+        }
+        Some(request)
     }
 
     /// How much of a request the follower is known to hold.
@@ -467,6 +505,13 @@ where
         }
         self.under_way += 1;
         Ok(())
+    }
+}
+
+async fn or_never<F: Future>(future: Option<F>) -> F::Output {
+    match future {
+        Some(future) => future.await,
+        None => std::future::pending().await,
     }
 }
 

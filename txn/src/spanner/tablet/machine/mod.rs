@@ -322,6 +322,10 @@ impl StateMachine for TabletMachine {
         self.ownership.is_over(self.id)
     }
 
+    fn followers_may_lag(&self) -> bool {
+        true
+    }
+
     fn members_changed(&self, members: &Members, batch: &mut WriteBatch) {
         let mut versions = self.lock();
         let States { next, events, .. } = &mut *versions;
