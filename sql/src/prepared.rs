@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use datafusion::common::ScalarValue;
 use meridian_sql_parser::Statement;
 use meridian_sql_types::{ColumnDescription, PgType};
 
@@ -40,6 +41,14 @@ impl Prepared {
     pub fn untold(self) -> Self {
         let told = PreparedInner::clone(&self.inner);
         Self { inner: Arc::new(PreparedInner { columns: None, ..told }) }
+    }
+
+    /// The parameters of one execution: the client's values, or the constants that were taken out.
+    pub(crate) fn bind(&self, values: Vec<ScalarValue>) -> Parameters {
+        match self.inner.constants.types.as_slice() {
+            [] => Parameters { types: self.inner.parameters.clone(), values },
+            _ => self.inner.constants.clone(),
+        }
     }
 
     /// The statement.

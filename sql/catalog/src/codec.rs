@@ -1,5 +1,7 @@
 //! Builds the row codec and the key prefixes of a table from its definition.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
@@ -16,6 +18,32 @@ use crate::model::table::{ColumnInfo, TableInfo};
 /// # Errors
 /// When the table has a column of a type that isn't stored.
 pub fn row_codec(table: &TableInfo) -> Result<RowCodec, SqlError> {
+    /// A statement asks for the same codec several times, and building one allocates for each column.
+    const CACHED: u64 = 61;
+    thread_local! {
+        static RECENT: RefCell<BTreeMap<u64, RowCodec>> = RefCell::default();
+    }
+    RECENT.with_borrow_mut(|recent| match recent.get(&(table.id % CACHED)) {
+        Some(codec) if describes(codec.schema(), table) => Ok(codec.clone()),
+        _ => {
+            new_codec(table).inspect(|codec| drop(recent.insert(table.id % CACHED, codec.clone())))
+        }
+    })
+}
+
+/// Whether a codec's schema is that of a table. The id and version do not tell: a transaction may
+/// have altered the table, and a process may hold several clusters.
+fn describes(schema: &RowSchema, table: &TableInfo) -> bool {
+    let columns = schema.columns.iter().map(|it| (it.id, &it.name, it.pg_type, it.nullable));
+    let key = table.primary_key.iter().enumerate();
+    let key = key.map(|(place, &position)| KeyColumn { position, order: table.key_order(place) });
+    (schema.root, schema.table) == (table.root, table.id)
+        && schema.root_key_columns == table.root_key_columns()
+        && columns.eq(table.columns.iter().map(|it| (it.id, &it.name, it.pg_type, it.nullable)))
+        && key.eq(schema.key.iter().copied())
+}
+
+fn new_codec(table: &TableInfo) -> Result<RowCodec, SqlError> {
     let column = |column: &ColumnInfo| RowColumn {
         id: column.id,
         name: column.name.clone(),

@@ -11,7 +11,7 @@ use datafusion::logical_expr::{
 };
 use meridian_sql_types::assign::cast;
 use meridian_sql_types::error::external;
-use meridian_sql_types::{PgType, session_format};
+use meridian_sql_types::{PgType, SessionFormat, session_format};
 
 /// All of them.
 #[must_use]
@@ -32,6 +32,21 @@ pub fn functions() -> Vec<Arc<ScalarUDF>> {
         function("current_date", &["today"], PgType::Date),
         function("localtime", &["current_time"], PgType::Time),
     ]
+}
+
+/// The type that a function returns, if it is one of these.
+#[must_use]
+pub fn result_type(function: &ScalarUDF) -> Option<PgType> {
+    function.inner().downcast_ref::<ClockFunction>().map(|function| function.answers)
+}
+
+/// What the function of a type returns, so many microseconds after the epoch.
+///
+/// # Errors
+/// If the type cannot hold that time.
+pub fn value(micros: i64, as_type: PgType, format: &SessionFormat) -> Result<ScalarValue> {
+    let instant = ScalarValue::TimestampMicrosecond(Some(micros), Some(Arc::from("UTC")));
+    cast(&instant, PgType::Timestamptz, as_type, format).map_err(external)
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -71,10 +86,8 @@ impl ScalarUDFImpl for ClockFunction {
         let Some(now) = info.query_execution_start_time() else {
             return Ok(ExprSimplifyResult::Original(args));
         };
-        let micros = now.timestamp_micros();
         let format = session_format(info.config_options())?;
-        let instant = ScalarValue::TimestampMicrosecond(Some(micros), Some(Arc::from("UTC")));
-        let value = cast(&instant, PgType::Timestamptz, self.answers, &format).map_err(external)?;
+        let value = value(now.timestamp_micros(), self.answers, &format)?;
         Ok(ExprSimplifyResult::Simplified(Expr::Literal(value, None)))
     }
 }

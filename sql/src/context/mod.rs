@@ -106,6 +106,7 @@ struct PreparedState {
     settings: Arc<str>,
     format: SessionFormat,
     planners: Arc<[Arc<dyn ExprPlanner>]>,
+    fast_path: bool,
 }
 
 impl std::fmt::Debug for PreparedState {
@@ -228,6 +229,8 @@ impl StatementContext {
             past: None,
             seen: Some(Variant::default()),
             deterministic: self.deterministic,
+            // EXPLAIN ANALYZE shows the operators of the general path.
+            fast_path: prepared.fast_path && self.watch.is_none(),
         }
     }
 
@@ -265,6 +268,7 @@ impl StatementContext {
             search_path: search_path.into(),
             settings: settings.into(),
             planners: expr_planners(&format),
+            fast_path: self.settings.is_on("meridian.fast_path"),
             format,
         };
         *cached = Some(fresh.clone());

@@ -157,6 +157,13 @@ const SETTINGS: &[Setting] = &[
         "The commit protocol: commit_wait, two_phase or calvin.",
     ),
     setting(
+        "meridian.fast_path",
+        "on",
+        Kind::Bool,
+        false,
+        "Whether simple statements are compiled once and then run without planning.",
+    ),
+    setting(
         "meridian.last_commit",
         "",
         Kind::ReadOnly,

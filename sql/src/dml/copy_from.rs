@@ -97,7 +97,7 @@ pub(crate) async fn lock_copied(
 }
 
 fn adding<'a>(copied: &'a Copied, rows: &'a [Record]) -> Dml<'a> {
-    Dml { with: None, write: Verb::Copy(copied, rows) }
+    Dml { with: None, write: Verb::Copy(copied, rows), text: None }
 }
 
 /// Adds rows that a client copies, in the session's transaction or in one of their own; how many there are.
@@ -169,7 +169,7 @@ pub(super) async fn plan(
     let columns = {
         let parameters = no_parameters();
         let evaluator = Evaluator::new(scope, &parameters);
-        let defaults = Defaults::new(&evaluator, &table)?;
+        let defaults = Defaults::new(&evaluator, &table);
         let column = |position: usize| {
             let Some(source) = targets.iter().position(|&target| target == position) else {
                 return defaults.array(&table, position, given.len());
@@ -266,7 +266,7 @@ fn condition(
     let alias = ast::Ident::with_quote('"', "\u{1}");
     let item = ast::SelectItem::ExprWithAlias { expr: filter.clone(), alias };
     let name = [&table.schema, &table.name].map(|name| ast::Ident::with_quote('"', name));
-    let from = source_query::from(&ast::ObjectName::from(name.to_vec()), None)?;
+    let from = source_query::from(&ast::ObjectName::from(name.to_vec()), None);
     let query = source_query::select(None, vec![item], vec![from], None)?;
     let scope = as_they_came(scope, table, columns)?;
     let plan = reading_plan(&scope, &query, &no_parameters())?;

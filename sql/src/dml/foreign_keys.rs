@@ -361,7 +361,7 @@ impl Follow {
         let mut new = columns.to_vec();
         let none = Parameters::default();
         let evaluator = Evaluator::new(work.scope, &none);
-        let defaults = Defaults::new(&evaluator, child)?;
+        let defaults = Defaults::new(&evaluator, child);
         // Which of the lost rows each refers to.
         let refer = self.target.places(&select(child, columns, &self.target.key.columns))?;
         let all = self.places.iter().zip(0..);

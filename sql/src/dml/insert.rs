@@ -88,7 +88,7 @@ async fn proposed(
     let Work { context, scope, .. } = *work;
     let table = &*target.table;
     let evaluator = Evaluator::new(scope, parameters);
-    let defaults = Defaults::new(&evaluator, table)?;
+    let defaults = Defaults::new(&evaluator, table);
     match source(insert, with) {
         Source::Defaults => {
             let column = |position| defaults.array(table, position, 1);
@@ -299,7 +299,7 @@ fn width(rows: &[Row]) -> Result<usize, SqlError> {
 pub(super) fn returning(insert: &ast::Insert) -> Result<Option<Returning<'_>>, SqlError> {
     let Some(items) = insert.returning.as_deref() else { return Ok(None) };
     let alias = insert.table_alias.as_ref().map(|alias| &alias.alias);
-    let table = source_query::from(target::name(insert)?, alias)?;
+    let table = source_query::from(target::name(insert)?, alias);
     Ok(Some(Returning { items, table, verb: "INSERT", others: &[], with: None }))
 }
 

@@ -26,7 +26,7 @@ mod values;
 
 pub(crate) use copy_from::{copied_columns, copy, lock_copied, readable_columns};
 pub(crate) use leader::only_leader;
-pub(crate) use values::{Formula, next_of};
+pub(crate) use values::next_of;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -52,7 +52,9 @@ use crate::error_mapping::{QueryError, Staleness, sql_error, txn_error};
 use crate::exec::scan::{Modes, Under};
 use crate::outcome::Outcome;
 use crate::plan::analyze::coerce_expression;
-use crate::plan::{Inference, Parameters, Scope, template};
+use crate::plan::compiled::CompiledQuery;
+use crate::plan::{Inference, Parameters, Scope, result_columns, template};
+use crate::query::Reading;
 use crate::rewrite;
 use crate::tablets::Transaction;
 use crate::tablets::backoff::Backoff;
@@ -67,6 +69,8 @@ const LOOKUPS: usize = 1_000;
 pub(crate) struct Dml<'a> {
     with: Option<&'a ast::With>,
     write: Verb<'a>,
+    /// The statement's text, under which its compiled parts are cached.
+    text: Option<&'a Arc<str>>,
 }
 
 #[derive(Clone, Copy)]
@@ -101,6 +105,8 @@ struct Work<'w> {
     context: &'w StatementContext,
     scope: &'w Scope,
     txn: &'w Arc<dyn Transaction>,
+    /// The statement's text, if its parts may be compiled.
+    text: Option<&'w Arc<str>>,
 }
 
 impl Work<'_> {
@@ -109,6 +115,30 @@ impl Work<'_> {
         let mut modes = Modes::default();
         modes.set(table.id, Mode::Update);
         Under::new(self.txn, modes, self.context.lock_wait())
+    }
+
+    /// Runs the source query of an UPDATE or DELETE of a table. The query is built only if it has to
+    /// be planned.
+    async fn read_source(
+        &self,
+        (scope, table): (&Scope, &TableInfo),
+        parameters: &Parameters,
+        query: impl Fn() -> Result<ast::Query, SqlError>,
+    ) -> Result<(Reading, Arc<[ColumnDescription]>), QueryError> {
+        let (context, limit) = (self.context, self.context.max_transaction_size());
+        let with_text = || query().map(|query| (query.clone(), query.to_string().into()));
+        if let Some(text) = self.text
+            && let Some(compiled) = CompiledQuery::of(scope, (text, parameters), with_text)
+            && let Some(reading) =
+                Reading::compiled(context, scope, (&compiled, parameters), self.under(table), limit)
+                    .await?
+        {
+            return Ok((reading, Arc::clone(&compiled.columns)));
+        }
+        let plan = reading_plan(scope, &query()?, parameters)?;
+        let reading =
+            Box::pin(Reading::run(context, scope, &plan, self.under(table), limit)).await?;
+        Ok((reading, result_columns(&plan)))
     }
 
     fn planned_under(&self, table: &TableInfo) -> Result<(), QueryError> {
@@ -175,7 +205,7 @@ async fn run_in(
     statement: &Dml<'_>,
     parameters: &Parameters,
 ) -> Result<Written, SqlError> {
-    let mut plans = 1;
+    let (mut plans, planned) = (1, txn.planned_tables());
     context.begin_numbers();
     loop {
         let catalog = context.catalog().version;
@@ -199,6 +229,7 @@ async fn run_in(
                 context.refresh(at).await?;
             }
         }
+        txn.forget_plans_after(planned);
     }
 }
 
@@ -268,7 +299,7 @@ pub(crate) async fn truncate(context: &StatementContext, table: &str) -> Result<
         return Err(SqlError::internal("no statement"));
     };
     let none = Parameters::default();
-    let write = Dml { with: None, write: Verb::Truncate(delete) };
+    let write = Dml { with: None, write: Verb::Truncate(delete), text: None };
     run_in(context, txn, &write, &none).await.map(drop)
 }
 
@@ -296,7 +327,7 @@ pub(crate) async fn fill(
     let source = Some(Box::new(query.clone()));
     let insert = ast::Insert { source, ..insert.clone() };
     let none = Parameters::default();
-    let write = Dml { with: None, write: Verb::Insert(&insert) };
+    let write = Dml { with: None, write: Verb::Insert(&insert), text: None };
     run_in(context, txn, &write, &none).await.map(|written| written.count)
 }
 
@@ -334,7 +365,7 @@ async fn compute(
         watch.begins(txn);
     }
     let scope = context.scope();
-    let work = Work { context, scope: &scope, txn };
+    let work = Work { context, scope: &scope, txn, text: statement.text };
     let with = statement.with;
     let write = match statement.write {
         Verb::Insert(insert) => Box::pin(insert::plan(&work, (insert, with), parameters)).await?,
@@ -524,7 +555,12 @@ impl<'a> Dml<'a> {
             ast::Statement::Delete(delete) => Verb::Delete(delete),
             _ => return None,
         };
-        Some(Self { with, write })
+        Some(Self { with, write, text: None })
+    }
+
+    /// Lets the statement take the fast path; `text` is all of it.
+    pub(crate) fn with_text(self, text: &'a Arc<str>) -> Self {
+        Self { text: Some(text), ..self }
     }
 
     /// What it is called.

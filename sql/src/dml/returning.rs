@@ -23,6 +23,7 @@ use meridian_sql_types::{ColumnDescription, SqlError, SqlState};
 use super::target::{Target, last_ident};
 use super::{Work, reading_plan, rows, source_query, update};
 use crate::error_mapping::{QueryError, sql_error};
+use crate::plan::compiled::{Inputs, RowExpressions};
 use crate::plan::{Inference, Parameters, Scope, result_columns};
 use crate::query::Reading;
 use crate::rewrite::rewritten;
@@ -60,7 +61,7 @@ impl Joined {
         scope: &Scope,
         returning: Option<&Returning<'_>>,
         target: &Target,
-        parameters: &[Option<FieldRef>],
+        parameters: impl FnOnce() -> Vec<Option<FieldRef>>,
     ) -> Result<Self, SqlError> {
         let Some(Returning { items, others, with, .. }) =
             returning.filter(|r| !r.others.is_empty())
@@ -73,7 +74,7 @@ impl Joined {
         }
         let all = ast::SelectItem::Wildcard(ast::WildcardAdditionalOptions::default());
         let query = source_query::select(*with, vec![all], others.to_vec(), None)?;
-        let plan = scope.plan_query(rewritten(&query)?, parameters)?;
+        let plan = scope.plan_query(rewritten(&query)?, &parameters())?;
         let mut tables: Vec<(Option<TableReference>, Vec<FieldRef>)> = Vec::new();
         for (table, field) in plan.schema().iter() {
             match tables.iter_mut().find(|(known, _)| known.as_ref() == table) {
@@ -254,7 +255,7 @@ impl Returning<'_> {
         inference: &mut Inference,
     ) -> Result<Arc<[ColumnDescription]>, SqlError> {
         let target = update::relation(scope, &self.table.relation, self.verb)?;
-        let joined = Joined::of(scope, Some(self), &target, &inference.fields())?;
+        let joined = Joined::of(scope, Some(self), &target, || inference.fields())?;
         let (scope, query) = self.over(scope, &target, &joined, &[])?;
         let query = rewritten(&query)?;
         refuse_aggregates(&scope, &query)?;
@@ -273,6 +274,14 @@ impl Returning<'_> {
         written: Vec<Vec<ArrayRef>>,
         parameters: &Parameters,
     ) -> Result<Returned, QueryError> {
+        let is_plain = self.others.is_empty() && !target.is_view();
+        let over_no_rows = || self.over(work.scope, target, joined, &[]);
+        if let Some(text) = work.text.filter(|_| is_plain)
+            && let Some(list) = RowExpressions::of(work.scope, (text, parameters), over_no_rows)
+        {
+            let batches = list.apply(&written, &Inputs::new(work.scope, parameters))?;
+            return Ok(Returned { columns: Arc::clone(&list.columns), batches });
+        }
         let (scope, query) = self.over(work.scope, target, joined, &written)?;
         let plan = reading_plan(&scope, &query, parameters)?;
         let columns = result_columns(&plan);

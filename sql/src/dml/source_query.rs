@@ -43,17 +43,26 @@ pub(super) fn of_target(mut query: ast::Query, target: &Target) -> Result<ast::Q
 }
 
 /// A table as it stands behind FROM.
-pub(super) fn from(
-    name: &ast::ObjectName,
-    alias: Option<&ast::Ident>,
-) -> Result<ast::TableWithJoins, SqlError> {
-    let alias = alias.map(|alias| format!(" AS {alias}")).unwrap_or_default();
-    let query = parse_query(&format!("SELECT 1 FROM {name}{alias}"))?;
-    let table = match *query.body {
-        ast::SetExpr::Select(mut select) => select.from.pop(),
-        _ => None,
+pub(super) fn from(name: &ast::ObjectName, alias: Option<&ast::Ident>) -> ast::TableWithJoins {
+    let alias = alias.map(|name| ast::TableAlias {
+        explicit: true,
+        name: name.clone(),
+        columns: Vec::new(),
+        at: None,
+    });
+    let relation = ast::TableFactor::Table {
+        name: name.clone(),
+        alias,
+        args: None,
+        with_hints: Vec::new(),
+        version: None,
+        with_ordinality: false,
+        partitions: Vec::new(),
+        json_path: None,
+        sample: None,
+        index_hints: Vec::new(),
     };
-    table.ok_or_else(|| SqlError::internal("a table is none"))
+    ast::TableWithJoins { relation, joins: Vec::new() }
 }
 
 /// A query with the common tables of the statement around it.

@@ -199,7 +199,7 @@ impl Target {
         let conditions = (0..through.conditions.len()).map(met).collect();
         let name = [&through.view.schema, &through.view.name];
         let name = name.map(|name| ast::Ident::with_quote('"', name));
-        let from = source_query::from(&ast::ObjectName::from(name.to_vec()), None)?;
+        let from = source_query::from(&ast::ObjectName::from(name.to_vec()), None);
         let query = source_query::select(None, conditions, vec![from], None)?;
         let scope = rows::written(work.scope, &self.table, written)?;
         let scope = scope.through(through, Sight::Conditions)?;

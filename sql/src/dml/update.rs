@@ -12,9 +12,9 @@ use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::TableInfo;
 use meridian_sql_parser::fold;
 use meridian_sql_parser::parameters::placeholder;
+use meridian_sql_types::SqlError;
 use meridian_sql_types::assign::assign_array;
 use meridian_sql_types::row::RowCodec;
-use meridian_sql_types::{PgType, SqlError};
 
 use super::changes::Changes;
 use super::returning::{Joined, Returning};
@@ -23,7 +23,6 @@ use super::values::{Defaults, Evaluator, is_default};
 use super::{Work, Write, infer_reading, reading_plan, refuse_identity, source_query};
 use crate::error_mapping::{QueryError, sql_error};
 use crate::plan::{Inference, Parameters, Scope};
-use crate::query::Reading;
 
 /// Where a new value comes from.
 enum New<'a> {
@@ -31,8 +30,8 @@ enum New<'a> {
     Default,
     /// A constant or parameter.
     Constant(&'a ast::Expr),
-    /// A column of the reading part, by position.
-    Read(usize),
+    /// The column of the source query at this position, which computes this expression.
+    Read(usize, &'a ast::Expr),
 }
 
 /// One `column = value`.
@@ -61,17 +60,11 @@ impl<'a> Assigning<'a> {
         Self { target, assignments, from, selection, with, joined: Vec::new() }
     }
 
-    /// What is assigned, and the query that reads all old columns, then what it is joined with, and then the new
-    /// values that have to be computed.
-    fn parts(&self) -> Result<(Vec<Assignment<'a>>, ast::Query), SqlError> {
+    /// What is assigned to each column.
+    fn assigned(&self) -> Result<Vec<Assignment<'a>>, SqlError> {
         let table = &self.target.table;
-        let name = match self.from.first() {
-            Some(first) => qualifier(&first.relation)?,
-            None => return Err(SqlError::internal("an update of nothing")),
-        };
         let mut assignments = Vec::new();
-        let mut items = columns_of(self.target, &name, 0..table.columns.len());
-        items.extend(self.joined.iter().cloned());
+        let mut source = table.columns.len() + self.joined.len();
         for (names, exprs) in targets(self.assignments)? {
             for (position, expr) in self.target.columns(&names)?.into_iter().zip(exprs) {
                 if assignments.iter().any(|a: &Assignment<'_>| a.position == position) {
@@ -84,16 +77,33 @@ impl<'a> Assigning<'a> {
                 } else if is_constant(expr) {
                     New::Constant(expr)
                 } else {
-                    let alias = ast::Ident::with_quote('"', format!("\u{1}{}", items.len()));
-                    items.push(ast::SelectItem::ExprWithAlias { expr: expr.clone(), alias });
-                    New::Read(items.len() - 1)
+                    source += 1;
+                    New::Read(source - 1, expr)
                 };
                 assignments.push(Assignment { position, new });
             }
         }
+        Ok(assignments)
+    }
+
+    /// The query that reads all old columns, then those of the joined tables, and then the new values
+    /// that have to be computed.
+    fn source(&self, assignments: &[Assignment<'_>]) -> Result<ast::Query, SqlError> {
+        let name = match self.from.first() {
+            Some(first) => qualifier(&first.relation)?,
+            None => return Err(SqlError::internal("an update of nothing")),
+        };
+        let mut items = columns_of(self.target, &name, 0..self.target.table.columns.len());
+        items.extend(self.joined.iter().cloned());
+        for assignment in assignments {
+            if let New::Read(source, expr) = assignment.new {
+                let alias = ast::Ident::with_quote('"', format!("\u{1}{source}"));
+                items.push(ast::SelectItem::ExprWithAlias { expr: expr.clone(), alias });
+            }
+        }
         let selection = self.selection.cloned();
         let query = source_query::select(self.with, items, self.from.clone(), selection)?;
-        Ok((assignments, source_query::of_target(query, self.target)?))
+        source_query::of_target(query, self.target)
     }
 
     /// Reads in `scope`, and changes what was found; how many rows, and what they are now, with what they were
@@ -106,20 +116,17 @@ impl<'a> Assigning<'a> {
         changes: &mut Changes,
     ) -> Result<(u64, Vec<Vec<ArrayRef>>), QueryError> {
         let table = &self.target.table;
-        let (assignments, query) = self.parts()?;
+        let assignments = self.assigned()?;
         for assignment in assignments.iter().filter(|a| !matches!(a.new, New::Default)) {
             refuse_identity(&scope.snapshot, table, assignment.position, |name| {
                 format!("column \"{name}\" can only be updated to DEFAULT")
             })?;
         }
-        let plan = reading_plan(scope, &query, parameters)?;
-        let types: Vec<PgType> =
-            plan.schema().fields().iter().map(|field| PgType::of_field(field)).collect();
-        let limit = work.context.max_transaction_size();
-        let reading = Reading::run(work.context, scope, &plan, work.under(table), limit).await?;
+        let source = || self.source(&assignments);
+        let (reading, columns) = work.read_source((scope, table), parameters, source).await?;
         let stored = work.stored(table)?;
         let evaluator = Evaluator::new(scope, parameters);
-        let defaults = Defaults::new(&evaluator, table)?;
+        let defaults = Defaults::new(&evaluator, table);
         let constants = constants(table, &assignments, &evaluator)?;
         let mut seen = BTreeSet::new();
         let (mut count, mut written) = (0, Vec::new());
@@ -146,8 +153,8 @@ impl<'a> Assigning<'a> {
                     (_, Some(constant)) => {
                         constant.to_array_of_size(rows).map_err(|e| sql_error(&e))?
                     }
-                    (New::Read(source), None) => {
-                        let (values, from) = (batch.column(*source), types[*source]);
+                    (New::Read(source, _), None) => {
+                        let (values, from) = (batch.column(*source), columns[*source].pg_type);
                         assign_array(values, from, column.pg_type, &column.name, &scope.format)?
                     }
                     (New::Default | New::Constant(_), None) => {
@@ -199,7 +206,7 @@ fn constants(
             New::Constant(expr) => {
                 evaluator.value(expr, &table.columns[assignment.position]).map(Some)
             }
-            New::Default | New::Read(_) => Ok(None),
+            New::Default | New::Read(..) => Ok(None),
         })
         .collect()
 }
@@ -231,7 +238,7 @@ pub(super) async fn plan_update(
     let target = updated(work.scope, update)?;
     let mut changes = work.changes();
     let returning = returning_of_update(update, with);
-    let joined = Joined::of(work.scope, returning.as_ref(), &target, &parameters.fields())?;
+    let joined = Joined::of(work.scope, returning.as_ref(), &target, || parameters.fields())?;
     let assigning = Assigning { joined: joined.items(), ..Assigning::of(&target, update, with) };
     let scope = target.scope(work.scope)?;
     let (count, rows) = assigning.run(work, &scope, parameters, &mut changes).await?;
@@ -244,18 +251,20 @@ pub(super) async fn plan_delete(
     (delete, with): (&ast::Delete, Option<&ast::With>),
     parameters: &Parameters,
 ) -> Result<Write, QueryError> {
-    let Work { context, scope, .. } = *work;
-    let (target, mut query) = delete_parts(scope, delete, with)?;
+    let scope = work.scope;
+    let target = deleted(scope, delete)?;
     let returning = returning_of_delete(delete, with)?;
-    let joined = Joined::of(scope, returning.as_ref(), &target, &parameters.fields())?;
-    if let ast::SetExpr::Select(select) = query.body.as_mut() {
-        select.projection.extend(joined.items());
-    }
+    let joined = Joined::of(scope, returning.as_ref(), &target, || parameters.fields())?;
+    let source = || {
+        let (_, mut query) = delete_parts(scope, delete, with)?;
+        if let ast::SetExpr::Select(select) = query.body.as_mut() {
+            select.projection.extend(joined.items());
+        }
+        Ok(query)
+    };
     let table = &target.table;
     let seen_in = target.scope(scope)?;
-    let plan = reading_plan(&seen_in, &query, parameters)?;
-    let limit = context.max_transaction_size();
-    let reading = Reading::run(context, &seen_in, &plan, work.under(table), limit).await?;
+    let (reading, _) = work.read_source((&seen_in, table), parameters, source).await?;
     drop(seen_in);
     let stored = work.stored(table)?;
     let mut changes = work.changes();
@@ -283,7 +292,8 @@ pub(super) fn reading_of_update(
     parameters: &Parameters,
 ) -> Result<(Arc<TableInfo>, LogicalPlan), SqlError> {
     let target = updated(scope, update)?;
-    let (_, query) = Assigning::of(&target, update, with).parts()?;
+    let assigning = Assigning::of(&target, update, with);
+    let query = assigning.source(&assigning.assigned()?)?;
     let plan = reading_plan(&*target.scope(scope)?, &query, parameters)?;
     Ok((target.table, plan))
 }
@@ -461,7 +471,8 @@ pub(super) fn infer_assigning(
     assigning: &Assigning<'_>,
     inference: &mut Inference,
 ) -> Result<(), SqlError> {
-    let (assignments, query) = assigning.parts()?;
+    let assignments = assigning.assigned()?;
+    let query = assigning.source(&assignments)?;
     for assignment in &assignments {
         if let New::Constant(expr) = assignment.new {
             inference.expect(expr, assigning.target.table.columns[assignment.position].pg_type);

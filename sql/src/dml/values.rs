@@ -1,19 +1,11 @@
-//! Evaluates VALUES and defaults: constants directly, other expressions through DataFusion.
+//! Evaluates VALUES and defaults: constants directly, other expressions as formulas.
 
-use std::ops::ControlFlow;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use datafusion::arrow::array::{ArrayRef, Int64Array, RecordBatchOptions, new_null_array};
-use datafusion::arrow::datatypes::{FieldRef, Schema, SchemaRef};
-use datafusion::arrow::record_batch::RecordBatch;
-use datafusion::common::tree_node::TreeNode;
-use datafusion::common::{DFSchema, ScalarValue};
-use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
-use datafusion::logical_expr::{EmptyRelation, Expr, LogicalPlan, Projection, Volatility};
-use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
+use datafusion::arrow::array::{ArrayRef, Int64Array, new_null_array};
+use datafusion::common::ScalarValue;
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::{ColumnInfo, SequenceInfo, TableInfo};
-use meridian_sql_functions::arithmetic::checked::checked;
 use meridian_sql_parser::parameters::placeholder;
 use meridian_sql_parser::{identifier, parse_expression};
 use meridian_sql_types::assign::{self, assign, assign_array};
@@ -21,8 +13,7 @@ use meridian_sql_types::error::not_deterministic;
 use meridian_sql_types::{PgType, SessionFormat, SqlError, SqlState, text};
 
 use crate::error_mapping::sql_error;
-use crate::plan::analyze::coerce;
-use crate::plan::template::bind;
+use crate::plan::compiled::Formula;
 use crate::plan::{Parameters, Scope};
 
 /// A value of a row that is to be written, and its type; quoted literals have none.
@@ -37,12 +28,11 @@ pub(super) enum Given {
 pub(super) struct Evaluator<'s> {
     scope: &'s Scope,
     parameters: &'s Parameters,
-    fields: Vec<Option<FieldRef>>,
 }
 
 impl<'s> Evaluator<'s> {
     pub(super) fn new(scope: &'s Scope, parameters: &'s Parameters) -> Self {
-        Self { scope, parameters, fields: parameters.fields() }
+        Self { scope, parameters }
     }
 
     pub(super) fn format(&self) -> &SessionFormat {
@@ -87,113 +77,9 @@ impl<'s> Evaluator<'s> {
 
     /// Any expression without columns and subqueries.
     fn general(&self, expr: &ast::Expr) -> Result<Given, SqlError> {
-        let df = |e| sql_error(&e);
-        let schema = Arc::new(DFSchema::empty());
-        let planned = self.scope.plan_expression(expr.clone(), &schema, &self.fields)?;
-        if planned.contains_outer() || has_subquery(&planned) {
-            return Err(SqlError::unsupported("subqueries in VALUES are not supported")
-                .hint("Use INSERT ... SELECT."));
-        }
-        let physical = compile(self.scope, planned, &schema, &self.parameters.values)?;
-        let physical =
-            physical.ok_or_else(|| SqlError::internal("a constant was optimized away"))?;
-        let options = RecordBatchOptions::new().with_row_count(Some(1));
-        let row = RecordBatch::try_new_with_options(Arc::new(Schema::empty()), vec![], &options)
-            .map_err(|e| sql_error(&e.into()))?;
-        let field = physical.return_field(row.schema_ref()).map_err(df)?;
-        let array = physical.evaluate(&row).and_then(|value| value.into_array(1)).map_err(df)?;
-        let value = ScalarValue::try_from_array(&array, 0).map_err(df)?;
-        Ok(Given::Value(value, PgType::of_field(&field)))
-    }
-}
-
-/// Analyzes and optimizes a planned expression over one row, with `parameters` bound. Returns
-/// `None` if the optimizer has removed it.
-fn compile(
-    scope: &Scope,
-    planned: Expr,
-    schema: &Arc<DFSchema>,
-    parameters: &[ScalarValue],
-) -> Result<Option<Arc<dyn PhysicalExpr>>, SqlError> {
-    let df = |e| sql_error(&e);
-    // Analysis and optimization work on plans.
-    let row = EmptyRelation { produce_one_row: true, schema: Arc::clone(schema) };
-    let row = Arc::new(LogicalPlan::EmptyRelation(row));
-    let plan = Projection::try_new(vec![planned.alias("value")], row).map_err(df)?;
-    let plan = coerce(LogicalPlan::Projection(plan), &scope.format, &scope.format).map_err(df)?;
-    let plan = scope.optimize(&bind(plan, parameters)?)?;
-    let LogicalPlan::Projection(Projection { mut expr, .. }) = plan else { return Ok(None) };
-    let Some(expr) = expr.pop() else { return Ok(None) };
-    let (props, context) = (scope.state().execution_props(), PhysicalPlanningContext::default());
-    let physical = create_physical_expr(&expr.unalias(), schema, props, &context);
-    physical.and_then(checked).map(Some).map_err(df)
-}
-
-/// An expression that was planned once, over values that are given each time.
-#[derive(Debug)]
-pub(crate) struct Formula {
-    physical: Arc<dyn PhysicalExpr>,
-    schema: SchemaRef,
-    pg_type: PgType,
-}
-
-impl Formula {
-    /// Plans an expression whose parameters have these types; none if its value depends on more than theirs.
-    pub(crate) fn plan(
-        scope: &Scope,
-        expr: &ast::Expr,
-        parameters: &Parameters,
-    ) -> Result<Option<Self>, SqlError> {
-        let df = |e| sql_error(&e);
-        let name = |place: usize| format!("\u{1}{place}");
-        let mut expr = expr.clone();
-        let _: ControlFlow<()> = ast::visit_expressions_mut(&mut expr, |own| {
-            if let (ast::Expr::Value(_), Some(place)) = (&own, placeholder(own)) {
-                *own = ast::Expr::Identifier(ast::Ident::with_quote('"', name(place)));
-            }
-            ControlFlow::Continue(())
-        });
-        // Also of NULL, for the next value may be none.
-        let fields = parameters.types.iter().zip(&parameters.values).enumerate();
-        let fields = fields.map(|(place, (pg_type, value))| {
-            pg_type.field(&name(place), true).with_data_type(value.data_type())
-        });
-        let plain = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
-        let schema = Arc::new(DFSchema::try_from(Arc::clone(&plain)).map_err(df)?);
-        let planned = scope.plan_expression(expr, &schema, &[])?;
-        let depends = planned.exists(|own| {
-            Ok(matches!(own, Expr::ScalarFunction(call)
-                if call.func.signature().volatility != Volatility::Immutable))
-        });
-        if depends.map_err(df)? {
-            return Ok(None);
-        }
-        let Some(physical) = compile(scope, planned, &schema, &[])? else { return Ok(None) };
-        let field = physical.return_field(&plain).map_err(df)?;
-        let pg_type = PgType::of_field(&field);
-        Ok(Some(Self { physical, schema: plain, pg_type }))
-    }
-
-    /// Its value, as one for what is called so and has that type.
-    pub(crate) fn value(
-        &self,
-        parameters: &Parameters,
-        (name, pg_type): (&str, PgType),
-        format: &SessionFormat,
-    ) -> Result<ScalarValue, SqlError> {
-        let df = |e| sql_error(&e);
-        let arrays = parameters.values.iter().map(ScalarValue::to_array);
-        let arrays = arrays.collect::<Result<_, _>>().map_err(df)?;
-        let options = RecordBatchOptions::new().with_row_count(Some(1));
-        let row = RecordBatch::try_new_with_options(Arc::clone(&self.schema), arrays, &options)
-            .map_err(|e| sql_error(&e.into()))?;
-        let array =
-            self.physical.evaluate(&row).and_then(|value| value.into_array(1)).map_err(df)?;
-        let value = ScalarValue::try_from_array(&array, 0).map_err(df)?;
-        match direct(&value, pg_type) {
-            Some(value) => Ok(value),
-            None => assign(&value, self.pg_type, pg_type, name, format),
-        }
+        let text = expr.to_string().into();
+        let (value, pg_type) = Formula::evaluate(self.scope, (expr, &text), self.parameters)?;
+        Ok(Given::Value(value, pg_type))
     }
 }
 
@@ -278,23 +164,11 @@ fn number(digits: &str, format: &SessionFormat) -> Result<Given, SqlError> {
     }
 }
 
-fn has_subquery(expr: &Expr) -> bool {
-    expr.exists(|e| {
-        Ok(matches!(
-            e,
-            Expr::ScalarSubquery(_)
-                | Expr::Exists(_)
-                | Expr::InSubquery(_)
-                | Expr::SetComparison(_)
-        ))
-    })
-    .unwrap_or(true)
-}
-
 /// The defaults of a table's columns.
 pub(super) struct Defaults<'e> {
     evaluator: &'e Evaluator<'e>,
-    defaults: Vec<Value>,
+    /// Parsed when they are first needed.
+    defaults: Vec<OnceLock<Result<Value, SqlError>>>,
 }
 
 /// What a column has where nothing is given.
@@ -340,20 +214,20 @@ pub(crate) fn next_of(
 }
 
 impl<'e> Defaults<'e> {
-    pub(super) fn new(evaluator: &'e Evaluator<'e>, table: &TableInfo) -> Result<Self, SqlError> {
-        let scope = evaluator.scope;
-        let default = |column: &ColumnInfo| match column.default.as_deref() {
-            None => Ok(Value::Null),
-            Some(text) => {
-                let expr = parse_expression(text)?;
-                Ok(match next_of(scope, Some(&table.schema), &expr) {
-                    Some(sequence) => Value::Next(sequence),
-                    None => Value::Of(Box::new(expr)),
-                })
-            }
-        };
-        let defaults: Result<Vec<_>, SqlError> = table.columns.iter().map(default).collect();
-        Ok(Self { evaluator, defaults: defaults? })
+    pub(super) fn new(evaluator: &'e Evaluator<'e>, table: &TableInfo) -> Self {
+        Self { evaluator, defaults: table.columns.iter().map(|_| OnceLock::new()).collect() }
+    }
+
+    fn of(&self, table: &TableInfo, position: usize) -> Result<&Value, SqlError> {
+        let parsed = self.defaults[position].get_or_init(|| {
+            let Some(text) = &table.columns[position].default else { return Ok(Value::Null) };
+            let expr = parse_expression(text)?;
+            Ok(match next_of(self.evaluator.scope, Some(&table.schema), &expr) {
+                Some(sequence) => Value::Next(sequence),
+                None => Value::Of(Box::new(expr)),
+            })
+        });
+        parsed.as_ref().map_err(SqlError::clone)
     }
 
     /// New default values for the column of so many rows.
@@ -373,7 +247,7 @@ impl<'e> Defaults<'e> {
             return Ok(Arc::new(Int64Array::from_iter_values(ids)));
         }
         let column = &table.columns[position];
-        match &self.defaults[position] {
+        match self.of(table, position)? {
             Value::Next(sequence) if rows > 0 => {
                 let numbers = self.evaluator.scope.numbers.next(sequence, rows as u64)?;
                 let (numbers, format) = (Int64Array::from(numbers), &self.evaluator.scope.format);
@@ -394,9 +268,9 @@ impl<'e> Defaults<'e> {
         position: usize,
     ) -> Result<ScalarValue, SqlError> {
         let column = &table.columns[position];
-        match &self.defaults[position] {
+        match self.of(table, position)? {
             Value::Of(expr) => {
-                let Evaluator { scope, parameters, .. } = *self.evaluator;
+                let Evaluator { scope, parameters } = *self.evaluator;
                 Evaluator::new(&scope.for_stored_expressions(), parameters).value(expr, column)
             }
             Value::Next(_) => {

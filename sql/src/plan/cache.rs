@@ -1,5 +1,6 @@
 //! The plan cache.
 
+use std::hash::Hash;
 use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -7,19 +8,28 @@ use datafusion::arrow::datatypes::DataType;
 use datafusion::logical_expr::LogicalPlan;
 use lru::LruCache;
 
+use super::Scope;
+
 /// What a plan depends on.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct PlanKey {
+pub(crate) struct PlanKey<P> {
     /// The catalog's version.
-    pub(crate) catalog: u64,
+    catalog: u64,
     /// The query's text.
-    pub(crate) sql: Arc<str>,
-    /// The parameters' types: Arrow's, and the name of PostgreSQL's.
-    pub(crate) parameters: Vec<Option<(DataType, Option<String>)>>,
+    sql: Arc<str>,
+    /// The parameters' types.
+    parameters: Vec<P>,
     /// The settings that planning looks at, written out.
-    pub(crate) settings: Arc<str>,
-    /// How the query sees its tables.
-    pub(crate) variant: Variant,
+    settings: Arc<str>,
+    variant: Variant,
+}
+
+impl<P> PlanKey<P> {
+    /// Returns `None` in a scope whose plans are valid for one statement only.
+    pub(crate) fn new(scope: &Scope, sql: Arc<str>, parameters: Vec<P>) -> Option<Self> {
+        let (catalog, settings) = (scope.snapshot.version, Arc::clone(&scope.settings));
+        Some(Self { catalog, sql, parameters, settings, variant: scope.seen? })
+    }
 }
 
 /// How a query sees its tables.
@@ -45,24 +55,27 @@ const CAPACITY: NonZeroUsize = NonZeroUsize::new(512).unwrap();
 /// Statements longer than this are not kept: they are bulk inserts and the like.
 const LONGEST: usize = 16 << 10;
 
-/// The most recently used plans of all sessions of a node.
-#[derive(Debug)]
-pub(crate) struct PlanCache(Mutex<LruCache<PlanKey, CachedPlan>>);
+/// The logical plans of a node. A parameter's type is Arrow's, and the name of PostgreSQL's.
+pub(crate) type PlanCache = Cache<Option<(DataType, Option<String>)>, CachedPlan>;
 
-impl Default for PlanCache {
+/// The most recently used values of all sessions of a node.
+#[derive(Debug)]
+pub(crate) struct Cache<P: Hash + Eq, V>(Mutex<LruCache<PlanKey<P>, V>>);
+
+impl<P: Hash + Eq, V> Default for Cache<P, V> {
     fn default() -> Self {
         Self(Mutex::new(LruCache::new(CAPACITY)))
     }
 }
 
-impl PlanCache {
-    pub(crate) fn get(&self, key: &PlanKey) -> Option<CachedPlan> {
+impl<P: Hash + Eq, V: Clone> Cache<P, V> {
+    pub(crate) fn get(&self, key: &PlanKey<P>) -> Option<V> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).get(key).cloned()
     }
 
-    pub(crate) fn put(&self, key: PlanKey, plan: CachedPlan) {
+    pub(crate) fn put(&self, key: PlanKey<P>, value: V) {
         if key.sql.len() <= LONGEST {
-            self.0.lock().unwrap_or_else(PoisonError::into_inner).put(key, plan);
+            self.0.lock().unwrap_or_else(PoisonError::into_inner).put(key, value);
         }
     }
 }

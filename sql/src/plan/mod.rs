@@ -11,16 +11,16 @@
 //! | [`cte`] | shares materialized WITH queries |
 //! | [`decorrelate`] | turns subqueries into joins |
 //! | [`optimizer`] | runs a fixed list of rules |
-//! | [`fast_path`], or DataFusion's physical planner | builds the operators |
+//! | DataFusion's physical planner, or the fast path ([`compiled`]) | builds the operators |
 //!
 //! [`template`] caches the plan with placeholders for its parameters. A plan that calls a stable
 //! function is cached unoptimized, because the optimizer replaces the call by its value.
 
 pub(crate) mod analyze;
 pub(crate) mod cache;
+pub(crate) mod compiled;
 mod cte;
 mod decorrelate;
-mod fast_path;
 pub(crate) mod limits;
 mod normalize;
 mod optimizer;

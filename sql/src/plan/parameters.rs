@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::FieldRef;
+use datafusion::arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::ScalarValue;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::{Expr, LogicalPlan};
@@ -91,14 +91,17 @@ pub(crate) struct Parameters {
 }
 
 impl Parameters {
-    /// The fields to plan with: a `numeric` has the size of its value.
+    /// The type that a parameter is planned with: a `numeric` has the size of its value.
+    pub(crate) fn planned_type(&self, position: usize) -> Option<(PgType, DataType)> {
+        let (pg_type, value) = (*self.types.get(position)?, self.values.get(position)?);
+        Some((pg_type, if value.is_null() { pg_type.arrow_type() } else { value.data_type() }))
+    }
+
+    /// The fields to plan with.
     pub(crate) fn fields(&self) -> Vec<Option<FieldRef>> {
-        let field = |(pg_type, value): (&PgType, &ScalarValue)| {
-            let field = pg_type.field("", true);
-            let keep = value.is_null() || value.data_type() == *field.data_type();
-            let field = if keep { field } else { field.with_data_type(value.data_type()) };
-            Some(Arc::new(field))
+        let field = |(pg_type, data_type): (PgType, DataType)| {
+            Some(Arc::new(pg_type.field("", true).with_data_type(data_type)))
         };
-        self.types.iter().zip(&self.values).map(field).collect()
+        (0..).map_while(|position| self.planned_type(position)).map(field).collect()
     }
 }

@@ -2,6 +2,7 @@
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use datafusion::arrow::datatypes::{DataType, FieldRef, SchemaRef};
 use datafusion::catalog::TableFunctionArgs;
@@ -9,7 +10,6 @@ use datafusion::common::config::ConfigOptions;
 use datafusion::common::{DFSchema, Result, ScalarValue, TableReference};
 use datafusion::config::SqlParserOptions;
 use datafusion::datasource::{ViewTable, provider_as_source};
-use datafusion::logical_expr::execution_props::ExecutionProps;
 use datafusion::logical_expr::planner::{
     ContextProvider, ExprPlanner, RelationPlanner, TypePlanner,
 };
@@ -32,9 +32,9 @@ use meridian_truetime::Moment;
 use super::analyze::coerce;
 use super::analyze::literals::PgTypePlanner;
 use super::cte::{materialized, recursive};
+use super::decorrelate;
 use super::normalize::{functional_dependencies, normalize, unions};
 use super::scope::Scope;
-use super::{decorrelate, fast_path};
 use crate::error_mapping::sql_error;
 use crate::plan;
 use crate::rewrite::dialect::rewrite_expression;
@@ -132,23 +132,17 @@ impl Scope {
 
     /// Analyzes and optimizes.
     pub(crate) fn optimize(&self, plan: &LogicalPlan) -> Result<LogicalPlan, SqlError> {
+        self.resources.plannings.fetch_add(1, Ordering::Relaxed);
         self.state().optimize(plan).map_err(|e| sql_error(&e))
     }
 
     /// What runs an optimized plan.
     pub(crate) async fn physical(&self, plan: &LogicalPlan) -> Result<Arc<dyn ExecutionPlan>> {
         let began = self.resources.tablets.env().moment();
-        // Functions find the session's time zone there.
-        let mut props = ExecutionProps::new();
-        props.config_options = Some(Arc::clone(self.session.config_options()));
-        let physical = match fast_path::physical(plan, self.past, &props).await? {
-            Some(short) => Ok(short),
-            None => {
-                let shared = Arc::new(materialized::SharedPlanner::default());
-                let planner = DefaultPhysicalPlanner::with_extension_planners(vec![shared]);
-                planner.create_physical_plan(plan, self.state()).await
-            }
-        };
+        self.resources.plannings.fetch_add(1, Ordering::Relaxed);
+        let shared = Arc::new(materialized::SharedPlanner::default());
+        let planner = DefaultPhysicalPlanner::with_extension_planners(vec![shared]);
+        let physical = planner.create_physical_plan(plan, self.state()).await;
         self.spent_since(began);
         physical
     }

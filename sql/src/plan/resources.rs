@@ -1,7 +1,9 @@
 //! What all sessions of a node share: tablets, the catalog cache, plans and DataFusion's state.
 
+use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use datafusion::catalog::{SchemaProvider, TableProvider};
 use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
@@ -25,6 +27,7 @@ use meridian_txn::CommitProtocol;
 use super::analyze::literals::{PgExprPlanner, PgTypePlanner};
 use super::analyze::{self, comparison, operator_functions};
 use super::cache::PlanCache;
+use super::compiled::CompiledCache;
 use super::normalize::functional_dependencies;
 use super::optimizer;
 use super::scope::Relations;
@@ -45,6 +48,9 @@ pub(crate) struct Resources {
     pub(crate) cluster: Arc<dyn ClusterView>,
     pub(crate) runtime: Arc<RuntimeEnv>,
     pub(crate) plans: PlanCache,
+    pub(crate) compiled: CompiledCache,
+    /// How often the optimizer or the physical planner has run.
+    pub(crate) plannings: AtomicU64,
     /// DataFusion's state, before a session's settings and functions.
     pub(crate) base: SessionState,
     /// How transactions commit, where a session says nothing.
@@ -85,6 +91,8 @@ impl Resources {
             cluster,
             runtime,
             plans,
+            compiled: CompiledCache::default(),
+            plannings: AtomicU64::default(),
             base,
             protocol,
             row_ids,
@@ -105,6 +113,7 @@ impl Resources {
             cluster: Arc::clone(&self.cluster),
             functions: Arc::clone(&self.functions),
             postgres,
+            providers: Mutex::default(),
         })
     }
 }
@@ -115,19 +124,23 @@ struct AllRelations {
     cluster: Arc<dyn ClusterView>,
     functions: Arc<TaskContext>,
     postgres: [(&'static str, Arc<dyn SchemaProvider>); 2],
+    /// The stored tables that were asked for, by id.
+    providers: Mutex<BTreeMap<u64, Arc<TabletTable>>>,
 }
 
 impl Relations for AllRelations {
     fn table(&self, schema: &str, name: &str) -> Option<Arc<dyn TableProvider>> {
         if let Some(table) = self.snapshot.table(schema, name) {
-            let tablets = Arc::clone(&self.tablets);
-            let ways = Ways {
-                indexes: self.snapshot.indexes_of(table.id).cloned().collect(),
-                counted: self.snapshot.counted().get(&table.id).cloned(),
-                functions: Arc::clone(&self.functions),
-            };
-            let table = TabletTable::new(Arc::clone(table), ways, tablets);
-            return Some(Arc::new(table));
+            let mut providers = self.providers.lock().unwrap_or_else(PoisonError::into_inner);
+            let provider = providers.entry(table.id).or_insert_with(|| {
+                let ways = Ways {
+                    indexes: self.snapshot.indexes_of(table.id).cloned().collect(),
+                    counted: self.snapshot.counted().get(&table.id).cloned(),
+                    functions: Arc::clone(&self.functions),
+                };
+                Arc::new(TabletTable::new(Arc::clone(table), ways, Arc::clone(&self.tablets)))
+            });
+            return Some(Arc::clone(provider) as _);
         }
         if schema == catalog::SYSTEM_SCHEMA {
             return meridian::table(name, &self.snapshot, &self.cluster);

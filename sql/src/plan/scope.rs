@@ -74,6 +74,8 @@ pub(crate) struct Scope {
     pub(crate) seen: Option<Variant>,
     /// Whatever it comes to must depend on the data alone, for other nodes do the same.
     pub(crate) deterministic: bool,
+    /// Whether statements may take the [fast path](super::compiled).
+    pub(crate) fast_path: bool,
 }
 
 /// Time that adds up.

@@ -48,13 +48,8 @@ pub(crate) fn template(
     fields: &[Option<FieldRef>],
 ) -> Result<CachedPlan, SqlError> {
     let plans = &scope.resources.plans;
-    let key = sql.zip(scope.seen).map(|(sql, variant)| PlanKey {
-        catalog: scope.snapshot.version,
-        sql,
-        parameters: fields.iter().map(|field| field.as_deref().map(typed)).collect(),
-        settings: Arc::clone(&scope.settings),
-        variant,
-    });
+    let types = fields.iter().map(|field| field.as_deref().map(typed)).collect();
+    let key = sql.and_then(|sql| PlanKey::new(scope, sql, types));
     if let Some(cached) = key.as_ref().and_then(|key| plans.get(key)) {
         return Ok(cached);
     }
@@ -96,18 +91,9 @@ pub(crate) fn bind(plan: LogicalPlan, values: &[ScalarValue]) -> Result<LogicalP
 /// Simplifies the conditions and limits of an optimized plan again, now that its parameters are
 /// constants. A scan is narrowed only by a column that is compared with a plain constant.
 fn simplify_bound(scope: &Scope, plan: LogicalPlan) -> Result<LogicalPlan> {
-    // Nothing can be done for these, and they are all that most statements have.
-    let is_plain = |expr: &Expr| match expr {
-        Expr::BinaryExpr(it) => {
-            let is_exact =
-                |value: &ScalarValue| !value.is_null() && !value.data_type().is_floating();
-            it.left.try_as_col().is_some() && it.right.as_literal().is_some_and(is_exact)
-        }
-        other => other.as_literal().is_some(),
-    };
     let simplified = plan.transform_up_with_subqueries(|node| {
         let wanted = match &node {
-            LogicalPlan::TableScan(scan) => !scan.filters.iter().all(is_plain),
+            LogicalPlan::TableScan(scan) => !scan.filters.iter().all(is_simplified),
             LogicalPlan::Filter(_) | LogicalPlan::Limit(_) => true,
             _ => false,
         };
@@ -132,6 +118,17 @@ fn simplify_bound(scope: &Scope, plan: LogicalPlan) -> Result<LogicalPlan> {
     Ok(simplified?.data)
 }
 
+/// Whether simplifying cannot improve a condition. Most statements have only such conditions.
+pub(super) fn is_simplified(condition: &Expr) -> bool {
+    let is_exact = |value: &ScalarValue| !value.is_null() && !value.data_type().is_floating();
+    match condition {
+        Expr::BinaryExpr(it) => {
+            it.left.try_as_col().is_some() && it.right.as_literal().is_some_and(is_exact)
+        }
+        other => other.as_literal().is_some(),
+    }
+}
+
 /// Whether the plan calls functions whose value is the statement's.
 fn calls_stable(plan: &LogicalPlan) -> Result<bool, SqlError> {
     let is_stable = |expr: &Expr| match expr {
@@ -151,12 +148,25 @@ fn calls_stable(plan: &LogicalPlan) -> Result<bool, SqlError> {
 
 /// Whether other sessions may use the plan: it reads tables only, with functions that all have.
 fn sharable(scope: &Scope, plan: &LogicalPlan) -> Result<bool, SqlError> {
+    let mut only_tables = true;
+    plan.apply_with_subqueries(|node| {
+        if let LogicalPlan::TableScan(scan) = node {
+            only_tables &= tablet_provider(&scan.source).is_some();
+        }
+        Ok(TreeNodeRecursion::Continue)
+    })
+    .map_err(|e| sql_error(&e))?;
+    Ok(only_tables && calls_only_shared_functions(scope, plan)?)
+}
+
+/// Whether none of a plan's functions is bound to the session.
+pub(super) fn calls_only_shared_functions(
+    scope: &Scope,
+    plan: &LogicalPlan,
+) -> Result<bool, SqlError> {
     let mut sharable = true;
     let functions = scope.resources.base.scalar_functions();
     plan.apply_with_subqueries(|node| {
-        if let LogicalPlan::TableScan(scan) = node {
-            sharable &= tablet_provider(&scan.source).is_some();
-        }
         node.apply_expressions(|expr| {
             sharable &= !expr.exists(|e| {
                 Ok(match e {

@@ -3,7 +3,6 @@
 use std::sync::{Arc, PoisonError};
 
 use datafusion::arrow::array::Array;
-use datafusion::arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
 use datafusion::common::cast::as_list_array;
 use datafusion::sql::sqlparser::ast;
@@ -19,13 +18,13 @@ use meridian_truetime::Work;
 use super::Executor;
 use super::budget::Budget;
 use super::program::{
-    Calculation, Expression, FOUND, Kept, Kind, Over, Part, Planned, Program, Raise, Sql, Step,
-    Use, What,
+    Calculation, Expression, FOUND, Kept, Kind, Over, Part, Program, Raise, Sql, Step, Use, What,
 };
 use crate::dml;
 use crate::error_mapping::sql_error;
 use crate::outcome::Outcome;
 use crate::plan::Parameters;
+use crate::plan::compiled::Formula;
 use crate::prepared::Prepared;
 
 /// After so many steps others have a turn.
@@ -564,9 +563,9 @@ impl<'r> Run<'r> {
         pg_type: PgType,
     ) -> Result<ScalarValue, SqlError> {
         let (statement, kept) = match &expression.of {
-            Calculation::Alone(expr, planned) => {
+            Calculation::Alone(expr, text) => {
                 let parameters = self.parameters(&expression.uses)?;
-                return calculate(executor, (expr, planned), &parameters, pg_type);
+                return calculate(executor, (expr, text), &parameters, pg_type);
             }
             Calculation::Query(statement, kept) => (statement, kept),
         };
@@ -642,33 +641,17 @@ impl<'r> Run<'r> {
 /// The value of an expression.
 fn calculate(
     executor: &dyn Executor,
-    (expr, planned): (&ast::Expr, &Planned),
+    (expr, text): (&ast::Expr, &Arc<str>),
     parameters: &Parameters,
     pg_type: PgType,
 ) -> Result<ScalarValue, SqlError> {
-    let stored = parameters.values.iter().map(ScalarValue::data_type);
-    let types: Vec<(PgType, DataType)> = parameters.types.iter().copied().zip(stored).collect();
-    let lock = || planned.lock().unwrap_or_else(PoisonError::into_inner);
-    let known = lock().as_ref().filter(|(of, _)| *of == types).map(|(_, formula)| formula.clone());
-    let formula = match known {
-        Some(formula) => formula,
-        None => {
-            let formula = match expr {
-                // Nothing to plan.
-                ast::Expr::Value(_) => None,
-                _ => {
-                    dml::Formula::plan(&executor.context().scope(), expr, parameters)?.map(Arc::new)
-                }
-            };
-            *lock() = Some((types, formula.clone()));
-            formula
-        }
-    };
-    match formula {
-        Some(formula) => {
-            formula.value(parameters, ("value", pg_type), &executor.context().format())
-        }
-        None => dml::evaluate(&executor.context().scope(), expr, parameters, pg_type),
+    let scope = executor.context().scope();
+    if let ast::Expr::Value(_) = expr {
+        return dml::evaluate(&scope, expr, parameters, pg_type);
+    }
+    match Formula::evaluate(&scope, (expr, text), parameters)? {
+        (value, own) if own == pg_type && value.data_type() == pg_type.arrow_type() => Ok(value),
+        (value, own) => assign(&value, own, pg_type, "value", &scope.format),
     }
 }
 

@@ -21,8 +21,7 @@ use meridian_sql_types::{PgType, SqlError, SqlState};
 use super::deterministic::Operations;
 use super::names::Names;
 use super::program::{
-    Calculation, Expression, Kept, Kind, Over, Planned, Program, Raise, Sql, Step, Use, Variable,
-    What,
+    Calculation, Expression, Kept, Kind, Over, Program, Raise, Sql, Step, Use, Variable, What,
 };
 use super::reexecution::{SEVERITIES, is_of_the_server};
 use crate::dml::Dml;
@@ -695,7 +694,8 @@ impl<'t> Reader<'t> {
             return Ok(Expression { of, uses });
         }
         let uses = self.resolve(&mut expr)?;
-        Ok(Expression { of: Calculation::Alone(Box::new(expr), Planned::default()), uses })
+        let text = expr.to_string().into();
+        Ok(Expression { of: Calculation::Alone(Box::new(expr), text), uses })
     }
 
     /// Puts parameters in place of variables.

@@ -3,12 +3,10 @@
 use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex};
 
-use datafusion::arrow::datatypes::DataType;
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_types::{PgType, SqlState};
 
 use super::deterministic::Operations;
-use crate::dml::Formula;
 use crate::prepared::Prepared;
 
 /// A procedure, ready to run.
@@ -68,14 +66,11 @@ pub(super) struct Expression {
 
 #[derive(Debug)]
 pub(super) enum Calculation {
-    /// From variables and constants.
-    Alone(Box<ast::Expr>, Planned),
+    /// An expression of variables and constants, and its text.
+    Alone(Box<ast::Expr>, Arc<str>),
     /// With whatever it reads: the only value of a query.
     Query(Arc<ast::Statement>, Kept),
 }
-
-/// What an expression was planned to be where its parameters have these types; none, if it has to be planned each time.
-pub(super) type Planned = Mutex<Option<(Vec<(PgType, DataType)>, Option<Arc<Formula>>)>>;
 
 /// What is kept of an SQL statement.
 #[derive(Debug)]

@@ -1,5 +1,6 @@
 //! SELECT ... FOR UPDATE and FOR SHARE.
 
+use std::borrow::Cow;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,24 +21,26 @@ use crate::exec::scan::{Modes, Reads, ScanContext, Under};
 use crate::plan::{Parameters, Scope};
 
 /// A query and the locks that it takes on what it reads.
-pub(crate) struct Locking {
+pub(crate) struct Locking<'q> {
     /// Without its FOR clauses.
-    pub(crate) query: ast::Query,
+    pub(crate) query: Cow<'q, ast::Query>,
     modes: Modes,
     wait: Wait,
     /// Where others have locked rows of these tables, they are passed over.
     skipping: Vec<Skipping>,
 }
 
-impl Locking {
+impl<'q> Locking<'q> {
     /// Takes a query's own FOR clauses apart; those of its subqueries stay, and are refused.
     pub(crate) fn of(
         context: &StatementContext,
         scope: &Scope,
-        query: &ast::Query,
+        query: &'q ast::Query,
     ) -> Result<Self, SqlError> {
-        let mut query = query.clone();
-        let clauses = std::mem::take(&mut query.locks);
+        let (clauses, mut query) = (&query.locks, Cow::Borrowed(query));
+        if !clauses.is_empty() {
+            query.to_mut().locks.clear();
+        }
         let (modes, wait) = (Modes::default(), context.lock_wait());
         let mut this = Self { query, modes, wait, skipping: Vec::new() };
         let Some(first) = clauses.first() else { return Ok(this) };
@@ -59,7 +62,7 @@ impl Locking {
             named(&from.relation, &mut tables);
             from.joins.iter().for_each(|join| named(&join.relation, &mut tables));
         }
-        for clause in &clauses {
+        for clause in clauses {
             let mode = match clause.lock_type {
                 ast::LockType::Update => Mode::Update,
                 ast::LockType::Share => Mode::Shared,
@@ -110,6 +113,11 @@ impl Locking {
             }
         }
         Ok(this)
+    }
+
+    /// The locks that its scans take and how long they wait, unless it skips locked rows.
+    pub(crate) fn unless_skipping(&self) -> Option<(Modes, Wait)> {
+        self.skipping.is_empty().then(|| (self.modes.clone(), self.wait))
     }
 
     /// The scope in which its query is planned.

@@ -1,12 +1,10 @@
 //! Runs SELECT, and the source queries of writes.
 
 mod locking;
-mod point_read;
 pub(crate) mod single_table;
 mod skip_locked;
 
 pub(crate) use locking::Locking;
-pub(crate) use point_read::Point;
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -29,11 +27,13 @@ use meridian_sql_parser::parse_query;
 use meridian_sql_types::{ColumnDescription, SqlError, SqlState};
 use meridian_truetime::Timestamp;
 
-use crate::context::StatementContext;
+use crate::context::{StatementContext, Survey};
 use crate::error_mapping::{QueryError, Staleness, panicked, sql_error};
+use crate::exec::scan::operator::Batches;
 use crate::exec::scan::{Reads, ScanContext, ScanExec, Under, tablet_provider};
 use crate::exec::{compute_task, memory};
 use crate::outcome::Outcome;
+use crate::plan::compiled::{CompiledQuery, Inputs, Located};
 use crate::plan::template::plan;
 use crate::plan::{Parameters, Scope, result_columns, views};
 use crate::system::meridian;
@@ -49,6 +49,7 @@ pub(crate) async fn select(
     parameters: &Parameters,
 ) -> Result<Outcome, SqlError> {
     let mut attempt = 1;
+    let planned = context.block_txn().map(|txn| (txn, txn.planned_tables()));
     context.begin_numbers();
     loop {
         let catalog = context.catalog().version;
@@ -77,6 +78,9 @@ pub(crate) async fn select(
                 context.refresh(at).await?;
             }
         }
+        if let Some((txn, planned)) = planned {
+            txn.forget_plans_after(planned);
+        }
     }
 }
 
@@ -93,14 +97,24 @@ async fn try_select(
     parameters: &Parameters,
 ) -> Result<Outcome, QueryError> {
     let mut scope = context.scope();
-    let began = context.tablets().env().moment();
-    if let Some(point) = Point::of(&scope, query, parameters) {
-        scope.spent_since(began);
-        return point.read(context).await;
-    }
     let locking = Locking::of(context, &scope, query)?;
+    if let Some((sql, (modes, wait))) = sql.as_ref().zip(locking.unless_skipping())
+        && let Some(compiled) = CompiledQuery::of(&scope, (sql, parameters), || {
+            Ok((ast::Query::clone(&locking.query), Arc::clone(sql)))
+        })
+        && let inputs = Inputs::new(&scope, parameters)
+        && let Some(located) = compiled.locate(&scope, &inputs).await?
+    {
+        let survey = || match &located {
+            Located::Key(scan) => Survey::of_parts(&scan.parts),
+            Located::Ranges(scan) => Survey::of(scan.as_ref()),
+        };
+        let statement = context.reading(survey, modes, wait).await?;
+        let batches = compiled.run(&scope, (located, &inputs), statement)?;
+        return answered(context, Arc::clone(&compiled.columns), batches).await;
+    }
     scope = locking.scope(scope);
-    let query = &locking.query;
+    let query = locking.query.as_ref();
     let mut planned = plan(&scope, sql.clone(), query, parameters)?;
     if shows_catalog(&planned)?
         || views::may_have_changed(&scope, query, &planned)?
@@ -220,7 +234,25 @@ impl Reading {
             watch.reads(&physical);
         }
         let statement = context.statement(Reads::Under(under));
-        let mut stream = start(context, scope, physical, statement)?;
+        Self::collect(start(context, scope, physical, statement)?, limit).await
+    }
+
+    /// The same on the fast path. Returns `None` if this execution must take the general path.
+    pub(crate) async fn compiled(
+        context: &StatementContext,
+        scope: &Scope,
+        (query, parameters): (&Arc<CompiledQuery>, &Parameters),
+        under: Under,
+        limit: usize,
+    ) -> Result<Option<Self>, QueryError> {
+        let inputs = Inputs::new(scope, parameters);
+        let Some(located) = query.locate(scope, &inputs).await? else { return Ok(None) };
+        let batches =
+            query.run(scope, (located, &inputs), context.statement(Reads::Under(under)))?;
+        Self::collect(batches, limit).await.map(Some)
+    }
+
+    async fn collect(mut stream: Batches, limit: usize) -> Result<Self, QueryError> {
         let (mut batches, mut size) = (Vec::new(), 0);
         while let Some(batch) = stream.try_next().await? {
             size += batch.get_array_memory_size();

@@ -1,9 +1,10 @@
-//! Automatic parameterization: replaces integer literals by parameters, so that similar statements
+//! Automatic parameterization: replaces literals by parameters, so that similar statements
 //! share a plan.
 //!
 //! Many clients write values into the text (psql, `pgbench -M simple`, scripts). In a single-table
-//! statement, the integers that are compared with or added to integer columns become parameters,
-//! and the rest is planned once for each catalog version:
+//! statement, the integers, strings and UUIDs that are compared with or assigned to columns of their
+//! kind become parameters, as do integers that are added to integer columns. The rest is planned once
+//! for each catalog version:
 //!
 //! | written | planned |
 //! |---|---|
@@ -21,10 +22,9 @@ use meridian_sql_parser::parameters::parameter_count;
 use meridian_sql_types::{PgType, SessionFormat, text};
 
 use crate::plan::{Parameters, Scope};
-use crate::query::Point;
 use crate::query::single_table::SingleTable;
 
-/// A statement that has parameters in place of its integers, and those.
+/// A statement that has parameters in place of its literals, and their values.
 pub(super) struct Parameterized {
     pub(super) statement: Statement,
     pub(super) constants: Parameters,
@@ -57,16 +57,12 @@ impl Parameterized {
         let mut general = ast::Statement::clone(ast);
         match &mut general {
             ast::Statement::Query(query) => {
-                // It needs no plan at all.
-                if Point::of(scope, query, &Parameters::default()).is_some() {
-                    return None;
-                }
                 if let ast::SetExpr::Select(select) = query.body.as_mut() {
                     select.selection.iter_mut().for_each(|condition| taking.take(condition));
                 }
             }
             ast::Statement::Update(update) => {
-                update.assignments.iter_mut().for_each(|new| taking.take(&mut new.value));
+                update.assignments.iter_mut().for_each(|new| taking.take_assigned(new));
                 update.selection.iter_mut().for_each(|condition| taking.take(condition));
             }
             ast::Statement::Delete(delete) => {
@@ -86,6 +82,21 @@ struct Taking {
 }
 
 impl Taking {
+    fn take_assigned(&mut self, assignment: &mut ast::Assignment) {
+        let ast::AssignmentTarget::ColumnName(name) = &assignment.target else { return };
+        let [ast::ObjectNamePart::Identifier(name)] = name.0.as_slice() else { return };
+        match self.column_type(&Expr::Identifier(name.clone())) {
+            Some(PgType::Text | PgType::Varchar(_) | PgType::Char(_)) => {
+                self.replace_quoted(&mut assignment.value, PgType::Text);
+            }
+            Some(of @ (PgType::Int2 | PgType::Int4 | PgType::Int8)) => {
+                self.replace(&mut assignment.value, of);
+            }
+            _ => {}
+        }
+        self.take(&mut assignment.value);
+    }
+
     fn take(&mut self, expr: &mut Expr) {
         match expr {
             Expr::Nested(inner) => self.take(inner),
@@ -99,11 +110,17 @@ impl Taking {
                 | BinaryOperator::Lt
                 | BinaryOperator::LtEq
                 | BinaryOperator::Gt
-                | BinaryOperator::GtEq => {
-                    if let Some(of) = self.integer(left) {
+                | BinaryOperator::GtEq => match self.column_type(left) {
+                    Some(of @ (PgType::Int2 | PgType::Int4 | PgType::Int8)) => {
                         self.replace(right, of);
+                        self.replace_quoted(right, of);
                     }
-                }
+                    Some(PgType::Text | PgType::Varchar(_)) => {
+                        self.replace_quoted(right, PgType::Text);
+                    }
+                    Some(PgType::Uuid) => self.replace_quoted(right, PgType::Uuid),
+                    _ => {}
+                },
                 BinaryOperator::Plus | BinaryOperator::Minus if self.integer(left).is_some() => {
                     self.replace(right, PgType::Int4);
                 }
@@ -119,10 +136,23 @@ impl Taking {
         }
     }
 
+    fn column_type(&self, expr: &Expr) -> Option<PgType> {
+        Some(self.only.table.columns[self.only.column(expr)?].pg_type)
+    }
+
     /// The type of a column, if it is one of integers.
     fn integer(&self, expr: &Expr) -> Option<PgType> {
-        let of = self.only.table.columns[self.only.column(expr)?].pg_type;
-        matches!(of, PgType::Int2 | PgType::Int4 | PgType::Int8).then_some(of)
+        self.column_type(expr).filter(|of| matches!(of, PgType::Int2 | PgType::Int4 | PgType::Int8))
+    }
+
+    /// Puts a parameter of that type in the place of a quoted literal that is valid for it.
+    fn replace_quoted(&mut self, expr: &mut Expr, of: PgType) {
+        if let Expr::Value(value) = &*expr
+            && let Value::SingleQuotedString(written) = &value.value
+            && let Some(parameter) = self.parameter(written, of)
+        {
+            *expr = parameter;
+        }
     }
 
     /// Puts a parameter of that type in the place of an integer that fits it.
@@ -133,11 +163,15 @@ impl Taking {
         };
         let Expr::Value(value) = digits else { return };
         let Value::Number(digits, false) = &value.value else { return };
-        let written = format!("{sign}{digits}");
-        let Ok(value) = text::parse(of, &written, &SessionFormat::default()) else { return };
+        if let Some(parameter) = self.parameter(&format!("{sign}{digits}"), of) {
+            *expr = parameter;
+        }
+    }
+
+    fn parameter(&mut self, written: &str, of: PgType) -> Option<Expr> {
+        self.constants.values.push(text::parse(of, written, &SessionFormat::default()).ok()?);
         self.constants.types.push(of);
-        self.constants.values.push(value);
-        *expr = Expr::value(Value::Placeholder(format!("${}", self.constants.types.len())));
+        Some(Expr::value(Value::Placeholder(format!("${}", self.constants.types.len()))))
     }
 }
 
@@ -166,7 +200,7 @@ mod tests {
             for (sql, expected) in [
                 (
                     "update t set n = n + -7, s = 'b' where k = 5",
-                    "UPDATE t SET n = n + $1, s = 'b' WHERE k = $2 | Int32(-7), Int32(5)",
+                    "UPDATE t SET n = n + $1, s = $2 WHERE k = $3 | Int32(-7), Utf8(\"b\"), Int32(5)",
                 ),
                 (
                     "select n + 1 from t as x where x.small < 3 and (big = 4 or r > 1) order by 1",
@@ -181,7 +215,6 @@ mod tests {
                 assert_eq!(general(&b, sql).as_deref(), Some(expected), "{sql}");
             }
             for sql in [
-                "select n from t where k = 1",
                 "select n from t where small = 40000",
                 "select n from t where k > $1 and n = 1",
                 "select t.n from t, t as u where t.k < 2",

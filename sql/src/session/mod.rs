@@ -123,7 +123,7 @@ impl Session {
             }
         }
         self.context.begin_statement();
-        let types = prepared.inner.parameters.clone();
+        let types = prepared.parameters();
         if types.len() != parameters.len() {
             let message = format!(
                 "bind message supplies {} parameters, but prepared statement requires {}",
@@ -132,11 +132,7 @@ impl Session {
             );
             return Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, message));
         }
-        let constants = &prepared.inner.constants;
-        let parameters = match constants.types.as_slice() {
-            [] => Parameters { types, values: parameters },
-            _ => constants.clone(),
-        };
+        let parameters = prepared.bind(parameters);
         let env = Arc::clone(self.context.tablets().env());
         let timeout = self.context.settings().statement_timeout();
         let run = async {
@@ -207,6 +203,8 @@ impl Session {
         series: Series,
     ) -> Result<Outcome, SqlError> {
         if let Some(write) = Dml::of(ast) {
+            let text = prepared.statement().shared_sql();
+            let write = write.with_text(&text);
             let outcome = self.run_write(prepared, ast, &write, parameters, series).await?;
             same_columns(prepared, &outcome)?;
             return Ok(outcome);
@@ -272,22 +270,12 @@ impl Session {
                 let alone = series == Series::Alone && !self.context.in_block();
                 ddl::run(&mut self.context, ast, alone).await
             }
-            ast::Statement::Explain { statement, .. } => {
-                let past = self.context.begin_in_the_past(prepared.statement()).await?;
-                let locks = matches!(
-                    statement.as_ref(),
-                    ast::Statement::Query(query) if !query.locks.is_empty()
-                );
-                if !past && (series == Series::Part || locks) {
-                    self.context.open_series();
+            ast::Statement::Explain { .. } => match self.explained_execute(ast)? {
+                Some((ast, parameters)) => {
+                    self.run_explain(prepared, &ast, &parameters, series).await
                 }
-                self.context.use_block().await?;
-                let outcome = explain::explain(&mut self.context, ast, parameters).await;
-                if past {
-                    self.context.end_in_the_past();
-                }
-                outcome
-            }
+                None => self.run_explain(prepared, ast, parameters, series).await,
+            },
             ast::Statement::Prepare { .. }
             | ast::Statement::Execute { .. }
             | ast::Statement::Deallocate { .. } => self.run_kept(ast, series).await,
@@ -302,6 +290,27 @@ impl Session {
                 utility::run(self, other)
             }
         }
+    }
+
+    async fn run_explain(
+        &mut self,
+        prepared: &Prepared,
+        ast: &ast::Statement,
+        parameters: &Parameters,
+        series: Series,
+    ) -> Result<Outcome, SqlError> {
+        let past = self.context.begin_in_the_past(prepared.statement()).await?;
+        let locks = matches!(ast, ast::Statement::Explain { statement, .. }
+            if matches!(statement.as_ref(), ast::Statement::Query(query) if !query.locks.is_empty()));
+        if !past && (series == Series::Part || locks) {
+            self.context.open_series();
+        }
+        self.context.use_block().await?;
+        let outcome = explain::explain(&mut self.context, ast, parameters).await;
+        if past {
+            self.context.end_in_the_past();
+        }
+        outcome
     }
 
     async fn run_copy(&mut self, copying: &Copying, series: Series) -> Result<Outcome, SqlError> {

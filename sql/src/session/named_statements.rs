@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use datafusion::common::ScalarValue;
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_parser::{Statement, fold};
 use meridian_sql_types::{PgType, SqlError, SqlState};
@@ -55,6 +56,45 @@ impl Session {
         self.kept.remove(name);
     }
 
+    /// The statement that an EXECUTE runs, and the values of its parameters.
+    fn bound(&self, execute: &ast::Statement) -> Result<(Prepared, Vec<ScalarValue>), SqlError> {
+        let name = executed(execute)?;
+        let prepared = self.kept(&name)?;
+        let ast::Statement::Execute { parameters, .. } = execute else {
+            return Err(SqlError::internal("not an EXECUTE"));
+        };
+        let types = prepared.parameters();
+        if types.len() != parameters.len() {
+            let message = format!("wrong number of parameters for prepared statement \"{name}\"");
+            let (expected, got) = (types.len(), parameters.len());
+            return Err(SqlError::syntax(message)
+                .detail(format!("Expected {expected} parameters but got {got}.")));
+        }
+        let (scope, none) = (self.context.scope(), Parameters::default());
+        let value = |(expr, pg_type)| dml::evaluate(&scope, expr, &none, pg_type);
+        let values = parameters.iter().zip(types.iter().copied()).map(value);
+        Ok((prepared.clone(), values.collect::<Result<_, _>>()?))
+    }
+
+    /// For EXPLAIN EXECUTE, the EXPLAIN of the prepared statement itself, and its parameters.
+    pub(super) fn explained_execute(
+        &self,
+        explain: &ast::Statement,
+    ) -> Result<Option<(Box<ast::Statement>, Parameters)>, SqlError> {
+        let ast::Statement::Explain { statement, .. } = explain else { return Ok(None) };
+        if !matches!(**statement, ast::Statement::Execute { .. }) {
+            return Ok(None);
+        }
+        let (prepared, values) = self.bound(statement)?;
+        let own = prepared.statement().ast();
+        let own = own.ok_or_else(|| SqlError::unsupported("this statement cannot be explained"))?;
+        let mut explain = Box::new(explain.clone());
+        if let ast::Statement::Explain { statement, .. } = explain.as_mut() {
+            (**statement).clone_from(own);
+        }
+        Ok(Some((explain, prepared.bind(values))))
+    }
+
     /// PREPARE, EXECUTE and DEALLOCATE.
     pub(super) async fn run_kept(
         &mut self,
@@ -80,23 +120,8 @@ impl Session {
                 self.keep(fold(name), prepared)?;
                 done("PREPARE")
             }
-            ast::Statement::Execute { parameters, .. } => {
-                let name = executed(statement)?;
-                let prepared = self.kept(&name)?.clone();
-                let types = prepared.parameters();
-                if types.len() != parameters.len() {
-                    let message =
-                        format!("wrong number of parameters for prepared statement \"{name}\"");
-                    let (expected, got) = (types.len(), parameters.len());
-                    return Err(SqlError::syntax(message)
-                        .detail(format!("Expected {expected} parameters but got {got}.")));
-                }
-                let scope = self.context.scope();
-                let none = Parameters::default();
-                let value = |(expr, pg_type)| dml::evaluate(&scope, expr, &none, pg_type);
-                let values = parameters.iter().zip(types.iter().copied()).map(value);
-                let values = values.collect::<Result<Vec<_>, _>>()?;
-                drop(scope);
+            ast::Statement::Execute { .. } => {
+                let (prepared, values) = self.bound(statement)?;
                 self.execute(&prepared, values, series).await
             }
             ast::Statement::Deallocate { name, .. } => {

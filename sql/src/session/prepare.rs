@@ -15,7 +15,6 @@ use crate::outcome::Outcome;
 use crate::plan::{Parameters, Scope};
 use crate::plpgsql;
 use crate::prepared::{Prepared, PreparedInner};
-use crate::query::Point;
 
 impl Session {
     /// Finds out the types of a statement's parameters and result.
@@ -109,11 +108,6 @@ impl Session {
         }
         if let Some(columns) = utility::columns(self, ast)? {
             return Ok((Vec::new(), columns));
-        }
-        if let ast::Statement::Query(query) = ast.as_ref()
-            && let Some(point) = Point::of(scope, query, &Parameters::default())
-        {
-            return Ok((Vec::new(), Some(point.columns)));
         }
         describe::describe(scope, Some(statement.shared_sql()), ast, given)
     }

@@ -72,6 +72,15 @@ pub trait Transaction: Debug + Send + Sync {
     /// [`TxnError::SchemaChanged`] if an earlier part of it was planned under another.
     fn planned_under(&self, table: u64, version: u64) -> Result<(), TxnError>;
 
+    /// How many tables it has recorded a schema version for.
+    fn planned_tables(&self) -> usize {
+        0
+    }
+
+    /// Forgets the schema versions of all but so many tables, because the statement that recorded
+    /// them has had no effect and is planned again.
+    fn forget_plans_after(&self, _: usize) {}
+
     /// Its commit gives a table this version of the schema: what it writes itself is planned under it.
     fn alters(&self, table: u64, version: u64);
 

@@ -1,5 +1,6 @@
 //! SQL end to end, over tablets in memory.
 
+mod access_paths;
 mod aggregates;
 mod ddl;
 mod ddl_in_transactions;
@@ -7,6 +8,7 @@ mod dml;
 mod explain;
 #[cfg(test)]
 pub(crate) mod fake;
+mod fast_path;
 mod indexes;
 mod interleave;
 mod joins;

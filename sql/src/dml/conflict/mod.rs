@@ -94,7 +94,7 @@ impl<'a> Conflicts<'a> {
         let mut update = update.clone();
         let (name, alias) = (target::name(self.insert)?, self.insert.table_alias.as_ref());
         let alias = alias.map(|alias| &alias.alias);
-        let from = source_query::from(name, alias)?;
+        let from = source_query::from(name, alias);
         if has_subquery(&update.assignments) || has_subquery(&update.selection) {
             return Err(SqlError::unsupported("a subquery in DO UPDATE is not supported"));
         }

@@ -5,18 +5,23 @@
 //! expects one chooses its ranges and its index when its first row is requested. A few rows joined
 //! with a large table thus become lookups, and nothing else is read or locked.
 //!
+//! The comparison of a column with an uncorrelated subquery is treated alike, because the subquery's
+//! value is computed before the scan starts.
+//!
 //! DataFusion chooses the build side by the estimated row counts. The join compares all rows again,
 //! so a value that is not understood here costs time, never correctness.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::{DataType, Schema};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::functions::core::expr_fn::r#struct;
 use datafusion::logical_expr::expr::InList;
-use datafusion::logical_expr::{BinaryExpr, Expr, Operator, col};
+use datafusion::logical_expr::{ColumnarValue, Expr, Operator, binary_expr, col};
 use datafusion::physical_expr::expressions::{self, CastExpr, Column, InListExpr, Literal};
+use datafusion::physical_expr::scalar_subquery::ScalarSubqueryExpr;
 use datafusion::physical_expr::utils::collect_columns;
 use datafusion::physical_expr::{
     DynamicFilterTracking, PhysicalExpr, ScalarFunctionExpr, split_conjunction,
@@ -28,11 +33,17 @@ use datafusion::physical_expr_common::physical_expr::snapshot_physical_expr;
 pub(super) struct Joined(Arc<[Arc<dyn PhysicalExpr>]>);
 
 impl Joined {
-    /// Those of the filters that aren't known yet.
-    pub(super) fn of(filters: impl Iterator<Item = Arc<dyn PhysicalExpr>>) -> Self {
-        let is_dynamic =
-            |filter: &Arc<_>| DynamicFilterTracking::classify(filter).contains_dynamic_filter();
-        Self(filters.filter(is_dynamic).collect())
+    /// These, and those of the filters that are not known yet. Returns `None` if there are no such.
+    pub(super) fn and(&self, filters: impl Iterator<Item = Arc<dyn PhysicalExpr>>) -> Option<Self> {
+        let is_late = |filter: &Arc<_>| {
+            DynamicFilterTracking::classify(filter).contains_dynamic_filter()
+                || filter.downcast_ref::<expressions::BinaryExpr>().is_some_and(|compared| {
+                    narrows(*compared.op())
+                        && [compared.left(), compared.right()].into_iter().any(is_subquery)
+                })
+        };
+        let late: Vec<_> = filters.filter(is_late).collect();
+        (!late.is_empty()).then(|| Self(self.0.iter().cloned().chain(late).collect()))
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -64,11 +75,14 @@ impl Joined {
 /// A comparison of columns with given values.
 fn condition(expr: &Arc<dyn PhysicalExpr>, schema: &Schema) -> Option<Expr> {
     if let Some(compared) = expr.downcast_ref::<expressions::BinaryExpr>() {
-        let (left, right) = (column(compared.left(), schema)?, value(compared.right())?);
-        let is_order = matches!(compared.op(), Operator::GtEq | Operator::LtEq);
-        let right = Box::new(Expr::Literal(right, None));
-        let (left, op) = (Box::new(left), *compared.op());
-        return is_order.then_some(Expr::BinaryExpr(BinaryExpr { left, op, right }));
+        let (left, op, right) = match is_subquery(compared.left()) {
+            true => (compared.right(), compared.op().swap()?, compared.left()),
+            false => (compared.left(), *compared.op(), compared.right()),
+        };
+        let is_bound = matches!(op, Operator::GtEq | Operator::LtEq);
+        let usable = is_bound || narrows(op) && is_subquery(right);
+        let (left, right) = (column(left, schema)?, Expr::Literal(value(right)?, None));
+        return usable.then(|| binary_expr(left, op, right));
     }
     let among = expr.downcast_ref::<InListExpr>().filter(|among| !among.negated())?;
     let list = among.list().iter().map(|item| Some(Expr::Literal(value(item)?, None)));
@@ -85,8 +99,24 @@ fn condition(expr: &Arc<dyn PhysicalExpr>, schema: &Schema) -> Option<Expr> {
     Some(Expr::InList(InList { expr: Box::new(expr), list, negated: false }))
 }
 
+fn narrows(op: Operator) -> bool {
+    matches!(op, Operator::Eq | Operator::Lt | Operator::LtEq | Operator::Gt | Operator::GtEq)
+}
+
+/// Whether an expression is the value of a subquery, possibly with a cast.
+fn is_subquery(expr: &Arc<dyn PhysicalExpr>) -> bool {
+    expr.is::<ScalarSubqueryExpr>()
+        || expr.downcast_ref::<CastExpr>().is_some_and(|cast| is_subquery(cast.expr()))
+}
+
 fn value(expr: &Arc<dyn PhysicalExpr>) -> Option<ScalarValue> {
-    Some(expr.downcast_ref::<Literal>()?.value().clone())
+    if !is_subquery(expr) {
+        return Some(expr.downcast_ref::<Literal>()?.value().clone());
+    }
+    match expr.evaluate(&RecordBatch::new_empty(Arc::new(Schema::empty()))).ok()? {
+        ColumnarValue::Scalar(value) => Some(value),
+        ColumnarValue::Array(_) => None,
+    }
 }
 
 /// A column whose values are equal exactly where the bytes of their keys are; also one that was made wider to

@@ -178,6 +178,21 @@ impl ScanExec {
         })
     }
 
+    /// Starts reading.
+    pub(crate) fn batches(&self, statement: Arc<ScanContext>) -> Result<Batches> {
+        let (tablets, visits) = (Arc::clone(&self.tablets), Arc::clone(&self.visits));
+        let scan = self.scan.clone();
+        match &self.paths.best {
+            None => Ok(read(scan, tablets, statement, visits)),
+            Some(path) => index_scan::read_by(scan, path, tablets, statement, visits),
+        }
+    }
+
+    /// Makes a long scan yield now and then, so that it can be canceled.
+    pub(crate) fn cooperatively(&self, batches: Batches) -> SendableRecordBatchStream {
+        Box::pin(cooperative(RecordBatchStreamAdapter::new(Arc::clone(&self.schema), batches)))
+    }
+
     /// The columns of which a join will tell the values.
     pub(crate) fn joined_by(&self) -> BTreeSet<String> {
         self.joined.columns()
@@ -463,10 +478,8 @@ fn points(ranges: &[KeyRange], keys: &BTreeSet<Vec<u8>>) -> Vec<KeyRange> {
     keys.iter().filter(inside).map(|key| KeyRange::point(key.clone())).collect()
 }
 
-fn limited(
-    batches: BoxStream<'static, Result<datafusion::arrow::record_batch::RecordBatch>>,
-    limit: usize,
-) -> BoxStream<'static, Result<datafusion::arrow::record_batch::RecordBatch>> {
+/// The first rows of a stream.
+pub(crate) fn limited(batches: Batches, limit: usize) -> Batches {
     futures::stream::try_unfold((batches, limit), |(mut batches, left)| async move {
         if left == 0 {
             return Ok(None);
@@ -524,11 +537,9 @@ impl ExecutionPlan for ScanExec {
         _: &ConfigOptions,
     ) -> Result<FilterPushdownPropagation<Arc<dyn ExecutionPlan>>> {
         let filters = pushed.parent_filters.iter().map(|pushed| Arc::clone(&pushed.filter));
-        let joined = Joined::of(filters);
+        let joined = self.joined.and(filters).filter(|_| self.scan.limit.is_none());
         let result = FilterPushdownPropagation::all_unsupported(pushed);
-        if joined.is_empty() || self.scan.limit.is_some() {
-            return Ok(result);
-        }
+        let Some(joined) = joined else { return Ok(result) };
         Ok(result.with_updated_node(Arc::new(Self { joined, ..self.clone() })))
     }
 
@@ -565,12 +576,7 @@ impl ExecutionPlan for ScanExec {
             return Ok(Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.schema), batches)));
         }
         let metrics = BaselineMetrics::new(&self.metrics, partition);
-        let (tablets, visits) = (Arc::clone(&self.tablets), Arc::clone(&self.visits));
-        let scan = self.scan.clone();
-        let batches = match &self.paths.best {
-            None => read(scan, tablets, statement, visits),
-            Some(path) => index_scan::read_by(scan, path, tablets, statement, visits)?,
-        };
+        let batches = self.batches(statement)?;
         let env = Arc::clone(self.tablets.env());
         let mut last = env.moment();
         let ended = futures::stream::once(futures::future::ready(None));
@@ -582,8 +588,7 @@ impl ExecutionPlan for ScanExec {
             }
             futures::future::ready(batch)
         });
-        let stream = RecordBatchStreamAdapter::new(Arc::clone(&self.schema), counted);
-        Ok(Box::pin(cooperative(stream)))
+        Ok(self.cooperatively(counted.boxed()))
     }
 
     fn metrics(&self) -> Option<MetricsSet> {

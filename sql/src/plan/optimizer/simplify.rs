@@ -10,6 +10,7 @@
 //! | a comparison with NULL | NULL |
 //! | `1 < x` | `x > 1` |
 //! | `x::bigint = 1`, `x::bigint IN (1, 2)` | the same without the cast, if the cast is lossless |
+//! | `x::bigint = 3000000000` | `x > 2147483647` |
 //! | `x = ANY (constant array)` | an IN list |
 //! | `x LIKE 'text'` without wildcards | `x = 'text'` |
 //! | AND, OR and CASE with a constant condition | the operand that decides |
@@ -192,7 +193,36 @@ fn comparison(BinaryExpr { left, op, right }: BinaryExpr, schema: &DFSchema) -> 
         let narrow = BinaryExpr::new(Box::new(operand.clone()), op, Box::new(lit(constant)));
         return Transformed::yes(comparison(narrow, schema).data);
     }
+    if let Some((operand, own)) = widened(&left, schema)
+        && let Some(bounded) = beyond_range(operand, &own, op, constant)
+    {
+        return Transformed::yes(bounded);
+    }
     untyped(*right).update_data(|right| binary_expr(*left, op, right))
+}
+
+/// The comparison of an integer with a wider one that its type cannot hold, as a comparison with
+/// the type's maximum. Unlike TRUE or FALSE, that is NULL for NULL.
+fn beyond_range(operand: &Expr, own: &DataType, op: Operator, wide: &ScalarValue) -> Option<Expr> {
+    let is_above = match wide {
+        ScalarValue::Int32(Some(value)) => *value > 0,
+        ScalarValue::Int64(Some(value)) => *value > 0,
+        _ => return None,
+    };
+    let holds = match op {
+        Operator::Eq => false,
+        Operator::NotEq => true,
+        Operator::Lt | Operator::LtEq => is_above,
+        Operator::Gt | Operator::GtEq => !is_above,
+        _ => return None,
+    };
+    unless_null(operand, own, holds)
+}
+
+/// A condition that has one truth value for all values of an integer, and can narrow a scan.
+fn unless_null(operand: &Expr, own: &DataType, holds: bool) -> Option<Expr> {
+    let maximum = lit(ScalarValue::max(own).filter(|_| own.is_signed_integer())?);
+    Some(if holds { operand.clone().lt_eq(maximum) } else { operand.clone().gt(maximum) })
 }
 
 /// The operand of a cast that keeps every value and their order, and the operand's type.
@@ -220,6 +250,9 @@ fn in_list(list: InList, schema: &DFSchema) -> Transformed<Expr> {
         if !items.is_empty() {
             let narrow = InList::new(Box::new(operand.clone()), items, list.negated);
             return Transformed::yes(in_list(narrow, schema).data);
+        }
+        if let Some(none) = unless_null(operand, &own, list.negated) {
+            return Transformed::yes(none);
         }
     }
     Transformed::no(Expr::InList(list))
@@ -360,6 +393,12 @@ fn membership(call: &ScalarFunction, schema: &DFSchema) -> Option<Expr> {
         return None;
     }
     let item = |at| exactly(&ScalarValue::try_from_array(&items, at).ok()?, own).map(lit);
-    let list: Vec<_> = (0..items.len()).map(item).collect::<Option<_>>()?;
-    Some(if list.is_empty() { lit(false) } else { needle.clone().in_list(list, false) })
+    // An integer that the needle's type cannot hold is equal to none of its values.
+    let list: Vec<_> = (0..items.len()).filter_map(item).collect();
+    match list.len() {
+        _ if items.is_empty() => Some(lit(false)),
+        found if found < items.len() && !own.is_integer() => None,
+        0 => unless_null(needle, own, false),
+        _ => Some(needle.clone().in_list(list, false)),
+    }
 }

@@ -34,9 +34,6 @@ impl ClusterTransaction {
             if let Some(read) = self.inner.read_ranges() {
                 fragment.access = Access::Locked(locking.lock());
                 let read = self.tablets.fragment_noted(tablet, &fragment, Some(&read)).await;
-                if let Err(ReadError::Txn(TxnError::SchemaChanged { table, .. })) = &read {
-                    self.inner.not_planned(*table);
-                }
                 let read = read.map_err(|error| match error {
                     ReadError::Txn(error) => ReadError::Txn(self.inner.read_error(error)),
                     error => error,
@@ -77,6 +74,14 @@ impl Transaction for ClusterTransaction {
 
     fn planned_under(&self, table: u64, version: u64) -> Result<(), TxnError> {
         self.inner.planned_under(table, version)
+    }
+
+    fn planned_tables(&self) -> usize {
+        self.inner.planned_tables()
+    }
+
+    fn forget_plans_after(&self, count: usize) {
+        self.inner.forget_plans_after(count);
     }
 
     fn alters(&self, table: u64, version: u64) {

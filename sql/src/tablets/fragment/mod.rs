@@ -243,7 +243,9 @@ pub(crate) fn run_placed(
             if batch.num_rows() > 0 {
                 return Ok(Some(((batch, Some(run.place())), (run, env))));
             }
-            tokio::task::yield_now().await;
+            if !run.done() {
+                tokio::task::yield_now().await;
+            }
         }
         Ok(None)
     });
@@ -276,6 +278,7 @@ struct Run {
 impl Run {
     fn new(mut fragment: Fragment, view: Arc<dyn RowView>) -> Result<Self, SqlError> {
         let table = &fragment.table;
+        let codec = codec::row_codec(table)?;
         let mut columns = fragment.projection.clone();
         let mut filter = None;
         if let Some(condition) = conjunction(fragment.filters.iter().map(strip_qualifiers)) {
@@ -288,8 +291,8 @@ impl Run {
                 }
             }
             columns[fragment.projection.len()..].sort_unstable();
-            let schema = DFSchema::try_from(codec::projected_schema(table, &columns))
-                .map_err(|e| sql_error(&e))?;
+            let schema =
+                DFSchema::try_from(codec.arrow_schema(&columns)).map_err(|e| sql_error(&e))?;
             let props = ExecutionProps::new();
             let compiled = create_physical_expr(
                 &condition,
@@ -300,13 +303,12 @@ impl Run {
             .map_err(|e| sql_error(&e))?;
             filter = Some(checked::checked(compiled).map_err(|e| sql_error(&e))?);
         }
-        let output = codec::projected_schema(table, &fragment.projection);
+        let output = codec.arrow_schema(&fragment.projection);
         let left = fragment.limit.unwrap_or(usize::MAX);
         if !fragment.reverse {
             // Ranges are taken from the back.
             fragment.ranges.reverse();
         }
-        let codec = codec::row_codec(&fragment.table)?;
         let (owned, window) = (codec.owned(fragment.reverse), CHUNK_ROWS);
         let chunk = left.clamp(1, CHUNK_ROWS);
         Ok(Self { fragment, view, codec, columns, filter, output, left, owned, window, chunk })
@@ -332,7 +334,9 @@ impl Run {
             Some(_) => self.chunk,
         };
         self.chunk = (self.chunk * 4).min(CHUNK_ROWS);
-        let mut decoder = self.codec.decoder(&self.columns, want.min(256));
+        let ranges = &self.fragment.ranges;
+        let most = if ranges.iter().take(256).all(KeyRange::is_point) { ranges.len() } else { 32 };
+        let mut decoder = self.codec.decoder(&self.columns, want.min(most).min(256));
         let (mut count, mut size) = (0, 0);
         while decoder.len() < want && count < CHUNK_ROWS && size < CHUNK_BYTES {
             let Some(range) = self.fragment.ranges.last_mut() else {

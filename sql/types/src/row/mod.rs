@@ -58,7 +58,7 @@ pub use owned::Owned;
 use std::sync::Arc;
 
 use datafusion::arrow::array::ArrayRef;
-use datafusion::arrow::datatypes::{Schema, SchemaRef};
+use datafusion::arrow::datatypes::{Fields, Schema, SchemaRef};
 use datafusion::common::ScalarValue;
 use meridian_storage::{KeyType, Order};
 
@@ -111,6 +111,8 @@ pub struct RowCodec {
     stored: Arc<[usize]>,
     /// How the root's columns of a key are read.
     root_key: Arc<[(KeyType, Order)]>,
+    /// Arrow's field for each column.
+    fields: Fields,
 }
 
 /// The columns of some rows, ready to be encoded. Made once, it encodes many rows.
@@ -162,7 +164,9 @@ impl RowCodec {
         }
         let of_root = key::steps(&schema).into_iter().take(schema.root_key_columns);
         let root_key = of_root.map(|step| (step.kind, step.order)).collect();
-        Ok(Self { schema: Arc::new(schema), stored: stored.into(), root_key })
+        let field = |column: &RowColumn| column.pg_type.field(&column.name, column.nullable);
+        let fields = schema.columns.iter().map(field).collect();
+        Ok(Self { schema: Arc::new(schema), stored: stored.into(), root_key, fields })
     }
 
     /// The table as it was given.
@@ -174,11 +178,8 @@ impl RowCodec {
     /// Arrow's schema of some columns.
     #[must_use]
     pub fn arrow_schema(&self, projection: &[usize]) -> SchemaRef {
-        let field = |position: &usize| {
-            let column = &self.schema.columns[*position];
-            column.pg_type.field(&column.name, column.nullable)
-        };
-        Arc::new(Schema::new(projection.iter().map(field).collect::<Vec<_>>()))
+        let fields = projection.iter().map(|position| Arc::clone(&self.fields[*position]));
+        Arc::new(Schema::new(fields.collect::<Fields>()))
     }
 
     /// Prepares rows for encoding: an array per column of the table, in its order, each of its

@@ -1,8 +1,9 @@
 //! Runs a script on PostgreSQL and twice on Meridian.
 //!
-//! The *plain* session of Meridian gets the same statements as PostgreSQL. The *rearranged* session
-//! has the same tables in another schema, with an index on every column and several tablets. It is
-//! connected to another node, and sends constants as parameters.
+//! The *plain* session of Meridian gets the same statements as PostgreSQL, and runs them on the
+//! general path. The *rearranged* session has the same tables in another schema, with an index on
+//! every column and several tablets. It is connected to another node, sends constants as parameters,
+//! and takes the fast path where it can.
 
 use std::collections::BTreeMap;
 
@@ -57,6 +58,8 @@ impl Servers {
             rearranged: Raw::session(self.meridian.port_of(2)).await.0,
             diverged: false,
         };
+        let general = ask(&mut sessions.plain, "SET meridian.fast_path = off").await;
+        assert!(general.error.is_none(), "{:?}", general.error);
         ask(&mut sessions.rearranged, "CREATE SCHEMA IF NOT EXISTS rearranged").await;
         ask(&mut sessions.rearranged, "SET search_path = rearranged").await;
         let drop = "DROP TABLE IF EXISTS t3, t2, t1, t0 CASCADE".to_owned();

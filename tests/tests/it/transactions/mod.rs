@@ -3,6 +3,7 @@
 mod locks;
 mod reading;
 mod reports;
+mod stale_catalog;
 mod wire;
 
 use std::sync::Arc;

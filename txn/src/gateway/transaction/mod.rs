@@ -98,6 +98,8 @@ pub(crate) struct State {
     /// The commit timestamp lies above this: what the session, and this transaction, has seen.
     pub(crate) after: Timestamp,
     pub(crate) schema: BTreeMap<u64, u64>,
+    /// The tables of `schema`, in the order of their first use.
+    planned: Vec<u64>,
     /// Tables whose older versions no tablet serves any more that holds these keys.
     pub(crate) fences: BTreeMap<u64, (u64, KeyRange)>,
     pub(crate) writes: WriteBuffer,
@@ -172,6 +174,7 @@ impl Node {
         let state = State {
             after,
             schema: BTreeMap::new(),
+            planned: Vec::new(),
             fences: BTreeMap::new(),
             writes: WriteBuffer::default(),
             read: Read::default(),
@@ -224,15 +227,36 @@ impl Transaction {
     pub fn planned_under(&self, table: u64, version: u64) -> Result<(), TxnError> {
         let mut state = self.state();
         let at = state.after;
-        match *state.schema.entry(table).or_insert(version) {
-            before if before == version => Ok(()),
-            _ => Err(TxnError::SchemaChanged { table, at }),
+        match state.schema.get(&table) {
+            Some(before) if *before == version => {}
+            Some(_) => return Err(TxnError::SchemaChanged { table, at }),
+            None => {
+                state.schema.insert(table, version);
+                state.planned.push(table);
+            }
         }
+        Ok(())
     }
 
-    /// What was planned for a table has found out that its schema has changed, and has read nothing.
+    /// Forgets the schema version of a table. The transaction must have used nothing that was
+    /// planned under it.
     pub fn not_planned(&self, table: u64) {
         self.state().schema.remove(&table);
+    }
+
+    /// How many tables it has recorded a schema version for.
+    #[must_use]
+    pub fn planned_tables(&self) -> usize {
+        self.state().planned.len()
+    }
+
+    /// Forgets the schema versions of all but the first `count` tables, because the statement that
+    /// recorded them has had no effect and is planned again.
+    pub fn forget_plans_after(&self, count: usize) {
+        let State { schema, planned, .. } = &mut *self.state();
+        for table in planned.drain(count.min(planned.len())..) {
+            schema.remove(&table);
+        }
     }
 
     /// Its commit gives a table this version of the schema: what it writes itself is planned under it.
