@@ -5,14 +5,13 @@
 //! to the log file in one transaction, and starts a new *epoch*, whose records overwrite the old ones.
 //!
 //! ```text
-//!   record │ record │ ... │ seal │ remains of earlier epochs
+//!   seal, in a block of its own │ record │ record │ ... │ remains of earlier epochs
 //!   record = epoch (8) │ length (4) │ CRC-32 of its offset, epoch and payload (4) │ payload
 //! ```
 //!
-//! A record is written only after the one before it is durable. The *seal* is a record without a
-//! payload that is written after the sync, and overwritten by the next record. So an invalid record
-//! with a valid one behind it is damage, and otherwise an interrupted write that was never
-//! acknowledged. The [caveat](crate::pages#caveats) about the seal of the pages holds here too.
+//! The *seal* is a record whose payload says where the durable records end. It is written after each
+//! sync. An invalid record before that end is damage; one behind it is an interrupted write that was
+//! never acknowledged. The [caveat](crate::pages#caveats) about the seal of the pages holds here too.
 
 use std::io;
 
@@ -20,6 +19,7 @@ use meridian_truetime::mutants;
 
 use crate::disk::{Disk, DiskFile};
 use crate::error::StorageError;
+use crate::pages::PAGE;
 
 /// The name of the file.
 pub(crate) const JOURNAL_FILE: &str = "log.journal";
@@ -27,6 +27,8 @@ pub(crate) const JOURNAL_FILE: &str = "log.journal";
 /// The file's length. It never changes, so that a sync has no metadata to write.
 const LENGTH: usize = 1 << 20;
 const HEADER: usize = 16;
+/// Where the records begin. One bad block must not take both the seal and the last records.
+const START: usize = PAGE;
 
 #[derive(Debug)]
 pub(super) struct Journal {
@@ -63,8 +65,11 @@ impl Journal {
     pub(super) fn create(disk: &dyn Disk) -> Result<Self, StorageError> {
         let file = disk.open(JOURNAL_FILE)?;
         let reset = file.set_length(0).and_then(|()| file.set_length(LENGTH as u64));
-        reset.and_then(|()| file.sync()).map_err(failed)?;
-        Ok(Self { file, epoch: 0, end: 0 })
+        reset.map_err(failed)?;
+        let journal = Self { file, epoch: 0, end: START };
+        journal.seal()?;
+        journal.file.sync().map_err(failed)?;
+        Ok(journal)
     }
 
     /// Opens the journal, and returns the payloads of an epoch. If there are any, a checkpoint must
@@ -76,17 +81,19 @@ impl Journal {
         }
         let mut bytes = vec![0; LENGTH];
         file.read(0, &mut bytes).map_err(failed)?;
-        if record_at(&bytes, 0).is_some_and(|(found, _)| found > epoch) {
+        let seal = record_at(&bytes, 0).and_then(|(of, end)| Some((of, end.try_into().ok()?)));
+        let Some((sealed_epoch, sealed_end)) = seal else {
+            return Err(StorageError::damaged(JOURNAL_FILE, "its seal has a wrong checksum"));
+        };
+        if sealed_epoch > epoch || record_at(&bytes, START).is_some_and(|(of, _)| of > epoch) {
             return Err(StorageError::damaged(JOURNAL_FILE, "it is newer than the log file"));
         }
-        let own = |offset| record_at(&bytes, offset).filter(|it| it.0 == epoch).map(|it| it.1);
-        let (mut payloads, mut end) = (Vec::new(), 0);
-        while let Some(payload) = own(end).filter(|payload| !payload.is_empty()) {
+        let (mut payloads, mut end) = (Vec::new(), START);
+        while let Some((_, payload)) = record_at(&bytes, end).filter(|(of, _)| *of == epoch) {
             payloads.push(payload.to_vec());
             end += HEADER + payload.len();
         }
-        let mark = epoch.to_le_bytes();
-        if memchr::memmem::find_iter(&bytes, &mark).any(|at| at > end && own(at).is_some()) {
+        if sealed_epoch == epoch && (end as u64) < u64::from_le_bytes(sealed_end) {
             let detail = format!("the record at byte {end} has a wrong checksum");
             return Err(StorageError::damaged(JOURNAL_FILE, detail));
         }
@@ -97,31 +104,35 @@ impl Journal {
         self.epoch
     }
 
-    /// Whether a record with a payload of this size fits, with its seal.
+    /// Whether a record with a payload of this size fits.
     pub(super) fn has_room(&self, payload: usize) -> bool {
-        self.end + payload + 2 * HEADER <= LENGTH
+        self.end + payload + HEADER <= LENGTH
     }
 
-    /// Appends a payload that [fits](Self::has_room) and is not empty, durably.
+    /// Appends a payload that [fits](Self::has_room), durably.
     pub(super) fn append(&mut self, payload: &[u8]) -> Result<(), StorageError> {
-        self.write(payload)?;
+        self.write(self.end, payload)?;
         if !mutants::is("log-not-synced") {
             self.file.sync().map_err(failed)?;
         }
         self.end += HEADER + payload.len();
-        self.write(&[])
+        self.seal()
     }
 
     /// Starts the next epoch, after the log file has durably recorded it.
     pub(super) fn restart(&mut self) {
-        (self.epoch, self.end) = (self.epoch + 1, 0);
+        (self.epoch, self.end) = (self.epoch + 1, START);
     }
 
-    fn write(&self, payload: &[u8]) -> Result<(), StorageError> {
+    fn seal(&self) -> Result<(), StorageError> {
+        self.write(0, &(self.end as u64).to_le_bytes())
+    }
+
+    fn write(&self, offset: usize, payload: &[u8]) -> Result<(), StorageError> {
         let length =
             u32::try_from(payload.len()).map_err(|error| failed(io::Error::other(error)))?;
-        let sum = checksum(self.end, self.epoch, payload).to_le_bytes();
+        let sum = checksum(offset, self.epoch, payload).to_le_bytes();
         let record = [&self.epoch.to_le_bytes()[..], &length.to_le_bytes(), &sum, payload].concat();
-        self.file.write(self.end as u64, &record).map_err(failed)
+        self.file.write(offset as u64, &record).map_err(failed)
     }
 }

@@ -400,12 +400,12 @@ async fn fill_journal(storage: &Storage) -> Vec<(u64, Bytes)> {
 }
 
 #[test]
-fn a_flipped_bit_in_any_record_of_the_journal_is_reported() {
+fn a_flipped_bit_or_a_lost_block_in_the_journal_is_reported() {
     in_virtual_time(|env, disk| async move {
         let storage = open_on(&env, &disk).expect("new");
         let entries = fill_journal(&storage).await;
         let mut reported = 0;
-        for byte in (0..900).step_by(7) {
+        for byte in (0..24).chain((4_096..5_000).step_by(7)) {
             let copy = copy_of(&disk);
             copy.damage("log.journal", |bytes| bytes[byte] ^= 1);
             match open_on(&env, &copy).and_then(|it| it.logs.entries(TabletId::new(2), 0..9)) {
@@ -414,9 +414,13 @@ fn a_flipped_bit_in_any_record_of_the_journal_is_reported() {
             }
         }
         assert!(reported >= 3 * value_of(0).len() / 7, "{reported}");
-        let copy = copy_of(&disk);
-        copy.damage("log.journal", Vec::clear);
-        assert!(open_on(&env, &copy).is_err_and(|error| error.is_damage()));
+        let losses: [fn(&mut Vec<u8>); 3] =
+            [Vec::clear, |bytes| bytes[..4_096].fill(0), |bytes| bytes[4_096..8_192].fill(0)];
+        for lose in losses {
+            let copy = copy_of(&disk);
+            copy.damage("log.journal", lose);
+            assert!(open_on(&env, &copy).is_err_and(|error| error.is_damage()));
+        }
     });
 }
 
