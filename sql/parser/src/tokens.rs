@@ -1,7 +1,7 @@
 //! Tokenizes a text, and reports syntax errors with PostgreSQL's messages and positions.
 
 use datafusion::sql::sqlparser::parser::ParserError;
-use datafusion::sql::sqlparser::tokenizer::{Location, TokenWithSpan, Tokenizer};
+use datafusion::sql::sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
 use meridian_sql_types::{SqlError, SqlState};
 
 use crate::grammar::Grammar;
@@ -20,9 +20,23 @@ pub fn tokenize(sql: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
         return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
             .hint("Split it into several statements."));
     }
-    Tokenizer::new(&Grammar::default(), sql)
+    let mut tokens = Tokenizer::new(&Grammar::default(), sql)
         .tokenize_with_location()
-        .map_err(|e| syntax_error(sql, 0, &ParserError::TokenizerError(e.to_string())))
+        .map_err(|e| syntax_error(sql, 0, &ParserError::TokenizerError(e.to_string())))?;
+    tokens.iter_mut().for_each(|token| make_printable(&mut token.token));
+    Ok(tokens)
+}
+
+/// Makes an escape string of a string that sqlparser would print as another one.
+///
+/// It takes two quotes in a value, or a quote after a backslash, for escaped already. Printed syntax
+/// is stored in defaults, constraints and views, and identifies cached plans.
+fn make_printable(token: &mut Token) {
+    if let Token::SingleQuotedString(text) = token
+        && (text.contains("''") || text.contains("\\'"))
+    {
+        *token = Token::EscapedStringLiteral(std::mem::take(text));
+    }
 }
 
 /// Where each line begins, in bytes: the parser speaks of lines and columns.

@@ -160,7 +160,9 @@ impl ClusterCall<'_> {
 fn constant_text(expr: &ast::Expr) -> Option<&str> {
     match expr {
         ast::Expr::Value(value) => match &value.value {
-            ast::Value::SingleQuotedString(text) => Some(text),
+            ast::Value::SingleQuotedString(text) | ast::Value::EscapedStringLiteral(text) => {
+                Some(text)
+            }
             _ => None,
         },
         ast::Expr::Nested(inner) | ast::Expr::Cast { expr: inner, .. } => constant_text(inner),

@@ -537,7 +537,9 @@ impl<'t> Reader<'t> {
         let (mut format, arguments, options): Said = parse_part(self.text, tokens, |parser| {
             let mut format = String::new();
             let mut arguments = Vec::new();
-            if let Token::SingleQuotedString(text) = parser.peek_token().token {
+            if let Token::SingleQuotedString(text) | Token::EscapedStringLiteral(text) =
+                parser.peek_token().token
+            {
                 parser.next_token();
                 format = text;
                 while parser.consume_token(&Token::Comma) {

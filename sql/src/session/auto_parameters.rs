@@ -148,7 +148,8 @@ impl Taking {
     /// Puts a parameter of that type in the place of a quoted literal that is valid for it.
     fn replace_quoted(&mut self, expr: &mut Expr, of: PgType) {
         if let Expr::Value(value) = &*expr
-            && let Value::SingleQuotedString(written) = &value.value
+            && let Value::SingleQuotedString(written) | Value::EscapedStringLiteral(written) =
+                &value.value
             && let Some(parameter) = self.parameter(written, of)
         {
             *expr = parameter;

@@ -34,7 +34,9 @@ enum Does {
 fn text(expr: &ast::Expr) -> Option<String> {
     match expr {
         ast::Expr::Value(value) => match &value.value {
-            ast::Value::SingleQuotedString(text) => Some(text.clone()),
+            ast::Value::SingleQuotedString(text) | ast::Value::EscapedStringLiteral(text) => {
+                Some(text.clone())
+            }
             ast::Value::Number(digits, _) => Some(digits.clone()),
             ast::Value::Boolean(value) => Some(value.to_string()),
             _ => None,

@@ -193,7 +193,7 @@ pub(super) fn grouping(select: &mut Select) {
 
 /// A quoted literal where a condition is expected is a boolean.
 pub(super) fn condition(expr: &mut Expr) {
-    if matches!(expr, Expr::Value(it) if matches!(it.value, Value::SingleQuotedString(_) | Value::Null))
+    if matches!(expr, Expr::Value(it) if matches!(it.value, Value::SingleQuotedString(_) | Value::EscapedStringLiteral(_) | Value::Null))
     {
         cast_to(expr, DataType::Boolean);
     }

@@ -27,7 +27,9 @@ fn told(expr: &Expr) -> Told {
             _ => Told::Else,
         },
         Expr::Value(value) => match &value.value {
-            Value::Null | Value::SingleQuotedString(_) => Told::Nothing,
+            Value::Null | Value::SingleQuotedString(_) | Value::EscapedStringLiteral(_) => {
+                Told::Nothing
+            }
             Value::Boolean(_) => Told::Type(DataType::Boolean),
             Value::Number(digits, _) if digits.contains(['e', 'E']) => Told::Else,
             Value::Number(digits, _) => {
