@@ -41,7 +41,7 @@ fn figure(expr: &Expr, depth: usize) -> Option<(String, bool)> {
         }
         Expr::TypedString(typed) => return weak(type_name(&typed.data_type)),
         Expr::Interval(_) => return weak("interval".to_owned()),
-        Expr::Exists { .. } => "exists".to_owned(),
+        Expr::Exists { negated: false, .. } => "exists".to_owned(),
         Expr::Array(_) => "array".to_owned(),
         Expr::CompoundFieldAccess { root, .. } => return figure(root, depth + 1),
         Expr::Extract { .. } => "extract".to_owned(),

@@ -8,7 +8,7 @@ use super::*;
 
 const TABLES: &str = "\
     create table t (a int, b text, n bigint check (n < 100), d char(5) default upper('d'), \
-        e numeric(6, 2), at timestamp default now(), primary key (a, b)); \
+        e numeric(6, 2), at date default now(), primary key (a, b)); \
     create index on t (n, e); \
     insert into t values (1, 'x', 7, 'seven', 1.5), (1, 'y', null, null, null), (2, 'x', 7, '', 0); \
     create table keyless (v int); insert into keyless values (1), (2)";
@@ -26,12 +26,12 @@ const COMPILED: [&str; 18] = [
     "select v from public.keyless where v = $1",
     "update t set n = n + $1, e = e * 2 where a = $1 and b = 'x' returning n - 1, d, e + $1",
     "update t set n = n + 99 * $1 where a = $1 and b = 'x'",
-    "update t set at = now()::timestamp, d = default where a = $1 returning at = now(), d",
+    "update t set at = now()::timestamp, d = default where a = $1 returning at = current_date, d",
     "update t set a = a + 10 where n = $1 + 6 returning *",
     "update keyless set v = v + $1 where v = $1 returning v",
     "delete from t where a = $1 and b = 'x' returning b || n",
     "delete from keyless where v > $1",
-    "insert into t (a, b, n) values ($1 + 10, 'z', $1 * 2) returning n, d, at = now()",
+    "insert into t (a, b, n) values ($1 + 10, 'z', $1 * 2) returning n, d, at = current_date",
     "insert into keyless values (abs($1)) returning v + $1",
 ];
 
@@ -43,7 +43,7 @@ fn plannings(bench: &Bench) -> u64 {
 async fn effect(bench: &mut Bench, sql: &str, (of, value): &(PgType, ScalarValue)) -> String {
     bench.ok("begin").await;
     let answer = run_with(&mut bench.session, sql, &[Some(*of)], vec![value.clone()]).await;
-    let tables = bench.run("select a, b, n, d, e, at = now() from t; select * from keyless").await;
+    let tables = bench.run("select a, b, n, d, e, at from t; select * from keyless").await;
     bench.ok("rollback").await;
     format!("{answer}\n{tables}")
 }

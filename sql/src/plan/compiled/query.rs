@@ -52,7 +52,7 @@ impl CompiledQuery {
     }
 
     fn compile(scope: &Scope, plan: &LogicalPlan) -> Result<Option<Self>> {
-        let plan = &plan.clone().transform_down(sort_before_projecting)?.data;
+        let plan = &plan.clone().transform_down(|node| Ok(sort_before_projecting(node)))?.data;
         let Some((steps, source)) = steps::split(scope, plan)? else { return Ok(None) };
         let read = TableRead::new(scope, source)?;
         Ok(read.map(|read| Self { read, steps, columns: result_columns(plan) }))
@@ -94,10 +94,10 @@ impl CompiledQuery {
 }
 
 /// Moves a sort below a projection that only passes its columns on, so that it meets the scan.
-fn sort_before_projecting(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
-    let LogicalPlan::Sort(sort) = &plan else { return Ok(Transformed::no(plan)) };
+fn sort_before_projecting(plan: LogicalPlan) -> Transformed<LogicalPlan> {
+    let LogicalPlan::Sort(sort) = &plan else { return Transformed::no(plan) };
     let LogicalPlan::Projection(projection) = sort.input.as_ref() else {
-        return Ok(Transformed::no(plan));
+        return Transformed::no(plan);
     };
     let below = |by: &SortExpr| {
         let place = projection.schema.maybe_index_of_column(by.expr.try_as_col()?)?;
@@ -105,12 +105,12 @@ fn sort_before_projecting(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>>
         source.try_as_col().is_some().then(|| by.with_expr(source))
     };
     let Some(expr) = sort.expr.iter().map(below).collect() else {
-        return Ok(Transformed::no(plan));
+        return Transformed::no(plan);
     };
     let sort = Sort { expr, input: Arc::clone(&projection.input), fetch: sort.fetch };
     let mut projection = projection.clone();
     projection.input = Arc::new(LogicalPlan::Sort(sort));
-    Ok(Transformed::yes(LogicalPlan::Projection(projection)))
+    Transformed::yes(LogicalPlan::Projection(projection))
 }
 
 fn skipping(batches: Batches, mut rows: usize) -> Batches {

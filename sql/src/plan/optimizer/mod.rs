@@ -14,6 +14,7 @@
 //! | `EliminateGroupByConstant`, `FilterNullJoinKeys`, `ExtractLeafExpressions`, `PushDownLeafProjections` | no gain for these plans |
 //! | `AggregateStatistics` | takes an inner aggregate's answer for that of an outer one with a FILTER |
 //! | `TopKAggregation`, `WindowTopN`, `LimitPushPastWindows` | discard rows early; not verified for NULL and NaN |
+//! | `LimitedDistinctAggregation` | its aggregate can fail with "Ordering direction required for DISTINCT with limit" |
 //! | `HashJoinBuffering`, `TopKRepartition` | plans have one partition |
 
 mod checked_arithmetic;
@@ -81,7 +82,6 @@ pub(super) fn physical_rules() -> Vec<PhysicalRule> {
         Arc::new(ordering::SeparateLimits),
         Arc::new(OutputRequirements::new_add_mode()),
         Arc::new(physical::join_selection::JoinSelection::new()),
-        Arc::new(physical::limited_distinct_aggregation::LimitedDistinctAggregation::new()),
         Arc::new(FilterPushdown::new()),
         Arc::new(ordering::KeepOrder(physical::ensure_requirements::EnsureRequirements::new())),
         Arc::new(physical::combine_partial_final_agg::CombinePartialFinalAggregate::new()),
