@@ -1,0 +1,119 @@
+"""Runs the same workloads on Meridian, PostgreSQL 15 and etcd, with three replicas each.
+
+Needs Linux, a release build (cargo build --release, or another binary in $MERIDIAN), and Debian's
+packages postgresql-15, sysbench, etcd-server, etcd-client and wrk.
+"""
+
+import argparse
+import os
+import shutil
+import sys
+import tempfile
+import threading
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from pathlib import Path
+
+import clusters
+from clusters import BenchmarkError, Cluster
+from report import Sample, table
+from workloads import Driver, Options, Row, Workloads
+
+Start = Callable[[Path], AbstractContextManager[Cluster]]
+SYSTEMS = ("PostgreSQL", "etcd", "Meridian", "Calvin")
+
+
+def positive(text: str) -> int:
+    if int(text) < 1:
+        raise ValueError(text)
+    return int(text)
+
+
+def arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="lab/side-by-side", description=__doc__)
+    parser.add_argument("seconds", nargs="?", type=positive, default=8, help="of each run (8)")
+    parser.add_argument("clients", nargs="?", type=positive, default=8, help="of most rows (8)")
+    parser.add_argument("warehouses", nargs="?", type=positive, default=2, help="of TPC-C (2)")
+    parser.add_argument("--scale", type=positive, default=10, help="of pgbench (10)")
+    parser.add_argument("--rounds", type=positive, default=3, help="runs of each row (3)")
+    parser.add_argument("--only", nargs="+", metavar="TEXT", help="rows whose names contain these")
+    parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=SYSTEMS)
+    return parser.parse_args()
+
+
+def measure(cluster: Cluster, drive: Driver) -> Sample:
+    """Runs a driver, and samples the servers' memory once a second meanwhile."""
+    sizes: list[int] = []
+    finished = threading.Event()
+
+    def watch() -> None:
+        while not finished.wait(1):
+            sizes.append(cluster.memory_bytes())
+
+    before = cluster.cpu_seconds()
+    threading.Thread(target=watch, daemon=True).start()
+    try:
+        done = drive(cluster)
+    finally:
+        finished.set()
+    cpu_ms = (cluster.cpu_seconds() - before) * 1000 / max(done.transactions, 1)
+    return Sample(done.per_second, done.p99_ms, cpu_ms, max([cluster.memory_bytes(), *sizes]))
+
+
+def run_system(name: str, start: Start, rows: list[Row]) -> dict[str, Sample]:
+    """Runs each group of rows that share their data on a new cluster."""
+    samples = {}
+    for load in dict.fromkeys(row.load for row in rows):
+        with tempfile.TemporaryDirectory() as folder, start(Path(folder)) as cluster:
+            for place, row in enumerate(row for row in rows if row.load == load):
+                if place == 0 and name != "etcd" and not row.is_load:
+                    load(cluster)
+                drive = row.drive_etcd if name == "etcd" and row.drive_etcd else row.drive
+                samples[row.name] = measure(cluster, drive)
+                print(f"{name}, {row.name}: {samples[row.name]}", file=sys.stderr)
+    return samples
+
+
+def rows_of(system: str, rows: list[Row]) -> list[Row]:
+    if system in ("PostgreSQL", "etcd"):
+        return [row for row in rows if (row.drive_etcd is not None) == (system == "etcd")]
+    return rows
+
+
+def check_tools(binary: Path, systems: list[str], rows: list[Row]) -> None:
+    tools = [str(binary), "psql", "pgbench"]
+    tools += ["sysbench"] if any("sysbench" in row.name for row in rows) else []
+    tools += [str(clusters.POSTGRES_BIN / "initdb")] if "PostgreSQL" in systems else []
+    tools += ["etcd", "etcdctl", "wrk"] if "etcd" in systems else []
+    if missing := [tool for tool in tools if shutil.which(tool) is None]:
+        raise BenchmarkError(f"not found: {', '.join(missing)}\n\n{__doc__}")
+
+
+def main() -> None:
+    given = arguments()
+    binary = Path(os.environ.get("MERIDIAN", "target/release/meridian")).resolve()
+    options = Options(binary, given.seconds, given.clients, given.warehouses, given.scale)
+    rows = Workloads(options).rows()
+    rows = [row for row in rows if any(text in row.name for text in given.only or [""])]
+    if not rows:
+        raise BenchmarkError("--only matches no row")
+    systems = [system for system in given.systems if rows_of(system, rows)]
+    check_tools(binary, systems, rows)
+    starts: dict[str, Start] = {
+        "PostgreSQL": clusters.postgres,
+        "etcd": clusters.etcd,
+        "Meridian": lambda folder: clusters.meridian(folder, binary, "commit_wait"),
+        "Calvin": lambda folder: clusters.meridian(folder, binary, "calvin"),
+    }
+    results: dict[str, dict[str, list[Sample]]] = {row.name: {} for row in rows}
+    for _ in range(given.rounds):
+        for system in systems:
+            for row, sample in run_system(system, starts[system], rows_of(system, rows)).items():
+                results[row].setdefault(system, []).append(sample)
+    print(f"{given.rounds} rounds of {given.seconds} s, {os.cpu_count()} cores\n\n{table(results)}")
+
+
+try:
+    main()
+except BenchmarkError as error:
+    sys.exit(f"error: {error}")

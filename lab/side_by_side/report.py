@@ -1,0 +1,47 @@
+"""The table of results, in Markdown."""
+
+from dataclasses import dataclass
+from statistics import median
+
+BASELINES = ("PostgreSQL", "etcd")
+
+
+@dataclass(frozen=True)
+class Sample:
+    """One run of one row on one system."""
+
+    per_second: float
+    p99_ms: float | None
+    cpu_ms: float
+    memory_bytes: int
+
+
+def _figure(value: float) -> str:
+    return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
+
+
+def table(results: dict[str, dict[str, list[Sample]]]) -> str:
+    """Medians by row and system. The spread is the range of the rounds, relative to the median."""
+    lines = [
+        "| workload | system | per second | spread | ratio | p99 ms | CPU ms | peak MB |",
+        "|---|---|--:|--:|--:|--:|--:|--:|",
+    ]
+    for row, systems in results.items():
+        rates = {name: [it.per_second for it in samples] for name, samples in systems.items()}
+        baseline = next((median(rates[name]) for name in BASELINES if name in rates), 0.0)
+        names = sorted(systems, key=lambda name: name not in BASELINES)
+        for name in names:
+            samples, rate = systems[name], median(rates[name])
+            tails = [it.p99_ms for it in samples if it.p99_ms is not None]
+            cells = [
+                row if name == names[0] else "",
+                name,
+                _figure(rate),
+                f"{(max(rates[name]) - min(rates[name])) / rate:.0%}" if rate else "",
+                f"**{rate / baseline:.2f}**" if baseline and name not in BASELINES else "",
+                _figure(median(tails)) if tails else "",
+                _figure(median(it.cpu_ms for it in samples)),
+                f"{max(it.memory_bytes for it in samples) / 1e6:,.0f}",
+            ]
+            lines.append(f"| {' | '.join(cells)} |")
+    return "\n".join(lines)
