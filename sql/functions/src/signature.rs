@@ -184,11 +184,9 @@ fn rank(pg_type: PgType) -> Option<u8> {
 }
 
 fn in_common(one: PgType, other: PgType) -> Option<PgType> {
-    // Of `text` and `varchar`, which convert to each other, the first stays.
-    if matches!(
-        (one, other),
-        (PgType::Text | PgType::Varchar(_), PgType::Text | PgType::Varchar(_))
-    ) {
+    // Of the types that convert to each other, the first stays.
+    let is_text = |own| matches!(own, PgType::Text | PgType::Varchar(_) | PgType::Char(_));
+    if is_text(one) && is_text(other) {
         return Some(one);
     }
     if one == PgType::Unknown || same(one, other) || implicit(one, other) {

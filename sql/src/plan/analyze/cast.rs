@@ -66,7 +66,7 @@ pub(super) fn uncast(expr: &mut Expr) {
 
 /// A constant that tells its type, where one without would be another: a quoted literal may become anything, a
 /// small integer is no `bigint`.
-fn told_as(value: ScalarValue, pg_type: PgType) -> Expr {
+pub(crate) fn told_as(value: ScalarValue, pg_type: PgType) -> Expr {
     let told = [(PG_TYPE_KEY.to_owned(), pg_type.to_string())];
     let field = Field::new("", value.data_type(), true).with_metadata(told.into());
     Expr::Literal(value, Some(FieldMetadata::from(&field)))
@@ -151,8 +151,13 @@ pub(crate) fn told(expr: Expr, pg_type: PgType) -> Expr {
 
 /// A cast of an expression of that type to that type.
 pub(crate) fn itself(expr: Expr, pg_type: PgType) -> Expr {
+    converted(expr, pg_type, pg_type)
+}
+
+/// A cast that does not depend on the session's settings.
+pub(super) fn converted(expr: Expr, from: PgType, target: PgType) -> Expr {
     let zone = Expr::Literal(ScalarValue::from("UTC"), None);
-    let arguments = vec![expr, named(pg_type), named(pg_type), zone];
+    let arguments = vec![expr, named(from), named(target), zone];
     Expr::ScalarFunction(ScalarFunction::new_udf(function(), arguments))
 }
 

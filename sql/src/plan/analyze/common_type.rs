@@ -308,14 +308,22 @@ pub(super) fn case(
     Ok(of_type(Expr::Case(case), unified))
 }
 
-/// Converts a `char(n)` to `text` if `=` compares it with one. Their common type would be `char(n)`.
+/// Converts the first operand as `=` does where that differs from the common type: a `char(n)` that
+/// meets a `text` to `text`, and a `varchar` that meets only `char(n)` to `char`.
 fn compare_as_text(operands: &mut [&mut Expr], schema: &DFSchema) {
     let own = |operand: &Expr| known(operand, schema).map(|(own, _)| own);
-    if let [first, others @ ..] = operands
-        && matches!(own(first), Some(PgType::Char(_)))
-        && others.iter().any(|other| own(other) == Some(PgType::Text))
-    {
-        **first = cast::itself(std::mem::take(*first), PgType::Text);
+    let [first, others @ ..] = operands else { return };
+    let mut others = others.iter().map(|other| own(other));
+    match own(first) {
+        Some(PgType::Char(_)) if others.any(|other| other == Some(PgType::Text)) => {
+            **first = cast::itself(std::mem::take(*first), PgType::Text);
+        }
+        Some(from @ PgType::Varchar(_))
+            if others.all(|other| matches!(other, Some(PgType::Char(_)))) =>
+        {
+            **first = cast::converted(std::mem::take(*first), from, PgType::Char(None));
+        }
+        _ => {}
     }
 }
 

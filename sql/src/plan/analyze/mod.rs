@@ -9,6 +9,7 @@ pub(super) mod guards;
 pub(crate) mod literals;
 pub(crate) mod operator_functions;
 mod operators;
+mod outer_columns;
 mod windows;
 
 use std::sync::Arc;
@@ -25,6 +26,7 @@ use meridian_sql_functions::arithmetic::float;
 use meridian_sql_types::{PgType, SessionFormat};
 
 use self::literals::type_of;
+use self::outer_columns::{OuterColumns, has_lateral};
 use super::cte::recursive;
 
 /// Settles quoted literals and casts everywhere in a fresh plan. Constants are read in a format of their own:
@@ -34,37 +36,66 @@ pub(crate) fn coerce(
     constants: &SessionFormat,
     format: &SessionFormat,
 ) -> Result<LogicalPlan> {
-    let settled = plan.transform_up_with_subqueries(|node| {
-        let node = match node {
-            LogicalPlan::Union(union) => common_type::union(union, (constants, format))?,
-            LogicalPlan::Join(join) => common_type::set_operation(join, (constants, format))?,
-            LogicalPlan::RecursiveQuery(query) => {
-                LogicalPlan::RecursiveQuery(recursive::typed(query, (constants, format))?)
-            }
-            node => node,
-        };
-        let schema = merge_schema(&node.inputs());
-        let names = NamePreserver::new(&node);
-        let limits = matches!(node, LogicalPlan::Limit(_));
-        let sorts = matches!(node, LogicalPlan::Sort(_));
-        let formats = (constants, format);
-        let settled = |expr: Expr| {
-            let name = names.save(&expr);
-            let mut expr = coerce_expression(expr, &schema, formats)?;
-            if sorts {
-                comparison::to_key(&mut expr, &schema);
-            }
-            Ok(Transformed::yes(name.restore(expr)))
-        };
-        let node = node.map_expressions(|expr| match expr {
-            Expr::GroupingSet(_) => expr.map_children(settled),
-            _ if limits => settled(operators::cast(expr, PgType::Int8)),
-            _ => settled(expr),
-        })?;
-        // An input's types may have changed below.
-        grouping::merged(node.data.recompute_schema()?).map(Transformed::yes)
+    coerce_plan(plan, &mut OuterColumns::default(), (constants, format))
+}
+
+/// Settles a node's inputs, then its subqueries, which may refer to them, and then the node.
+fn coerce_plan(
+    node: LogicalPlan,
+    outer: &mut OuterColumns,
+    formats: cast::Formats<'_>,
+) -> Result<LogicalPlan> {
+    let mut is_lateral = matches!(&node, LogicalPlan::Join(join) if has_lateral(&join.right));
+    let depth = outer.depth();
+    let node = node.map_children(|input| {
+        let input = coerce_plan(input, outer, formats)?;
+        if std::mem::take(&mut is_lateral) {
+            outer.push(Arc::clone(input.schema()));
+        }
+        Ok(Transformed::yes(input))
     })?;
-    Ok(settled.data)
+    outer.truncate(depth);
+    let node = match node.data {
+        LogicalPlan::Union(union) => common_type::union(union, formats)?,
+        LogicalPlan::Join(join) => common_type::set_operation(join, formats)?,
+        LogicalPlan::RecursiveQuery(query) => {
+            LogicalPlan::RecursiveQuery(recursive::typed(query, formats)?)
+        }
+        node => node,
+    };
+    let schema = Arc::new(merge_schema(&node.inputs()));
+    outer.push(Arc::clone(&schema));
+    let node = node.map_subqueries(|it| coerce_plan(it, outer, formats).map(Transformed::yes))?;
+    outer.truncate(depth);
+    coerce_node(node.data, &schema, outer, formats)
+}
+
+/// Settles the expressions of a node whose inputs have the columns `schema`.
+#[inline(never)]
+fn coerce_node(
+    node: LogicalPlan,
+    schema: &DFSchema,
+    outer: &OuterColumns,
+    formats: cast::Formats<'_>,
+) -> Result<LogicalPlan> {
+    let names = NamePreserver::new(&node);
+    let limits = matches!(node, LogicalPlan::Limit(_));
+    let sorts = matches!(node, LogicalPlan::Sort(_));
+    let settled = |expr: Expr| {
+        let name = names.save(&expr);
+        let mut expr = coerce_expression(outer.retyped(expr)?, schema, formats)?;
+        if sorts {
+            comparison::to_key(&mut expr, schema);
+        }
+        Ok(Transformed::yes(name.restore(expr)))
+    };
+    let node = node.map_expressions(|expr| match expr {
+        Expr::GroupingSet(_) => expr.map_children(settled),
+        _ if limits => settled(operators::cast(expr, PgType::Int8)),
+        _ => settled(expr),
+    })?;
+    // An input's types may have changed below.
+    grouping::merged(node.data.recompute_schema()?)
 }
 
 /// Settles an expression that stands alone.

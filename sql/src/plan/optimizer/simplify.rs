@@ -39,8 +39,10 @@ use datafusion::physical_expr::create_physical_expr;
 use meridian_sql_functions::arithmetic::checked::checked;
 use meridian_sql_functions::arithmetic::numeric::digits;
 use meridian_sql_functions::short_circuit::first_not_null;
+use meridian_sql_types::PgType;
 use meridian_sql_types::order::{holds_jsonb, key_type};
 
+use crate::plan::analyze::cast::told_as;
 use crate::plan::analyze::comparison::compares;
 
 /// The rule that simplifies the expressions of each node.
@@ -155,7 +157,11 @@ fn folded(expr: &Expr, context: &SimplifyContext) -> Option<Expr> {
         Some(list) => ScalarValue::List(Arc::new(Clone::clone(list))),
         None => ScalarValue::try_from_array(&value, 0).ok()?,
     };
-    Some(Expr::Literal(value, metadata))
+    Some(match (value, metadata) {
+        // Functions would take a bare string for a quoted literal, whose type is open.
+        (value @ ScalarValue::Utf8(_), None) => told_as(value, PgType::Text),
+        (value, metadata) => Expr::Literal(value, metadata),
+    })
 }
 
 fn null() -> Expr {

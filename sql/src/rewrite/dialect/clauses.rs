@@ -94,22 +94,23 @@ pub(super) fn recursive(table: &mut Cte) -> Result<(), SqlError> {
         [only] if only.as_ident().is_some_and(|it| fold(it) == name) => ControlFlow::Break(()),
         _ => ControlFlow::Continue(()),
     });
-    if order_by.is_some() || limit_clause.is_some() || fetch.is_some() {
-        if reads_itself.is_break() {
-            let message = "ORDER BY, LIMIT and OFFSET in a recursive query are not implemented";
-            return Err(SqlError::unsupported(message));
-        }
-        // DataFusion would drop these clauses from a union that it takes for recursive.
+    if reads_itself.is_continue() {
+        // DataFusion would take the union for recursive, drop the clauses that follow it, and give
+        // it the types of its first branch.
         let mut inner = table.query.clone();
         (inner.order_by, inner.limit_clause, inner.fetch, inner.with) = (None, None, None, None);
         *table.query.body = SetExpr::Query(inner);
         return Ok(());
     }
+    if order_by.is_some() || limit_clause.is_some() || fetch.is_some() {
+        let message = "ORDER BY, LIMIT and OFFSET in a recursive query are not implemented";
+        return Err(SqlError::unsupported(message));
+    }
     let mut term = right.as_mut();
     while let SetExpr::Query(query) = term {
         term = query.body.as_mut();
     }
-    if let (true, SetExpr::Select(select)) = (reads_itself.is_break(), term) {
+    if let SetExpr::Select(select) = term {
         for item in &mut select.projection {
             if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item
                 && is_cast(expr)
