@@ -111,6 +111,8 @@ fn is_documented(statement: &Statement, found: &Outcome, right: &Outcome) -> boo
     match (code(found), code(right)) {
         // Meridian has full joins on any condition, and compares more types.
         (_, "0A000") | ("", "42883") => true,
+        // Such a comparison does not stop the statement, which can then fail on its data.
+        (_, "42883") if is_data_fault(found) => true,
         ("22003", _) => {
             found.error.iter().any(|error| error.1.contains("overflows numeric format"))
         }
