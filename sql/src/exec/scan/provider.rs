@@ -20,6 +20,7 @@ use meridian_txn::{SYSTEM_TABLET, TxnError};
 
 use super::access_path::{ReadsAsOf, Ways};
 use super::operator::{Part, Scan, ScanExec};
+use crate::exec::needs_whole_plan;
 use crate::tablets::Tablets;
 use crate::tablets::fragment::filters::has_shallow_types;
 
@@ -193,20 +194,13 @@ impl TabletTable {
     fn runs_at_leader(&self, filter: &Expr) -> bool {
         let foreign = filter.exists(|expr| {
             Ok(match expr {
-                Expr::Exists(_)
-                | Expr::InSubquery(_)
-                | Expr::ScalarSubquery(_)
-                | Expr::SetComparison(_)
-                | Expr::OuterReferenceColumn(..)
-                | Expr::ScalarVariable(..)
-                | Expr::HigherOrderFunction(_) => true,
                 Expr::ScalarFunction(call) => {
                     let known = self.ways.functions.scalar_functions().get(call.func.name());
                     // What is left of those that depend on the session's settings can't go there.
                     known.is_none_or(|known| known != &call.func)
                         || call.func.signature().volatility != Volatility::Immutable
                 }
-                _ => false,
+                other => needs_whole_plan(other),
             })
         });
         !filter.is_volatile() && matches!(foreign, Ok(false)) && has_shallow_types(filter)

@@ -19,6 +19,7 @@ use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
 use meridian_sql_functions::arithmetic::checked::checked;
 
 use super::inputs::{Input, Inputs};
+use crate::exec::needs_whole_plan;
 use crate::plan::Scope;
 
 /// One operator above the source of the rows.
@@ -153,13 +154,7 @@ fn needs_general_path(expr: &Expr) -> bool {
     let has = |expr: &Expr, is: fn(&Expr) -> bool| expr.exists(|it| Ok(is(it))).unwrap_or(true);
     let has_input = |expr: &Expr| has(expr, |it| matches!(it, Expr::Placeholder(_)));
     match expr {
-        Expr::Exists(_)
-        | Expr::InSubquery(_)
-        | Expr::ScalarSubquery(_)
-        | Expr::SetComparison(_)
-        | Expr::OuterReferenceColumn(..)
-        | Expr::ScalarVariable(..)
-        | Expr::HigherOrderFunction(_) => true,
+        _ if needs_whole_plan(expr) => true,
         // DataFusion takes a list for constant if it can compute it without a row, as it can a CASE.
         Expr::InList(list) => {
             let has_case = |item: &Expr| has(item, |it| matches!(it, Expr::Case(_)));
