@@ -38,10 +38,12 @@
 mod batch;
 mod estimate;
 mod file;
+mod insertion;
 mod memtable;
 mod merge;
 mod rowkey;
 mod scan;
+mod scratch;
 #[cfg(test)]
 mod tests;
 
@@ -57,7 +59,10 @@ use self::file::{DataFile, Layers};
 use self::merge::Entries;
 use self::rowkey::{RowKey, encode, split};
 pub use self::scan::{Direction, Records, Scan, Versions};
+pub use self::scratch::Scratch;
+use self::scratch::ScratchSpace;
 use crate::database::OpenFile;
+use crate::disk::Disk;
 use crate::error::StorageError;
 use crate::pages::{PagedFile, reading};
 use crate::range::KeyRange;
@@ -103,6 +108,7 @@ struct Shared {
     writer: Writer<()>,
     file: Arc<DataFile>,
     sizes: Arc<Sizes>,
+    scratch: Arc<ScratchSpace>,
 }
 
 fn failed(error: impl Into<redb::Error>) -> StorageError {
@@ -120,10 +126,17 @@ pub(crate) fn create_tables(database: &Database, batch: WriteBatch) -> Result<()
 }
 
 impl DataStore {
-    pub(crate) fn open(env: &Env, file: OpenFile) -> Result<Self, StorageError> {
+    pub(crate) fn open(
+        env: &Env,
+        file: OpenFile,
+        disk: Arc<dyn Disk>,
+    ) -> Result<Self, StorageError> {
+        let scratch = ScratchSpace::open(disk)?;
         let file = Arc::new(DataFile::new(file)?);
         let writer = Writer::start(env, "data writer", FlushSink(Arc::clone(&file)))?;
-        Ok(Self { shared: Arc::new(Shared { writer, file, sizes: Arc::new(Sizes::new()) }) })
+        Ok(Self {
+            shared: Arc::new(Shared { writer, file, sizes: Arc::new(Sizes::new()), scratch }),
+        })
     }
 
     /// Applies a batch: all of it is visible when this returns, or nothing ever. Not durable
@@ -164,8 +177,21 @@ impl DataStore {
     pub fn snapshot(&self) -> Result<DataSnapshot, StorageError> {
         let file = &self.shared.file;
         file.check()?;
-        let sizes = Arc::clone(&self.shared.sizes);
-        Ok(DataSnapshot { inner: Arc::new(Snapshot { layers: file.layers(), sizes }) })
+        Ok(DataSnapshot::new(file.layers(), &self.shared.sizes))
+    }
+
+    /// An empty scratch file on the same disk; `None` if too many are in use.
+    ///
+    /// # Errors
+    /// When it cannot be created. The store itself goes on.
+    pub fn scratch(&self) -> Result<Option<Scratch>, StorageError> {
+        self.shared.scratch.create()
+    }
+
+    /// See [`Storage::release`](crate::Storage::release).
+    pub(crate) fn release(&self) {
+        self.pages().release();
+        self.shared.scratch.release();
     }
 
     pub(crate) fn pages(&self) -> &PagedFile {
@@ -204,6 +230,27 @@ struct Snapshot {
 }
 
 impl DataSnapshot {
+    fn new(layers: Layers, sizes: &Arc<Sizes>) -> Self {
+        Self { inner: Arc::new(Snapshot { layers, sizes: Arc::clone(sizes) }) }
+    }
+
+    /// This snapshot as it would be after a batch. The store is unchanged.
+    ///
+    /// # Panics
+    /// If the batch removes versions from a range.
+    #[must_use]
+    pub fn with(&self, batch: &WriteBatch) -> Self {
+        Self::new(self.inner.layers.with(batch), &self.inner.sizes)
+    }
+
+    /// The first key of a range that has any version, be it a tombstone.
+    ///
+    /// # Errors
+    /// As for [`DataSnapshot::get`].
+    pub fn first_key(&self, range: &KeyRange) -> Result<Option<Vec<u8>>, StorageError> {
+        Ok(self.versions(range)?.next().transpose()?.map(|(key, ..)| key))
+    }
+
     /// The newest version of a key at or below `at`, be it a tombstone.
     ///
     /// # Errors

@@ -63,7 +63,7 @@ mod store;
 mod writer;
 
 pub use data::{
-    DataSnapshot, DataStore, Direction, Records, Row, Scan, Version, Versions, WriteBatch,
+    DataSnapshot, DataStore, Direction, Records, Row, Scan, Scratch, Version, Versions, WriteBatch,
 };
 pub use disk::{Disk, DiskFaults, DiskFile, FolderDisk, SimulatedDisk};
 pub use error::{FORMAT_VERSION, StorageError};

@@ -61,13 +61,12 @@ impl Storage {
     ///
     /// # Errors
     /// When the disk is in use, of a newer format, not Meridian's, damaged or unreadable.
-    #[expect(clippy::needless_pass_by_value, reason = "callers hand over their handles")]
     pub fn open(
         env: Env,
         disk: Arc<dyn Disk>,
         options: StorageOptions,
     ) -> Result<Self, StorageError> {
-        let (disk, health) = (&*disk, Health::default());
+        let (shared, disk, health) = (Arc::clone(&disk), &*disk, Health::default());
         let format = FormatFile::open(disk)?;
         if !migrate(disk, &format, &mut |_| {})? {
             format.write(FORMAT_VERSION, State::Incomplete)?;
@@ -79,7 +78,7 @@ impl Storage {
         let data = open_existing(disk, DATA_FILE, options.data_cache, &health)?;
         Ok(Self {
             logs: LogStore::open(&env, disk, log, options.log_tail)?,
-            data: DataStore::open(&env, data)?,
+            data: DataStore::open(&env, data, shared)?,
         })
     }
 
@@ -138,7 +137,7 @@ impl Storage {
     /// handles of this storage still exist. What was not durable may be lost.
     pub fn release(&self) {
         self.logs.release();
-        self.data.pages().release();
+        self.data.release();
     }
 
     /// Reads every row and record, one for each step, so that damage to any of them is found.

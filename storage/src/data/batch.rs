@@ -1,11 +1,12 @@
 //! A group of changes that is applied as one.
 
 use meridian_truetime::Timestamp;
-use redb::{Table, WriteTransaction};
+use redb::WriteTransaction;
 
 use super::estimate::{Sizes, weight};
+use super::insertion::{Rows, insert_all};
 use super::memtable::{ENTRY_OVERHEAD, Memtable};
-use super::rowkey::{RowKey, encode_into, split};
+use super::rowkey::{encode, encode_into, split};
 use super::scan::bounds;
 use super::{RECORDS, ROWS};
 use crate::error::StorageError;
@@ -27,7 +28,13 @@ enum Change {
     CollectGarbage { range: KeyRange, horizon: Timestamp },
 }
 
-type Rows<'a> = Table<'a, RowKey, Option<&'static [u8]>>;
+impl Change {
+    /// The position and the value of the version that it adds, if it adds one.
+    fn version(&self) -> Option<(Vec<u8>, Option<&[u8]>)> {
+        let Self::Put { key, ts, value } = self else { return None };
+        Some((encode(key, *ts), value.as_deref()))
+    }
+}
 
 impl WriteBatch {
     /// No changes.
@@ -140,16 +147,15 @@ impl WriteBatch {
     pub(super) fn apply(self, transaction: &WriteTransaction) -> Result<(), redb::Error> {
         let mut rows = transaction.open_table(ROWS)?;
         let mut records = None;
-        let mut buffer = Vec::new();
-        for change in self.changes {
-            match change {
-                Change::Put { key, ts, value } => {
-                    encode_into(&mut buffer, &key, ts);
-                    rows.insert(buffer.as_slice(), value.as_deref())?;
+        let is_put = |change: &Change| matches!(change, Change::Put { .. });
+        for run in self.changes.chunk_by(|one, next| is_put(one) && is_put(next)) {
+            match &run[0] {
+                Change::Put { .. } => {
+                    insert_all(&mut rows, run.iter().filter_map(Change::version))?;
                 }
-                Change::ClearRange(range) => retain(&mut rows, &range, |_, _, _| false)?,
+                Change::ClearRange(range) => retain(&mut rows, range, |_, _, _| false)?,
                 Change::CollectGarbage { range, horizon } => {
-                    collect_garbage(&mut rows, &range, horizon)?;
+                    collect_garbage(&mut rows, range, *horizon)?;
                 }
                 Change::PutRecord { name, value } => {
                     let records = open_once(&mut records, || transaction.open_table(RECORDS))?;

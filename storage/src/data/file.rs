@@ -38,6 +38,13 @@ pub(super) struct Layers {
 }
 
 impl Layers {
+    /// These layers with a batch on top that [removes no range](WriteBatch::removes_range).
+    pub(super) fn with(&self, batch: &WriteBatch) -> Self {
+        let mut layers = self.clone();
+        batch.add_to(&mut layers.active);
+        layers
+    }
+
     /// The memtables that hold anything, the newest first.
     pub(super) fn memtables(&self) -> impl Iterator<Item = &Memtable> {
         [&self.active, &self.frozen].into_iter().filter(|memtable| !memtable.is_empty())

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use redb::{Key, WriteTransaction};
 
+use super::insertion::insert_all;
 use super::rowkey::RowKey;
 use super::{RECORDS, ROWS};
 
@@ -82,10 +83,8 @@ impl Memtable {
     }
 
     pub(super) fn write_to(&self, transaction: &WriteTransaction) -> Result<(), redb::Error> {
-        let mut rows = transaction.open_table(ROWS)?;
-        for (position, value) in &self.rows {
-            rows.insert(&*position.0, value.as_deref())?;
-        }
+        let versions = self.rows.iter().map(|(position, value)| (&*position.0, value.as_deref()));
+        insert_all(&mut transaction.open_table(ROWS)?, versions)?;
         let mut records = transaction.open_table(RECORDS)?;
         for (name, value) in &self.records {
             match value {
