@@ -28,8 +28,8 @@ mod tablets;
 
 pub use api::{
     Age, Changes, CommitProtocol, CommitReport, Computed, Hold, Lock, Member, Mode, Mutation,
-    Phases, Procedures, ReadAt, ReadSet, Row, SOON, Savepoint, ScanRequest, ScanResult, Stamp,
-    TabletLock, TabletRead, TabletStatus, TxnError, TxnId, TxnLock, WholeTxn, WriteBuffer,
+    OwnWrites, Phases, Procedures, ReadAt, ReadSet, Row, SOON, Savepoint, ScanRequest, ScanResult,
+    Stamp, TabletLock, TabletRead, TabletStatus, TxnError, TxnId, TxnLock, WholeTxn, WriteBuffer,
     WriteRequest, changes_within, row_of,
 };
 pub use calvin::{CalvinOptions, EPOCH};

@@ -1,13 +1,14 @@
 //! The write buffer of a transaction. It stays at the gateway until the commit, lets the
-//! transaction read its own writes, and rolls back to savepoints.
+//! transaction read its own writes, and rolls back to savepoints. On request it moves its changes to a
+//! scratch file ([`super::spill`]).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use meridian_storage::KeyRange;
+use meridian_storage::{DataStore, KeyRange};
 use meridian_truetime::Timestamp;
 
-use super::{Mutation, Row, TxnError};
+use super::{Mutation, OwnWrites, Row, Spilled, TxnError};
 
 /// Changes by key, at most one each.
 pub type Changes = BTreeMap<Vec<u8>, Mutation>;
@@ -24,6 +25,13 @@ pub struct WriteBuffer {
     size: usize,
     /// What was there before each change, since the first savepoint.
     undo: Option<Vec<(Vec<u8>, Option<Mutation>)>>,
+    /// About how many bytes that takes.
+    undo_size: usize,
+    spilled: Option<Spilled>,
+    /// No spilled change is in this range, so ascending keys need no lookups.
+    gap: Option<KeyRange>,
+    /// The scratch file has failed. The changes are incomplete, and cannot be read or committed.
+    failure: Option<TxnError>,
 }
 
 /// The row that a change leaves.
@@ -45,17 +53,66 @@ pub fn changes_within<'c>(
     changes.range(range.start.clone()..).take_while(|(key, _)| range.contains(key))
 }
 
+fn undo_size((key, before): &(Vec<u8>, Option<Mutation>)) -> usize {
+    before.as_ref().map_or(key.len() + 8, Mutation::size)
+}
+
 impl WriteBuffer {
-    /// The changes so far.
+    /// The changes that are in memory: all of them, unless the buffer was spilled.
     #[must_use]
     pub fn changes(&self) -> &Arc<Changes> {
         &self.changes
     }
 
-    /// About how many bytes they take.
+    /// All changes so far.
+    pub(crate) fn own_writes(&self) -> OwnWrites {
+        let spilled = self.failure.clone().map_or_else(|| Ok(self.spilled.clone()), Err);
+        OwnWrites { recent: Arc::clone(&self.changes), spilled }
+    }
+
+    /// Moves the changes from memory to a scratch file, if one is available.
+    pub(crate) fn spill(&mut self, data: &DataStore, read_limit: usize) -> Result<(), TxnError> {
+        if self.spilled.is_none() {
+            let file = data.scratch().inspect_err(|error| {
+                tracing::warn!(%error, "could not create a scratch file");
+            });
+            let Ok(Some(file)) = file else { return Ok(()) };
+            self.spilled = Some(Spilled::new(file, read_limit)?);
+        }
+        self.spill_rest()
+    }
+
+    /// Moves the changes in memory to those that were spilled before, if any were.
+    fn spill_rest(&mut self) -> Result<(), TxnError> {
+        if let Some(spilled) = &mut self.spilled {
+            let changes = self.changes.iter().map(|(key, change)| (&key[..], Some(change)));
+            self.failure = self.failure.take().or(spilled.write(changes).err());
+            (self.changes, self.size, self.gap) = (Arc::default(), 0, None);
+        }
+        self.failure.clone().map_or(Ok(()), Err)
+    }
+
+    /// The spilled change of a key that has none in memory.
+    fn spilled_change(&mut self, key: &[u8]) -> Option<Mutation> {
+        let spilled = self.spilled.as_ref().filter(|_| !self.changes.contains_key(key))?;
+        if self.gap.as_ref().is_some_and(|gap| gap.contains(key)) {
+            return None;
+        }
+        let found = spilled.gap_from(key).and_then(|gap| {
+            if self.gap.insert(gap).is_empty() { spilled.get(key) } else { Ok(None) }
+        });
+        found.map_err(|error| self.failure = Some(error)).ok().flatten()
+    }
+
+    /// About how many bytes the changes in memory take.
     #[must_use]
     pub fn size(&self) -> usize {
         self.size
+    }
+
+    /// The same, plus what savepoints need once it was spilled: that is never spilled itself.
+    pub(crate) fn memory(&self) -> usize {
+        self.size + if self.spilled.is_some() { self.undo_size } else { 0 }
     }
 
     /// Adds a row.
@@ -63,7 +120,8 @@ impl WriteBuffer {
     /// # Errors
     /// [`TxnError::DuplicateKey`] if there is one of its own.
     pub fn insert(&mut self, key: Vec<u8>, value: Vec<u8>) -> Result<(), TxnError> {
-        let new = match self.changes.get(&key) {
+        let spilled = self.spilled_change(&key);
+        let new = match self.changes.get(&key).or(spilled.as_ref()) {
             None => Mutation::Insert { key: key.clone(), value },
             Some(Mutation::Delete { .. }) => Mutation::Put { key: key.clone(), value },
             Some(_) => return Err(TxnError::DuplicateKey { key }),
@@ -74,7 +132,9 @@ impl WriteBuffer {
 
     /// Adds or replaces a row. What was inserted stays to be inserted.
     pub fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
-        let inserted = matches!(self.changes.get(&key), Some(Mutation::Insert { .. }));
+        let spilled = self.spilled_change(&key);
+        let before = self.changes.get(&key).or(spilled.as_ref());
+        let inserted = matches!(before, Some(Mutation::Insert { .. }));
         let new = if inserted {
             Mutation::Insert { key: key.clone(), value }
         } else {
@@ -94,6 +154,11 @@ impl WriteBuffer {
     }
 
     fn change(&mut self, key: Vec<u8>, new: Option<Mutation>) {
+        let spilled = self.undo.is_some().then(|| self.spilled_change(&key)).flatten();
+        if let (None, Some(spilled)) = (&new, &mut self.spilled) {
+            let discarded = spilled.write([(&key[..], None)].into_iter());
+            self.failure = self.failure.take().or(discarded.err());
+        }
         let changes = Arc::make_mut(&mut self.changes);
         self.size += new.as_ref().map_or(0, Mutation::size);
         let old = match new {
@@ -102,7 +167,9 @@ impl WriteBuffer {
         };
         self.size -= old.as_ref().map_or(0, Mutation::size);
         if let Some(undo) = &mut self.undo {
-            undo.push((key, old));
+            let before = (key, old.or(spilled));
+            self.undo_size += undo_size(&before);
+            undo.push(before);
         }
     }
 
@@ -117,6 +184,7 @@ impl WriteBuffer {
             Some(undo) if undo.len() > to.0 => undo.split_off(to.0),
             _ => return,
         };
+        self.undo_size -= since.iter().map(undo_size).sum::<usize>();
         let undo = self.undo.take();
         for (key, old) in since.into_iter().rev() {
             self.change(key, old);
@@ -124,15 +192,25 @@ impl WriteBuffer {
         self.undo = undo;
     }
 
-    /// Everything, to be committed.
+    /// Empties a buffer that was never spilled, and returns its changes.
     pub fn take(&mut self) -> Changes {
-        let Self { changes, .. } = std::mem::take(self);
-        Arc::try_unwrap(changes).unwrap_or_else(|shared| Changes::clone(&shared))
+        Arc::unwrap_or_clone(std::mem::take(self).changes)
+    }
+
+    /// Empties the buffer, and returns its changes: either all in memory, or all spilled.
+    pub(crate) fn finish(&mut self) -> OwnWrites {
+        // The view reports a failure.
+        let _ = self.spill_rest();
+        std::mem::take(self).own_writes()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use meridian_storage::{SimulatedDisk, Storage, StorageOptions};
+    use meridian_truetime::{CostModel, World};
+    use proptest::prelude::*;
+
     use super::*;
 
     fn key(k: u8) -> Vec<u8> {
@@ -186,5 +264,48 @@ mod tests {
         assert_eq!(seen.len(), 1);
         let all = KeyRange { start: Vec::new(), end: Some(key(2)) };
         assert_eq!(changes_within(buffer.changes(), &all).count(), 1);
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+
+        #[test]
+        fn spilling_changes_nothing_but_the_memory(
+            steps in prop::collection::vec((0..7_u8, 0..6_u8), 0..60),
+        ) {
+            World::run_virtual(1, CostModel::default(), |world| async move {
+                let disk = Arc::new(SimulatedDisk::new());
+                let storage = Storage::open(world.node(1), disk, StorageOptions::default());
+                compare_with_memory(&storage.expect("it opens").data, &steps);
+            });
+        }
+    }
+
+    fn compare_with_memory(data: &DataStore, steps: &[(u8, u8)]) {
+        let (mut spilling, mut model) = (WriteBuffer::default(), WriteBuffer::default());
+        let mut savepoint = None;
+        for (&(action, k), value) in steps.iter().zip(0_u8..) {
+            let mut step = |buffer: &mut WriteBuffer| {
+                match action {
+                    0 => return buffer.insert(key(k), vec![value]),
+                    1 => buffer.put(key(k), vec![value]),
+                    2 => buffer.delete(key(k)),
+                    3 => buffer.discard(key(k)),
+                    4 => savepoint = Some(buffer.savepoint()),
+                    5 => savepoint.into_iter().for_each(|to| buffer.roll_back(to)),
+                    _ => {}
+                }
+                Ok(())
+            };
+            assert_eq!(step(&mut spilling), step(&mut model));
+            if action == 6 {
+                spilling.spill(data, usize::MAX).expect("spilled");
+                assert_eq!(spilling.size(), 0);
+            }
+            let own = spilling.own_writes();
+            assert_eq!(own.get(&key(k)), Ok(model.changes().get(&key(k)).cloned()));
+            assert_eq!(own.within(&[KeyRange::all()]).as_ref(), Ok(model.changes()));
+        }
+        assert_eq!(spilling.finish().into_changes(), Ok(model.take()));
     }
 }

@@ -14,20 +14,25 @@ pub enum Mutation {
     /// Adds a row; the write fails with [`DuplicateKey`](super::TxnError::DuplicateKey) if the key exists.
     Insert {
         /// The key.
+        #[serde(with = "serde_bytes")]
         key: Vec<u8>,
         /// The row.
+        #[serde(with = "serde_bytes")]
         value: Vec<u8>,
     },
     /// Adds or replaces a row.
     Put {
         /// The key.
+        #[serde(with = "serde_bytes")]
         key: Vec<u8>,
         /// The row.
+        #[serde(with = "serde_bytes")]
         value: Vec<u8>,
     },
     /// Removes a row, if it exists.
     Delete {
         /// The key.
+        #[serde(with = "serde_bytes")]
         key: Vec<u8>,
     },
 }
@@ -160,10 +165,12 @@ pub struct ScanRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Row {
     /// Its key.
+    #[serde(with = "serde_bytes")]
     pub key: Vec<u8>,
     /// The commit timestamp of the version.
     pub ts: Timestamp,
     /// The value.
+    #[serde(with = "serde_bytes")]
     pub value: Vec<u8>,
 }
 

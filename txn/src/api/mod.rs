@@ -9,6 +9,7 @@ mod data;
 mod error;
 mod locks;
 mod procedures;
+mod spill;
 mod status;
 
 pub use buffer::{Changes, Savepoint, WriteBuffer, changes_within, row_of};
@@ -24,4 +25,6 @@ pub use error::TxnError;
 pub(crate) use error::not_executed;
 pub use locks::{Age, Hold, Lock, Mode, Stamp, TxnId};
 pub use procedures::{Computed, Procedures};
+pub use spill::OwnWrites;
+pub(crate) use spill::Spilled;
 pub use status::{Member, TabletLock, TabletStatus};

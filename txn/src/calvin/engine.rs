@@ -12,7 +12,7 @@ use super::node::Calvin;
 use super::requests::Request;
 use super::{CalvinOptions, Change, maintenance, partitions};
 use crate::api::{
-    Changes, CommitProtocol, Committed, Hold, Procedures, ReadAt, TabletLock, TabletRead,
+    CommitProtocol, Committed, Hold, OwnWrites, Procedures, ReadAt, TabletLock, TabletRead,
     TabletStatus, TxnError, TxnLock, WriteRequest,
 };
 use crate::gateway::engine::{Commits, Engine, Maintenance, Reads, Route};
@@ -150,10 +150,10 @@ impl Commits for CalvinEngine {
     async fn commit(
         &self,
         txn: &Transaction,
-        writes: Changes,
+        writes: OwnWrites,
         _: usize,
     ) -> Result<Committed, TxnError> {
-        txn.commit_sequenced(writes).await
+        txn.commit_sequenced(writes.into_changes()?).await
     }
 
     async fn cancel(&self, txn: &Transaction) -> bool {

@@ -14,7 +14,7 @@ use meridian_truetime::{Moment, Timestamp};
 
 use super::{Node, Transaction};
 use crate::api::{
-    Changes, CommitProtocol, Committed, Procedures, ReadAt, TabletLock, TabletRead, TabletStatus,
+    CommitProtocol, Committed, OwnWrites, Procedures, ReadAt, TabletLock, TabletRead, TabletStatus,
     TxnError, TxnLock, WriteRequest,
 };
 use std::any::Any;
@@ -107,11 +107,16 @@ pub(crate) trait Commits {
     /// Fails with [`TxnError::Conflict`] if something that a transaction has read may have changed.
     async fn check_reads(&self, txn: &Transaction) -> Result<(), TxnError>;
 
-    /// Commits a transaction's writes, which have `size` bytes.
+    /// Whether a commit needs only a few of its writes in memory at a time.
+    fn streams_writes(&self) -> bool {
+        false
+    }
+
+    /// Commits a transaction's writes, of which `size` bytes were in memory.
     async fn commit(
         &self,
         txn: &Transaction,
-        writes: Changes,
+        writes: OwnWrites,
         size: usize,
     ) -> Result<Committed, TxnError>;
 

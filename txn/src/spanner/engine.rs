@@ -14,7 +14,7 @@ use super::reconfiguration::reconfigure;
 use super::requests::Request;
 use super::{Spanner, reconcile};
 use crate::api::{
-    Changes, CommitProtocol, Committed, ReadAt, TabletLock, TabletRead, TabletStatus, TxnError,
+    CommitProtocol, Committed, OwnWrites, ReadAt, TabletLock, TabletRead, TabletStatus, TxnError,
     TxnLock, WholeTxn, WriteRequest,
 };
 use crate::failpoints;
@@ -165,10 +165,14 @@ impl Commits for Spanner {
         }
     }
 
+    fn streams_writes(&self) -> bool {
+        true
+    }
+
     async fn commit(
         &self,
         txn: &Transaction,
-        writes: Changes,
+        writes: OwnWrites,
         size: usize,
     ) -> Result<Committed, TxnError> {
         txn.commit_writes(writes, size).await

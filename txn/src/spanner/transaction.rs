@@ -12,9 +12,9 @@ use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
 use super::commit::coordinator::REMEMBERED;
 use super::commit::{Anchor, Commit, Fate, Part, Prepare};
 use super::requests::Request;
-use super::staging::PartOf;
+use super::staging::{PartOf, Share};
 use crate::api::{
-    Changes, Committed, Hold, Mutation, Phases, ReadSet, TxnError, TxnLock, WholeTxn, WriteRequest,
+    Committed, Hold, OwnWrites, Phases, ReadSet, TxnError, TxnLock, WholeTxn, WriteRequest,
 };
 use crate::failpoints;
 use crate::gateway::routing::PAUSE;
@@ -28,33 +28,19 @@ const CANCEL: Duration = Duration::from_secs(2);
 /// A coordinator decides nothing later than so long after the commit was asked for.
 const EXPIRES: Duration = Duration::from_secs(10);
 
-/// The longest key that a transaction can write. The log entry of its vote may repeat a key three
-/// times, beside its locks, and must fit into one message.
-const MAX_KEY_BYTES: usize = 12 << 20;
-
-fn check_keys(parts: &BTreeMap<TabletId, Vec<Mutation>>) -> Result<(), TxnError> {
-    match parts.values().flatten().map(|mutation| mutation.key().len()).max() {
-        Some(size) if size > MAX_KEY_BYTES => {
-            Err(TxnError::TooLarge { size, limit: MAX_KEY_BYTES })
-        }
-        _ => Ok(()),
-    }
-}
-
 impl Transaction {
     pub(super) async fn commit_writes(
         &self,
-        writes: Changes,
+        writes: OwnWrites,
         size: usize,
     ) -> Result<Committed, TxnError> {
-        if size > self.node.piece() {
+        if size > self.node.piece() || matches!(writes.spilled(), Ok(Some(_))) {
             // Too much work to have done it in vain: tablets may have been split since this node has looked.
             let _ = self.node.refresh_directory().await;
         }
-        let held = self.held.granted();
-        let mut parts: BTreeMap<TabletId, Vec<Mutation>> =
-            held.keys().map(|tablet| (*tablet, Vec::new())).collect();
-        let sent = match self.divide(writes, &mut parts).await.and_then(|()| check_keys(&parts)) {
+        let held = self.held.granted().into_keys();
+        let mut parts = held.map(|tablet| (tablet, Share::default())).collect();
+        let sent = match self.divide(writes, &mut parts).await {
             Ok(()) => self.send_ahead(parts).await,
             Err(error) => Err(error),
         };

@@ -55,6 +55,12 @@ fn begin(node: &Arc<Node>, age: &mut Option<Age>, number: u64) -> Transaction {
     for k in 0..KEYS {
         txn.put(key(k), number.to_be_bytes().to_vec());
     }
+    if number.is_multiple_of(3) {
+        // These deletions only make it large enough to spill.
+        (KEYS..KEYS * 5).for_each(|k| txn.delete(key(k)));
+        txn.spill(usize::MAX).expect("spilled");
+        (KEYS..KEYS * 5).for_each(|k| txn.discard(key(k)));
+    }
     txn
 }
 

@@ -83,7 +83,7 @@ impl Transaction {
                 return Err(TxnError::Conflict);
             }
             let size = state.writes.size();
-            (state.writes.take(), size)
+            (state.writes.finish(), size)
         };
         self.node.engine().commit(self, writes, size).await
     }

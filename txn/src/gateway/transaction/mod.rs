@@ -30,12 +30,16 @@ use super::Node;
 use super::reads::Request;
 use super::rpc::Effect;
 use crate::api::{
-    Age, Changes, CommitProtocol, CommitReport, Grant, Hold, Mode, ReadAt, Row, Savepoint,
-    ScanRequest, ScanResult, Stamp, TxnError, TxnId, TxnLock, WriteBuffer, changes_within, row_of,
+    Age, Changes, CommitProtocol, CommitReport, Grant, Hold, Mode, OwnWrites, ReadAt, Row,
+    Savepoint, ScanRequest, ScanResult, Stamp, TxnError, TxnId, TxnLock, WriteBuffer,
+    changes_within, row_of,
 };
 
 /// How often a read looks for the tablets that cover it, after they were split or merged.
 const ROUTES: u32 = 20;
+
+/// A write buffer is spilled when it has the size of this many staged pieces: 16 MiB by default.
+const SPILL_PIECES: usize = 64;
 
 /// Longer than anybody waits.
 const FOR_EVER: Duration = Duration::from_secs(u32::MAX as u64);
@@ -281,16 +285,37 @@ impl Transaction {
         self.state().wait = wait;
     }
 
-    /// Its changes so far; later ones are not seen there.
+    /// Its changes so far, except those that were [spilled](Self::spill); later ones are not seen there.
     #[must_use]
     pub fn changes(&self) -> Arc<Changes> {
         Arc::clone(self.state().writes.changes())
     }
 
-    /// About how many bytes its changes take.
+    /// All its changes so far; later ones are not seen there.
+    #[must_use]
+    pub fn own_writes(&self) -> OwnWrites {
+        self.state().writes.own_writes()
+    }
+
+    /// Moves its changes from memory to disk if they are many, and if the engine can commit them from
+    /// there. One read may bring back `read_limit` bytes of them.
+    ///
+    /// # Errors
+    /// When the disk fails. The transaction can then only be rolled back.
+    pub fn spill(&self, read_limit: usize) -> Result<(), TxnError> {
+        let (node, writes) = (&self.node, &mut self.state().writes);
+        if writes.size() < node.piece().saturating_mul(SPILL_PIECES)
+            || !node.engine().streams_writes()
+        {
+            return Ok(());
+        }
+        writes.spill(&node.storage().data, read_limit)
+    }
+
+    /// About how many bytes its changes take in memory.
     #[must_use]
     pub fn size(&self) -> usize {
-        self.state().writes.size()
+        self.state().writes.memory()
     }
 
     /// A place to go back to.
@@ -442,11 +467,11 @@ impl Transaction {
         wait: Wait,
     ) -> Result<Vec<Option<Row>>, TxnError> {
         let mut found: BTreeMap<Vec<u8>, Option<Row>> = BTreeMap::new();
-        let own = self.changes();
+        let own = self.own_writes();
         self.reads(keys.iter().map(|key| KeyRange::point(key.clone())));
         for key in &keys {
-            if let Some(mutation) = own.get(key) {
-                found.insert(key.clone(), row_of(mutation));
+            if let Some(mutation) = own.get(key)? {
+                found.insert(key.clone(), row_of(&mutation));
             }
         }
         for _ in 0..ROUTES {
@@ -492,7 +517,7 @@ impl Transaction {
         mode: Mode,
         wait: Wait,
     ) -> Result<Vec<Row>, TxnError> {
-        let own = self.changes();
+        let own = self.own_writes().within(std::slice::from_ref(&range))?;
         let mut rows = self.read_range(&range, mode, wait, u64::MAX).await?;
         for (key, mutation) in changes_within(&own, &range) {
             match row_of(mutation) {

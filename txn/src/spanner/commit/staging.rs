@@ -43,7 +43,8 @@
 //!
 //! # Caveats
 //!
-//! * The gateway holds all changes in memory until the commit, for the transaction reads them itself.
+//! * The gateway holds all changes until the commit, in memory or in a scratch file, because the
+//!   transaction may read them.
 //! * Each replica writes a row three times: into its log, into the piece's record, and as a row.
 //! * The lock on the span keeps others out of what lies between the keys.
 //! * A participant that hasn't got a piece itself may have more locks than are logged with a vote; its vote ends
@@ -93,17 +94,25 @@ pub(crate) fn is_large(mutations: &[Mutation], piece: usize) -> bool {
 }
 
 /// Cuts changes into pieces of about that many bytes, each with one change at least.
-pub(crate) fn cut(mutations: Vec<Mutation>, piece: usize) -> impl Iterator<Item = Vec<Mutation>> {
-    let mut rest = mutations.into_iter();
+pub(crate) fn cut<E>(
+    changes: impl Iterator<Item = Result<Mutation, E>>,
+    piece: usize,
+) -> impl Iterator<Item = Result<Vec<Mutation>, E>> {
+    let mut rest = changes.fuse();
     from_fn(move || {
         let (mut next, mut size) = (Vec::new(), 0);
         while size < piece
-            && let Some(mutation) = rest.next()
+            && let Some(change) = rest.next()
         {
-            size += mutation.size();
-            next.push(mutation);
+            match change {
+                Ok(change) => {
+                    size += change.size();
+                    next.push(change);
+                }
+                Err(error) => return Some(Err(error)),
+            }
         }
-        (!next.is_empty()).then_some(next)
+        (!next.is_empty()).then_some(Ok(next))
     })
 }
 
@@ -116,10 +125,11 @@ mod tests {
         let change = |k: u8| Mutation::Put { key: vec![k], value: vec![0; usize::from(k)] };
         let all: Vec<Mutation> = (0..100).map(change).collect();
         for piece in [1, 50, 1_000, 1 << 20] {
-            let pieces: Vec<_> = cut(all.clone(), piece).collect();
+            let changes = all.iter().cloned().map(Ok::<_, ()>);
+            let pieces: Vec<_> = cut(changes, piece).flatten().collect();
             assert_eq!(pieces.concat(), all);
             assert_eq!(pieces.len() > 1, is_large(&all, piece), "{piece}");
         }
-        assert_eq!(cut(Vec::new(), 1).count(), 0);
+        assert_eq!(cut::<()>(std::iter::empty(), 1).count(), 0);
     }
 }

@@ -28,6 +28,9 @@ use crate::api::{Mutation, ReadSet, TxnError};
 use crate::spanner::command::Outcome;
 use crate::spanner::tablet::state::State;
 
+/// Up to this many inserted keys are always looked up one by one.
+const FEW: usize = 32;
+
 /// What is to be validated and written.
 pub(super) struct Change<'c> {
     pub(super) at: Timestamp,
@@ -84,6 +87,9 @@ pub(super) fn validate(
             return Ok(Err(TxnError::Conflict));
         }
     }
+    if mutations.len() > FEW && are_all_new(mutations, view)? {
+        return Ok(Ok(at));
+    }
     for mutation in mutations {
         if let Mutation::Insert { key, .. } = mutation
             && before(key)?.is_some()
@@ -92,6 +98,13 @@ pub(super) fn validate(
         }
     }
     Ok(Ok(at))
+}
+
+/// Whether no key from the least of these to the greatest was ever written, as when a table is loaded.
+fn are_all_new(mutations: &[Mutation], view: &DataSnapshot) -> Result<bool, StorageError> {
+    let keys = || mutations.iter().map(Mutation::key);
+    let Some((first, last)) = keys().min().zip(keys().max()) else { return Ok(true) };
+    Ok(view.first_key(&KeyRange::new(first, KeyRange::point(last).end))?.is_none())
 }
 
 /// Makes a change, but for keys that are another replica's.

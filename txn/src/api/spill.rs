@@ -1,0 +1,148 @@
+//! The part of a write buffer that was moved to a scratch file, and views that include it.
+//!
+//! The file has one version for each key: the change's kind and value, or a tombstone where a change
+//! was discarded. A change in memory supersedes the one in the file.
+
+use std::sync::Arc;
+
+use meridian_storage::{DataSnapshot, Direction, KeyRange, Scratch, WriteBatch};
+use meridian_truetime::Timestamp;
+
+use super::buffer::{Changes, changes_within};
+use super::{Mutation, TxnError};
+
+const INSERT: u8 = 0;
+const PUT: u8 = 1;
+const DELETE: u8 = 2;
+
+fn stored(change: &Mutation) -> Vec<u8> {
+    match change {
+        Mutation::Insert { value, .. } => [value, &[INSERT][..]].concat(),
+        Mutation::Put { value, .. } => [value, &[PUT][..]].concat(),
+        Mutation::Delete { .. } => vec![DELETE],
+    }
+}
+
+fn restored(key: Vec<u8>, mut value: Vec<u8>) -> Result<Mutation, TxnError> {
+    match value.pop() {
+        Some(INSERT) => Ok(Mutation::Insert { key, value }),
+        Some(PUT) => Ok(Mutation::Put { key, value }),
+        Some(DELETE) => Ok(Mutation::Delete { key }),
+        _ => Err(TxnError::Internal("a spilled change has no kind".to_owned())),
+    }
+}
+
+/// Changes in a scratch file. A clone does not see later ones.
+#[derive(Clone, Debug)]
+pub(crate) struct Spilled {
+    /// Dropped before its file.
+    view: DataSnapshot,
+    file: Arc<Scratch>,
+    /// How many bytes of them a read may bring back into memory.
+    read_limit: usize,
+}
+
+impl Spilled {
+    pub(super) fn new(file: Scratch, read_limit: usize) -> Result<Self, TxnError> {
+        Ok(Self { view: file.write(WriteBatch::new())?, file: Arc::new(file), read_limit })
+    }
+
+    /// Stores changes in place of those of the same keys; `None` leaves a key unchanged.
+    pub(super) fn write<'c>(
+        &mut self,
+        changes: impl Iterator<Item = (&'c [u8], Option<&'c Mutation>)>,
+    ) -> Result<(), TxnError> {
+        let mut batch = WriteBatch::new();
+        for (key, change) in changes {
+            batch.put(key, Timestamp::MIN, change.map(stored));
+        }
+        self.view = self.file.write(batch)?;
+        Ok(())
+    }
+
+    pub(super) fn get(&self, key: &[u8]) -> Result<Option<Mutation>, TxnError> {
+        let value = self.view.get(key, Timestamp::MAX)?.and_then(|version| version.value);
+        value.map(|value| restored(key.to_vec(), value)).transpose()
+    }
+
+    /// The longest range from this key on with no entry in the file. It may be empty.
+    pub(super) fn gap_from(&self, key: &[u8]) -> Result<KeyRange, TxnError> {
+        Ok(KeyRange::new(key, self.view.first_key(&KeyRange::new(key, None))?))
+    }
+
+    /// The changes of a range, in one direction.
+    pub(crate) fn scan(
+        &self,
+        range: &KeyRange,
+        direction: Direction,
+    ) -> Result<impl Iterator<Item = Result<Mutation, TxnError>> + Send + use<>, TxnError> {
+        Ok(self.view.scan(range, Timestamp::MAX, direction)?.map(|row| {
+            let row = row?;
+            restored(row.key, row.value)
+        }))
+    }
+}
+
+/// A transaction's changes at one moment, in memory or spilled.
+#[derive(Clone, Debug)]
+pub struct OwnWrites {
+    pub(super) recent: Arc<Changes>,
+    /// An error if the buffer has lost some of its changes.
+    pub(super) spilled: Result<Option<Spilled>, TxnError>,
+}
+
+impl From<Arc<Changes>> for OwnWrites {
+    fn from(recent: Arc<Changes>) -> Self {
+        Self { recent, spilled: Ok(None) }
+    }
+}
+
+impl OwnWrites {
+    pub(crate) fn spilled(&self) -> Result<Option<&Spilled>, TxnError> {
+        self.spilled.as_ref().map(Option::as_ref).map_err(Clone::clone)
+    }
+
+    /// The change of a key.
+    ///
+    /// # Errors
+    /// When the scratch file has failed.
+    pub fn get(&self, key: &[u8]) -> Result<Option<Mutation>, TxnError> {
+        match (self.recent.get(key), self.spilled()?) {
+            (None, Some(spilled)) => spilled.get(key),
+            (recent, _) => Ok(recent.cloned()),
+        }
+    }
+
+    /// The changes of these ranges, and perhaps others.
+    ///
+    /// # Errors
+    /// [`TxnError::TooLarge`] if too many of them would have to come back into memory, or when the
+    /// scratch file has failed.
+    pub fn within(&self, ranges: &[KeyRange]) -> Result<Arc<Changes>, TxnError> {
+        let Some(spilled) = self.spilled()? else { return Ok(Arc::clone(&self.recent)) };
+        let (mut found, mut size) = (Changes::new(), 0);
+        for range in ranges {
+            for change in spilled.scan(range, Direction::Forward)? {
+                let change = change?;
+                size += change.size();
+                if size > spilled.read_limit {
+                    return Err(TxnError::TooLarge { size, limit: spilled.read_limit });
+                }
+                found.insert(change.key().to_vec(), change);
+            }
+        }
+        if found.is_empty() {
+            return Ok(Arc::clone(&self.recent));
+        }
+        let recent = ranges.iter().flat_map(|range| changes_within(&self.recent, range));
+        found.extend(recent.map(|(key, change)| (key.clone(), change.clone())));
+        Ok(Arc::new(found))
+    }
+
+    /// All changes, in memory.
+    pub(crate) fn into_changes(self) -> Result<Changes, TxnError> {
+        let all = self.within(&[KeyRange::all()])?;
+        drop(self);
+        Ok(Arc::unwrap_or_clone(all))
+    }
+}
