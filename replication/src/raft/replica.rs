@@ -1,12 +1,12 @@
 //! One node's replica of one group.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use bytes::Bytes;
-use meridian_storage::{NodeId, TabletId};
+use meridian_storage::{DataSnapshot, NodeId, TabletId};
 use meridian_truetime::{EnvironmentExt, Timestamp};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, Fatal, LinearizableReadError, RaftError};
@@ -20,6 +20,7 @@ use openraft::{ChangeMembers, LinearizerOption, ReadPolicy, ServerState};
 use super::handover::{self, Handing};
 use super::pulse::Pulse;
 use super::types::{Command, LeaderId, LogId, Member, Raft, RaftTypes};
+use crate::applier::Progress;
 use crate::failpoints;
 use crate::state_machine::StateMachine;
 
@@ -269,6 +270,15 @@ impl Replica {
     #[must_use]
     pub fn applied(&self) -> u64 {
         self.pulse.applied()
+    }
+
+    /// The index of the last entry whose effects are in a view. [`Replica::applied`] reaches it a
+    /// moment after they become visible.
+    ///
+    /// # Errors
+    /// When the view can't be read.
+    pub fn applied_in(&self, view: &DataSnapshot) -> io::Result<u64> {
+        Ok(Progress::read(self.group, view)?.at.map_or(0, |at| at.index))
     }
 
     /// Whether the replica leads and has reached no majority for a while: it takes no commands.

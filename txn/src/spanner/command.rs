@@ -7,6 +7,7 @@ use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use super::commit::participant::Writes;
 use super::commit::{Decided, Prepared};
 use super::tablet::Unchanged;
 use crate::api::{Mutation, TxnError, TxnId, WriteRequest};
@@ -62,6 +63,8 @@ pub(crate) enum Command {
     Forget { txns: Vec<TxnId> },
     /// Remove the versions of the range that no read at or above `horizon` sees.
     Collect { horizon: Timestamp, range: KeyRange },
+    /// [`Command::Finish`] for each of these committed transactions, and then another command.
+    FinishThen { committed: Vec<(TxnId, Timestamp)>, then: Box<Command> },
 }
 
 /// Versions of rows: key, timestamp, value.
@@ -97,6 +100,21 @@ pub(crate) struct Content {
 }
 
 impl Command {
+    /// Whether its outcome may depend on rows that another transaction writes.
+    pub(crate) fn may_depend_on(&self, writes: &Writes) -> bool {
+        let mutations = match self {
+            Self::Write { request: WriteRequest { reads, mutations, .. }, .. }
+                if reads.keys.is_empty() && reads.ranges.is_empty() =>
+            {
+                mutations
+            }
+            Self::Prepare(Prepared { mutations, ahead: None, alters: false, .. })
+            | Self::Decide { mutations, rest: None, .. } => mutations,
+            _ => return true,
+        };
+        mutations.iter().any(|mutation| writes.contains(mutation.key()))
+    }
+
     /// Whether encoded bytes are an [`Absorb`].
     pub(crate) fn is_absorb(encoded: &[u8]) -> bool {
         encoded.first() == Some(&0)

@@ -60,6 +60,9 @@ pub(crate) async fn follow_events(node: Weak<Node>, mut events: UnboundedReceive
                     }
                 });
             }
+            Event::Contended { coordinator, txn, contention } => {
+                node.report_contention(coordinator, txn, contention);
+            }
             Event::Changed(tablet) => {
                 if let Ok(tablet) = node.tablet(tablet) {
                     reconfigure(&node, tablet);

@@ -9,6 +9,7 @@ use futures::future::{BoxFuture, join_all};
 use meridian_storage::TabletId;
 use meridian_truetime::{EnvironmentExt, Timestamp};
 
+use super::commit::coordinator::Contention;
 use super::commit::participant::Question;
 use super::commit::{Anchor, Decided, Fate, Vote};
 use super::requests::Request;
@@ -36,6 +37,20 @@ impl Node {
         Box::pin(self.ask_leader(coordinator, request, Effect::Repeatable))
     }
 
+    /// Sends a report to a coordinator, without waiting.
+    pub(super) fn report_contention(
+        self: &Arc<Self>,
+        coordinator: TabletId,
+        txn: TxnId,
+        contention: Contention,
+    ) {
+        let node = Arc::clone(self);
+        self.env().spawn(async move {
+            let request = Request::Contended { tablet: coordinator, txn, contention };
+            let _ = node.ask_leader::<()>(coordinator, request, Effect::Repeatable).await;
+        });
+    }
+
     /// Tells participants the outcome of a transaction; whether all know it now.
     pub(super) fn tell_outcome(
         &self,
@@ -46,6 +61,11 @@ impl Node {
     ) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             let tell = participants.into_iter().map(|tablet| async move {
+                if let (Some(at), Ok(here)) = (commit, self.tablet(tablet))
+                    && here.release_early(txn, at, protocol).await
+                {
+                    return true;
+                }
                 let request = Request::Finish { tablet, txn, commit, protocol };
                 let told = self.ask_leader::<()>(tablet, request, Effect::Repeatable).await;
                 // What is gone had nothing prepared when it went.

@@ -6,6 +6,7 @@ use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::command::{Absorb, Content, Versions};
+use super::commit::coordinator::Contention;
 use super::commit::{Anchor, Commit, Prepare, Vote};
 use super::tablet::Unchanged;
 use crate::api::{CommitProtocol, Hold, Mutation, TxnId, WriteRequest};
@@ -97,6 +98,12 @@ pub(crate) enum Request {
     Press {
         tablet: TabletId,
         txn: TxnId,
+    },
+    /// A report of lock contention, to a transaction's coordinator.
+    Contended {
+        tablet: TabletId,
+        txn: TxnId,
+        contention: Contention,
     },
     /// The outcome, to a participant.
     Finish {

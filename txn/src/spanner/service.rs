@@ -104,6 +104,10 @@ impl Node {
                 Ok(tablet) => tablet.press(txn).await,
                 Err(error) => Err(error),
             }),
+            Request::Contended { tablet, txn, contention } => answer(match self.tablet(tablet) {
+                Ok(tablet) => tablet.contended(txn, contention).await,
+                Err(error) => Err(error),
+            }),
             Request::Finish { tablet, txn, commit, protocol } => {
                 answer(match self.tablet(tablet) {
                     Ok(tablet) => tablet.settle(txn, commit, protocol).await,

@@ -7,6 +7,7 @@ mod chaos;
 mod checks;
 mod cluster;
 mod crashes;
+mod early_release;
 mod epochs;
 mod floors;
 mod kv;

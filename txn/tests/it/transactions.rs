@@ -155,6 +155,29 @@ fn who_is_about_to_commit_gives_way_to_an_older_transaction() {
     });
 }
 
+/// In virtual time: the periodic check alone would take up to a second.
+#[test]
+fn a_deadlock_through_a_committing_transaction_is_broken_at_once() {
+    for delay in [0, 60, 120, 180] {
+        run(1, "local", Duration::ZERO, |cluster| async move {
+            two_tablets(&cluster, 3).await;
+            let node = cluster.node(1);
+            node.env().sleep(millis(delay)).await;
+            let (old, young) = (begin(&node), begin(&node));
+            number(&old, LEFT, Mode::Shared).await.expect("read");
+            set(&young, LEFT, 7);
+            set(&young, RIGHT, 7);
+            let closes_the_cycle = async {
+                node.env().sleep(millis(10)).await;
+                cluster.time(number(&old, RIGHT, Mode::Update)).await
+            };
+            let (young, (waited, read)) = futures::join!(young.commit(), closes_the_cycle);
+            assert_eq!((young, read), (Err(TxnError::Conflict), Ok(100)));
+            assert!(waited < millis(10), "{waited:?}");
+        });
+    }
+}
+
 #[test]
 fn a_range_that_was_read_has_no_phantoms() {
     run(1, "us-eu-3", millis(1), |cluster| async move {

@@ -60,6 +60,7 @@ const ALL: &[Mutant] = &[
     mutant("locks-survive-split", "a split leaves the lock table as it is", TwoPhase, 400)
         .under(Kind::Tablets),
     mutant("doubt-ignored", "readers don't wait for transactions in doubt", TwoPhase, 100),
+    mutant("released-writes-hidden", "a commit is unlocked before it is shown", CommitWait, 100),
     mutant(
         "chance-executed",
         "random() is let through where all nodes run a procedure",

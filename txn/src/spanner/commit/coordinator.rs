@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use meridian_storage::TabletId;
 use meridian_truetime::{Moment, Timestamp};
+use serde::{Deserialize, Serialize};
 
 use super::{Decided, Interval, Vote};
 use crate::api::{TxnError, TxnId};
@@ -40,6 +41,15 @@ pub(crate) enum Effect {
     Forget(TxnId),
 }
 
+/// What a leader reports of a committing transaction. Both together may be a deadlock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Contention {
+    /// An older transaction waits for one of its locks.
+    BlocksOlder,
+    /// It waits for a lock in this tablet.
+    WaitsIn(TabletId),
+}
+
 /// Transactions that are coordinated here.
 #[derive(Debug, Default)]
 pub(crate) struct Coordinator {
@@ -59,6 +69,9 @@ struct Open {
     votes: BTreeMap<TabletId, Vote>,
     /// Somebody older waits for what it has prepared.
     pressed: bool,
+    /// See [`Contention`].
+    blocks_older: bool,
+    waits_in: BTreeSet<TabletId>,
     asked: Option<Asked>,
 }
 
@@ -82,7 +95,8 @@ struct Untold {
 
 impl Open {
     fn new(since: Moment) -> Self {
-        Self { since, votes: BTreeMap::new(), pressed: false, asked: None }
+        let (votes, pressed, blocks_older, waits_in, asked) = Default::default();
+        Self { since, votes, pressed, blocks_older, waits_in, asked }
     }
 
     /// What comes of it so far.
@@ -102,10 +116,15 @@ impl Open {
                 _ => all = false,
             }
         }
+        let still_waits = |tablet: &TabletId| match asked.participants.contains(tablet) {
+            true => !self.votes.contains_key(tablet),
+            false => !asked.locked,
+        };
+        let may_deadlock = self.blocks_older && self.waits_in.iter().any(still_waits);
         let effect = match refusal {
             Some(refusal) => Effect::Refuse(txn, refusal),
             None if all => Effect::Choose(txn, agreed),
-            None if self.pressed => Effect::Refuse(txn, TxnError::Conflict),
+            None if self.pressed || may_deadlock => Effect::Refuse(txn, TxnError::Conflict),
             None => return None,
         };
         asked.said = true;
@@ -165,6 +184,26 @@ impl Coordinator {
     pub(crate) fn press(&mut self, txn: TxnId) -> Option<Effect> {
         self.open.get_mut(&txn)?.pressed = true;
         self.say(txn)
+    }
+
+    /// A leader reports contention. A transaction that may be deadlocked is aborted.
+    pub(crate) fn contended(
+        &mut self,
+        txn: TxnId,
+        contention: Contention,
+        now: Moment,
+    ) -> Option<Effect> {
+        match contention {
+            // This often comes after the transaction's end, and must not open it again.
+            Contention::BlocksOlder => self.open.get_mut(&txn)?.blocks_older = true,
+            Contention::WaitsIn(tablet) => _ = self.open(txn, now).waits_in.insert(tablet),
+        }
+        self.say(txn)
+    }
+
+    /// Whether a commit was asked for, and can still be aborted.
+    pub(crate) fn is_undecided(&self, txn: TxnId) -> bool {
+        self.open.get(&txn).and_then(|open| open.asked.as_ref()).is_some_and(|asked| !asked.said)
     }
 
     /// Whether an outcome is about to be known. If not, and the log says nothing either, it is to be

@@ -4,6 +4,9 @@
 //! doubt*: whoever reads what it is to write, at its vote's lowest timestamp or above, has to wait, and
 //! no timestamp is closed there. Who is in doubt for long asks the coordinator, and so does whoever is
 //! in the way of an older transaction.
+//!
+//! A transaction can also be *released* before its outcome is logged here
+//! (`crate::spanner::tablet::early_release`). Nobody waits for it then, and later entries carry its outcome.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -41,6 +44,14 @@ impl Writes {
 
     pub(crate) fn is_empty(&self) -> bool {
         matches!(self, Self::Keys(keys) if keys.is_empty())
+    }
+
+    pub(crate) fn contains(&self, key: &[u8]) -> bool {
+        match self {
+            Self::Keys(keys) => keys.contains(key),
+            Self::Within(span) => span.contains(key),
+            Self::Everything => true,
+        }
     }
 
     pub(crate) fn meets(&self, range: &KeyRange) -> bool {
@@ -93,6 +104,15 @@ pub(crate) struct Participant {
     in_doubt: BTreeMap<TxnId, InDoubt>,
     /// Of those in doubt: their outcome is being logged.
     finishing: BTreeSet<TxnId>,
+    /// Of those in doubt: they are committed, visible and without locks.
+    released: BTreeMap<TxnId, Released>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Released {
+    at: Timestamp,
+    /// An entry with its outcome was handed to the log, which may have refused it.
+    is_carried: bool,
 }
 
 impl Participant {
@@ -136,6 +156,42 @@ impl Participant {
     pub(crate) fn settled(&mut self, txn: TxnId) {
         self.in_doubt.remove(&txn);
         self.finishing.remove(&txn);
+        self.released.remove(&txn);
+    }
+
+    /// A transaction in doubt has committed at `at`, and is visible although the log does not say so.
+    pub(crate) fn release(&mut self, txn: TxnId, at: Timestamp) {
+        if self.in_doubt.contains_key(&txn) {
+            self.released.entry(txn).or_insert(Released { at, is_carried: false });
+        }
+    }
+
+    /// The released transactions that write to any of these ranges.
+    pub(crate) fn released_in(&self, ranges: &[KeyRange]) -> Vec<(TxnId, Timestamp)> {
+        let meets = |txn: &InDoubt| ranges.iter().any(|range| txn.writes.meets(range));
+        let found =
+            self.released.iter().filter(|(txn, _)| self.in_doubt.get(txn).is_some_and(meets));
+        found.map(|(txn, released)| (*txn, released.at)).collect()
+    }
+
+    /// The outcomes that the next entry carries: those that none has carried yet, and those on whose
+    /// writes it depends, because the log may have refused the entry that carried them.
+    ///
+    /// Outcomes from the entry's own timestamp `at` on wait for a later one. The entry does not depend
+    /// on them, and would be refused behind them.
+    pub(crate) fn carry(
+        &mut self,
+        at: Timestamp,
+        depends_on: impl Fn(&Writes) -> bool,
+    ) -> Vec<(TxnId, Timestamp)> {
+        let mut outcomes = Vec::new();
+        for (txn, released) in self.released.iter_mut().filter(|(_, released)| released.at < at) {
+            let was_carried = std::mem::replace(&mut released.is_carried, true);
+            if !was_carried || self.in_doubt.get(txn).is_some_and(|txn| depends_on(&txn.writes)) {
+                outcomes.push((*txn, released.at));
+            }
+        }
+        outcomes
     }
 
     /// Whether the outcome of a transaction in doubt has to be logged here; `None` if there is no such
@@ -161,13 +217,20 @@ impl Participant {
             return BTreeSet::new();
         }
         let writes = |txn: &InDoubt| txn.vote.min <= at && txn.writes.meets(range);
-        self.in_doubt.iter().filter(|(_, txn)| writes(txn)).map(|(id, _)| *id).collect()
+        let unreleased = self.in_doubt.iter().filter(|(id, _)| !self.released.contains_key(id));
+        unreleased.filter(|(_, txn)| writes(txn)).map(|(id, _)| *id).collect()
     }
 
     /// The highest timestamp below everything that may yet be written by those in doubt.
     pub(crate) fn certain(&self) -> Option<Timestamp> {
-        let writers = self.in_doubt.values().filter(|txn| !txn.writes.is_empty());
-        writers.map(|txn| txn.vote.min.prev()).min()
+        let writers = self.in_doubt.iter().filter(|(_, txn)| !txn.writes.is_empty());
+        writers.map(|(id, txn)| self.released.get(id).map_or(txn.vote.min, |it| it.at).prev()).min()
+    }
+
+    /// The coordinator of a transaction in doubt, unless its outcome is known.
+    pub(crate) fn undecided_at(&self, txn: TxnId) -> Option<TabletId> {
+        let in_doubt = self.in_doubt.get(&txn).filter(|_| !self.finishing.contains(&txn))?;
+        Some(in_doubt.coordinator)
     }
 
     /// Whether there is nothing to see to.

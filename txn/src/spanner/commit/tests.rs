@@ -210,3 +210,24 @@ fn scripts() {
     }
     assert!(scripts > 0);
 }
+
+#[test]
+fn an_outcome_is_carried_once_and_again_by_entries_that_depend_on_it() {
+    let (mut participant, txn) = (Participant::default(), txn(Some("t1")).expect("a name"));
+    let in_doubt = InDoubt {
+        vote: Interval::unsaid(at(1)),
+        writes: Writes::Keys([b"k".to_vec()].into()),
+        logged: true,
+        coordinator: TabletId::new(2),
+        anchor: Vec::new(),
+        since: Moment::START,
+    };
+    participant.doubt(txn, in_doubt);
+    participant.release(txn, at(5));
+    assert!(participant.in_the_way(&KeyRange::all(), at(9)).is_empty());
+    assert_eq!(participant.certain(), Some(at(5).prev()));
+    for (entry, key, carried) in [(4, b"j", 0), (6, b"j", 1), (7, b"j", 0), (8, b"k", 1)] {
+        let outcomes = participant.carry(at(entry), |writes| writes.contains(key));
+        assert_eq!(outcomes.len(), carried, "at {entry}");
+    }
+}

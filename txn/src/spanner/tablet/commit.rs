@@ -11,11 +11,11 @@ use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::{EnvironmentExt, Moment, Timestamp, TtInterval, mutants};
 use tokio::sync::{OwnedRwLockReadGuard, oneshot};
 
+use super::contention::on_wait;
 use super::leader::Tablet;
 use super::leadership::{Leadership, guard};
 use crate::api::{
     Committed, Hold, Lock, Mode, Mutation, Phases, Stamp, TabletRead, TxnError, TxnId, TxnLock,
-    encode,
 };
 use crate::failpoints;
 use crate::spanner::command::Command;
@@ -79,7 +79,7 @@ impl Leadership {
     }
 
     /// Whoever coordinates a transaction hears what comes of its votes.
-    fn say(&self, effect: Option<Effect>) {
+    pub(super) fn say(&self, effect: Option<Effect>) {
         let (txn, verdict) = match effect {
             Some(Effect::Choose(txn, interval)) => (txn, Ok(interval)),
             Some(Effect::Refuse(txn, error)) => (txn, Err(error)),
@@ -148,7 +148,7 @@ impl Tablet {
         let unconfirmed = wanted.is_empty();
         for (range, mode) in wanted {
             let acquired = leadership.locks.acquire((stamp, held), range, mode, patience);
-            held = Some(acquired.await?);
+            held = Some(on_wait(acquired, || self.report_pressed(leadership)).await?);
         }
         let blind = unconfirmed && mutants::is("read-locks-unconfirmed");
         held.filter(|hold| blind || leadership.locks.holds(stamp.id, *hold))
@@ -210,7 +210,7 @@ impl Tablet {
         let lock_wait = inner.env.moment().since(asked);
         // All that has committed here is at or below it.
         let at = leadership.allocator().floor();
-        let snapshot = inner.data.snapshot()?;
+        let snapshot = self.view_of(&leadership, &ranges)?;
         for range in &ranges {
             inner.machine.check_present(range)?;
         }
@@ -252,7 +252,7 @@ impl Tablet {
         let Part { txn, held, schema, mutations, ahead, alters, large, .. } = part;
         let asked = inner.env.moment();
         let locks = self.lock_all(leadership, txn, held, Vec::new(), &mutations, Patience::Wait);
-        let hold = locks.await?;
+        let hold = on_wait(locks, || self.report_waiting(txn.id, coordinator)).await?;
         let lock_wait = inner.env.moment().since(asked);
         let open = Arc::clone(&leadership.gate).read_owned().await;
         inner.env.reach(failpoints::VOTES).await;
@@ -292,8 +292,7 @@ impl Tablet {
             let locks = locks.unwrap_or_default();
             let prepared =
                 Prepared { txn, min, coordinator, anchor, schema, mutations, ahead, alters, locks };
-            let command = encode(&Command::Prepare(prepared))?;
-            (vote, inner.replica.submit(leadership.term, command.into()).await)
+            (vote, self.submit(leadership, min, Command::Prepare(prepared)).await?)
         };
         if mutants::is("vote-before-log") {
             return Ok(vote);
@@ -442,6 +441,7 @@ impl Tablet {
         let hold = {
             let (shared, wait) = (Vec::new(), Patience::Wait);
             let locks = self.lock_all(leadership, txn, held, shared, &mutations, wait);
+            let locks = on_wait(locks, || self.report_waiting(txn.id, inner.id));
             match select(std::pin::pin!(locks), &mut verdict).await {
                 Either::Left((locked, _)) => locked?,
                 Either::Right((refused, _)) => return Err(refused_by(refused)),
@@ -479,8 +479,9 @@ impl Tablet {
             let commit = Some(at);
             let decided = Decided { txn: txn.id, anchor, commit, participants, protocol, expires };
             let memory = decided.clone();
-            let submitted = match encode(&Command::Decide { decided, schema, mutations, rest }) {
-                Ok(command) => inner.replica.submit(leadership.term, command.into()).await,
+            let decide = Command::Decide { decided, schema, mutations, rest };
+            let submitted = match self.submit(leadership, at, decide).await {
+                Ok(submitted) => submitted,
                 Err(error) => {
                     leadership.release(at);
                     leadership.settled(txn.id);

@@ -343,7 +343,7 @@ impl Tablet {
         if !self.wait(&leadership, known).await {
             return Err(self.not_leader(inner.replica.probable_leader()));
         }
-        let snapshot = inner.data.snapshot()?;
+        let snapshot = self.view_of(&leadership, std::slice::from_ref(range))?;
         inner.env.reach(failpoints::READS).await;
         // Part of the range may have been split off meanwhile, and what is written there since then
         // is no business of this tablet's timestamps. (What was promised before the split is

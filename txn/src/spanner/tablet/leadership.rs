@@ -100,6 +100,15 @@ impl Leadership {
         self.released.send_replace(visible);
     }
 
+    /// Shows a transaction that has committed at `at`, and frees its locks, ahead of the log.
+    pub(super) fn release_early(&self, txn: TxnId, at: Timestamp) {
+        self.allocator().learn(at);
+        guard(&self.participant).release(txn, at);
+        self.locks.release(txn);
+        let visible = self.allocator().visible();
+        self.released.send_replace(visible);
+    }
+
     /// Nobody waits here any more.
     pub(super) fn close(&self) {
         self.locks.close();

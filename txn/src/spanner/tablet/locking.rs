@@ -41,6 +41,8 @@ struct State {
     next: Hold,
     /// Pinned transactions that older ones wait for.
     pressed: Vec<TxnId>,
+    /// How many of them were reported.
+    reported: usize,
     /// The leadership is over.
     closed: bool,
 }
@@ -107,6 +109,7 @@ impl Locks {
             heard: BTreeMap::new(),
             next: Hold(first),
             pressed: Vec::new(),
+            reported: 0,
             closed: false,
         };
         Self { env, state: Mutex::new(state) }
@@ -254,7 +257,15 @@ impl Locks {
 
     /// The pinned transactions that older ones wait for, since this was last asked.
     pub(crate) fn take_pressed(&self) -> Vec<TxnId> {
-        std::mem::take(&mut self.lock().pressed)
+        let mut state = self.lock();
+        state.reported = 0;
+        std::mem::take(&mut state.pressed)
+    }
+
+    /// The pressed transactions that were not reported yet.
+    pub(crate) fn newly_pressed(&self) -> Vec<TxnId> {
+        let State { pressed, reported, .. } = &mut *self.lock();
+        pressed[std::mem::replace(reported, pressed.len())..].to_vec()
     }
 
     /// The leadership is over: nobody gets anything any more.

@@ -139,7 +139,7 @@ impl Tablet {
 
     /// Logs an outcome, and waits until all that follows from it is applied: an entry for each piece that was
     /// sent ahead.
-    async fn log_outcome(
+    pub(super) async fn log_outcome(
         &self,
         leadership: &Leadership,
         txn: TxnId,

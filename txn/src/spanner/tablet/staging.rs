@@ -3,7 +3,7 @@
 use meridian_truetime::EnvironmentExt;
 
 use super::leader::Tablet;
-use crate::api::{Mutation, TxnError, TxnId, encode};
+use crate::api::{Mutation, TxnError, TxnId};
 use crate::failpoints;
 use crate::spanner::command::Command;
 use crate::spanner::requests::Piece;
@@ -28,8 +28,7 @@ impl Tablet {
             }
             let min = leadership.allocator().vote();
             self.take(&leadership, min).await?;
-            let keep = encode(&Command::Keep { txn, number, min, mutations })?;
-            self.inner.replica.submit(leadership.term, keep.into()).await
+            self.submit(&leadership, min, Command::Keep { txn, number, min, mutations }).await?
         };
         self.answered(&leadership, submitted).await.map(drop)
     }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::{TxnError, TxnId, decode, encode};
 use crate::spanner::command::Content;
+use crate::spanner::commit::coordinator::Contention;
 use crate::spanner::commit::staging::Kept;
 use crate::tablets::fences::Fences;
 use crate::tablets::placement::Target;
@@ -156,7 +157,7 @@ impl State {
     }
 }
 
-/// What the node has to know of what its replicas have applied.
+/// What a replica tells its node.
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
     /// A tablet was split from another.
@@ -165,6 +166,8 @@ pub(crate) enum Event {
     Changed(TabletId),
     /// Another tablet has taken over what this one held.
     Over(TabletId),
+    /// A leader has something to report to a transaction's coordinator.
+    Contended { coordinator: TabletId, txn: TxnId, contention: Contention },
 }
 
 /// The prefix of the names of all tablets' records.

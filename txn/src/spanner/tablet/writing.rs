@@ -13,7 +13,6 @@ use super::leadership::Leadership;
 use super::staging::MAX_ENTRY_BYTES;
 use crate::api::{
     CommitProtocol, Committed, Hold, Phases, TxnError, TxnId, WholeTxn, WriteRequest, decode,
-    encode,
 };
 use crate::failpoints;
 use crate::spanner::command::{Command, Outcome};
@@ -105,8 +104,9 @@ impl Tablet {
                 leadership.release(at);
                 return Err(error);
             }
-            let submitted = match encode(&Command::Write { at, request }) {
-                Ok(command) => inner.replica.submit(leadership.term, command.into()).await,
+            let submitted = match self.submit(leadership, at, Command::Write { at, request }).await
+            {
+                Ok(submitted) => submitted,
                 Err(error) => {
                     leadership.release(at);
                     return Err(error);

@@ -160,7 +160,12 @@ impl TabletMachine {
 
     /// Tells the node that there may be something to see to.
     pub(crate) fn notify(&self) {
-        let _ = self.events.send(Event::Changed(self.id));
+        self.report(Event::Changed(self.id));
+    }
+
+    /// Tells the node of an event, unless it has stopped.
+    pub(crate) fn report(&self, event: Event) {
+        let _ = self.events.send(event);
     }
 
     /// Refuses what the tablet doesn't serve.
@@ -194,6 +199,17 @@ impl TabletMachine {
         let mut versions = self.lock();
         let States { next, events, .. } = &mut *versions;
         let state = next.as_mut().expect("a log begins behind its group's birth");
+        let finished;
+        let (command, view) = match command {
+            Command::FinishThen { committed, then } => {
+                for (txn, at) in committed {
+                    self.finish(state, txn, Some(at), view, batch)?;
+                }
+                finished = view.with(batch);
+                (*then, &finished)
+            }
+            command => (command, view),
+        };
         let outcome = match command {
             Command::Write { at, request } => {
                 let WriteRequest { reads, schema, mutations, .. } = request;

@@ -85,7 +85,7 @@ impl TabletMachine {
 
     /// The outcome of a transaction that was prepared here; it may be known already. One of the pieces that
     /// were sent ahead becomes rows with it.
-    fn finish(
+    pub(super) fn finish(
         &self,
         state: &mut State,
         txn: TxnId,
@@ -162,6 +162,29 @@ impl TabletMachine {
     /// What is prepared here, as of the last applied command.
     pub(crate) fn prepared(&self, view: &DataSnapshot) -> Result<Vec<Prepared>, TxnError> {
         decoded(&prepared_records(self.id), view)
+    }
+
+    /// What one transaction has prepared here, unless its outcome was applied.
+    pub(crate) fn prepared_one(
+        &self,
+        txn: TxnId,
+        view: &DataSnapshot,
+    ) -> Result<Option<Prepared>, TxnError> {
+        view.record(&prepared_record(self.id, txn))?.map(|bytes| decode(&bytes)).transpose()
+    }
+
+    /// Whether the commit of a prepared transaction at `at` only adds the versions that its record
+    /// holds: it has no staged writes, and raises no schema fence.
+    pub(crate) fn writes_only_rows(&self, txn: TxnId, at: Timestamp, view: &DataSnapshot) -> bool {
+        let Ok(Some(prepared)) = self.prepared_one(txn, view) else { return false };
+        let states = self.lock();
+        let is_fenced = |(table, version): &(u64, u64)| {
+            states.committed.as_ref().is_some_and(|it| it.fences.as_of(*table, at) >= *version)
+        };
+        prepared.min <= at
+            && prepared.ahead.is_none()
+            && !prepared.alters
+            && prepared.schema.iter().all(is_fenced)
     }
 
     /// The outcomes that are remembered here.
