@@ -154,6 +154,14 @@ pub(crate) fn txn_error(error: &TxnError) -> SqlError {
     }
 }
 
+/// The error of a read of the transaction's own spilled changes.
+pub(crate) fn own_writes_error(error: &TxnError) -> SqlError {
+    let TxnError::TooLarge { limit, .. } = error else { return txn_error(error) };
+    let message = format!("the statement reads more than {limit} bytes that its transaction wrote");
+    SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+        .hint("Commit first, or raise meridian.max_transaction_size before the transaction.")
+}
+
 /// Looks for an error of type `E` below DataFusion's wrappings.
 fn find<E: Error + 'static>(error: &DataFusionError) -> Option<&E> {
     match error {

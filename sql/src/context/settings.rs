@@ -182,7 +182,7 @@ const SETTINGS: &[Setting] = &[
         "268435456",
         Kind::Size,
         false,
-        "The maximum size of the keys and values that a transaction writes.",
+        "The maximum size of the keys and values that a transaction holds in memory.",
     ),
     setting(
         "meridian.min_read_timestamp",

@@ -45,6 +45,7 @@ pub(super) async fn analyze(
         };
         if lock_rows(context, &*txn, [table.as_ref()]).await? {
             enter(context, &*txn, table.id, counted)?;
+            context.resources().write_counts.take(table.id);
         }
     }
     Ok(())
@@ -69,6 +70,8 @@ pub(super) fn hand_over(
     old: &CatalogSnapshot,
     (from, to): (u64, u64),
 ) -> Result<(), SqlError> {
+    let counts = &context.resources().write_counts;
+    counts.add(to, counts.take(from));
     let counted = old.counted().get(&from);
     counted.map_or(Ok(()), |counted| enter(context, txn, to, Statistics::clone(counted)))
 }
@@ -79,8 +82,9 @@ pub(super) fn forget(
     txn: &dyn Transaction,
     table: u64,
 ) -> Result<(), SqlError> {
+    // Another gateway may have stored statistics that this one has not seen.
+    txn.delete(statistics_row_key(table)?);
     if context.catalog().counted().contains_key(&table) {
-        txn.delete(statistics_row_key(table)?);
         context.change_catalog(|changes| changes.count(table, None));
     }
     Ok(())
@@ -107,7 +111,11 @@ pub(super) async fn tables(
     Ok(tables)
 }
 
-async fn count(context: &StatementContext, table: &TableInfo) -> Result<Statistics, SqlError> {
+/// Reads the statistics of a table.
+pub(super) async fn count(
+    context: &StatementContext,
+    table: &TableInfo,
+) -> Result<Statistics, SqlError> {
     let catalog = context.catalog();
     let indexes = catalog.indexes_of(table.id).flat_map(|index| index.key_columns());
     let columns: BTreeMap<u32, &ColumnInfo> = table

@@ -13,7 +13,7 @@ use meridian_txn::{Age, Mode, ReadAt, TxnError};
 
 use super::backfill_recovery::{RENEWAL, claim};
 use crate::context::StatementContext;
-use crate::dml::too_large;
+use crate::dml::limit_memory;
 use crate::error_mapping::{QueryError, Staleness};
 use crate::exec::scan::operator::{Batches, Scan, Visits, read};
 use crate::exec::scan::provider::locate;
@@ -54,10 +54,7 @@ pub(super) async fn add_entries(
                 added.map_err(|_| not_unique(table, index, &key))?;
             }
         }
-        let limit = context.max_transaction_size();
-        if txn.size() > limit {
-            return Err(too_large(limit).into());
-        }
+        limit_memory(context, txn.as_ref())?;
     }
     Ok(())
 }

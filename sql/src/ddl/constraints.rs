@@ -26,7 +26,7 @@ use super::{
     transaction, view,
 };
 use crate::context::StatementContext;
-use crate::dml::too_large;
+use crate::dml::limit_memory;
 use crate::error_mapping::{sql_error, txn_error};
 use crate::exec::scan::operator::{Scan, Visits, read};
 use crate::exec::scan::provider::locate;
@@ -279,10 +279,7 @@ async fn copy_rows(
                     .detail(format!("Key {values} is duplicated.")));
             }
         }
-        let limit = context.max_transaction_size();
-        if txn.size() > limit {
-            return Err(too_large(limit));
-        }
+        limit_memory(context, txn.as_ref())?;
     }
     Ok(())
 }

@@ -15,7 +15,7 @@ use super::{
     never_the_same, reference, refresh, refuse_system, schema, sequence, transaction, view,
 };
 use crate::context::StatementContext;
-use crate::error_mapping::txn_error;
+use crate::error_mapping::{own_writes_error, txn_error};
 use crate::outcome::Outcome;
 use crate::plan::Scope;
 use crate::tablets::Transaction;
@@ -219,7 +219,10 @@ pub(super) async fn take_away(
         locked.map_err(|error| txn_error(&error))?;
     }
     // What the transaction has written there itself.
-    for key in txn.changes().keys() {
+    let roots: BTreeSet<u64> = tables.iter().map(|table| table.root).collect();
+    let ranges: Vec<_> = roots.into_iter().map(table_range).collect();
+    let written = txn.own_writes().within(&ranges).map_err(|error| own_writes_error(&error))?;
+    for key in written.keys() {
         let root = codec::root_of(key);
         if tables.iter().any(|table| Some(table.root) == root)
             && codec::table_of(snapshot, key).is_some_and(|of| tables.iter().any(|t| t.id == of.id))

@@ -60,6 +60,7 @@
 
 mod alter;
 mod analyze;
+pub(crate) mod auto_analyze;
 mod backfill;
 pub(crate) mod backfill_recovery;
 mod checks;

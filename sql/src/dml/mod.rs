@@ -416,7 +416,25 @@ async fn compute(
             Mutation::Delete { key } => txn.delete(key),
         }
     }
+    context.resources().write_counts.add(table.id, count);
+    // Other statements lock each row, so spilling would only leave the leader's memory unbounded.
+    if !alone && matches!(statement.write, Verb::Copy(..)) {
+        txn.spill(limit).map_err(QueryError::from)?;
+    }
     Ok(Written { count, returned })
+}
+
+/// Lets a transaction that goes on writing spill its changes, and refuses one that keeps too many in
+/// memory.
+pub(crate) fn limit_memory(
+    context: &StatementContext,
+    txn: &dyn Transaction,
+) -> Result<(), SqlError> {
+    let limit = context.max_transaction_size();
+    if txn.size() > limit {
+        return Err(too_large(limit));
+    }
+    txn.spill(limit).map_err(|error| txn_error(&error))
 }
 
 /// Looks at the rows that those which change have to do with: above and below them, and by foreign keys.
@@ -468,7 +486,7 @@ fn duplicate(snapshot: &CatalogSnapshot, key: &[u8]) -> SqlError {
 }
 
 /// `54000` for a transaction that writes more than `meridian.max_transaction_size`.
-pub(crate) fn too_large(limit: usize) -> SqlError {
+fn too_large(limit: usize) -> SqlError {
     let message = format!("the transaction writes more than {limit} bytes");
     SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).hint(
         "Raise meridian.max_transaction_size, or split it into several transactions, as COPY ... WITH \

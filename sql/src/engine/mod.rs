@@ -42,6 +42,7 @@ impl Engine {
         let forwarded = ForwardService::new(weak.clone(), resources.clone());
         node.registry().register(session::FORWARD, Arc::new(forwarded));
         node.set_procedures(Arc::new(Reexecutor::new(weak.clone(), resources.clone())));
+        node.env().spawn(ddl::auto_analyze::run(resources.clone(), Arc::clone(node.env())));
         node.env().spawn(ddl::backfill_recovery::resume_abandoned(resources, weak));
         Ok(engine)
     }

@@ -40,6 +40,7 @@ use crate::tablets::Tablets;
 use crate::tablets::catalog_cache::CatalogCache;
 use crate::tablets::row_ids::RowIds;
 use crate::tablets::sequences::Sequences;
+use crate::tablets::write_counts::WriteCounts;
 
 /// What all sessions of a node share.
 pub(crate) struct Resources {
@@ -58,6 +59,7 @@ pub(crate) struct Resources {
     /// For tables without a primary key.
     pub(crate) row_ids: Arc<RowIds>,
     pub(crate) sequences: Arc<Sequences>,
+    pub(crate) write_counts: WriteCounts,
     /// The functions that a fragment may call.
     pub(crate) functions: Arc<TaskContext>,
 }
@@ -97,6 +99,7 @@ impl Resources {
             protocol,
             row_ids,
             sequences: Arc::default(),
+            write_counts: WriteCounts::default(),
             functions,
         }))
     }

@@ -65,7 +65,7 @@ pub(super) async fn lock(
         return Err(SqlError::unsupported(message).into());
     }
     let at = context.strong().await?.max(context.high_water().get());
-    let statement = context.statement(Reads::Beside(at, txn.changes()));
+    let statement = context.statement(Reads::Beside(at, txn.own_writes()));
     let mut batches = start(context, scope, physical, statement)?;
     let (mut locked, mut refused) = (BTreeSet::new(), BTreeSet::new());
     while wanted > 0

@@ -9,6 +9,7 @@ pub mod fragment;
 pub(crate) mod row_ids;
 pub(crate) mod sequences;
 pub(crate) mod serialization;
+pub(crate) mod write_counts;
 
 pub use meridian_txn::SYSTEM_TABLET;
 
@@ -26,9 +27,9 @@ use meridian_replication::net::{Incoming, NetError, Outgoing, ServiceName};
 use meridian_storage::{KeyRange, KeyType, NodeId, Order, TabletId};
 use meridian_truetime::{Env, Timestamp, TtInterval};
 use meridian_txn::{
-    Age, Changes, CommitProtocol, CommitReport, Hold, Mode, PlacementChange, ReadAt, Readers,
-    ReplicaCheck, Row, Savepoint, ScanRequest, ScanResult, TabletDescriptor, TxnError, Visits,
-    Wait,
+    Age, Changes, CommitProtocol, CommitReport, Hold, Mode, OwnWrites, PlacementChange, ReadAt,
+    Readers, ReplicaCheck, Row, Savepoint, ScanRequest, ScanResult, TabletDescriptor, TxnError,
+    Visits, Wait,
 };
 
 use self::fragment::Fragment;
@@ -100,10 +101,24 @@ pub trait Transaction: Debug + Send + Sync {
     /// How long its commit waits for the locks that it hasn't got yet.
     fn set_wait(&self, wait: Wait);
 
-    /// Its changes so far; later ones are not seen there.
+    /// Its changes so far, except those that were spilled; later ones are not seen there.
     fn changes(&self) -> Arc<Changes>;
 
-    /// About how many bytes its changes take.
+    /// All its changes so far; later ones are not seen there.
+    fn own_writes(&self) -> OwnWrites {
+        self.changes().into()
+    }
+
+    /// Moves its changes from memory to disk if they are many. One read may bring back the given
+    /// number of bytes.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    fn spill(&self, _: usize) -> Result<(), TxnError> {
+        Ok(())
+    }
+
+    /// About how many bytes its changes take in memory.
     fn size(&self) -> usize;
 
     /// A place to go back to.

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use meridian_sql_catalog::TableInfo;
 use meridian_truetime::Timestamp;
-use meridian_txn::{Changes, Mode, ReadAt, Readers, Reading, Wait};
+use meridian_txn::{Mode, OwnWrites, ReadAt, Readers, Reading, Wait};
 
 use crate::tablets::Transaction;
 
@@ -59,7 +59,7 @@ pub(crate) struct Under {
     pub(crate) modes: Modes,
     pub(crate) wait: Wait,
     /// What the transaction had written when the statement began.
-    pub(crate) own: Arc<Changes>,
+    pub(crate) own: OwnWrites,
     /// Of these tables, only rows with these keys are read.
     pub(crate) only: Arc<Keys>,
 }
@@ -69,7 +69,7 @@ pub(crate) type Keys = BTreeMap<u64, BTreeSet<Vec<u8>>>;
 
 impl Under {
     pub(crate) fn new(txn: &Arc<dyn Transaction>, modes: Modes, wait: Wait) -> Self {
-        Self { txn: Arc::clone(txn), modes, wait, own: txn.changes(), only: Arc::default() }
+        Self { txn: Arc::clone(txn), modes, wait, own: txn.own_writes(), only: Arc::default() }
     }
 
     /// Whether the rows of that table are to be locked, whatever is read of them.
@@ -91,7 +91,7 @@ pub(crate) enum Reads {
     /// The versions of one timestamp, at the nearest replicas that have them.
     Stale(Timestamp),
     /// The versions of one timestamp, at the leaders, and what a transaction has written itself.
-    Beside(Timestamp, Arc<Changes>),
+    Beside(Timestamp, OwnWrites),
     /// What is there, under locks.
     Under(Under),
 }

@@ -17,9 +17,9 @@ use meridian_sql_types::SqlError;
 use meridian_sql_types::row::RowCodec;
 use meridian_storage::KeyRange;
 use meridian_truetime::Env;
-use meridian_txn::{Changes, Row, changes_within, row_of};
+use meridian_txn::{Changes, OwnWrites, Row, changes_within, row_of};
 
-use crate::error_mapping::{ReadError, sql_error};
+use crate::error_mapping::{ReadError, own_writes_error, sql_error};
 use crate::tablets::fragment::partial_aggregate::Partial;
 use crate::tablets::fragment::{self, Fragment, RowView, first_rows};
 
@@ -66,9 +66,10 @@ impl Own {
     /// Makes a fragment one that own changes can be laid over, if it meets any.
     pub(super) async fn over(
         fragment: &mut Fragment,
-        changes: &Arc<Changes>,
+        writes: &OwnWrites,
         env: &Env,
     ) -> Result<Option<Self>, ReadError> {
+        let changes = &writes.within(&fragment.ranges).map_err(|error| own_writes_error(&error))?;
         let met: usize =
             fragment.ranges.iter().map(|range| changes_within(changes, range).count()).sum();
         if met == 0 {

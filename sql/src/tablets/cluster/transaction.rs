@@ -6,7 +6,9 @@ use async_trait::async_trait;
 use futures::future::BoxFuture;
 use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::Timestamp;
-use meridian_txn::{Age, Changes, CommitReport, Mode, Row, Savepoint, TxnError, Visits, Wait};
+use meridian_txn::{
+    Age, Changes, CommitReport, Mode, OwnWrites, Row, Savepoint, TxnError, Visits, Wait,
+};
 
 use super::ClusterTablets;
 use crate::error_mapping::ReadError;
@@ -106,6 +108,14 @@ impl Transaction for ClusterTransaction {
 
     fn changes(&self) -> Arc<Changes> {
         self.inner.changes()
+    }
+
+    fn own_writes(&self) -> OwnWrites {
+        self.inner.own_writes()
+    }
+
+    fn spill(&self, read_limit: usize) -> Result<(), TxnError> {
+        self.inner.spill(read_limit)
     }
 
     fn size(&self) -> usize {

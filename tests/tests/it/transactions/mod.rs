@@ -3,7 +3,9 @@
 mod locks;
 mod reading;
 mod reports;
+mod spilling;
 mod stale_catalog;
+mod statistics;
 mod wire;
 
 use std::sync::Arc;
