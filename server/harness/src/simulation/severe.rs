@@ -31,7 +31,7 @@ pub(super) enum Severe {
     Damage { node: u64, file: &'static str, bits: usize, restarts: bool },
     /// A node restarts with an empty cache, and then its disk fails.
     ColdDisk { node: u64, failure: Failure, lasts: Duration },
-    /// A node is away, and loses power after so many syncs while it catches up.
+    /// A node is away. While it catches up, it loses power several times, each after this many syncs.
     CrashCatchingUp { node: u64, away: Duration, syncs: u64 },
     /// A client inserts a row of so many bytes.
     LargeRow { bytes: u64 },
@@ -191,16 +191,22 @@ fn flip(bytes: &mut [u8], bits: usize, rng: &mut StdRng) {
     }
 }
 
+/// Only a few of the syncs of a catch-up belong to the installation of a snapshot, so one power loss
+/// would rarely interrupt that.
+const POWER_LOSSES: usize = 6;
+
 async fn crash_catching_up(sim: &Simulation, node: u64, away: Duration, syncs: u64) -> bool {
     let Some(disk) = sim.cluster.disk(node) else { return false };
     sim.stop(node).await;
     sim.pause(away).await;
     let before = disk.failures();
-    disk.fail_after_syncs(syncs);
-    sim.start(node).await;
-    sim.env.sleep(Duration::from_secs(2)).await;
-    sim.expect("a node crashes", sim.cluster.crash_node(node, sim.env.random()).await);
-    disk.set_faults(DiskFaults::default());
+    for _ in 0..POWER_LOSSES {
+        disk.fail_after_syncs(syncs);
+        sim.start(node).await;
+        sim.env.sleep(Duration::from_secs(1)).await;
+        sim.expect("a node crashes", sim.cluster.crash_node(node, sim.env.random()).await);
+        disk.set_faults(DiskFaults::default());
+    }
     sim.start(node).await;
     disk.failures() > before
 }
