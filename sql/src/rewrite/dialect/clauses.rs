@@ -4,8 +4,9 @@ use std::collections::{BTreeSet, VecDeque};
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, Cte, DataType, Distinct, Expr, GroupByExpr, OrderByExpr, OrderByKind,
-    OrderByOptions, Query, Select, SelectItem, SetExpr, SetOperator, Value, visit_relations,
+    BinaryOperator, Cte, DataType, Distinct, Expr, GroupByExpr, ObjectName, OrderByExpr,
+    OrderByKind, OrderByOptions, Query, Select, SelectItem, SetExpr, SetOperator, Value,
+    visit_relations,
 };
 use meridian_sql_parser::build::{self, typed};
 use meridian_sql_parser::fold;
@@ -85,16 +86,23 @@ fn resolve(expr: &mut Expr, items: &[SelectItem]) -> Result<(), SqlError> {
 /// Checks a query of WITH RECURSIVE, and hides the casts in the select list of its recursive term,
 /// so that `recursive` can tell them from those that DataFusion adds.
 pub(super) fn recursive(table: &mut Cte) -> Result<(), SqlError> {
-    let Query { body, order_by, limit_clause, fetch, .. } = table.query.as_mut();
+    let Query { with, body, order_by, limit_clause, fetch, .. } = table.query.as_mut();
     let SetExpr::SetOperation { op: SetOperator::Union, right, .. } = body.as_mut() else {
         return Ok(());
     };
     let name = fold(&table.alias.name);
-    let reads_itself = visit_relations(right, |relation| match relation.0.as_slice() {
+    let is_own = |relation: &ObjectName| match relation.0.as_slice() {
         [only] if only.as_ident().is_some_and(|it| fold(it) == name) => ControlFlow::Break(()),
         _ => ControlFlow::Continue(()),
-    });
-    if reads_itself.is_continue() {
+    };
+    let is_shadowed =
+        with.iter().flat_map(|it| &it.cte_tables).any(|it| fold(&it.alias.name) == name);
+    if !is_shadowed && visit_relations(with, is_own).is_break() {
+        let message =
+            format!("recursive reference to query \"{name}\" must not appear within a subquery");
+        return Err(SqlError::new(SqlState::INVALID_RECURSION, message));
+    }
+    if visit_relations(right, is_own).is_continue() {
         // DataFusion would take the union for recursive, drop the clauses that follow it, and give
         // it the types of its first branch.
         let mut inner = table.query.clone();
