@@ -396,6 +396,12 @@ fn bare(expr: &Expr) -> Expr {
     expr.clone()
 }
 
+/// Whether DataFusion would lose the common type over a branch's NULL. A union keeps the mark of a
+/// JSON type only if every branch has it; the other operations have the types of their left branch.
+fn needs_type(what: &str, target: PgType) -> bool {
+    what != "UNION" || matches!(target.base(), BaseType::Json | BaseType::Jsonb)
+}
+
 /// The branches of UNION, EXCEPT or INTERSECT, with columns of the same types.
 fn branches(
     what: &str,
@@ -437,8 +443,13 @@ fn branches(
             let mut converted =
                 convert(&mut expr, own_type.as_ref(), (target, free), input.schema(), formats)?;
             let own = own_type.as_ref().map(|(own, _)| *own);
+            let is_null =
+                own.is_none() && expr.get_type(input.schema()).is_ok_and(|it| it.is_null());
             if open && !target.is_string() {
                 expr = cast::to(expr, target, input.schema(), formats)?;
+                converted = true;
+            } else if is_null && !target.is_string() && needs_type(what, target) {
+                expr = cast::told(operators::cast(expr, target), target);
                 converted = true;
             } else if target.is_string() && own != Some(target) {
                 // Else all would be called what one of them is.
