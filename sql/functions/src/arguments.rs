@@ -140,7 +140,15 @@ impl<'a> Call<'a> {
         text::format(array, row, self.pg_type(at), self.format).map(Some)
     }
 
-    /// The same for each element of an array, of any number of dimensions.
+    /// A value as a cast to `text` makes it, which spells a boolean out; of NULL, nothing.
+    pub(crate) fn cast_to_text(&self, at: usize) -> Result<Option<String>, SqlError> {
+        match self.pg_type(at) {
+            PgType::Bool if !self.is_null(at) => Ok(Some(self.bool(at).to_string())),
+            _ => self.shown(at),
+        }
+    }
+
+    /// [`Self::shown`] for each element of an array, of any number of dimensions.
     pub(crate) fn items_shown(&self, at: usize) -> Result<Vec<Option<String>>, SqlError> {
         let mut shown = Vec::new();
         if let Some((array, row)) = self.at(at)

@@ -218,10 +218,10 @@ pub(super) fn functions() -> Vec<Functions> {
         }),
         of("quote_ident(text) text", |c| Ok(quote_identifier(c.text(0)).into())),
         of("quote_literal(text) text", |c| Ok(quoted(c.text(0)).into())),
-        of("quote_literal(any) text", |c| Ok(c.shown(0)?.map(|text| quoted(&text)).into()))
+        of("quote_literal(any) text", |c| Ok(c.cast_to_text(0)?.map(|text| quoted(&text)).into()))
             .stable(),
         of("quote_nullable(text) text; quote_nullable(any) text", |c| {
-            Ok(c.shown(0)?.map_or("NULL".to_owned(), |text| quoted(&text)).into())
+            Ok(c.cast_to_text(0)?.map_or("NULL".to_owned(), |text| quoted(&text)).into())
         })
         .lenient()
         .stable(),

@@ -178,9 +178,8 @@ fn joined(call: &Call<'_>, from: usize, separator: &str) -> Outcome {
 /// `text || anynonarray`, which shows a value as a cast does: `true`, not `t`.
 fn concat_op(call: &Call<'_>) -> Outcome {
     let shown = |at| match call.value(at) {
-        Value::Bool(value) => Ok(value.to_string()),
         Value::Text(text) => Ok(text.into_owned()),
-        _ => call.shown(at).map(Option::unwrap_or_default),
+        _ => call.cast_to_text(at).map(Option::unwrap_or_default),
     };
     Ok((shown(0)? + &shown(1)?).into())
 }
