@@ -6,6 +6,7 @@
 //! if it was deleted.
 
 use std::cmp::Ordering;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use datafusion::arrow::array::ArrayRef;
@@ -36,13 +37,13 @@ impl RowView for OwnView {
         rows: usize,
         bytes: usize,
     ) -> Result<(Vec<Row>, bool), SqlError> {
-        let own = changes_within(&self.0, range).filter_map(|(_, change)| row_of(change));
-        // The keys of a range can't be walked backwards without knowing where it ends.
-        if reverse {
-            let own: Vec<Row> = own.collect();
-            return first_rows(own.into_iter().rev().map(Ok), rows, bytes);
+        if range.is_empty() {
+            return Ok((Vec::new(), false));
         }
-        first_rows(own.map(Ok), rows, bytes)
+        let end = range.end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+        let changes = self.0.range::<[u8], _>((Bound::Included(&range.start[..]), end));
+        let own = changes.filter_map(|(_, change)| row_of(change)).map(Ok);
+        if reverse { first_rows(own.rev(), rows, bytes) } else { first_rows(own, rows, bytes) }
     }
 }
 
