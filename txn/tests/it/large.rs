@@ -59,6 +59,7 @@ fn begin(node: &Arc<Node>, age: &mut Option<Age>, number: u64) -> Transaction {
         // These deletions only make it large enough to spill.
         (KEYS..KEYS * 5).for_each(|k| txn.delete(key(k)));
         txn.spill(usize::MAX).expect("spilled");
+        assert_eq!(txn.size(), 0, "nothing stays in memory");
         (KEYS..KEYS * 5).for_each(|k| txn.discard(key(k)));
     }
     txn
