@@ -14,14 +14,15 @@ use super::heartbeats::{self, HeartbeatService, Heartbeats};
 use super::lease_record::LeaseRecord;
 use super::log::GroupLog;
 use super::machine::{Machine, log_id};
-use super::network::{Network, SERVICE};
+use super::network::{Network, Opening, SERVICE};
+use super::peer_stream::PeerStreams;
 use super::pulse::Pulse;
 use super::replica::Replica;
 use super::service::RaftService;
 use super::timing::Timing;
 use super::types::Raft;
 use crate::applier::{Applier, flush};
-use crate::codec::to_io;
+use crate::codec::{encode, to_io};
 use crate::net::{Registry, Transport};
 use crate::state_machine::StateMachine;
 use crate::uncertainty::Uncertainty;
@@ -36,6 +37,7 @@ pub struct Host {
     env: Env,
     storage: Storage,
     transport: Arc<dyn Transport>,
+    peers: Arc<PeerStreams>,
     timing: Timing,
     /// Held alone while what concerns several groups is applied.
     applying: Arc<RwLock<()>>,
@@ -104,11 +106,14 @@ impl Host {
             watchdog.vital("the election timer", Heartbeats::run(Arc::downgrade(&heartbeats))),
         );
         env.spawn(watchdog.vital("the heartbeat", Heartbeats::beats(Arc::downgrade(&heartbeats))));
+        let opening = (SERVICE, encode(&Opening::Appends).unwrap_or_default());
+        let peers = Arc::new(PeerStreams::new(Arc::clone(&env), Arc::clone(&transport), opening));
         Self {
             node,
             env,
             storage,
             transport,
+            peers,
             timing,
             applying: Arc::default(),
             replicas,
@@ -147,6 +152,7 @@ impl Host {
             env: Arc::clone(&self.env),
             group,
             transport: Arc::clone(&self.transport),
+            peers: Arc::clone(&self.peers),
             timing: self.timing,
             heartbeats: Arc::downgrade(&self.heartbeats),
             pulse: Arc::clone(&pulse),

@@ -34,6 +34,8 @@ mod liveness;
 mod log;
 mod machine;
 mod network;
+mod peer_stream;
+mod pipeline;
 mod pulse;
 mod rebuild;
 mod replica;

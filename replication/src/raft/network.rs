@@ -1,10 +1,9 @@
 //! Raft's messages between nodes.
 //!
-//! Votes, a group's heartbeats and transfers are calls. Appends of one leader to one follower are a stream
-//! of their own: requests go out without waiting for the answers of those before, so a commit costs
-//! one round trip however many are under way. A stream loses nothing, so sending again never
-//! helps with a large entry or a slow link: appends and snapshots are given up only when the
-//! follower's node stops answering heartbeats. openraft itself applies no deadline to a stream.
+//! Votes, a group's heartbeats and transfers are calls. Appends go through a [`Pipeline`], and snapshots
+//! on a stream of their own. A stream loses nothing, so sending again never helps with a large entry or
+//! a slow link: appends and snapshots are given up only when the follower's node stops answering
+//! heartbeats. openraft itself applies no deadline to a stream.
 
 use std::future::Future;
 use std::io;
@@ -27,24 +26,21 @@ use openraft::{AnyError, OptionalSend};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::commit_notice::AppendTimes;
 use super::handover::Granted;
 use super::heartbeats::Heartbeats;
 use super::lease::{Help, Parting};
 use super::liveness::Epoch;
 use super::machine::{NumberedImage, RESUMABLE, RaftSnapshot};
+use super::peer_stream::PeerStreams;
+use super::pipeline::Pipeline;
 use super::pulse::Pulse;
 use super::timing::Timing;
-use super::types::{LogId, Member, RaftTypes, RpcError, SnapshotMeta, Vote};
+use super::types::{Member, RaftTypes, RpcError, SnapshotMeta, Vote};
 use crate::codec::{decode, encode};
 use crate::net::{Incoming, NetError, Outgoing, Transport};
 
 /// The name of the service that carries Raft's messages.
 pub(crate) const SERVICE: &str = "raft";
-
-/// Appends that may be under way to one follower: an entry each millisecond and the news of its commit, half way round
-/// the earth and back. Their bytes are bounded by the stream's window.
-const PIPELINE: usize = 1_024;
 
 /// A call of one replica to another of its group.
 #[derive(Debug, Serialize, Deserialize)]
@@ -104,17 +100,13 @@ pub(crate) struct Transfer {
 /// The first message of a stream says what it is for.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Opening {
-    Append {
-        group: TabletId,
-    },
+    /// The appends of all groups ([`super::peer_stream`]).
+    Appends,
+    /// Large appends of one group.
+    Append { group: TabletId },
     /// An image; `number` tells it from others. The answer says how many of its chunks are there
     /// already.
-    Snapshot {
-        group: TabletId,
-        vote: Vote,
-        meta: SnapshotMeta,
-        number: u64,
-    },
+    Snapshot { group: TabletId, vote: Vote, meta: SnapshotMeta, number: u64 },
 }
 
 /// Makes a group's connections to its other replicas.
@@ -123,6 +115,7 @@ pub(crate) struct Network {
     pub(crate) env: Env,
     pub(crate) group: TabletId,
     pub(crate) transport: Arc<dyn Transport>,
+    pub(crate) peers: Arc<PeerStreams>,
     pub(crate) timing: Timing,
     /// Not a strong one: it holds the replicas, and they hold this.
     pub(crate) heartbeats: Weak<Heartbeats>,
@@ -146,8 +139,8 @@ impl RaftNetworkFactory<RaftTypes> for Network {
 /// A group's connection to one other replica.
 #[derive(Debug)]
 pub(crate) struct Connection {
-    network: Network,
-    target: NodeId,
+    pub(super) network: Network,
+    pub(super) target: NodeId,
     heartbeat: bool,
 }
 
@@ -159,7 +152,7 @@ fn unreachable(error: &NetError) -> RpcError {
     }
 }
 
-fn broken(error: &io::Error) -> RpcError {
+pub(super) fn broken(error: &io::Error) -> RpcError {
     RPCError::Network(NetworkError::new(error))
 }
 
@@ -173,7 +166,7 @@ impl Connection {
     }
 
     /// Completes once the peer's node does not answer heartbeats, after one deadline at the least.
-    fn silence(&self) -> BoxFuture<'static, RpcError> {
+    pub(super) fn silence(&self) -> BoxFuture<'static, RpcError> {
         let Network { env, heartbeats, timing, .. } = &self.network;
         let (env, heartbeats, to, deadline) =
             (Arc::clone(env), Weak::clone(heartbeats), self.target, timing.deadline());
@@ -201,11 +194,11 @@ impl Connection {
         }
     }
 
-    async fn send(&self, outgoing: &Outgoing, message: Bytes) -> Result<(), RpcError> {
+    pub(super) async fn send(&self, outgoing: &Outgoing, message: Bytes) -> Result<(), RpcError> {
         self.while_alive(outgoing.send(message).map(|sent| sent.map_err(|e| unreachable(&e)))).await
     }
 
-    async fn open(&self, opening: &Opening) -> Result<(Outgoing, Incoming), RpcError> {
+    pub(super) async fn open(&self, opening: &Opening) -> Result<(Outgoing, Incoming), RpcError> {
         let header = encode(opening).map_err(|error| broken(&error))?;
         let opened = self.network.transport.open(self.target, SERVICE).await;
         let (outgoing, incoming) = opened.map_err(|error| unreachable(&error))?;
@@ -262,14 +255,7 @@ impl RaftNetworkV2<RaftTypes> for Connection {
         }
         // Opened only when there is something to send: the input makes a sender wait that has just
         // failed, and without waiting for it an unreachable follower would be tried at once again.
-        let pipeline = Pipeline {
-            connection: self,
-            input: Some(input),
-            halves: None,
-            under_way: 0,
-            appends: AppendTimes::default(),
-            notice: None,
-        };
+        let pipeline = Pipeline::new(self, input);
         let answers = futures::stream::unfold(Some(pipeline), |pipeline| async move {
             let mut pipeline = pipeline?;
             let answer = pipeline.next().await?;
@@ -383,139 +369,9 @@ fn closed() -> RpcError {
     RPCError::Network(NetworkError::new(&AnyError::error("the stream was closed")))
 }
 
-enum Event {
-    Answer(Result<StreamAppendResult<RaftTypes>, RpcError>),
-    Request(Box<AppendEntriesRequest<RaftTypes>>),
-    /// The commit notice was held long enough.
-    NoticeDue,
-    End,
-}
-
-/// Appends on their way to one follower.
-struct Pipeline<'c, S> {
-    connection: &'c Connection,
-    input: Option<S>,
-    /// The stream, once there was something to send.
-    halves: Option<(Outgoing, Incoming)>,
-    /// Sent and not answered; answers come in the order of the requests.
-    under_way: usize,
-    appends: AppendTimes,
-    /// A commit notice that is held back, and the end of its wait.
-    notice: Option<(Box<AppendEntriesRequest<RaftTypes>>, BoxFuture<'static, ()>)>,
-}
-
-impl<S> Pipeline<'_, S>
-where
-    S: Stream<Item = AppendEntriesRequest<RaftTypes>> + Unpin,
-{
-    /// Sends what there is to send until the next answer is in.
-    async fn next(&mut self) -> Option<Result<StreamAppendResult<RaftTypes>, RpcError>> {
-        let mut silence = self.connection.silence();
-        loop {
-            if self.input.is_none() && self.under_way == 0 && self.notice.is_none() {
-                return None;
-            }
-            let may_send = self.under_way < PIPELINE;
-            let input = self.input.as_mut().filter(|_| may_send);
-            let due = self.notice.as_mut().map(|(_, due)| due);
-            let send = async {
-                let request = std::pin::pin!(or_never(input.map(StreamExt::next)));
-                match select(request, std::pin::pin!(or_never(due))).await {
-                    Either::Left((Some(request), _)) => Event::Request(Box::new(request)),
-                    Either::Left((None, _)) => Event::End,
-                    Either::Right(_) => Event::NoticeDue,
-                }
-            };
-            let incoming = self.halves.as_mut().filter(|_| self.under_way > 0);
-            let receive = async {
-                match incoming {
-                    Some((_, incoming)) => {
-                        match select(std::pin::pin!(incoming.next()), &mut silence).await {
-                            Either::Left((answer, _)) => received(answer),
-                            Either::Right((error, _)) => Err(error),
-                        }
-                    }
-                    None => std::future::pending().await,
-                }
-            };
-            let event = match select(std::pin::pin!(receive), std::pin::pin!(send)).await {
-                Either::Left((answer, _)) => Event::Answer(answer),
-                Either::Right((event, _)) => event,
-            };
-            let request = match event {
-                Event::Answer(answer) => {
-                    self.under_way -= 1;
-                    return Some(answer);
-                }
-                Event::Request(request) => {
-                    if let Some(held) = self.held(&request) {
-                        return Some(Ok(Ok(Some(held))));
-                    }
-                    self.unless_held_back(request)
-                }
-                Event::NoticeDue => self.notice.take().map(|(notice, _)| notice),
-                Event::End => {
-                    self.input = None;
-                    self.notice.take().map(|(notice, _)| notice)
-                }
-            };
-            let Some(request) = request else { continue };
-            if self.under_way == 0 {
-                silence = self.connection.silence();
-            }
-            if let Err(error) = self.send(*request).await {
-                return Some(Err(error));
-            }
-        }
-    }
-
-    /// Returns the request if it is to be sent now. It supersedes any notice that is held.
-    fn unless_held_back(
-        &mut self,
-        request: Box<AppendEntriesRequest<RaftTypes>>,
-    ) -> Option<Box<AppendEntriesRequest<RaftTypes>>> {
-        let Network { env, holds_notices, .. } = &self.connection.network;
-        self.notice = None;
-        if !request.entries.is_empty() {
-            self.appends.record(env.moment());
-        } else if *holds_notices && let Some(due) = self.appends.hold_until(env.moment()) {
-            self.notice = Some((request, env.sleep_until(due)));
-            return None;
-        }
-        Some(request)
-    }
-
-    /// How much of a request the follower is known to hold.
-    fn held(&self, request: &AppendEntriesRequest<RaftTypes>) -> Option<LogId> {
-        let Connection { network, target, .. } = self.connection;
-        let last = request.entries.last()?.log_id;
-        let held = network.pulse.handover.held(*target, &request.vote)?;
-        // Answers come in the order of the requests.
-        (self.under_way == 0 && request.prev_log_id < Some(held)).then_some(last.min(held))
-    }
-
-    async fn send(&mut self, request: AppendEntriesRequest<RaftTypes>) -> Result<(), RpcError> {
-        let message = encode(&request).map_err(|error| broken(&error))?;
-        if self.halves.is_none() {
-            let group = self.connection.network.group;
-            self.halves = Some(self.connection.open(&Opening::Append { group }).await?);
-        }
-        if let Some((outgoing, _)) = &self.halves {
-            self.connection.send(outgoing, message).await?;
-        }
-        self.under_way += 1;
-        Ok(())
-    }
-}
-
-async fn or_never<F: Future>(future: Option<F>) -> F::Output {
-    match future {
-        Some(future) => future.await,
-        None => std::future::pending().await,
-    }
-}
-
-fn received<T: DeserializeOwned>(answer: Option<Result<Bytes, NetError>>) -> Result<T, RpcError> {
+pub(super) fn received<T: DeserializeOwned>(
+    answer: Option<Result<Bytes, NetError>>,
+) -> Result<T, RpcError> {
     match answer {
         Some(Ok(answer)) => decode(&answer).map_err(|error| broken(&error)),
         Some(Err(error)) => Err(unreachable(&error)),

@@ -1,11 +1,14 @@
 //! What a node does with Raft's messages.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::StreamExt;
+use futures::future::ready;
+use futures::stream::{poll_fn, unfold};
+use futures::{Stream, StreamExt, TryStreamExt};
 use meridian_storage::{NodeId, TabletId};
 use meridian_truetime::{Env, EnvironmentExt};
 use openraft::async_runtime::watch::WatchReceiver;
@@ -15,12 +18,14 @@ use openraft::raft::{
 };
 use openraft::storage::Snapshot;
 use openraft::vote::RaftLeaderId;
+use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::heartbeats::Heartbeats;
 use super::host::{Replicas, lock};
 use super::lease::Parting;
 use super::machine::{NumberedImage, RESUMABLE};
 use super::network::{Call, Candidacy, Ceased, Opening, Voted, answer};
+use super::peer_stream::{self, Answers};
 use super::replica::Replica;
 use super::types::RaftTypes;
 use crate::codec::decode;
@@ -132,7 +137,21 @@ impl Service for RaftService {
     ) -> Result<(), ServiceError> {
         let Some(header) = incoming.next().await else { return Ok(()) };
         match decode(&header.map_err(malformed)?).map_err(malformed)? {
-            Opening::Append { group } => append(&self.replica(group)?, incoming, outgoing).await,
+            Opening::Appends => {
+                let accept = |group, appends, answers| self.accept(group, appends, answers);
+                peer_stream::serve(incoming, outgoing, accept).await.map_err(malformed)
+            }
+            Opening::Append { group } => {
+                let appends = unfold(incoming, |mut incoming| async move {
+                    Some((incoming.next().await?.ok()?, incoming))
+                });
+                let replica = self.replica(group)?;
+                let mut results = pin!(append(&replica, appends));
+                while let Some(result) = results.next().await {
+                    outgoing.send(result?).await.map_err(malformed)?;
+                }
+                Ok(())
+            }
             Opening::Snapshot { group, vote, meta, number } => {
                 let replica = self.replica(group)?;
                 let image = self.receive(&replica, number, incoming, &outgoing).await?;
@@ -152,32 +171,37 @@ fn refusal(replica: &Replica) -> VoteResponse<RaftTypes> {
 }
 
 /// Answers a leader's appends in their order; ends with the first that isn't accepted.
-async fn append(
+fn append(
     replica: &Replica,
-    incoming: Incoming,
-    outgoing: Outgoing,
-) -> Result<(), ServiceError> {
-    let requests = futures::stream::unfold(incoming, |mut incoming| async move {
-        let message = incoming.next().await?.ok()?;
-        let request: AppendEntriesRequest<RaftTypes> = match decode(&message) {
-            Ok(request) => request,
-            Err(error) => {
-                tracing::error!(%error, "could not decode an append");
-                return None;
-            }
-        };
-        Some((request, incoming))
+    appends: impl Stream<Item = Bytes> + Send + 'static,
+) -> impl Stream<Item = Result<Bytes, ServiceError>> + Send {
+    let requests = appends.scan((), |(), message| {
+        let request = decode::<AppendEntriesRequest<RaftTypes>>(&message);
+        ready(
+            request.inspect_err(|error| tracing::error!(%error, "could not decode an append")).ok(),
+        )
     });
-    let answers = replica.raft.stream_append(requests);
-    futures::pin_mut!(answers);
-    while let Some(result) = answers.next().await {
+    replica.raft.stream_append(requests).map(|result| {
         let result: StreamAppendResult<RaftTypes> = result.map_err(malformed)?;
-        outgoing.send(answer(&result)?).await.map_err(malformed)?;
-    }
-    Ok(())
+        answer(&result)
+    })
 }
 
 impl RaftService {
+    /// Starts serving one group's channel of a peer's stream.
+    fn accept(&self, group: TabletId, mut appends: UnboundedReceiver<Bytes>, answers: Answers) {
+        let replica = match self.replica(group) {
+            Ok(replica) => replica,
+            Err(error) => return answers.close(Err(error)),
+        };
+        self.env.spawn(async move {
+            let appends = poll_fn(move |context| appends.poll_recv(context));
+            let results = append(&replica, appends).map_ok(|result| answers.send(result));
+            let outcome = results.try_collect().await;
+            answers.close(outcome);
+        });
+    }
+
     fn partial(&self) -> MutexGuard<'_, Partial> {
         self.partial.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,0 +1,216 @@
+//! The appends of one leader to one follower.
+//!
+//! Requests go out without waiting for the answers to earlier ones, so a commit costs one round trip
+//! however many are under way. They use a channel of the [stream to the peer](super::peer_stream), or a
+//! stream of their own while they are too large for that. The route changes only when nothing is under
+//! way, which keeps them in order.
+
+use std::collections::VecDeque;
+use std::pin::pin;
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, Either, select};
+use futures::{Stream, StreamExt};
+use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+
+use super::commit_notice::AppendTimes;
+use super::network::{Connection, Network, Opening, broken, received};
+use super::peer_stream::{CHANNEL_BYTES, Channel};
+use super::types::{LogId, RaftTypes, RpcError};
+use crate::codec::encode;
+use crate::net::{Incoming, NetError, Outgoing};
+
+/// The most appends under way: an entry each millisecond and the news of its commit, halfway round the
+/// earth and back.
+const PIPELINE: usize = 1_024;
+
+type Request = Box<AppendEntriesRequest<RaftTypes>>;
+type Answer = Result<StreamAppendResult<RaftTypes>, RpcError>;
+
+enum Event {
+    Answer(Answer),
+    /// The follower's node does not answer heartbeats.
+    Silence(RpcError),
+    Request(Request),
+    /// The commit notice was held long enough.
+    NoticeDue,
+    End,
+}
+
+/// The two ways to a follower, each opened when it is first needed.
+#[derive(Default)]
+struct Routes {
+    shared: Option<Channel>,
+    own: Option<(Outgoing, Incoming)>,
+    uses_own: bool,
+}
+
+impl Routes {
+    async fn next(&mut self) -> Option<Result<Bytes, NetError>> {
+        match self.uses_own {
+            true => self.own.as_mut()?.1.next().await,
+            false => self.shared.as_mut()?.next().await,
+        }
+    }
+}
+
+/// Appends on their way to one follower.
+pub(super) struct Pipeline<'c, S> {
+    connection: &'c Connection,
+    input: Option<S>,
+    routes: Routes,
+    /// The sizes of the unanswered requests. Answers come in their order.
+    under_way: VecDeque<usize>,
+    bytes_under_way: usize,
+    /// A request that does not fit into the channel, and waits until that is empty.
+    overflow: Option<Bytes>,
+    appends: AppendTimes,
+    /// A commit notice that is held back, and the end of its wait.
+    notice: Option<(Request, BoxFuture<'static, ()>)>,
+}
+
+impl<'c, S> Pipeline<'c, S>
+where
+    S: Stream<Item = AppendEntriesRequest<RaftTypes>> + Unpin,
+{
+    pub(super) fn new(connection: &'c Connection, input: S) -> Self {
+        Self {
+            connection,
+            input: Some(input),
+            routes: Routes::default(),
+            under_way: VecDeque::new(),
+            bytes_under_way: 0,
+            overflow: None,
+            appends: AppendTimes::default(),
+            notice: None,
+        }
+    }
+
+    /// Sends what there is to send until the next answer is in.
+    pub(super) async fn next(&mut self) -> Option<Answer> {
+        if self.under_way.is_empty()
+            && let Some(message) = self.overflow.take()
+            && let Err(error) = self.send_on_own_stream(message).await
+        {
+            return Some(Err(error));
+        }
+        let mut silence = self.connection.silence();
+        while self.input.is_some() || !self.under_way.is_empty() || self.notice.is_some() {
+            let request = match self.event(&mut silence).await {
+                Event::Answer(answer) => {
+                    self.bytes_under_way -= self.under_way.pop_front().unwrap_or(0);
+                    return Some(answer);
+                }
+                Event::Silence(error) => {
+                    self.routes.shared.iter().for_each(Channel::abandon_stream);
+                    return Some(Err(error));
+                }
+                Event::Request(request) => {
+                    if let Some(held) = self.held(&request) {
+                        return Some(Ok(Ok(Some(held))));
+                    }
+                    self.unless_held_back(request)
+                }
+                Event::NoticeDue => self.notice.take().map(|(notice, _)| notice),
+                Event::End => {
+                    self.input = None;
+                    self.notice.take().map(|(notice, _)| notice)
+                }
+            };
+            let Some(request) = request else { continue };
+            if self.under_way.is_empty() {
+                silence = self.connection.silence();
+            }
+            if let Err(error) = self.send(&request).await {
+                return Some(Err(error));
+            }
+        }
+        None
+    }
+
+    async fn event(&mut self, silence: &mut BoxFuture<'static, RpcError>) -> Event {
+        let may_send = self.under_way.len() < PIPELINE && self.overflow.is_none();
+        let input = self.input.as_mut().filter(|_| may_send);
+        let due = self.notice.as_mut().map(|(_, due)| due);
+        let send = async {
+            match select(pin!(or_never(input.map(StreamExt::next))), pin!(or_never(due))).await {
+                Either::Left((Some(request), _)) => Event::Request(Box::new(request)),
+                Either::Left((None, _)) => Event::End,
+                Either::Right(_) => Event::NoticeDue,
+            }
+        };
+        let receive = async {
+            match select(pin!(self.routes.next()), silence).await {
+                Either::Left((answer, _)) => Event::Answer(received(answer)),
+                Either::Right((error, _)) => Event::Silence(error),
+            }
+        };
+        let receive = or_never((!self.under_way.is_empty()).then_some(receive));
+        select(pin!(receive), pin!(send)).await.factor_first().0
+    }
+
+    /// Returns the request if it is to be sent now. It supersedes any notice that is held.
+    fn unless_held_back(&mut self, request: Request) -> Option<Request> {
+        let Network { env, holds_notices, .. } = &self.connection.network;
+        self.notice = None;
+        if !request.entries.is_empty() {
+            self.appends.record(env.moment());
+        } else if *holds_notices && let Some(due) = self.appends.hold_until(env.moment()) {
+            self.notice = Some((request, env.sleep_until(due)));
+            return None;
+        }
+        Some(request)
+    }
+
+    /// How much of a request the follower is known to hold.
+    fn held(&self, request: &Request) -> Option<LogId> {
+        let Connection { network, target, .. } = self.connection;
+        let last = request.entries.last()?.log_id;
+        let held = network.pulse.handover.held(*target, &request.vote)?;
+        // Answers come in the order of the requests.
+        (self.under_way.is_empty() && request.prev_log_id < Some(held)).then_some(last.min(held))
+    }
+
+    async fn send(&mut self, request: &Request) -> Result<(), RpcError> {
+        let message = encode(request).map_err(|error| broken(&error))?;
+        let (is_idle, size) = (self.under_way.is_empty(), message.len());
+        let fits = self.bytes_under_way + size <= CHANNEL_BYTES;
+        let uses_own = if is_idle { !fits } else { self.routes.uses_own };
+        if uses_own {
+            return self.send_on_own_stream(message).await;
+        }
+        if !fits {
+            self.overflow = Some(message);
+            return Ok(());
+        }
+        let Connection { network, target, .. } = self.connection;
+        let open = || network.peers.channel(*target, network.group);
+        self.routes.shared.get_or_insert_with(open).send(message);
+        self.sent(size, false);
+        Ok(())
+    }
+
+    async fn send_on_own_stream(&mut self, message: Bytes) -> Result<(), RpcError> {
+        let (group, size) = (self.connection.network.group, message.len());
+        let (outgoing, _) = match &mut self.routes.own {
+            Some(own) => own,
+            unopened => unopened.insert(self.connection.open(&Opening::Append { group }).await?),
+        };
+        self.connection.send(outgoing, message).await?;
+        self.sent(size, true);
+        Ok(())
+    }
+
+    fn sent(&mut self, size: usize, on_own_stream: bool) {
+        self.routes.uses_own = on_own_stream;
+        self.under_way.push_back(size);
+        self.bytes_under_way += size;
+    }
+}
+
+async fn or_never<F: Future>(future: Option<F>) -> F::Output {
+    match future {
+        Some(future) => future.await,
+        None => std::future::pending().await,
+    }
+}
