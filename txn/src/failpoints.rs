@@ -16,6 +16,8 @@ meridian_truetime::points! {
     REFUSED: "a participant refuses",
     VOTES: "a participant has its locks and is about to log its vote",
     PREPARED: "a participant has logged its vote",
+    CARRIED: "a participant votes with its writes instead of logging them",
+    RECALLED: "a new leader has fetched writes from a coordinator",
     AGREED: "a coordinator has all votes",
     LATE: "a coordinator has all votes, but too late",
     DECIDED: "a coordinator has logged a commit",

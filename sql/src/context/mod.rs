@@ -23,7 +23,7 @@ use meridian_sql_parser::Statement;
 use meridian_sql_types::error::not_deterministic;
 use meridian_sql_types::{Notice, SessionFormat, SqlError};
 use meridian_truetime::{Timestamp, mutants};
-use meridian_txn::{Age, CommitProtocol, CommitReport};
+use meridian_txn::{Age, CommitPath, CommitProtocol, CommitReport};
 
 use self::settings::Settings;
 use self::transaction::Block;
@@ -84,7 +84,7 @@ pub(crate) struct StatementContext {
     /// Collects what EXPLAIN ANALYZE shows of the current write.
     pub(crate) watch: Option<Watch>,
     /// The last commit.
-    last_commit: Option<(CommitProtocol, CommitReport)>,
+    last_commit: Option<(CommitProtocol, (CommitPath, CommitReport))>,
     /// DataFusion's state with this session's functions, for one snapshot and epoch.
     prepared_state: Mutex<Option<PreparedState>>,
     cursors: Cursors,
@@ -386,7 +386,7 @@ impl StatementContext {
 
     /// How long the last commit took.
     pub(crate) fn last_commit(&self) -> Duration {
-        self.last_commit.map_or(Duration::ZERO, |(_, report)| report.took())
+        self.last_commit.map_or(Duration::ZERO, |(_, (_, report))| report.took())
     }
 
     /// Ends the transaction that [`Self::begin_in_the_past`] began.
@@ -441,12 +441,12 @@ impl StatementContext {
     }
 
     /// Records a commit that another node has made for this session.
-    pub(crate) fn record_commit(&mut self, seen: Timestamp, report: CommitReport) {
+    pub(crate) fn record_commit(&mut self, seen: Timestamp, report: (CommitPath, CommitReport)) {
         self.high_water.raise(seen);
         self.last_commit = Some((self.settings.protocol(), report));
     }
 
-    pub(crate) fn commit_report(&self) -> CommitReport {
+    pub(crate) fn commit_report(&self) -> (CommitPath, CommitReport) {
         self.last_commit.unwrap_or_default().1
     }
 }

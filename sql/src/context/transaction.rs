@@ -393,7 +393,7 @@ impl StatementContext {
 
     /// `SHOW meridian.last_commit`: when the session's last commit was, and where its time went.
     pub(crate) fn shown_commit(&self) -> String {
-        let Some((protocol, report)) = &self.last_commit else { return String::new() };
+        let Some((protocol, (path, report))) = &self.last_commit else { return String::new() };
         let CommitReport {
             at,
             epsilon,
@@ -410,6 +410,7 @@ impl StatementContext {
         let fields = [
             ("timestamp", at),
             ("protocol", format!("\"{name}\"")),
+            ("path", format!("\"{}\"", path.name())),
             ("participants", participants.to_string()),
             ("epsilon_ms", epsilon.as_ref().map_or("null".to_owned(), ms)),
             ("gateway_ms", ms(gateway)),
@@ -451,7 +452,7 @@ impl StatementContext {
         self.committing = None;
         self.high_water.raise(txn.seen());
         self.high_water.raise(committed?);
-        self.last_commit = Some((self.settings.protocol(), txn.report()));
+        self.last_commit = Some((self.settings.protocol(), (txn.commit_path(), txn.report())));
         Ok(())
     }
 

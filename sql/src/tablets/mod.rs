@@ -27,9 +27,9 @@ use meridian_replication::net::{Incoming, NetError, Outgoing, ServiceName};
 use meridian_storage::{KeyRange, KeyType, NodeId, Order, TabletId};
 use meridian_truetime::{Env, Timestamp, TtInterval};
 use meridian_txn::{
-    Age, Changes, CommitProtocol, CommitReport, Hold, Mode, OwnWrites, PlacementChange, ReadAt,
-    Readers, ReplicaCheck, Row, Savepoint, ScanRequest, ScanResult, TabletDescriptor, TxnError,
-    Visits, Wait,
+    Age, Changes, CommitPath, CommitProtocol, CommitReport, Hold, Mode, OwnWrites, PlacementChange,
+    ReadAt, Readers, ReplicaCheck, Row, Savepoint, ScanRequest, ScanResult, TabletDescriptor,
+    TxnError, Visits, Wait,
 };
 
 use self::fragment::Fragment;
@@ -168,6 +168,11 @@ pub trait Transaction: Debug + Send + Sync {
 
     /// What its commit came to.
     fn report(&self) -> CommitReport;
+
+    /// The way that its commit took.
+    fn commit_path(&self) -> CommitPath {
+        CommitPath::OneTablet
+    }
 
     /// What its requests to tablets have come to since this was last asked.
     fn take_visits(&self) -> Visits;

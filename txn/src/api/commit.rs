@@ -53,6 +53,36 @@ impl CommitProtocol {
     }
 }
 
+/// The way that a commit took.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CommitPath {
+    /// Nothing was written.
+    ReadOnly,
+    /// One entry in the log of its only tablet.
+    OneTablet,
+    /// One entry for several tablets with the same leader.
+    OneEntry,
+    /// Two-phase commit.
+    TwoPhase,
+    /// Through a sequencer.
+    #[default]
+    Sequenced,
+}
+
+impl CommitPath {
+    /// The name in `meridian.last_commit`.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::ReadOnly => "read_only",
+            Self::OneTablet => "one_tablet",
+            Self::OneEntry => "one_entry",
+            Self::TwoPhase => "two_phase_commit",
+            Self::Sequenced => "sequenced",
+        }
+    }
+}
+
 /// Where a commit spends its time at the leader that coordinates it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Phases {
@@ -129,6 +159,8 @@ pub(crate) struct Committed {
     /// How long all participants together have waited for locks.
     pub(crate) lock_wait: Duration,
     pub(crate) phases: Phases,
+    /// For how many other tablets the coordinator's entry carried the writes.
+    pub(crate) carried: usize,
     /// When this was sent, by the leader's clock.
     pub(crate) answered: Timestamp,
 }
@@ -136,7 +168,7 @@ pub(crate) struct Committed {
 impl Committed {
     /// Nobody knows any more what it took.
     pub(crate) fn before(at: Timestamp) -> Self {
-        let (epsilon, lock_wait, phases) = Default::default();
-        Self { at, epsilon, lock_wait, phases, answered: Timestamp::MIN }
+        let (epsilon, lock_wait, phases, carried) = Default::default();
+        Self { at, epsilon, lock_wait, phases, carried, answered: Timestamp::MIN }
     }
 }

@@ -7,7 +7,8 @@ use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::commit::participant::Writes;
+use super::commit::carried::Carried;
+use super::commit::participant::{Outcomes, Writes};
 use super::commit::{Decided, Prepared};
 use super::tablet::Unchanged;
 use crate::api::{Mutation, TxnError, TxnId, WriteRequest};
@@ -63,8 +64,45 @@ pub(crate) enum Command {
     Forget { txns: Vec<TxnId> },
     /// Remove the versions of the range that no read at or above `horizon` sees.
     Collect { horizon: Timestamp, range: KeyRange },
-    /// [`Command::Finish`] for each of these committed transactions, and then another command.
-    FinishThen { committed: Vec<(TxnId, Timestamp)>, then: Box<Command> },
+    /// Bookkeeping of other transactions, and then the command that it travels with.
+    Piggybacked { extras: Extras, then: Option<Box<Command>> },
+    /// [`Command::Decide`] with the writes of other tablets (`crate::spanner::commit::carried`). It aborts
+    /// the transaction if one of them was recalled since it voted.
+    DecideForAll {
+        decided: Decided,
+        schema: Vec<(u64, u64)>,
+        mutations: Vec<Mutation>,
+        carried: Vec<Carried>,
+    },
+    /// Refuse the carried writes of a participant's leaders before this term.
+    Recall { participant: TabletId, term: u64 },
+}
+
+/// What travels with another entry, because no client waits for it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Extras {
+    pub(crate) outcomes: Outcomes,
+    /// Transactions whose carried writes are in their own tablets' logs by now.
+    pub(crate) delivered: Vec<TxnId>,
+    /// Remove all links to coordinators.
+    pub(crate) unlink: bool,
+    /// Add a link to this one.
+    pub(crate) link: Option<TabletId>,
+}
+
+impl Extras {
+    /// An entry of their own.
+    pub(crate) fn alone(self) -> Command {
+        Command::Piggybacked { extras: self, then: None }
+    }
+
+    /// An entry with these in front of a command.
+    pub(crate) fn before(self, command: Command) -> Command {
+        match self == Self::default() {
+            true => command,
+            false => Command::Piggybacked { extras: self, then: Some(Box::new(command)) },
+        }
+    }
 }
 
 /// Versions of rows: key, timestamp, value.
@@ -109,7 +147,8 @@ impl Command {
                 mutations
             }
             Self::Prepare(Prepared { mutations, ahead: None, alters: false, .. })
-            | Self::Decide { mutations, rest: None, .. } => mutations,
+            | Self::Decide { mutations, rest: None, .. }
+            | Self::DecideForAll { mutations, .. } => mutations,
             _ => return true,
         };
         mutations.iter().any(|mutation| writes.contains(mutation.key()))

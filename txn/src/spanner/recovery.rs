@@ -11,7 +11,7 @@ use meridian_truetime::{EnvironmentExt, Timestamp};
 
 use super::commit::coordinator::Contention;
 use super::commit::participant::Question;
-use super::commit::{Anchor, Decided, Fate, Vote};
+use super::commit::{Anchor, Ballot, Decided, Fate};
 use super::requests::Request;
 use super::tablet::Tablet;
 use crate::api::{CommitProtocol, TxnError, TxnId};
@@ -25,15 +25,22 @@ const ALIVE: Duration = Duration::from_millis(500);
 /// and while there are none.
 const LOOK: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(1));
 
+/// Who has heard of an outcome.
+pub(super) struct Told {
+    pub(super) all: bool,
+    /// The participants that this node leads, and that have applied it.
+    pub(super) here: Vec<TabletId>,
+}
+
 impl Node {
     pub(super) fn send_vote(
         &self,
         coordinator: TabletId,
         txn: TxnId,
         by: TabletId,
-        vote: Vote,
+        ballot: Ballot,
     ) -> BoxFuture<'_, Result<(), TxnError>> {
-        let request = Request::Vote { tablet: coordinator, txn, by, vote };
+        let request = Request::Vote { tablet: coordinator, txn, by, ballot };
         Box::pin(self.ask_leader(coordinator, request, Effect::Repeatable))
     }
 
@@ -51,27 +58,29 @@ impl Node {
         });
     }
 
-    /// Tells participants the outcome of a transaction; whether all know it now.
+    /// Tells participants the outcome of a transaction.
     pub(super) fn tell_outcome(
         &self,
         txn: TxnId,
         participants: Vec<TabletId>,
         commit: Option<Timestamp>,
         protocol: CommitProtocol,
-    ) -> BoxFuture<'_, bool> {
+    ) -> BoxFuture<'_, Told> {
         Box::pin(async move {
             let tell = participants.into_iter().map(|tablet| async move {
                 if let (Some(at), Ok(here)) = (commit, self.tablet(tablet))
                     && here.release_early(txn, at, protocol).await
                 {
-                    return true;
+                    return (true, Some(tablet));
                 }
                 let request = Request::Finish { tablet, txn, commit, protocol };
                 let told = self.ask_leader::<()>(tablet, request, Effect::Repeatable).await;
                 // What is gone had nothing prepared when it went.
-                told.is_ok() || self.tablet_map().is_gone(tablet)
+                (told.is_ok() || self.tablet_map().is_gone(tablet), None)
             });
-            join_all(tell).await.into_iter().all(|told| told)
+            let told = join_all(tell).await;
+            let here = told.iter().filter_map(|(_, here)| *here).collect();
+            Told { all: told.iter().all(|(is_told, _)| *is_told), here }
         })
     }
 
@@ -120,7 +129,7 @@ async fn ask(node: &Node, tablet: &Tablet, question: Question) {
                     if let (Some(vote), Ok(at)) =
                         (tablet.vote_of(txn), node.tablet_of(&anchor).await)
                     {
-                        let _ = node.send_vote(at.id, txn, tablet.id(), Ok(vote)).await;
+                        let _ = node.send_vote(at.id, txn, tablet.id(), (vote, None)).await;
                     }
                     return;
                 }
@@ -152,8 +161,8 @@ pub(crate) async fn resolve_transactions(node: Weak<Node>) {
             for Decided { txn, commit, participants, protocol, .. } in chores.tell {
                 let (telling, tablet) = (Arc::clone(&node), tablet.clone());
                 node.env().spawn(async move {
-                    let all = telling.tell_outcome(txn, participants, commit, protocol).await;
-                    tablet.told(txn, all);
+                    let told = telling.tell_outcome(txn, participants, commit, protocol).await;
+                    tablet.told(txn, told.all);
                 });
             }
             if !chores.discard.is_empty() {

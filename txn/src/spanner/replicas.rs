@@ -152,6 +152,7 @@ impl Node {
         let wanted = self.storage().data.snapshot()?.record(&wanted_record(id))?;
         let wanted = wanted.and_then(|bytes| <[u8; 8]>::try_from(bytes).ok());
         let tablet = Tablet::start(TabletParts {
+            node: Arc::downgrade(&self.this()?),
             uncertainty: Arc::clone(self.uncertainty()),
             watchdog: self.watchdog().clone(),
             wanted: Generation::from(wanted.map_or(0, u64::from_be_bytes)),

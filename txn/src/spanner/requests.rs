@@ -6,8 +6,9 @@ use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::command::{Absorb, Content, Versions};
+use super::commit::carried::CommittedWrites;
 use super::commit::coordinator::Contention;
-use super::commit::{Anchor, Commit, Prepare, Vote};
+use super::commit::{Anchor, Ballot, Commit, Prepare};
 use super::tablet::Unchanged;
 use crate::api::{CommitProtocol, Hold, Mutation, TxnId, WriteRequest};
 use crate::tablets::placement::Target;
@@ -92,7 +93,18 @@ pub(crate) enum Request {
         tablet: TabletId,
         txn: TxnId,
         by: TabletId,
-        vote: Vote,
+        ballot: Ballot,
+    },
+    /// A participant's new leader asks a coordinator for the writes that it holds.
+    Recall {
+        tablet: TabletId,
+        participant: TabletId,
+        term: u64,
+    },
+    /// A coordinator sends a participant the writes that it still holds.
+    Deliver {
+        tablet: TabletId,
+        writes: Vec<CommittedWrites>,
     },
     /// An older transaction waits for one that has prepared: to its coordinator.
     Press {

@@ -9,6 +9,7 @@ use tokio::sync::oneshot;
 use super::command::{Command, Outcome};
 use super::commit::{Commit, Prepare};
 use super::requests::Request;
+use super::tablet::Decision;
 use crate::api::{Committed, TxnError};
 use crate::gateway::Node;
 use crate::gateway::rpc::{Rpc, answer};
@@ -96,8 +97,16 @@ impl Node {
                 }
                 Err(error) => Err(error),
             }),
-            Request::Vote { tablet, txn, by, vote } => answer(match self.tablet(tablet) {
-                Ok(tablet) => tablet.vote(txn, by, vote).await,
+            Request::Vote { tablet, txn, by, ballot } => answer(match self.tablet(tablet) {
+                Ok(tablet) => tablet.vote(txn, by, ballot).await,
+                Err(error) => Err(error),
+            }),
+            Request::Recall { tablet, participant, term } => answer(match self.tablet(tablet) {
+                Ok(tablet) => tablet.recall(participant, term).await,
+                Err(error) => Err(error),
+            }),
+            Request::Deliver { tablet, writes } => answer(match self.tablet(tablet) {
+                Ok(tablet) => tablet.accept(writes).await,
                 Err(error) => Err(error),
             }),
             Request::Press { tablet, txn } => answer(match self.tablet(tablet) {
@@ -139,17 +148,19 @@ impl Node {
     }
 
     /// Lets a participant vote: the coordinator hears of it, the gateway only that it began.
-    async fn serve_prepare(&self, prepare: Prepare) -> Result<(), TxnError> {
+    async fn serve_prepare(&self, mut prepare: Prepare) -> Result<(), TxnError> {
         let tablet = self.tablet(prepare.part.tablet)?;
         tablet.check_leads().await?;
+        prepare.may_be_carried &=
+            self.tablet(prepare.coordinator).is_ok_and(|it| it.replica().leads().is_some());
         let node = self.this()?;
         self.env().spawn(async move {
             node.env().work(Work::Write(prepare.part.mutations.len() as u64)).await;
             let (coordinator, by) = (prepare.coordinator, prepare.part.tablet);
             let txn = prepare.part.txn.id;
-            if let Some(vote) = tablet.prepare(prepare).await {
+            if let Some(ballot) = tablet.prepare(prepare).await {
                 // If it doesn't arrive, the transaction is aborted after a while.
-                let _ = node.send_vote(coordinator, txn, by, vote).await;
+                let _ = node.send_vote(coordinator, txn, by, ballot).await;
             }
         });
         Ok(())
@@ -179,9 +190,12 @@ impl Node {
         let node = self.this()?;
         self.env().spawn(async move {
             // Else the outcome isn't known here.
-            if let Ok(commit) = decided.await {
-                let all = node.tell_outcome(txn, participants, commit, protocol).await;
-                tablet.told(txn, all);
+            if let Ok(Decision { commit, carried_for }) = decided.await {
+                let told = node.tell_outcome(txn, participants, commit, protocol).await;
+                tablet.told(txn, told.all);
+                if !carried_for.is_empty() && carried_for.iter().all(|it| told.here.contains(it)) {
+                    tablet.delivered(txn);
+                }
             }
         });
         let stopped = || TxnError::Unknown { reason: "the coordinator has stopped".into() };

@@ -10,17 +10,18 @@ use meridian_storage::TabletId;
 use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
 
 use super::commit::coordinator::REMEMBERED;
-use super::commit::{Anchor, Commit, Fate, Part, Prepare};
+use super::commit::{Anchor, Commit, Fate, Part, Prepare, carried};
 use super::requests::Request;
 use super::staging::{PartOf, Share};
 use crate::api::{
-    Committed, Hold, OwnWrites, Phases, ReadSet, TxnError, TxnLock, WholeTxn, WriteRequest,
+    CommitPath, Committed, Hold, Mutation, OwnWrites, Phases, ReadSet, TxnError, TxnLock, WholeTxn,
+    WriteRequest,
 };
 use crate::failpoints;
 use crate::gateway::routing::PAUSE;
 use crate::gateway::rpc::Effect;
 use crate::gateway::transaction::Transaction;
-use crate::tablets::map::SYSTEM_TABLET;
+use crate::tablets::map::{SYSTEM_TABLET, table_of};
 
 /// How long a canceled commit is waited for.
 const CANCEL: Duration = Duration::from_secs(2);
@@ -78,12 +79,14 @@ impl Transaction {
             parts.map(|(tablet, part)| (tablet, self.part(tablet, &held, part, large))).collect();
         let wrote = parts.values().any(|part| part.first_key().is_some());
         if !wrote {
+            self.state().path = CommitPath::ReadOnly;
             return self.confirm(&held).await;
         }
         if parts.len() == 1
             && !large
             && let Some((_, part)) = parts.pop_first()
         {
+            self.state().path = CommitPath::OneTablet;
             return self.commit_in_one(part).await;
         }
         let committed = self.commit_in_many(parts).await?;
@@ -203,15 +206,17 @@ impl Transaction {
         let coordinator = part.tablet;
         let participants: Vec<TabletId> = parts.keys().copied().collect();
         let after = self.seen();
+        let other_writers = parts.values().filter(|part| part.first_key().is_some()).count();
+        let may_be_carried = self.fits_one_entry(&part, &parts);
         let prepares = parts.into_iter().map(|(tablet, part)| {
-            let prepare = Prepare { part, coordinator, anchor: anchor.clone() };
+            let prepare = Prepare { part, coordinator, anchor: anchor.clone(), may_be_carried };
             async move {
                 let request = Request::Prepare(prepare);
                 let asked = self.ask::<()>(tablet, request, Effect::Repeatable).await;
                 if asked.is_err() {
                     // Nobody waits for it then.
-                    let vote = Err(TxnError::Conflict);
-                    let _ = node.send_vote(coordinator, self.stamp.id, tablet, vote).await;
+                    let ballot = (Err(TxnError::Conflict), None);
+                    let _ = node.send_vote(coordinator, self.stamp.id, tablet, ballot).await;
                 }
             }
         });
@@ -232,10 +237,35 @@ impl Transaction {
             futures::future::Either::Left((outcome, _)) => outcome,
             futures::future::Either::Right((_, commit)) => commit.await,
         };
+        let is_one_entry = other_writers > 0
+            && outcome.as_ref().is_ok_and(|committed| committed.carried == other_writers);
+        self.state().path = if is_one_entry { CommitPath::OneEntry } else { CommitPath::TwoPhase };
         match outcome {
             Err(TxnError::Unknown { reason }) => self.learn(&anchor, expires, reason).await,
             outcome => outcome,
         }
+    }
+
+    /// Whether the coordinator's entry may carry the writes of the others: they are small, and all
+    /// written tablets have the same replicas. Tables with manual splits always use two-phase commit.
+    fn fits_one_entry(&self, coordinator: &Part, others: &BTreeMap<TabletId, Part>) -> bool {
+        let parts = || others.values().chain([coordinator]);
+        let size: usize = parts().flat_map(|part| &part.mutations).map(Mutation::size).sum();
+        if size > carried::MOST_BYTES
+            || parts().any(|part| part.large || part.alters || part.tablet == SYSTEM_TABLET)
+        {
+            return false;
+        }
+        let all = self.node.tablet_map().all();
+        let voters = |part: &Part| {
+            let tablet = all.iter().find(|it| it.id == part.tablet)?;
+            let table = table_of(&tablet.range);
+            let is_split = all.iter().any(|it| it.sticky && table.contains(&it.range.start));
+            (!is_split).then(|| tablet.voters.iter().collect::<BTreeSet<_>>())
+        };
+        let Some(shared) = voters(coordinator) else { return false };
+        let mut writers = others.values().filter(|part| part.first_key().is_some());
+        writers.all(|part| voters(part).is_some_and(|voters| voters == shared))
     }
 
     /// Its part in one tablet.

@@ -10,7 +10,7 @@ use crate::cluster::{key, run};
 use crate::kv::{get, scan};
 use crate::transactions::{LEFT, RIGHT, begin, number, set, two_tablets};
 
-fn entries(node: &Node, tablet: TabletId) -> u64 {
+pub fn entries(node: &Node, tablet: TabletId) -> u64 {
     let replicas = node.replicas().expect("listed");
     replicas.iter().find(|it| it.descriptor.id == tablet).expect("a replica").last_index
 }

@@ -15,6 +15,7 @@ mod large;
 mod latency;
 mod leases;
 mod lists;
+mod one_entry;
 mod paper;
 mod processes;
 mod schema;

@@ -61,6 +61,8 @@ const ALL: &[Mutant] = &[
         .under(Kind::Tablets),
     mutant("doubt-ignored", "readers don't wait for transactions in doubt", TwoPhase, 100),
     mutant("released-writes-hidden", "a commit is unlocked before it is shown", CommitWait, 100),
+    mutant("links-not-recalled", "a new leader doesn't fetch its carried writes", CommitWait, 200),
+    mutant("recall-refuses-nothing", "a deposed leader's writes are carried", CommitWait, 1_000),
     mutant(
         "chance-executed",
         "random() is let through where all nodes run a procedure",

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::Timestamp;
 use meridian_txn::{
-    Age, Changes, CommitReport, Mode, OwnWrites, Row, Savepoint, TxnError, Visits, Wait,
+    Age, Changes, CommitPath, CommitReport, Mode, OwnWrites, Row, Savepoint, TxnError, Visits, Wait,
 };
 
 use super::ClusterTablets;
@@ -175,6 +175,10 @@ impl Transaction for ClusterTransaction {
 
     fn report(&self) -> CommitReport {
         self.inner.report()
+    }
+
+    fn commit_path(&self) -> CommitPath {
+        self.inner.commit_path()
     }
 
     fn take_visits(&self) -> Visits {

@@ -2,7 +2,7 @@
 
 use meridian_truetime::Timestamp;
 
-use crate::api::{CommitReport, Committed, Mutation, ReadSet, TxnError, WriteRequest};
+use crate::api::{CommitPath, CommitReport, Committed, Mutation, ReadSet, TxnError, WriteRequest};
 use crate::gateway::{Node, Transaction};
 use crate::tablets::map::SYSTEM_TABLET;
 
@@ -61,6 +61,12 @@ impl Transaction {
     #[must_use]
     pub fn report(&self) -> CommitReport {
         self.state().report
+    }
+
+    /// The way that its commit took.
+    #[must_use]
+    pub fn commit_path(&self) -> CommitPath {
+        self.state().path
     }
 
     /// After its commit was given up where it stood: keeps it from taking effect, if that is still

@@ -30,8 +30,8 @@ use super::Node;
 use super::reads::Request;
 use super::rpc::Effect;
 use crate::api::{
-    Age, Changes, CommitProtocol, CommitReport, Grant, Hold, Mode, OwnWrites, ReadAt, Row,
-    Savepoint, ScanRequest, ScanResult, Stamp, TxnError, TxnId, TxnLock, WriteBuffer,
+    Age, Changes, CommitPath, CommitProtocol, CommitReport, Grant, Hold, Mode, OwnWrites, ReadAt,
+    Row, Savepoint, ScanRequest, ScanResult, Stamp, TxnError, TxnId, TxnLock, WriteBuffer,
     changes_within, row_of,
 };
 
@@ -120,6 +120,7 @@ pub(crate) struct State {
     /// What came of its requests since somebody wanted to know.
     pub(crate) visits: Visits,
     pub(crate) report: CommitReport,
+    pub(crate) path: CommitPath,
 }
 
 /// A request for locks in one tablet.
@@ -188,6 +189,7 @@ impl Node {
             lock_wait: Duration::ZERO,
             visits: Visits::default(),
             report: CommitReport::default(),
+            path: CommitPath::default(),
         };
         Transaction {
             node: Arc::clone(self),

@@ -17,6 +17,7 @@ use meridian_storage::TabletId;
 use meridian_truetime::{Moment, Timestamp};
 use serde::{Deserialize, Serialize};
 
+use super::carried::Carried;
 use super::{Decided, Interval, Vote};
 use crate::api::{TxnError, TxnId};
 
@@ -67,6 +68,8 @@ pub(crate) struct Coordinator {
 struct Open {
     since: Moment,
     votes: BTreeMap<TabletId, Vote>,
+    /// The writes that came with those votes.
+    carried: Vec<Carried>,
     /// Somebody older waits for what it has prepared.
     pressed: bool,
     /// See [`Contention`].
@@ -95,8 +98,8 @@ struct Untold {
 
 impl Open {
     fn new(since: Moment) -> Self {
-        let (votes, pressed, blocks_older, waits_in, asked) = Default::default();
-        Self { since, votes, pressed, blocks_older, waits_in, asked }
+        let (votes, carried, pressed, blocks_older, waits_in, asked) = Default::default();
+        Self { since, votes, carried, pressed, blocks_older, waits_in, asked }
     }
 
     /// What comes of it so far.
@@ -169,6 +172,19 @@ impl Coordinator {
     ) -> Option<Effect> {
         self.open(txn, now).votes.entry(by).or_insert(vote);
         self.say(txn)
+    }
+
+    /// Keeps the writes of a participant that is about to [vote](Self::vote), unless it has voted before.
+    pub(crate) fn carry(&mut self, txn: TxnId, carried: Carried, now: Moment) {
+        let open = self.open(txn, now);
+        if !open.votes.contains_key(&carried.tablet) {
+            open.carried.push(carried);
+        }
+    }
+
+    /// The writes that the decision to commit has to carry.
+    pub(crate) fn take_carried(&mut self, txn: TxnId) -> Vec<Carried> {
+        self.open.get_mut(&txn).map(|open| std::mem::take(&mut open.carried)).unwrap_or_default()
     }
 
     /// Its locks here are held, and can't be lost any more.

@@ -34,8 +34,10 @@
 //!   told that nothing was committed.
 //! * An abort that nobody asks about is not logged.
 //!
-//! Transactions that are too large for one entry send what they write [`staging`].
+//! Transactions that are too large for one entry send their writes ahead ([`staging`]). Small ones over
+//! tablets with one leader leave out the participants' entries ([`carried`]).
 
+pub(crate) mod carried;
 pub(crate) mod coordinator;
 pub(crate) mod participant;
 pub(crate) mod staging;
@@ -88,6 +90,8 @@ pub(crate) struct Prepare {
     pub(crate) part: Part,
     pub(crate) coordinator: TabletId,
     pub(crate) anchor: Anchor,
+    /// The coordinator's entry may [carry](carried) the writes.
+    pub(crate) may_be_carried: bool,
 }
 
 /// Asks the coordinator to commit.
@@ -123,6 +127,9 @@ impl Interval {
 
 /// A participant's answer.
 pub(crate) type Vote = Result<Interval, TxnError>;
+
+/// A vote, with the writes that the coordinator's entry has to carry if they are not logged.
+pub(crate) type Ballot = (Vote, Option<carried::Carried>);
 
 /// The outcome of a transaction, as its coordinator knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -14,10 +14,12 @@ use std::time::Duration;
 
 use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::{Moment, Timestamp, mutants};
+use serde::{Deserialize, Serialize};
 
+use super::carried::{CommittedWrites, LINK_IDLE, MOST_IN_DOUBT};
 use super::staging::Ahead;
-use super::{Anchor, Interval};
-use crate::api::{Mutation, TxnId};
+use super::{Anchor, Interval, Vote};
+use crate::api::{Mutation, TxnError, TxnId};
 
 /// Who is in doubt for longer asks the coordinator.
 pub(crate) const DOUBT: Duration = Duration::from_secs(1);
@@ -70,7 +72,7 @@ impl Writes {
 pub(crate) struct InDoubt {
     pub(crate) vote: Interval,
     pub(crate) writes: Writes,
-    /// The log has its vote, and has to have its outcome.
+    /// The log has to have its outcome.
     pub(crate) logged: bool,
     pub(crate) coordinator: TabletId,
     pub(crate) anchor: Anchor,
@@ -82,7 +84,7 @@ pub(crate) struct InDoubt {
 pub(crate) enum Asked {
     /// It is the first.
     New,
-    /// The same was asked before and is under way: its vote isn't certain before it is logged.
+    /// The same was asked before, and the first request delivers the vote.
     UnderWay,
     /// It has voted.
     Voted(Interval),
@@ -106,20 +108,42 @@ pub(crate) struct Participant {
     finishing: BTreeSet<TxnId>,
     /// Of those in doubt: they are committed, visible and without locks.
     released: BTreeMap<TxnId, Released>,
+    /// Of those in doubt: the writes that the log does not have, because the coordinator's entry
+    /// [carries](super::carried) them.
+    unlogged: BTreeMap<TxnId, Vec<Mutation>>,
+    links: Links,
+}
+
+/// What the leader knows of the tablet's links to coordinators.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Links {
+    #[default]
+    None,
+    LastUsed(Moment),
+    BeingRemoved,
+}
+
+/// The outcomes of released transactions, as a log entry has them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Outcomes {
+    /// The commit timestamps of those that are prepared in the log.
+    pub(crate) prepared: Vec<(TxnId, Timestamp)>,
+    /// The writes of the others.
+    pub(crate) unlogged: Vec<CommittedWrites>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Released {
     at: Timestamp,
     /// An entry with its outcome was handed to the log, which may have refused it.
-    is_carried: bool,
+    is_submitted: bool,
 }
 
 impl Participant {
     /// A transaction is asked for its vote. After [`Asked::New`], [`Participant::prepared`] has to
     /// follow.
     pub(crate) fn prepare(&mut self, txn: TxnId) -> Asked {
-        if self.preparing.contains(&txn) {
+        if self.preparing.contains(&txn) || self.unlogged.contains_key(&txn) {
             return Asked::UnderWay;
         }
         if let Some(in_doubt) = self.in_doubt.get(&txn) {
@@ -146,10 +170,70 @@ impl Participant {
         }
     }
 
-    /// What it has voted, if that is certain.
-    pub(crate) fn vote_of(&self, txn: TxnId) -> Option<Interval> {
-        let certain = !self.preparing.contains(&txn);
-        self.in_doubt.get(&txn).filter(|_| certain).map(|in_doubt| in_doubt.vote)
+    /// Its vote, for a coordinator that may have missed it. A vote that came with writes is repeated as
+    /// a refusal, which counts only if the first one was lost.
+    pub(crate) fn vote_of(&self, txn: TxnId) -> Option<Vote> {
+        let in_doubt = self.in_doubt.get(&txn).filter(|_| !self.preparing.contains(&txn))?;
+        let is_unlogged = self.unlogged.contains_key(&txn);
+        Some(if is_unlogged { Err(TxnError::Conflict) } else { Ok(in_doubt.vote) })
+    }
+
+    /// Whether a transaction that is being prepared may use or make a link.
+    pub(crate) fn use_links(&mut self, now: Moment) -> bool {
+        if self.links == Links::BeingRemoved {
+            return false;
+        }
+        self.links = Links::LastUsed(now);
+        self.in_doubt.len() < MOST_IN_DOUBT
+    }
+
+    /// Whether the links are to be removed now. [`Participant::unlinked`] has to follow.
+    pub(crate) fn unlink(&mut self, now: Moment) -> bool {
+        let is_idle = matches!(self.links, Links::LastUsed(at) if now.since(at) >= LINK_IDLE);
+        let removes = is_idle && self.preparing.is_empty() && self.unlogged.is_empty();
+        if removes {
+            self.links = Links::BeingRemoved;
+        }
+        removes
+    }
+
+    /// The entry that removes the links was applied or refused.
+    pub(crate) fn unlinked(&mut self) {
+        self.links = Links::None;
+    }
+
+    /// A transaction in doubt votes without logging these writes.
+    pub(crate) fn keep_unlogged(&mut self, txn: TxnId, mutations: Vec<Mutation>) {
+        if self.in_doubt.contains_key(&txn) {
+            self.unlogged.insert(txn, mutations);
+        }
+    }
+
+    /// Whether a transaction has voted without logging its writes.
+    pub(crate) fn is_unlogged(&self, txn: TxnId) -> bool {
+        self.unlogged.contains_key(&txn)
+    }
+
+    /// Whether writes that are not logged may commit at or below `at`.
+    pub(crate) fn has_unlogged_up_to(&self, at: Timestamp) -> bool {
+        let votes = self.unlogged.keys().filter_map(|txn| self.in_doubt.get(txn));
+        votes.into_iter().any(|txn| txn.vote.min <= at)
+    }
+
+    /// What the log has to learn about these commits.
+    pub(crate) fn outcomes(&self, commits: Vec<(TxnId, Timestamp)>) -> Outcomes {
+        let mut outcomes = Outcomes::default();
+        for (txn, at) in commits {
+            let Some(mutations) = self.unlogged.get(&txn) else {
+                outcomes.prepared.push((txn, at));
+                continue;
+            };
+            // A vote above the commit timestamp answers a late duplicate of the request.
+            if self.in_doubt.get(&txn).is_some_and(|txn| txn.vote.min <= at) {
+                outcomes.unlogged.push(CommittedWrites { at, mutations: mutations.clone() });
+            }
+        }
+        outcomes
     }
 
     /// It is in doubt no more.
@@ -157,41 +241,44 @@ impl Participant {
         self.in_doubt.remove(&txn);
         self.finishing.remove(&txn);
         self.released.remove(&txn);
+        self.unlogged.remove(&txn);
     }
 
     /// A transaction in doubt has committed at `at`, and is visible although the log does not say so.
     pub(crate) fn release(&mut self, txn: TxnId, at: Timestamp) {
         if self.in_doubt.contains_key(&txn) {
-            self.released.entry(txn).or_insert(Released { at, is_carried: false });
+            self.released.entry(txn).or_insert(Released { at, is_submitted: false });
         }
     }
 
-    /// The released transactions that write to any of these ranges.
-    pub(crate) fn released_in(&self, ranges: &[KeyRange]) -> Vec<(TxnId, Timestamp)> {
+    /// The outcomes of the released transactions that write to any of these ranges.
+    pub(crate) fn released_in(&self, ranges: &[KeyRange]) -> Outcomes {
         let meets = |txn: &InDoubt| ranges.iter().any(|range| txn.writes.meets(range));
         let found =
             self.released.iter().filter(|(txn, _)| self.in_doubt.get(txn).is_some_and(meets));
-        found.map(|(txn, released)| (*txn, released.at)).collect()
+        self.outcomes(found.map(|(txn, released)| (*txn, released.at)).collect())
     }
 
-    /// The outcomes that the next entry carries: those that none has carried yet, and those on whose
-    /// writes it depends, because the log may have refused the entry that carried them.
+    /// The outcomes that travel with the next entry: those of prepared transactions that no entry has
+    /// taken yet, and all on whose writes it depends, because the log may have refused an earlier entry.
     ///
     /// Outcomes from the entry's own timestamp `at` on wait for a later one. The entry does not depend
     /// on them, and would be refused behind them.
-    pub(crate) fn carry(
+    pub(crate) fn piggyback(
         &mut self,
         at: Timestamp,
         depends_on: impl Fn(&Writes) -> bool,
-    ) -> Vec<(TxnId, Timestamp)> {
-        let mut outcomes = Vec::new();
+    ) -> Outcomes {
+        let mut commits = Vec::new();
         for (txn, released) in self.released.iter_mut().filter(|(_, released)| released.at < at) {
-            let was_carried = std::mem::replace(&mut released.is_carried, true);
-            if !was_carried || self.in_doubt.get(txn).is_some_and(|txn| depends_on(&txn.writes)) {
-                outcomes.push((*txn, released.at));
+            let is_new = !std::mem::replace(&mut released.is_submitted, true);
+            if (is_new && !self.unlogged.contains_key(txn))
+                || self.in_doubt.get(txn).is_some_and(|txn| depends_on(&txn.writes))
+            {
+                commits.push((*txn, released.at));
             }
         }
-        outcomes
+        self.outcomes(commits)
     }
 
     /// Whether the outcome of a transaction in doubt has to be logged here; `None` if there is no such
@@ -235,7 +322,12 @@ impl Participant {
 
     /// Whether there is nothing to see to.
     pub(crate) fn is_idle(&self) -> bool {
-        self.in_doubt.is_empty()
+        self.in_doubt.is_empty() && self.links == Links::None
+    }
+
+    /// Whether any transaction is in doubt.
+    pub(crate) fn has_doubts(&self) -> bool {
+        !self.in_doubt.is_empty()
     }
 
     /// What there is to ask; older transactions wait for those in `pressed`.

@@ -227,7 +227,7 @@ fn an_outcome_is_carried_once_and_again_by_entries_that_depend_on_it() {
     assert!(participant.in_the_way(&KeyRange::all(), at(9)).is_empty());
     assert_eq!(participant.certain(), Some(at(5).prev()));
     for (entry, key, carried) in [(4, b"j", 0), (6, b"j", 1), (7, b"j", 0), (8, b"k", 1)] {
-        let outcomes = participant.carry(at(entry), |writes| writes.contains(key));
+        let outcomes = participant.piggyback(at(entry), |writes| writes.contains(key)).prepared;
         assert_eq!(outcomes.len(), carried, "at {entry}");
     }
 }

@@ -14,15 +14,19 @@ use tokio::sync::{OwnedRwLockReadGuard, oneshot};
 use super::contention::on_wait;
 use super::leader::Tablet;
 use super::leadership::{Leadership, guard};
+use super::one_entry::Durability;
 use crate::api::{
     Committed, Hold, Lock, Mode, Mutation, Phases, Stamp, TabletRead, TxnError, TxnId, TxnLock,
 };
 use crate::failpoints;
 use crate::spanner::command::Command;
+use crate::spanner::commit::carried::Carried;
 use crate::spanner::commit::coordinator::Effect;
 use crate::spanner::commit::participant::{Asked, InDoubt, Question, Writes};
 use crate::spanner::commit::staging::Ahead;
-use crate::spanner::commit::{Anchor, Commit, Decided, Interval, Part, Prepare, Prepared, Vote};
+use crate::spanner::commit::{
+    Anchor, Ballot, Commit, Decided, Interval, Part, Prepare, Prepared, Vote,
+};
 use crate::spanner::locks::Patience;
 use crate::spanner::timestamp_policy;
 
@@ -69,6 +73,15 @@ pub(crate) struct Chores {
     pub(crate) forget: Vec<TxnId>,
     /// They have sent something ahead, and have no locks any more.
     pub(crate) discard: Vec<TxnId>,
+}
+
+/// What a coordinator has to tell the participants.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Decision {
+    /// `None` for an abort.
+    pub(crate) commit: Option<Timestamp>,
+    /// The tablets whose writes its entry carries.
+    pub(crate) carried_for: Vec<TabletId>,
 }
 
 impl Leadership {
@@ -124,6 +137,9 @@ impl Tablet {
                 since: inner.env.moment(),
             };
             leadership.doubt(prepared.txn.id, in_doubt, open);
+        }
+        if inner.machine.carries(&inner.data.snapshot()?)? {
+            guard(&leadership.deliveries).holds_writes();
         }
         self.recollect(leadership)
     }
@@ -224,31 +240,38 @@ impl Tablet {
 
     /// A participant's vote. What was voted for lasts until [`Tablet::settle`]. None if the same was
     /// asked before and is under way: its vote isn't certain before it is logged.
-    pub(crate) async fn prepare(&self, prepare: Prepare) -> Option<Vote> {
+    pub(crate) async fn prepare(&self, prepare: Prepare) -> Option<Ballot> {
         let leadership = match self.leadership().await {
             Ok(leadership) => leadership,
-            Err(error) => return Some(Err(error)),
+            Err(error) => return Some((Err(error), None)),
         };
         let txn = prepare.part.txn.id;
         self.inner.env.reach(failpoints::ASKED).await;
         let asked = guard(&leadership.participant).prepare(txn);
         match asked {
             Asked::UnderWay => return None,
-            Asked::Voted(vote) => return Some(Ok(vote)),
+            Asked::Voted(vote) => return Some((Ok(vote), None)),
             Asked::New => {}
         }
-        let vote = self.try_to_prepare(&leadership, prepare).await;
-        if vote.is_err() {
-            self.inner.env.note(failpoints::REFUSED);
-            leadership.settled(txn);
-        }
+        let ballot = match self.try_to_prepare(&leadership, prepare).await {
+            Ok((vote, carried)) => (Ok(vote), carried),
+            Err(error) => {
+                self.inner.env.note(failpoints::REFUSED);
+                leadership.settled(txn);
+                (Err(error), None)
+            }
+        };
         guard(&leadership.participant).prepared(txn);
-        Some(vote)
+        Some(ballot)
     }
 
-    async fn try_to_prepare(&self, leadership: &Leadership, prepare: Prepare) -> Vote {
+    async fn try_to_prepare(
+        &self,
+        leadership: &Leadership,
+        prepare: Prepare,
+    ) -> Result<(Interval, Option<Carried>), TxnError> {
         let inner = &self.inner;
-        let Prepare { part, coordinator, anchor } = prepare;
+        let Prepare { part, coordinator, anchor, may_be_carried } = prepare;
         let Part { txn, held, schema, mutations, ahead, alters, large, .. } = part;
         let asked = inner.env.moment();
         let locks = self.lock_all(leadership, txn, held, Vec::new(), &mutations, Patience::Wait);
@@ -265,6 +288,10 @@ impl Tablet {
         // With all its locks in the log, its vote holds for as long as it takes.
         let locks = if large { leadership.locks.held_by(txn.id) } else { None };
         let logged = !only_read || locks.is_some();
+        let durability = match may_be_carried && !only_read {
+            true => self.durability(leadership, coordinator, (&schema, &mutations))?,
+            false => Durability::Logged { link: None },
+        };
         let (vote, submitted) = {
             let _in_order = leadership.log_order.lock().await;
             let min = {
@@ -287,32 +314,49 @@ impl Tablet {
             let vote = Interval { min, until, lock_wait };
             guard(&leadership.participant).votes(txn.id, vote);
             if !logged {
-                return Ok(vote);
+                return Ok((vote, None));
             }
+            let Durability::Logged { link } = durability else {
+                inner.env.note(failpoints::CARRIED);
+                guard(&leadership.participant).keep_unlogged(txn.id, mutations.clone());
+                let carried = Carried { tablet: inner.id, term: leadership.term, mutations };
+                return Ok((vote, Some(carried)));
+            };
             let locks = locks.unwrap_or_default();
             let prepared =
                 Prepared { txn, min, coordinator, anchor, schema, mutations, ahead, alters, locks };
-            (vote, self.submit(leadership, min, Command::Prepare(prepared)).await?)
+            (vote, self.submit(leadership, min, Command::Prepare(prepared), link).await?)
         };
         if mutants::is("vote-before-log") {
-            return Ok(vote);
+            return Ok((vote, None));
         }
         self.answered(leadership, submitted).await?;
         inner.env.reach(failpoints::PREPARED).await;
-        Ok(vote)
+        Ok((vote, None))
     }
 
     /// A vote on a transaction that is coordinated here.
-    pub(crate) async fn vote(&self, txn: TxnId, by: TabletId, vote: Vote) -> Result<(), TxnError> {
+    pub(crate) async fn vote(
+        &self,
+        txn: TxnId,
+        by: TabletId,
+        (vote, carried): Ballot,
+    ) -> Result<(), TxnError> {
         let leadership = self.leadership().await?;
         let now = self.inner.env.moment();
-        let comes = guard(&leadership.coordinator).vote(txn, by, vote, now);
+        let comes = {
+            let mut coordinator = guard(&leadership.coordinator);
+            if let Some(carried) = carried {
+                coordinator.carry(txn, carried, now);
+            }
+            coordinator.vote(txn, by, vote, now)
+        };
         leadership.say(comes);
         Ok(())
     }
 
     /// What a transaction in doubt has voted.
-    pub(crate) fn vote_of(&self, txn: TxnId) -> Option<Interval> {
+    pub(crate) fn vote_of(&self, txn: TxnId) -> Option<Vote> {
         let leadership = self.inner.leadership.borrow().clone()?;
         guard(&leadership.participant).vote_of(txn)
     }
@@ -320,8 +364,9 @@ impl Tablet {
     /// Whether somebody has yet to hear from here what became of a transaction.
     pub(crate) async fn is_owed(&self) -> Result<bool, TxnError> {
         let leadership = self.leadership().await?;
-        let in_doubt = !guard(&leadership.participant).is_idle();
-        Ok(in_doubt || guard(&leadership.coordinator).is_owed())
+        let in_doubt = guard(&leadership.participant).has_doubts();
+        let untold = guard(&leadership.coordinator).is_owed();
+        Ok(in_doubt || untold || self.inner.machine.carries(&self.inner.data.snapshot()?)?)
     }
 
     /// An older transaction waits for one that is coordinated here.
@@ -376,7 +421,7 @@ impl Tablet {
     pub(crate) async fn coordinate(
         &self,
         commit: Commit,
-        decided: oneshot::Sender<Option<Timestamp>>,
+        decided: oneshot::Sender<Decision>,
     ) -> Result<Committed, TxnError> {
         let (asked, began) = (self.inner.clock.now(), self.inner.env.moment());
         let leadership = self.leadership().await?;
@@ -415,7 +460,7 @@ impl Tablet {
         if let (Err(error), Some(tell)) = (&outcome, tell)
             && !matches!(error, TxnError::Unknown { .. })
         {
-            let _ = tell.send(None);
+            let _ = tell.send(Decision::default());
         }
         outcome
     }
@@ -426,7 +471,7 @@ impl Tablet {
         commit: Commit,
         asked: TtInterval,
         mut verdict: oneshot::Receiver<Vote>,
-        tell: &mut Option<oneshot::Sender<Option<Timestamp>>>,
+        tell: &mut Option<oneshot::Sender<Decision>>,
     ) -> Result<Committed, TxnError> {
         let inner = &self.inner;
         let mut phases = Phases::default();
@@ -460,6 +505,8 @@ impl Tablet {
         };
         inner.env.reach(failpoints::AGREED).await;
         phases.prepare = lap();
+        let carried = guard(&leadership.coordinator).take_carried(txn.id);
+        let carried_for: Vec<TabletId> = carried.iter().map(|it| it.tablet).collect();
         let (at, memory, submitted) = {
             let _in_order = leadership.log_order.lock().await;
             let lowest =
@@ -479,8 +526,11 @@ impl Tablet {
             let commit = Some(at);
             let decided = Decided { txn: txn.id, anchor, commit, participants, protocol, expires };
             let memory = decided.clone();
-            let decide = Command::Decide { decided, schema, mutations, rest };
-            let submitted = match self.submit(leadership, at, decide).await {
+            let decide = match carried.is_empty() {
+                true => Command::Decide { decided, schema, mutations, rest },
+                false => Command::DecideForAll { decided, schema, mutations, carried },
+            };
+            let submitted = match self.submit(leadership, at, decide, None).await {
                 Ok(submitted) => submitted,
                 Err(error) => {
                     leadership.release(at);
@@ -493,9 +543,13 @@ impl Tablet {
         match self.answered(leadership, submitted).await {
             Ok(first) => {
                 phases.replicate = lap();
+                let carried = carried_for.len();
+                if carried > 0 {
+                    guard(&leadership.deliveries).holds_writes();
+                }
                 inner.env.reach(failpoints::DECIDED).await;
                 if let Some(tell) = tell.take() {
-                    let _ = tell.send(Some(first));
+                    let _ = tell.send(Decision { commit: Some(first), carried_for });
                 }
                 guard(&leadership.coordinator).remember(memory, true);
                 self.wait_out(at.max(first), protocol).await;
@@ -504,7 +558,7 @@ impl Tablet {
                 phases.wait = lap();
                 let lock_wait = phases.locks + agreed.lock_wait;
                 let epsilon = Some(asked.epsilon());
-                Ok(Committed { epsilon, lock_wait, phases, ..Committed::before(first) })
+                Ok(Committed { epsilon, lock_wait, phases, carried, ..Committed::before(first) })
             }
             // It may be applied yet: this leadership never shows anything from here on.
             Err(error @ TxnError::Unknown { .. }) => Err(error),
@@ -571,11 +625,20 @@ impl Tablet {
         let idle = ahead.is_empty()
             && leadership.locks.is_empty()
             && guard(&leadership.participant).is_idle()
-            && guard(&leadership.coordinator).is_idle();
+            && guard(&leadership.coordinator).is_idle()
+            && guard(&leadership.deliveries).is_idle();
         if idle {
             return None;
         }
         let now = inner.env.moment();
+        if guard(&leadership.deliveries).begin() {
+            let (tablet, leadership) = (self.clone(), Arc::clone(&leadership));
+            inner.env.spawn(async move { tablet.deliver(&leadership).await });
+        }
+        if guard(&leadership.participant).unlink(now) {
+            let (tablet, leadership) = (self.clone(), Arc::clone(&leadership));
+            inner.env.spawn(async move { tablet.unlink(&leadership).await });
+        }
         let silence = u64::try_from(SILENCE.as_nanos()).unwrap_or(u64::MAX);
         leadership.locks.sweep(Moment::from_nanos(now.as_nanos().saturating_sub(silence)));
         let pressed: BTreeSet<TxnId> = leadership.locks.take_pressed().into_iter().collect();

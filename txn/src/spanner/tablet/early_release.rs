@@ -6,7 +6,7 @@
 //!
 //! ```text
 //!   led elsewhere   Prepare ─ decision ─ Finish ─ unlock
-//!   led here        Prepare ─ decision ─ unlock ··· FinishThen(the next transaction's entry)
+//!   led here        Prepare ─ decision ─ unlock ··· the next transaction's entry
 //! ```
 //!
 //! # Guarantees
@@ -16,30 +16,56 @@
 //! * The transaction stays in doubt until its outcome is applied. Until then its timestamp is not
 //!   closed, the tablet is not split or merged, and the coordinator keeps the decision. A new leader
 //!   finds it prepared, and asks.
-//! * If no entry follows within [`LINGER`] to twice that, the outcome gets one of its own. No client
-//!   waits for that.
+//! * Outcomes that no entry has taken within [`LINGER`] to twice that share one of their own. So do the
+//!   writes of [one-entry commits](crate::spanner::commit::carried). No client waits for that.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join;
 use meridian_replication::{ProposeError, Submitted};
-use meridian_storage::{DataSnapshot, KeyRange, WriteBatch};
-use meridian_truetime::{EnvironmentExt, Moment, Timestamp, mutants};
+use meridian_storage::{DataSnapshot, KeyRange, TabletId, WriteBatch};
+use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
+use tokio::sync::oneshot;
 
 use super::leader::Tablet;
 use super::leadership::{Leadership, guard};
 use crate::api::{CommitProtocol, TxnError, TxnId, encode};
 use crate::failpoints;
-use crate::spanner::command::Command;
+use crate::spanner::command::{Command, Extras};
+use crate::spanner::commit::carried::CommittedWrites;
+use crate::spanner::commit::participant::Outcomes;
 use crate::spanner::timestamp_policy;
 
-/// How long an outcome waits at least for an entry that carries it.
+/// How long an outcome waits at least for an entry that it can travel with.
 const LINGER: Duration = Duration::from_millis(10);
 
-/// The end of a wait that begins now. It is a multiple of [`LINGER`], so that many share one wakeup.
-fn end_of_linger(now: Moment) -> Moment {
-    let period = u64::try_from(LINGER.as_nanos()).unwrap_or(u64::MAX);
-    Moment::from_nanos((now.as_nanos().div_ceil(period) + 1) * period)
+/// A released transaction, and who waits to hear whether its outcome was applied.
+#[derive(Debug)]
+struct Waiting {
+    txn: TxnId,
+    at: Timestamp,
+    applied: oneshot::Sender<bool>,
+}
+
+/// The transactions that were released since [`Tablet::log_lingering`] last looked; `None` while that
+/// does not run.
+#[derive(Debug, Default)]
+pub(super) struct Lingering(Option<Vec<Waiting>>);
+
+impl Lingering {
+    fn take(&mut self) -> Vec<Waiting> {
+        self.0.as_mut().map(std::mem::take).unwrap_or_default()
+    }
+}
+
+impl Waiting {
+    fn end(self, leadership: &Leadership, is_applied: bool) {
+        match is_applied {
+            true => leadership.settled(self.txn),
+            false => guard(&leadership.participant).unfinished(self.txn),
+        }
+        let _ = self.applied.send(is_applied);
+    }
 }
 
 impl Tablet {
@@ -53,44 +79,91 @@ impl Tablet {
     ) -> bool {
         let inner = &self.inner;
         let Some(leadership) = inner.leadership.borrow().clone() else { return false };
-        if guard(&leadership.participant).is_logged(txn) != Some(true)
-            || !inner
-                .data
-                .snapshot()
-                .is_ok_and(|view| inner.machine.writes_only_rows(txn, at, &view))
-            || !guard(&leadership.participant).finish(txn)
-        {
+        let is_unlogged = guard(&leadership.participant).is_unlogged(txn);
+        let writes_only_rows = || {
+            guard(&leadership.participant).is_logged(txn) == Some(true)
+                && inner
+                    .data
+                    .snapshot()
+                    .is_ok_and(|it| inner.machine.writes_only_rows(txn, at, &it))
+        };
+        if !(is_unlogged || writes_only_rows()) || !guard(&leadership.participant).finish(txn) {
             return false;
         }
-        let released = async {
-            inner.env.reach(failpoints::TOLD).await;
-            if timestamp_policy::participants_wait(protocol) {
-                self.wait_out(at, protocol).await;
-            }
-            leadership.release_early(txn, at);
-        };
-        let logged = async {
-            inner.env.sleep_until(end_of_linger(inner.env.moment())).await;
-            if self.has_applied_outcome(txn)? {
-                return Ok(());
-            }
-            self.log_outcome(&leadership, txn, Some(at), true).await
-        };
-        let ((), logged) = join(released, logged).await;
-        match logged {
-            Ok(()) => leadership.settled(txn),
-            Err(_) => guard(&leadership.participant).unfinished(txn),
+        inner.env.reach(failpoints::TOLD).await;
+        if timestamp_policy::participants_wait(protocol) {
+            self.wait_out(at, protocol).await;
         }
-        logged.is_ok()
+        leadership.release_early(txn, at);
+        let (applied, is_applied) = oneshot::channel();
+        let is_first = {
+            let lingering = &mut guard(&leadership.lingering).0;
+            let is_first = lingering.is_none();
+            lingering.get_or_insert_default().push(Waiting { txn, at, applied });
+            is_first
+        };
+        if is_first {
+            inner.env.spawn(self.clone().log_lingering(leadership));
+        }
+        is_applied.await.unwrap_or(false)
     }
 
-    /// Whether a transaction is no longer prepared, as of the index that a closed timestamp would name.
-    fn has_applied_outcome(&self, txn: TxnId) -> Result<bool, TxnError> {
+    /// Logs the outcomes that no other entry takes, until there are no more.
+    async fn log_lingering(self, leadership: Arc<Leadership>) {
+        loop {
+            let due = {
+                let mut lingering = guard(&leadership.lingering);
+                let due = lingering.take();
+                if due.is_empty() {
+                    lingering.0 = None;
+                    return;
+                }
+                due
+            };
+            self.inner.env.sleep(LINGER).await;
+            let mut left = self.settle_applied(&leadership, due);
+            if left.is_empty() {
+                continue;
+            }
+            left.extend(guard(&leadership.lingering).take());
+            let commits = left.iter().map(|waiting| (waiting.txn, waiting.at)).collect();
+            let outcomes = guard(&leadership.participant).outcomes(commits);
+            let is_applied = self.log_outcomes(&leadership, outcomes).await.is_ok();
+            left.into_iter().for_each(|waiting| waiting.end(&leadership, is_applied));
+        }
+    }
+
+    /// Ends the wait of the prepared transactions whose outcome is applied, as of the index that a closed
+    /// timestamp would name. Returns the others.
+    fn settle_applied(&self, leadership: &Leadership, mut due: Vec<Waiting>) -> Vec<Waiting> {
         let inner = &self.inner;
-        let view = inner.data.snapshot()?;
-        let is_published = |index| inner.replica.applied() >= index;
-        Ok(inner.machine.prepared_one(txn, &view)?.is_none()
-            && inner.replica.applied_in(&view).is_ok_and(is_published))
+        let is_published = |view: &DataSnapshot| {
+            inner.replica.applied_in(view).is_ok_and(|index| inner.replica.applied() >= index)
+        };
+        let Some(view) = inner.data.snapshot().ok().filter(is_published) else { return due };
+        let is_applied = |Waiting { txn, .. }: &mut Waiting| {
+            !guard(&leadership.participant).is_unlogged(*txn)
+                && inner.machine.prepared_one(*txn, &view).is_ok_and(|it| it.is_none())
+        };
+        due.extract_if(.., is_applied).for_each(|waiting| waiting.end(leadership, true));
+        due
+    }
+
+    /// Logs outcomes in an entry of their own, and waits until it is applied.
+    pub(super) async fn log_outcomes(
+        &self,
+        leadership: &Leadership,
+        outcomes: Outcomes,
+    ) -> Result<(), TxnError> {
+        let prepared = outcomes.prepared.iter().map(|(_, at)| *at);
+        let last = prepared.chain(outcomes.unlogged.iter().map(|writes| writes.at)).max();
+        let entry = encode(&Extras { outcomes, ..Extras::default() }.alone())?.into();
+        let submitted = {
+            let _in_order = leadership.log_order.lock().await;
+            leadership.allocator().promise(last.unwrap_or(Timestamp::MIN));
+            self.inner.replica.submit(leadership.term, entry).await
+        };
+        self.answered(leadership, submitted).await.map(drop)
     }
 
     /// A view in which these ranges have the writes of released transactions.
@@ -102,33 +175,34 @@ impl Tablet {
         // Before the snapshot: a transaction that is no longer listed is in it.
         let released = guard(&leadership.participant).released_in(ranges);
         let view = self.inner.data.snapshot()?;
-        if released.is_empty() || mutants::is("released-writes-hidden") {
+        if released == Outcomes::default() || mutants::is("released-writes-hidden") {
             return Ok(view);
         }
-        let mut batch = WriteBatch::new();
-        for (txn, at) in released {
+        let Outcomes { prepared, unlogged: mut writes } = released;
+        for (txn, at) in prepared {
             let prepared = self.inner.machine.prepared_one(txn, &view)?;
-            let mutations = prepared.into_iter().flat_map(|prepared| prepared.mutations);
-            mutations.for_each(|mutation| mutation.write(at, &mut batch));
+            writes.extend(prepared.map(|it| CommittedWrites { at, mutations: it.mutations }));
+        }
+        let mut batch = WriteBatch::new();
+        for CommittedWrites { at, mutations } in writes {
+            mutations.into_iter().for_each(|mutation| mutation.write(at, &mut batch));
         }
         Ok(view.with(&batch))
     }
 
-    /// Hands a transaction's command to the log, behind the outcomes of released transactions. It
-    /// took the timestamp `at` while it held its locks.
+    /// Hands a transaction's command to the log, behind the outcomes of released transactions and a new
+    /// link, if any. It took the timestamp `at` while it held its locks.
     pub(super) async fn submit(
         &self,
         leadership: &Leadership,
         at: Timestamp,
         command: Command,
+        link: Option<TabletId>,
     ) -> Result<Result<Submitted, ProposeError>, TxnError> {
-        let committed = guard(&leadership.participant).carry(at, |it| command.may_depend_on(it));
-        let command = match committed.is_empty() {
-            true => command,
-            false => Command::FinishThen { committed, then: Box::new(command) },
-        };
-        let entry = encode(&command)?.into();
-        drop(command);
+        let outcomes = guard(&leadership.participant).piggyback(at, |it| command.may_depend_on(it));
+        let delivered = guard(&leadership.deliveries).take_delivered();
+        let extras = Extras { outcomes, delivered, unlink: false, link };
+        let entry = encode(&extras.before(command))?.into();
         Ok(self.inner.replica.submit(leadership.term, entry).await)
     }
 }

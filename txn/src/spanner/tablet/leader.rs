@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
+use futures::future::{Either, select};
 use meridian_replication::{
     ConfirmError, Generation, ProposeError, Replica, Submitted, TabletDescriptor, Uncertainty,
     Watchdog,
@@ -15,11 +16,12 @@ use meridian_truetime::{
 };
 use tokio::sync::watch;
 
-use super::leadership::Leadership;
+use super::leadership::{Leadership, guard};
 use super::locking::Locks;
 use super::machine::TabletMachine;
 use crate::api::{CommitProtocol, Phases, ReadAt, TabletRead, TxnError, decode, encode};
 use crate::failpoints;
+use crate::gateway::Node;
 use crate::spanner::command::{Absorb, Command, Outcome};
 use crate::spanner::timestamps::TabletTimestamps;
 use crate::tablets::autosplit::Standing;
@@ -52,6 +54,7 @@ pub(crate) struct Tablet {
 #[derive(Debug)]
 pub(super) struct Inner {
     pub(super) id: TabletId,
+    pub(super) node: Weak<Node>,
     pub(super) env: Env,
     pub(super) clock: Arc<dyn TrueTime>,
     pub(super) uncertainty: Arc<Uncertainty>,
@@ -75,6 +78,7 @@ pub(super) struct Inner {
 
 /// What a replica of a tablet is made of.
 pub(crate) struct TabletParts {
+    pub(crate) node: Weak<Node>,
     pub(crate) env: Env,
     pub(crate) clock: Arc<dyn TrueTime>,
     pub(crate) uncertainty: Arc<Uncertainty>,
@@ -91,6 +95,7 @@ impl Tablet {
     /// Starts watching who leads, and serves whenever it is this replica.
     pub(crate) fn start(parts: TabletParts) -> Self {
         let TabletParts {
+            node,
             watchdog,
             env,
             clock,
@@ -106,6 +111,7 @@ impl Tablet {
         let leadership = watch::Sender::new(None);
         let inner = Arc::new(Inner {
             id,
+            node,
             env,
             clock,
             uncertainty,
@@ -205,10 +211,10 @@ impl Tablet {
             }
             let Some(term) = leads else { continue };
             let began = loop {
-                match inner.replica.begin(term).await {
-                    Ok(above) => break Some(above),
-                    Err(_) if inner.replica.leads() != seen => break None,
-                    Err(_) => inner.env.sleep(Duration::from_millis(50)).await,
+                match self.begin(term).await {
+                    Some(above) => break Some(above),
+                    None if inner.replica.leads() != seen => break None,
+                    None => inner.env.sleep(Duration::from_millis(50)).await,
                 }
             };
             let Some(above) = began else { continue };
@@ -231,6 +237,18 @@ impl Tablet {
                 leadership.allocator().inherited(last_write);
                 leadership.release(last_write);
             });
+        }
+    }
+
+    /// Applies all that was committed before a term. Returns the timestamp that its leader has to stay
+    /// above, or `None` if it failed or the term ended.
+    async fn begin(&self, term: u64) -> Option<Timestamp> {
+        let replica = &self.inner.replica;
+        let above = replica.begin(term).await.ok()?;
+        let ended = std::pin::pin!(replica.leadership_changed(Some(term)));
+        match select(Box::pin(self.recall_links(term)), ended).await {
+            Either::Left((recalled, _)) => recalled.ok().map(|()| above),
+            Either::Right(_) => None,
         }
     }
 
@@ -288,7 +306,7 @@ impl Tablet {
             }
             let release = std::pin::pin!(released.changed());
             let change = std::pin::pin!(leaderships.changed());
-            futures::future::select(release, change).await;
+            select(release, change).await;
         }
     }
 
@@ -466,6 +484,11 @@ impl Tablet {
         let leadership = self.leadership().await?;
         let (at, submitted) = {
             let _in_order = leadership.log_order.lock().await;
+            // Writes at or below the new horizon would be taken for duplicates.
+            if guard(&leadership.participant).has_unlogged_up_to(absorb.horizon) {
+                let reason = "old transactions are in doubt in it".to_owned();
+                return Err(TxnError::Unavailable { tablet: inner.id, reason });
+            }
             let at_least = inner.clock.now().latest.max(absorb.at.next());
             let at = leadership.allocator().absorb(at_least);
             if let Err(error) = self.take(&leadership, at).await {

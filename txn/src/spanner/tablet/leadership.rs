@@ -7,7 +7,9 @@ use meridian_storage::KeyRange;
 use meridian_truetime::Timestamp;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock, oneshot, watch};
 
+use super::early_release::Lingering;
 use super::locking::Locks;
+use super::one_entry::Deliveries;
 use crate::api::TxnId;
 use crate::spanner::commit::Vote;
 use crate::spanner::commit::coordinator::Coordinator;
@@ -36,6 +38,10 @@ pub(super) struct Leadership {
     pub(super) open: Mutex<BTreeMap<TxnId, OwnedRwLockReadGuard<()>>>,
     /// Transactions that are coordinated here.
     pub(super) coordinator: Mutex<Coordinator>,
+    /// Released transactions whose outcomes are not applied yet.
+    pub(super) lingering: Mutex<Lingering>,
+    /// The state of the writes that this tablet holds for others.
+    pub(super) deliveries: Mutex<Deliveries>,
     /// What is being written here, by timestamp, until it is visible.
     assigned: Mutex<BTreeMap<Timestamp, (TxnId, Writes)>>,
     /// Who waits for what comes of their votes; `None` when the leadership is over.
@@ -64,6 +70,8 @@ impl Leadership {
             participant: Mutex::default(),
             open: Mutex::default(),
             coordinator: Mutex::default(),
+            lingering: Mutex::default(),
+            deliveries: Mutex::default(),
             assigned: Mutex::default(),
             verdicts: Mutex::new(Some(BTreeMap::new())),
         }

@@ -8,11 +8,13 @@ mod leader;
 mod leadership;
 mod locking;
 mod machine;
+mod one_entry;
 mod outcomes;
 mod staging;
 mod state;
 mod writing;
 
+pub(crate) use commit::Decision;
 pub(crate) use leader::{Tablet, TabletParts};
 pub(crate) use machine::TabletMachine;
 pub(crate) use state::{

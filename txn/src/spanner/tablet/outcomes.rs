@@ -139,7 +139,7 @@ impl Tablet {
 
     /// Logs an outcome, and waits until all that follows from it is applied: an entry for each piece that was
     /// sent ahead.
-    pub(super) async fn log_outcome(
+    async fn log_outcome(
         &self,
         leadership: &Leadership,
         txn: TxnId,
@@ -147,6 +147,11 @@ impl Tablet {
         logged: bool,
     ) -> Result<(), TxnError> {
         let inner = &self.inner;
+        if guard(&leadership.participant).is_unlogged(txn) {
+            let Some(at) = commit else { return Ok(()) };
+            let outcomes = guard(&leadership.participant).outcomes(vec![(txn, at)]);
+            return self.log_outcomes(leadership, outcomes).await;
+        }
         let finish: Bytes = encode(&Command::Finish { txn, commit })?.into();
         loop {
             let pieces = commit.map_or(0, |_| inner.machine.pieces_left(txn));

@@ -28,7 +28,8 @@ impl Tablet {
             }
             let min = leadership.allocator().vote();
             self.take(&leadership, min).await?;
-            self.submit(&leadership, min, Command::Keep { txn, number, min, mutations }).await?
+            self.submit(&leadership, min, Command::Keep { txn, number, min, mutations }, None)
+                .await?
         };
         self.answered(&leadership, submitted).await.map(drop)
     }

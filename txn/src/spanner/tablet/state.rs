@@ -231,6 +231,29 @@ pub(super) fn outcome_record(tablet: TabletId, txn: TxnId) -> Vec<u8> {
     txn_record(outcome_records(tablet), txn)
 }
 
+/// The prefix of the names of the writes that a coordinator holds for other tablets.
+pub(super) fn carried_records(tablet: TabletId) -> Vec<u8> {
+    [&records(tablet), b"carried/".as_slice()].concat()
+}
+
+pub(super) fn carried_record(tablet: TabletId, txn: TxnId) -> Vec<u8> {
+    txn_record(carried_records(tablet), txn)
+}
+
+/// The prefix of the names of a participant's links to coordinators.
+pub(super) fn link_records(tablet: TabletId) -> Vec<u8> {
+    [&records(tablet), b"link/".as_slice()].concat()
+}
+
+pub(super) fn link_record(tablet: TabletId, coordinator: TabletId) -> Vec<u8> {
+    [&link_records(tablet), coordinator.get().to_be_bytes().as_slice()].concat()
+}
+
+/// Where a coordinator keeps the term of a participant's last recall.
+pub(super) fn recall_record(tablet: TabletId, participant: TabletId) -> Vec<u8> {
+    [&records(tablet), b"recall/".as_slice(), &participant.get().to_be_bytes()].concat()
+}
+
 /// The name of a piece that a transaction has sent ahead.
 pub(super) fn piece_record(tablet: TabletId, txn: TxnId, number: u64) -> Vec<u8> {
     let mut name = records(tablet);

@@ -104,8 +104,8 @@ impl Tablet {
                 leadership.release(at);
                 return Err(error);
             }
-            let submitted = match self.submit(leadership, at, Command::Write { at, request }).await
-            {
+            let write = Command::Write { at, request };
+            let submitted = match self.submit(leadership, at, write, None).await {
                 Ok(submitted) => submitted,
                 Err(error) => {
                     leadership.release(at);

@@ -9,6 +9,7 @@
 //! reads below the horizon are refused in all of the tablet, and so are writes computed from ranges
 //! that were read below it: what was deleted since then may have left no trace.
 
+mod carried;
 mod change;
 mod shape;
 mod staging;
@@ -23,11 +24,13 @@ use meridian_storage::{DataSnapshot, KeyRange, StorageError, TabletId, WriteBatc
 use meridian_truetime::Timestamp;
 use tokio::sync::mpsc::UnboundedSender;
 
+pub(crate) use self::carried::Undelivered;
 use self::change::{Change, validate, write};
 use self::shape::{can_absorb, change_plan, freeze, hand_down, split};
 use super::state::{Event, State, bear, records, stage_record, stage_records, state_record};
 use crate::api::{TxnError, TxnId, WriteRequest, decode, encode};
 use crate::spanner::command::{Command, Outcome};
+use crate::spanner::commit::participant::Outcomes;
 use crate::spanner::ownership::Ownership;
 
 /// A tablet's state machine on one node.
@@ -201,12 +204,15 @@ impl TabletMachine {
         let state = next.as_mut().expect("a log begins behind its group's birth");
         let finished;
         let (command, view) = match command {
-            Command::FinishThen { committed, then } => {
-                for (txn, at) in committed {
-                    self.finish(state, txn, Some(at), view, batch)?;
-                }
-                finished = view.with(batch);
-                (*then, &finished)
+            Command::Piggybacked { extras, then } => {
+                let writes_rows = extras.outcomes != Outcomes::default();
+                self.apply_extras(state, extras, view, batch)?;
+                let Some(then) = then else {
+                    batch.put_record(state_record(self.id), record(state));
+                    return Ok(Ok(state.last_write));
+                };
+                finished = writes_rows.then(|| view.with(batch));
+                (*then, finished.as_ref().unwrap_or(view))
             }
             command => (command, view),
         };
@@ -230,6 +236,10 @@ impl TabletMachine {
             },
             Command::Place { .. } | Command::Move { .. } | Command::Prefer { .. } => {
                 change_plan(state, command, events)
+            }
+            Command::Freeze { .. } if self.carries(view)? => {
+                let reason = "it holds writes for other tablets".to_owned();
+                Err(TxnError::Unavailable { tablet: self.id, reason })
             }
             Command::Freeze { into, unchanged } => freeze(state, into, unchanged, events),
             Command::Thaw => {
@@ -262,8 +272,7 @@ impl TabletMachine {
             Command::Collect { horizon, range } => self.collect(state, horizon, &range, batch),
             command => self.apply_to_transactions(state, command, view, batch)?,
         };
-        let record = encode(state).expect("a state can be encoded");
-        batch.put_record(state_record(self.id), record);
+        batch.put_record(state_record(self.id), record(state));
         Ok(outcome)
     }
 

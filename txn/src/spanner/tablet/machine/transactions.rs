@@ -14,7 +14,7 @@ use crate::spanner::tablet::state::{
 };
 
 /// The records of a tablet whose names begin with `prefix`.
-fn decoded<T: serde::de::DeserializeOwned>(
+pub(super) fn decoded<T: serde::de::DeserializeOwned>(
     prefix: &[u8],
     view: &DataSnapshot,
 ) -> Result<Vec<T>, TxnError> {
@@ -45,6 +45,13 @@ impl TabletMachine {
             Command::Finish { txn, commit } => self.finish(state, txn, commit, view, batch)?,
             Command::Decide { decided, schema, mutations, rest } => {
                 return self.decide(state, decided, (schema, mutations, rest), view, batch);
+            }
+            Command::DecideForAll { decided, schema, mutations, carried } => {
+                let (decision, writes) = ((decided, carried), (schema, mutations));
+                return self.decide_for_all(state, decision, writes, view, batch);
+            }
+            Command::Recall { participant, term } => {
+                self.recall((participant, term), view, batch)?;
             }
             Command::Forget { txns } => {
                 for txn in txns {
@@ -114,7 +121,7 @@ impl TabletMachine {
     }
 
     /// The outcome of a transaction: the first one that was decided.
-    fn decide(
+    pub(super) fn decide(
         &self,
         state: &mut State,
         mut decided: Decided,
