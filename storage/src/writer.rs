@@ -150,7 +150,7 @@ impl<S: Sink> Driver<S> {
         while let Some(first) = self.requests.blocking_recv() {
             let group = self.gather(first);
             // It is counted here, and takes its time below.
-            drop(env.work(Work::Sync));
+            env.charge(Work::Sync);
             self.commit(group);
         }
     }

@@ -106,6 +106,11 @@ pub trait Environment: Debug + Send + Sync {
     /// Takes the time that `work` costs.
     fn work(&self, work: Work) -> BoxFuture<'static, ()>;
 
+    /// Occupies the node with `work`, without waiting for it.
+    fn charge(&self, work: Work) {
+        drop(self.work(work));
+    }
+
     /// Whether a component may run a thread of its own beside the tasks and block in it. Not in
     /// virtual time, which would run away from the thread.
     fn may_block(&self) -> bool;

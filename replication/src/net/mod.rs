@@ -74,8 +74,8 @@
 //!   ([`grpc::NodeIdentity`]).
 //! - A node's calls and streams to itself touch no network: no delay, no faults, the same rules.
 //! - The network prices a call's handling as [`Work::Request`](meridian_truetime::env::Work) on
-//!   the node that serves it, unless it is the caller itself. A service prices what else it does,
-//!   and stream messages.
+//!   the node that serves it, unless it is the caller itself. The simulated network charges the same for
+//!   each answer and stream message that a node receives. A service prices what else it does.
 
 use std::collections::BTreeMap;
 use std::fmt;

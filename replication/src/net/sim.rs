@@ -191,6 +191,12 @@ impl SimulatedNetwork {
         self.0.lock().links.values_mut().for_each(|link| link.bandwidth = bandwidth);
     }
 
+    /// Makes every link that there is send a call's lost messages again, as TCP does. Otherwise the call
+    /// fails, which tests its caller.
+    pub fn retransmit_calls(&self) {
+        self.0.lock().links.values_mut().for_each(|link| link.retransmits_calls = true);
+    }
+
     /// Sets the round trip between two nodes.
     pub fn set_round_trip(&self, a: NodeId, b: NodeId, round_trip: Duration) {
         let there = round_trip / 2;

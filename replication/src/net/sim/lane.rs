@@ -199,6 +199,9 @@ impl Wire {
             let queue = &mut stream.lanes[side as usize].queue;
             let Some((_, item)) = queue.pop_front_if(|(due, _)| *due <= now) else { break };
             self.trace_item(now, nodes, id, &item);
+            if matches!(item, Item::Frame(_)) {
+                self.charge(to);
+            }
             match item {
                 Item::Open(service) => job = self.accept(now, id, service),
                 other => self.deliver(id, side, other),

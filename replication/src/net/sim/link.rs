@@ -121,6 +121,8 @@ pub(super) struct Link {
     pub held: VecDeque<Message>,
     /// In bytes per second; without it, size costs no time.
     pub bandwidth: Option<NonZeroU64>,
+    /// A lost message of a call is sent again, like one of a stream.
+    pub retransmits_calls: bool,
     /// Until when each connection is sending.
     busy: [Moment; TrafficClass::ALL.len()],
     /// The link's own sequence, so that traffic on one link doesn't change the luck of another.
@@ -142,6 +144,7 @@ impl Link {
             stalled_since: None,
             held: VecDeque::new(),
             bandwidth: None,
+            retransmits_calls: false,
             busy: [Moment::START; TrafficClass::ALL.len()],
             random: StdRng::from_seed(bytes),
         }
@@ -165,6 +168,9 @@ impl Link {
 
     /// How long a call's message takes, unless it is lost.
     pub fn transit(&mut self) -> Option<Duration> {
+        if self.retransmits_calls && !self.settings.cut {
+            return Some(self.stream_delay(self.settings.latency));
+        }
         if self.settings.cut || self.chance(self.settings.loss) {
             self.lost += 1;
             return None;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use meridian_storage::NodeId;
-use meridian_truetime::env::Moment;
+use meridian_truetime::env::{Moment, Work};
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
@@ -336,6 +336,7 @@ impl Wire {
         self.trace.record(now, [from, to], call, body.payload());
         match body {
             Body::Answer(answer) => {
+                self.charge(to);
                 if let Some(pending) = self.calls.remove(&call) {
                     let _ = pending.reply.send(answer);
                 }
@@ -344,6 +345,13 @@ impl Wire {
             Body::Request { service, request, duplicate } => {
                 self.receive(now, [from, to], call, service, request, duplicate)
             }
+        }
+    }
+
+    /// Occupies one of a node's cores with a message that has arrived. Its later work queues behind that.
+    pub(super) fn charge(&self, node: NodeId) {
+        if let Some(home) = self.home(node) {
+            home.env.charge(Work::Request);
         }
     }
 
