@@ -60,6 +60,18 @@ impl Node {
     /// # Errors
     /// When the disk can't be read, or holds the data of another engine.
     pub async fn start(options: NodeOptions) -> Result<Arc<Self>, TxnError> {
+        Self::start_with_sequencers(options, None).await
+    }
+
+    /// The same, with the sequencers that a Calvin node without data begins with. They must be those of
+    /// the cluster's other nodes.
+    ///
+    /// # Errors
+    /// As for [`Node::start`].
+    pub async fn start_with_sequencers(
+        options: NodeOptions,
+        sequencers: Option<calvin::Sequencers>,
+    ) -> Result<Arc<Self>, TxnError> {
         let NodeOptions {
             id,
             members,
@@ -105,7 +117,7 @@ impl Node {
             retention,
         };
         let node = match sequenced {
-            Some(options) => calvin::start(parts, voters, options).await?,
+            Some(options) => calvin::start(parts, (voters, sequencers), options).await?,
             None => spanner::start(parts, voters, splits).await?,
         };
         rebuild::start(&node);

@@ -28,10 +28,10 @@ impl Node {
     }
 }
 
-/// Starts a node. Each sequencer has `voters` voting replicas, and every node has the system tablet.
+/// Starts a node. Unless the sequencers are given, each has that many voters. Every node has the system tablet.
 pub(crate) async fn start(
     parts: NodeParts,
-    voters: usize,
+    voters: (usize, Option<super::Sequencers>),
     options: CalvinOptions,
 ) -> Result<Arc<Node>, TxnError> {
     let system = system_tablet(parts.members.iter().map(|member| member.id).collect());

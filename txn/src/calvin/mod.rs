@@ -58,6 +58,7 @@ mod epochs;
 mod execute;
 mod executor;
 mod gateway;
+mod groups;
 mod large;
 mod layout;
 mod maintenance;
@@ -75,6 +76,7 @@ mod validate;
 mod votes;
 
 pub(crate) use engine::start;
+pub use groups::Sequencers;
 pub(crate) use node::has_data;
 
 use std::time::Duration;

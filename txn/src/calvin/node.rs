@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 
 use meridian_replication::net::Transport;
-use meridian_replication::{Generation, Placement, TabletDescriptor, Uncertainty, Watchdog};
-use meridian_storage::{DataSnapshot, DataStore, KeyRange, NodeId, TabletId, WriteBatch};
+use meridian_replication::{TabletDescriptor, Uncertainty, Watchdog};
+use meridian_storage::{DataSnapshot, DataStore, NodeId, TabletId, WriteBatch};
 use meridian_truetime::{Env, EnvironmentExt, Timestamp};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -13,6 +14,7 @@ use super::calendar::Calendar;
 use super::checkpoint::CalvinService;
 use super::execute::Executed;
 use super::executor::{EXECUTOR, Event, Executor};
+use super::groups::Sequencers;
 use super::partitions::{Maps, Partitions, Tablets};
 use super::progress::{DONE, Done, Progress, RULES};
 use super::sequencer::{Driver, Log, Sequencer};
@@ -72,61 +74,22 @@ pub(crate) struct Calvin {
 
 pub(super) type Missing = (usize, Timestamp, Timestamp);
 
-/// The regions that have nodes, each once, in the nodes' order.
-fn regions(members: &[Member]) -> Vec<&str> {
-    let mut regions: Vec<&str> = Vec::new();
-    for member in members {
-        if !regions.contains(&member.region.as_str()) {
-            regions.push(&member.region);
-        }
-    }
-    regions
-}
-
-/// The group of a region's sequencer: led from there, with voters in as many regions as can be. All other nodes follow.
-fn group(sequencer: usize, members: &[Member], voters: usize) -> TabletDescriptor {
-    let regions = regions(members);
-    let place = |member: &Member| regions.iter().position(|region| *region == member.region);
-    let distance = |member: &Member| {
-        let place = place(member).unwrap_or_default();
-        (place + regions.len() - sequencer) % regions.len()
-    };
-    let mut ranked: Vec<(usize, usize, NodeId)> = Vec::new();
-    for member in members {
-        let same = |(_, far, _): &&(usize, usize, NodeId)| *far == distance(member);
-        let before = ranked.iter().filter(same).count();
-        ranked.push((before, distance(member), member.id));
-    }
-    ranked.sort_unstable();
-    let mut voting: Vec<NodeId> = ranked.into_iter().map(|(.., node)| node).collect();
-    let follow = voting.split_off(voters.min(voting.len()));
-    TabletDescriptor {
-        id: sequencer::group_id(sequencer),
-        generation: Generation::FIRST,
-        range: KeyRange::new([], Some(Vec::new())),
-        sticky: false,
-        root_key: Vec::new(),
-        preferred_leader: voting.first().copied().unwrap_or(NodeId::new(0)),
-        voters: voting,
-        read_only: follow,
-        placement: Placement::default(),
-    }
-}
-
 /// Whether a node's data was written by this engine.
 pub(crate) fn has_data(view: &DataSnapshot) -> Result<bool, TxnError> {
     Ok(view.record(CALENDAR)?.is_some())
 }
 
-/// Writes what a new node begins with, and refuses the data of a cluster with other options.
+/// Writes what a new node begins with, and refuses the data of a cluster with other options. Returns the
+/// cluster's sequencers: the stored ones, or else those that are `given`, or else those of the members' order.
 fn create(
     data: &DataStore,
-    calendar: Calendar,
-    partitions: usize,
-    groups: &[TabletDescriptor],
-) -> Result<(), TxnError> {
+    (epoch, partitions): (Duration, usize),
+    (members, voters): (&[Member], usize),
+    given: Option<Sequencers>,
+) -> Result<(Calendar, Sequencers), TxnError> {
     let view = data.snapshot()?;
-    let voters = encode(&groups.iter().map(|group| &group.voters).collect::<Vec<_>>())?;
+    let in_order = Sequencers::in_order(members, voters);
+    let calendar = Calendar::new(epoch, in_order.0.len());
     if let Some(known) = view.record(CALENDAR)? {
         let known: Calendar = decode(&known)?;
         let divided = view.record(PARTITIONS)?.map_or(Ok(1), |divided| decode(&divided))?;
@@ -136,23 +99,28 @@ fn create(
                 "The epoch length and the numbers of regions and partitions cannot be changed.",
             ));
         }
-        if view.record(VOTERS)?.is_some_and(|known| known != voters) {
+        let stored = view.record(VOTERS)?.map(|voters| decode(&voters).map(Sequencers));
+        let stored = stored.transpose()?.unwrap_or_else(|| in_order.clone());
+        // A node that is added later derives the voters from the same list, unless it is told.
+        if !stored.fit(members) || (given.is_none() && stored != in_order) {
             return Err(TxnError::refused(
                 "this list of nodes would change the voters of the sequencers",
                 "Keep the first nodes as they were, and add new ones at the end, in a region that has no fewer than the \
                  others.",
             ));
         }
-        return Ok(());
+        return Ok((calendar, stored));
     }
+    let sequencers = given.unwrap_or(in_order);
     let mut batch = WriteBatch::new();
     batch.put_record(CALENDAR, encode(&calendar)?);
-    batch.put_record(VOTERS, voters);
+    batch.put_record(VOTERS, encode(&sequencers.0)?);
     batch.put_record(PARTITIONS, encode(&partitions)?);
-    for (place, group) in groups.iter().enumerate() {
+    for (place, group) in sequencers.groups(members).iter().enumerate() {
         sequencer::create(place, group, &mut batch)?;
     }
-    Ok(data.commit(batch)?)
+    data.commit(batch)?;
+    Ok((calendar, sequencers))
 }
 
 impl Calvin {
@@ -160,18 +128,15 @@ impl Calvin {
     /// that others may have to close.
     pub(crate) async fn start(
         parts: &NodeParts,
-        voters: usize,
+        (voters, given): (usize, Option<Sequencers>),
         options: CalvinOptions,
     ) -> Result<(Arc<Self>, mpsc::UnboundedReceiver<(usize, Timestamp)>), TxnError> {
         let NodeParts { members, env, clock, host, transport, registry, .. } = parts;
         let (id, data) = (parts.id, &parts.storage.data);
-        let regions = regions(members);
         let CalvinOptions { epoch, partitions: count } = options;
-        let calendar = Calendar::new(epoch, regions.len());
         let partitions = Partitions::new(count, id, members)?;
-        let groups = (0..regions.len()).map(|place| group(place, members, voters));
-        let groups: Vec<TabletDescriptor> = groups.collect();
-        create(data, calendar, count, &groups)?;
+        let (calendar, layout) = create(data, (epoch, count), (members, voters), given)?;
+        let groups = layout.groups(members);
         let internal = |error: std::io::Error| TxnError::Internal(error.to_string());
         // The logs must not remember what the data file has forgotten.
         host.flush().await.map_err(internal)?;
@@ -193,7 +158,7 @@ impl Calvin {
         let done = read(DONE)?.map_or(Ok(Done::default()), |done| decode(&done))?;
         let rules = read(RULES)?.map_or(Ok(Rules::default()), |rules| decode(&rules))?;
         let own = members.iter().find(|member| member.id == id).map(|member| &member.region);
-        let home = regions.iter().position(|region| own.is_some_and(|own| own == region));
+        let home = own.and_then(|own| layout.led_in(own, members));
         let progress = Progress::new(done, rules);
         let cleared = read(CLEARED)?.map_or(Ok(Timestamp::MIN), |cleared| decode(&cleared))?;
         let maps = Maps::read(&view, &partitions, cleared)?;
@@ -348,32 +313,5 @@ impl Calvin {
                 sequencer.replica.stand().await;
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use super::*;
-
-    #[test]
-    fn a_group_votes_in_as_many_regions_as_it_can_and_is_led_from_its_own() {
-        let member = |(id, region): (u64, &str)| Member {
-            id: NodeId::new(id),
-            region: region.to_owned(),
-            round_trip: Duration::from_millis(id),
-        };
-        let members: Vec<Member> =
-            [(1, "a"), (2, "b"), (3, "a"), (4, "c"), (5, "b")].map(member).to_vec();
-        let groups = [0, 1, 2].map(|place| {
-            let group = group(place, &members, 3);
-            assert_eq!(group.preferred_leader, group.voters[0]);
-            let numbers = |nodes: &[NodeId]| nodes.iter().map(|n| n.get()).collect::<Vec<_>>();
-            (numbers(&group.voters), numbers(&group.read_only))
-        });
-        assert_eq!(groups[0], (vec![1, 2, 4], vec![3, 5]));
-        assert_eq!(groups[1], (vec![2, 4, 1], vec![5, 3]));
-        assert_eq!(groups[2], (vec![4, 1, 2], vec![3, 5]));
     }
 }

@@ -10,7 +10,7 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use meridian_replication::net::{Registry, SimulatedNetwork, Topology, TopologyError, Transport};
@@ -24,8 +24,8 @@ use meridian_truetime::{
     TrueTime, World,
 };
 use meridian_txn::{
-    CalvinOptions, CommitProtocol, Member, Node, NodeOptions, PlacementChange, SplitOptions,
-    TxnError,
+    CalvinOptions, CommitProtocol, Member, Node, NodeOptions, PlacementChange, Sequencers,
+    SplitOptions, TxnError,
 };
 
 use crate::options::{DataPlace, NodeConfig};
@@ -165,6 +165,8 @@ pub struct Cluster {
     /// Timers of the cluster's own, beside those of its nodes.
     env: Env,
     slots: Mutex<BTreeMap<u64, Slot>>,
+    /// Calvin's sequencers, as the first node that started has them.
+    sequencers: OnceLock<Sequencers>,
     /// One node is started or stopped at a time.
     changing: tokio::sync::Mutex<()>,
     itself: std::sync::Weak<Cluster>,
@@ -209,6 +211,7 @@ impl Cluster {
             options,
             network,
             slots: Mutex::new(slots),
+            sequencers: OnceLock::new(),
             changing: tokio::sync::Mutex::new(()),
             itself: std::sync::Weak::clone(itself),
         });
@@ -499,16 +502,30 @@ impl Cluster {
                 partitions: self.options.partitions,
             }),
         };
-        let node = Node::start(options).await.map_err(|error| {
+        let sequencers = options.calvin.map(|_| self.sequencers(&options));
+        let node = Node::start_with_sequencers(options, sequencers).await.map_err(|error| {
             let cause = recovery::trouble(storage.health());
             // What has begun must not keep the disk.
             storage.release();
             cause.map_or(ClusterError::Start { node: number, error }, ClusterError::Storage)
         })?;
+        let voters = || node.sequencers().into_iter().map(|group| group.voters).collect();
+        self.sequencers.get_or_init(|| Sequencers(voters()));
         let view = Arc::new(view::View::new(std::sync::Weak::clone(&self.itself)));
         let engine = Engine::new(Arc::clone(&node), view, self.options.protocol)
             .map_err(|error| ClusterError::Engine { node: number, error })?;
         Ok((node, storage, engine))
+    }
+
+    /// The sequencers for a node without data: the cluster's, or the nearest if the cluster is new.
+    fn sequencers(&self, options: &NodeOptions) -> Sequencers {
+        let ClusterOptions { nodes, topology, placement, .. } = &self.options;
+        let regions: BTreeMap<u64, usize> = nodes.iter().map(|it| (it.number, it.region)).collect();
+        let round_trip =
+            |a: NodeId, b: NodeId| topology.round_trip(regions[&a.get()], regions[&b.get()]);
+        let voters = placement.voters.map_or(options.voters, usize::from);
+        let nearest = || Sequencers::nearest(&options.members, voters, round_trip);
+        self.sequencers.get().cloned().unwrap_or_else(nearest)
     }
 
     async fn open_storage(

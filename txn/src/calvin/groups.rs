@@ -1,0 +1,149 @@
+//! The Raft groups of the sequencers: their order, and who votes in each.
+//!
+//! Both are fixed when a cluster is created, and must be the same on all its nodes.
+
+use std::time::Duration;
+
+use meridian_replication::{Generation, Placement, TabletDescriptor};
+use meridian_storage::{KeyRange, NodeId};
+
+use super::sequencer;
+use crate::api::Member;
+
+/// The voters of each sequencer, its preferred leader first. Sequencers take their turns within an
+/// epoch in this order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Sequencers(pub Vec<Vec<NodeId>>);
+
+/// The first node of each region, in the nodes' order.
+fn first_nodes(members: &[Member]) -> Vec<&Member> {
+    let mut first: Vec<&Member> = Vec::new();
+    for member in members {
+        if !first.iter().any(|other| other.region == member.region) {
+            first.push(member);
+        }
+    }
+    first
+}
+
+/// Takes voters from as many regions as possible, in the order of `distance`.
+fn spread<D: Ord>(
+    members: &[Member],
+    voters: usize,
+    distance: impl Fn(&Member) -> D,
+) -> Vec<NodeId> {
+    let rank = |(place, member): (usize, &Member)| {
+        let before = members[..place].iter().filter(|other| other.region == member.region).count();
+        (before, distance(member), member.id)
+    };
+    let mut ranked: Vec<_> = members.iter().enumerate().map(rank).collect();
+    ranked.sort_unstable();
+    ranked.into_iter().take(voters).map(|(.., node)| node).collect()
+}
+
+impl Sequencers {
+    /// Each sequencer votes with the regions nearest to its own. The most remote takes the last turn,
+    /// because no earlier one waits for it in the same epoch. Ties go by the regions' names, so the order
+    /// of the members does not matter.
+    #[must_use]
+    pub fn nearest(
+        members: &[Member],
+        voters: usize,
+        round_trip: impl Fn(NodeId, NodeId) -> Duration,
+    ) -> Self {
+        let regions = first_nodes(members);
+        let mut leaders = regions.clone();
+        leaders.sort_by_cached_key(|leader| {
+            let total: Duration = regions.iter().map(|it| round_trip(leader.id, it.id)).sum();
+            (total, leader.region.clone())
+        });
+        let group = |leader: &Member| {
+            spread(members, voters, |it| {
+                (it.region != leader.region, round_trip(leader.id, it.id), it.region.clone())
+            })
+        };
+        Self(leaders.into_iter().map(group).collect())
+    }
+
+    /// For nodes that do not know the distances between the others: each sequencer votes with the regions
+    /// that follow its own in the list of members.
+    pub(super) fn in_order(members: &[Member], voters: usize) -> Self {
+        let regions = first_nodes(members);
+        let group = |own: usize| {
+            spread(members, voters, |member| {
+                let place = regions.iter().position(|first| first.region == member.region);
+                (place.unwrap_or_default() + regions.len() - own) % regions.len()
+            })
+        };
+        Self((0..regions.len()).map(group).collect())
+    }
+
+    /// Whether all voters are members, and every region leads one sequencer.
+    pub(super) fn fit(&self, members: &[Member]) -> bool {
+        let is_member = |node: &NodeId| members.iter().any(|member| member.id == *node);
+        let leads = |member: &Member| self.led_in(&member.region, members).is_some();
+        self.0.iter().flatten().all(is_member) && members.iter().all(leads)
+    }
+
+    /// The sequencer of a region.
+    pub(super) fn led_in(&self, region: &str, members: &[Member]) -> Option<usize> {
+        let is_there =
+            |node: &NodeId| members.iter().any(|it| it.id == *node && it.region == region);
+        self.0.iter().position(|voters| voters.first().is_some_and(is_there))
+    }
+
+    /// The groups. All other members follow without voting.
+    pub(super) fn groups(&self, members: &[Member]) -> Vec<TabletDescriptor> {
+        let group = |(place, voters): (usize, &Vec<NodeId>)| TabletDescriptor {
+            id: sequencer::group_id(place),
+            generation: Generation::FIRST,
+            range: KeyRange::new([], Some(Vec::new())),
+            sticky: false,
+            root_key: Vec::new(),
+            preferred_leader: voters.first().copied().unwrap_or(NodeId::new(0)),
+            voters: voters.clone(),
+            read_only: members.iter().map(|it| it.id).filter(|it| !voters.contains(it)).collect(),
+            placement: Placement::default(),
+        };
+        self.0.iter().enumerate().map(group).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn members(regions: &[&str]) -> Vec<Member> {
+        let member = |(id, region): (u64, &&str)| Member {
+            id: NodeId::new(id),
+            region: (*region).to_owned(),
+            round_trip: Duration::ZERO,
+        };
+        (1..).zip(regions).map(member).collect()
+    }
+
+    #[test]
+    fn a_group_votes_in_as_many_regions_as_it_can_and_is_led_from_its_own() {
+        let members = members(&["a", "b", "a", "c", "b"]);
+        let numbers = |nodes: &[NodeId]| nodes.iter().map(|n| n.get()).collect::<Vec<_>>();
+        let groups = Sequencers::in_order(&members, 3).groups(&members);
+        let voters: Vec<_> = groups.iter().map(|group| numbers(&group.voters)).collect();
+        assert_eq!(voters, [[1, 2, 4], [2, 4, 1], [4, 1, 2]]);
+        assert!(groups.iter().all(|group| numbers(&group.read_only) == [3, 5]));
+    }
+
+    #[test]
+    fn the_nearest_voters_do_not_depend_on_the_order_of_the_regions() {
+        // Each region is named by its position on a line.
+        for order in [["0", "1", "3", "50", "52"], ["52", "1", "50", "0", "3"]] {
+            let region = |node: NodeId| order[usize::try_from(node.get()).unwrap() - 1];
+            let position = |node| region(node).parse::<u64>().unwrap();
+            let round_trip = |a, b| Duration::from_millis(position(a).abs_diff(position(b)));
+            let Sequencers(groups) = Sequencers::nearest(&members(&order), 3, round_trip);
+            let named =
+                |voters: Vec<NodeId>| voters.into_iter().map(region).collect::<Vec<_>>().join(" ");
+            let groups: Vec<String> = groups.into_iter().map(named).collect();
+            assert_eq!(groups, ["3 1 0", "1 0 3", "0 1 3", "50 52 3", "52 50 3"]);
+        }
+    }
+}
