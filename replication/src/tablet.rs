@@ -39,7 +39,7 @@ pub struct Placement {
     pub voters: u8,
     /// The regions that the voters may be in; any, if there are none here.
     pub regions: Vec<String>,
-    /// Regions that have a replica each that follows without voting.
+    /// Regions that have a replica each that follows without voting, or [`Placement::EVERY_REGION`].
     pub read_only: Vec<String>,
     /// The region that leads whenever it can.
     pub leader_region: Option<String>,
@@ -59,6 +59,20 @@ pub struct PlacementChange {
 }
 
 impl Placement {
+    /// Stands in [`Placement::read_only`] for every region without a voter. No region has this name.
+    pub const EVERY_REGION: &'static str = "";
+
+    /// Whether the tablet belongs to a global table, which every region reads from its own replica.
+    #[must_use]
+    pub fn is_global(&self) -> bool {
+        self.read_only.iter().any(|region| region == Self::EVERY_REGION)
+    }
+
+    /// The regions that are named for replicas that do not vote.
+    pub fn named_read_only(&self) -> impl Iterator<Item = &String> {
+        self.read_only.iter().filter(|region| *region != Self::EVERY_REGION)
+    }
+
     /// The placement with a change made to it.
     #[must_use]
     pub fn with(mut self, change: PlacementChange) -> Self {

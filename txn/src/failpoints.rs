@@ -29,6 +29,8 @@ meridian_truetime::points! {
     COMMITS: "a gateway asks for a commit over several tablets",
     CONFIRMS: "a gateway asks whether locks are held that a transaction has only read under",
     STALE: "a replica serves a read in the past by itself",
+    LEASED: "a replica serves a read under a read lease",
+    RELOCKED: "a transaction locks what it has read under a read lease",
     SEQUENCES: "a sequencer has a new leader",
     EXECUTES: "an input has its locks",
     ASSEMBLED: "a large transaction is put together from its pieces",

@@ -4,6 +4,7 @@
 pub mod bank;
 pub mod counters;
 pub mod families;
+pub mod global;
 pub mod index;
 pub mod inserts;
 pub mod list_append;
@@ -22,6 +23,7 @@ use std::sync::Arc;
 use self::bank::Bank;
 use self::counters::Counters;
 use self::families::Families;
+use self::global::Global;
 use self::index::Index;
 use self::inserts::Inserts;
 use self::list_append::ListAppend;
@@ -36,10 +38,11 @@ use self::write_skew::WriteSkew;
 /// Makes a trial, with parameters that follow from a number.
 type Make = fn(u64) -> Arc<dyn Trial>;
 
-const ALL: [(&str, Make); 12] = [
+const ALL: [(&str, Make); 13] = [
     ("bank", |chance| trial(Bank::new(1 + chance % 3, 4 + chance / 3 % 4))),
     ("counters", |chance| trial(Counters { counters: 2 + chance % 4 })),
     ("families", |chance| trial(Families::new(2 + chance % 4))),
+    ("global", |_| trial(Global::default())),
     ("index", |chance| trial(Index::new(2 + chance % 5, 2 + chance / 5 % 3))),
     ("inserts", |chance| trial(Inserts::new(2 + chance % 4))),
     ("lists", |chance| trial(ListAppend::new(1 + chance % 3, 3 + chance / 3 % 4, 20))),

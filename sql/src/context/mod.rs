@@ -1,5 +1,6 @@
 //! The statement context: the part of a session that queries, DML and DDL run in.
 
+mod last_commit;
 mod reads;
 pub(crate) mod settings;
 pub(crate) mod staleness;
@@ -23,7 +24,9 @@ use meridian_sql_parser::Statement;
 use meridian_sql_types::error::not_deterministic;
 use meridian_sql_types::{Notice, SessionFormat, SqlError};
 use meridian_truetime::{Timestamp, mutants};
-use meridian_txn::{Age, CommitPath, CommitProtocol, CommitReport};
+use meridian_txn::Age;
+
+pub(crate) use self::last_commit::LastCommit;
 
 use self::settings::Settings;
 use self::transaction::Block;
@@ -84,7 +87,11 @@ pub(crate) struct StatementContext {
     /// Collects what EXPLAIN ANALYZE shows of the current write.
     pub(crate) watch: Option<Watch>,
     /// The last commit.
-    last_commit: Option<(CommitProtocol, (CommitPath, CommitReport))>,
+    last_commit: Option<LastCommit>,
+    /// How many commits the session has made.
+    commits: u64,
+    /// How often a statement was retried since the last of them.
+    retried: u32,
     /// DataFusion's state with this session's functions, for one snapshot and epoch.
     prepared_state: Mutex<Option<PreparedState>>,
     cursors: Cursors,
@@ -149,6 +156,8 @@ impl StatementContext {
             deterministic: false,
             before: None,
             last_commit: None,
+            commits: 0,
+            retried: 0,
             planning: Arc::default(),
             watch: None,
             cursors: Cursors::default(),
@@ -386,7 +395,7 @@ impl StatementContext {
 
     /// How long the last commit took.
     pub(crate) fn last_commit(&self) -> Duration {
-        self.last_commit.map_or(Duration::ZERO, |(_, (_, report))| report.took())
+        self.last_commit.map_or(Duration::ZERO, |commit| commit.report.took())
     }
 
     /// Ends the transaction that [`Self::begin_in_the_past`] began.
@@ -441,12 +450,19 @@ impl StatementContext {
     }
 
     /// Records a commit that another node has made for this session.
-    pub(crate) fn record_commit(&mut self, seen: Timestamp, report: (CommitPath, CommitReport)) {
+    pub(crate) fn record_commit(&mut self, seen: Timestamp, commit: LastCommit) {
         self.high_water.raise(seen);
-        self.last_commit = Some((self.settings.protocol(), report));
+        let retries = commit.retries + std::mem::take(&mut self.retried);
+        self.last_commit = Some(LastCommit { retries, ..commit });
+        self.commits += 1;
     }
 
-    pub(crate) fn commit_report(&self) -> (CommitPath, CommitReport) {
-        self.last_commit.unwrap_or_default().1
+    /// The server is about to retry a statement after a conflict.
+    pub(crate) fn count_retry(&mut self) {
+        self.retried = self.retried.saturating_add(1);
+    }
+
+    pub(crate) fn commit_report(&self) -> LastCommit {
+        self.last_commit.unwrap_or_default()
     }
 }

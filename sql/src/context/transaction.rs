@@ -24,15 +24,15 @@
 //!   refused in a block, and commit an implicit transaction before they run.
 
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
+use super::LastCommit;
 use futures::future::BoxFuture;
 use meridian_sql_catalog::{CatalogChanges, CatalogSnapshot};
 use meridian_sql_parser::statement::control::{Control, Modes};
 use meridian_sql_parser::{Kind, Statement};
 use meridian_sql_types::{Notice, SqlError, SqlState};
 use meridian_truetime::Timestamp;
-use meridian_txn::{Age, CommitReport, ReadAt, Readers, Reading, Savepoint, Wait};
+use meridian_txn::{Age, ReadAt, Readers, Reading, Savepoint, Wait};
 
 use super::StatementContext;
 use super::settings::Settings;
@@ -393,40 +393,7 @@ impl StatementContext {
 
     /// `SHOW meridian.last_commit`: when the session's last commit was, and where its time went.
     pub(crate) fn shown_commit(&self) -> String {
-        let Some((protocol, (path, report))) = &self.last_commit else { return String::new() };
-        let CommitReport {
-            at,
-            epsilon,
-            participants,
-            reconnaissance,
-            lock_wait,
-            gateway,
-            phases,
-            notify,
-        } = report;
-        let name = protocol.name();
-        let at = if *at == Timestamp::MIN { "null".to_owned() } else { format!("\"{at}\"") };
-        let ms = |duration: &Duration| format!("{:.3}", duration.as_secs_f64() * 1_000.0);
-        let fields = [
-            ("timestamp", at),
-            ("protocol", format!("\"{name}\"")),
-            ("path", format!("\"{}\"", path.name())),
-            ("participants", participants.to_string()),
-            ("epsilon_ms", epsilon.as_ref().map_or("null".to_owned(), ms)),
-            ("gateway_ms", ms(gateway)),
-            ("lock_wait_ms", ms(lock_wait)),
-            ("prepare_ms", ms(&phases.prepare)),
-            ("replicate_ms", ms(&phases.replicate)),
-            ("commit_wait_ms", ms(&phases.wait)),
-            ("reconnaissance_ms", ms(reconnaissance)),
-            ("epoch_wait_ms", ms(&phases.epoch)),
-            ("schedule_wait_ms", ms(&phases.schedule)),
-            ("remote_reads_ms", ms(&phases.remote)),
-            ("execute_ms", ms(&phases.execute)),
-            ("notify_ms", ms(notify)),
-        ];
-        let fields = fields.map(|(name, value)| format!("\"{name}\": {value}"));
-        format!("{{{}}}", fields.join(", "))
+        self.last_commit.map(|commit| commit.json(self.commits)).unwrap_or_default()
     }
 
     /// How long a statement waits for locks.
@@ -451,8 +418,9 @@ impl StatementContext {
         let committed = txn.commit().await;
         self.committing = None;
         self.high_water.raise(txn.seen());
-        self.high_water.raise(committed?);
-        self.last_commit = Some((self.settings.protocol(), (txn.commit_path(), txn.report())));
+        let at = committed?;
+        let (protocol, path, report) = (self.settings.protocol(), txn.commit_path(), txn.report());
+        self.record_commit(at, LastCommit { protocol, path, report, retries: 0 });
         Ok(())
     }
 

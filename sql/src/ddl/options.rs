@@ -9,7 +9,7 @@ use meridian_sql_catalog::OnDelete;
 use meridian_sql_parser::grammar::{INTERLEAVE_IN_PARENT, INTERLEAVE_ON_DELETE};
 use meridian_sql_parser::{fold, parse_expression};
 use meridian_sql_types::{BaseType, PgType, SessionFormat, SqlError, SqlState, text};
-use meridian_txn::PlacementChange;
+use meridian_txn::{Placement, PlacementChange};
 
 use super::reference;
 
@@ -22,10 +22,19 @@ const VOTERS: &str = "voters";
 const REGIONS: &str = "regions";
 /// The regions with a replica that follows without voting.
 const READ_ONLY: &str = "read_only";
+/// Whether every region reads the table locally.
+pub(super) const LOCALITY: &str = "locality";
 
 /// All options of ours.
-const KNOWN: [&str; 6] =
-    [LEADER_REGION, VOTERS, REGIONS, READ_ONLY, INTERLEAVE_IN_PARENT, INTERLEAVE_ON_DELETE];
+const KNOWN: [&str; 7] = [
+    LEADER_REGION,
+    VOTERS,
+    REGIONS,
+    READ_ONLY,
+    LOCALITY,
+    INTERLEAVE_IN_PARENT,
+    INTERLEAVE_ON_DELETE,
+];
 
 /// PostgreSQL's own, for the storage that it has. Tools send them (`pgbench` a fillfactor); they
 /// mean nothing here and are accepted.
@@ -104,6 +113,13 @@ impl TableOptions {
                 None => self.resets_voters = true,
             },
             REGIONS => placement.regions = Some(regions_or_none(name, value)?),
+            READ_ONLY | LOCALITY if placement.read_only.is_some() => {
+                let message =
+                    format!("\"{LOCALITY}\" and \"{READ_ONLY}\" cannot be given together");
+                return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
+                    .detail("A global table has a replica in every region."));
+            }
+            LOCALITY => placement.read_only = Some(locality(value)?),
             READ_ONLY => placement.read_only = Some(regions_or_none(name, value)?),
             INTERLEAVE_IN_PARENT => self.parent = Some(parent(required(name, value)?)?),
             _ => self.on_delete = Some(on_delete(required(name, value)?)?),
@@ -148,6 +164,16 @@ fn region(name: &str, value: &ast::Expr) -> Result<String, SqlError> {
 fn voters(value: &ast::Expr) -> Result<u8, SqlError> {
     let voters = constant(value).and_then(|text| text.parse().ok()).filter(|voters| *voters > 0);
     voters.ok_or_else(|| invalid(VOTERS, value, "The value is a number of replicas, such as 3."))
+}
+
+/// The regions with a replica that does not vote.
+fn locality(value: Option<&ast::Expr>) -> Result<Vec<String>, SqlError> {
+    let Some(value) = value else { return Ok(Vec::new()) };
+    match constant(value).map(|text| text.to_lowercase()).as_deref() {
+        Some("global") => Ok(vec![Placement::EVERY_REGION.to_owned()]),
+        Some("regional") => Ok(Vec::new()),
+        _ => Err(invalid(LOCALITY, value, "The value is 'global' or 'regional'.")),
+    }
 }
 
 fn regions_or_none(name: &str, value: Option<&ast::Expr>) -> Result<Vec<String>, SqlError> {

@@ -1,5 +1,7 @@
 //! ALTER TABLE ... SET (...) and RESET (...), which change where a table's replicas are.
 
+use std::sync::Arc;
+
 use datafusion::sql::sqlparser::ast::{self, AlterTableOperation};
 use meridian_sql_catalog::{TableInfo, codec};
 use meridian_sql_types::{SqlError, SqlState};
@@ -8,7 +10,7 @@ use meridian_truetime::Timestamp;
 use meridian_txn::{PlacementChange, table_range};
 
 use super::altered;
-use super::options::TableOptions;
+use super::options::{LOCALITY, TableOptions};
 use crate::context::StatementContext;
 use crate::error_mapping::txn_error;
 use crate::outcome::Outcome;
@@ -49,8 +51,21 @@ pub(crate) async fn place_table(
             .hint(format!("Set \"{option}\" on \"{}\".", top.name)));
     }
     let change = change(context, &table, &options)?;
-    let placed = context.tablets().place(&table_range(table.id), change).await;
-    placed.map_err(|error| txn_error(&error))?;
+    let locality = PlacementChange { read_only: change.read_only.clone(), ..Default::default() };
+    let mut changes = vec![(table.id, change)];
+    if options.placed.contains(&LOCALITY) {
+        // A read through an index is local only if the index is global too.
+        let is_ours = |index: &&Arc<TableInfo>| {
+            let of = index.index.and_then(|it| scope.snapshot.table_by_id(it.table));
+            index.root == index.id && of.is_some_and(|of| of.root == table.id)
+        };
+        let indexes = scope.snapshot.relations().filter(is_ours);
+        changes.extend(indexes.map(|index| (index.id, locality.clone())));
+    }
+    for (root, change) in changes {
+        let placed = context.tablets().place(&table_range(root), change).await;
+        placed.map_err(|error| txn_error(&error))?;
+    }
     done()
 }
 

@@ -276,6 +276,7 @@ async fn run_alone(
             Staleness::No if error.sql.sqlstate == SqlState::SERIALIZATION_FAILURE => {}
             Staleness::No => return Err(error.sql),
         }
+        context.count_retry();
         if !again.pause().await {
             return Err(error.sql);
         }

@@ -164,6 +164,7 @@ pub(crate) async fn call(
         if error.sqlstate != SqlState::SERIALIZATION_FAILURE || !again.pause().await {
             return Err(error);
         }
+        executor.context_mut().count_retry();
         executor.context_mut().take_notices();
     }
 }

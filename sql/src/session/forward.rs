@@ -36,6 +36,7 @@ use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use crate::context::LastCommit;
 use bytes::Bytes;
 use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::common::ScalarValue;
@@ -48,7 +49,7 @@ use meridian_sql_parser::parse_one;
 use meridian_sql_types::{ColumnDescription, PgType, SqlError, SqlState};
 use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_truetime::{EnvironmentExt, Timestamp};
-use meridian_txn::{CommitPath, CommitReport, Node, TxnError};
+use meridian_txn::{Node, TxnError};
 use serde::{Deserialize, Serialize};
 
 use super::Session;
@@ -105,7 +106,7 @@ struct Done {
     tag: String,
     /// Of RETURNING.
     columns: Option<Vec<ColumnDescription>>,
-    report: (CommitPath, CommitReport),
+    report: LastCommit,
     /// What its session has seen.
     seen: Timestamp,
     /// From its arrival to its answer.
@@ -217,12 +218,12 @@ impl Session {
             concerned.iter().for_each(|(tablet, _)| tablets.forget_leader(*tablet));
         }
         let Some((rows, done)) = outcome? else { return Ok(None) };
-        let Done { tag, columns, report: (path, mut report), seen, took, answered } = done;
+        let Done { tag, columns, report: mut commit, seen, took, answered } = done;
         let there_and_back = env.moment().since(began).saturating_sub(took);
         let back = tablets.now().middle().since(answered).min(there_and_back);
-        report.gateway += there_and_back - back;
-        report.notify += back;
-        self.context.record_commit(seen, (path, report));
+        commit.report.gateway += there_and_back - back;
+        commit.report.notify += back;
+        self.context.record_commit(seen, commit);
         Ok(Some(match columns {
             None => Outcome::Done { tag },
             Some(columns) => Outcome::Rows {

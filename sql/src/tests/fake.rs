@@ -458,7 +458,7 @@ impl FakeTablets {
                     state.check(tablet, range)?;
                 }
                 let at = match fragment.access {
-                    Access::At(at) => state.at(at),
+                    Access::At(at) | Access::Leased(at) => state.at(at),
                     Access::Stale(at) => at,
                     Access::Locked(_) => Timestamp::from_nanos(state.now),
                 };

@@ -84,7 +84,7 @@ fn a_write_to_one_tablet_takes_one_trip_and_one_round_of_its_log() {
             ("UPDATE t SET n = 1 WHERE id = 3", "UPDATE 0", TRIP),
             ("UPDATE indexed SET s = 'b' WHERE id = 1", "UPDATE 1", TRIP * 2),
             // The entry that changes may be anywhere: read, prepare, commit.
-            ("UPDATE indexed SET n = n + 1 WHERE id = 1", "UPDATE 1", TRIP * 4),
+            ("UPDATE indexed SET n = n + 1 WHERE id = 1", "UPDATE 1", TRIP * 3),
         ];
         take(&mut client, &env, expected).await;
         let report = value(&mut client, "SHOW meridian.last_commit").await;

@@ -219,3 +219,20 @@ pub struct TabletRead {
 /// wait a commit may be told of before that: where a clock is ahead, and where a new leader begins above
 /// the end of the last one's lease.
 pub const SOON: Duration = Duration::from_secs(3);
+
+/// A view of a global tablet, from a replica with a read lease.
+#[derive(Debug)]
+pub struct LeasedRead {
+    /// The view.
+    pub read: TabletRead,
+    /// Nothing is written to the tablet after the view up to this timestamp.
+    pub until: Timestamp,
+}
+
+/// What a transaction has read in one tablet under read leases.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Leased {
+    /// The end of the first lease.
+    pub(crate) until: Timestamp,
+    pub(crate) ranges: Vec<KeyRange>,
+}

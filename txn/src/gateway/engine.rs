@@ -14,8 +14,8 @@ use meridian_truetime::{Moment, Timestamp};
 
 use super::{Node, Transaction};
 use crate::api::{
-    CommitProtocol, Committed, OwnWrites, Procedures, ReadAt, TabletLock, TabletRead, TabletStatus,
-    TxnError, TxnLock, WriteRequest,
+    CommitProtocol, Committed, LeasedRead, OwnWrites, Procedures, ReadAt, TabletLock, TabletRead,
+    TabletStatus, TxnError, TxnLock, WriteRequest,
 };
 use std::any::Any;
 
@@ -73,6 +73,17 @@ pub(crate) trait Reads {
         at: Timestamp,
         range: &KeyRange,
     ) -> Result<TabletRead, TxnError>;
+
+    /// An engine without read leases refuses.
+    fn open_leased(
+        &self,
+        _node: &Node,
+        tablet: TabletId,
+        _at: ReadAt,
+        _range: &KeyRange,
+    ) -> Result<LeasedRead, TxnError> {
+        Err(TxnError::TooFresh { tablet, safe: Timestamp::MIN, leader: None })
+    }
 
     fn check_schema(
         &self,

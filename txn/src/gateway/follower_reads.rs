@@ -15,7 +15,7 @@ use super::Node;
 use super::engine::Route;
 use super::reads::{Request, Stale};
 use super::rpc::Effect;
-use crate::api::{ReadAt, Row, SOON, ScanRequest, ScanResult, TabletRead, TxnError};
+use crate::api::{LeasedRead, ReadAt, Row, SOON, ScanRequest, ScanResult, TabletRead, TxnError};
 use crate::tablets::map::DirectoryRow;
 
 /// A node that takes longer to say that it can't is asked last for a while.
@@ -54,6 +54,43 @@ impl Node {
             return Err(TxnError::in_the_future());
         }
         self.engine().open_stale(self, tablet, at, range).await
+    }
+
+    /// The nearest replica of a tablet, if that belongs to a global table.
+    #[must_use]
+    pub fn lease_holder(&self, tablet: TabletId) -> Option<NodeId> {
+        let all = self.tablet_map().all();
+        let descriptor = all.iter().find(|it| it.id == tablet && it.placement.is_global())?;
+        self.nearest(descriptor).first().copied()
+    }
+
+    /// Asks a [lease holder](Self::lease_holder). Returns `None` if it fails, so that the leader has to
+    /// be asked. One that is slow to fail is avoided for a while.
+    pub async fn at_lease_holder<T>(
+        &self,
+        holder: NodeId,
+        attempt: impl Future<Output = Result<T, TxnError>>,
+    ) -> Option<T> {
+        let began = self.env().moment();
+        let answer = attempt.await.ok();
+        let now = self.env().moment();
+        if answer.is_none() && holder != self.id() && now.since(began) > SILENT {
+            self.silent().note(holder, now.plus(AVOIDED));
+        }
+        answer
+    }
+
+    /// A view of `range` of a global tablet from this node's replica, without locks.
+    ///
+    /// # Errors
+    /// [`TxnError::TooFresh`] when the replica has no read lease that covers `at`.
+    pub fn open_leased(
+        &self,
+        tablet: TabletId,
+        at: ReadAt,
+        range: &KeyRange,
+    ) -> Result<LeasedRead, TxnError> {
+        self.engine().open_leased(self, tablet, at, range)
     }
 
     /// Up to which timestamp this node's replica of a tablet serves reads by itself; `None` if there

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::Node;
 use super::rpc::{Effect, Rpc, answer};
 use crate::api::{
-    CommitProtocol, Grant, ReadAt, Row, ScanRequest, ScanResult, TabletLock, TabletRead,
-    TabletStatus, TxnError, TxnLock,
+    CommitProtocol, Grant, LeasedRead, ReadAt, Row, ScanRequest, ScanResult, TabletLock,
+    TabletRead, TabletStatus, TxnError, TxnLock,
 };
 use crate::tablets::map::SYSTEM_TABLET;
 
@@ -62,6 +62,12 @@ pub(super) enum Stale {
     Scan {
         tablet: TabletId,
         scan: ScanRequest,
+    },
+    /// Read under a read lease.
+    Leased {
+        tablet: TabletId,
+        keys: Vec<Vec<u8>>,
+        at: ReadAt,
     },
     /// Up to which timestamp does it have everything?
     SafeTime {
@@ -289,11 +295,26 @@ impl Node {
         match stale {
             Stale::Get { tablet, keys, at } => answer(self.serve_stale_get(tablet, keys, at).await),
             Stale::Scan { tablet, scan } => answer(self.serve_stale_scan(tablet, scan).await),
+            Stale::Leased { tablet, keys, at } => {
+                answer(self.serve_leased_get(tablet, keys, at).await)
+            }
             Stale::SafeTime { tablet } => answer(self.engine().fresh_safe_time(self, tablet)),
             Stale::Digest { tablet, range, at } => {
                 answer(self.serve_digest(tablet, &range, at).await)
             }
         }
+    }
+
+    /// The rows, with the timestamps from and until which they are valid.
+    async fn serve_leased_get(
+        &self,
+        tablet: TabletId,
+        keys: Vec<Vec<u8>>,
+        at: ReadAt,
+    ) -> Result<((Timestamp, Timestamp), Vec<Option<Row>>), TxnError> {
+        self.env().work(Work::Read(keys.len() as u64)).await;
+        let LeasedRead { read, until } = self.open_leased(tablet, at, &hull(&keys)?)?;
+        Ok(((read.at, until), Self::rows(&read, keys)?))
     }
 
     async fn serve_stale_get(

@@ -14,8 +14,8 @@ use super::reconfiguration::reconfigure;
 use super::requests::Request;
 use super::{Spanner, reconcile};
 use crate::api::{
-    CommitProtocol, Committed, OwnWrites, ReadAt, TabletLock, TabletRead, TabletStatus, TxnError,
-    TxnLock, WholeTxn, WriteRequest,
+    CommitProtocol, Committed, LeasedRead, OwnWrites, ReadAt, TabletLock, TabletRead, TabletStatus,
+    TxnError, TxnLock, WholeTxn, WriteRequest,
 };
 use crate::failpoints;
 use crate::gateway::engine::{Commits, Engine, Maintenance, Reads, Route};
@@ -91,6 +91,17 @@ impl Reads for Spanner {
         tablet.read_closed(at, range, safe).await
     }
 
+    fn open_leased(
+        &self,
+        node: &Node,
+        tablet: TabletId,
+        at: ReadAt,
+        range: &KeyRange,
+    ) -> Result<LeasedRead, TxnError> {
+        let tablet = node.tablet(tablet)?;
+        tablet.read_leased(at, range, node.safe_time_here(&tablet))
+    }
+
     fn check_schema(
         &self,
         node: &Node,
@@ -102,14 +113,14 @@ impl Reads for Spanner {
     }
 
     fn safe_time(&self, node: &Node, tablet: TabletId) -> Option<Timestamp> {
-        Some(node.safe_time_here(&node.tablet(tablet).ok()?))
+        Some(node.past_safe_time(&node.tablet(tablet).ok()?))
     }
 
     fn fresh_safe_time(&self, node: &Node, tablet: TabletId) -> Result<Timestamp, TxnError> {
         let tablet = node.tablet(tablet)?;
         let closed = tablet.close(node.clock().now().earliest.prev());
         let closed = closed.map_or(Timestamp::MIN, |(_, closed)| closed.at);
-        let safe = node.safe_time_here(&tablet).max(closed);
+        let safe = node.past_safe_time(&tablet).max(closed);
         if safe > Timestamp::MIN {
             return Ok(safe);
         }
@@ -134,7 +145,7 @@ impl Commits for Spanner {
         request.txn = Some(WholeTxn { stamp, held, protocol: CommitProtocol::default(), wait });
         let deadline = node.retry_deadline(PATIENCE);
         loop {
-            let request = Request::Write(request.clone());
+            let request = Request::Write(request.clone(), Timestamp::MAX);
             let written: Result<Committed, _> =
                 node.ask_leader(tablet, request, Effect::Once).await;
             match written {
@@ -147,12 +158,14 @@ impl Commits for Spanner {
     async fn try_write(&self, node: &Node, request: WriteRequest) -> Result<Timestamp, TxnError> {
         let (stamp, held, wait) = (node.new_stamp(), None, Duration::ZERO);
         let txn = Some(WholeTxn { stamp, held, protocol: CommitProtocol::default(), wait });
-        let (tablet, request) = (request.tablet, Request::Write(WriteRequest { txn, ..request }));
+        let tablet = request.tablet;
+        let request = Request::Write(WriteRequest { txn, ..request }, Timestamp::MAX);
         let written: Committed = node.ask_leader(tablet, request, Effect::Once).await?;
         Ok(written.at)
     }
 
     async fn check_reads(&self, txn: &Transaction) -> Result<(), TxnError> {
+        txn.secure_leased_reads(false).await?;
         let held = txn.held.granted();
         if held.len() < 2 {
             return Ok(());

@@ -15,6 +15,7 @@ pub(crate) mod commit;
 mod engine;
 mod garbage_collection;
 mod layout;
+mod leased_reads;
 pub(crate) mod locks;
 mod ownership;
 mod reconcile;

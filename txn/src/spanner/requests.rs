@@ -10,13 +10,25 @@ use super::commit::carried::CommittedWrites;
 use super::commit::coordinator::Contention;
 use super::commit::{Anchor, Ballot, Commit, Prepare};
 use super::tablet::Unchanged;
-use crate::api::{CommitProtocol, Hold, Mutation, TxnId, WriteRequest};
+use crate::api::{CommitProtocol, Hold, Leased, Mutation, TxnId, TxnLock, WriteRequest};
 use crate::tablets::placement::Target;
 
 /// A request to the node that a tablet's replica is on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Request {
-    Write(WriteRequest),
+    /// Commit in one tablet, at or below the timestamp.
+    Write(WriteRequest, Timestamp),
+    /// Grant no read leases for a while, and say when the last one ends.
+    PauseReadLeases {
+        tablet: TabletId,
+    },
+    /// Lock what was read under a lease, unless it has changed.
+    Relock {
+        tablet: TabletId,
+        lock: TxnLock,
+        leased: Leased,
+        schema: Vec<(u64, u64)>,
+    },
     /// Open a replica; with `lead`, stand for election.
     Ensure {
         descriptor: TabletDescriptor,

@@ -26,10 +26,10 @@ impl Node {
     /// Carries out a request, from another node or from this one's own gateway.
     async fn serve(&self, request: Request) -> Bytes {
         match request {
-            Request::Write(write) => answer(match self.tablet(write.tablet) {
+            Request::Write(write, latest) => answer(match self.tablet(write.tablet) {
                 Ok(tablet) => {
                     self.env().work(Work::Write(write.mutations.len() as u64)).await;
-                    self.answered(tablet.write(write).await)
+                    self.answered(tablet.write(write, latest).await)
                 }
                 Err(error) => Err(error),
             }),
@@ -109,6 +109,13 @@ impl Node {
                 Ok(tablet) => tablet.accept(writes).await,
                 Err(error) => Err(error),
             }),
+            Request::PauseReadLeases { tablet } => answer(match self.tablet(tablet) {
+                Ok(tablet) => tablet.pause_read_leases().await,
+                Err(error) => Err(error),
+            }),
+            Request::Relock { tablet, lock, leased, schema } => {
+                answer(self.serve_relock(tablet, lock, leased, &schema).await)
+            }
             Request::Press { tablet, txn } => answer(match self.tablet(tablet) {
                 Ok(tablet) => tablet.press(txn).await,
                 Err(error) => Err(error),

@@ -45,12 +45,16 @@ impl Transaction {
             Ok(()) => self.send_ahead(parts).await,
             Err(error) => Err(error),
         };
+        let ready = match sent {
+            Ok(parts) => self.with_global_tables(parts).await,
+            Err(error) => Err(error),
+        };
         let mut concerned = BTreeSet::new();
-        let outcome = match sent {
-            Ok(parts) => {
+        let outcome = match ready {
+            Ok((parts, latest)) => {
                 self.state().report.participants = parts.len();
                 concerned.extend(parts.keys().copied());
-                self.commit_parts(parts).await
+                self.commit_parts(parts, latest).await
             }
             Err(error) => Err(error),
         };
@@ -69,7 +73,30 @@ impl Transaction {
         }
     }
 
-    async fn commit_parts(&self, parts: BTreeMap<TabletId, PartOf>) -> Result<Committed, TxnError> {
+    /// Waits for the read leases of written tablets, and adds the tablets in which leased reads had to be
+    /// locked. Also returns the highest timestamp that the commit may get.
+    async fn with_global_tables(
+        &self,
+        mut parts: BTreeMap<TabletId, PartOf>,
+    ) -> Result<(BTreeMap<TabletId, PartOf>, Timestamp), TxnError> {
+        let alters = !self.state().fences.is_empty();
+        let writes =
+            |(mutations, ahead): &PartOf| alters || !mutations.is_empty() || ahead.is_some();
+        let written = parts.iter().filter(|(_, part)| writes(part)).map(|(tablet, _)| *tablet);
+        self.outwait_read_leases(written.collect()).await?;
+        let is_large = parts.values().any(|(_, ahead)| ahead.is_some());
+        let latest = self.secure_leased_reads(is_large).await?;
+        for tablet in self.held.granted().into_keys() {
+            parts.entry(tablet).or_default();
+        }
+        Ok((parts, latest))
+    }
+
+    async fn commit_parts(
+        &self,
+        parts: BTreeMap<TabletId, PartOf>,
+        latest: Timestamp,
+    ) -> Result<Committed, TxnError> {
         let held = self.held.granted();
         let sent: Vec<TabletId> =
             parts.iter().filter(|(_, (_, ahead))| ahead.is_some()).map(|(id, _)| *id).collect();
@@ -80,16 +107,16 @@ impl Transaction {
         let wrote = parts.values().any(|part| part.first_key().is_some());
         if !wrote {
             self.state().path = CommitPath::ReadOnly;
-            return self.confirm(&held).await;
+            return self.confirm(&held, latest).await;
         }
         if parts.len() == 1
             && !large
             && let Some((_, part)) = parts.pop_first()
         {
             self.state().path = CommitPath::OneTablet;
-            return self.commit_in_one(part).await;
+            return self.commit_in_one(part, latest).await;
         }
-        let committed = self.commit_in_many(parts).await?;
+        let committed = self.commit_in_many(parts, latest).await?;
         if large {
             self.written(sent, committed.at).await;
         }
@@ -116,10 +143,17 @@ impl Transaction {
 
     /// Ends a transaction that has written nothing: all that it has read was so at one time, if its
     /// locks are all there still.
-    async fn confirm(&self, held: &BTreeMap<TabletId, Hold>) -> Result<Committed, TxnError> {
+    async fn confirm(
+        &self,
+        held: &BTreeMap<TabletId, Hold>,
+        latest: Timestamp,
+    ) -> Result<Committed, TxnError> {
         self.node.env().reach(failpoints::CONFIRMS).await;
         // What others write to it comes after what was over when this began.
         let floor = self.seen().max(self.began);
+        if floor > latest {
+            return Err(TxnError::Conflict);
+        }
         let sent = self.node.env().moment();
         let ends = held.iter().map(|(tablet, hold)| {
             let (txn, held) = (self.stamp.id, Some(*hold));
@@ -150,7 +184,7 @@ impl Transaction {
         Ok(committed)
     }
 
-    async fn commit_in_one(&self, part: Part) -> Result<Committed, TxnError> {
+    async fn commit_in_one(&self, part: Part, latest: Timestamp) -> Result<Committed, TxnError> {
         let Part { tablet, schema, mutations, .. } = part;
         let (after, wait) = {
             let state = self.state();
@@ -164,7 +198,7 @@ impl Transaction {
             let TxnLock { stamp, held, wait, .. } = locking.lock();
             request.txn = Some(WholeTxn { stamp, held, protocol: self.protocol, wait });
             let waited = locking.waited();
-            match self.ask_to_commit(tablet, Request::Write(request.clone())).await {
+            match self.ask_to_commit(tablet, Request::Write(request.clone(), latest)).await {
                 Err(error) if locking.goes_on(&error) => {}
                 Err(error) => return Err(error),
                 Ok(mut committed) => {
@@ -179,6 +213,7 @@ impl Transaction {
     async fn commit_in_many(
         &self,
         mut parts: BTreeMap<TabletId, Part>,
+        latest: Timestamp,
     ) -> Result<Committed, TxnError> {
         let node = &self.node;
         node.env().reach(failpoints::COMMITS).await;
@@ -226,6 +261,7 @@ impl Transaction {
             participants,
             protocol: self.protocol,
             after,
+            latest,
             expires,
         };
         self.state().asked = Some(coordinator);

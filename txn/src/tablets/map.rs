@@ -241,6 +241,11 @@ impl TabletMap {
         self.all().iter().find(|descriptor| descriptor.id == tablet).cloned()
     }
 
+    /// Whether a tablet is known to belong to a global table.
+    pub(crate) fn is_global(&self, tablet: TabletId) -> bool {
+        self.all().iter().any(|it| it.id == tablet && it.placement.is_global())
+    }
+
     /// The tablets that overlap `range`, in order; `None` unless they cover all of it.
     pub(crate) fn covering(&self, range: &KeyRange) -> Option<Vec<TabletDescriptor>> {
         let all = self.all();

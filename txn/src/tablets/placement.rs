@@ -120,7 +120,13 @@ pub(crate) fn allocate(
     }
     let voters: Vec<NodeId> = chosen.iter().map(|member| member.id).collect();
     let mut read_only = Vec::new();
-    for region in &placement.read_only {
+    let mut regions: Vec<&String> = placement.named_read_only().collect();
+    for Member { region, .. } in members.iter().filter(|_| placement.is_global()) {
+        if !regions.contains(&region) && !chosen.iter().any(|voter| voter.region == *region) {
+            regions.push(region);
+        }
+    }
+    for region in regions {
         let mut here = members.iter().filter(|member| {
             member.region == *region
                 && !voters.contains(&member.id)
@@ -136,7 +142,7 @@ pub(crate) fn allocate(
 }
 
 fn check_regions(placement: &Placement, members: &[Member]) -> Result<(), TxnError> {
-    let named = placement.regions.iter().chain(&placement.read_only);
+    let named = placement.regions.iter().chain(placement.named_read_only());
     for region in named.chain(&placement.leader_region) {
         if !members.iter().any(|member| member.region == *region) {
             let mut known: Vec<&str> = members.iter().map(|m| m.region.as_str()).collect();
@@ -222,6 +228,13 @@ mod tests {
         assert_eq!(place(&placement, &[1, 2, 3], 3), Ok("2 1 5||2".to_owned()));
         let read_only = Placement { read_only: names(&["asia"]), ..placement };
         assert_eq!(place(&read_only, &[1, 2, 3], 1), Ok("1 2 5|3|1".to_owned()));
+    }
+
+    #[test]
+    fn a_global_tablet_has_a_replica_in_every_region() {
+        let global = Placement { read_only: names(&[Placement::EVERY_REGION]), ..three() };
+        assert_eq!(place(&global, &[], 1), Ok("1 2 3||1".to_owned()));
+        assert_eq!(place(&Placement { voters: 1, ..global }, &[], 5), Ok("5|1 3|5".to_owned()));
     }
 
     #[test]

@@ -190,6 +190,9 @@ impl Plan {
                 pauses: rng.random_bool(0.4),
             });
         }
+        // A global table has read leases only some seconds after its last write.
+        let has_leases = loads.iter().any(|load| load.workload == "global");
+        let lasts = if has_leases { lasts.max(Duration::from_secs(14)) } else { lasts };
         let regions = nodes.min(topology.regions().len() as u64);
         let may_change =
             clocks == Clocks::Inside && kinds.is_none_or(|it| it.contains(&Kind::Clocks));

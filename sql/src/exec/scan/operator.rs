@@ -39,7 +39,7 @@ use meridian_sql_catalog::{TableInfo, codec};
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_storage::{KeyRange, Order, TabletId};
 use meridian_truetime::Timestamp;
-use meridian_txn::{ReadAt, TabletDescriptor, TxnError, Wait};
+use meridian_txn::{Mode, ReadAt, TabletDescriptor, TxnError, Wait};
 
 use super::access_path::{Path, Paths, Ways, has_columns};
 use super::context::{Reads, ScanContext, Under};
@@ -426,7 +426,7 @@ async fn open_in(
         access: Access::At(ReadAt::Exact(Timestamp::MIN)),
     };
     let tablet = part.tablet.id;
-    let Under { txn, modes, wait, own, only } = match reads {
+    let under @ Under { txn, modes, wait, own, only } = match reads {
         Reads::At(at) => {
             fragment.access = Access::At(*at);
             return tablets.fragment(tablet, fragment).await;
@@ -454,7 +454,11 @@ async fn open_in(
     }
     txn.planned_under(table.id, table.version)?;
     let own = Own::over(&mut fragment, own, tablets.env()).await?;
-    let read = txn.fragment(tablet, fragment, modes.of(table), *wait).await;
+    let mode = modes.of(table);
+    if part.tablet.placement.is_global() && mode == Mode::Shared && !under.locks_rows_of(table) {
+        fragment.access = Access::Leased(ReadAt::Unconfirmed);
+    }
+    let read = txn.fragment(tablet, fragment, mode, *wait).await;
     let read = read.map_err(|error| match error {
         ReadError::Txn(TxnError::Locked) if *wait == Wait::For(Duration::ZERO) => {
             let message = format!("could not obtain lock on row in relation \"{}\"", table.name);

@@ -293,12 +293,15 @@ fn list(nodes: &[NodeId]) -> String {
 
 /// A placement as jsonb.
 fn placement(placement: &Placement) -> String {
-    let json = serde_json::json!({
+    let mut json = serde_json::json!({
         "voters": placement.voters,
         "regions": placement.regions,
-        "read_only": placement.read_only,
+        "read_only": placement.named_read_only().collect::<Vec<_>>(),
         "leader_region": placement.leader_region,
     });
+    if placement.is_global() {
+        json["locality"] = "global".into();
+    }
     let text = json.to_string();
     normalize_json(&text).unwrap_or(text)
 }

@@ -2,7 +2,7 @@
 //!
 //! A fragment goes to its tablet's leader as one stream of the service `"sql"`. The leader answers
 //! with a header (the read timestamp, or an error) and then the batches in Arrow's IPC format. A
-//! later error is the last message.
+//! later error is the last message. A read of one key is a call instead ([`keyed`]).
 //!
 //! Each batch carries a resume key. If the leader or the connection fails, the gateway continues
 //! from there at the new leader, because a snapshot is the same everywhere. A partial aggregate
@@ -12,6 +12,7 @@
 //! Trait methods whose futures hold DataFusion's types forward to plain functions instead of being
 //! `async`, which keeps the build short (see `docs/development.md`).
 
+mod keyed;
 pub(crate) mod transaction;
 
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -30,8 +31,8 @@ use meridian_sql_types::SqlError;
 use meridian_storage::{DataSnapshot, Direction, KeyRange, KeyType, NodeId, Order, TabletId};
 use meridian_truetime::{Env, Timestamp, TtInterval};
 use meridian_txn::{
-    Age, CommitProtocol, Hold, Node, PlacementChange, ReadAt, ReadRanges, Readers, ReplicaCheck,
-    Row, ScanRequest, ScanResult, TabletDescriptor, TabletRead, TxnError,
+    Age, CommitProtocol, Hold, LeasedRead, Node, PlacementChange, ReadAt, ReadRanges, Readers,
+    ReplicaCheck, Row, ScanRequest, ScanResult, TabletDescriptor, TabletRead, TxnError,
 };
 use serde::{Deserialize, Serialize};
 
@@ -66,10 +67,25 @@ impl ClusterTablets {
     ) -> Result<FragmentRead, ReadError> {
         let trips = &AtomicU32::default();
         let attempt = |node| self.fragment_at(node, tablet, fragment, trips, read);
-        self.node.at_leader(tablet, attempt).await?
+        Ok(self.node.at_leader(tablet, attempt).await??.0)
     }
 
-    /// Runs a fragment at `leader`, if that leads.
+    /// Runs a fragment of a global table at the nearest replica, if that has a read lease. Also returns
+    /// the end of the lease.
+    async fn read_leased(
+        &self,
+        tablet: TabletId,
+        fragment: &Fragment,
+        at: ReadAt,
+    ) -> Option<(FragmentRead, Timestamp)> {
+        let holder = self.node.lease_holder(tablet)?;
+        let fragment = Fragment { access: Access::Leased(at), ..fragment.clone() };
+        let trips = AtomicU32::default();
+        let attempt = Box::pin(self.fragment_at(holder, tablet, &fragment, &trips, None));
+        self.node.at_lease_holder(holder, attempt).await?.ok()
+    }
+
+    /// Runs a fragment at `leader`, if that can serve it. Also returns [`Opened::until`].
     async fn fragment_at(
         &self,
         leader: NodeId,
@@ -77,7 +93,7 @@ impl ClusterTablets {
         fragment: &Fragment,
         trips: &AtomicU32,
         read: Option<&ReadRanges>,
-    ) -> Result<Result<FragmentRead, ReadError>, TxnError> {
+    ) -> Result<Result<(FragmentRead, Timestamp), ReadError>, TxnError> {
         let noting = || read.map(|read| Noting::new(fragment, read.clone()));
         let lost = |reason: &str| TxnError::Unavailable { tablet, reason: reason.to_owned() };
         let uncertainty = self.node.uncertainty();
@@ -87,6 +103,14 @@ impl ClusterTablets {
             let opened = opened.map_err(|_| lost("its leader did not answer in time"))??;
             return Ok(opened
                 .map(|(header, batches)| header.read(leader, trips, noted(batches, noting()))));
+        }
+        if let Some(request) = keyed::Request::of(tablet, fragment) {
+            trips.fetch_add(1, Ordering::Relaxed);
+            if let Some((opened, view)) = request.ask(&self.node, leader).await? {
+                let batches = fragment::run_placed(fragment.clone(), view, Arc::clone(self.env()));
+                let read = batches.map(|it| opened.read(leader, trips, noted(it, noting())));
+                return Ok(read.map_err(ReadError::from));
+            }
         }
         let request = match fragment.encode().map(|fragment| Request { tablet, fragment }) {
             Ok(request) => request,
@@ -129,16 +153,18 @@ struct Opened {
     at: Timestamp,
     hold: Option<Hold>,
     lock_wait: Duration,
+    /// Up to this timestamp a read lease keeps the rows as they are; `at` without one.
+    until: Timestamp,
 }
 
 type Header = Result<Opened, ReadError>;
 type Batches = BoxStream<'static, Result<RecordBatch, ReadError>>;
 
 impl Opened {
-    fn read(self, node: NodeId, trips: &AtomicU32, batches: Batches) -> FragmentRead {
-        let Self { at, hold, lock_wait } = self;
+    fn read(self, node: NodeId, trips: &AtomicU32, batches: Batches) -> (FragmentRead, Timestamp) {
+        let Self { at, hold, lock_wait, until } = self;
         let visit = Visit { node, round_trips: trips.load(Ordering::Relaxed), lock_wait };
-        FragmentRead { at, hold, visit, batches }
+        (FragmentRead { at, hold, visit, batches }, until)
     }
 }
 
@@ -284,26 +310,43 @@ async fn open(
     tablet: TabletId,
     fragment: Fragment,
 ) -> Result<Result<(Opened, Placed), ReadError>, TxnError> {
-    let hull = match (fragment.ranges.first(), fragment.ranges.last()) {
-        (Some(first), Some(last)) => KeyRange { start: first.start.clone(), end: last.end.clone() },
-        _ => return Ok(Err(SqlError::internal("a fragment without ranges").into())),
+    let planned = (fragment.table.id, fragment.table.version);
+    let (opened, view) =
+        open_view(node, tablet, planned, fragment.access, &fragment.ranges).await?;
+    let batches = fragment::run_placed(fragment, Arc::new(view), Arc::clone(node.env()));
+    Ok(batches.map(|batches| (opened, batches)).map_err(ReadError::from))
+}
+
+/// Opens a view of ranges for a statement that was planned under this version of a table.
+async fn open_view(
+    node: &Node,
+    tablet: TabletId,
+    planned: (u64, u64),
+    access: Access,
+    ranges: &[KeyRange],
+) -> Result<(Opened, SnapshotView), TxnError> {
+    let Some((first, last)) = ranges.first().zip(ranges.last()) else {
+        return Err(TxnError::Internal("a fragment without ranges".to_owned()));
     };
-    let read = match fragment.access {
-        Access::At(at) => node.open_read(tablet, at, &hull).await?,
-        Access::Stale(at) => node.open_stale(tablet, at, &hull).await?,
-        Access::Locked(lock) => node.open_locked(tablet, lock, fragment.ranges.clone()).await?,
+    let hull = KeyRange { start: first.start.clone(), end: last.end.clone() };
+    let (read, leased) = match access {
+        Access::At(at) => (node.open_read(tablet, at, &hull).await?, None),
+        Access::Stale(at) => (node.open_stale(tablet, at, &hull).await?, None),
+        Access::Locked(lock) => (node.open_locked(tablet, lock, ranges.to_vec()).await?, None),
+        Access::Leased(at) => {
+            let LeasedRead { read, until } = node.open_leased(tablet, at, &hull)?;
+            (read, Some(until))
+        }
     };
     let TabletRead { at, hold, lock_wait, snapshot } = read;
-    let as_of = match fragment.access {
+    let as_of = match access {
         // What is locked is read as it is now. A snapshot is the same however far this node has come since.
         Access::Locked(lock) if lock.snapshot.is_none() => Timestamp::MAX,
         _ => at,
     };
     // After the view was opened, so that later schema changes do not affect it.
-    node.check_schema(tablet, (fragment.table.id, fragment.table.version), as_of)?;
-    let view = Arc::new(SnapshotView { at, snapshot });
-    let batches = fragment::run_placed(fragment, view, Arc::clone(node.env()));
-    Ok(batches.map(|batches| (Opened { at, hold, lock_wait }, batches)).map_err(ReadError::from))
+    node.check_schema(tablet, planned, as_of)?;
+    Ok((Opened { at, hold, lock_wait, until: leased.unwrap_or(at) }, SnapshotView { at, snapshot }))
 }
 
 struct SnapshotView {
@@ -333,7 +376,14 @@ impl ClusterTablets {
         tablet: TabletId,
         fragment: Fragment,
     ) -> BoxFuture<'_, Result<FragmentRead, ReadError>> {
-        Box::pin(async move { self.fragment_noted(tablet, &fragment, None).await })
+        Box::pin(async move {
+            if let Access::At(at) = fragment.access
+                && let Some((read, _)) = self.read_leased(tablet, &fragment, at).await
+            {
+                return Ok(read);
+            }
+            self.fragment_noted(tablet, &fragment, None).await
+        })
     }
 
     fn read_nearest(
@@ -344,7 +394,7 @@ impl ClusterTablets {
         Box::pin(async move {
             let (fragment, trips) = (&fragment, &AtomicU32::default());
             let attempt = |node| self.fragment_at(node, tablet, fragment, trips, None);
-            self.node.at_nearest(tablet, attempt).await?
+            Ok(self.node.at_nearest(tablet, attempt).await??.0)
         })
     }
 }
@@ -575,9 +625,9 @@ impl Service for FragmentService {
     fn call<'s: 'f, 'f>(
         &'s self,
         _: NodeId,
-        _: Bytes,
+        request: Bytes,
     ) -> BoxFuture<'f, Result<Bytes, ServiceError>> {
-        Box::pin(std::future::ready(Err(ServiceError::new("fragments come as streams"))))
+        keyed::serve(Weak::clone(&self.node), request)
     }
 
     fn stream<'s: 'f, 'f>(

@@ -32,6 +32,14 @@ impl ClusterTransaction {
         wait: Wait,
     ) -> BoxFuture<'_, Result<FragmentRead, ReadError>> {
         Box::pin(async move {
+            if matches!(fragment.access, Access::Leased(_))
+                && let Some((read, until)) =
+                    self.tablets.read_leased(tablet, &fragment, self.inner.lease_read()).await
+            {
+                self.inner.visited(tablet, read.visit.node, read.visit.round_trips);
+                self.inner.read_under_lease(tablet, fragment.ranges, (read.at, until));
+                return Ok(read);
+            }
             let locking = self.inner.locking(tablet, mode, wait)?;
             if let Some(read) = self.inner.read_ranges() {
                 fragment.access = Access::Locked(locking.lock());

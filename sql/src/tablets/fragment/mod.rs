@@ -81,6 +81,9 @@ pub enum Access {
     Locked(TxnLock),
     /// Those of a timestamp, at any replica that has them all.
     Stale(Timestamp),
+    /// Those of a timestamp, at a replica of a global table that has a read lease. In a transaction it
+    /// asks for a lease where there is one, and for shared locks otherwise.
+    Leased(ReadAt),
 }
 
 #[derive(Serialize, Deserialize)]

@@ -13,6 +13,7 @@
 //!   voted yet: they end with [`TxnError::Conflict`].
 
 mod commit;
+mod leased;
 pub(crate) mod validation;
 pub(crate) mod visits;
 
@@ -28,10 +29,10 @@ use self::validation::Read;
 use self::visits::Visits;
 use super::Node;
 use super::reads::Request;
-use super::rpc::Effect;
+use super::rpc::{Effect, Rpc};
 use crate::api::{
-    Age, Changes, CommitPath, CommitProtocol, CommitReport, Grant, Hold, Mode, OwnWrites, ReadAt,
-    Row, Savepoint, ScanRequest, ScanResult, Stamp, TxnError, TxnId, TxnLock, WriteBuffer,
+    Age, Changes, CommitPath, CommitProtocol, CommitReport, Grant, Hold, Leased, Mode, OwnWrites,
+    ReadAt, Row, Savepoint, ScanRequest, ScanResult, Stamp, TxnError, TxnId, TxnLock, WriteBuffer,
     changes_within, row_of,
 };
 
@@ -109,6 +110,8 @@ pub(crate) struct State {
     pub(crate) writes: WriteBuffer,
     /// What it has read, where there are no locks.
     pub(crate) read: Read,
+    /// What it has read of global tables without locks.
+    pub(crate) leased: BTreeMap<TabletId, Leased>,
     /// How long its commit waits for locks.
     pub(crate) wait: Wait,
     /// It has ended, or the commit was asked for.
@@ -183,6 +186,7 @@ impl Node {
             fences: BTreeMap::new(),
             writes: WriteBuffer::default(),
             read: Read::default(),
+            leased: BTreeMap::new(),
             wait: Wait::Forever,
             over: false,
             asked: None,
@@ -404,10 +408,15 @@ impl Transaction {
         self.ask_under(&self.locking(tablet, mode, wait)?, request).await
     }
 
-    async fn ask_under<T, F>(&self, locking: &Locking, request: F) -> Result<T, TxnError>
+    pub(crate) async fn ask_under<T, R, F>(
+        &self,
+        locking: &Locking,
+        request: F,
+    ) -> Result<T, TxnError>
     where
         T: serde::de::DeserializeOwned + Send,
-        F: Fn(TxnLock) -> Request + Send,
+        R: Rpc,
+        F: Fn(TxnLock) -> R + Send,
     {
         loop {
             let waited = locking.waited();
@@ -444,7 +453,7 @@ impl Transaction {
             let scan = ScanRequest { range, at, limit: 0, reverse: false };
             Request::LockedScan { tablet, lock, scan }
         };
-        self.ask_under::<ScanResult, _>(&locking, request).await.map(drop)
+        self.ask_under::<ScanResult, _, _>(&locking, request).await.map(drop)
     }
 
     /// Makes sure that all that it has read is so still, by asking for its locks: who is about to conclude
@@ -486,6 +495,11 @@ impl Transaction {
                 return Ok(keys.iter().map(|key| found.get(key).cloned().flatten()).collect());
             }
             let reads = by_tablet.into_iter().map(|(tablet, keys)| async move {
+                if mode == Mode::Shared
+                    && let Some(rows) = self.get_leased(tablet, &keys).await
+                {
+                    return Ok((keys, rows));
+                }
                 let request = |lock| Request::LockedGet { tablet, lock, keys: keys.clone() };
                 let rows: Vec<Option<Row>> = self.ask_locked(tablet, mode, wait, request).await?;
                 Ok((keys, rows))

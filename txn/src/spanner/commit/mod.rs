@@ -104,6 +104,8 @@ pub(crate) struct Commit {
     pub(crate) protocol: CommitProtocol,
     /// The commit timestamp lies above this.
     pub(crate) after: Timestamp,
+    /// And at or below this.
+    pub(crate) latest: Timestamp,
     /// Nothing is decided later.
     pub(crate) expires: Timestamp,
 }

@@ -66,7 +66,8 @@ impl Node {
         let at = self.clock().now().earliest.prev();
         let mut to_say: BTreeMap<NodeId, ToSay> = BTreeMap::new();
         for tablet in tablets.iter().filter(|tablet| tablet.id() != SYSTEM_TABLET) {
-            let Some((generation, closed)) = tablet.close(at) else { continue };
+            let closed = tablet.grant_read_lease().or_else(|| tablet.close(at));
+            let Some((generation, closed)) = closed else { continue };
             let id = tablet.id();
             let (known, nodes) = replicas.entry(id).or_default();
             if *known != generation {
@@ -110,6 +111,16 @@ impl Node {
     fn hear_closed(&self, from: NodeId, closing: Closing) -> bool {
         let applied = |tablet| self.tablet(tablet).map_or(0, |tablet| tablet.replica().applied());
         guard(&self.spanner().safe_time.received).receive(from, closing, applied)
+    }
+
+    /// The safe time of a replica here, without the part of a read lease that lies ahead.
+    pub(in crate::spanner) fn past_safe_time(&self, tablet: &Tablet) -> Timestamp {
+        let (safe, now) = (self.safe_time_here(tablet), self.clock().now());
+        if tablet.machine().is_global() || safe > now.latest {
+            safe.min(now.earliest.prev())
+        } else {
+            safe
+        }
     }
 
     /// The safe time of a replica here.

@@ -296,7 +296,10 @@ impl Tablet {
             let _in_order = leadership.log_order.lock().await;
             let min = {
                 // Together: whoever reads at `min` or above from here on waits for the outcome.
+                let leased = (!only_read)
+                    .then(|| guard(&leadership.read_leases).pause(inner.clock.now().latest));
                 let mut allocator = leadership.allocator();
+                allocator.promise(leased.unwrap_or(Timestamp::MIN));
                 let min = allocator.vote();
                 let vote = Interval::unsaid(min);
                 let (anchor, since) = (anchor.clone(), inner.env.moment());
@@ -480,7 +483,7 @@ impl Tablet {
             let now = inner.env.moment();
             now.since(std::mem::replace(&mut last, now))
         };
-        let Commit { part, anchor, mut participants, protocol, after, expires } = commit;
+        let Commit { part, anchor, mut participants, protocol, after, latest, expires } = commit;
         let Part { txn, held, schema, mutations, ahead, alters, .. } = part;
         let writes = Writes::of(&mutations, ahead.as_ref(), alters);
         let hold = {
@@ -512,7 +515,7 @@ impl Tablet {
             let lowest =
                 timestamp_policy::lowest(protocol, asked).max(after.next()).max(agreed.min);
             let at = leadership.assign(lowest, txn.id, writes);
-            let late = at >= agreed.until || inner.clock.now().latest > expires;
+            let late = at >= agreed.until || at > latest || inner.clock.now().latest > expires;
             if late || self.take(leadership, at).await.is_err() {
                 inner.env.note(failpoints::LATE);
                 leadership.release(at);

@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use super::leadership::{Leadership, guard};
 use super::locking::Locks;
 use super::machine::TabletMachine;
+use super::read_leases::ReadLeases;
 use crate::api::{CommitProtocol, Phases, ReadAt, TabletRead, TxnError, decode, encode};
 use crate::failpoints;
 use crate::gateway::Node;
@@ -224,6 +225,9 @@ impl Tablet {
             allocator.promise(above.max(inner.inherited));
             let locks = Locks::new(Env::clone(&inner.env), inner.env.random());
             let leadership = Arc::new(Leadership::new(term, allocator, last_write, locks));
+            if inner.machine.is_global() {
+                *guard(&leadership.read_leases) = ReadLeases::inherited(above);
+            }
             if let Err(error) = self.take_up(&leadership) {
                 tracing::error!(tablet = %inner.id, %error, "could not recover prepared transactions");
                 continue;
@@ -531,11 +535,21 @@ impl Tablet {
     /// Logs a command that writes no row.
     pub(crate) async fn command(&self, command: Command) -> Outcome {
         let leadership = self.leadership().await?;
-        if !matches!(command, Command::Split { .. } | Command::Freeze { .. }) {
+        if !matches!(
+            command,
+            Command::Split { .. } | Command::Freeze { .. } | Command::Place { .. }
+        ) {
             return self.log(&leadership, &command).await;
         }
         let tablet = self.clone();
-        self.to_the_end(async move { tablet.command_alone(&leadership, &command).await }).await
+        self.to_the_end(async move {
+            let _no_leases = tablet.end_read_leases(&leadership).await?;
+            match command {
+                Command::Place { .. } => tablet.log(&leadership, &command).await,
+                _ => tablet.command_alone(&leadership, &command).await,
+            }
+        })
+        .await
     }
 
     /// Whoever is about to commit goes first, and nobody begins to; who has locks on what goes away

@@ -10,6 +10,7 @@ use tokio::sync::{OwnedRwLockReadGuard, RwLock, oneshot, watch};
 use super::early_release::Lingering;
 use super::locking::Locks;
 use super::one_entry::Deliveries;
+use super::read_leases::ReadLeases;
 use crate::api::TxnId;
 use crate::spanner::commit::Vote;
 use crate::spanner::commit::coordinator::Coordinator;
@@ -42,6 +43,7 @@ pub(super) struct Leadership {
     pub(super) lingering: Mutex<Lingering>,
     /// The state of the writes that this tablet holds for others.
     pub(super) deliveries: Mutex<Deliveries>,
+    pub(super) read_leases: Mutex<ReadLeases>,
     /// What is being written here, by timestamp, until it is visible.
     assigned: Mutex<BTreeMap<Timestamp, (TxnId, Writes)>>,
     /// Who waits for what comes of their votes; `None` when the leadership is over.
@@ -72,6 +74,7 @@ impl Leadership {
             coordinator: Mutex::default(),
             lingering: Mutex::default(),
             deliveries: Mutex::default(),
+            read_leases: Mutex::default(),
             assigned: Mutex::default(),
             verdicts: Mutex::new(Some(BTreeMap::new())),
         }
@@ -93,8 +96,9 @@ impl Leadership {
 
     /// A timestamp for what a transaction writes here; strong reads of that wait from here on.
     pub(super) fn assign(&self, at_least: Timestamp, txn: TxnId, writes: Writes) -> Timestamp {
+        let leased = guard(&self.read_leases).pause(at_least);
         let mut allocator = self.allocator();
-        let at = allocator.assign(at_least);
+        let at = allocator.assign(at_least.max(leased.next()));
         guard(&self.assigned).insert(at, (txn, writes));
         at
     }

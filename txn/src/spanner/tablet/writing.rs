@@ -24,17 +24,22 @@ fn stopped() -> TxnError {
 }
 
 impl Tablet {
-    /// Validates and carries out a write; answers when it is visible.
+    /// Validates and carries out a write; answers when it is visible. It is refused if its timestamp
+    /// would be above `latest`.
     ///
     /// The write goes on when the caller stops waiting: what was handed to the log can't be called
     /// back.
-    pub(crate) async fn write(&self, request: WriteRequest) -> Result<Committed, TxnError> {
+    pub(crate) async fn write(
+        &self,
+        request: WriteRequest,
+        latest: Timestamp,
+    ) -> Result<Committed, TxnError> {
         let size = request.size();
         if size > MAX_ENTRY_BYTES {
             return Err(TxnError::TooLarge { size, limit: MAX_ENTRY_BYTES });
         }
         let tablet = self.clone();
-        self.to_the_end(async move { tablet.write_through(request).await }).await
+        self.to_the_end(async move { tablet.write_through(request, latest).await }).await
     }
 
     /// Goes on with `work` when whoever asked for it stops waiting: what was begun has to be ended.
@@ -49,7 +54,11 @@ impl Tablet {
         outcome.await.unwrap_or_else(|_| Err(stopped()))
     }
 
-    async fn write_through(&self, request: WriteRequest) -> Result<Committed, TxnError> {
+    async fn write_through(
+        &self,
+        request: WriteRequest,
+        latest: Timestamp,
+    ) -> Result<Committed, TxnError> {
         let inner = &self.inner;
         let began = inner.env.moment();
         let leadership = self.lasting_leadership().await?;
@@ -70,7 +79,13 @@ impl Tablet {
             Ok(hold) => {
                 let (locks, replicate) = (inner.env.moment().since(asked), asked.since(began));
                 let phases = Phases { locks, replicate, ..Phases::default() };
-                self.write_locked(&leadership, (stamp.id, hold, protocol), request, phases).await
+                self.write_locked(
+                    &leadership,
+                    (stamp.id, hold, protocol),
+                    (request, latest),
+                    phases,
+                )
+                .await
             }
             Err(error) => Err(error),
         };
@@ -83,7 +98,7 @@ impl Tablet {
         &self,
         leadership: &Leadership,
         (txn, hold, protocol): (TxnId, Hold, CommitProtocol),
-        request: WriteRequest,
+        (request, latest): (WriteRequest, Timestamp),
         mut phases: Phases,
     ) -> Result<Committed, TxnError> {
         let inner = &self.inner;
@@ -100,6 +115,10 @@ impl Tablet {
             let now = inner.clock.now();
             let at =
                 leadership.assign(timestamp_policy::lowest(protocol, now).max(after), txn, writes);
+            if at > latest {
+                leadership.release(at);
+                return Err(TxnError::Conflict);
+            }
             if let Err(error) = self.take(leadership, at).await {
                 leadership.release(at);
                 return Err(error);

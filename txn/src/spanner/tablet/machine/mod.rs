@@ -108,13 +108,13 @@ impl TabletMachine {
     }
 
     /// Refuses what the tablet didn't cover when that view was opened. Who is frozen then has all that
-    /// was closed.
+    /// was closed. Returns the timestamp of the view's last write.
     pub(crate) fn check_view(
         &self,
         view: &DataSnapshot,
         range: &KeyRange,
         at: Timestamp,
-    ) -> Result<(), TxnError> {
+    ) -> Result<Timestamp, TxnError> {
         let Some(bytes) = view.record(&state_record(self.id))? else {
             return Err(TxnError::NoSuchTablet { tablet: self.id });
         };
@@ -130,7 +130,12 @@ impl TabletMachine {
             return Err(TxnError::Unavailable { tablet: self.id, reason });
         }
         state.check_horizon(at)?;
-        state.check_dropped(at)
+        state.check_dropped(at).map(|()| state.last_write)
+    }
+
+    /// Whether the tablet belongs to a global table.
+    pub(crate) fn is_global(&self) -> bool {
+        self.lock().committed.as_ref().is_some_and(|state| state.descriptor.placement.is_global())
     }
 
     /// The oldest timestamp that can be read.

@@ -1,0 +1,105 @@
+//! Global tables at a transaction's commit ([`super::tablet::read_leases`] has the leader's side).
+//!
+//! What a transaction has read under a lease stays unchanged until the lease ends, so a commit up to
+//! that timestamp needs no lock and no message. A transaction that cannot make it in time takes the
+//! locks after all, and fails if the rows have changed since.
+
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use meridian_storage::TabletId;
+use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
+
+use super::requests::Request;
+use super::tablet::read_leases::LENGTH;
+use crate::api::{Grant, Leased, Mode, TxnError, TxnLock};
+use crate::failpoints;
+use crate::gateway::rpc::Effect;
+use crate::gateway::{Node, Transaction};
+
+/// A commit relies on a lease only if it has this much time left.
+const MARGIN: Duration = Duration::from_millis(500);
+
+impl Transaction {
+    /// Waits until the global tablets among these have no read leases. The leaders would keep the commit
+    /// above them anyway, but the votes of other tablets would expire meanwhile.
+    pub(super) async fn outwait_read_leases(&self, written: Vec<TabletId>) -> Result<(), TxnError> {
+        let node = &self.node;
+        let global = written.into_iter().filter(|tablet| node.tablet_map().is_global(*tablet));
+        let pause = |tablet| {
+            self.ask::<Timestamp>(tablet, Request::PauseReadLeases { tablet }, Effect::Repeatable)
+        };
+        if let Some((end, _)) = try_join_all(global.map(pause)).await?.into_iter().max() {
+            node.env().sleep(end.since(node.clock().now().latest)).await;
+        }
+        Ok(())
+    }
+
+    /// Locks the reads whose leases end too soon, or all of them. Returns the highest timestamp at which
+    /// the others are still valid.
+    pub(super) async fn secure_leased_reads(&self, locks_all: bool) -> Result<Timestamp, TxnError> {
+        if mutants::is("leased-reads-unchecked") {
+            return Ok(Timestamp::MAX);
+        }
+        let now = self.node.clock().now().latest;
+        // Its earlier attempts may have failed because their commits outlasted the leases.
+        let locks_all = locks_all || now.since(self.stamp.age.began) > LENGTH;
+        let (expiring, schema, wait) = {
+            let state = self.state();
+            if state.leased.is_empty() {
+                return Ok(Timestamp::MAX);
+            }
+            let needed = now.max(state.after).plus(MARGIN);
+            let expiring = state.leased.iter().filter(|(_, it)| locks_all || it.until < needed);
+            let expiring: Vec<(TabletId, Leased)> =
+                expiring.map(|(tablet, leased)| (*tablet, leased.clone())).collect();
+            let schema: Vec<(u64, u64)> = state.schema.clone().into_iter().collect();
+            (expiring, schema, state.wait)
+        };
+        let schema = &schema;
+        let relock = |(tablet, leased): (TabletId, Leased)| async move {
+            let request = |lock| Request::Relock {
+                tablet,
+                lock,
+                leased: leased.clone(),
+                schema: schema.clone(),
+            };
+            self.ask_under::<(), _, _>(&self.enlist(tablet, Mode::Shared, wait), request).await?;
+            self.state().leased.remove(&tablet);
+            Ok(())
+        };
+        match try_join_all(expiring.into_iter().map(relock)).await.err() {
+            Some(TxnError::Moved { .. } | TxnError::NoSuchTablet { .. }) => Err(TxnError::Conflict),
+            Some(error) => Err(error),
+            None => {
+                Ok(self.state().leased.values().map(|it| it.until).min().unwrap_or(Timestamp::MAX))
+            }
+        }
+    }
+}
+
+impl Node {
+    /// Locks ranges that were read under a lease, and fails if they were written after its end.
+    pub(super) async fn serve_relock(
+        &self,
+        tablet: TabletId,
+        lock: TxnLock,
+        Leased { until, ranges }: Leased,
+        schema: &[(u64, u64)],
+    ) -> Result<(Grant, ()), TxnError> {
+        let tablet = self.tablet(tablet)?;
+        let read = tablet.read_locked(lock, ranges.clone()).await?;
+        self.env().note(failpoints::RELOCKED);
+        // A deletion below the horizon may have left no trace.
+        tablet.machine().check_horizon(until).map_err(|_| TxnError::Conflict)?;
+        for (table, version) in schema {
+            tablet.machine().check_schema(*table, *version, Timestamp::MAX)?;
+        }
+        for range in &ranges {
+            if read.snapshot.changed_between(range, until, Timestamp::MAX)? {
+                return Err(TxnError::Conflict);
+            }
+        }
+        Ok(((read.at, read.hold, read.lock_wait), ()))
+    }
+}
