@@ -171,8 +171,11 @@ pub struct Second {
     pub median: Duration,
 }
 
-/// What came of transactions of one kind in one region.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The results of one transaction type in one region.
+///
+/// Except for `completed`, the fields cover the transactions that were started or scheduled in the
+/// window, whenever they ended.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Done {
     /// The place of the kind in [`Benchmark::kinds`](super::Benchmark::kinds).
     pub kind: usize,
@@ -182,7 +185,29 @@ pub struct Done {
     pub latencies: Latencies,
     /// How many of these were rolled back on purpose.
     pub rolled_back: u64,
+    /// Transactions that ended in an error.
+    #[serde(default)]
+    pub failed: u64,
+    /// Transactions that were never answered.
+    #[serde(default)]
+    pub unfinished: u64,
+    /// Attempts beyond the first, by the client and by the server.
+    #[serde(default)]
+    pub retries: u64,
+    /// The mean over the commits that the server reported on.
+    #[serde(default)]
+    pub phases: Option<Phases>,
+    /// The number of commits that `phases` covers.
+    #[serde(default)]
+    pub commits: u64,
+    /// Transactions that succeeded during the window, whenever they started. `None` stands for the
+    /// number of `latencies`. [`Measured::throughput`] is based on it.
+    #[serde(default)]
+    pub completed: Option<u64>,
 }
+
+// Phases are read from JSON, which has no NaN.
+impl Eq for Done {}
 
 /// What came of a benchmark.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -202,6 +227,12 @@ pub struct Measured {
     /// Each transaction, if somebody wanted to know.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub records: Vec<Record>,
+    /// Open loop only: the arrivals per second that were scheduled in the window.
+    #[serde(default)]
+    pub offered: Option<f64>,
+    /// Open loop only: the arrivals without an answer at the start, middle and end of the window.
+    #[serde(default)]
+    pub backlog: Option<[u64; 3]>,
 }
 
 impl Measured {
@@ -223,11 +254,47 @@ impl Measured {
         count / self.window.as_secs_f64().max(1e-9)
     }
 
+    /// Transactions that succeeded during the window, per second. `None` selects all types or regions.
+    #[must_use]
+    pub fn throughput(&self, kind: Option<usize>, region: Option<usize>) -> f64 {
+        let wanted = |done: &&Done| {
+            kind.is_none_or(|kind| kind == done.kind)
+                && region.is_none_or(|region| region == done.region)
+        };
+        let completed = |done: &Done| done.completed.unwrap_or_else(|| done.latencies.count());
+        float(self.done.iter().filter(wanted).map(completed).sum())
+            / self.window.as_secs_f64().max(1e-9)
+    }
+
+    /// Whether an open loop offered more than the system could serve: over 5% of the arrivals were
+    /// never answered, or the backlog grew by that many and was still growing in the second half
+    /// of the window.
+    #[must_use]
+    pub fn is_saturated(&self) -> bool {
+        let Some(offered) = self.offered else { return false };
+        let arrivals = offered * self.window.as_secs_f64();
+        let tolerance = 0.05 * arrivals;
+        let answered = self.done.iter().map(|done| done.latencies.count() + done.failed).sum();
+        // A stable backlog is about Poisson distributed: its variance equals its mean.
+        let grew =
+            |from: f64, to: f64, deviations: f64| to - from > deviations * (from + to).sqrt();
+        let growing = self.backlog.is_some_and(|backlog| {
+            let [start, middle, end] = backlog.map(float);
+            end - start > tolerance && grew(start, end, 3.0) && grew(middle, end, 2.5)
+        });
+        growing || arrivals - float(answered) > tolerance.max(3.0)
+    }
+
     /// How many attempts failed.
     #[must_use]
     pub fn failed(&self) -> u64 {
         self.failures.values().sum()
     }
+}
+
+#[expect(clippy::cast_precision_loss, reason = "counts stay below 2^52")]
+fn float(count: u64) -> f64 {
+    count as f64
 }
 
 #[derive(Debug, Default)]
@@ -335,6 +402,7 @@ impl Tally {
             region: *region,
             latencies: latencies.as_ref().map(Latencies::from).unwrap_or_default(),
             rolled_back: *rolled_back,
+            ..Done::default()
         });
         let second = |took: &Vec<u64>| {
             let mut took = took.clone();
@@ -351,6 +419,7 @@ impl Tally {
             phases: (looked > 0).then(|| phases.divided(looked)),
             seconds: state.seconds.iter().map(second).collect(),
             records: state.records.clone(),
+            ..Measured::default()
         }
     }
 }

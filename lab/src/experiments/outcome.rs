@@ -26,6 +26,9 @@ pub struct Outcome {
     pub violations: Option<Vec<String>>,
     /// Tells whether two runs were the same: a hash of every message between the nodes, and when it was delivered.
     pub digest: String,
+    /// Warnings from the benchmark, such as TPC-C's compliance findings.
+    #[serde(default)]
+    pub notes: Vec<String>,
 }
 
 /// A run and what came of it.

@@ -158,6 +158,9 @@ pub struct Load {
     /// How long a client does nothing between two transactions, on average.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub think: Option<Span>,
+    /// Open loop: arrivals per second over the whole cluster. Without it, clients run in a closed loop.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rate: Option<f64>,
     /// `rows`: what is done.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub operation: Option<Operation>,
@@ -260,6 +263,8 @@ pub struct Settings {
     /// Whether other clients do at the same time what tells whether transactions are kept apart, and the tables are
     /// looked at in the end.
     pub check: bool,
+    /// Whether `check` is expected to find violations, so that they do not fail the command.
+    pub expect_violations: bool,
     /// Whether each transaction is kept.
     pub records: bool,
     /// Whether time passes by itself: then it is what this machine needs.
@@ -294,6 +299,7 @@ impl Default for Settings {
             repetitions: 1,
             seed: 1,
             check: false,
+            expect_violations: false,
             records: false,
             real: false,
             workload: Load::default(),
