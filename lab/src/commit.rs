@@ -2,14 +2,28 @@
 
 use serde::Deserialize;
 
+use crate::benchmarks::Phases;
 use crate::client::{Client, ClientError};
 
 /// How a session is asked.
 pub const ASK: &str = "SHOW meridian.last_commit";
 
-#[derive(Deserialize)]
-struct Report {
+/// The fields of the answer to [`ASK`] other than the phases.
+#[derive(Debug, PartialEq, Deserialize)]
+pub(crate) struct Report {
     timestamp: Option<String>,
+    /// The count of the session's commits. It tells two commits apart that are otherwise alike.
+    number: Option<u64>,
+    /// How often the server retried the transaction.
+    #[serde(default)]
+    pub retries: u64,
+}
+
+/// The report and phases of a session's last commit; `None` if the server gives none.
+pub(crate) async fn report(client: &mut dyn Client) -> Option<(Report, Phases)> {
+    let reply = client.execute(ASK).await.ok()?;
+    let text = reply.rows.first()?.first()?.as_deref()?;
+    Some((serde_json::from_str(text).ok()?, serde_json::from_str(text).ok()?))
 }
 
 /// The timestamp of a session's last commit, such as `2026-01-01T00:00:07.123456789Z`: all are

@@ -1,12 +1,14 @@
 //! Time, chance and a database for tests.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::task::Poll;
+use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::channel::oneshot;
 use futures::lock::OwnedMutexGuard;
 
 use crate::client::{Client, ClientError, Database, Environment, Reply};
@@ -34,6 +36,73 @@ impl Environment for Clock {
     fn random(&self) -> u64 {
         let z = self.random.fetch_add(0x9e37_79b9_7f4a_7c15, Ordering::Relaxed);
         (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9) >> 7
+    }
+}
+
+/// Virtual time for concurrent futures: it advances to the next timer when all of them wait.
+#[derive(Debug, Default)]
+pub struct VirtualTime {
+    tick: u64,
+    clock: Clock,
+    now: Mutex<Duration>,
+    timers: Mutex<BTreeMap<Duration, Vec<oneshot::Sender<()>>>>,
+}
+
+struct Woken(AtomicBool);
+
+impl Wake for Woken {
+    fn wake(self: Arc<Self>) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+impl VirtualTime {
+    pub fn new(seed: u64) -> Self {
+        Self { clock: Clock { random: seed.into(), ..Clock::default() }, ..Self::default() }
+    }
+
+    /// Makes timers fire late, at multiples of `tick` nanoseconds.
+    pub fn with_tick(self, tick: u64) -> Self {
+        Self { tick, ..self }
+    }
+
+    /// Runs a future to its end. Panics if it would wait forever.
+    pub fn run<T>(&self, future: impl Future<Output = T>) -> T {
+        let woken = Arc::new(Woken(AtomicBool::new(false)));
+        let (waker, mut future) = (Waker::from(Arc::clone(&woken)), pin!(future));
+        loop {
+            if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
+                return output;
+            }
+            while !woken.0.swap(false, Ordering::Relaxed) {
+                let next = self.timers.lock().expect("no panics").pop_first();
+                let (at, timers) = next.expect("the future waits forever");
+                *self.now.lock().expect("no panics") = at;
+                for timer in timers {
+                    // The sleep may have been cancelled.
+                    let _ = timer.send(());
+                }
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl Environment for VirtualTime {
+    fn now(&self) -> Duration {
+        *self.now.lock().expect("no panics")
+    }
+
+    async fn sleep(&self, duration: Duration) {
+        let nanos = u64::try_from((self.now() + duration).as_nanos()).expect("a short test");
+        let at = Duration::from_nanos(nanos.next_multiple_of(self.tick.max(1)));
+        let (timer, fired) = oneshot::channel();
+        self.timers.lock().expect("no panics").entry(at).or_default().push(timer);
+        fired.await.expect("timers are kept until they fire");
+    }
+
+    fn random(&self) -> u64 {
+        self.clock.random()
     }
 }
 

@@ -1,33 +1,56 @@
-//! Runs a benchmark's clients for a warm-up and a measurement window.
+//! The measurement window, and the closed-loop driver.
 
+use std::pin::pin;
 use std::time::Duration;
 
-use super::{Benchmark, Ended, Record, Seat, Tally, Task, Terminal, Terminals};
-use crate::client::{ClientError, Environment, Outcome};
-use crate::workloads::recorder::below;
+use futures::future::select;
 
-/// The first pause before another attempt, on average; each further one is twice as long.
-const BACKOFF: Duration = Duration::from_millis(2);
+use super::session::{BACKOFF, Session, sleep_about};
+use super::stream::Stream;
+use super::{Benchmark, Seat, Tally, Terminals};
+use crate::client::Environment;
 
-/// No pause is longer, on average.
-const LONGEST: Duration = Duration::from_millis(500);
+/// The mean delay of a client's start, so that clients do not all start at once.
+const STAGGER: Duration = Duration::from_millis(50);
 
-/// Who has nothing to do looks again after so long.
+/// A client without work asks for some again after this time.
 const IDLE: Duration = Duration::from_millis(20);
 
-/// What a client takes to go on where time only passes if somebody waits.
+/// The least pause after a transaction that took no time. Without it, virtual time would stop.
 const MOMENT: Duration = Duration::from_millis(1);
 
-/// When what happens is counted, by the environment's time.
+/// The bounds of the time that open transactions get after the window closes.
+const SHORTEST_DRAIN: Duration = Duration::from_secs(10);
+const LONGEST_DRAIN: Duration = Duration::from_secs(60);
+
+/// The measurement interval, by the environment's time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Window {
-    /// From when on.
+    /// Its start, inclusive.
     pub from: Duration,
-    /// Until when.
+    /// Its end, exclusive.
     pub until: Duration,
 }
 
-/// Has one client do transactions until the window closes.
+impl Window {
+    /// When the drivers abandon the transactions that are still open. They get as long again as the
+    /// window lasts, but at least 10 and at most 60 seconds.
+    #[must_use]
+    pub fn deadline(&self) -> Duration {
+        self.until.saturating_add(self.length().clamp(SHORTEST_DRAIN, LONGEST_DRAIN))
+    }
+
+    pub(super) fn length(&self) -> Duration {
+        self.until.saturating_sub(self.from)
+    }
+
+    pub(super) fn contains(&self, time: Duration) -> bool {
+        (self.from..self.until).contains(&time)
+    }
+}
+
+/// Runs one client in a closed loop. It starts transactions until the window closes, and returns
+/// when its last one ends, or at [`Window::deadline`].
 pub async fn drive(
     benchmark: &dyn Benchmark,
     terminals: &dyn Terminals,
@@ -36,96 +59,43 @@ pub async fn drive(
     window: Window,
     tally: &Tally,
 ) {
-    let mut client = AtWork { terminals, environment, seat, window, tally, terminal: None };
-    // Not all at once.
-    rest(environment, Duration::from_millis(50)).await;
-    while environment.now() < window.until {
-        let Some(job) = benchmark.draw(&seat, environment) else {
-            environment.sleep(IDLE).await;
-            continue;
-        };
-        environment.sleep(job.asks).await;
-        let began = environment.now();
-        if began >= window.until {
-            return;
+    let pause = |time: Duration| {
+        sleep_until(environment, environment.now().saturating_add(time).min(window.until))
+    };
+    let client = async {
+        let attempts = Stream::new(environment, environment.random());
+        let mut session = Session::new(terminals, seat.region, tally);
+        sleep_about(&attempts, STAGGER).await;
+        while environment.now() < window.until {
+            let Some(job) = benchmark.draw(&seat, environment) else {
+                pause(IDLE).await;
+                continue;
+            };
+            pause(job.asks).await;
+            let began = environment.now();
+            if began >= window.until {
+                return;
+            }
+            let started = tally.start(job.kind, seat, job.asked.unwrap_or(began));
+            if !session.run(&*job.task, started, &attempts).await {
+                sleep_about(&attempts, BACKOFF).await;
+            }
+            let least = if environment.now() == began { MOMENT } else { Duration::ZERO };
+            pause(job.thinks.max(least)).await;
         }
-        if let Some((ended, attempts)) = client.finish(&*job.task).await {
-            tally.done(Record {
-                began: job.asked.unwrap_or(began),
-                ended: environment.now(),
-                kind: job.kind,
-                region: seat.region,
-                client: seat.number,
-                attempts,
-                rolled_back: ended == Ended::RolledBack,
-            });
-        }
-        // Where nothing takes any time, a client would go on at one moment for ever.
-        let stands_still = environment.now() == began;
-        let least = if stands_still { MOMENT } else { Duration::ZERO };
-        environment.sleep(job.thinks.max(least)).await;
-    }
+    };
+    until_deadline(environment, window, client).await;
 }
 
-/// Waits for about that long.
-async fn rest(environment: &dyn Environment, mean: Duration) {
-    let micros = u64::try_from(mean.as_micros()).unwrap_or(u64::MAX / 4);
-    environment.sleep(Duration::from_micros(below(environment, 2 * micros + 1))).await;
-}
-
-struct AtWork<'a> {
-    terminals: &'a dyn Terminals,
-    environment: &'a dyn Environment,
-    seat: Seat,
+/// Runs `work` until it ends or the window's deadline passes.
+pub(super) async fn until_deadline(
+    environment: &dyn Environment,
     window: Window,
-    tally: &'a Tally,
-    terminal: Option<Box<dyn Terminal>>,
+    work: impl Future<Output = ()>,
+) {
+    select(pin!(work), pin!(sleep_until(environment, window.deadline()))).await;
 }
 
-impl AtWork<'_> {
-    /// Tries a transaction until it is over, and how often it was tried; nothing if it came to nothing.
-    async fn finish(&mut self, task: &dyn Task) -> Option<(Ended, u32)> {
-        let (mut pause, mut attempts) = (BACKOFF, 0);
-        loop {
-            attempts += 1;
-            let error = match self.attempt(task).await {
-                Ok(ended) => return Some((ended, attempts)),
-                Err(error) => error,
-            };
-            let now = self.environment.now();
-            self.tally.failed(&error, now);
-            let goes_on = match &mut self.terminal {
-                Some(terminal) if error.outcome != Outcome::Unknown => {
-                    terminal.execute("ROLLBACK").await.is_ok()
-                }
-                _ => false,
-            };
-            if !goes_on {
-                self.terminal = None;
-            }
-            if error.outcome != Outcome::Retry || now >= self.window.until {
-                // Who fails at once again and again would never let time pass.
-                rest(self.environment, BACKOFF).await;
-                return None;
-            }
-            rest(self.environment, pause).await;
-            pause = (pause * 2).min(LONGEST);
-        }
-    }
-
-    async fn attempt(&mut self, task: &dyn Task) -> Result<Ended, ClientError> {
-        let terminal = match &mut self.terminal {
-            Some(terminal) => terminal,
-            None => match self.terminals.open(self.seat.region).await {
-                Ok(open) => self.terminal.insert(open),
-                // Nothing has been asked for.
-                Err(error) => return Err(ClientError { outcome: Outcome::Retry, ..error }),
-            },
-        };
-        let ended = task.attempt(&mut **terminal).await?;
-        if ended == Ended::Committed && self.tally.looks_into_commits() {
-            self.tally.committed(&mut **terminal, self.environment.now()).await;
-        }
-        Ok(ended)
-    }
+pub(super) async fn sleep_until(environment: &dyn Environment, time: Duration) {
+    environment.sleep(time.saturating_sub(environment.now())).await;
 }

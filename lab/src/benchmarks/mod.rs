@@ -1,26 +1,38 @@
-//! Benchmarks: closed-loop clients, and the latency and throughput of their transactions. [`rows`]
-//! runs single statements; [`tpcc`], [`ycsb`], [`smallbank`], [`tpcb`] and [`micro`] follow their
+//! Benchmarks, and the latency and throughput of their transactions. [`rows`] runs single
+//! statements; [`tpcc`], [`ycsb`], [`smallbank`], [`tpcb`] and [`micro`] follow their
 //! specifications and papers.
 //!
-//! A [`Benchmark`] says who sits where ([`Seat`]) and draws what they do ([`Job`]); [`drive()`] has them do it, again
-//! where they are told to try again; a [`Tally`] keeps how long it took and why it went wrong. Where sessions come
-//! from ([`Terminals`]) is up to others, and so is time: the same benchmark runs in virtual time on a cluster of one
-//! process, and over the wire on any server that speaks PostgreSQL's protocol.
+//! A [`Benchmark`] lists its clients ([`Seat`]) and generates their transactions ([`Job`]). A driver
+//! runs them with retries, and a [`Tally`] collects the results. The caller supplies sessions
+//! ([`Terminals`]) and time, so the same benchmark runs in virtual time on a cluster in one process,
+//! and over the wire on any server that speaks PostgreSQL's protocol.
 //!
 //! # What is measured
 //!
-//! * The *latency* of a transaction is what its client waits: from when it is asked for to the answer of its commit,
-//!   with all attempts and the pauses between them. Thinking isn't part of it.
-//! * Only what is asked for and answered within the *window* counts, after a warm-up.
-//! * Clients are a closed loop: who waits asks for nothing else. So a server that stands still is asked less, and
-//!   percentiles flatter it ("coordinated omission"); [`Measured::seconds`] shows such moments.
+//! * In a *closed loop* ([`drive()`]) a client starts a transaction only after its previous one has
+//!   ended. A stalled server therefore receives less load, and the percentiles understate the stall
+//!   ("coordinated omission"). In an *open loop* ([`drive_at_rate`]) transactions arrive on a
+//!   schedule that does not depend on the server.
+//! * *Latency* runs from a transaction's start, or scheduled start, to the answer to its commit. It
+//!   includes the wait for a session, all attempts and the backoff between them, but no think time.
+//! * A transaction belongs to the [`Window`] in which it was started or scheduled. After the window
+//!   closes, open transactions continue until [`Window::deadline`], so that the slowest are not left
+//!   out. Each one counts once: as a latency sample, as failed, or as unfinished.
+//! * *Throughput* counts the transactions that succeed during the window, whenever they started. The
+//!   work done after the window closes does not raise it.
 
 mod common;
 mod driver;
 pub mod micro;
+mod open_loop;
 pub mod rows;
+mod session;
 pub mod smallbank;
 mod statistics;
+mod stream;
+mod tally;
+#[cfg(test)]
+mod tests;
 pub mod tpcb;
 pub mod tpcc;
 pub mod ycsb;
@@ -32,7 +44,9 @@ use crate::client::{Client, ClientError, Environment, Reply};
 
 pub use common::Crowd;
 pub use driver::{Window, drive};
-pub use statistics::{Done, Latencies, Measured, Phases, Record, Second, Tally};
+pub use open_loop::{Arrivals, drive_at_rate};
+pub use statistics::{Done, Latencies, Measured, Phases, Record, Second};
+pub use tally::Tally;
 
 /// A session for a benchmark: it prepares statements that come again, and takes rows in bulk.
 #[async_trait]
@@ -108,6 +122,18 @@ pub trait Task: Send + Sync {
     /// # Errors
     /// [`ClientError`] as the database reports it.
     async fn attempt(&self, terminal: &mut dyn Terminal) -> Result<Ended, ClientError>;
+
+    /// Tries it once, for a task that needs the time.
+    ///
+    /// # Errors
+    /// [`ClientError`] as the database reports it.
+    async fn attempt_in(
+        &self,
+        terminal: &mut dyn Terminal,
+        _environment: &dyn Environment,
+    ) -> Result<Ended, ClientError> {
+        self.attempt(terminal).await
+    }
 }
 
 /// What is done, by whom, on which tables.

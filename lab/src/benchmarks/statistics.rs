@@ -1,21 +1,13 @@
-//! Latency histograms, and counts of commits, retries and errors.
+//! The results of a benchmark: latency histograms, and counts of commits, retries and errors.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
-use super::{Terminal, Window};
-use crate::client::ClientError;
-use crate::commit;
-
-/// Of a latency so many digits are kept.
-const DIGITS: u8 = 4;
-
-/// The longest latency, in microseconds: an hour.
-const LONGEST: u64 = 3_600_000_000;
+/// The significant digits that are kept of a latency.
+pub(super) const DIGITS: u8 = 4;
 
 /// Latencies to a ten thousandth: each that occurred, in microseconds, with how often it did.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -129,24 +121,23 @@ impl Phases {
         ]
     }
 
-    fn add(&mut self, other: &Self) {
+    pub(super) fn add(&mut self, other: &Self) {
         for (sum, (_, more)) in self.parts().into_iter().zip(other.named()) {
             *sum += more;
         }
     }
 
-    fn divided(mut self, by: u64) -> Self {
-        #[expect(clippy::cast_precision_loss, reason = "nobody counts to 2^52")]
-        let by = by.max(1) as f64;
+    pub(super) fn divided(mut self, by: u64) -> Self {
+        let by = float(by.max(1));
         self.parts().into_iter().for_each(|part| *part /= by);
         self
     }
 }
 
-/// A transaction that did what it was to do, as its client saw it. Times are the environment's.
+/// A transaction that succeeded, as its client saw it. Times are the environment's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// When it was asked for.
+    /// When it was started or scheduled.
     pub began: Duration,
     /// When it was answered.
     pub ended: Duration,
@@ -179,9 +170,9 @@ pub struct Second {
 pub struct Done {
     /// The place of the kind in [`Benchmark::kinds`](super::Benchmark::kinds).
     pub kind: usize,
-    /// The region's.
+    /// The index of the clients' region.
     pub region: usize,
-    /// How long those took that did what they were to do.
+    /// The latencies of the transactions that succeeded.
     pub latencies: Latencies,
     /// How many of these were rolled back on purpose.
     pub rolled_back: u64,
@@ -209,7 +200,7 @@ pub struct Done {
 // Phases are read from JSON, which has no NaN.
 impl Eq for Done {}
 
-/// What came of a benchmark.
+/// The results of a benchmark.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Measured {
     /// How long it was measured.
@@ -218,13 +209,13 @@ pub struct Measured {
     pub done: Vec<Done>,
     /// Attempts that failed, by SQLSTATE and message.
     pub failures: BTreeMap<String, u64>,
-    /// Attempts that it took beyond the first.
+    /// Attempts beyond the first, by clients and by the server.
     pub retries: u64,
-    /// The mean of all commits that were looked into.
+    /// The mean over all commits that the server reported on.
     pub phases: Option<Phases>,
     /// Each second from the beginning of the warm-up on.
     pub seconds: Vec<Second>,
-    /// Each transaction, if somebody wanted to know.
+    /// Each successful transaction, if [`Tally::with_records`](super::Tally::with_records) was used.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub records: Vec<Record>,
     /// Open loop only: the arrivals per second that were scheduled in the window.
@@ -236,34 +227,38 @@ pub struct Measured {
 }
 
 impl Measured {
-    /// The latencies of a kind in a region, or of all.
+    fn selected(&self, kind: Option<usize>, region: Option<usize>) -> impl Iterator<Item = &Done> {
+        self.done.iter().filter(move |done| {
+            kind.is_none_or(|kind| kind == done.kind)
+                && region.is_none_or(|region| region == done.region)
+        })
+    }
+
+    /// The latencies of a transaction type in a region. `None` selects all types or regions.
     #[must_use]
     pub fn latencies(&self, kind: Option<usize>, region: Option<usize>) -> Latencies {
-        let wanted = |done: &&Done| {
-            kind.is_none_or(|kind| kind == done.kind)
-                && region.is_none_or(|region| region == done.region)
-        };
-        Latencies::together(self.done.iter().filter(wanted).map(|done| &done.latencies))
+        Latencies::together(self.selected(kind, region).map(|done| &done.latencies))
     }
 
-    /// How many transactions there were in a second.
+    /// The number of transactions that succeeded during the window, whenever they started.
     #[must_use]
-    pub fn rate(&self, latencies: &Latencies) -> f64 {
-        #[expect(clippy::cast_precision_loss, reason = "nobody counts to 2^52")]
-        let count = latencies.count() as f64;
-        count / self.window.as_secs_f64().max(1e-9)
+    pub fn completed(&self, kind: Option<usize>, region: Option<usize>) -> u64 {
+        let completed = |done: &Done| done.completed.unwrap_or_else(|| done.latencies.count());
+        self.selected(kind, region).map(completed).sum()
     }
 
-    /// Transactions that succeeded during the window, per second. `None` selects all types or regions.
+    /// [`Self::completed`] per second.
     #[must_use]
     pub fn throughput(&self, kind: Option<usize>, region: Option<usize>) -> f64 {
-        let wanted = |done: &&Done| {
-            kind.is_none_or(|kind| kind == done.kind)
-                && region.is_none_or(|region| region == done.region)
-        };
-        let completed = |done: &Done| done.completed.unwrap_or_else(|| done.latencies.count());
-        float(self.done.iter().filter(wanted).map(completed).sum())
-            / self.window.as_secs_f64().max(1e-9)
+        float(self.completed(kind, region)) / self.window.as_secs_f64().max(1e-9)
+    }
+
+    /// The total throughput, times the share that `latencies` has of all samples. For one type or
+    /// region this is an estimate; [`Self::throughput`] is exact.
+    #[must_use]
+    pub fn rate(&self, latencies: &Latencies) -> f64 {
+        let samples: u64 = self.done.iter().map(|done| done.latencies.count()).sum();
+        self.throughput(None, None) * (float(latencies.count()) / float(samples.max(1)))
     }
 
     /// Whether an open loop offered more than the system could serve: over 5% of the arrivals were
@@ -293,133 +288,6 @@ impl Measured {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "counts stay below 2^52")]
-fn float(count: u64) -> f64 {
+pub(super) fn float(count: u64) -> f64 {
     count as f64
-}
-
-#[derive(Debug, Default)]
-struct State {
-    done: BTreeMap<(usize, usize), (Option<Histogram<u64>>, u64)>,
-    failures: BTreeMap<String, u64>,
-    retries: u64,
-    phases: (Phases, u64),
-    /// What the transactions of each second took, in microseconds.
-    seconds: Vec<Vec<u64>>,
-    records: Vec<Record>,
-}
-
-/// Keeps what clients do.
-#[derive(Debug)]
-pub struct Tally {
-    window: Window,
-    began: Duration,
-    looks: bool,
-    records: bool,
-    state: Mutex<State>,
-}
-
-impl Tally {
-    /// From now on. It asks after every commit where its time went, if it is to: on Meridian.
-    #[must_use]
-    pub fn new(began: Duration, window: Window, looks: bool) -> Self {
-        Self { window, began, looks, records: false, state: Mutex::default() }
-    }
-
-    /// The same, and it keeps each transaction.
-    #[must_use]
-    pub fn with_records(self) -> Self {
-        Self { records: true, ..self }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn counts(&self, at: Duration) -> bool {
-        (self.window.from..=self.window.until).contains(&at)
-    }
-
-    pub(super) fn looks_into_commits(&self) -> bool {
-        self.looks
-    }
-
-    /// A transaction did what it was to do.
-    pub(super) fn done(&self, record: Record) {
-        let mut state = self.lock();
-        let (from, until) = (record.began, record.ended);
-        let micros = u64::try_from((until - from).as_micros()).unwrap_or(u64::MAX);
-        let second = usize::try_from(until.saturating_sub(self.began).as_secs()).unwrap_or(0);
-        if until <= self.window.until {
-            if state.seconds.len() <= second {
-                state.seconds.resize(second + 1, Vec::new());
-            }
-            state.seconds[second].push(micros);
-        }
-        if !self.counts(from) || !self.counts(until) {
-            return;
-        }
-        if self.records {
-            state.records.push(record);
-        }
-        state.retries += u64::from(record.attempts - 1);
-        let (latencies, rolled_back) = state.done.entry((record.kind, record.region)).or_default();
-        *rolled_back += u64::from(record.rolled_back);
-        if latencies.is_none() {
-            *latencies = Histogram::new_with_bounds(1, LONGEST, DIGITS).ok();
-        }
-        if let Some(latencies) = latencies {
-            latencies.saturating_record(micros.max(1));
-        }
-    }
-
-    /// An attempt failed.
-    pub(super) fn failed(&self, error: &ClientError, at: Duration) {
-        if self.counts(at) {
-            *self.lock().failures.entry(error.to_string()).or_default() += 1;
-        }
-    }
-
-    /// Asks where a commit's time went.
-    pub(super) async fn committed(&self, terminal: &mut dyn Terminal, at: Duration) {
-        if !self.counts(at) {
-            return;
-        }
-        let Ok(reply) = terminal.execute(commit::ASK).await else { return };
-        let text = reply.rows.first().and_then(|row| row.first()?.as_deref());
-        if let Some(phases) = text.and_then(|text| serde_json::from_str(text).ok()) {
-            let (sum, count) = &mut self.lock().phases;
-            sum.add(&phases);
-            *count += 1;
-        }
-    }
-
-    /// What came of it all.
-    #[must_use]
-    pub fn measured(&self) -> Measured {
-        let state = self.lock();
-        let done = state.done.iter().map(|((kind, region), (latencies, rolled_back))| Done {
-            kind: *kind,
-            region: *region,
-            latencies: latencies.as_ref().map(Latencies::from).unwrap_or_default(),
-            rolled_back: *rolled_back,
-            ..Done::default()
-        });
-        let second = |took: &Vec<u64>| {
-            let mut took = took.clone();
-            took.sort_unstable();
-            let median = took.get(took.len() / 2).copied().unwrap_or_default();
-            Second { count: took.len() as u64, median: Duration::from_micros(median) }
-        };
-        let (phases, looked) = state.phases;
-        Measured {
-            window: self.window.until - self.window.from,
-            done: done.collect(),
-            failures: state.failures.clone(),
-            retries: state.retries,
-            phases: (looked > 0).then(|| phases.divided(looked)),
-            seconds: state.seconds.iter().map(second).collect(),
-            records: state.records.clone(),
-            ..Measured::default()
-        }
-    }
 }

@@ -8,20 +8,20 @@ use serde::{Deserialize, Serialize};
 use super::Settings;
 use crate::benchmarks::Measured;
 
-/// What came of one run.
+/// The results of one run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Outcome {
     /// The regions' names.
     pub regions: Vec<String>,
     /// What the transactions are called.
     pub kinds: Vec<String>,
-    /// What the clients have met.
+    /// What the clients measured.
     pub measured: Measured,
     /// The least that a transaction can take for a client in that region, by its place, where that is known.
     pub floors: BTreeMap<usize, Duration>,
     /// What a transaction has cost on average beside time, such as messages between nodes.
     pub costs: BTreeMap<String, f64>,
-    /// What must not be, in words; nothing, if nobody has looked.
+    /// The violations that the checkers found; `None` if the run was not checked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub violations: Option<Vec<String>>,
     /// Tells whether two runs were the same: a hash of every message between the nodes, and when it was delivered.
@@ -31,14 +31,14 @@ pub struct Outcome {
     pub notes: Vec<String>,
 }
 
-/// A run and what came of it.
+/// A run and its results.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Run {
     /// What is swept over, as the experiment writes it.
     pub values: Vec<String>,
     /// All settings.
     pub settings: Settings,
-    /// What came of it.
+    /// Its results.
     pub outcome: Outcome,
 }
 

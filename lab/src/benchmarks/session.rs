@@ -1,0 +1,119 @@
+//! Runs transactions on one session, with retries. Both drivers use it.
+
+use std::time::Duration;
+
+use super::tally::Started;
+use super::{Ended, Phases, Tally, Task, Terminal, Terminals};
+use crate::client::{ClientError, Environment, Outcome};
+use crate::commit::{self, Report};
+use crate::workloads::recorder::below;
+
+/// The mean pause before the first retry. It doubles with each further one.
+pub(super) const BACKOFF: Duration = Duration::from_millis(2);
+
+/// The limit of the mean pause.
+const LONGEST_BACKOFF: Duration = Duration::from_millis(500);
+
+/// Sleeps for a uniformly distributed time with this mean.
+pub(super) async fn sleep_about(environment: &dyn Environment, mean: Duration) {
+    let micros = u64::try_from(mean.as_micros()).unwrap_or(u64::MAX / 4);
+    environment.sleep(Duration::from_micros(below(environment, 2 * micros + 1))).await;
+}
+
+/// A session that connects on first use, and again after its connection breaks.
+pub(super) struct Session<'a> {
+    terminals: &'a dyn Terminals,
+    region: usize,
+    tally: &'a Tally,
+    connection: Option<Connection>,
+}
+
+struct Connection {
+    terminal: Box<dyn Terminal>,
+    /// The last report that was read. The server repeats it until the next commit.
+    last_commit: Option<(Report, Phases)>,
+}
+
+impl<'a> Session<'a> {
+    pub fn new(terminals: &'a dyn Terminals, region: usize, tally: &'a Tally) -> Self {
+        Self { terminals, region, tally, connection: None }
+    }
+
+    pub fn region(&self) -> usize {
+        self.region
+    }
+
+    /// Tries a transaction until it succeeds, or fails with an error that allows no retry. Returns
+    /// whether it succeeded. If the future is dropped first, the transaction stays unfinished.
+    pub async fn run(
+        &mut self,
+        task: &dyn Task,
+        started: Started,
+        environment: &dyn Environment,
+    ) -> bool {
+        let (mut backoff, mut attempts) = (BACKOFF, 1_u32);
+        loop {
+            let error = match self.attempt(task, environment).await {
+                Ok(ended) => {
+                    self.tally.succeeded(started, environment.now(), attempts, ended);
+                    if let Some((retries, phases)) = self.new_commit().await {
+                        self.tally.retried(started, retries);
+                        self.tally.committed(started, &phases);
+                    }
+                    return true;
+                }
+                Err(error) => error,
+            };
+            self.tally.attempt_failed(started, &error);
+            if error.outcome != Outcome::Retry {
+                self.tally.failed(started, environment.now());
+                self.recover(&error).await;
+                // A script may have committed before it failed. That report must not be taken for
+                // the next transaction's.
+                self.new_commit().await;
+                return false;
+            }
+            self.recover(&error).await;
+            sleep_about(environment, backoff).await;
+            backoff = (backoff * 2).min(LONGEST_BACKOFF);
+            attempts = attempts.saturating_add(1);
+            self.tally.retried(started, 1);
+        }
+    }
+
+    async fn attempt(
+        &mut self,
+        task: &dyn Task,
+        environment: &dyn Environment,
+    ) -> Result<Ended, ClientError> {
+        let connection = match &mut self.connection {
+            Some(connection) => connection,
+            None => match self.terminals.open(self.region).await {
+                Ok(terminal) => self.connection.insert(Connection { terminal, last_commit: None }),
+                // No statement was sent, so a retry is safe.
+                Err(error) => return Err(ClientError { outcome: Outcome::Retry, ..error }),
+            },
+        };
+        task.attempt_in(&mut *connection.terminal, environment).await
+    }
+
+    /// Rolls back after an error, or drops a connection whose state is unknown.
+    async fn recover(&mut self, error: &ClientError) {
+        let Some(connection) = &mut self.connection else { return };
+        if error.outcome == Outcome::Unknown
+            || connection.terminal.execute("ROLLBACK").await.is_err()
+        {
+            self.connection = None;
+        }
+    }
+
+    /// The server's retries and the phases of the last commit, if there was one since the previous
+    /// call. It also runs during the warm-up, whose last commit would otherwise look new.
+    async fn new_commit(&mut self) -> Option<(u64, Phases)> {
+        let connection = self.connection.as_mut().filter(|_| self.tally.reads_commit_reports())?;
+        let report = commit::report(&mut *connection.terminal).await?;
+        let is_new = connection.last_commit.as_ref() != Some(&report);
+        let (report, phases) = connection.last_commit.insert(report);
+        is_new.then_some((report.retries, *phases))
+    }
+}

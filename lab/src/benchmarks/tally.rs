@@ -1,0 +1,239 @@
+//! Collects the results of transactions while a benchmark runs.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use hdrhistogram::Histogram;
+
+use super::statistics::{DIGITS, float};
+use super::{Done, Ended, Latencies, Measured, Phases, Record, Seat, Second, Window};
+use crate::client::ClientError;
+
+/// The longest latency in microseconds: an hour.
+const LONGEST: u64 = 3_600_000_000;
+
+/// A transaction whose start was counted.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Started {
+    kind: usize,
+    seat: Seat,
+    began: Duration,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct PhaseSum {
+    sum: Phases,
+    commits: u64,
+}
+
+impl PhaseSum {
+    fn add(&mut self, phases: &Phases) {
+        self.sum.add(phases);
+        self.commits += 1;
+    }
+
+    fn mean(&self) -> Option<Phases> {
+        (self.commits > 0).then(|| self.sum.divided(self.commits))
+    }
+}
+
+/// The counts of one transaction type in one region; see [`Done`].
+#[derive(Debug, Default)]
+struct Counts {
+    started: u64,
+    latencies: Option<Histogram<u64>>,
+    rolled_back: u64,
+    failed: u64,
+    retries: u64,
+    completed: u64,
+    phases: PhaseSum,
+}
+
+impl Counts {
+    fn done(&self, kind: usize, region: usize) -> Done {
+        let latencies = self.latencies.as_ref().map(Latencies::from).unwrap_or_default();
+        Done {
+            kind,
+            region,
+            unfinished: self.started - latencies.count() - self.failed,
+            latencies,
+            rolled_back: self.rolled_back,
+            failed: self.failed,
+            retries: self.retries,
+            phases: self.phases.mean(),
+            commits: self.phases.commits,
+            completed: Some(self.completed),
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct State {
+    is_open_loop: bool,
+    counts: BTreeMap<(usize, usize), Counts>,
+    failures: BTreeMap<String, u64>,
+    phases: PhaseSum,
+    /// The open transactions at the start, middle and end of the window.
+    backlog: [u64; 3],
+    /// The latencies in microseconds of the transactions that ended in each second.
+    seconds: Vec<Vec<u64>>,
+    records: Vec<Record>,
+}
+
+impl State {
+    fn counts(&mut self, started: Started) -> &mut Counts {
+        self.counts.entry((started.kind, started.seat.region)).or_default()
+    }
+}
+
+/// Collects the results of all clients.
+#[derive(Debug)]
+pub struct Tally {
+    window: Window,
+    began: Duration,
+    reads_commit_reports: bool,
+    records: bool,
+    state: Mutex<State>,
+}
+
+impl Tally {
+    /// `began` is the start of the warm-up. With `looks`, clients read `meridian.last_commit` after
+    /// each transaction, which gives the phases and the server's retries.
+    #[must_use]
+    pub fn new(began: Duration, window: Window, looks: bool) -> Self {
+        Self { window, began, reads_commit_reports: looks, records: false, state: Mutex::default() }
+    }
+
+    /// Also keeps a [`Record`] of each successful transaction.
+    #[must_use]
+    pub fn with_records(self) -> Self {
+        Self { records: true, ..self }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The state, if the transaction belongs to the window.
+    fn lock_for(&self, started: Started) -> Option<MutexGuard<'_, State>> {
+        self.window.contains(started.began).then(|| self.lock())
+    }
+
+    pub(super) fn reads_commit_reports(&self) -> bool {
+        self.reads_commit_reports
+    }
+
+    /// Marks the results as those of an open loop, and returns the start of the warm-up.
+    pub(super) fn begin_open_loop(&self) -> Duration {
+        self.lock().is_open_loop = true;
+        self.began
+    }
+
+    /// Applies `change` to the samples of the backlog that are taken after `time`.
+    fn change_backlog(&self, time: Duration, change: impl Fn(&mut u64)) {
+        let Window { from, until } = self.window;
+        let sampled = [from, from + self.window.length() / 2, until];
+        for (backlog, sampled) in self.lock().backlog.iter_mut().zip(sampled) {
+            if time < sampled {
+                change(backlog);
+            }
+        }
+    }
+
+    /// Counts a transaction. It is unfinished until it succeeds or fails.
+    pub(super) fn start(&self, kind: usize, seat: Seat, began: Duration) -> Started {
+        let started = Started { kind, seat, began };
+        self.change_backlog(began, |backlog| *backlog += 1);
+        if let Some(mut state) = self.lock_for(started) {
+            state.counts(started).started += 1;
+        }
+        started
+    }
+
+    pub(super) fn succeeded(&self, started: Started, at: Duration, attempts: u32, ended: Ended) {
+        let Started { kind, seat, began } = started;
+        self.change_backlog(at.max(began), |backlog| *backlog -= 1);
+        let micros = u64::try_from(at.saturating_sub(began).as_micros()).unwrap_or(u64::MAX);
+        let mut state = self.lock();
+        if at < self.window.until {
+            let second = usize::try_from(at.saturating_sub(self.began).as_secs()).unwrap_or(0);
+            if state.seconds.len() <= second {
+                state.seconds.resize(second + 1, Vec::new());
+            }
+            state.seconds[second].push(micros);
+        }
+        if self.window.contains(at) {
+            state.counts(started).completed += 1;
+        }
+        if !self.window.contains(began) {
+            return;
+        }
+        let rolled_back = ended == Ended::RolledBack;
+        if self.records {
+            let Seat { region, number: client } = seat;
+            let record = Record { began, ended: at, kind, region, client, attempts, rolled_back };
+            state.records.push(record);
+        }
+        let counts = state.counts(started);
+        counts.rolled_back += u64::from(rolled_back);
+        if counts.latencies.is_none() {
+            counts.latencies = Histogram::new_with_bounds(1, LONGEST, DIGITS).ok();
+        }
+        if let Some(latencies) = &mut counts.latencies {
+            latencies.saturating_record(micros.max(1));
+        }
+    }
+
+    pub(super) fn failed(&self, started: Started, at: Duration) {
+        self.change_backlog(at.max(started.began), |backlog| *backlog -= 1);
+        if let Some(mut state) = self.lock_for(started) {
+            state.counts(started).failed += 1;
+        }
+    }
+
+    pub(super) fn attempt_failed(&self, started: Started, error: &ClientError) {
+        if let Some(mut state) = self.lock_for(started) {
+            *state.failures.entry(error.to_string()).or_default() += 1;
+        }
+    }
+
+    pub(super) fn retried(&self, started: Started, retries: u64) {
+        if let Some(mut state) = self.lock_for(started) {
+            state.counts(started).retries += retries;
+        }
+    }
+
+    pub(super) fn committed(&self, started: Started, phases: &Phases) {
+        if let Some(mut state) = self.lock_for(started) {
+            state.counts(started).phases.add(phases);
+            state.phases.add(phases);
+        }
+    }
+
+    /// The results so far.
+    #[must_use]
+    pub fn measured(&self) -> Measured {
+        let state = self.lock();
+        let done = state.counts.iter().map(|((kind, region), counts)| counts.done(*kind, *region));
+        let second = |took: &Vec<u64>| {
+            let mut took = took.clone();
+            took.sort_unstable();
+            let median = took.get(took.len() / 2).copied().unwrap_or_default();
+            Second { count: took.len() as u64, median: Duration::from_micros(median) }
+        };
+        let window = self.window.length();
+        let arrivals = state.counts.values().map(|counts| counts.started).sum();
+        Measured {
+            window,
+            done: done.collect(),
+            failures: state.failures.clone(),
+            retries: state.counts.values().map(|counts| counts.retries).sum(),
+            phases: state.phases.mean(),
+            seconds: state.seconds.iter().map(second).collect(),
+            records: state.records.clone(),
+            offered: state.is_open_loop.then(|| float(arrivals) / window.as_secs_f64().max(1e-9)),
+            backlog: state.is_open_loop.then_some(state.backlog),
+        }
+    }
+}
