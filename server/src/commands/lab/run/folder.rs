@@ -1,0 +1,82 @@
+//! The results folder: the experiment, copies of its input files, and the reports.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use meridian_lab::experiments::Experiment;
+use meridian_lab::experiments::outcome::Results;
+use meridian_lab::reports::{csv, page, plots, summary_csv};
+use meridian_server_harness::experiment::inputs;
+use meridian_server_node::options::fresh_seed;
+use meridian_truetime::World;
+
+use super::OutputArgs;
+use super::error::{SweepError, at};
+
+/// The folder that `--out` names, or `runs/NAME-DATE`.
+pub(super) fn choose(experiment: &Experiment, output: &OutputArgs) -> PathBuf {
+    output.out.clone().unwrap_or_else(|| {
+        let now = World::real(fresh_seed()).true_time().to_string();
+        let now: String = now.chars().take(19).map(|c| if c == ':' { '-' } else { c }).collect();
+        PathBuf::from("runs").join(format!("{}-{now}", experiment.name().replace('/', "-")))
+    })
+}
+
+/// Saves the experiment's text and its input files, which `files` maps from their paths as written
+/// to their actual paths. A folder that is refused is left unchanged.
+pub(super) fn prepare(
+    folder: &Path,
+    text: &str,
+    files: &BTreeMap<String, PathBuf>,
+    resume: bool,
+) -> Result<(), SweepError> {
+    let experiment = folder.join("experiment.toml");
+    let is_resumed = match fs::read(&experiment) {
+        Ok(_) if !resume => return Err(SweepError::Taken(folder.to_owned())),
+        Ok(kept) if kept != text.as_bytes() => return Err(SweepError::Another(folder.to_owned())),
+        kept => kept.is_ok(),
+    };
+    let mut copies = Vec::new();
+    for (written, file) in files {
+        let (copy, content) = (inputs::copy_in(folder, written), at(file, fs::read(file))?);
+        if !is_resumed {
+            copies.push((copy, content));
+        } else if !fs::read(&copy).is_ok_and(|kept| kept == content) {
+            return Err(SweepError::ChangedInput { file: file.clone(), copy });
+        }
+    }
+    at(folder, fs::create_dir_all(folder.join("runs")))?;
+    if is_resumed {
+        return Ok(());
+    }
+    for (copy, content) in copies {
+        at(&copy, copy.parent().map_or(Ok(()), fs::create_dir_all))?;
+        at(&copy, fs::write(&copy, content))?;
+    }
+    // It is written last, so a folder that has it has all copies.
+    at(&experiment, fs::write(&experiment, text))
+}
+
+/// Writes the tables, the plots and the report.
+pub(super) fn write_results(results: &Results, folder: &Path) -> Result<(), SweepError> {
+    let file = |name: &str, text: &str| {
+        let path = folder.join(name);
+        at(&path, fs::write(&path, text))
+    };
+    file("results.csv", &csv(results))?;
+    file("summary.csv", &summary_csv(results))?;
+    let runs = results.runs.iter().map(|run| {
+        serde_json::json!({ "values": run.values, "settings": run.settings, "outcome": run.outcome })
+    });
+    let runs: Vec<_> = runs.collect();
+    let json = serde_json::json!({
+        "name": results.name, "version": results.version, "swept": results.swept, "runs": runs,
+    });
+    file("results.json", &json.to_string())?;
+    let plots = plots(results).map_err(|error| SweepError::Plot(error.to_string()))?;
+    for plot in &plots {
+        file(&format!("{}.svg", plot.name), &plot.svg)?;
+    }
+    file("report.html", &page(results, &plots))
+}

@@ -1,0 +1,164 @@
+//! The summary of an experiment for the terminal.
+
+use meridian_lab::experiments::Protocol;
+use meridian_lab::experiments::outcome::{Results, Run};
+use meridian_lab::reports::{COLUMNS, SummaryRow, summary_rows};
+
+use crate::table::{right_align, table};
+
+/// The columns that a terminal has room for.
+const SHOWN: [&str; 10] = [
+    "count",
+    "per_second",
+    "p50_ms",
+    "p95_ms",
+    "p99_ms",
+    "floor_ms",
+    "failed",
+    "unfinished",
+    "retries",
+    "failed_attempts",
+];
+
+/// The results of the workload `pairs`.
+const SHOWN_OF_PAIRS: [&str; 2] = ["reversed", "seen"];
+
+/// A longer table leaves out single regions, unless it has lower bounds to compare them with.
+const MOST_ROWS: usize = 60;
+
+/// The most violations that are printed for one run.
+const MOST_VIOLATIONS: usize = 5;
+
+/// The table, the guarantee of each protocol, and the violations.
+pub(super) fn text(results: &Results) -> String {
+    let mut lines = vec![numbers(results)];
+    if results.runs.iter().any(|run| run.settings.repetitions > 1) {
+        lines.push("± is the 95% confidence interval over the repetitions.".to_owned());
+    }
+    for protocol in Protocol::ALL {
+        if results.runs.iter().any(|run| run.settings.protocol == protocol) {
+            lines.push(format!("{}: {}", protocol.name(), protocol.guarantee()));
+        }
+    }
+    for (number, run) in (1..).zip(&results.runs) {
+        lines.extend(violation_lines(number, run));
+    }
+    lines.join("\n")
+}
+
+fn numbers(results: &Results) -> String {
+    let has_pairs = results.runs.iter().any(|run| run.settings.workload.name == "pairs");
+    let has_floors = results.runs.iter().any(|run| !run.outcome.floors.is_empty());
+    let swept = results.swept.iter().map(String::as_str).filter(|name| *name != "repetition");
+    let names: Vec<&str> = swept.chain(["transaction", "region"]).collect();
+    let shown = SHOWN.into_iter().filter(|name| has_floors || *name != "floor_ms");
+    let shown: Vec<&str> = shown.chain(SHOWN_OF_PAIRS.into_iter().filter(|_| has_pairs)).collect();
+    let mut rows = summary_rows(results);
+    if rows.len() > MOST_ROWS && !has_floors {
+        // The total over all regions comes first.
+        rows.dedup_by(|row, first| {
+            row.values == first.values && row.transaction == first.transaction
+        });
+    }
+    let mut summary = table();
+    summary.set_header([&names[..], &shown].concat());
+    for row in &rows {
+        let texts = row.values.iter().chain([&row.transaction, &row.region]).cloned();
+        summary.add_row(texts.chain(shown.iter().map(|name| cell(row, name).unwrap_or_default())));
+    }
+    right_align(&mut summary, names.len()..names.len() + shown.len());
+    summary.to_string()
+}
+
+fn cell(row: &SummaryRow, name: &str) -> Option<String> {
+    let column = COLUMNS.iter().position(|(known, _)| *known == name)?;
+    let number = row.numbers[column]?;
+    let interval = row.ci95[column].filter(|interval| *interval > 0.0);
+    // A mean of counts gets a decimal too, so that a single failure does not round to zero.
+    let least = usize::from(interval.is_some());
+    let most = if SHOWN_OF_PAIRS.contains(&name) { 2 } else { 1 };
+    let digits = COLUMNS[column].1.clamp(least, most);
+    Some(match interval {
+        Some(interval) => format!("{number:.digits$} ± {interval:.digits$}"),
+        None => format!("{number:.digits$}"),
+    })
+}
+
+fn violations(run: &Run) -> &[String] {
+    run.outcome.violations.as_deref().unwrap_or_default()
+}
+
+fn violation_lines(number: usize, run: &Run) -> Vec<String> {
+    let found = violations(run);
+    let label = if run.settings.expect_violations { "expected violation" } else { "violation" };
+    let values =
+        if run.values.is_empty() { String::new() } else { format!(" ({})", run.values.join(", ")) };
+    let more = (found.len() > MOST_VIOLATIONS)
+        .then(|| format!("{} more are in results.json", found.len() - MOST_VIOLATIONS));
+    let texts = found.iter().take(MOST_VIOLATIONS).chain(&more);
+    texts.map(|text| format!("{label} in run {number}{values}: {text}")).collect()
+}
+
+pub(super) fn runs_with_unexpected_violations(results: &Results) -> usize {
+    let strict = results.runs.iter().filter(|run| !run.settings.expect_violations);
+    strict.filter(|run| !violations(run).is_empty()).count()
+}
+
+/// A warning, if runs expect violations and none of them has any.
+pub(super) fn unmet_expectation(results: &Results) -> Option<&'static str> {
+    let expecting = || results.runs.iter().filter(|run| run.settings.expect_violations);
+    if expecting().next().is_none() || expecting().any(|run| !violations(run).is_empty()) {
+        None
+    } else if expecting().any(|run| run.outcome.violations.is_some()) {
+        Some("the experiment expects violations, but the check found none")
+    } else {
+        Some("the experiment expects violations, but no check ran; use --check")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_lab::experiments::Settings;
+    use meridian_lab::experiments::outcome::Outcome;
+
+    use super::*;
+
+    /// A run for each pair: whether it expects violations, and how many it has.
+    fn results(runs: &[(bool, usize)]) -> Results {
+        let run = |&(expect_violations, found): &(bool, usize)| Run {
+            values: vec!["4ms".to_owned()],
+            settings: Settings { expect_violations, ..Settings::default() },
+            outcome: Outcome {
+                violations: Some(vec!["a cycle".to_owned(); found]),
+                ..Outcome::default()
+            },
+        };
+        Results {
+            name: String::new(),
+            text: String::new(),
+            swept: vec!["epsilon".to_owned()],
+            planned: runs.len(),
+            runs: runs.iter().map(run).collect(),
+            command: String::new(),
+            version: String::new(),
+        }
+    }
+
+    #[test]
+    fn violations_are_printed_and_only_unexpected_ones_fail() {
+        let results = results(&[(false, 0), (false, 7), (true, 1)]);
+        assert_eq!(runs_with_unexpected_violations(&results), 1);
+        let text = text(&results);
+        assert_eq!(text.matches("\nviolation in run 2 (4ms): a cycle").count(), 5, "{text}");
+        assert!(text.contains("run 2 (4ms): 2 more are in results.json"), "{text}");
+        assert!(text.ends_with("\nexpected violation in run 3 (4ms): a cycle"), "{text}");
+    }
+
+    #[test]
+    fn one_violation_meets_the_expectation() {
+        assert_eq!(unmet_expectation(&results(&[(false, 0)])), None);
+        assert_eq!(unmet_expectation(&results(&[(true, 0), (true, 1)])), None);
+        let warning = unmet_expectation(&results(&[(true, 0), (false, 1)]));
+        assert!(warning.is_some_and(|warning| warning.ends_with("found none")));
+    }
+}
