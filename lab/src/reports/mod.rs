@@ -1,16 +1,89 @@
 //! Results as people and programs read them: tables, plots, and a page with both.
 
+#[cfg(test)]
+mod fixtures;
+mod interval;
 mod page;
-mod plot;
+mod plots;
 mod rows;
+mod summary;
+mod tables;
 mod timeline;
+mod warnings;
 
 pub use page::page;
-pub use plot::{Plot, plots};
+pub use plots::{Plot, plots};
 pub use rows::{COLUMNS, Row, csv, records, rows};
+pub use summary::{SummaryRow, summary_csv, summary_rows};
 pub use timeline::{Arrow, Lane, Step, Timeline};
+pub use warnings::warnings;
 
-/// Text as HTML and SVG have it.
+use std::time::Duration;
+
+use crate::experiments::Protocol;
+use crate::experiments::outcome::Run;
+
+impl Protocol {
+    /// The consistency that the protocol guarantees.
+    #[must_use]
+    pub fn guarantee(self) -> &'static str {
+        match self {
+            Self::CommitWait => "external consistency while clocks keep their bound",
+            Self::TwoPhase => "serializability",
+            Self::Calvin => "strict serializability regardless of clocks",
+        }
+    }
+}
+
+/// A protocol's name in prose and legends.
+fn protocol_label(protocol: Protocol) -> &'static str {
+    match protocol {
+        Protocol::CommitWait => "commit wait",
+        Protocol::TwoPhase => "plain 2PC",
+        Protocol::Calvin => "Calvin",
+    }
+}
+
+/// The workload `pairs` measures the order of timestamps; its latency is of no interest.
+fn is_pairs(run: &Run) -> bool {
+    run.settings.workload.name == "pairs"
+}
+
+/// Escapes text for HTML and SVG.
 fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
+}
+
+fn millis(time: Duration) -> f64 {
+    time.as_secs_f64() * 1e3
+}
+
+#[expect(clippy::cast_precision_loss, reason = "counts stay below 2^52")]
+fn float(count: impl TryInto<u64>) -> f64 {
+    count.try_into().unwrap_or(u64::MAX) as f64
+}
+
+/// Formats a measurement for prose, with about two significant digits or all integer ones.
+fn rounded(number: f64) -> String {
+    let factor = match number.abs() {
+        10.0.. => 1.0,
+        1.0.. => 10.0,
+        _ => 100.0,
+    };
+    ((number * factor).round() / factor).to_string()
+}
+
+/// Joins items as in "a, b and c".
+fn enumerated(items: &[impl AsRef<str>]) -> String {
+    let items: Vec<&str> = items.iter().map(AsRef::as_ref).collect();
+    match items.split_last() {
+        Some((last, rest)) if !rest.is_empty() => format!("{} and {last}", rest.join(", ")),
+        _ => items.concat(),
+    }
+}
+
+/// The items without duplicates, in order of first appearance.
+fn distinct<T: Ord + Clone>(items: impl IntoIterator<Item = T>) -> Vec<T> {
+    let mut seen = std::collections::BTreeSet::new();
+    items.into_iter().filter(|item| seen.insert(item.clone())).collect()
 }

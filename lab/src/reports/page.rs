@@ -1,111 +1,164 @@
-//! A page that stands alone: what was run, plots, all numbers, and how to repeat it.
+//! The report page: findings, plots, tables, and how to repeat the experiment.
 
-use std::fmt::Write as _;
-
-use super::{COLUMNS, Plot, escaped, rows};
-use crate::experiments::outcome::Results;
+use super::plots::{findings, headline_count};
+use super::summary::cells;
+use super::{Plot, escaped, tables, warnings};
+use crate::experiments::outcome::{Results, Run};
 
 const STYLE: &str = "\
-body { font: 16px/1.5 system-ui, sans-serif; max-width: 60rem; margin: 2rem auto; padding: 0 1rem; color: #1a1a1a }
+body { font: 16px/1.5 system-ui, sans-serif; max-width: 60rem; margin: 2rem auto; padding: 0 1rem; color: #1a1a1a; background: white }
 h1 { line-height: 1.2 }
-figure { margin: 1rem 0; overflow-x: auto }
+figure { margin: 1.5rem 0; overflow-x: auto }
 svg { width: 100%; min-width: 42rem; height: auto }
 pre { background: #f3f3f3; padding: .8rem; overflow-x: auto }
-.wide { overflow-x: auto }
-table { border-collapse: collapse; font-size: .85rem; font-variant-numeric: tabular-nums }
-th, td { padding: .25rem .6rem; border-bottom: 1px solid #ddd; text-align: right; white-space: nowrap }
+.findings { font-size: 1.1rem }
+.warnings, .violations { margin: 1rem 0; padding: .1rem 1rem; border-left: 5px solid #c98a00; background: #fff8e6 }
+.warnings { font-size: .9rem }
+.warnings ul { padding-left: 1rem }
+.unexpected { border-color: #b00020; background: #fdecee }
+.scroll { overflow: auto; max-height: 36rem }
+details { margin: 1rem 0 }
+summary { cursor: pointer; font-weight: 600 }
+table { border-collapse: collapse; font-size: .8rem; font-variant-numeric: tabular-nums }
+th, td { padding: .25rem .35rem; border-bottom: 1px solid #ddd; text-align: right; white-space: nowrap }
+th { position: sticky; top: 0; background: #f3f3f3 }
+td i, td small { color: #666 }
 th.text, td.text { text-align: left }";
 
-/// The page.
+/// The number of violations that the page quotes, for expected and unexpected ones each.
+const MAX_VIOLATIONS: usize = 20;
+
+/// The page, as one HTML file without external resources.
 #[must_use]
 pub fn page(results: &Results, plots: &[Plot]) -> String {
     let settings = results.runs.first().map(|run| &run.settings);
     let title = settings.map(|settings| settings.title.as_str()).filter(|title| !title.is_empty());
     let title = escaped(title.unwrap_or(&results.name));
+    let cells = cells(results);
     let mut page = format!(
         "<!DOCTYPE html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
          <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n<title>{title}</title>\n\
          <style>{STYLE}</style>\n</head>\n<body>\n<h1>{title}</h1>\n"
     );
-    for paragraph in settings.map_or("", |settings| &settings.about).split("\n\n") {
-        if !paragraph.trim().is_empty() {
-            let _ = writeln!(page, "<p>{}</p>", escaped(paragraph.trim()));
-        }
-    }
     let (done, planned) = (results.runs.len(), results.planned);
     if done < planned {
-        let _ = writeln!(page, "<p><strong>{done} of {planned} runs are done.</strong></p>");
+        page += &format!("<p><strong>{done} of {planned} runs are done.</strong></p>\n");
     }
-    for plot in plots {
-        let _ =
-            writeln!(page, "<figure aria-label=\"{}\">{}</figure>", escaped(&plot.title), plot.svg);
+    let findings = findings(results, &cells);
+    if !findings.is_empty() {
+        page += &format!("<p class=\"findings\">{}</p>\n", escaped(&findings.join(" ")));
     }
-    let _ = write!(page, "<h2>Numbers</h2>\n{}", table(results));
-    page += &lists(results);
-    let _ = write!(
-        page,
-        "<h2>To repeat it</h2>\n<pre>{}</pre>\n<p>{}. The experiment:</p>\n<pre>{}</pre>\n</body>\n</html>\n",
+    page += &violations(results);
+    let about = settings.map_or("", |settings| &settings.about).split("\n\n").map(str::trim);
+    page.extend(
+        about.filter(|text| !text.is_empty()).map(|text| format!("<p>{}</p>\n", escaped(text))),
+    );
+    let (headlines, others) = plots.split_at(headline_count(plots));
+    page.extend(headlines.iter().map(figure));
+    page += &tables::guarantees(results);
+    let warnings = warnings(results);
+    if !warnings.is_empty() {
+        page += "<div class=\"warnings\"><p><strong>Warnings</strong></p>\n<ul>\n";
+        page.extend(warnings.iter().map(|warning| format!("<li>{}</li>\n", escaped(warning))));
+        page += "</ul></div>\n";
+    }
+    page += "<h2>Summary</h2>\n<p>Latencies are in milliseconds; those in italics rest on too few samples.";
+    if cells.iter().any(|cell| cell.runs.len() > 1) {
+        page += " Values are means over the repetitions, ± the 95% confidence interval. \
+                 Percentiles come from the merged histograms.";
+    }
+    page += &format!("</p>\n{}", tables::summary(results, &cells));
+    if !others.is_empty() {
+        page += "<h2>More plots</h2>\n";
+        page.extend(others.iter().map(figure));
+    }
+    page += &format!("<h2>Details</h2>\n{}", details("Every run", &tables::runs(results)));
+    page.extend(tables::failures(results).map(|table| details("Failed attempts", &table)));
+    page + &format!(
+        "<h2>Repeating the experiment</h2>\n<pre>{}</pre>\n<p>{}. The experiment file:</p>\n\
+         <pre>{}</pre>\n</body>\n</html>\n",
         escaped(&results.command),
         escaped(&results.version),
         escaped(&results.text)
-    );
-    page
+    )
 }
 
-/// What went wrong: attempts that failed, by their cause, and what must not be.
-fn lists(results: &Results) -> String {
-    let mut rows = String::new();
-    let mut violations = String::new();
-    for run in &results.runs {
-        let values = escaped(&run.values.join(", "));
-        for (cause, times) in &run.outcome.measured.failures {
-            let cause = escaped(cause);
-            let _ = writeln!(
-                rows,
-                "<tr><td class=\"text\">{values}</td><td class=\"text\">{cause}</td><td>{times}</td></tr>"
-            );
+fn figure(plot: &Plot) -> String {
+    format!("<figure aria-label=\"{}\">{}</figure>\n", escaped(&plot.title), plot.svg)
+}
+
+fn details(summary: &str, content: &str) -> String {
+    format!("<details><summary>{summary}</summary>\n{content}</details>\n")
+}
+
+/// What the checkers found; empty if they did not run.
+fn violations(results: &Results) -> String {
+    let checked: Vec<&Run> =
+        results.runs.iter().filter(|run| run.outcome.violations.is_some()).collect();
+    let mut html = String::new();
+    for (is_expected, class) in [(false, "unexpected"), (true, "expected")] {
+        let runs = checked.iter().filter(|run| run.settings.expect_violations == is_expected);
+        let quotes: Vec<String> = runs
+            .flat_map(|run| run.outcome.violations.iter().flatten().map(move |text| (run, text)))
+            .map(|(run, text)| {
+                format!("<pre>{}\n{}</pre>\n", escaped(&run.values.join(", ")), escaped(text))
+            })
+            .collect();
+        if quotes.is_empty() {
+            continue;
         }
-        for violation in run.outcome.violations.iter().flatten() {
-            let _ = writeln!(violations, "<pre>{values}\n{}</pre>", escaped(violation));
-        }
-    }
-    let mut lists = String::new();
-    if !violations.is_empty() {
-        let _ = write!(lists, "<h2>Violations</h2>\n{violations}");
-    }
-    if !rows.is_empty() {
-        let _ = write!(
-            lists,
-            "<h2>Attempts that failed</h2>\n<div class=\"wide\"><table>\n\
-             <tr><th class=\"text\">run</th><th class=\"text\">cause</th><th>times</th></tr>\n{rows}</table></div>\n"
+        let count = quotes.len();
+        let noun = if count == 1 { "violation" } else { "violations" };
+        let summary = match count > MAX_VIOLATIONS {
+            true => format!("The first {MAX_VIOLATIONS}; results.json has them all"),
+            false => "What the checkers found".to_owned(),
+        };
+        html += &format!(
+            "<div class=\"violations {class}\"><p><strong>The checkers found {count} {class} {noun}.</strong></p>\n{}</div>\n",
+            details(&summary, &quotes[..count.min(MAX_VIOLATIONS)].concat())
         );
     }
-    lists
+    if html.is_empty() && !checked.is_empty() {
+        let expects = checked.iter().any(|run| run.settings.expect_violations);
+        let although = if expects { ", although the experiment expects one" } else { "" };
+        html = format!("<p>The checkers found no violation{although}.</p>\n");
+    }
+    html
 }
 
-fn table(results: &Results) -> String {
-    let all = rows(results);
-    // What nobody has measured is left out.
-    let shown: Vec<usize> =
-        (0..COLUMNS.len()).filter(|at| all.iter().any(|row| row.numbers[*at].is_some())).collect();
-    let mut table = "<div class=\"wide\"><table>\n<tr>".to_owned();
-    for name in results.swept.iter().map(String::as_str).chain(["transaction", "region"]) {
-        let _ = write!(table, "<th class=\"text\">{}</th>", escaped(name));
-    }
-    for at in &shown {
-        let _ = write!(table, "<th>{}</th>", COLUMNS[*at].0.replace('_', " "));
-    }
-    table += "</tr>\n";
-    for row in &all {
-        table += "<tr>";
-        for text in row.values.iter().chain([&row.transaction, &row.region]) {
-            let _ = write!(table, "<td class=\"text\">{}</td>", escaped(text));
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::experiments::Protocol;
+    use crate::reports::fixtures::{done, results};
+    use crate::reports::plots;
+
+    #[test]
+    fn violations_say_whether_they_were_expected() {
+        let mut results =
+            results("expect-violations = [false, true]", |_| vec![done(0, 0, &[1.0])]);
+        assert!(!page(&results, &[]).contains("The checkers found"));
+        results.runs[0].outcome.violations = Some(Vec::new());
+        assert!(page(&results, &[]).contains("The checkers found no violation."));
+        results.runs[0].outcome.violations = Some(vec!["a <cycle>".to_owned()]);
+        results.runs[1].outcome.violations = Some(vec!["a stale read".to_owned(); 2]);
+        let page = page(&results, &[]);
+        for part in
+            ["found 1 unexpected violation.", "found 2 expected violations.", "a &lt;cycle&gt;"]
+        {
+            assert!(page.contains(part), "{part}");
         }
-        let numbers: Vec<String> = row.shown().collect();
-        for at in &shown {
-            let _ = write!(table, "<td>{}</td>", numbers[*at]);
-        }
-        table += "</tr>\n";
     }
-    table + "</table></div>\n"
+
+    #[test]
+    fn the_page_leads_with_plots_and_keeps_text_as_text() {
+        let text =
+            "title = '<b>T</b>'\nleader = ['<b>a</b>', 'c']\nprotocol = ['two_phase', 'calvin']";
+        let results = results(text, |_| vec![done(0, 0, &[1.0]), done(0, 2, &[2.0])]);
+        let page = page(&results, &plots(&results).expect("drawn"));
+        assert!(!page.contains("<b>") && page.contains("&lt;b&gt;north"));
+        let parts =
+            ["<svg", Protocol::Calvin.guarantee(), "too few samples", "<h2>Summary", "<details>"];
+        assert!(parts.map(|part| page.find(part).expect(part)).is_sorted());
+    }
 }

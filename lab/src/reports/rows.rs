@@ -1,9 +1,10 @@
-//! One row for each run, kind of transaction and region.
+//! One row for each run, transaction type and region.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
-use std::time::Duration;
 
-use crate::benchmarks::Record;
+use super::{float, millis};
+use crate::benchmarks::{Done, Latencies, Measured, Phases, Record};
 use crate::experiments::outcome::{Outcome, Results, Run};
 
 /// A row of results. Times are in milliseconds.
@@ -22,7 +23,7 @@ pub struct Row {
 }
 
 /// The columns of numbers: what they are called, and with how many digits they are shown.
-pub const COLUMNS: [(&str, usize); 32] = [
+pub const COLUMNS: [(&str, usize); 36] = [
     ("count", 0),
     ("per_second", 2),
     ("mean_ms", 3),
@@ -55,93 +56,156 @@ pub const COLUMNS: [(&str, usize); 32] = [
     ("rows_written", 2),
     ("reversed", 3),
     ("seen", 3),
+    ("failed", 0),
+    ("unfinished", 0),
+    ("offered_per_second", 2),
+    ("saturated", 0),
 ];
 
-fn millis(time: Duration) -> f64 {
-    time.as_secs_f64() * 1e3
+/// The index of a column in [`COLUMNS`].
+pub(super) fn column(name: &str) -> usize {
+    COLUMNS.iter().position(|(known, _)| *known == name).expect("the column exists")
 }
 
-/// All rows. What is only known of a run as a whole stands in its first one.
+/// The columns that are quantiles of the latency.
+pub(super) const QUANTILES: [(&str, f64); 4] =
+    [("p50_ms", 0.5), ("p95_ms", 0.95), ("p99_ms", 0.99), ("max_ms", 1.0)];
+
+/// The transactions that a row covers.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Scope {
+    pub kind: usize,
+    /// `None` stands for all regions.
+    pub region: Option<usize>,
+    /// Whether it covers all transactions of its type, perhaps because only one region has any.
+    pub is_total: bool,
+    /// The first row of a run carries what is only known of the run as a whole.
+    pub is_first: bool,
+}
+
+impl Scope {
+    /// The rows of one run, or of the repetitions of one.
+    pub fn all(runs: &[Run]) -> Vec<Self> {
+        let done = || runs.iter().flat_map(|run| &run.outcome.measured.done);
+        let mut scopes = Vec::new();
+        for kind in 0..runs.first().map_or(0, |run| run.outcome.kinds.len()) {
+            let regions: BTreeSet<usize> =
+                done().filter(|done| done.kind == kind).map(|done| done.region).collect();
+            // A run without any transaction still gets its rows.
+            if regions.is_empty() && done().next().is_some() {
+                continue;
+            }
+            let is_single = regions.len() == 1;
+            let total = (!is_single).then_some(None);
+            for region in total.into_iter().chain(regions.into_iter().map(Some)) {
+                let is_total = is_single || region.is_none();
+                scopes.push(Self { kind, region, is_total, is_first: scopes.is_empty() });
+            }
+        }
+        scopes
+    }
+
+    pub fn region_name(self, outcome: &Outcome) -> String {
+        if let Some(region) = self.region {
+            return outcome.regions.get(region).cloned().unwrap_or_default();
+        }
+        let mut all = "all".to_owned();
+        while outcome.regions.contains(&all) {
+            all = format!("({all})");
+        }
+        all
+    }
+
+    pub fn done(self, measured: &Measured) -> impl Iterator<Item = &Done> {
+        measured.done.iter().filter(move |done| {
+            done.kind == self.kind && self.region.is_none_or(|region| region == done.region)
+        })
+    }
+
+    /// The latencies of several runs in one histogram.
+    pub fn latencies(self, runs: &[Run]) -> Latencies {
+        let done = runs.iter().flat_map(|run| self.done(&run.outcome.measured));
+        Latencies::together(done.map(|done| &done.latencies))
+    }
+
+    /// The mean of a phase over the commits of this row.
+    fn phase(self, measured: &Measured, name: &str) -> Option<f64> {
+        let of = |phases: Phases| {
+            phases.named().iter().find(|(known, _)| *known == name).map(|(_, value)| *value)
+        };
+        if measured.done.iter().all(|done| done.phases.is_none()) {
+            return of(measured.phases.filter(|_| self.is_first)?);
+        }
+        let parts =
+            self.done(measured).filter_map(|done| Some((of(done.phases?)?, float(done.commits))));
+        let (sum, commits) = parts
+            .fold((0.0, 0.0), |(sum, all), (mean, commits)| (sum + mean * commits, all + commits));
+        (commits > 0.0).then(|| sum / commits)
+    }
+
+    /// The row's numbers, by [`COLUMNS`].
+    pub fn numbers(self, outcome: &Outcome) -> Vec<Option<f64>> {
+        let measured = &outcome.measured;
+        let latencies = measured.latencies(Some(self.kind), self.region);
+        let sum = |of: fn(&Done) -> u64| Some(float(self.done(measured).map(of).sum::<u64>()));
+        let of_run = |number: Option<f64>| number.filter(|_| self.is_first);
+        let has_only_total_retries =
+            measured.retries > 0 && measured.done.iter().all(|done| done.retries == 0);
+        let number = |(column, _): &(&str, usize)| match *column {
+            "count" => Some(float(latencies.count())),
+            "per_second" => Some(measured.throughput(Some(self.kind), self.region)),
+            "mean_ms" => latencies.mean().map(millis),
+            "floor_ms" => outcome.floors.get(&self.region?).copied().map(millis),
+            "failed_attempts" => of_run(Some(float(measured.failed()))),
+            "retries" if has_only_total_retries => of_run(Some(float(measured.retries))),
+            "retries" => sum(|done| done.retries),
+            "violations" => of_run(outcome.violations.as_ref().map(|found| float(found.len()))),
+            "failed" => sum(|done| done.failed),
+            "unfinished" => sum(|done| done.unfinished),
+            "offered_per_second" => of_run(measured.offered),
+            "saturated" => measured.offered.map(|_| f64::from(measured.is_saturated())),
+            other => match QUANTILES.iter().find(|(name, _)| *name == other) {
+                Some((_, share)) => latencies.quantile(*share).map(millis),
+                None => of_run(outcome.costs.get(other).copied())
+                    .or_else(|| self.phase(measured, other)),
+            },
+        };
+        COLUMNS.iter().map(number).collect()
+    }
+}
+
+/// All rows. What is only known of a run as a whole is in its first row.
 #[must_use]
 pub fn rows(results: &Results) -> Vec<Row> {
-    results.runs.iter().zip(1..).flat_map(|(run, number)| of_run(run, number)).collect()
-}
-
-fn of_run(run: &Run, number: usize) -> Vec<Row> {
-    let (outcome, measured) = (&run.outcome, &run.outcome.measured);
-    let mut all = "all".to_owned();
-    while outcome.regions.contains(&all) {
-        all = format!("({all})");
-    }
     let mut rows = Vec::new();
-    for (kind, name) in outcome.kinds.iter().enumerate() {
-        let mut regions: Vec<usize> =
-            measured.done.iter().filter(|done| done.kind == kind).map(|done| done.region).collect();
-        regions.dedup();
-        if regions.is_empty() && !measured.done.is_empty() {
-            // Nobody does that here.
-            continue;
-        }
-        // Also if there was none at all.
-        let together = (regions.len() != 1).then_some(None);
-        for region in together.into_iter().chain(regions.into_iter().map(Some)) {
-            let latencies = measured.latencies(Some(kind), region);
-            #[expect(clippy::cast_precision_loss, reason = "nobody counts to 2^52")]
-            let (count, failed) = (latencies.count() as f64, measured.failed() as f64);
-            let at = |share| latencies.quantile(share).map(millis);
-            let first = rows.is_empty();
-            let phase = |name: &str| {
-                let phases = measured.phases.filter(|_| first)?;
-                phases.named().iter().find(|(known, _)| *known == name).map(|(_, value)| *value)
-            };
-            let cost = |name: &str| outcome.costs.get(name).copied().filter(|_| first);
-            let number_of = |(column, _): &(&str, usize)| match *column {
-                "count" => Some(count),
-                "per_second" => Some(measured.rate(&latencies)),
-                "mean_ms" => latencies.mean().map(millis),
-                "p50_ms" => at(0.5),
-                "p95_ms" => at(0.95),
-                "p99_ms" => at(0.99),
-                "max_ms" => at(1.0),
-                "floor_ms" => outcome.floors.get(&region?).copied().map(millis),
-                "failed_attempts" => first.then_some(failed),
-                #[expect(clippy::cast_precision_loss, reason = "nobody counts to 2^52")]
-                "retries" => first.then_some(measured.retries as f64),
-                #[expect(clippy::cast_precision_loss, reason = "nobody counts to 2^52")]
-                "violations" => {
-                    outcome.violations.as_ref().filter(|_| first).map(|found| found.len() as f64)
-                }
-                other => cost(other).or_else(|| phase(other)),
-            };
-            let region = region.map_or(all.as_str(), |region| {
-                outcome.regions.get(region).map_or("", String::as_str)
-            });
-            rows.push(Row {
-                run: number,
-                values: run.values.clone(),
-                transaction: name.clone(),
-                region: region.to_owned(),
-                numbers: COLUMNS.iter().map(number_of).collect(),
-            });
-        }
+    for (run, number) in results.runs.iter().zip(1..) {
+        rows.extend(Scope::all(std::slice::from_ref(run)).into_iter().map(|scope| Row {
+            run: number,
+            values: run.values.clone(),
+            transaction: run.outcome.kinds[scope.kind].clone(),
+            region: scope.region_name(&run.outcome),
+            numbers: scope.numbers(&run.outcome),
+        }));
     }
     rows
 }
 
+/// A number with so many decimals, or an empty string.
+pub(super) fn formatted(number: Option<f64>, digits: usize) -> String {
+    number.map_or_else(String::new, |number| format!("{number:.digits$}"))
+}
+
 impl Row {
-    /// The numbers as text; nothing where there is none.
+    /// The numbers as text.
     pub(super) fn shown(&self) -> impl Iterator<Item = String> {
-        let columns = self.numbers.iter().zip(COLUMNS);
-        columns.map(|(number, (_, digits))| {
-            number.map_or_else(String::new, |number| format!("{number:.digits$}"))
-        })
+        self.numbers.iter().zip(COLUMNS).map(|(number, (_, digits))| formatted(*number, digits))
     }
 }
 
 /// A text field of CSV (RFC 4180). An apostrophe in front keeps spreadsheets from evaluating text
 /// that starts like a formula. Semicolons and tabs are quoted too, because spreadsheets may split
 /// at them.
-fn field(text: &str) -> String {
+pub(super) fn field(text: &str) -> String {
     let is_formula = text.trim_start().starts_with(['=', '+', '-', '@']);
     let guard = if is_formula && text.parse::<f64>().is_err() { "'" } else { "" };
     if text.contains([',', ';', '\t', '"', '\n', '\r']) {
@@ -160,13 +224,14 @@ pub fn csv(results: &Results) -> String {
         vec!["transaction".to_owned(), "region".to_owned()],
     ]
     .concat();
-    let mut text = header.into_iter().chain(columns).collect::<Vec<_>>().join(",") + "\n";
+    let mut text = header.into_iter().chain(columns).collect::<Vec<_>>().join(",") + ",guarantee\n";
     for row in rows(results) {
         let values = row.values.iter().map(|value| field(value)).collect::<Vec<_>>();
         let names = [field(&row.transaction), field(&row.region)];
         let fields =
             [row.run.to_string()].into_iter().chain(values).chain(names).chain(row.shown());
-        let _ = writeln!(text, "{}", fields.collect::<Vec<_>>().join(","));
+        let guarantee = field(results.runs[row.run - 1].settings.protocol.guarantee());
+        let _ = writeln!(text, "{},{guarantee}", fields.collect::<Vec<_>>().join(","));
     }
     text
 }
@@ -196,6 +261,48 @@ pub fn records(outcome: &Outcome, records: &[Record]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::reports::fixtures::{done, results};
+
+    #[test]
+    fn new_columns_follow_the_released_ones() {
+        let text = csv(&results("protocol = 'calvin'", |_| vec![done(0, 0, &[5.0])]));
+        let lines: Vec<&str> = text.lines().collect();
+        let end = ",reversed,seen,failed,unfinished,offered_per_second,saturated,guarantee";
+        assert!(lines[0].ends_with(end), "{text}");
+        assert!(lines[1].ends_with(",0,0,,,strict serializability regardless of clocks"), "{text}");
+        assert_eq!(lines[0].split(',').count(), lines[1].split(',').count());
+    }
+
+    #[test]
+    fn totals_add_counts_and_weigh_phases_by_commits() {
+        let part = |region, commits, replicate_ms| Done {
+            retries: commits,
+            failed: 1,
+            commits,
+            phases: Some(Phases { replicate_ms, ..Phases::default() }),
+            ..done(0, region, &[50.0])
+        };
+        let rows = rows(&results("", |_| vec![part(0, 3, 10.0), part(1, 1, 30.0)]));
+        let of = |name| rows.iter().map(|row| row.numbers[column(name)]).collect::<Vec<_>>();
+        assert_eq!(of("replicate_ms"), [15.0, 10.0, 30.0].map(Some));
+        assert_eq!(of("retries"), [4.0, 3.0, 1.0].map(Some));
+        assert_eq!(of("failed"), [2.0, 1.0, 1.0].map(Some));
+    }
+
+    #[test]
+    fn values_of_the_whole_run_are_in_its_first_row() {
+        let mut results = results("", |_| vec![done(0, 0, &[5.0]), done(1, 0, &[5.0])]);
+        let measured = &mut results.runs[0].outcome.measured;
+        measured.retries = 7;
+        measured.offered = Some(100.0);
+        measured.phases = Some(Phases { prepare_ms: 2.0, ..Phases::default() });
+        let rows = rows(&results);
+        let of = |name| rows.iter().map(|row| row.numbers[column(name)]).collect::<Vec<_>>();
+        assert_eq!(of("retries"), [Some(7.0), None]);
+        assert_eq!(of("prepare_ms"), [Some(2.0), None]);
+        assert_eq!(of("offered_per_second"), [Some(100.0), None]);
+        assert_eq!(of("saturated"), [Some(1.0); 2]);
+    }
 
     #[test]
     fn text_never_becomes_a_formula() {
