@@ -27,6 +27,7 @@ pub mod micro;
 mod open_loop;
 pub mod rows;
 mod session;
+pub mod script;
 pub mod smallbank;
 mod statistics;
 mod stream;
