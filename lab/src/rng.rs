@@ -11,6 +11,24 @@ pub(crate) fn mixed(number: u64) -> u64 {
     z ^ (z >> 31)
 }
 
+/// A pseudorandom permutation of the numbers below `count`; `number` is one of them.
+///
+/// Every step is invertible on the numbers below the next power of two. The steps are repeated until
+/// the result is in range (cycle walking), on average less than twice.
+pub(crate) fn permuted(mut number: u64, count: u64) -> u64 {
+    let bits = u64::BITS - ((count - 1) | 1).leading_zeros();
+    let mask = u64::MAX >> (u64::BITS - bits);
+    loop {
+        for round in 1..=3 {
+            number = number.wrapping_mul(mixed(round) | 1).wrapping_add(round) & mask;
+            number ^= number >> bits.div_ceil(2);
+        }
+        if number < count {
+            return number;
+        }
+    }
+}
+
 impl Chance {
     pub fn draw(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -20,6 +38,11 @@ impl Chance {
     /// A number below that one, which is not 0.
     pub fn below(&mut self, end: u64) -> u64 {
         self.draw() % end
+    }
+
+    /// An index into a slice of this length, which is not 0.
+    pub fn index(&mut self, length: usize) -> usize {
+        usize::try_from(self.below(length as u64)).unwrap_or_default()
     }
 
     /// One of these, both ends included.
@@ -37,11 +60,12 @@ impl Chance {
     pub fn text(&mut self, from: u64, to: u64) -> String {
         const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
         let length = self.between(from, to);
-        let letter = |chance: &mut Self| {
-            let at = chance.below(LETTERS.len() as u64);
-            char::from(LETTERS[usize::try_from(at).unwrap_or_default()])
-        };
-        (0..length).map(|_| letter(self)).collect()
+        self.string(LETTERS, usize::try_from(length).unwrap_or_default())
+    }
+
+    /// A string of this length over an ASCII alphabet.
+    pub fn string(&mut self, alphabet: &[u8], length: usize) -> String {
+        (0..length).map(|_| char::from(alphabet[self.index(alphabet.len())])).collect()
     }
 }
 
@@ -59,10 +83,20 @@ impl Zipf {
     /// For numbers below `count`; `theta` from 0, where all are alike, to below 1.
     #[expect(clippy::cast_precision_loss, reason = "nobody has 2^52 rows")]
     pub fn new(count: u64, theta: f64) -> Self {
-        let zeta = |count: u64| (1..=count).map(|n| (n as f64).powf(-theta)).sum::<f64>();
-        let (all, two, n) = (zeta(count), zeta(2), count as f64);
-        let eta = (1.0 - (2.0 / n).powf(1.0 - theta)) / (1.0 - two / all);
-        Self { count: n, theta, zeta: all, eta }
+        let zeta = (1..=count).map(|n| (n as f64).powf(-theta)).sum();
+        Self::with_zeta(count as f64, theta, zeta)
+    }
+
+    fn with_zeta(count: f64, theta: f64, zeta: f64) -> Self {
+        let first_two = 1.0 + 2.0_f64.powf(-theta);
+        let eta = (1.0 - (2.0 / count).powf(1.0 - theta)) / (1.0 - first_two / zeta);
+        Self { count, theta, zeta, eta }
+    }
+
+    /// Adds one number, which is the least likely.
+    pub fn grow(&mut self) {
+        let count = self.count + 1.0;
+        *self = Self::with_zeta(count, self.theta, self.zeta + count.powf(-self.theta));
     }
 
     #[expect(
@@ -88,6 +122,23 @@ impl Zipf {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_permutation_reaches_every_number_once() {
+        for count in (1..=130).chain([1_000, 1_024, 1_025, 10_000]) {
+            let mut images: Vec<_> = (0..count).map(|number| permuted(number, count)).collect();
+            assert!(count < 10 || !images.is_sorted(), "{count}");
+            images.sort_unstable();
+            assert!(images.into_iter().eq(0..count), "{count}");
+        }
+    }
+
+    #[test]
+    fn a_grown_distribution_equals_a_new_one() {
+        let mut zipf = Zipf::new(1, 0.99);
+        (1..100).for_each(|_| zipf.grow());
+        assert_eq!(zipf, Zipf::new(100, 0.99));
+    }
 
     #[test]
     fn the_first_are_drawn_as_often_as_they_should() {

@@ -1,9 +1,10 @@
 //! YCSB (Cooper et al., 2010): reads and writes of single rows of a thousand bytes, in six mixes.
 //!
-//! Rows are chosen by Zipf's law with the constant 0.99, unless something else is said; what is often chosen lies all over
-//! the table. In mix D the rows that were inserted last are chosen most often.
+//! By default rows are chosen by Zipf's law with the constant 0.99, and the popular ones are spread over
+//! the table. In mix D the most recently inserted rows are the most popular. A new row can be chosen
+//! once its insert has committed.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
@@ -11,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::common::{spread, values};
 use super::{Benchmark, Crowd, Ended, Job, Seat, Task, Terminal, contradictions};
 use crate::client::{ClientError, Environment};
-use crate::rng::{Chance, Zipf, mixed};
+use crate::rng::{Chance, Zipf, mixed, permuted};
 
 /// What is done, in hundredths.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,12 +61,65 @@ const PIECE: u64 = 1_000;
 #[derive(Debug)]
 pub struct Ycsb {
     mix: Mix,
-    distribution: Distribution,
     rows: u64,
     partitions: u64,
     crowd: Crowd,
+    keys: Arc<Mutex<Keys>>,
+}
+
+/// The numbers of the rows that exist, and how one is chosen.
+#[derive(Debug)]
+struct Keys {
+    distribution: Distribution,
+    /// The rows below this number were loaded.
+    loaded: u64,
+    /// The inserted rows, in the order of their commits.
+    inserted: Vec<u64>,
+    /// The number for the next insert.
+    next: u64,
+    /// Over the ranks of all rows.
     zipf: Zipf,
-    inserted: AtomicU64,
+}
+
+impl Keys {
+    fn count(&self) -> u64 {
+        self.loaded + self.inserted.len() as u64
+    }
+
+    /// The row with this rank of popularity: a bijection from the numbers below [`Self::count`].
+    fn ranked(&self, rank: u64) -> u64 {
+        let position = match self.distribution {
+            Distribution::Latest => self.count() - 1 - rank,
+            // Inserted rows rank last, so that the popular rows stay the same.
+            Distribution::Zipfian if rank < self.loaded => permuted(rank, self.loaded),
+            Distribution::Zipfian | Distribution::Uniform => rank,
+        };
+        let new = position.checked_sub(self.loaded).and_then(|at| usize::try_from(at).ok());
+        new.map_or(position, |at| self.inserted[at])
+    }
+
+    fn choose(&self, chance: &mut Chance) -> u64 {
+        self.ranked(match self.distribution {
+            Distribution::Uniform => chance.below(self.count()),
+            Distribution::Zipfian | Distribution::Latest => self.zipf.draw(chance),
+        })
+    }
+
+    /// The number for a new row.
+    fn reserve(&mut self) -> u64 {
+        self.next += 1;
+        self.next - 1
+    }
+
+    /// Records that a row's insert has committed.
+    fn add(&mut self, number: u64) {
+        self.inserted.push(number);
+        self.zipf.grow();
+    }
+}
+
+fn lock(keys: &Mutex<Keys>) -> MutexGuard<'_, Keys> {
+    keys.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 const KINDS: [&str; 5] = ["read", "update", "insert", "scan", "read and update"];
@@ -82,23 +136,17 @@ impl Ycsb {
         let usual = if mix == Mix::D { Distribution::Latest } else { Distribution::Zipfian };
         let distribution = distribution.unwrap_or(usual);
         let zipf = Zipf::new(rows, theta);
-        Self { mix, distribution, rows, partitions, crowd, zipf, inserted: AtomicU64::new(0) }
+        let keys = Keys { distribution, loaded: rows, inserted: Vec::new(), next: rows, zipf };
+        Self { mix, rows, partitions, crowd, keys: Arc::new(Mutex::new(keys)) }
     }
 
-    /// One of the rows that there are.
+    /// One of the rows that exist.
     fn choose(&self, chance: &mut Chance) -> u64 {
-        match self.distribution {
-            Distribution::Uniform => chance.below(self.rows),
-            Distribution::Zipfian => mixed(self.zipf.draw(chance).wrapping_add(7)) % self.rows,
-            Distribution::Latest => {
-                let last = self.rows + self.inserted.load(Ordering::Relaxed) - 1;
-                last - self.zipf.draw(chance)
-            }
-        }
+        lock(&self.keys).choose(chance)
     }
 }
 
-/// Rows that were inserted one after the other lie apart.
+/// The key of a row. Consecutive rows have distant keys, and no two have the same.
 fn key(number: u64) -> String {
     format!("user{:020}", mixed(number.wrapping_add(1)))
 }
@@ -111,6 +159,8 @@ struct Drawn {
     kind: usize,
     sql: String,
     values: Vec<String>,
+    /// For an insert: the number of its row, and where to record it.
+    inserts: Option<(u64, Arc<Mutex<Keys>>)>,
 }
 
 #[async_trait]
@@ -168,13 +218,15 @@ impl Benchmark for Ycsb {
         let update = |chance: &mut Chance| {
             format!("UPDATE usertable SET field{} = $1 WHERE ycsb_key = $2", chance.below(FIELDS))
         };
+        let mut inserts = None;
         let (sql, values) = match kind {
             0 => {
                 let sql = "SELECT * FROM usertable WHERE ycsb_key = $1";
                 (sql.to_owned(), vec![key(self.choose(&mut chance))])
             }
             2 => {
-                let number = self.rows + self.inserted.fetch_add(1, Ordering::Relaxed);
+                let number = lock(&self.keys).reserve();
+                inserts = Some((number, Arc::clone(&self.keys)));
                 let places = (1..=FIELDS + 1).map(|at| format!("${at}")).collect::<Vec<_>>();
                 let fields = (0..FIELDS).map(|_| field(&mut chance));
                 let values = std::iter::once(key(number)).chain(fields).collect();
@@ -193,7 +245,7 @@ impl Benchmark for Ycsb {
                 (sql, vec![field(&mut chance), key(self.choose(&mut chance))])
             }
         };
-        Some(Job::new(kind, think, Drawn { kind, sql, values }))
+        Some(Job::new(kind, think, Drawn { kind, sql, values, inserts }))
     }
 
     async fn violations(&self, terminal: &mut dyn Terminal) -> Result<Vec<String>, ClientError> {
@@ -221,6 +273,54 @@ impl Task for Drawn {
         } else {
             terminal.run(&self.sql, &self.values).await?;
         }
+        if let Some((number, keys)) = &self.inserts {
+            lock(keys).add(*number);
+        }
         Ok(Ended::Committed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    fn ycsb(distribution: Distribution) -> Ycsb {
+        Ycsb::new(Mix::E, (Some(distribution), THETA), (1_000, 1), Crowd::default())
+    }
+
+    #[test]
+    fn ranks_map_one_to_one_to_the_keys_that_exist() {
+        for distribution in [Distribution::Zipfian, Distribution::Latest, Distribution::Uniform] {
+            let ycsb = ycsb(distribution);
+            let mut keys = lock(&ycsb.keys);
+            let mut existing: BTreeSet<_> = (0..1_000).map(key).collect();
+            for _ in 0..20 {
+                let ranked: BTreeSet<_> =
+                    (0..keys.count()).map(|at| key(keys.ranked(at))).collect();
+                assert_eq!((&ranked, keys.count()), (&existing, existing.len() as u64));
+                // Of three inserts, one fails and two commit out of order.
+                let [_, second, third] = [(); 3].map(|()| keys.reserve());
+                for number in [third, second] {
+                    keys.add(number);
+                    existing.insert(key(number));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn zipfian_choices_reach_every_row_and_keep_their_favorite() {
+        let (ycsb, mut chance) = (ycsb(Distribution::Zipfian), Chance(1));
+        let mut keys = lock(&ycsb.keys);
+        let favorite = keys.ranked(0);
+        for _ in 0..100 {
+            let number = keys.reserve();
+            keys.add(number);
+        }
+        let chosen: BTreeSet<_> = (0..200_000).map(|_| keys.choose(&mut chance)).collect();
+        assert!(chosen.into_iter().eq(0..1_100));
+        assert_eq!(keys.ranked(0), favorite);
     }
 }
