@@ -32,7 +32,8 @@ pub struct Micro {
     pub hot: u64,
     /// The share of transactions that concern two partitions.
     pub distributed: f64,
-    /// How many regions there are.
+    /// The number of regions that lead the partitions. A transaction starts in a partition that its
+    /// client's region leads; with 0, it starts in any.
     pub regions: usize,
     /// Whether a transaction is a CALL of a procedure.
     pub procedures: bool,
@@ -44,6 +45,21 @@ pub struct Micro {
 struct Adding(Vec<String>, bool);
 
 impl Micro {
+    /// Chooses each transaction's first partition uniformly among all, not among the locally led ones.
+    #[must_use]
+    pub fn without_locality(self) -> Self {
+        Self { regions: 0, ..self }
+    }
+
+    /// A partition that this region leads, or any if it leads none.
+    fn first_partition(&self, region: usize, chance: &mut Chance) -> u64 {
+        let (region, regions) = (region as u64, self.regions as u64);
+        if regions == 0 || region >= self.partitions {
+            return chance.below(self.partitions);
+        }
+        chance.below((self.partitions - region).div_ceil(regions)) * regions + region
+    }
+
     /// Rows of a partition, the first one hot.
     fn choose(&self, partition: u64, count: u64, chance: &mut Chance) -> Vec<u64> {
         let mut rows = vec![chance.below(self.hot)];
@@ -103,13 +119,7 @@ impl Benchmark for Micro {
     fn draw(&self, seat: &Seat, environment: &dyn Environment) -> Option<Job> {
         let think = self.crowd.pause(environment);
         let mut chance = Chance(environment.random());
-        // A partition that is led where the client is, if there is one.
-        let regions = self.regions.max(1) as u64;
-        let here = (self.partitions + regions - 1).saturating_sub(seat.region as u64) / regions;
-        let first = match here {
-            0 => chance.below(self.partitions),
-            here => chance.below(here) * regions + seat.region as u64,
-        };
+        let first = self.first_partition(seat.region, &mut chance);
         let both = self.partitions > 1 && chance.share() < self.distributed;
         let keys = if both {
             let other = (first + 1 + chance.below(self.partitions - 1)) % self.partitions;
@@ -140,5 +150,33 @@ impl Task for Adding {
         let places = (1..=ROWS).map(|at| format!("${at}")).collect::<Vec<_>>().join(", ");
         let sql = format!("UPDATE micro SET v = v + 1 WHERE k IN ({places})");
         terminal.run(&sql, &self.0).await.map(|_| Ended::Committed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_partition_is_local_or_uniform() {
+        let micro = Micro {
+            partitions: 5,
+            rows: 100,
+            hot: 1,
+            distributed: 0.0,
+            regions: 3,
+            procedures: false,
+            crowd: Crowd::default(),
+        };
+        // In thousands of 10,000 transactions from region 1.
+        let shares = |micro: &Micro| {
+            let (mut counts, mut chance) = ([0; 5], Chance(1));
+            for _ in 0..10_000 {
+                counts[usize::try_from(micro.first_partition(1, &mut chance)).expect("small")] += 1;
+            }
+            counts.map(|count| (count + 500) / 1_000)
+        };
+        assert_eq!(shares(&micro), [0, 5, 0, 0, 5]);
+        assert_eq!(shares(&micro.without_locality()), [2; 5]);
     }
 }
