@@ -1,6 +1,6 @@
-//! What the tables hold at first (clause 4.3.3), and how terminals choose (2.1.6).
+//! The initial population (clause 4.3.3), and the random choices of terminals (2.1.6).
 
-use super::{Sizes, TERMINALS};
+use super::{DISTRICTS, Sizes};
 use crate::benchmarks::Terminal;
 use crate::client::ClientError;
 use crate::rng::Chance;
@@ -33,20 +33,30 @@ impl Chance {
         self.uneven(8_191, C_ITEM, (1, sizes.items))
     }
 
-    /// The last name of somebody.
+    /// One of `count` warehouses other than `home`.
+    pub fn other_warehouse(&mut self, home: u64, count: u64) -> u64 {
+        let other = self.between(1, count - 1);
+        if other >= home { other + 1 } else { other }
+    }
+
+    /// The last name of a customer.
     pub fn last_name(&mut self, sizes: Sizes) -> String {
         last_name(self.uneven(255, C_LAST, (0, sizes.customers.min(1_000) - 1)))
     }
 
     fn digits(&mut self, count: usize) -> String {
-        (0..count).map(|_| char::from(b'0' + u8::try_from(self.below(10)).unwrap_or(0))).collect()
+        self.string(b"0123456789", count)
+    }
+
+    fn letters(&mut self, count: usize) -> String {
+        self.string(b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz", count)
     }
 
     /// Texts of which one in ten has ORIGINAL in it.
     fn data(&mut self) -> String {
         let mut text = self.text(26, 50);
         if self.below(10) == 0 {
-            let at = usize::try_from(self.below(text.len() as u64 - 7)).unwrap_or_default();
+            let at = self.index(text.len() - 7);
             text.replace_range(at..at + 8, "ORIGINAL");
         }
         text
@@ -55,7 +65,7 @@ impl Chance {
     /// Two streets, a city, a state and a zip code.
     fn address(&mut self) -> String {
         let (one, two, city) = (self.text(10, 20), self.text(10, 20), self.text(10, 20));
-        let state: String = self.text(8, 8).to_uppercase().chars().take(2).collect();
+        let state = self.letters(2);
         format!("{one}\t{two}\t{city}\t{state}\t{}11111", self.digits(4))
     }
 
@@ -67,8 +77,7 @@ impl Chance {
     fn shuffled(&mut self, numbers: std::ops::RangeInclusive<u64>) -> Vec<u64> {
         let mut numbers: Vec<u64> = numbers.collect();
         for at in (1..numbers.len()).rev() {
-            let other = self.below(at as u64 + 1);
-            numbers.swap(at, usize::try_from(other).unwrap_or_default());
+            numbers.swap(at, self.index(at + 1));
         }
         numbers
     }
@@ -100,6 +109,7 @@ async fn send(
     Ok(())
 }
 
+/// Loads `item` in one transaction, because each write to a global table takes seconds.
 pub(super) async fn items(sizes: Sizes, terminal: &mut dyn Terminal) -> Result<(), ClientError> {
     let mut chance = Chance(0);
     let rows = (1..=sizes.items).map(|item| {
@@ -107,8 +117,7 @@ pub(super) async fn items(sizes: Sizes, terminal: &mut dyn Terminal) -> Result<(
         let price = money(chance.between(100, 10_000));
         format!("{item}\t{image}\t{name}\t{price}\t{}\n", chance.data())
     });
-    let rows: Vec<String> = rows.collect();
-    send(terminal, "item", rows.into_iter()).await
+    terminal.copy("COPY item FROM STDIN", rows.collect()).await.map(drop)
 }
 
 pub(super) async fn warehouse(
@@ -120,7 +129,7 @@ pub(super) async fn warehouse(
     let (name, address, tax) = (chance.text(6, 10), chance.address(), chance.tax());
     // Each customer has paid ten.
     let paid = sizes.customers * 10;
-    let row = format!("{warehouse}\t{name}\t{address}\t{tax}\t{}.00\n", paid * TERMINALS);
+    let row = format!("{warehouse}\t{name}\t{address}\t{tax}\t{}.00\n", paid * DISTRICTS);
     send(terminal, "warehouse", [row].into_iter()).await?;
     for from in (1..=sizes.items).step_by(usize::try_from(PIECE).unwrap_or(1)) {
         let stock: Vec<_> = (from..=sizes.items.min(from + PIECE - 1))
@@ -129,14 +138,14 @@ pub(super) async fn warehouse(
         send(terminal, "stock", stock.into_iter()).await?;
     }
     let next = sizes.customers + 1;
-    let districts: Vec<_> = (1..=TERMINALS)
+    let districts: Vec<_> = (1..=DISTRICTS)
         .map(|district| {
             let (name, address, tax) = (chance.text(6, 10), chance.address(), chance.tax());
             format!("{district}\t{warehouse}\t{name}\t{address}\t{tax}\t{paid}.00\t{next}\n")
         })
         .collect();
     send(terminal, "district", districts.into_iter()).await?;
-    for district in 1..=TERMINALS {
+    for district in 1..=DISTRICTS {
         customers(sizes, (warehouse, district), &mut chance, terminal).await?;
         orders(sizes, (warehouse, district), &mut chance, terminal).await?;
     }
@@ -145,7 +154,7 @@ pub(super) async fn warehouse(
 
 fn stock(warehouse: u64, item: u64, chance: &mut Chance) -> String {
     let quantity = chance.between(10, 100);
-    let districts: String = (0..10).map(|_| chance.text(24, 24) + "\t").collect();
+    let districts: String = (0..10).map(|_| chance.letters(24) + "\t").collect();
     format!("{item}\t{warehouse}\t{quantity}\t{districts}0\t0\t0\t{}\n", chance.data())
 }
 
@@ -199,7 +208,7 @@ async fn orders(
             new.push(format!("{order}\t{district}\t{warehouse}\n"));
         }
         for line in 1..=count {
-            let (item, info) = (chance.between(1, sizes.items), chance.text(24, 24));
+            let (item, info) = (chance.between(1, sizes.items), chance.letters(24));
             let (delivered, amount) = match is_new {
                 true => (r"\N", money(chance.between(1, 999_999))),
                 false => (THEN, money(0)),

@@ -1,30 +1,24 @@
-//! TPC-C, after revision 5.11 of its specification: a wholesale supplier whose terminals enter orders, take payments,
-//! ask for orders and stock, and deliver.
+//! TPC-C, revision 5.11: the terminals of a wholesale supplier enter orders and payments, query
+//! orders and stock, and request deliveries.
 //!
-//! Nine tables with all their columns, five transactions in the specified mix, non-uniform choices with their
-//! constants (clause 2.1.6), one order in a hundred that is rolled back (2.4.1.4), one item in a hundred from another
-//! warehouse and 15 payments in a hundred of another's customer, and the twelve conditions of consistency (3.3.2,
-//! [`CONDITIONS`]).
-//!
-//! # What is otherwise
-//!
-//! * `history` has a key of its own, `h_id`, so that it can lie with its warehouse.
-//! * What came of a delivery from the queue is told by its latency alone, not by a file (2.7.2.2). Terminals that take no
-//!   time to type and to think deliver themselves.
-//! * Statements that don't depend on each other are in an order that holds the locks of districts and warehouses for
-//!   the shortest time.
-//! * Loaded rows have a date of their own, so that they are the same each time.
-//! * With a `scale` below 1 there are fewer customers, orders and items than specified: good for a look at latencies,
-//!   not for a figure that anybody compares.
+//! Each transaction runs as statements or as one CALL of a procedure. [`findings`] checks a run's mix
+//! and response times, and [`CONDITIONS`] the tables. `docs/tpcc.md` lists the deviations from the
+//! specification.
 
+mod compliance;
 mod consistency;
+mod customer;
 mod data;
 mod delivery;
 mod new_order;
+mod pacing;
 mod payment;
 mod procedures;
+mod profile;
 mod read_only;
 mod schema;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, PoisonError};
@@ -32,18 +26,28 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use self::procedures::Procedure;
+use self::delivery::Delivery;
+use self::new_order::NewOrder;
+use self::pacing::{Deck, Turn};
+use self::payment::Payment;
+use self::profile::{Profile, Transaction};
+use self::read_only::{OrderStatus, StockLevel};
 use super::common::spread;
 use super::{Benchmark, Ended, Job, Seat, Task, Terminal};
 use crate::client::{ClientError, Environment};
 use crate::rng::Chance;
 
+pub use compliance::{ResponseTime, findings};
 pub use consistency::{CONDITIONS, Condition};
+pub use procedures::procedures;
 
-/// Terminals of a warehouse (clause 5.2.2), each at a district of its own.
+/// The specified number of terminals of a warehouse (clause 4.2.2).
 pub const TERMINALS: u64 = 10;
 
-/// New orders in a minute that a warehouse with its terminals can't exceed (clause 4.2.1 and its comment).
+/// The districts of a warehouse.
+const DISTRICTS: u64 = 10;
+
+/// The most New-Orders per minute that the ten terminals of a warehouse can enter (clause 4.1.3).
 pub const MOST_PER_WAREHOUSE: f64 = 12.86;
 
 /// How many rows there are.
@@ -74,58 +78,74 @@ impl Sizes {
     }
 }
 
-/// Deliveries that terminals have asked for, by warehouse, and when.
+/// The terminals' state during a run: the queue of deferred Deliveries, and the decks of cards.
 #[derive(Debug, Default)]
-pub struct Queue(Mutex<BTreeMap<u64, VecDeque<(Duration, delivery::Delivery)>>>);
+pub struct Queue {
+    /// By warehouse, sorted by the time at which they are queued.
+    deliveries: Mutex<BTreeMap<u64, VecDeque<(Duration, Delivery)>>>,
+    /// By seat. A terminal has none before its first transaction.
+    decks: Mutex<BTreeMap<u64, Deck>>,
+}
 
 impl Queue {
-    fn add(&self, warehouse: u64, asked: Duration, delivery: delivery::Delivery) {
-        let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        queues.entry(warehouse).or_default().push_back((asked, delivery));
+    /// Adds a Delivery that its terminal will have keyed at the time `queued`.
+    fn add(&self, warehouse: u64, queued: Duration, delivery: Delivery) {
+        let mut queues = self.deliveries.lock().unwrap_or_else(PoisonError::into_inner);
+        let queue = queues.entry(warehouse).or_default();
+        queue.insert(queue.partition_point(|(other, _)| *other <= queued), (queued, delivery));
     }
 
-    /// The first one, once it was asked for: a terminal adds it while it is still being typed.
-    fn take(&self, warehouse: u64, now: Duration) -> Option<(Duration, delivery::Delivery)> {
-        let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        queues.get_mut(&warehouse)?.pop_front_if(|(asked, _)| *asked <= now)
+    /// Takes the oldest Delivery that has been keyed by `now`.
+    fn take(&self, warehouse: u64, now: Duration) -> Option<(Duration, Delivery)> {
+        let mut queues = self.deliveries.lock().unwrap_or_else(PoisonError::into_inner);
+        queues.get_mut(&warehouse)?.pop_front_if(|(queued, _)| *queued <= now)
     }
 }
 
 /// The benchmark.
 #[derive(Debug)]
 pub struct Tpcc {
-    /// How many warehouses.
+    /// The number of warehouses.
     pub warehouses: u64,
-    /// How many rows each has.
+    /// The number of rows of each.
     pub sizes: Sizes,
-    /// Whether terminals take the specified time to type and to think.
+    /// Whether terminals have keying and think times, and Deliveries are deferred.
     pub waits: bool,
-    /// How many terminals there are at each warehouse.
+    /// The number of terminals of each warehouse; the specification has [`TERMINALS`].
     pub terminals: u64,
-    /// The share of items that come from another warehouse.
+    /// The share of order lines that another warehouse supplies.
     pub remote: f64,
-    /// How many regions the warehouses are spread over.
+    /// The number of regions that the warehouses are spread over.
     pub regions: usize,
-    /// Whether the server is Meridian, where what belongs to a warehouse lies with it.
+    /// Whether the server is Meridian. There, a warehouse's rows are interleaved with it, and `item`
+    /// is a global table.
     pub interleaved: bool,
-    /// Deliveries that wait, where terminals don't deliver themselves.
+    /// The state of a run, which starts as the default.
     pub queue: Queue,
-    /// Whether a transaction is one CALL of a procedure, and not one statement after the other.
+    /// Whether a transaction is one CALL of a procedure instead of separate statements.
     pub procedures: bool,
 }
 
-/// The names of the transactions, in the order of the specification; then what comes of deliveries that were put into
-/// the queue.
+/// The transaction types in the order of the specification, then the execution of a queued Delivery.
 pub const KINDS: [&str; 6] =
     ["new order", "payment", "order status", "delivery", "stock level", "deferred delivery"];
 
-/// Clause 5.2.5.7: the least time to type, and the mean time to think, in seconds.
-const PAUSES: [(u64, u64); 5] = [(18, 12), (3, 12), (2, 10), (2, 5), (2, 5)];
+// Indexes into `KINDS`.
+const NEW_ORDER: usize = 0;
+const PAYMENT: usize = 1;
+const ORDER_STATUS: usize = 2;
+const DELIVERY: usize = 3;
+const STOCK_LEVEL: usize = 4;
+const DEFERRED_DELIVERY: usize = 5;
 
-/// Clauses 5.2.5.7 and 2.7.2.3: 90 of a hundred responses take no longer, in seconds.
+/// Clause 5.2.5.7: the limit on the 90th percentile of each of [`KINDS`], in seconds.
 pub const LIMITS: [u64; 6] = [5, 5, 5, 5, 20, 80];
 
-/// A delivery that was put into the queue.
+fn kinds(waits: bool) -> &'static [&'static str] {
+    if waits { &KINDS } else { &KINDS[..DEFERRED_DELIVERY] }
+}
+
+/// The interactive part of a deferred Delivery, which does not use the database.
 struct Queued;
 
 #[async_trait]
@@ -136,34 +156,33 @@ impl Task for Queued {
 }
 
 impl Tpcc {
-    /// The place of a warehouse's region.
+    /// The index of a warehouse's region.
     fn region(&self, warehouse: u64) -> usize {
         usize::try_from((warehouse - 1) % self.regions.max(1) as u64).unwrap_or_default()
     }
 
-    /// A transaction as it is carried out.
-    fn task<T: Procedure + 'static>(&self, task: T) -> Box<dyn Task> {
-        if self.procedures { Box::new(task.call()) } else { Box::new(task) }
+    fn transaction<P: Profile>(&self, profile: P) -> Transaction<P> {
+        Transaction { profile, procedure: self.procedures }
     }
 
-    fn pauses(&self, kind: usize, chance: &mut Chance) -> (Duration, Duration) {
-        if !self.waits {
-            return (Duration::ZERO, Duration::ZERO);
+    fn turn(&self, seat: &Seat, chance: &mut Chance) -> Turn {
+        let mut decks = self.queue.decks.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_first = !decks.contains_key(&seat.number);
+        let deck = decks.entry(seat.number).or_default();
+        match is_first && self.waits {
+            true => deck.first_turn((seat.number % self.terminals, self.terminals), chance),
+            false => deck.turn(self.waits, chance),
         }
-        let (types, thinks) = PAUSES[kind];
-        // Negative exponential, at most ten times the mean (clause 5.2.5.4).
-        let drawn = -chance.share().max(f64::MIN_POSITIVE).ln();
-        (Duration::from_secs(types), Duration::from_secs(thinks).mul_f64(drawn.min(10.0)))
     }
 }
 
 #[async_trait]
 impl Benchmark for Tpcc {
     fn kinds(&self) -> &'static [&'static str] {
-        if self.waits { &KINDS } else { &KINDS[..5] }
+        kinds(self.waits)
     }
 
-    /// The terminals, and who delivers for each warehouse.
+    /// The terminals; with waits, also a client for each warehouse that executes its Deliveries.
     fn seats(&self) -> Vec<Seat> {
         let terminals = self.warehouses * self.terminals;
         let seat = |number| Seat { region: self.region(number / self.terminals + 1), number };
@@ -178,7 +197,7 @@ impl Benchmark for Tpcc {
     }
 
     fn schema(&self) -> Vec<String> {
-        schema::tables(self.interleaved).into_iter().chain(procedures::procedures()).collect()
+        schema::tables(self.interleaved).into_iter().chain(procedures()).collect()
     }
 
     fn placement(&self, regions: &[String]) -> Vec<String> {
@@ -210,69 +229,31 @@ impl Benchmark for Tpcc {
 
     fn draw(&self, seat: &Seat, environment: &dyn Environment) -> Option<Job> {
         if let Some(deliverer) = seat.number.checked_sub(self.warehouses * self.terminals) {
-            let (asked, delivery) = self.queue.take(deliverer + 1, environment.now())?;
-            return Some(Job { asked: Some(asked), ..Job::new(5, Duration::ZERO, delivery) });
+            let (queued, delivery) = self.queue.take(deliverer + 1, environment.now())?;
+            let job = Job::new(DEFERRED_DELIVERY, Duration::ZERO, self.transaction(delivery));
+            return Some(Job { asked: Some(queued), ..job });
         }
-        let mut chance = Chance(environment.random());
-        let (warehouse, district) = (seat.number / self.terminals + 1, seat.number % TERMINALS + 1);
-        // Clause 5.2.3: at least so many of a hundred; the rest are new orders.
-        let kind = match chance.below(100) {
-            0..45 => 0,
-            45..88 => 1,
-            88..92 => 2,
-            92..96 => 3,
-            _ => 4,
-        };
+        let chance = &mut Chance(environment.random());
+        let warehouse = seat.number / self.terminals + 1;
+        let Turn { kind, before, after } = self.turn(seat, chance);
         let task: Box<dyn Task> = match kind {
-            0 => self.task(new_order::NewOrder::draw(self, warehouse, &mut chance)),
-            1 => self.task(payment::Payment::draw(self, (warehouse, district), &mut chance)),
-            2 => self.task(read_only::OrderStatus::draw(self, warehouse, &mut chance)),
-            3 => {
-                let delivery = delivery::Delivery::draw(warehouse, &mut chance);
-                if self.waits {
-                    let asked = environment.now() + Duration::from_secs(PAUSES[kind].0);
-                    self.queue.add(warehouse, asked, delivery);
-                    Box::new(Queued)
-                } else {
-                    self.task(delivery)
-                }
+            NEW_ORDER => Box::new(self.transaction(NewOrder::draw(self, warehouse, chance))),
+            PAYMENT => Box::new(self.transaction(Payment::draw(self, warehouse, chance))),
+            ORDER_STATUS => {
+                Box::new(self.transaction(OrderStatus::draw(self.sizes, warehouse, chance)))
             }
-            _ => self.task(read_only::StockLevel::draw((warehouse, district), &mut chance)),
+            STOCK_LEVEL => {
+                // Clause 2.8.1.1: the district is fixed for each terminal.
+                let district = seat.number % self.terminals % DISTRICTS + 1;
+                Box::new(self.transaction(StockLevel::draw((warehouse, district), chance)))
+            }
+            _ if self.waits => {
+                let queued = environment.now() + before;
+                self.queue.add(warehouse, queued, Delivery::draw(warehouse, chance));
+                Box::new(Queued)
+            }
+            _ => Box::new(self.transaction(Delivery::draw(warehouse, chance))),
         };
-        let (asks, thinks) = self.pauses(kind, &mut chance);
-        Some(Job { kind, asks, thinks, asked: None, task })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use futures::executor::block_on;
-
-    use super::*;
-    use crate::fake::Clock;
-
-    #[test]
-    fn terminals_that_think_put_their_deliveries_into_a_queue() {
-        let tpcc = Tpcc {
-            warehouses: 1,
-            sizes: Sizes::scaled(0.01),
-            waits: true,
-            terminals: TERMINALS,
-            remote: 0.01,
-            regions: 1,
-            interleaved: false,
-            queue: Queue::default(),
-            procedures: false,
-        };
-        let (seats, clock) = (tpcc.seats(), Clock::default());
-        let draw = |seat: usize| tpcc.draw(&seats[seat], &clock);
-        let mut entered = std::iter::from_fn(|| draw(0));
-        let entered = entered.find(|job| job.kind == 3).expect("terminals always do something");
-        let deliverer = seats.len() - 1;
-        assert!(draw(deliverer).is_none(), "it is still being typed");
-        block_on(clock.sleep(entered.asks));
-        let delivery = draw(deliverer).expect("it was asked for");
-        assert_eq!((delivery.kind, delivery.asked), (5, Some(clock.now())));
-        assert!(draw(deliverer).is_none(), "there was one");
+        Some(Job { kind, asks: before, thinks: after, asked: None, task })
     }
 }

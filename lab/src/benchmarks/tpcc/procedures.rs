@@ -1,37 +1,14 @@
-//! The transactions as procedures: what a terminal enters is sent at once.
+//! The stored procedures, one for each transaction type.
 
-use async_trait::async_trait;
+/// In the order of `procedures.sql`.
+const NAMES: [&str; 5] =
+    ["tpcc_new_order", "tpcc_payment", "tpcc_order_status", "tpcc_delivery", "tpcc_stock_level"];
 
-use crate::benchmarks::{Ended, Task, Terminal};
-use crate::client::ClientError;
-
-/// The statements that create the procedures.
-pub(super) fn procedures() -> impl Iterator<Item = String> {
-    let all = include_str!("procedures.sql").split_inclusive("END $$;");
-    all.map(|one| one.trim().to_owned()).filter(|one| !one.is_empty())
-}
-
-/// What there is a procedure for.
-pub(super) trait Procedure: Task {
-    /// The statement that calls it, with its values.
-    fn call(&self) -> Call;
-}
-
-/// A transaction that is one statement.
-#[derive(Debug)]
-pub(super) struct Call {
-    pub sql: &'static str,
-    pub values: Vec<String>,
-}
-
-#[async_trait]
-impl Task for Call {
-    async fn attempt(&self, terminal: &mut dyn Terminal) -> Result<Ended, ClientError> {
-        match terminal.run(self.sql, &self.values).await {
-            Ok(_) => Ok(Ended::Committed),
-            // An item that there isn't.
-            Err(error) if error.sqlstate == "P0001" => Ok(Ended::RolledBack),
-            Err(error) => Err(error),
-        }
-    }
+/// The statements that create the procedures, in place of any that have their names.
+#[must_use]
+pub fn procedures() -> Vec<String> {
+    // CREATE OR REPLACE cannot change the arguments.
+    let drops = NAMES.iter().map(|name| format!("DROP PROCEDURE IF EXISTS {name}"));
+    let definitions = include_str!("procedures.sql").trim().split_inclusive("END $$;");
+    drops.chain(definitions.map(|definition| definition.trim().to_owned())).collect()
 }

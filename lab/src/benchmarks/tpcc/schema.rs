@@ -1,13 +1,19 @@
 //! The tables (clause 1.3).
 
-/// Each table: its columns, its key, and whether it lies with its warehouse.
-const TABLES: [(&str, &str, &str, bool); 9] = [
+/// Stores a row in its warehouse's tablet.
+const INTERLEAVED: &str = " WITH (interleave_in_parent = 'warehouse')";
+
+/// Lets every region read a table locally and without locks.
+const GLOBAL: &str = " WITH (locality = 'global')";
+
+/// The name, the columns and the key of each table, and its options on Meridian.
+const TABLES: [(&str, &str, &str, &str); 9] = [
     (
         "warehouse",
         "w_id int, w_name varchar(10), w_street_1 varchar(20), w_street_2 varchar(20), w_city varchar(20), \
          w_state char(2), w_zip char(9), w_tax numeric(4,4), w_ytd numeric(12,2)",
         "w_id",
-        false,
+        "",
     ),
     (
         "district",
@@ -15,7 +21,7 @@ const TABLES: [(&str, &str, &str, bool); 9] = [
          d_city varchar(20), d_state char(2), d_zip char(9), d_tax numeric(4,4), d_ytd numeric(12,2), \
          d_next_o_id int",
         "d_w_id, d_id",
-        true,
+        INTERLEAVED,
     ),
     (
         "customer",
@@ -25,35 +31,40 @@ const TABLES: [(&str, &str, &str, bool); 9] = [
          c_discount numeric(4,4), c_balance numeric(12,2), c_ytd_payment numeric(12,2), c_payment_cnt int, \
          c_delivery_cnt int, c_data varchar(500)",
         "c_w_id, c_d_id, c_id",
-        true,
+        INTERLEAVED,
     ),
     (
         "history",
         "h_id uuid DEFAULT gen_random_uuid(), h_c_id int, h_c_d_id int, h_c_w_id int, h_d_id int, h_w_id int, \
          h_date timestamp, h_amount numeric(6,2), h_data varchar(24)",
         "h_w_id, h_id",
-        true,
+        INTERLEAVED,
     ),
-    ("new_order", "no_o_id int, no_d_id int, no_w_id int", "no_w_id, no_d_id, no_o_id", true),
+    (
+        "new_order",
+        "no_o_id int, no_d_id int, no_w_id int",
+        "no_w_id, no_d_id, no_o_id",
+        INTERLEAVED,
+    ),
     (
         "orders",
         "o_id int, o_d_id int, o_w_id int, o_c_id int, o_entry_d timestamp, o_carrier_id int, o_ol_cnt int, \
          o_all_local int",
         "o_w_id, o_d_id, o_id",
-        true,
+        INTERLEAVED,
     ),
     (
         "order_line",
         "ol_o_id int, ol_d_id int, ol_w_id int, ol_number int, ol_i_id int, ol_supply_w_id int, \
          ol_delivery_d timestamp, ol_quantity int, ol_amount numeric(6,2), ol_dist_info char(24)",
         "ol_w_id, ol_d_id, ol_o_id, ol_number",
-        true,
+        INTERLEAVED,
     ),
     (
         "item",
         "i_id int, i_im_id int, i_name varchar(24), i_price numeric(5,2), i_data varchar(50)",
         "i_id",
-        false,
+        GLOBAL,
     ),
     (
         "stock",
@@ -62,7 +73,7 @@ const TABLES: [(&str, &str, &str, bool); 9] = [
          s_dist_09 char(24), s_dist_10 char(24), s_ytd int, s_order_cnt int, s_remote_cnt int, \
          s_data varchar(50)",
         "s_w_id, s_i_id",
-        true,
+        INTERLEAVED,
     ),
 ];
 
@@ -72,16 +83,14 @@ const INDEXES: [(&str, &str); 2] = [
     ("orders_customer", "orders (o_w_id, o_d_id, o_c_id, o_id)"),
 ];
 
-/// The statements that create them.
-pub(super) fn tables(interleaved: bool) -> Vec<String> {
-    let with = |lies_there: bool| match interleaved && lies_there {
-        true => " WITH (interleave_in_parent = 'warehouse')",
-        false => "",
+/// The statements that create the tables and indexes, for Meridian or for another server.
+pub(super) fn tables(meridian: bool) -> Vec<String> {
+    let with = |options: &'static str| if meridian { options } else { "" };
+    let table = |&(name, columns, key, options): &(&str, &str, &str, &'static str)| {
+        format!("CREATE TABLE {name} ({columns}, PRIMARY KEY ({key})){}", with(options))
     };
-    let table = |(name, columns, key, lies_there): &(&str, &str, &str, bool)| {
-        format!("CREATE TABLE {name} ({columns}, PRIMARY KEY ({key})){}", with(*lies_there))
-    };
-    let index = |(name, of): &(&str, &str)| format!("CREATE INDEX {name} ON {of}{}", with(true));
+    let index =
+        |(name, of): &(&str, &str)| format!("CREATE INDEX {name} ON {of}{}", with(INTERLEAVED));
     TABLES.iter().map(table).chain(INDEXES.iter().map(index)).collect()
 }
 
