@@ -10,7 +10,8 @@ use futures::future::join_all;
 use meridian_lab::benchmarks::smallbank::SmallBank;
 use meridian_lab::benchmarks::tpcb::{ACCOUNTS, Tpcb};
 use meridian_lab::benchmarks::tpcc::{
-    CONDITIONS, LIMITS, MOST_PER_WAREHOUSE, Queue, Sizes, TERMINALS, Tpcc,
+    CONDITIONS, MOST_PER_WAREHOUSE, Queue, ResponseTime, Sizes, TERMINALS, Tpcc, findings,
+    procedures,
 };
 use meridian_lab::benchmarks::ycsb::{Distribution, Mix, THETA, Ycsb};
 use meridian_lab::benchmarks::{
@@ -51,6 +52,18 @@ pub enum TpccCommand {
     /// Create the tables and load them
     Init(InitArgs),
     /// Run the terminals and measure
+    #[command(name = "run")]
+    RunTerminals {
+        /// Where, for how long, and in which form.
+        #[command(flatten)]
+        args: RunArgs,
+        /// Number of terminals of each warehouse
+        #[arg(long, value_name = "N", default_value_t = TERMINALS, conflicts_with = "no_wait",
+              value_parser = clap::value_parser!(u64).range(1..=10_000))]
+        terminals: u64,
+    },
+    /// [`Self::RunTerminals`] with the specified ten terminals, for callers of [`run`].
+    #[command(skip)]
     Run(RunArgs),
     /// Check the consistency conditions
     Check(ServerArgs),
@@ -221,8 +234,8 @@ pub struct RunArgs {
     /// Where, and for how long.
     #[command(flatten)]
     pub measuring: MeasuringArgs,
-    /// Run this many terminals without keying or think time, in place of ten for each warehouse
-    #[arg(long, value_name = "N")]
+    /// Run this many terminals in all, spread over the warehouses, without keying or think time
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=100_000))]
     pub no_wait: Option<u64>,
     /// Run each transaction as one CALL of a procedure instead of separate statements
     #[arg(long)]
@@ -285,7 +298,10 @@ pub async fn run(command: WorkloadCommand) -> Result<(), WorkloadError> {
             let make = |regions: usize| tpcc(warehouses, Sizes::scaled(scale), regions);
             init(env, &loading, make).await
         }
-        WorkloadCommand::Tpcc(TpccCommand::Run(args)) => run_tpcc(env, args).await,
+        WorkloadCommand::Tpcc(TpccCommand::RunTerminals { args, terminals }) => {
+            run_tpcc(env, args, terminals).await
+        }
+        WorkloadCommand::Tpcc(TpccCommand::Run(args)) => run_tpcc(env, args, TERMINALS).await,
         WorkloadCommand::Tpcc(TpccCommand::Check(args)) => check_tpcc(env, args).await,
         WorkloadCommand::Tpcb(command) => simple(env, command, "pgbench_branches", tpcb).await,
         WorkloadCommand::Ycsb(command) => simple(env, command, "usertable", ycsb).await,
@@ -322,7 +338,7 @@ async fn simple<S: Args + Into<u64>, C: Args + Default>(
             let crowd = Crowd { clients, regions: vec![0], think: Duration::ZERO };
             let benchmark = make(some(&mut *first, &size).await?, choice, crowd);
             let measured = measure(env, &measuring, &*benchmark, &benchmark.seats()).await;
-            tell(&measuring, benchmark.kinds(), &measured, || {
+            tell(&measuring, benchmark.kinds(), &measured, &[], || {
                 report(&measured, benchmark.kinds(), |_| None) + &total(&measured)
             })
         }
@@ -455,14 +471,18 @@ async fn measure(
     tally.measured()
 }
 
-/// Prints what was measured.
+/// Prints the measurement, and the benchmark's findings about it.
 fn tell(
     args: &MeasuringArgs,
     names: &[&str],
     measured: &Measured,
+    findings: &[String],
     text: impl FnOnce() -> String,
 ) -> Result<(), WorkloadError> {
     if !args.json {
+        for finding in findings {
+            say(&format!("warning: {finding}"))?;
+        }
         return Ok(say(&text())?);
     }
     let all = measured.latencies(None, None);
@@ -478,23 +498,31 @@ fn tell(
         "per_minute": per_minute,
         "p50_ms": at(0.5),
         "p99_ms": at(0.99),
+        "findings": findings,
         "measured": measured,
     });
     Ok(say(&json.to_string())?)
 }
 
-async fn run_tpcc(env: &Env, args: RunArgs) -> Result<(), WorkloadError> {
+async fn run_tpcc(env: &Env, args: RunArgs, terminals: u64) -> Result<(), WorkloadError> {
     let measuring = &args.measuring;
     let mut first = open(env, &measuring.server).await?;
     let warehouses = some(&mut *first, "SELECT count(*) FROM warehouse").await?;
     let items = some(&mut *first, "SELECT count(*) FROM item").await?;
     let customers = "SELECT count(*) FROM customer WHERE c_w_id = 1 AND c_d_id = 1";
     let customers = some(&mut *first, customers).await?;
+    if args.procedures {
+        // The tables may have been loaded by a version that has other procedures.
+        for sql in procedures() {
+            first.execute(&sql).await.map_err(failed("creating the procedures"))?;
+        }
+    }
+    let terminals = args.no_wait.map_or(terminals, |clients| clients.div_ceil(warehouses));
     let tpcc = Tpcc {
         warehouses,
         sizes: Sizes { items, customers },
         waits: args.no_wait.is_none(),
-        terminals: TERMINALS,
+        terminals,
         remote: 0.01,
         regions: measuring.server.url.len(),
         interleaved: false,
@@ -505,15 +533,15 @@ async fn run_tpcc(env: &Env, args: RunArgs) -> Result<(), WorkloadError> {
     if let Some(clients) = args.no_wait {
         // Spread over the warehouses.
         let chosen = (0..clients).map(|client| {
-            let (warehouse, terminal) = (client % warehouses, client / warehouses % TERMINALS);
-            usize::try_from(warehouse * TERMINALS + terminal).unwrap_or_default()
+            let (warehouse, terminal) = (client % warehouses, client / warehouses);
+            usize::try_from(warehouse * terminals + terminal).unwrap_or_default()
         });
         seats = chosen.map(|at| seats[at]).collect();
     }
     let measured = measure(env, measuring, &tpcc, &seats).await;
-    tell(measuring, tpcc.kinds(), &measured, || {
-        let limits = |kind: usize| LIMITS.get(kind).copied().map(Duration::from_secs);
-        report(&measured, tpcc.kinds(), limits) + &per_minute(&measured, warehouses, tpcc.waits)
+    tell(measuring, tpcc.kinds(), &measured, &findings(&measured, tpcc.waits), || {
+        let limits = |kind: usize| Some(ResponseTime::of(&measured, kind, tpcc.waits));
+        report(&measured, tpcc.kinds(), limits) + &per_minute(&measured, &tpcc)
     })
 }
 
@@ -527,7 +555,7 @@ fn millis(latencies: &Latencies, share: f64) -> String {
 fn report(
     measured: &Measured,
     names: &[&str],
-    limits: impl Fn(usize) -> Option<Duration>,
+    limits: impl Fn(usize) -> Option<ResponseTime>,
 ) -> String {
     let mut kinds = table();
     let limited = limits(0).is_some();
@@ -552,9 +580,13 @@ fn report(
             format!("{:.1}", measured.rate(&latencies)),
         ];
         row.extend(times);
-        if let Some(limit) = limits(kind) {
-            let kept = latencies.quantile(0.9).is_none_or(|p90| p90 <= limit);
-            row.push(format!("{limit:?}: {}", if kept { "kept" } else { "EXCEEDED" }));
+        if let Some(response) = limits(kind) {
+            let verdict = match response.p90 {
+                None => "no samples",
+                Some(_) if response.is_kept() => "kept",
+                Some(_) => "EXCEEDED",
+            };
+            row.push(format!("{:?}: {verdict}", response.limit));
         }
         kinds.add_row(row);
     }
@@ -573,12 +605,13 @@ fn total(measured: &Measured) -> String {
 }
 
 /// New orders per minute, in the shape of CockroachDB's `workload run tpcc`.
-fn per_minute(measured: &Measured, warehouses: u64, waits: bool) -> String {
+fn per_minute(measured: &Measured, tpcc: &Tpcc) -> String {
     let orders = measured.latencies(Some(0), None);
     let per_minute = measured.rate(&orders) * 60.0;
     #[expect(clippy::cast_precision_loss, reason = "there are few")]
-    let efficiency = match waits {
-        true => format!("{:.1}%", per_minute / (MOST_PER_WAREHOUSE * warehouses as f64) * 100.0),
+    let most = MOST_PER_WAREHOUSE * (tpcc.warehouses * tpcc.terminals) as f64 / TERMINALS as f64;
+    let efficiency = match tpcc.waits {
+        true => format!("{:.1}%", per_minute / most * 100.0),
         false => "n/a".to_owned(),
     };
     let average = orders.mean().map_or(0.0, |mean| mean.as_secs_f64() * 1e3);
