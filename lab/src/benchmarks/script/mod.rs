@@ -53,7 +53,6 @@ pub struct Scripts {
     programs: Vec<(Arc<Program>, u64)>,
     total_weight: u64,
     kinds: &'static [&'static str],
-    warnings: Vec<ScriptError>,
     /// The initial variables that are the same for all clients.
     presets: Variables,
     regions: Vec<String>,
@@ -87,28 +86,20 @@ impl Scripts {
         let assigned = programs.iter().flat_map(|(program, _)| program.assigned());
         let known = presets.keys().chain(assigned).map(String::as_str);
         let known: BTreeSet<_> = known.chain(["client_id", "region", "region_id"]).collect();
-        let mut warnings = Vec::new();
         for (program, _) in &programs {
-            warnings.extend(program.check_variables(&known)?);
+            program.check_variables(&known)?;
         }
         Ok(Self {
             setup,
             programs,
             total_weight,
             kinds: intern(kind_names(&scripts)),
-            warnings,
             presets,
             regions: regions.to_vec(),
             crowd,
             seed,
             clients: Mutex::default(),
         })
-    }
-
-    /// The places where a script is valid, but does not mean what it means to pgbench.
-    #[must_use]
-    pub fn warnings(&self) -> &[ScriptError] {
-        &self.warnings
     }
 
     /// Runs every script once without its pauses, to find mistakes before a measurement. A script

@@ -121,9 +121,8 @@ impl Program {
         self.commands.iter().any(|command| matches!(command.action, Action::JumpUnless { .. }))
     }
 
-    /// Checks that it reads only `known` variables, and returns warnings about those in quotes.
-    pub fn check_variables(&self, known: &BTreeSet<&str>) -> Result<Vec<ScriptError>, ScriptError> {
-        let mut warnings = Vec::new();
+    /// Checks that it reads only `known` variables.
+    pub fn check_variables(&self, known: &BTreeSet<&str>) -> Result<(), ScriptError> {
         for command in &self.commands {
             let read = match &command.action {
                 Action::Set { value: expression, .. }
@@ -136,18 +135,12 @@ impl Program {
             }
             let mentions = command.statements().iter().flat_map(|(sql, _)| &sql.mentions);
             for Mention { name, line, context } in mentions {
-                let here = |problem: String| ScriptError::new(&self.file, *line, problem);
-                match (context, known.contains(name.as_str())) {
-                    (Context::Plain, false) => return Err(here(never_set(name))),
-                    (Context::Quoted, true) => warnings.push(here(format!(
-                        "\":{name}\" is not replaced inside quotes, unlike in pgbench; \
-                         write :'{name}' for its value as a string"
-                    ))),
-                    _ => {}
+                if *context == Context::Plain && !known.contains(name.as_str()) {
+                    return Err(ScriptError::new(&self.file, *line, never_set(name)));
                 }
             }
         }
-        Ok(warnings)
+        Ok(())
     }
 }
 

@@ -8,6 +8,8 @@ enum Piece {
     Text(String),
     /// A reference as it is written, with its colon and quotes.
     Variable(String),
+    /// The name of a variable inside quotes, and the character that ends them.
+    Quoted(String, char),
 }
 
 /// A place where a statement names a variable.
@@ -24,8 +26,6 @@ pub(super) enum Context {
     Plain,
     /// In brackets, where it may be the upper bound of an array slice.
     Subscript,
-    /// In quotes, where it is not replaced.
-    Quoted,
 }
 
 #[derive(Debug)]
@@ -37,6 +37,24 @@ pub(super) struct Statement {
 
 fn variable_name(reference: &str) -> &str {
     reference.trim_matches([':', '\'', '"'])
+}
+
+/// Splits a string or a quoted identifier at each `:name`, which pgbench replaces there too.
+fn quoted_pieces(mut text: &str) -> Vec<Piece> {
+    let (mut pieces, quote) = (Vec::new(), text.chars().next_back().unwrap_or('\''));
+    while let Some(colon) = text.find(':') {
+        let name_at = text.len() - text[colon..].trim_start_matches(':').len();
+        let end = name_at + name_length(&text[name_at..]);
+        if name_at == colon + 1 && end > name_at {
+            pieces.push(Piece::Text(text[..colon].to_owned()));
+            pieces.push(Piece::Quoted(text[name_at..end].to_owned(), quote));
+        } else {
+            pieces.push(Piece::Text(text[..end].to_owned()));
+        }
+        text = &text[end..];
+    }
+    pieces.push(Piece::Text(text.to_owned()));
+    pieces
 }
 
 impl Statement {
@@ -56,9 +74,8 @@ impl Statement {
                     continue;
                 }
                 Kind::String | Kind::QuotedIdentifier => {
-                    let parts = text.split("::").flat_map(|part| part.split(':').skip(1));
-                    let names = parts.map(|part| &part[..name_length(part)]);
-                    names.filter(|name| !name.is_empty()).for_each(|n| mention(n, Context::Quoted));
+                    pieces.extend(quoted_pieces(text));
+                    continue;
                 }
                 Kind::Comment => text = " ",
                 Kind::Symbol if token.is("[") => brackets += 1,
@@ -84,6 +101,13 @@ impl Statement {
                     Some(variable) => substitute(&mut sql, reference, variable),
                     None => sql.push_str(reference),
                 },
+                Piece::Quoted(name, quote) => sql.push_str(&match variables.get(name) {
+                    Some(variable) if *quote == '$' => variable.to_string(),
+                    Some(variable) => {
+                        variable.to_string().replace(*quote, &format!("{quote}{quote}"))
+                    }
+                    None => format!(":{name}"),
+                }),
             }
         }
         sql

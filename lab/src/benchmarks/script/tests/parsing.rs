@@ -25,7 +25,7 @@ fn statements_end_at_semicolons_outside_quotes_comments_and_parentheses() {
 fn variables_are_replaced_outside_quotes_and_casts() {
     let text =
         "SELECT :n::text, 1::n, ':n', $$:n$$, a[1:k], a[1\\:n], 2-:n, :é, f(x := 1) /* :z */";
-    let expected = "SELECT -5::text, 1::n, ':n', $$:n$$, a[1:k], a[1:n], 2- -5, 9, f(x := 1)";
+    let expected = "SELECT -5::text, 1::n, '-5', $$-5$$, a[1:k], a[1:n], 2- -5, 9, f(x := 1)";
     assert_eq!(sent(text, &["n=-5", "é=9"]), [expected]);
     let text = "SELECT :client_id, :region_id, :'region', :\"region\", :scale, :random_seed";
     assert_eq!(sent(text, &[]), ["SELECT 3, 1, 'St. John''s', \"St. John's\", 1, 7"]);
@@ -33,10 +33,10 @@ fn variables_are_replaced_outside_quotes_and_casts() {
 }
 
 #[test]
-fn a_variable_inside_quotes_gets_a_warning() {
-    let scripts = script("SELECT '12:30', 'a:b', 'x::scale',\n ':region'", &[]).expect("valid");
-    let [warning] = scripts.warnings() else { panic!("{:?}", scripts.warnings()) };
-    assert!(warning.to_string().starts_with("s.pgbench:2: \":region\" is not replaced"));
+fn a_variable_is_replaced_inside_quotes_too() {
+    let text = "SELECT '12:30', 'a:b', 'x::scale', 'in :region', \":region\"";
+    let expected = "SELECT '12:30', 'a:b', 'x::scale', 'in St. John''s', \"St. John's\"";
+    assert_eq!(sent(text, &[]), [expected]);
 }
 
 #[test]
