@@ -1,8 +1,8 @@
 //! What Meridian says of a session's last commit.
 
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
-use crate::benchmarks::Phases;
 use crate::client::{Client, ClientError};
 
 /// How a session is asked.
@@ -20,7 +20,7 @@ pub(crate) struct Report {
 }
 
 /// The report and phases of a session's last commit; `None` if the server gives none.
-pub(crate) async fn report(client: &mut dyn Client) -> Option<(Report, Phases)> {
+pub(crate) async fn report<P: DeserializeOwned>(client: &mut dyn Client) -> Option<(Report, P)> {
     let reply = client.execute(ASK).await.ok()?;
     let text = reply.rows.first()?.first()?.as_deref()?;
     Some((serde_json::from_str(text).ok()?, serde_json::from_str(text).ok()?))

@@ -20,6 +20,7 @@ pub const MAX_CLIENTS: u64 = 100_000;
 const MAX_TABLETS: u64 = 10_000;
 const MAX_ROWS: u64 = 100_000_000;
 const MAX_TIME: Span = Span(Duration::from_hours(7 * 24));
+const MAX_JITTER: Span = Span(Duration::from_millis(100));
 const MAX_CLOCK_TIME: Span = Span(Duration::from_hours(1));
 
 /// The first setting that exceeds its limit: its key, and a message.
@@ -29,6 +30,7 @@ pub(super) fn exceeded(settings: &Settings) -> Option<(&'static str, String)> {
         ("repetitions", Some(settings.repetitions), MAX_RUNS),
         ("nodes", Some(settings.nodes), MAX_NODES),
         ("clients", load.clients, MAX_CLIENTS),
+        ("terminals", load.terminals, MAX_CLIENTS),
         ("participants", load.participants, MAX_TABLETS),
         ("partitions", load.partitions, MAX_TABLETS),
         ("warehouses", load.warehouses, MAX_TABLETS),
@@ -43,6 +45,7 @@ pub(super) fn exceeded(settings: &Settings) -> Option<(&'static str, String)> {
         ("think", load.think, MAX_TIME),
         ("fault", longest_fault, MAX_TIME),
         ("skew", Some(settings.skew), MAX_CLOCK_TIME),
+        ("jitter", Some(settings.jitter), MAX_JITTER),
         ("epoch", Some(settings.epoch), MAX_CLOCK_TIME),
     ];
     first_above(&counts).or_else(|| first_above(&times))

@@ -17,20 +17,21 @@
 //!
 //! Whatever is wrong with a file is found before anything runs, and told with its line.
 
+mod bandwidth;
 mod limits;
 pub mod outcome;
 mod settings;
 mod sweep;
+mod workload;
 
 use std::fmt;
 
 pub use crate::benchmarks::rows::Operation;
+pub use bandwidth::Bandwidth;
 pub use limits::{MAX_CLIENTS, MAX_NODES};
-pub use settings::{
-    Clocks, Fault, FaultKind, Load, MICRO, Protocol, Service, Settings, Span, WORKLOADS,
-    region_list,
-};
+pub use settings::{Clocks, Fault, FaultKind, Protocol, Service, Settings, Span, region_list};
 pub use sweep::Experiment;
+pub use workload::{Load, MICRO, WORKLOADS};
 
 /// What is wrong with an experiment.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

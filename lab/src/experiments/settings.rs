@@ -6,8 +6,11 @@ use std::time::Duration;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::benchmarks::rows::Operation;
-use crate::benchmarks::ycsb::{Distribution, Mix};
+use super::workload::Problem;
+use super::{Bandwidth, Load, MICRO};
+
+/// With more loss, nodes would take each other for dead.
+const MAX_LOSS: f64 = 0.2;
 
 /// A duration, written as people do: `4ms`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -140,86 +143,10 @@ pub struct Fault {
     pub lasts: Span,
 }
 
-/// What clients do. Each kind has parameters of its own.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
-pub struct Load {
-    /// One of [`WORKLOADS`].
-    pub name: String,
-    /// Clients in each region.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub clients: Option<u64>,
-    /// Whether `clients` and `warehouses` are those for each node of a region: the load grows with the cluster.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub per_node: Option<bool>,
-    /// The region that they are in; all, if none is named.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub from: Option<String>,
-    /// How long a client does nothing between two transactions, on average.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub think: Option<Span>,
-    /// Open loop: arrivals per second over the whole cluster. Without it, clients run in a closed loop.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub rate: Option<f64>,
-    /// `rows`: what is done.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub operation: Option<Operation>,
-    /// `rows`: in how many tablets at once.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub participants: Option<u64>,
-    /// `rows`: whether the regions lead the tablets in turn.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub spread: Option<bool>,
-    /// `rows`: how many rows a tablet has that all clients choose from; without it each has its own.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub hot: Option<u64>,
-    /// `tpcc`: how many warehouses there are.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub warehouses: Option<u64>,
-    /// `tpcc` and `tpcb`: the share of the specified number of rows, up to 1.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub scale: Option<f64>,
-    /// `tpcc`: whether terminals take the specified time to type and to think.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub waits: Option<bool>,
-    /// `tpcc`: the share of items that come from another warehouse, 0.01 if nothing else is said.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub remote: Option<f64>,
-    /// `tpcc` and `micro`: whether a transaction is one CALL of a procedure.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub procedures: Option<bool>,
-    /// `ycsb`: the letter of what is done.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub mix: Option<Mix>,
-    /// `ycsb`: how rows are chosen.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub distribution: Option<Distribution>,
-    /// `ycsb`: how much more often some rows are chosen than others, from 0 to below 1.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub theta: Option<f64>,
-    /// `ycsb` and `smallbank`: how many rows or customers there are. `micro`: how many rows each partition has.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub rows: Option<u64>,
-    /// `tpcb`: how many branches there are.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub branches: Option<u64>,
-    /// `ycsb`, `smallbank`, `tpcb` and `micro`: in how many tablets each table lies; regions lead them in turn.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub partitions: Option<u64>,
-    /// `micro`: the share of transactions that concern two partitions.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub distributed: Option<f64>,
-}
-
-/// How many rows a partition of `micro` has, if nothing is said.
-pub const MICRO: u64 = 1_000;
-
-/// What there is.
-pub const WORKLOADS: [&str; 7] = ["rows", "pairs", "tpcc", "tpcb", "ycsb", "smallbank", "micro"];
-
 /// All that a run needs to know.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
+#[expect(clippy::struct_excessive_bools, reason = "each is a key of the file")]
 pub struct Settings {
     /// What the experiment is called.
     pub name: String,
@@ -244,6 +171,15 @@ pub struct Settings {
     pub clocks: Clocks,
     /// How far the clocks of the first region are ahead of those of the second.
     pub skew: Span,
+    /// Whether the workload `pairs` runs with the largest skew that `epsilon` allows, in place of `skew`.
+    pub worst_skew_for_pairs: bool,
+    /// A message between two nodes takes up to this much longer, evenly distributed.
+    pub jitter: Span,
+    /// The share of messages that are lost and sent again, as TCP does.
+    pub loss: f64,
+    /// The bandwidth of each direction between two nodes; unlimited if there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bandwidth: Option<Bandwidth>,
     /// How transactions commit.
     pub protocol: Protocol,
     /// How long the epochs of `calvin` are.
@@ -290,6 +226,10 @@ impl Default for Settings {
             epsilon: Span::millis(4),
             clocks: Clocks::default(),
             skew: Span::default(),
+            worst_skew_for_pairs: false,
+            jitter: Span::default(),
+            loss: 0.0,
+            bandwidth: None,
             protocol: Protocol::default(),
             epoch: Span::millis(10),
             service: Service::default(),
@@ -308,49 +248,15 @@ impl Default for Settings {
     }
 }
 
-impl Load {
-    /// A parameter that a workload of this name doesn't have, if one is given.
-    fn foreign(&self) -> Option<&'static str> {
-        const CROWD: &[&str] = &["rows", "tpcb", "ycsb", "smallbank", "micro"];
-        const PARTS: &[&str] = &["tpcb", "ycsb", "smallbank", "micro"];
-        let parameters: [(&str, &[&str], bool); 19] = [
-            ("clients", CROWD, self.clients.is_some()),
-            ("from", CROWD, self.from.is_some()),
-            ("think", CROWD, self.think.is_some()),
-            ("operation", &["rows"], self.operation.is_some()),
-            ("participants", &["rows"], self.participants.is_some()),
-            ("spread", &["rows"], self.spread.is_some()),
-            ("hot", &["rows", "smallbank", "micro"], self.hot.is_some()),
-            ("warehouses", &["tpcc"], self.warehouses.is_some()),
-            ("scale", &["tpcc", "tpcb"], self.scale.is_some()),
-            ("waits", &["tpcc"], self.waits.is_some()),
-            ("remote", &["tpcc"], self.remote.is_some()),
-            ("procedures", &["tpcc", "micro"], self.procedures.is_some()),
-            ("mix", &["ycsb"], self.mix.is_some()),
-            ("distribution", &["ycsb"], self.distribution.is_some()),
-            ("theta", &["ycsb"], self.theta.is_some()),
-            ("rows", &["ycsb", "smallbank", "micro"], self.rows.is_some()),
-            ("branches", &["tpcb"], self.branches.is_some()),
-            ("partitions", PARTS, self.partitions.is_some()),
-            ("distributed", &["micro"], self.distributed.is_some()),
-        ];
-        let foreign =
-            parameters.iter().find(|(_, of, given)| *given && !of.contains(&self.name.as_str()));
-        foreign.map(|(name, ..)| *name)
-    }
-}
-
 impl Settings {
-    /// What makes no sense: which key, and why.
-    pub(super) fn problem(&self) -> Option<(&'static str, String)> {
+    /// The first setting that is invalid.
+    pub(super) fn problem(&self) -> Option<Problem> {
         let load = &self.workload;
-        if !WORKLOADS.contains(&load.name.as_str()) {
-            let problem =
-                format!("there is no workload {:?}; there are {}", load.name, WORKLOADS.join(", "));
-            return Some(("workload.name", problem));
+        if let Err(problem) = load.check() {
+            return Some(problem);
         }
-        if let Some(key) = load.foreign() {
-            return Some((key, format!("the workload {} has no {key}", load.name)));
+        if !(0.0..=MAX_LOSS).contains(&self.loss) {
+            return Some(("loss", format!("loss is a share, from 0 to {MAX_LOSS}")));
         }
         let share = |share: Option<f64>| share.is_some_and(|share| !(0.0..=1.0).contains(&share));
         let none = [
@@ -362,6 +268,7 @@ impl Settings {
             ("participants", load.participants == Some(0)),
             ("hot", load.hot == Some(0)),
             ("warehouses", load.warehouses == Some(0)),
+            ("terminals", load.terminals == Some(0)),
             ("rows", load.rows == Some(0)),
             ("branches", load.branches == Some(0)),
             ("partitions", load.partitions == Some(0)),
@@ -400,28 +307,10 @@ impl Settings {
         None
     }
 
-    /// Those of them that say what the tables hold before anybody does anything, and where: runs that only differ in
-    /// others may begin with the same data.
+    /// The settings that decide what the tables hold before a run, and where. Runs that differ only in
+    /// others start from the same data.
     #[must_use]
     pub fn data(&self) -> Self {
-        let load = &self.workload;
-        // Only the clients of `rows` have rows of their own.
-        let own = load.name == "rows" && load.hot.is_none();
-        let workload = Load {
-            clients: load.clients.filter(|_| own),
-            from: load.from.clone().filter(|_| own),
-            hot: load.hot.filter(|_| load.name != "micro"),
-            think: None,
-            operation: None,
-            waits: None,
-            remote: None,
-            procedures: None,
-            mix: None,
-            distribution: None,
-            theta: None,
-            distributed: None,
-            ..load.clone()
-        };
         Self {
             topology: self.topology.clone(),
             only: self.only.clone(),
@@ -431,7 +320,7 @@ impl Settings {
             // Its clusters are of another kind from the beginning.
             protocol: Some(self.protocol).filter(|it| *it == Protocol::Calvin).unwrap_or_default(),
             epoch: self.epoch,
-            workload,
+            workload: self.workload.data(),
             ..Self::default()
         }
     }

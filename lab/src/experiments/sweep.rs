@@ -85,7 +85,14 @@ impl Experiment {
             }
             values.reverse();
             let settings = Settings::deserialize(toml::de::Deserializer::from(table));
-            let settings = settings.map_err(failed)?;
+            let mut settings = settings.map_err(failed)?;
+            let load = &mut settings.workload;
+            if load.name.is_empty() && (load.setup.is_some() || !load.script.is_empty()) {
+                "script".clone_into(&mut load.name);
+            }
+            if settings.worst_skew_for_pairs && load.name == "pairs" {
+                settings.skew.0 = settings.epsilon.0.saturating_mul(2);
+            }
             if let Some((key, problem)) = settings.problem() {
                 return Err(experiment.error(key, &problem));
             }
@@ -137,12 +144,12 @@ impl Experiment {
     }
 }
 
-/// Whether a list sweeps. Faults and the regions of `only` are lists by nature; a list of lists of
-/// regions does sweep.
+/// Whether a list sweeps. Faults, regions, scripts and variables are lists by nature; a list of such
+/// lists does sweep, except for faults.
 fn sweeps(key: &str, values: &[Spanned<DeValue<'_>>]) -> bool {
     match key {
         "fault" => false,
-        "only" => values.iter().any(|value| value.get_ref().is_array()),
+        "only" | "script" | "define" => values.iter().any(|value| value.get_ref().is_array()),
         _ => true,
     }
 }
@@ -253,6 +260,30 @@ clients = [1, 8]
     }
 
     #[test]
+    fn scripts_are_a_mix_and_rates_sweep() {
+        let read = |lines: &str| Experiment::read("x.toml", &format!("[workload]\n{lines}"));
+        let mix = read("script = [\"a@2\", \"b\"]\nrate = [60, 0.5]").expect("valid");
+        assert_eq!(mix.swept, ["rate"]);
+        let load = &mix.runs[1].1.workload;
+        assert_eq!((load.name.as_str(), load.script.len(), load.rate), ("script", 2, Some(0.5)));
+        assert_eq!(mix.runs[0].1.data(), mix.runs[1].1.data());
+        assert_eq!(read("script = [[\"a\"], [\"b\"]]").expect("valid").swept, ["script"]);
+        for (lines, expected) in [
+            ("setup = \"s.sql\"", "line 2: the workload needs at least one script"),
+            ("script = \"a\"\nrate = 0", "line 3: rate must be above 0 and at most 1000000"),
+            ("script = \"a\"\nrate = nan", "line 3: rate must be above 0 and at most 1000000"),
+            (
+                "script = \"a\"\nrate = 1\nthink = \"1s\"",
+                "line 4: think cannot be combined with a rate",
+            ),
+            ("name = \"pairs\"\nrate = 1", "line 3: the workload pairs has no rate"),
+            ("name = \"rows\"\nscript = \"a\"", "line 3: the workload rows has no script"),
+        ] {
+            assert_eq!(read(lines).expect_err(lines).to_string(), format!("x.toml, {expected}"));
+        }
+    }
+
+    #[test]
     fn absurd_sizes_are_refused() {
         for (line, expected) in [
             ("repetitions = 4000000000", "repetitions is 4000000000, but the limit is 100000"),
@@ -260,6 +291,8 @@ clients = [1, 8]
                 "repetitions = [60000, 60000]",
                 "the experiment has 120000 runs, but the limit is 100000",
             ),
+            ("loss = 1", "loss is a share, from 0 to 0.2"),
+            ("jitter = \"1s\"", "jitter is 1s, but the limit is 100ms"),
             ("nodes = 1001", "nodes is 1001, but the limit is 1000"),
             ("duration = \"8days\"", "duration is 8days, but the limit is 7days"),
         ] {

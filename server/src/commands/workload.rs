@@ -488,13 +488,12 @@ fn tell(
     let all = measured.latencies(None, None);
     let at = |share| all.quantile(share).map(|time| time.as_secs_f64() * 1e3);
     let rate = |(kind, name): (usize, &&str)| {
-        let of = measured.latencies(Some(kind), None);
-        ((*name).to_owned(), (measured.rate(&of) * 60.0).into())
+        ((*name).to_owned(), (measured.throughput(Some(kind), None) * 60.0).into())
     };
     let per_minute: serde_json::Map<String, serde_json::Value> =
         names.iter().enumerate().map(rate).collect();
     let json = serde_json::json!({
-        "per_second": measured.rate(&all),
+        "per_second": measured.throughput(None, None),
         "per_minute": per_minute,
         "p50_ms": at(0.5),
         "p99_ms": at(0.99),
@@ -577,7 +576,7 @@ fn report(
         let mut row = vec![
             (*name).to_owned(),
             latencies.count().to_string(),
-            format!("{:.1}", measured.rate(&latencies)),
+            format!("{:.1}", measured.throughput(Some(kind), None)),
         ];
         row.extend(times);
         if let Some(response) = limits(kind) {
@@ -600,14 +599,17 @@ fn report(
 
 /// All transactions together.
 fn total(measured: &Measured) -> String {
-    let all = measured.latencies(None, None);
-    format!("{:.1} transactions per second, {} retried", measured.rate(&all), measured.retries)
+    format!(
+        "{:.1} transactions per second, {} retried",
+        measured.throughput(None, None),
+        measured.retries
+    )
 }
 
 /// New orders per minute, in the shape of CockroachDB's `workload run tpcc`.
 fn per_minute(measured: &Measured, tpcc: &Tpcc) -> String {
     let orders = measured.latencies(Some(0), None);
-    let per_minute = measured.rate(&orders) * 60.0;
+    let per_minute = measured.throughput(Some(0), None) * 60.0;
     #[expect(clippy::cast_precision_loss, reason = "there are few")]
     let most = MOST_PER_WAREHOUSE * (tpcc.warehouses * tpcc.terminals) as f64 / TERMINALS as f64;
     let efficiency = match tpcc.waits {

@@ -589,7 +589,7 @@ fn tables_say_where_they_are_placed() {
             (
                 "alter table t set (colour = 'red')",
                 "22023: unrecognized parameter \"colour\" | HINT: The options of a table are \
-                 leader_region, voters, regions, read_only, interleave_in_parent, \
+                 leader_region, voters, regions, read_only, locality, interleave_in_parent, \
                  interleave_on_delete.",
             ),
             ("alter table t set (voters = 0)", "22023: invalid value for option \"voters\": \"0\""),

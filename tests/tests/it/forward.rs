@@ -83,12 +83,14 @@ fn a_write_to_one_tablet_takes_one_trip_and_one_round_of_its_log() {
             ("DELETE FROM t WHERE id = 3", "DELETE 1", TRIP * 2),
             ("UPDATE t SET n = 1 WHERE id = 3", "UPDATE 0", TRIP),
             ("UPDATE indexed SET s = 'b' WHERE id = 1", "UPDATE 1", TRIP * 2),
-            // The entry that changes may be anywhere: read, prepare, commit.
+            // The entry that changes may be anywhere: read, commit, and one log entry for both tablets.
             ("UPDATE indexed SET n = n + 1 WHERE id = 1", "UPDATE 1", TRIP * 3),
         ];
         take(&mut client, &env, expected).await;
         let report = value(&mut client, "SHOW meridian.last_commit").await;
-        assert!(report.contains("\"participants\": 2"), "{report}");
+        for part in ["\"participants\": 2", "\"path\": \"one_entry\""] {
+            assert!(report.contains(part), "{report}");
+        }
         ok(&mut client, "UPDATE t SET n = n + 1 WHERE id = 1").await;
         let report = value(&mut client, "SHOW meridian.last_commit").await;
         for part in ["\"participants\": 1", "\"gateway_ms\": 32.000", "\"replicate_ms\": 64.000"] {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use meridian_tests::support::{Server, run_to_end, workspace};
 
 /// A row of `results.csv`, by its columns.
-type Row = BTreeMap<String, String>;
+pub type Row = BTreeMap<String, String>;
 
 fn shipped(name: &str) -> String {
     let file = workspace().join("docs/experiments").join(name);
@@ -31,7 +31,7 @@ async fn run(name: &str, changes: &[(&str, &str)], home: &Path) -> (Vec<Row>, Pa
 }
 
 /// Runs an experiment; what came of it.
-async fn play(text: &str, home: &Path) -> (Vec<Row>, PathBuf) {
+pub async fn play(text: &str, home: &Path) -> (Vec<Row>, PathBuf) {
     let file = home.join("experiment.toml");
     fs::write(&file, text).expect("written");
     let out = tempfile::tempdir_in(home).expect("a folder").keep();
@@ -41,7 +41,7 @@ async fn play(text: &str, home: &Path) -> (Vec<Row>, PathBuf) {
     (rows(&out), out)
 }
 
-fn rows(folder: &Path) -> Vec<Row> {
+pub fn rows(folder: &Path) -> Vec<Row> {
     let text = fs::read_to_string(folder.join("results.csv")).expect("it is there");
     let mut lines = text.lines();
     let names: Vec<&str> = lines.next().expect("a header").split(',').collect();
@@ -52,7 +52,7 @@ fn rows(folder: &Path) -> Vec<Row> {
     lines.map(row).collect()
 }
 
-fn number(row: &Row, column: &str) -> f64 {
+pub fn number(row: &Row, column: &str) -> f64 {
     row[column].parse().unwrap_or_else(|_| panic!("{column} of {row:?}"))
 }
 
@@ -133,6 +133,7 @@ topology = "metro-3"
 epsilon = "1ms"
 skew = ["0ms", "200ms"]
 check = true
+expect-violations = true
 service = "free"
 duration = "5s"
 
@@ -146,6 +147,14 @@ think = "50ms"
         number(row.expect("it ran"), "violations")
     };
     assert!(violations("0ms") == 0.0 && violations("200ms") > 0.0, "{rows:?}");
+
+    let (file, out) = (home.path().join("unexpected.toml"), home.path().join("unexpected"));
+    let text = text.replace("expect-violations = true", "").replace("\"0ms\", ", "");
+    fs::write(&file, text).expect("written");
+    let (file, folder) = (file.display().to_string(), out.display().to_string());
+    let (code, _, errors) = run_to_end(&["lab", "run", &file, "--out", &folder]).await;
+    assert!(code == Some(1) && errors.contains("violations"), "{errors}");
+    assert!(out.join("report.html").exists());
 }
 
 #[tokio::test]

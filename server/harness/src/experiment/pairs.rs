@@ -50,9 +50,16 @@ pub(super) fn tables() -> Rows {
 pub(super) async fn perform(testbed: &Testbed<'_>) -> Result<Outcome, TestbedError> {
     let regions = testbed.topology.regions().to_vec();
     testbed.env.sleep(testbed.settings.warm_up.0).await;
-    let (terminals, began, failed) = (testbed.terminals(), testbed.env.moment(), failed("a pair"));
+    let (terminals, failed) = (testbed.terminals(), failed("a pair"));
     let mut reader = terminals.open(0).await.map_err(&failed)?;
     let (mut latencies, mut pairs, mut reversed, mut seen) = (Vec::new(), 0_u64, 0_u64, 0_u64);
+    // The first statement at a node may have to fetch the catalog and find the leader.
+    for (region, row) in [0, TABLET].into_iter().enumerate() {
+        let mut client = terminals.open(region).await.map_err(&failed)?;
+        let sql = format!("UPDATE rows SET v = 1 WHERE k = {row}");
+        client.execute(&sql).await.map_err(&failed)?;
+    }
+    let began = testbed.env.moment();
     while testbed.env.moment().since(began) < testbed.settings.duration.0 {
         testbed.env.sleep(PAUSE).await;
         pairs += 1;
@@ -80,8 +87,8 @@ pub(super) async fn perform(testbed: &Testbed<'_>) -> Result<Outcome, TestbedErr
     }
     #[expect(clippy::cast_precision_loss, reason = "there are few")]
     let share = |count: u64| count as f64 / pairs.max(1) as f64;
-    let done =
-        Done { kind: 0, region: 0, latencies: Latencies::together(&latencies), rolled_back: 0 };
+    let latencies = Latencies::together(&latencies);
+    let done = Done { latencies, ..Done::default() };
     let costs = [("reversed", share(reversed)), ("seen", share(seen))];
     Ok(Outcome {
         regions,
@@ -95,6 +102,7 @@ pub(super) async fn perform(testbed: &Testbed<'_>) -> Result<Outcome, TestbedErr
         floors: BTreeMap::new(),
         costs: costs.map(|(name, share)| (name.to_owned(), share)).into(),
         digest: testbed.digest(),
+        notes: Vec::new(),
     })
 }
 

@@ -1,10 +1,10 @@
 //! The file of service times, which give work a cost in virtual time. `meridian lab calibrate`
-//! writes one.
+//! writes one. A table `[calvin]` has the times of that protocol, where they differ.
 
 use std::path::Path;
 use std::{fmt, io};
 
-use meridian_lab::experiments::Span;
+use meridian_lab::experiments::{Protocol, Span};
 use meridian_replication::text_file;
 use meridian_truetime::CostModel;
 use serde::{Deserialize, Serialize};
@@ -47,10 +47,29 @@ impl ServiceTimes {
     /// # Errors
     /// When the file is unreadable or invalid.
     pub fn load(file: &str) -> Result<Self, ServiceError> {
+        Self::load_for(file, Protocol::default())
+    }
+
+    /// The same, with the times of a protocol.
+    ///
+    /// # Errors
+    /// When the file is unreadable or invalid.
+    pub fn load_for(file: &str, protocol: Protocol) -> Result<Self, ServiceError> {
         let shipped = file.is_empty();
         let text = if shipped { Ok(SHIPPED.to_owned()) } else { text_file::read(Path::new(file)) };
         let text = text.map_err(|error| ServiceError::File(file.to_owned(), error))?;
-        toml::from_str(&text).map_err(|error| ServiceError::Text(file.to_owned(), error))
+        Self::parse(&text, protocol).map_err(|error| ServiceError::Text(file.to_owned(), error))
+    }
+
+    fn parse(text: &str, protocol: Protocol) -> Result<Self, toml::de::Error> {
+        let mut table: toml::Table = toml::from_str(text)?;
+        let Some(calvin) = table.remove(Protocol::Calvin.name()) else {
+            return toml::from_str(text);
+        };
+        let common = table.clone().try_into()?;
+        table.extend(calvin.try_into::<toml::Table>()?);
+        let calvin = table.try_into()?;
+        Ok(if protocol == Protocol::Calvin { calvin } else { common })
     }
 }
 
@@ -82,6 +101,18 @@ impl From<ServiceTimes> for CostModel {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn calvin_may_have_times_of_its_own() {
+        let common = ServiceTimes::load("").expect("valid");
+        let parse =
+            |extra: &str, protocol| ServiceTimes::parse(&format!("{common}\n{extra}"), protocol);
+        assert_eq!(parse("", Protocol::Calvin), Ok(common));
+        let own = "[calvin]\ncores = 99";
+        assert_eq!(parse(own, Protocol::TwoPhase), Ok(common));
+        assert_eq!(parse(own, Protocol::Calvin), Ok(ServiceTimes { cores: 99, ..common }));
+        assert!(parse("[calvin]\ncoers = 9", Protocol::TwoPhase).is_err());
+    }
 
     #[test]
     fn the_shipped_file_is_one_and_is_written_as_it_is_read() {

@@ -10,7 +10,7 @@ use meridian_lab::benchmarks::tpcb::{ACCOUNTS, Tpcb};
 use meridian_lab::benchmarks::tpcc::{Queue, Sizes, TERMINALS, Tpcc};
 use meridian_lab::benchmarks::ycsb::{THETA, Ycsb};
 use meridian_lab::benchmarks::{Benchmark, Crowd};
-use meridian_lab::experiments::{Clocks, MICRO, Protocol, Settings};
+use meridian_lab::experiments::{Clocks, Load, MICRO, Protocol, Settings};
 use meridian_replication::net::{Topology, TopologyError};
 use meridian_server_node::cluster::ClusterOptions;
 use meridian_server_node::options::DataPlace;
@@ -47,36 +47,47 @@ pub(super) fn clients_at(
     })
 }
 
-/// What clients do.
-pub(super) fn benchmark(
+/// The factor by which `per-node` multiplies clients and warehouses.
+pub(super) fn node_factor(settings: &Settings) -> u64 {
+    if settings.workload.per_node == Some(true) { settings.nodes } else { 1 }
+}
+
+/// The clients of a workload.
+pub(super) fn crowd(settings: &Settings, topology: &Topology) -> Result<Crowd, TopologyError> {
+    let load = &settings.workload;
+    Ok(Crowd {
+        clients: load.clients_per_region().saturating_mul(node_factor(settings)),
+        regions: clients_at(settings, topology)?,
+        think: load.think.unwrap_or_default().0,
+    })
+}
+
+/// The terminals of each TPC-C warehouse. An open loop needs ten to reach all districts.
+pub(super) fn terminals(load: &Load) -> u64 {
+    load.terminals.unwrap_or(if load.has_waits() || load.rate.is_some() { TERMINALS } else { 1 })
+}
+
+/// One of the built-in benchmarks.
+pub(super) fn built_in(
     settings: &Settings,
     topology: &Topology,
 ) -> Result<Arc<dyn Benchmark>, TopologyError> {
     let load = &settings.workload;
-    let regions = topology.regions().len();
-    let times = if load.per_node == Some(true) { settings.nodes } else { 1 };
-    let crowd = Crowd {
-        clients: load.clients.unwrap_or(1).saturating_mul(times),
-        regions: clients_at(settings, topology)?,
-        think: load.think.unwrap_or_default().0,
-    };
+    let (regions, crowd) = (topology.regions().len(), crowd(settings, topology)?);
     let partitions = load.partitions.unwrap_or(1);
     Ok(match load.name.as_str() {
         "pairs" => Arc::new(pairs::tables()),
-        "tpcc" => {
-            let waits = load.waits.unwrap_or(true);
-            Arc::new(Tpcc {
-                warehouses: load.warehouses.unwrap_or(1).saturating_mul(times),
-                sizes: Sizes::scaled(load.scale.unwrap_or(1.0)),
-                waits,
-                terminals: if waits { TERMINALS } else { 1 },
-                remote: load.remote.unwrap_or(0.01),
-                regions,
-                interleaved: true,
-                queue: Queue::default(),
-                procedures: load.procedures.unwrap_or(false),
-            })
-        }
+        "tpcc" => Arc::new(Tpcc {
+            warehouses: load.warehouses.unwrap_or(1).saturating_mul(node_factor(settings)),
+            sizes: Sizes::scaled(load.scale.unwrap_or(1.0)),
+            waits: load.has_waits(),
+            terminals: terminals(load),
+            remote: load.remote.unwrap_or(0.01),
+            regions,
+            interleaved: true,
+            queue: Queue::default(),
+            procedures: load.procedures.unwrap_or(false),
+        }),
         "tpcb" => {
             #[expect(
                 clippy::cast_possible_truncation,
@@ -100,15 +111,18 @@ pub(super) fn benchmark(
             partitions,
             crowd,
         }),
-        "micro" => Arc::new(Micro {
-            partitions: load.partitions.unwrap_or(regions as u64 * settings.nodes),
-            rows: load.rows.unwrap_or(MICRO),
-            hot: load.hot.unwrap_or(1),
-            distributed: load.distributed.unwrap_or_default(),
-            regions,
-            procedures: load.procedures.unwrap_or(false),
-            crowd,
-        }),
+        "micro" => {
+            let micro = Micro {
+                partitions: load.partitions.unwrap_or(regions as u64 * settings.nodes),
+                rows: load.rows.unwrap_or(MICRO),
+                hot: load.hot.unwrap_or(1),
+                distributed: load.distributed.unwrap_or_default(),
+                regions,
+                procedures: load.procedures.unwrap_or(false),
+                crowd,
+            };
+            Arc::new(if load.local == Some(false) { micro.without_locality() } else { micro })
+        }
         _ => Arc::new(Rows {
             operation: load.operation.unwrap_or_default(),
             participants: load.participants.unwrap_or(1),

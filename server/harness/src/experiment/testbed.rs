@@ -12,9 +12,12 @@ use std::time::Duration;
 use std::{fs, io};
 
 use futures::future::{BoxFuture, FutureExt, join_all};
-use meridian_lab::benchmarks::{Benchmark, Seat, Tally, Terminals, Window, drive};
+use meridian_lab::benchmarks::script::ScriptError;
+use meridian_lab::benchmarks::{
+    Arrivals, Benchmark, Measured, Tally, Terminals, Window, drive, drive_at_rate, tpcc,
+};
 use meridian_lab::experiments::outcome::Outcome;
-use meridian_lab::experiments::{Fault, FaultKind, Protocol, Service, Settings};
+use meridian_lab::experiments::{Protocol, Service, Settings};
 use meridian_lab::workloads::recorder::Pace;
 use meridian_lab::workloads::trial::Trial;
 use meridian_lab::{ClientError, Environment, workloads};
@@ -22,16 +25,15 @@ use meridian_replication::net::{Topology, TopologyError};
 use meridian_server_node::cluster::{Cluster, ClusterError};
 use meridian_server_node::options::DataPlace;
 use meridian_storage::NodeId;
-use meridian_truetime::world::Done;
-use meridian_truetime::{
-    ClockError, ClockSettings, CostModel, Env, EnvironmentExt, Moment, Timestamp, World,
-};
-use meridian_txn::{TabletDescriptor, TabletStatus, convergence};
+use meridian_truetime::{ClockError, CostModel, Env, EnvironmentExt, Moment, Timestamp, World};
+use meridian_txn::{PlacementChange, TabletDescriptor, TabletStatus, convergence};
 
 use super::lower_bounds::{Map, Replicas};
 use super::pairs;
+use super::scripts::scripts;
 use super::service_times::{ServiceError, ServiceTimes};
-use super::setup::{benchmark, clients_at, clock, commit_protocol, leader, options, topology};
+use super::setup::{built_in, clients_at, commit_protocol, crowd, leader, options, topology};
+use super::traffic::{IDLE, Traffic, costs};
 use crate::clients::NodeTime;
 use crate::clients::in_process::RegionalTerminals;
 use crate::common::{self, client_env, promised_level, running_nodes, user_tablets};
@@ -41,8 +43,6 @@ const CONVERGENCE_TIMEOUT: Duration = Duration::from_mins(10);
 /// How long a client waits for an answer when clocks are perfect.
 const TIMEOUT: Duration = Duration::from_mins(1);
 
-/// How long the cluster is left idle, to measure its background traffic.
-const IDLE: Duration = Duration::from_secs(10);
 /// Between loading and the runs.
 const LATER: Duration = Duration::from_hours(1);
 
@@ -74,6 +74,12 @@ pub enum TestbedError {
         /// Its error.
         error: ClientError,
     },
+    /// A script or a setup file is invalid.
+    #[error(transparent)]
+    Script(#[from] ScriptError),
+    /// A statement of a script or a setup file has failed. The error names its file and line.
+    #[error(transparent)]
+    InScript(ClientError),
     /// The replicas have not converged in time.
     #[error("the replicas have not converged: {0}")]
     Unsettled(String),
@@ -88,30 +94,6 @@ pub enum TestbedError {
 /// Wraps a client's error with the name of the step that failed.
 pub fn failed(what: &str) -> impl Fn(ClientError) -> TestbedError {
     move |error| TestbedError::Statement { what: what.to_owned(), error }
-}
-
-/// What nodes have said to each other, and done.
-#[derive(Clone, Copy, Debug, Default)]
-struct Traffic {
-    messages: u64,
-    round_trips: u64,
-    bytes: u64,
-    done: Done,
-}
-
-impl Traffic {
-    /// By their names in results.
-    fn since(self, before: Self) -> [(&'static str, u64); 6] {
-        let (done, earlier) = (self.done, before.done);
-        [
-            ("messages", self.messages - before.messages),
-            ("round_trips", self.round_trips - before.round_trips),
-            ("bytes", self.bytes - before.bytes),
-            ("log_syncs", done.syncs - earlier.syncs),
-            ("rows_read", done.rows_read - earlier.rows_read),
-            ("rows_written", done.rows_written - earlier.rows_written),
-        ]
-    }
 }
 
 /// Loads the tables for these settings into a new folder. Call it once in a process, on a new
@@ -140,15 +122,37 @@ pub fn load(settings: &Settings, folder: &Path) -> Result<(), TestbedError> {
 pub fn play(settings: &Settings, folder: &Path) -> Result<Outcome, TestbedError> {
     let costs = match settings.service {
         Service::Free => CostModel::default(),
-        Service::Measured => ServiceTimes::load(&settings.service_times)?.into(),
+        Service::Measured => {
+            ServiceTimes::load_for(&settings.service_times, settings.protocol)?.into()
+        }
     };
+    on_loaded_tables(settings, folder, costs, async |testbed| testbed.perform().await)
+}
+
+/// Runs each of the user's scripts once over tables that [`load`] has saved, to find mistakes in their
+/// SQL. Call it once in a process, on a new thread.
+///
+/// # Errors
+/// The first mistake, with its file and line.
+pub fn try_scripts(settings: &Settings, folder: &Path) -> Result<(), TestbedError> {
+    on_loaded_tables(settings, folder, CostModel::default(), async |testbed| {
+        testbed.try_scripts().await
+    })
+}
+
+fn on_loaded_tables<T>(
+    settings: &Settings,
+    folder: &Path,
+    costs: CostModel,
+    work: impl AsyncFnOnce(&Testbed<'_>) -> Result<T, TestbedError>,
+) -> Result<T, TestbedError> {
     let loaded = fs::read_to_string(folder.join(LOADED))?;
     let loaded = Timestamp::from_nanos(loaded.trim().parse().map_err(io::Error::other)?);
     let place = DataPlace::Over(folder.to_owned());
     World::run_virtual_from(loaded.plus(LATER), settings.seed, costs, |world| async move {
         let testbed = Testbed::build(world, settings, place).await?;
         testbed.converge().await?;
-        let outcome = testbed.perform().await;
+        let outcome = work(&testbed).await;
         testbed.cluster.shutdown().await;
         outcome
     })
@@ -193,8 +197,13 @@ impl<'a> Testbed<'a> {
         data: DataPlace,
     ) -> Result<Self, TestbedError> {
         let topology = topology(settings)?;
+        let benchmark = match settings.workload.name.as_str() {
+            "script" => {
+                Arc::new(scripts(settings, topology.regions(), crowd(settings, &topology)?)?)
+            }
+            _ => built_in(settings, &topology)?,
+        };
         let cluster = Cluster::start(world.clone(), options(settings, &topology, data)?).await?;
-        let benchmark = benchmark(settings, &topology)?;
         let env = client_env(&world, 0);
         Ok(Self { settings, topology, cluster, world, env, benchmark })
     }
@@ -223,10 +232,47 @@ impl<'a> Testbed<'a> {
         for sql in self.benchmark.schema().iter().chain(&self.benchmark.placement(regions)) {
             first.execute(sql).await.map_err(failed(sql))?;
         }
+        self.place_voters_near_leaders().await?;
         for part in 0..self.benchmark.parts() {
-            self.benchmark.load(part, &mut *first).await.map_err(failed("loading"))?;
+            let loaded = self.benchmark.load(part, &mut *first).await;
+            loaded.map_err(|error| match self.settings.workload.name.as_str() {
+                "script" => TestbedError::InScript(error),
+                _ => failed("loading")(error),
+            })?;
         }
         Ok(())
+    }
+
+    /// Gives each tablet the voters nearest to its leader, as Calvin's sequencers have. A tablet keeps its
+    /// voters when another region is to lead it, and they may be far from there.
+    async fn place_voters_near_leaders(&self) -> Result<(), TestbedError> {
+        let (regions, voters) = (self.topology.regions(), usize::from(self.settings.replicas));
+        let Some(node) = running_nodes(&self.cluster).into_iter().next() else { return Ok(()) };
+        if self.settings.protocol == Protocol::Calvin || voters >= regions.len() {
+            return Ok(());
+        }
+        self.converge().await?;
+        for replicas in user_tablets(&self.cluster).into_values() {
+            let TabletDescriptor { range, placement, .. } = &replicas[0].descriptor;
+            let Some(leader) = &placement.leader_region else { continue };
+            let leader = self.topology.region(leader)?;
+            let mut nearest: Vec<usize> = (0..regions.len()).collect();
+            nearest.sort_by_key(|it| {
+                (*it != leader, self.topology.round_trip(leader, *it), &regions[*it])
+            });
+            let nearest = nearest[..voters].iter().map(|it| regions[*it].clone()).collect();
+            let change = PlacementChange { regions: Some(nearest), ..PlacementChange::default() };
+            let placed = node.place(range, change).await;
+            placed.map_err(|error| TestbedError::Unsettled(error.to_string()))?;
+        }
+        Ok(())
+    }
+
+    async fn try_scripts(&self) -> Result<(), TestbedError> {
+        let (settings, topology) = (self.settings, &self.topology);
+        let scripts = scripts(settings, topology.regions(), crowd(settings, topology)?)?;
+        let mut terminal = self.terminals().open(0).await.map_err(failed("no session"))?;
+        scripts.try_each(&mut *terminal).await.map_err(TestbedError::InScript)
     }
 
     /// The workload that checks isolation, with its own tables.
@@ -291,16 +337,6 @@ impl<'a> Testbed<'a> {
         &regions[place]
     }
 
-    fn traffic(&self) -> Traffic {
-        let links = self.cluster.network().links();
-        Traffic {
-            messages: links.iter().map(|link| link.messages).sum(),
-            round_trips: links.iter().map(|link| link.requests).sum(),
-            bytes: links.iter().map(|link| link.bytes).sum(),
-            done: self.world.worked(),
-        }
-    }
-
     /// Tells whether two runs were the same.
     #[must_use]
     pub fn digest(&self) -> String {
@@ -309,14 +345,15 @@ impl<'a> Testbed<'a> {
 
     async fn perform(&self) -> Result<Outcome, TestbedError> {
         self.skew()?;
+        self.impair_network();
         if self.settings.workload.name == "pairs" {
             return pairs::perform(self).await;
         }
         let floors = self.lower_bounds()?;
         let trial = self.checkers().await?;
-        let before = self.traffic();
+        let before = Traffic::of(&self.cluster);
         self.env.sleep(IDLE).await;
-        let idle = (before, self.traffic());
+        let idle = (before, Traffic::of(&self.cluster));
         let time = NodeTime(Arc::clone(&self.env));
         let began = time.now();
         let from = began + self.settings.warm_up.0;
@@ -324,26 +361,22 @@ impl<'a> Testbed<'a> {
         let tally = Tally::new(began, window, true);
         let tally = if self.settings.records { tally.with_records() } else { tally };
         let (regions, terminals) = (self.topology.regions(), self.terminals());
-        let time_of = |label: u64| NodeTime(client_env(&self.world, 1 + label));
-        let times = (0..).zip(self.benchmark.seats()).map(|(label, seat)| (seat, time_of(label)));
-        let times: Vec<(Seat, NodeTime)> = times.collect();
-        let clients = times.iter().map(|(seat, time)| {
-            drive(&*self.benchmark, &terminals, time, *seat, window, &tally).boxed()
-        });
+        let clients = self.clients(&terminals, window, &tally)?;
         let faults = self.settings.faults.iter().map(|fault| self.inject(fault).boxed());
         let pace = Pace { until: window.until, think: CHECKERS.1, stay: 1_000 };
         let checkers = CHECKERS.0 * u32::try_from(regions.len()).unwrap_or(1);
         let checkers = trial.iter().flat_map(|trial| (0..checkers).map(move |at| (at, trial)));
         let checkers = checkers.map(|(at, trial)| {
-            let (time, terminals) = (time_of(u64::MAX / 4 + u64::from(at)), &terminals);
+            let (time, terminals) = (self.client_time(u64::MAX / 4 + u64::from(at)), &terminals);
             async move { trial.client(terminals, &time, pace).await }.boxed()
         });
-        let all: Vec<BoxFuture<'_, ()>> = clients.chain(faults).chain(checkers).collect();
+        let all: Vec<BoxFuture<'_, ()>> =
+            clients.into_iter().chain(faults).chain(checkers).collect();
         let counted = async {
             self.env.sleep_until(Moment::START.plus(window.from)).await;
-            let before = self.traffic();
+            let before = Traffic::of(&self.cluster);
             self.env.sleep_until(Moment::START.plus(window.until)).await;
-            (before, self.traffic())
+            (before, Traffic::of(&self.cluster))
         };
         let (_, busy) = futures::future::join(join_all(all), counted).await;
         let violations = match &trial {
@@ -351,7 +384,7 @@ impl<'a> Testbed<'a> {
             None => None,
         };
         let measured = tally.measured();
-        let done = measured.latencies(None, None).count();
+        let done = measured.completed(None, None);
         Ok(Outcome {
             regions: regions.to_vec(),
             kinds: self.benchmark.kinds().iter().map(ToString::to_string).collect(),
@@ -359,30 +392,46 @@ impl<'a> Testbed<'a> {
             costs: costs(busy, idle, self.settings.duration.0, done),
             violations,
             digest: self.digest(),
+            notes: self.notes(&measured),
             measured,
         })
     }
 
-    /// Sets the clocks of the first two regions apart.
-    fn skew(&self) -> Result<(), TestbedError> {
-        let skew = self.settings.skew.0;
-        if skew.is_zero() {
-            return Ok(());
-        }
-        let half = i64::try_from(skew.as_nanos() / 2).unwrap_or(i64::MAX);
-        let faulty = skew > 2 * self.settings.epsilon.0;
-        for node in self.cluster.numbers() {
-            let region = self.region_of(NodeId::new(node));
-            let offset_nanos = match self.topology.region(region)? {
-                0 => half,
-                1 => -half,
-                _ => continue,
+    fn client_time(&self, label: u64) -> NodeTime {
+        NodeTime(client_env(&self.world, 1 + label))
+    }
+
+    /// The benchmark's load: an open loop, or a closed one for each seat.
+    fn clients<'c>(
+        &'c self,
+        terminals: &'c RegionalTerminals,
+        window: Window,
+        tally: &'c Tally,
+    ) -> Result<Vec<BoxFuture<'c, ()>>, TestbedError> {
+        let benchmark = &*self.benchmark;
+        if let Some(rate) = self.settings.workload.rate {
+            let sessions = crowd(self.settings, &self.topology)?.clients;
+            let max_sessions_per_region = usize::try_from(sessions).unwrap_or(usize::MAX);
+            let (arrivals, time) =
+                (Arrivals { rate, max_sessions_per_region }, self.client_time(0));
+            let load = async move {
+                drive_at_rate(benchmark, terminals, &time, arrivals, window, tally).await;
             };
-            if let Some(own) = self.cluster.clock(node) {
-                own.set(ClockSettings { offset_nanos, faulty, ..clock(self.settings) })?;
-            }
+            return Ok(vec![load.boxed()]);
         }
-        Ok(())
+        let client = |(label, seat)| {
+            let time = self.client_time(label);
+            async move { drive(benchmark, terminals, &time, seat, window, tally).await }.boxed()
+        };
+        Ok((0..).zip(benchmark.seats()).map(client).collect())
+    }
+
+    fn notes(&self, measured: &Measured) -> Vec<String> {
+        let load = &self.settings.workload;
+        match load.name.as_str() {
+            "tpcc" => tpcc::findings(measured, load.has_waits()),
+            _ => Vec::new(),
+        }
     }
 
     fn lower_bounds(&self) -> Result<BTreeMap<usize, Duration>, TestbedError> {
@@ -412,76 +461,4 @@ impl<'a> Testbed<'a> {
         let floor = |region| (region, map.lower_bound(region, &tablets, self.settings));
         Ok(clients_at(self.settings, &self.topology)?.into_iter().map(floor).collect())
     }
-
-    /// Lets something happen to a region, until it is over.
-    async fn inject(&self, fault: &Fault) {
-        self.env.sleep(fault.at.0).await;
-        let numbers = self.cluster.numbers().into_iter();
-        let region = self.topology.region(&fault.region).ok();
-        let region = region.map_or("", |region| &self.topology.regions()[region]);
-        let (here, others): (Vec<u64>, Vec<u64>) =
-            numbers.partition(|node| self.region_of(NodeId::new(*node)) == region);
-        let cut = |cut: bool| {
-            for (a, b) in here.iter().flat_map(|a| others.iter().map(move |b| (*a, *b))) {
-                for (from, to) in [(a, b), (b, a)] {
-                    let (from, to) = (NodeId::new(from), NodeId::new(to));
-                    self.cluster.network().update_link(from, to, |link| link.cut = cut);
-                }
-            }
-        };
-        for node in &here {
-            match fault.what {
-                FaultKind::Crash => drop(self.cluster.crash_node(*node, self.env.random()).await),
-                FaultKind::Stop => drop(self.cluster.stop_node(*node).await),
-                FaultKind::Pause => drop(self.cluster.pause_node(*node, Some(fault.lasts.0))),
-                FaultKind::NoMasters => self.set_poll(*node, Duration::from_hours(24)),
-                FaultKind::Partition => {}
-            }
-        }
-        if fault.what == FaultKind::Partition {
-            cut(true);
-        }
-        self.env.sleep(fault.lasts.0).await;
-        for node in &here {
-            match fault.what {
-                FaultKind::Crash | FaultKind::Stop => drop(self.cluster.start_node(*node).await),
-                FaultKind::NoMasters => self.set_poll(*node, clock(self.settings).poll),
-                FaultKind::Pause | FaultKind::Partition => {}
-            }
-        }
-        if fault.what == FaultKind::Partition {
-            cut(false);
-        }
-    }
-
-    fn set_poll(&self, node: u64, poll: Duration) {
-        let settings = ClockSettings { poll, ..clock(self.settings) };
-        // They are what they were, but for the time between polls.
-        let _ = self.cluster.clock(node).map(|clock| clock.set(settings));
-    }
-}
-
-/// What a transaction costs, without what goes on anyway; and for how long it keeps a tablet's locks.
-fn costs(
-    busy: (Traffic, Traffic),
-    idle: (Traffic, Traffic),
-    lasted: Duration,
-    transactions: u64,
-) -> BTreeMap<String, f64> {
-    let mut costs = BTreeMap::new();
-    let holds = busy.1.done.holds - busy.0.done.holds;
-    if let Ok(holds @ 1..) = u32::try_from(holds) {
-        let held = (busy.1.done.held - busy.0.done.held) / holds;
-        costs.insert("lock_hold_ms".to_owned(), held.as_secs_f64() * 1e3);
-    }
-    if transactions == 0 {
-        return costs;
-    }
-    for ((name, busy), (_, idle)) in busy.1.since(busy.0).into_iter().zip(idle.1.since(idle.0)) {
-        #[expect(clippy::cast_precision_loss, reason = "nobody counts to 2^52")]
-        let [busy, idle, count] = [busy, idle, transactions].map(|count| count as f64);
-        let anyway = idle * lasted.as_secs_f64() / IDLE.as_secs_f64();
-        costs.insert(name.to_owned(), ((busy - anyway) / count).max(0.0));
-    }
-    costs
 }

@@ -1,16 +1,18 @@
-//! The checks of an experiment that need its topologies and service times. They all happen before
+//! The checks of an experiment that need its topologies, service times and scripts. They all happen before
 //! the first run starts.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
+use meridian_lab::benchmarks::Crowd;
 use meridian_lab::experiments::{Experiment, ExperimentError, MAX_CLIENTS, MAX_NODES, Settings};
 use meridian_replication::net::{Topology, TopologyError};
 use meridian_server_node::options::check_epsilon;
 
+use super::scripts::scripts;
 use super::service_times::ServiceTimes;
-use super::setup::{clients_at, leader, topology};
+use super::setup::{crowd, leader, node_factor, terminals, topology};
 
 /// The key that is wrong, and why.
 type Problem = (&'static str, String);
@@ -26,6 +28,7 @@ fn of<E: Display>(key: &'static str) -> impl Fn(E) -> Problem {
 /// The first problem found.
 pub fn validate(experiment: &Experiment) -> Result<(), ExperimentError> {
     let (mut topologies, mut service_times) = (BTreeMap::new(), BTreeSet::new());
+    let mut parsed = BTreeSet::new();
     let checked = experiment.runs.iter().try_for_each(|(_, settings)| {
         if service_times.insert(&settings.service_times) {
             ServiceTimes::load(&settings.service_times).map_err(of("service-times"))?;
@@ -39,7 +42,12 @@ pub fn validate(experiment: &Experiment) -> Result<(), ExperimentError> {
                 })?)
             }
         };
-        check_run(settings, topology)
+        check_run(settings, topology)?;
+        let load = &settings.workload;
+        if load.name == "script" && parsed.insert((&load.setup, &load.script, &load.define)) {
+            scripts(settings, topology.regions(), Crowd::default()).map_err(of("script"))?;
+        }
+        Ok(())
     });
     checked.map_err(|(key, problem)| experiment.error(key, &problem))
 }
@@ -47,7 +55,7 @@ pub fn validate(experiment: &Experiment) -> Result<(), ExperimentError> {
 fn check_run(settings: &Settings, topology: &Topology) -> Result<(), Problem> {
     check_epsilon(settings.epsilon.0).map_err(of("epsilon"))?;
     leader(settings, topology).map_err(of("leader"))?;
-    let client_regions = clients_at(settings, topology).map_err(of("from"))?.len() as u64;
+    let crowd = crowd(settings, topology).map_err(of("from"))?;
     for fault in &settings.faults {
         topology.region(&fault.region).map_err(of("fault"))?;
     }
@@ -66,11 +74,15 @@ fn check_run(settings: &Settings, topology: &Topology) -> Result<(), Problem> {
         let problem = format!("{} replicas need as many nodes, not {nodes}", settings.replicas);
         return Err(("replicas", problem));
     }
-    let per_region = if load.per_node == Some(true) { settings.nodes } else { 1 };
-    let clients = load.clients.unwrap_or(1) * per_region * client_regions;
+    let (key, clients) = match load.name.as_str() {
+        "tpcc" => {
+            ("terminals", load.warehouses.unwrap_or(1) * node_factor(settings) * terminals(load))
+        }
+        _ => ("clients", crowd.count()),
+    };
     if clients > MAX_CLIENTS {
         let problem = format!("the run has {clients} clients, but the limit is {MAX_CLIENTS}");
-        return Err(("clients", problem));
+        return Err((key, problem));
     }
     Ok(())
 }

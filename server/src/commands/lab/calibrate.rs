@@ -1,7 +1,7 @@
 //! `meridian lab calibrate`: measures the service times of this machine.
 //!
-//! Three nodes in this process, without network latency, run four loads in turn: read one row, read
-//! a thousand, write one, write a hundred. Each load yields a CPU time and counts of statements,
+//! Three nodes in this process, without network latency, run several loads in turn, under two-phase
+//! commit and then under Calvin. Each load yields a CPU time and counts of statements,
 //! requests, rows and log writes. The service times are the least-squares fit of the relative
 //! errors. The time of a small fsync is measured separately, and added to the CPU cost of a log
 //! write, which includes replicating and applying it.
@@ -107,26 +107,31 @@ pub async fn run(args: CalibrateArgs) -> Result<(), CalibrateError> {
     if args.data_dir.exists() {
         return Err(CalibrateError::Taken(args.data_dir));
     }
-    let measured = measure(&args).await;
-    // What isn't there needn't be removed.
-    let _ = fs::remove_dir_all(&args.data_dir);
-    let times = measured?;
+    let measure = async |protocol: Protocol| {
+        eprintln!("{}:", protocol.name());
+        let measured = measure(&args, protocol).await;
+        // The folder may not exist.
+        let _ = fs::remove_dir_all(&args.data_dir);
+        measured
+    };
+    // Commit wait adds a timer to plain two-phase commit, and no work.
+    let (times, calvin) = (measure(Protocol::TwoPhase).await?, measure(Protocol::Calvin).await?);
     let now = World::real(0).true_time().to_string();
     let day = now.get(..10).unwrap_or_default();
     say(&format!(
         "# Service times of Meridian {}, commit {}, measured by `meridian lab calibrate` on \
-         {day}.\n{times}",
+         {day}.\n{times}\n\n[calvin]\n{calvin}",
         env!("CARGO_PKG_VERSION"),
         env!("MERIDIAN_COMMIT"),
     ))?;
     Ok(())
 }
 
-async fn measure(args: &CalibrateArgs) -> Result<ServiceTimes, CalibrateError> {
+async fn measure(args: &CalibrateArgs, protocol: Protocol) -> Result<ServiceTimes, CalibrateError> {
     let settings = Settings {
         topology: "local".to_owned(),
         epsilon: Span::default(),
-        protocol: Protocol::TwoPhase,
+        protocol,
         workload: Load { name: "rows".to_owned(), hot: Some(ROWS), ..Load::default() },
         ..Settings::default()
     };

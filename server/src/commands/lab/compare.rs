@@ -1,7 +1,10 @@
 //! `meridian lab compare`: the standard comparison of protocols, configured by flags.
 
+use std::num::ParseFloatError;
+
 use clap::Args;
 use meridian_lab::experiments::{Experiment, ExperimentError};
+use meridian_replication::net::Topology;
 
 use super::run::{AlsoArgs, OutputArgs, SweepError, perform};
 
@@ -14,13 +17,8 @@ pub struct CompareArgs {
     /// Use only these regions of the topology, in this order
     #[arg(long, value_name = "REGION,...", value_delimiter = ',')]
     pub only: Vec<String>,
-    /// Uncertainties of the clocks, up to 10s
-    #[arg(
-        long,
-        value_name = "DURATION,...",
-        value_delimiter = ',',
-        default_value = "0ms,4ms,40ms"
-    )]
+    /// Uncertainties of the clocks, up to 10s [default: 0ms to 100ms; with a workload, 0ms,4ms,40ms]
+    #[arg(long, value_name = "DURATION,...", value_delimiter = ',')]
     pub epsilon: Vec<String>,
     /// Commit protocols
     #[arg(
@@ -42,8 +40,8 @@ pub struct CompareArgs {
     /// Region of the leaders
     #[arg(long, value_name = "REGION,...", value_delimiter = ',')]
     pub leader: Vec<String>,
-    /// Workload: `rows`, `tpcc`, `tpcb`, `ycsb`, `smallbank` or `micro` [default: `micro` with low
-    /// and high contention, in one partition and in two; `rows` with --operation or --participants]
+    /// Workload: `rows`, `tpcc`, `tpcb`, `ycsb`, `smallbank` or `micro` [default: `rows` beside a test
+    /// of causal order; `micro` with one of its options]
     #[arg(long, value_name = "NAME")]
     pub workload: Option<String>,
     /// `tpcc`, `micro`: whether a transaction is one CALL of a procedure
@@ -88,8 +86,8 @@ pub struct CompareArgs {
     /// `tpcc`: no keying or think time
     #[arg(long)]
     pub no_wait: bool,
-    /// Duration of the measurement
-    #[arg(long, value_name = "DURATION", default_value = "10s")]
+    /// Duration of the measurement [default: 10s; 10min for `tpcc` with its keying and think times]
+    #[arg(long, value_name = "DURATION", default_value = "", hide_default_value = true)]
     pub duration: String,
     /// Warm-up time before measurement starts
     #[arg(long, value_name = "DURATION", default_value = "2s")]
@@ -100,12 +98,52 @@ pub struct CompareArgs {
     /// Random seed
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub seed: u64,
+    /// The user's own workload, open-loop load, and the network.
+    #[command(flatten)]
+    pub load: LoadArgs,
     /// What is to be done beside that.
     #[command(flatten)]
     pub also: AlsoArgs,
     /// Where the results go, and how it is run.
     #[command(flatten)]
     pub output: OutputArgs,
+}
+
+/// The options for scripts, the kind of load, and the network.
+#[derive(Clone, Debug, Default, Args)]
+pub struct LoadArgs {
+    /// SQL file that creates and fills the tables of the scripts
+    #[arg(long, value_name = "FILE")]
+    pub setup: Option<String>,
+    /// pgbench script to run, with its weight in the mix; may be repeated
+    #[arg(long, value_name = "FILE[@WEIGHT]")]
+    pub script: Vec<String>,
+    /// Variable for the scripts; may be repeated
+    #[arg(long, short = 'D', value_name = "NAME=VALUE")]
+    pub define: Vec<String>,
+    /// Open loop: transactions per second over the whole cluster, with Poisson arrivals
+    #[arg(long, value_name = "RATE,...", value_delimiter = ',')]
+    pub rate: Vec<f64>,
+    /// `tpcc`: terminals of each warehouse [default: 10; 1 with --no-wait]
+    #[arg(long, value_name = "N,...", value_delimiter = ',')]
+    pub terminals: Vec<u64>,
+    /// `micro`: whether a transaction starts in a partition that its region leads [default: true]
+    #[arg(long, value_name = "BOOL,...", value_delimiter = ',')]
+    pub local: Vec<bool>,
+    /// The most by which a message between nodes is delayed at random
+    #[arg(long, value_name = "DURATION,...", value_delimiter = ',')]
+    pub jitter: Vec<String>,
+    /// Share of messages that are lost and sent again, such as 0.01 or 1%
+    #[arg(long, value_name = "SHARE,...", value_delimiter = ',', value_parser = share)]
+    pub loss: Vec<f64>,
+    /// Bandwidth of each direction between two nodes, such as 100Mbit
+    #[arg(long, value_name = "BANDWIDTH,...", value_delimiter = ',')]
+    pub bandwidth: Vec<String>,
+}
+
+fn share(text: &str) -> Result<f64, ParseFloatError> {
+    text.strip_suffix('%')
+        .map_or_else(|| text.parse(), |percent| Ok(percent.parse::<f64>()? / 100.0))
 }
 
 /// A line for what is given; a list if there are several.
@@ -128,21 +166,66 @@ fn or<T: Clone>(given: &mut Vec<T>, default: &[T]) {
 }
 
 impl CompareArgs {
-    /// Where no workload is named, it is the one in which the protocols differ most (`docs/experiments/compare.md`).
+    /// Fills in the defaults that depend on other options. Only the default comparison is left without
+    /// a workload (`docs/experiments/epsilon.md`).
     fn completed(mut self) -> Self {
-        if self.workload.is_some() {
-            return self;
+        if self.workload.is_none() {
+            self.choose_workload();
         }
-        if !self.operation.is_empty() || !self.participants.is_empty() {
-            return Self { workload: Some("rows".to_owned()), ..self };
+        let epsilons: &[u32] =
+            if self.workload.is_none() { &[0, 10, 20, 30, 40, 60, 100] } else { &[0, 4, 40] };
+        or(&mut self.epsilon, &epsilons.iter().map(|ms| format!("{ms}ms")).collect::<Vec<_>>());
+        if self.duration.is_empty() {
+            // A terminal with keying and think times enters about one order in a minute.
+            let waits = !self.no_wait && self.load.rate.is_empty();
+            let is_slow = waits && self.workload.as_deref() == Some("tpcc");
+            self.duration.push_str(if is_slow { "10min" } else { "10s" });
         }
+        self
+    }
+
+    /// Names the workload that the other options belong to, if they belong to one.
+    fn choose_workload(&mut self) {
+        let load = &self.load;
+        let micro = [
+            self.hot.len(),
+            self.rows.len(),
+            self.partitions.len(),
+            self.distributed.len(),
+            self.procedures.len(),
+            self.clients.len(),
+            self.from.len(),
+            load.local.len(),
+        ];
+        let has_one_region = |name: &String| {
+            Topology::load_only(name, &self.only).is_ok_and(|it| it.regions().len() < 2)
+        };
+        let suits_pairs = load.rate.is_empty()
+            && !(self.also.check || self.also.records)
+            && !self.topology.iter().any(has_one_region);
+        let name = if load.setup.is_some() || !load.script.is_empty() {
+            "script"
+        } else if !self.operation.is_empty() || !self.participants.is_empty() {
+            "rows"
+        } else if micro.iter().any(|given| *given > 0) {
+            self.complete_micro();
+            "micro"
+        } else if suits_pairs {
+            return;
+        } else {
+            "rows"
+        };
+        self.workload = Some(name.to_owned());
+    }
+
+    /// The sweep of `docs/experiments/compare.md`.
+    fn complete_micro(&mut self) {
         or(&mut self.hot, &[1_000, 10]);
         let hot = self.hot.iter().max().copied().unwrap_or_default();
         or(&mut self.rows, &[hot.saturating_add(9_000)]);
         or(&mut self.distributed, &[0.0, 1.0]);
-        or(&mut self.clients, &[4]);
+        or(&mut self.clients, if self.load.rate.is_empty() { &[4] } else { &[] });
         or(&mut self.procedures, &[true]);
-        Self { workload: Some("micro".to_owned()), ..self }
     }
 
     /// The experiment, as a file would have it.
@@ -160,12 +243,25 @@ impl CompareArgs {
         line(&mut text, "epsilon", &self.epsilon, quoted);
         line(&mut text, "protocol", &self.protocol, quoted);
         line(&mut text, "epoch", &self.epoch, quoted);
+        let (load, number) = (&self.load, |number: &f64| toml::Value::from(*number).to_string());
+        line(&mut text, "jitter", &load.jitter, quoted);
+        line(&mut text, "loss", &load.loss, number);
+        line(&mut text, "bandwidth", &load.bandwidth, quoted);
         line(&mut text, "warm-up", std::slice::from_ref(&self.warm_up), quoted);
         line(&mut text, "duration", std::slice::from_ref(&self.duration), quoted);
         line(&mut text, "repetitions", &[self.repetitions], u64::to_string);
         line(&mut text, "seed", &[self.seed], u64::to_string);
-        text += "\n[workload]\n";
+        text += match self.workload {
+            Some(_) => "\n[workload]\n",
+            None => "worst-skew-for-pairs = true\n\n[workload]\nname = [\"rows\", \"pairs\"]\n",
+        };
         line(&mut text, "name", self.workload.as_slice(), quoted);
+        line(&mut text, "setup", load.setup.as_slice(), quoted);
+        line(&mut text, "script", &load.script, quoted);
+        line(&mut text, "define", &load.define, quoted);
+        line(&mut text, "rate", &load.rate, |rate| number(rate).trim_end_matches(".0").to_owned());
+        line(&mut text, "terminals", &load.terminals, u64::to_string);
+        line(&mut text, "local", &load.local, bool::to_string);
         line(&mut text, "procedures", &self.procedures, bool::to_string);
         line(&mut text, "mix", &self.mix, quoted);
         line(&mut text, "rows", &self.rows, u64::to_string);
@@ -238,15 +334,30 @@ mod tests {
     }
 
     #[test]
-    fn without_options_it_is_the_shipped_experiment() {
-        let text = include_str!("../../../../docs/experiments/compare.toml");
-        let mut shipped = Experiment::read("compare.toml", text).expect("valid");
-        for (_, settings) in &mut shipped.runs {
-            (settings.title, settings.about) = Default::default();
+    fn the_defaults_are_shipped_experiments() {
+        for (args, text) in [
+            (&[][..], include_str!("../../../../docs/experiments/epsilon.toml")),
+            (&["--clients", "4"], include_str!("../../../../docs/experiments/compare.toml")),
+        ] {
+            let mut shipped = Experiment::read("compare.toml", text).expect("valid");
+            for (_, settings) in &mut shipped.runs {
+                (settings.title, settings.about) = Default::default();
+                "compare".clone_into(&mut settings.name);
+            }
+            assert_eq!(read(args).expect("valid").runs, shipped.runs);
         }
-        let default = read(&[]).expect("valid");
-        assert_eq!(default.swept, ["epsilon", "protocol", "distributed", "hot"]);
-        assert_eq!(default.runs, shipped.runs);
+    }
+
+    #[test]
+    fn scripts_and_the_network_have_options() {
+        let args = "--script a@2 --script b -D x=1 --rate 60,0.5 --loss 1% --epsilon 4ms";
+        let experiment = read(&args.split(' ').collect::<Vec<_>>()).expect("valid");
+        assert_eq!(experiment.swept, ["protocol", "rate"]);
+        let (values, settings) = &experiment.runs[0];
+        assert_eq!(values, &["commit_wait", "60"]);
+        assert_eq!(settings.loss.to_string(), "0.01");
+        assert_eq!(settings.workload.script, ["a@2", "b"]);
+        assert_eq!(settings.workload.define, ["x=1"]);
     }
 
     #[test]

@@ -109,7 +109,6 @@ pub async fn run(args: RunArgs) -> Result<(), SweepError> {
 ///
 /// # Errors
 /// [`SweepError`].
-#[expect(clippy::unused_async, reason = "its signal handlers need the runtime that polls it")]
 pub(super) async fn perform(
     mut experiment: Experiment,
     output: &OutputArgs,
