@@ -2,11 +2,12 @@
 //!
 //! Each group has a numbered *channel* in it. A sender drains its queue into one message, so the
 //! appends that are ready together share that message, and so do their answers. Nothing waits for a
-//! timer. Channels have no flow control of their own: a group keeps at most [`CHANNEL_BYTES`] unanswered,
-//! and sends more than that on a stream of its own, where it delays no other group.
+//! timer. Channels have no flow control of their own: an append that does not [fit](Channel::fits) goes on
+//! a stream of its group's own, where it delays no other group.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::Bytes;
@@ -19,8 +20,10 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use crate::codec::{decode, encode};
 use crate::net::{Incoming, NetError, Outgoing, ServiceError, ServiceName, Transport};
 
-/// The most bytes of unanswered appends in one channel.
-pub(super) const CHANNEL_BYTES: usize = 256 << 10;
+/// The most bytes of unanswered appends in one channel. In all channels together, only small appends may
+/// exceed it.
+const UNANSWERED_BYTES: usize = 256 << 10;
+const SMALL_APPEND: usize = 2 << 10;
 
 /// A message takes no more frames once it has this many bytes.
 const MESSAGE_BYTES: usize = 64 << 10;
@@ -87,6 +90,7 @@ struct PeerStream {
     peer: NodeId,
     queue: UnboundedSender<Frame>,
     channels: Mutex<Channels>,
+    unanswered_bytes: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
@@ -103,6 +107,8 @@ pub(super) struct Channel {
     number: u64,
     stream: Arc<PeerStream>,
     answers: UnboundedReceiver<Result<Bytes, NetError>>,
+    /// The sizes of the unanswered appends, and their sum.
+    unanswered: (VecDeque<usize>, usize),
 }
 
 impl PeerStreams {
@@ -121,7 +127,8 @@ impl PeerStreams {
             return channel;
         }
         let (queue, frames) = unbounded_channel();
-        let stream = Arc::new(PeerStream { peer, queue, channels: Mutex::default() });
+        let (channels, unanswered_bytes) = Default::default();
+        let stream = Arc::new(PeerStream { peer, queue, channels, unanswered_bytes });
         let weak = Arc::downgrade(&stream);
         open.insert(peer, Weak::clone(&weak));
         let channel = stream.channel(group).expect("a new stream takes channels");
@@ -168,7 +175,7 @@ impl PeerStream {
             channels.answers.insert(number, sender);
             number
         };
-        let channel = Channel { number, stream: self, answers };
+        let channel = Channel { number, stream: self, answers, unanswered: Default::default() };
         channel.queue(Content::Open(group));
         Some(channel)
     }
@@ -204,13 +211,26 @@ impl Channel {
         let _ = self.stream.queue.send(Frame { channel: self.number, content });
     }
 
-    pub(super) fn send(&self, append: Bytes) {
+    /// Whether an append of this size may be sent now.
+    pub(super) fn fits(&self, size: usize) -> bool {
+        let all = || self.stream.unanswered_bytes.load(Ordering::Relaxed);
+        size + if size <= SMALL_APPEND { self.unanswered.1 } else { all() } <= UNANSWERED_BYTES
+    }
+
+    pub(super) fn send(&mut self, append: Bytes) {
+        self.unanswered.0.push_back(append.len());
+        self.unanswered.1 += append.len();
+        self.stream.unanswered_bytes.fetch_add(append.len(), Ordering::Relaxed);
         self.queue(Content::Data(append));
     }
 
     /// The next answer, as [`Incoming::next`] gives it.
     pub(super) async fn next(&mut self) -> Option<Result<Bytes, NetError>> {
-        self.answers.recv().await
+        let answer = self.answers.recv().await;
+        let size = self.unanswered.0.pop_front().unwrap_or(0);
+        self.unanswered.1 -= size;
+        self.stream.unanswered_bytes.fetch_sub(size, Ordering::Relaxed);
+        answer
     }
 
     /// Makes later channels use a new stream, because this one may hang.
@@ -222,6 +242,7 @@ impl Channel {
 impl Drop for Channel {
     fn drop(&mut self) {
         lock(&self.stream.channels).answers.remove(&self.number);
+        self.stream.unanswered_bytes.fetch_sub(self.unanswered.1, Ordering::Relaxed);
         self.queue(Content::Close(None));
     }
 }
@@ -328,7 +349,7 @@ mod tests {
 
             let sent = || network.links().iter().map(|link| link.messages).sum::<u64>();
             let before = sent();
-            for (number, channel) in (0_u8..).zip(&channels) {
+            for (number, channel) in (0_u8..).zip(&mut channels) {
                 channel.send(vec![number].into());
                 channel.send(vec![number, 1].into());
             }
@@ -337,6 +358,12 @@ mod tests {
                 assert_eq!(channel.next().await, Some(Ok(vec![number, 1].into())));
             }
             assert!(sent() - before <= 4, "{} messages for 98 appends", sent() - before);
+
+            channels[0].send(vec![0; UNANSWERED_BYTES].into());
+            let fits = |channel: &Channel| [1, SMALL_APPEND + 1].map(|size| channel.fits(size));
+            assert_eq!([fits(&channels[0]), fits(&channels[1])], [[false; 2], [true, false]]);
+            channels[0].next().await;
+            assert_eq!(fits(&channels[0]), [true; 2]);
         });
     }
 }

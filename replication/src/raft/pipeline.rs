@@ -5,7 +5,6 @@
 //! stream of their own while they are too large for that. The route changes only when nothing is under
 //! way, which keeps them in order.
 
-use std::collections::VecDeque;
 use std::pin::pin;
 
 use bytes::Bytes;
@@ -15,7 +14,7 @@ use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 
 use super::commit_notice::AppendTimes;
 use super::network::{Connection, Network, Opening, broken, received};
-use super::peer_stream::{CHANNEL_BYTES, Channel};
+use super::peer_stream::Channel;
 use super::types::{LogId, RaftTypes, RpcError};
 use crate::codec::encode;
 use crate::net::{Incoming, NetError, Outgoing};
@@ -59,9 +58,8 @@ pub(super) struct Pipeline<'c, S> {
     connection: &'c Connection,
     input: Option<S>,
     routes: Routes,
-    /// The sizes of the unanswered requests. Answers come in their order.
-    under_way: VecDeque<usize>,
-    bytes_under_way: usize,
+    /// The number of unanswered requests. Answers come in their order.
+    under_way: usize,
     /// A request that does not fit into the channel, and waits until that is empty.
     overflow: Option<Bytes>,
     appends: AppendTimes,
@@ -78,8 +76,7 @@ where
             connection,
             input: Some(input),
             routes: Routes::default(),
-            under_way: VecDeque::new(),
-            bytes_under_way: 0,
+            under_way: 0,
             overflow: None,
             appends: AppendTimes::default(),
             notice: None,
@@ -88,17 +85,17 @@ where
 
     /// Sends what there is to send until the next answer is in.
     pub(super) async fn next(&mut self) -> Option<Answer> {
-        if self.under_way.is_empty()
+        if self.under_way == 0
             && let Some(message) = self.overflow.take()
             && let Err(error) = self.send_on_own_stream(message).await
         {
             return Some(Err(error));
         }
         let mut silence = self.connection.silence();
-        while self.input.is_some() || !self.under_way.is_empty() || self.notice.is_some() {
+        while self.input.is_some() || self.under_way > 0 || self.notice.is_some() {
             let request = match self.event(&mut silence).await {
                 Event::Answer(answer) => {
-                    self.bytes_under_way -= self.under_way.pop_front().unwrap_or(0);
+                    self.under_way -= 1;
                     return Some(answer);
                 }
                 Event::Silence(error) => {
@@ -118,7 +115,7 @@ where
                 }
             };
             let Some(request) = request else { continue };
-            if self.under_way.is_empty() {
+            if self.under_way == 0 {
                 silence = self.connection.silence();
             }
             if let Err(error) = self.send(&request).await {
@@ -129,7 +126,7 @@ where
     }
 
     async fn event(&mut self, silence: &mut BoxFuture<'static, RpcError>) -> Event {
-        let may_send = self.under_way.len() < PIPELINE && self.overflow.is_none();
+        let may_send = self.under_way < PIPELINE && self.overflow.is_none();
         let input = self.input.as_mut().filter(|_| may_send);
         let due = self.notice.as_mut().map(|(_, due)| due);
         let send = async {
@@ -145,7 +142,7 @@ where
                 Either::Right((error, _)) => Event::Silence(error),
             }
         };
-        let receive = or_never((!self.under_way.is_empty()).then_some(receive));
+        let receive = or_never((self.under_way > 0).then_some(receive));
         select(pin!(receive), pin!(send)).await.factor_first().0
     }
 
@@ -168,43 +165,39 @@ where
         let last = request.entries.last()?.log_id;
         let held = network.pulse.handover.held(*target, &request.vote)?;
         // Answers come in the order of the requests.
-        (self.under_way.is_empty() && request.prev_log_id < Some(held)).then_some(last.min(held))
+        (self.under_way == 0 && request.prev_log_id < Some(held)).then_some(last.min(held))
     }
 
     async fn send(&mut self, request: &Request) -> Result<(), RpcError> {
         let message = encode(request).map_err(|error| broken(&error))?;
-        let (is_idle, size) = (self.under_way.is_empty(), message.len());
-        let fits = self.bytes_under_way + size <= CHANNEL_BYTES;
-        let uses_own = if is_idle { !fits } else { self.routes.uses_own };
+        let Connection { network, target, .. } = self.connection;
+        let open = || network.peers.channel(*target, network.group);
+        let channel = self.routes.shared.get_or_insert_with(open);
+        let fits = channel.fits(message.len());
+        let uses_own = if self.under_way == 0 { !fits } else { self.routes.uses_own };
         if uses_own {
             return self.send_on_own_stream(message).await;
         }
-        if !fits {
+        if fits {
+            channel.send(message);
+            self.routes.uses_own = false;
+            self.under_way += 1;
+        } else {
             self.overflow = Some(message);
-            return Ok(());
         }
-        let Connection { network, target, .. } = self.connection;
-        let open = || network.peers.channel(*target, network.group);
-        self.routes.shared.get_or_insert_with(open).send(message);
-        self.sent(size, false);
         Ok(())
     }
 
     async fn send_on_own_stream(&mut self, message: Bytes) -> Result<(), RpcError> {
-        let (group, size) = (self.connection.network.group, message.len());
+        let group = self.connection.network.group;
         let (outgoing, _) = match &mut self.routes.own {
             Some(own) => own,
             unopened => unopened.insert(self.connection.open(&Opening::Append { group }).await?),
         };
         self.connection.send(outgoing, message).await?;
-        self.sent(size, true);
+        self.routes.uses_own = true;
+        self.under_way += 1;
         Ok(())
-    }
-
-    fn sent(&mut self, size: usize, on_own_stream: bool) {
-        self.routes.uses_own = on_own_stream;
-        self.under_way.push_back(size);
-        self.bytes_under_way += size;
     }
 }
 
