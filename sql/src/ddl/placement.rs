@@ -51,9 +51,12 @@ pub(crate) async fn place_table(
             .hint(format!("Set \"{option}\" on \"{}\".", top.name)));
     }
     let change = change(context, &table, &options)?;
+    let tablets = context.tablets().tablets(&table_range(table.id)).await;
+    let was_global =
+        tablets.map_err(|it| txn_error(&it))?.iter().any(|it| it.placement.is_global());
     let locality = PlacementChange { read_only: change.read_only.clone(), ..Default::default() };
     let mut changes = vec![(table.id, change)];
-    if options.placed.contains(&LOCALITY) {
+    if options.placed.contains(&LOCALITY) || (was_global && locality.read_only.is_some()) {
         // A read through an index is local only if the index is global too.
         let is_ours = |index: &&Arc<TableInfo>| {
             let of = index.index.and_then(|it| scope.snapshot.table_by_id(it.table));

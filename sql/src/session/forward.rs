@@ -36,7 +36,6 @@ use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use crate::context::LastCommit;
 use bytes::Bytes;
 use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::common::ScalarValue;
@@ -53,7 +52,7 @@ use meridian_txn::{Node, TxnError};
 use serde::{Deserialize, Serialize};
 
 use super::Session;
-use crate::context::{Series, SessionParameters};
+use crate::context::{LastCommit, Series, SessionParameters};
 use crate::dml::{self, Dml};
 use crate::error_mapping::{sql_error, txn_error};
 use crate::outcome::Outcome;

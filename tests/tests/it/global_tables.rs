@@ -169,3 +169,20 @@ fn the_locality_can_be_changed() {
         }
     });
 }
+
+#[test]
+fn a_transaction_never_sees_two_states() {
+    for (written, expected) in [(1, "40001"), (2, "100")] {
+        run("us-eu-3", CommitProtocol::CommitWait, |cluster, env| async move {
+            let (mut reader, mut writer) = (session(&cluster, 3), session(&cluster, 1));
+            assert_eq!(
+                answer(&mut reader, "BEGIN; SELECT cents FROM price WHERE id = 1").await,
+                "100"
+            );
+            answer(&mut writer, &format!("UPDATE price SET cents = 0 WHERE id = {written}")).await;
+            env.sleep(QUIET).await;
+            let rest = "SELECT sum(cents) FROM price; COMMIT";
+            assert_eq!(answer(&mut reader, rest).await, expected);
+        });
+    }
+}

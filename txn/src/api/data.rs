@@ -234,5 +234,10 @@ pub struct LeasedRead {
 pub(crate) struct Leased {
     /// The end of the first lease.
     pub(crate) until: Timestamp,
-    pub(crate) ranges: Vec<KeyRange>,
+    /// Each with the end of the lease under which it was read.
+    pub(crate) ranges: Vec<(KeyRange, Timestamp)>,
 }
+
+/// How far ahead a read lease ends. It bounds the wait of a writer, and the length of a transaction that
+/// needs no lock.
+pub(crate) const READ_LEASE: Duration = Duration::from_secs(2);

@@ -17,8 +17,8 @@ pub(crate) use codec::{decode, encode};
 pub(crate) use commit::Committed;
 pub use commit::{CommitPath, CommitProtocol, CommitReport, Phases};
 pub(crate) use data::Grant;
-pub(crate) use data::Leased;
 pub use data::LeasedRead;
+pub(crate) use data::{Leased, READ_LEASE};
 pub use data::{
     Mutation, ReadAt, ReadSet, Row, SOON, ScanRequest, ScanResult, TabletRead, TxnLock, WholeTxn,
     WriteRequest,

@@ -84,8 +84,8 @@ pub(crate) struct Extras {
     pub(crate) outcomes: Outcomes,
     /// Transactions whose carried writes are in their own tablets' logs by now.
     pub(crate) delivered: Vec<TxnId>,
-    /// Remove all links to coordinators.
-    pub(crate) unlink: bool,
+    /// Remove the links to these coordinators.
+    pub(crate) unlink: Vec<TabletId>,
     /// Add a link to this one.
     pub(crate) link: Option<TabletId>,
 }

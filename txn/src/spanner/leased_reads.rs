@@ -1,4 +1,4 @@
-//! Global tables at a transaction's commit ([`super::tablet::read_leases`] has the leader's side).
+//! Global tables at a transaction's commit (`super::tablet::read_leases` has the leader's side).
 //!
 //! What a transaction has read under a lease stays unchanged until the lease ends, so a commit up to
 //! that timestamp needs no lock and no message. A transaction that cannot make it in time takes the
@@ -11,7 +11,6 @@ use meridian_storage::TabletId;
 use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
 
 use super::requests::Request;
-use super::tablet::read_leases::LENGTH;
 use crate::api::{Grant, Leased, Mode, TxnError, TxnLock};
 use crate::failpoints;
 use crate::gateway::rpc::Effect;
@@ -42,8 +41,6 @@ impl Transaction {
             return Ok(Timestamp::MAX);
         }
         let now = self.node.clock().now().latest;
-        // Its earlier attempts may have failed because their commits outlasted the leases.
-        let locks_all = locks_all || now.since(self.stamp.age.began) > LENGTH;
         let (expiring, schema, wait) = {
             let state = self.state();
             if state.leased.is_empty() {
@@ -65,7 +62,8 @@ impl Transaction {
                 schema: schema.clone(),
             };
             self.ask_under::<(), _, _>(&self.enlist(tablet, Mode::Shared, wait), request).await?;
-            self.state().leased.remove(&tablet);
+            // Another read of the same statement may have added ranges meanwhile.
+            self.state().leased.retain(|of, now| *of != tablet || *now != leased);
             Ok(())
         };
         match try_join_all(expiring.into_iter().map(relock)).await.err() {
@@ -88,15 +86,15 @@ impl Node {
         schema: &[(u64, u64)],
     ) -> Result<(Grant, ()), TxnError> {
         let tablet = self.tablet(tablet)?;
-        let read = tablet.read_locked(lock, ranges.clone()).await?;
+        let read = tablet.read_locked(lock, ranges.iter().map(|it| it.0.clone()).collect()).await?;
         self.env().note(failpoints::RELOCKED);
         // A deletion below the horizon may have left no trace.
         tablet.machine().check_horizon(until).map_err(|_| TxnError::Conflict)?;
         for (table, version) in schema {
             tablet.machine().check_schema(*table, *version, Timestamp::MAX)?;
         }
-        for range in &ranges {
-            if read.snapshot.changed_between(range, until, Timestamp::MAX)? {
+        for (range, until) in &ranges {
+            if read.snapshot.changed_between(range, *until, Timestamp::MAX)? {
                 return Err(TxnError::Conflict);
             }
         }

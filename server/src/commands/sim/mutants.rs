@@ -62,7 +62,6 @@ const ALL: &[Mutant] = &[
     mutant("doubt-ignored", "readers don't wait for transactions in doubt", TwoPhase, 100),
     mutant("released-writes-hidden", "a commit is unlocked before it is shown", CommitWait, 100),
     mutant("links-not-recalled", "a new leader doesn't fetch its carried writes", CommitWait, 200),
-    mutant("recall-refuses-nothing", "a deposed leader's writes are carried", CommitWait, 1_000),
     mutant("read-leases-ignored", "writes don't wait for read leases", CommitWait, 200),
     mutant("read-lease-expired", "a replica reads after its lease has ended", CommitWait, 200),
     mutant("leased-reads-unchecked", "a commit outlasts its read leases", CommitWait, 400),

@@ -33,11 +33,12 @@ impl ClusterTransaction {
     ) -> BoxFuture<'_, Result<FragmentRead, ReadError>> {
         Box::pin(async move {
             if matches!(fragment.access, Access::Leased(_))
-                && let Some((read, until)) =
-                    self.tablets.read_leased(tablet, &fragment, self.inner.lease_read()).await
+                && let Some(at) = self.inner.lease_read()
+                && let Some((read, until)) = self.tablets.read_leased(tablet, &fragment, at).await
             {
                 self.inner.visited(tablet, read.visit.node, read.visit.round_trips);
                 self.inner.read_under_lease(tablet, fragment.ranges, (read.at, until));
+                self.inner.check_leased_reads().await?;
                 return Ok(read);
             }
             let locking = self.inner.locking(tablet, mode, wait)?;
@@ -64,6 +65,7 @@ impl ClusterTransaction {
                         self.inner.visited(tablet, node, round_trips);
                         self.inner.waited(lock_wait);
                         self.inner.granted(&locking, read.at, read.hold)?;
+                        self.inner.check_leased_reads().await?;
                         return Ok(read);
                     }
                 }

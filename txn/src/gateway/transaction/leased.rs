@@ -4,15 +4,38 @@ use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::Timestamp;
 
 use super::Transaction;
-use crate::api::{Leased, ReadAt, Row};
+use crate::api::{Leased, READ_LEASE, ReadAt, Row, TxnError};
 use crate::gateway::reads::{Request, Stale};
 use crate::gateway::rpc::Effect;
 
+/// A transaction locks what it reads once it has read this many ranges under leases. That bounds the
+/// request that may have to lock them.
+const MOST_RANGES: usize = 4_096;
+
 impl Transaction {
-    /// How it reads under a lease now.
+    /// How it reads under a lease now, or `None` if it has to lock.
     #[must_use]
-    pub fn lease_read(&self) -> ReadAt {
-        ReadAt::Strong { min: self.seen(), began: self.node.clock().now().latest }
+    pub fn lease_read(&self) -> Option<ReadAt> {
+        let (state, now) = (self.state(), self.node.clock().now().latest);
+        let age = self.stamp.age;
+        // Its earlier attempts may have outlasted their leases. Under locks its age protects it.
+        let may_starve = age.first != self.stamp.id && now.since(age.began) > READ_LEASE;
+        let ranges: usize = state.leased.values().map(|leased| leased.ranges.len()).sum();
+        (!may_starve && ranges < MOST_RANGES)
+            .then_some(ReadAt::Strong { min: state.after, began: now })
+    }
+
+    /// To be called after a read. If that may have shown a commit from after the end of one of its leases,
+    /// this makes sure that the commit has not changed what was read under the lease.
+    ///
+    /// # Errors
+    /// [`TxnError::Conflict`] if it has.
+    pub async fn check_leased_reads(&self) -> Result<(), TxnError> {
+        let has_passed = {
+            let state = self.state();
+            state.leased.values().any(|leased| leased.until < state.after)
+        };
+        if has_passed { self.check_locks().await } else { Ok(()) }
     }
 
     /// It has read ranges of a tablet that stay as they are from `at` to `until`.
@@ -26,7 +49,7 @@ impl Transaction {
         state.after = state.after.max(at);
         let leased = state.leased.entry(tablet).or_insert(Leased { until, ranges: Vec::new() });
         leased.until = leased.until.min(until);
-        leased.ranges.extend(ranges);
+        leased.ranges.extend(ranges.into_iter().map(|range| (range, until)));
     }
 
     /// Reads rows of one tablet under a lease, if it is global and the nearest replica has one.
@@ -36,7 +59,7 @@ impl Transaction {
         keys: &[Vec<u8>],
     ) -> Option<Vec<Option<Row>>> {
         let (node, holder) = (&self.node, self.node.lease_holder(tablet)?);
-        let request = Stale::Leased { tablet, keys: keys.to_vec(), at: self.lease_read() };
+        let request = Stale::Leased { tablet, keys: keys.to_vec(), at: self.lease_read()? };
         let ask = node.ask(holder, tablet, Request::Stale(request), Effect::Repeatable);
         let (valid, rows) = node.at_lease_holder(holder, Box::pin(ask)).await?;
         self.visited(tablet, holder, u32::from(holder != node.id()));

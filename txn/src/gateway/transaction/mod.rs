@@ -492,6 +492,7 @@ impl Transaction {
                 by_tablet.entry(tablet).or_default().push(key.clone());
             }
             if by_tablet.is_empty() {
+                self.check_leased_reads().await?;
                 return Ok(keys.iter().map(|key| found.get(key).cloned().flatten()).collect());
             }
             let reads = by_tablet.into_iter().map(|(tablet, keys)| async move {

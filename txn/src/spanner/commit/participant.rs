@@ -111,14 +111,12 @@ pub(crate) struct Participant {
     /// Of those in doubt: the writes that the log does not have, because the coordinator's entry
     /// [carries](super::carried) them.
     unlogged: BTreeMap<TxnId, Vec<Mutation>>,
-    links: Links,
+    /// The coordinators that this leader has made or used a link to.
+    links: BTreeMap<TabletId, Link>,
 }
 
-/// What the leader knows of the tablet's links to coordinators.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Links {
-    #[default]
-    None,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Link {
     LastUsed(Moment),
     BeingRemoved,
 }
@@ -178,28 +176,42 @@ impl Participant {
         Some(if is_unlogged { Err(TxnError::Conflict) } else { Ok(in_doubt.vote) })
     }
 
-    /// Whether a transaction that is being prepared may use or make a link.
-    pub(crate) fn use_links(&mut self, now: Moment) -> bool {
-        if self.links == Links::BeingRemoved {
+    /// Whether a transaction that is being prepared may use or make the link to its coordinator.
+    pub(crate) fn use_link(&mut self, coordinator: TabletId, now: Moment) -> bool {
+        let link = self.links.entry(coordinator).or_insert(Link::LastUsed(now));
+        if *link == Link::BeingRemoved {
             return false;
         }
-        self.links = Links::LastUsed(now);
+        *link = Link::LastUsed(now);
         self.in_doubt.len() < MOST_IN_DOUBT
     }
 
-    /// Whether the links are to be removed now. [`Participant::unlinked`] has to follow.
-    pub(crate) fn unlink(&mut self, now: Moment) -> bool {
-        let is_idle = matches!(self.links, Links::LastUsed(at) if now.since(at) >= LINK_IDLE);
-        let removes = is_idle && self.preparing.is_empty() && self.unlogged.is_empty();
-        if removes {
-            self.links = Links::BeingRemoved;
+    /// The links that are to be removed now. [`Participant::unlinked`] has to follow.
+    pub(crate) fn unlink(&mut self, now: Moment) -> Vec<TabletId> {
+        // A transaction that is not in doubt yet may have chosen any link.
+        if self.preparing.iter().any(|txn| !self.in_doubt.contains_key(txn)) {
+            return Vec::new();
         }
-        removes
+        let mut idle = Vec::new();
+        for (coordinator, link) in &mut self.links {
+            if matches!(*link, Link::LastUsed(at) if now.since(at) >= LINK_IDLE)
+                && self.in_doubt.values().all(|txn| txn.coordinator != *coordinator)
+            {
+                *link = Link::BeingRemoved;
+                idle.push(*coordinator);
+            }
+        }
+        idle
     }
 
-    /// The entry that removes the links was applied or refused.
-    pub(crate) fn unlinked(&mut self) {
-        self.links = Links::None;
+    /// The entry that removes these links was applied, or it was refused at `refused`.
+    pub(crate) fn unlinked(&mut self, coordinators: &[TabletId], refused: Option<Moment>) {
+        for coordinator in coordinators {
+            match refused {
+                Some(now) => self.links.insert(*coordinator, Link::LastUsed(now)),
+                None => self.links.remove(coordinator),
+            };
+        }
     }
 
     /// A transaction in doubt votes without logging these writes.
@@ -322,7 +334,7 @@ impl Participant {
 
     /// Whether there is nothing to see to.
     pub(crate) fn is_idle(&self) -> bool {
-        self.in_doubt.is_empty() && self.links == Links::None
+        self.in_doubt.is_empty() && self.links.is_empty()
     }
 
     /// Whether any transaction is in doubt.

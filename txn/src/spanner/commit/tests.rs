@@ -231,3 +231,18 @@ fn an_outcome_is_carried_once_and_again_by_entries_that_depend_on_it() {
         assert_eq!(outcomes.len(), carried, "at {entry}");
     }
 }
+
+#[test]
+fn each_link_is_removed_when_it_is_idle_and_again_if_that_was_refused() {
+    let second = |seconds: u64| Moment::from_nanos(seconds * 1_000_000_000);
+    let (idle, busy) = (TabletId::new(2), TabletId::new(3));
+    let mut participant = Participant::default();
+    assert!(participant.use_link(idle, second(0)) && participant.use_link(busy, second(5)));
+    assert_eq!(participant.unlink(second(9)), []);
+    assert_eq!(participant.unlink(second(10)), [idle]);
+    assert!(!participant.use_link(idle, second(10)) && participant.use_link(busy, second(14)));
+    participant.unlinked(&[idle], Some(second(11)));
+    assert_eq!(participant.unlink(second(21)), [idle]);
+    participant.unlinked(&[idle], None);
+    assert!(participant.use_link(idle, second(22)));
+}

@@ -638,9 +638,10 @@ impl Tablet {
             let (tablet, leadership) = (self.clone(), Arc::clone(&leadership));
             inner.env.spawn(async move { tablet.deliver(&leadership).await });
         }
-        if guard(&leadership.participant).unlink(now) {
+        let idle = guard(&leadership.participant).unlink(now);
+        if !idle.is_empty() {
             let (tablet, leadership) = (self.clone(), Arc::clone(&leadership));
-            inner.env.spawn(async move { tablet.unlink(&leadership).await });
+            inner.env.spawn(async move { tablet.unlink(&leadership, idle).await });
         }
         let silence = u64::try_from(SILENCE.as_nanos()).unwrap_or(u64::MAX);
         leadership.locks.sweep(Moment::from_nanos(now.as_nanos().saturating_sub(silence)));

@@ -201,7 +201,7 @@ impl Tablet {
     ) -> Result<Result<Submitted, ProposeError>, TxnError> {
         let outcomes = guard(&leadership.participant).piggyback(at, |it| command.may_depend_on(it));
         let delivered = guard(&leadership.deliveries).take_delivered();
-        let extras = Extras { outcomes, delivered, unlink: false, link };
+        let extras = Extras { outcomes, delivered, unlink: Vec::new(), link };
         let entry = encode(&extras.before(command))?.into();
         Ok(self.inner.replica.submit(leadership.term, entry).await)
     }

@@ -40,6 +40,9 @@ const LOOK_AGAIN: Duration = Duration::from_millis(5);
 /// How long a split or a merge waits for transactions that are about to commit.
 const ALONE: Duration = Duration::from_secs(3);
 
+/// How long a request waits for a new leader, which may have to wait for other tablets.
+const SET_UP: Duration = Duration::from_secs(3);
+
 /// How long a replica may take to take over.
 const TRANSFER: Duration = Duration::from_secs(3);
 
@@ -270,8 +273,13 @@ impl Tablet {
             if let Some(leadership) = current.filter(|leadership| leadership.term == term) {
                 return Ok(leadership);
             }
-            if changes.changed().await.is_err() {
-                return Err(self.not_leader(None));
+            match self.inner.uncertainty.timeout(SET_UP, changes.changed()).await {
+                Ok(Ok(())) => {}
+                Ok(Err(_)) => return Err(self.not_leader(None)),
+                Err(_) => {
+                    let reason = "its new leader is still recovering".to_owned();
+                    return Err(TxnError::Unavailable { tablet: self.inner.id, reason });
+                }
             }
         }
     }

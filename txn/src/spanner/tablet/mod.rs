@@ -10,7 +10,7 @@ mod locking;
 mod machine;
 mod one_entry;
 mod outcomes;
-pub(super) mod read_leases;
+mod read_leases;
 mod staging;
 mod state;
 mod writing;

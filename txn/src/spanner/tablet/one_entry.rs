@@ -74,7 +74,8 @@ impl Tablet {
         (schema, mutations): (&[(u64, u64)], &[Mutation]),
     ) -> Result<Durability, TxnError> {
         let inner = &self.inner;
-        if coordinator >= inner.id || !guard(&leadership.participant).use_links(inner.env.moment())
+        if coordinator >= inner.id
+            || !guard(&leadership.participant).use_link(coordinator, inner.env.moment())
         {
             return Ok(Durability::Logged { link: None });
         }
@@ -104,12 +105,12 @@ impl Tablet {
             ask_unless_gone(node, tablet, Request::Recall { tablet, participant: inner.id, term })
         };
         let recalled: Vec<Vec<CommittedWrites>> =
-            try_join_all(links.into_iter().map(recall)).await?;
+            try_join_all(links.iter().copied().map(recall)).await?;
         let outcomes = Outcomes { unlogged: recalled.concat(), ..Outcomes::default() };
         if !outcomes.unlogged.is_empty() {
             inner.env.reach(failpoints::RECALLED).await;
         }
-        let entry = encode(&Extras { outcomes, unlink: true, ..Extras::default() }.alone())?;
+        let entry = encode(&Extras { outcomes, unlink: links, ..Extras::default() }.alone())?;
         let applied = async { inner.replica.submit(term, entry.into()).await?.outcome().await };
         applied.await.map(drop).map_err(|_| self.not_leader(None))
     }
@@ -174,13 +175,16 @@ impl Tablet {
         Ok(!inner.machine.carries(&inner.data.snapshot()?)?)
     }
 
-    /// Removes the links to coordinators, which have not been used for a while.
-    pub(super) async fn unlink(&self, leadership: &Leadership) {
-        let extras = Extras { unlink: true, ..Extras::default() };
-        // After an unknown outcome the entry may be applied yet, so the links stay unusable.
-        if !matches!(self.log(leadership, &extras.alone()).await, Err(TxnError::Unknown { .. })) {
-            guard(&leadership.participant).unlinked();
-        }
+    /// Removes links that have not been used for a while.
+    pub(super) async fn unlink(&self, leadership: &Leadership, idle: Vec<TabletId>) {
+        let extras = Extras { unlink: idle.clone(), ..Extras::default() };
+        let refused = match self.log(leadership, &extras.alone()).await {
+            Ok(_) => None,
+            // The entry may be applied yet, so the links stay unusable.
+            Err(TxnError::Unknown { .. }) => return,
+            Err(_) => Some(self.inner.env.moment()),
+        };
+        guard(&leadership.participant).unlinked(&idle, refused);
     }
 }
 

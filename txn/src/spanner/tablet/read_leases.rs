@@ -1,7 +1,7 @@
 //! Read leases, which let every replica of a global table serve current reads without locks.
 //!
 //! A *read lease* is a [closed timestamp](crate::spanner::safe_time) in the future: the leader promises
-//! that nothing is written up to [`LENGTH`] from now. A replica that has applied the log as far as the
+//! that nothing is written up to [`READ_LEASE`] from now. A replica that has applied the log as far as the
 //! lease says therefore has the current rows. A read-write transaction that has read under a lease commits
 //! at or below its end ([`crate::spanner::leased_reads`]).
 //!
@@ -18,7 +18,7 @@
 //! * Every write gets a timestamp above the last lease. So does every write after a split, a merge or a
 //!   change of the placement.
 //! * A leader grants only at a time that it has taken within its own leader lease. Its successor assumes
-//!   a read lease up to [`LENGTH`] after the highest such time.
+//!   a read lease up to [`READ_LEASE`] after the highest such time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,13 +29,9 @@ use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
 
 use super::leader::Tablet;
 use super::leadership::{Leadership, guard};
-use crate::api::{LeasedRead, ReadAt, TabletRead, TxnError};
+use crate::api::{LeasedRead, READ_LEASE, ReadAt, TabletRead, TxnError};
 use crate::failpoints;
 use crate::spanner::safe_time::Closed;
-
-/// How far ahead a lease ends. It bounds the wait of a writer, and the length of a transaction that
-/// needs no lock.
-pub(crate) const LENGTH: Duration = Duration::from_secs(2);
 
 /// What a leader knows of the read leases of its tablet.
 #[derive(Debug, Default)]
@@ -51,12 +47,12 @@ pub(super) struct ReadLeases {
 impl ReadLeases {
     /// Those of a new leader, whose predecessors have taken timestamps up to `above`.
     pub(super) fn inherited(above: Timestamp) -> Self {
-        Self { end: above.plus(LENGTH), ..Self::default() }
+        Self { end: above.plus(READ_LEASE), ..Self::default() }
     }
 
     /// Pauses the leases for a write that comes at `now`. Returns the timestamp that it has to be above.
     pub(super) fn pause(&mut self, now: Timestamp) -> Timestamp {
-        self.paused_until = self.paused_until.max(now.max(self.end).plus(LENGTH));
+        self.paused_until = self.paused_until.max(now.max(self.end).plus(READ_LEASE));
         if mutants::is("read-leases-ignored") { Timestamp::MIN } else { self.end }
     }
 }
@@ -79,8 +75,8 @@ impl Tablet {
         }
         inner.replica.take(leadership.term, now)?;
         let generation = inner.machine.serves()?;
-        leases.end = leases.end.max(now.plus(LENGTH));
-        Some((generation, Closed { at: now.plus(LENGTH), index: inner.replica.applied() }))
+        leases.end = leases.end.max(now.plus(READ_LEASE));
+        Some((generation, Closed { at: now.plus(READ_LEASE), index: inner.replica.applied() }))
     }
 
     /// Stops granting leases for a while, and returns the end of the last one.

@@ -1,7 +1,7 @@
 //! The records of one-entry commit ([`crate::spanner::commit::carried`] has the rules).
 
 use meridian_storage::{DataSnapshot, StorageError, TabletId, WriteBatch};
-use meridian_truetime::{Timestamp, mutants};
+use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::change::{Change, validate, write};
@@ -47,10 +47,8 @@ impl TabletMachine {
         for txn in delivered {
             batch.delete_record(carried_record(self.id, txn));
         }
-        if unlink {
-            for link in view.records(&link_records(self.id))? {
-                batch.delete_record(link?.0);
-            }
+        for coordinator in unlink {
+            batch.delete_record(link_record(self.id, coordinator));
         }
         if let Some(coordinator) = link {
             batch.put_record(link_record(self.id, coordinator), record(&coordinator));
@@ -69,7 +67,7 @@ impl TabletMachine {
     ) -> Result<Outcome, StorageError> {
         let txn = decided.txn;
         for Carried { tablet, term, .. } in &carried {
-            if *term < self.recalled(*tablet, view)? && !mutants::is("recall-refuses-nothing") {
+            if *term < self.recalled(*tablet, view)? {
                 decided.commit = None;
             }
         }
