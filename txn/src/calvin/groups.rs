@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use meridian_replication::{Generation, Placement, TabletDescriptor};
-use meridian_storage::{KeyRange, NodeId};
+use meridian_storage::{KeyRange, NodeId, Storage};
 
 use super::sequencer;
 use crate::api::Member;
@@ -63,6 +63,12 @@ impl Sequencers {
             })
         };
         Self(leaders.into_iter().map(group).collect())
+    }
+
+    /// Whether a node's data has its cluster's sequencers.
+    #[must_use]
+    pub fn are_stored_in(storage: &Storage) -> bool {
+        storage.data.snapshot().is_ok_and(|view| super::has_data(&view).unwrap_or(false))
     }
 
     /// For nodes that do not know the distances between the others: each sequencer votes with the regions

@@ -216,11 +216,17 @@ impl Cluster {
             itself: std::sync::Weak::clone(itself),
         });
         let mut damage = None;
-        for number in cluster.numbers() {
-            match cluster.start_one(number).await {
-                // It is rebuilt once the others run.
-                Err(ClusterError::Storage(error)) if error.is_damage() => damage = Some(error),
-                started => started?,
+        let mut waiting = cluster.numbers();
+        // A Calvin node without data takes the sequencers from one that has some.
+        let may_have_sequencers = cluster.options.protocol == CommitProtocol::Calvin
+            && matches!(cluster.options.data, DataPlace::Folder(_));
+        for needs_sequencers in [may_have_sequencers, false] {
+            for number in std::mem::take(&mut waiting) {
+                match cluster.start_if(number, needs_sequencers).await {
+                    // It is rebuilt once the others run.
+                    Err(ClusterError::Storage(error)) if error.is_damage() => damage = Some(error),
+                    started => waiting.extend((!started?).then_some(number)),
+                }
             }
         }
         for number in cluster.numbers() {
@@ -438,6 +444,11 @@ impl Cluster {
     }
 
     async fn start_one(&self, number: u64) -> Result<(), ClusterError> {
+        self.start_if(number, false).await.map(drop)
+    }
+
+    /// Starts a node, unless it `needs_sequencers` and its data has none. Returns whether it runs.
+    async fn start_if(&self, number: u64, needs_sequencers: bool) -> Result<bool, ClusterError> {
         let (place, clock, incarnation, mut recovery) = {
             let mut slots = self.lock();
             let slot = Self::find(&mut slots, number)?;
@@ -446,12 +457,12 @@ impl Cluster {
         };
         let env = self.world.node(number | (incarnation << 32));
         let as_env = Arc::clone(&env) as Env;
-        let opened = self.open_node(&as_env, &place, clock, &mut recovery).await;
+        let opened = self.open_node(&as_env, &place, clock, &mut recovery, needs_sequencers).await;
         if opened.is_ok() {
             recovery.started(number);
         }
         Self::find(&mut self.lock(), number)?.recovery = recovery;
-        let (node, storage, engine) = opened.inspect_err(|error| {
+        let opened = opened.inspect_err(|error| {
             self.network.stop_node(NodeId::new(number));
             env.halt();
             match error {
@@ -465,11 +476,16 @@ impl Cluster {
                 _ => {}
             }
         })?;
+        let Some((node, storage, engine)) = opened else {
+            self.network.stop_node(NodeId::new(number));
+            env.halt();
+            return Ok(false);
+        };
         let (watchdog, started) = (node.watchdog().clone(), self.world.true_time());
         let running = Running { env, node, storage, engine, started, pauses: 0 };
         Self::find(&mut self.lock(), number)?.running = Some(running);
         self.supervise(&as_env, (number, incarnation), watchdog);
-        Ok(())
+        Ok(true)
     }
 
     async fn open_node(
@@ -478,11 +494,16 @@ impl Cluster {
         place: &NodeConfig,
         clock: Arc<SimulatedClock>,
         recovery: &mut Recovery,
-    ) -> Result<(Arc<Node>, Storage, Arc<Engine>), ClusterError> {
+        needs_sequencers: bool,
+    ) -> Result<Option<(Arc<Node>, Storage, Arc<Engine>)>, ClusterError> {
         let (number, id, registry) = (place.number, NodeId::new(place.number), Registry::new());
         let region = self.region_of(place);
         let transport = self.network.add_node(id, region, Arc::clone(env), registry.clone())?;
         let storage = self.open_storage(env, id, &*transport, recovery).await?;
+        if needs_sequencers && !Sequencers::are_stored_in(&storage) {
+            storage.release();
+            return Ok(None);
+        }
         let options = NodeOptions {
             id,
             members: self.members(place),
@@ -514,7 +535,7 @@ impl Cluster {
         let view = Arc::new(view::View::new(std::sync::Weak::clone(&self.itself)));
         let engine = Engine::new(Arc::clone(&node), view, self.options.protocol)
             .map_err(|error| ClusterError::Engine { node: number, error })?;
-        Ok((node, storage, engine))
+        Ok(Some((node, storage, engine)))
     }
 
     /// The sequencers for a node without data: the cluster's, or the nearest if the cluster is new.
