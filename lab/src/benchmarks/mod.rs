@@ -17,7 +17,8 @@
 //!   includes the wait for a session, all attempts and the backoff between them, but no think time.
 //! * A transaction belongs to the [`Window`] in which it was started or scheduled. After the window
 //!   closes, open transactions continue until [`Window::deadline`], so that the slowest are not left
-//!   out. Each one counts once: as a latency sample, as failed, or as unfinished.
+//!   out. Each one counts once: as a latency sample, as failed, or as unfinished. In a closed loop,
+//!   a transaction of the warm-up that outlasts the whole window also counts as unfinished.
 //! * *Throughput* counts the transactions that succeed during the window, whenever they started. The
 //!   work done after the window closes does not raise it.
 

@@ -1,6 +1,6 @@
 //! Collects the results of transactions while a benchmark runs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -72,6 +72,9 @@ impl Counts {
 struct State {
     is_open_loop: bool,
     counts: BTreeMap<(usize, usize), Counts>,
+    /// A closed loop's transactions from the warm-up that have not ended before the window closes.
+    /// Their clients start none within the window, and would otherwise be missing from the results.
+    stalled: BTreeMap<(usize, usize), u64>,
     failures: BTreeMap<String, u64>,
     phases: PhaseSum,
     /// The open transactions at the start, middle and end of the window.
@@ -84,6 +87,19 @@ struct State {
 impl State {
     fn counts(&mut self, started: Started) -> &mut Counts {
         self.counts.entry((started.kind, started.seat.region)).or_default()
+    }
+
+    /// The results by transaction type and region.
+    fn done(&self) -> Vec<Done> {
+        let stalled = self.stalled.iter().filter(|(_, count)| **count > 0).map(|(key, _)| key);
+        let keys: BTreeSet<_> = self.counts.keys().chain(stalled).collect();
+        let none = Counts::default();
+        let done = |key: &(usize, usize)| {
+            let mut done = self.counts.get(key).unwrap_or(&none).done(key.0, key.1);
+            done.unfinished += self.stalled.get(key).unwrap_or(&0);
+            done
+        };
+        keys.into_iter().map(done).collect()
     }
 }
 
@@ -148,12 +164,27 @@ impl Tally {
         if let Some(mut state) = self.lock_for(started) {
             state.counts(started).started += 1;
         }
+        self.change_stalled(started, |stalled| *stalled += 1);
         started
+    }
+
+    fn change_stalled(&self, started: Started, change: impl FnOnce(&mut u64)) {
+        let mut state = self.lock();
+        if started.began < self.window.from && !state.is_open_loop {
+            change(state.stalled.entry((started.kind, started.seat.region)).or_default());
+        }
+    }
+
+    fn ended(&self, started: Started, at: Duration) {
+        self.change_backlog(at.max(started.began), |backlog| *backlog -= 1);
+        if at < self.window.until {
+            self.change_stalled(started, |stalled| *stalled -= 1);
+        }
     }
 
     pub(super) fn succeeded(&self, started: Started, at: Duration, attempts: u32, ended: Ended) {
         let Started { kind, seat, began } = started;
-        self.change_backlog(at.max(began), |backlog| *backlog -= 1);
+        self.ended(started, at);
         let micros = u64::try_from(at.saturating_sub(began).as_micros()).unwrap_or(u64::MAX);
         let mut state = self.lock();
         if at < self.window.until {
@@ -186,7 +217,7 @@ impl Tally {
     }
 
     pub(super) fn failed(&self, started: Started, at: Duration) {
-        self.change_backlog(at.max(started.began), |backlog| *backlog -= 1);
+        self.ended(started, at);
         if let Some(mut state) = self.lock_for(started) {
             state.counts(started).failed += 1;
         }
@@ -215,7 +246,6 @@ impl Tally {
     #[must_use]
     pub fn measured(&self) -> Measured {
         let state = self.lock();
-        let done = state.counts.iter().map(|((kind, region), counts)| counts.done(*kind, *region));
         let second = |took: &Vec<u64>| {
             let mut took = took.clone();
             took.sort_unstable();
@@ -226,7 +256,7 @@ impl Tally {
         let arrivals = state.counts.values().map(|counts| counts.started).sum();
         Measured {
             window,
-            done: done.collect(),
+            done: state.done(),
             failures: state.failures.clone(),
             retries: state.counts.values().map(|counts| counts.retries).sum(),
             phases: state.phases.mean(),
@@ -235,5 +265,25 @@ impl Tally {
             offered: state.is_open_loop.then(|| float(arrivals) / window.as_secs_f64().max(1e-9)),
             backlog: state.is_open_loop.then_some(state.backlog),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_that_is_stuck_for_the_whole_window_counts_as_unfinished() {
+        let second = Duration::from_secs;
+        let tally = Tally::new(second(0), Window { from: second(2), until: second(8) }, false);
+        for (region, ends) in [(0, Some(1)), (1, Some(3)), (2, Some(9)), (3, None)] {
+            let started = tally.start(0, Seat { region, number: 0 }, second(1));
+            if let Some(at) = ends {
+                tally.succeeded(started, second(at), 1, Ended::Committed);
+            }
+        }
+        let done = tally.measured().done;
+        let unfinished: Vec<_> = done.iter().map(|done| (done.region, done.unfinished)).collect();
+        assert_eq!(unfinished, [(1, 0), (2, 1), (3, 1)]);
     }
 }

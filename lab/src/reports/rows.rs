@@ -23,7 +23,7 @@ pub struct Row {
 }
 
 /// The columns of numbers: what they are called, and with how many digits they are shown.
-pub const COLUMNS: [(&str, usize); 36] = [
+pub const COLUMNS: [(&str, usize); 37] = [
     ("count", 0),
     ("per_second", 2),
     ("mean_ms", 3),
@@ -60,6 +60,7 @@ pub const COLUMNS: [(&str, usize); 36] = [
     ("unfinished", 0),
     ("offered_per_second", 2),
     ("saturated", 0),
+    ("rolled_back", 0),
 ];
 
 /// The index of a column in [`COLUMNS`].
@@ -161,6 +162,7 @@ impl Scope {
             "retries" => sum(|done| done.retries),
             "violations" => of_run(outcome.violations.as_ref().map(|found| float(found.len()))),
             "failed" => sum(|done| done.failed),
+            "rolled_back" => sum(|done| done.rolled_back),
             "unfinished" => sum(|done| done.unfinished),
             "offered_per_second" => of_run(measured.offered),
             "saturated" => measured.offered.map(|_| f64::from(measured.is_saturated())),
@@ -267,9 +269,10 @@ mod tests {
     fn new_columns_follow_the_released_ones() {
         let text = csv(&results("protocol = 'calvin'", |_| vec![done(0, 0, &[5.0])]));
         let lines: Vec<&str> = text.lines().collect();
-        let end = ",reversed,seen,failed,unfinished,offered_per_second,saturated,guarantee";
+        let end =
+            ",reversed,seen,failed,unfinished,offered_per_second,saturated,rolled_back,guarantee";
         assert!(lines[0].ends_with(end), "{text}");
-        assert!(lines[1].ends_with(",0,0,,,strict serializability regardless of clocks"), "{text}");
+        assert!(lines[1].ends_with(",0,0,,,0,strict serializability regardless of clocks"), "{text}");
         assert_eq!(lines[0].split(',').count(), lines[1].split(',').count());
     }
 

@@ -10,7 +10,7 @@ use crate::experiments::outcome::Results;
 const MAX_ROWS: usize = 2_000;
 
 /// The columns of the summary: name, heading and decimals.
-const SUMMARY: [(&str, &str, usize); 14] = [
+const SUMMARY: [(&str, &str, usize); 15] = [
     ("count", "count", 0),
     ("per_second", "per second", 1),
     ("mean_ms", "mean", 1),
@@ -18,6 +18,7 @@ const SUMMARY: [(&str, &str, usize); 14] = [
     ("p95_ms", "p95", 1),
     ("p99_ms", "p99", 1),
     ("floor_ms", "lower bound", 1),
+    ("rolled_back", "rolled back", 0),
     ("retries", "retries", 0),
     ("failed", "failed", 0),
     ("unfinished", "unfinished", 0),
@@ -28,7 +29,7 @@ const SUMMARY: [(&str, &str, usize); 14] = [
 ];
 
 /// Columns that the summary omits if they are zero throughout.
-const OMITTED_IF_ZERO: [&str; 4] = ["retries", "failed", "unfinished", "saturated"];
+const OMITTED_IF_ZERO: [&str; 5] = ["rolled_back", "retries", "failed", "unfinished", "saturated"];
 
 /// A row's texts, which are not yet escaped, and its numbers as HTML.
 type Line = (Vec<String>, Vec<String>);

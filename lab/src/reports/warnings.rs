@@ -1,5 +1,7 @@
 //! What a reader must know before trusting the numbers.
 
+use std::collections::BTreeMap;
+
 use super::rows::Scope;
 use super::summary::configurations;
 use super::{distinct, enumerated, is_pairs};
@@ -22,8 +24,10 @@ pub fn warnings(results: &Results) -> Vec<String> {
     let mut warnings = Vec::new();
     let count =
         |run: &Run, of: fn(&Done) -> u64| run.outcome.measured.done.iter().map(of).sum::<u64>();
-    let empty = results.runs.iter().filter(|run| count(run, |done| done.latencies.count()) == 0);
-    let empty = empty.count();
+    // The warnings below explain the runs whose transactions failed or did not finish.
+    let is_empty =
+        |run: &&Run| count(run, |done| done.latencies.count() + done.failed + done.unfinished) == 0;
+    let empty = results.runs.iter().filter(is_empty).count();
     if empty > 0 {
         warnings.push(format!(
             "in {empty} of {} runs no transaction finished during the measurement; \
@@ -47,6 +51,8 @@ pub fn warnings(results: &Results) -> Vec<String> {
             ));
         }
     }
+    let with_failures = results.runs.iter().filter(|run| count(run, |done| done.failed) > 0);
+    warnings.extend(most_frequent_error(with_failures));
     warnings.extend(few_samples(results));
     let notes = distinct(results.runs.iter().flat_map(|run| &run.outcome.notes));
     for note in notes.iter().take(MAX_NOTES) {
@@ -57,6 +63,15 @@ pub fn warnings(results: &Results) -> Vec<String> {
         warnings.push(format!("results.json has further notes: {}", notes.len() - MAX_NOTES));
     }
     warnings
+}
+
+fn most_frequent_error<'a>(runs: impl Iterator<Item = &'a Run>) -> Option<String> {
+    let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
+    for (error, count) in runs.flat_map(|run| &run.outcome.measured.failures) {
+        *counts.entry(error).or_default() += count;
+    }
+    let (error, count) = counts.into_iter().max_by_key(|(_, count)| *count)?;
+    Some(format!("the most frequent error of an attempt, {count} times, was {error}"))
 }
 
 /// A phrase such as " in 2 of 6 runs (calvin, 400; calvin, 800)"; `None` if no run matches.
@@ -125,12 +140,14 @@ mod tests {
 
     #[test]
     fn problems_are_grouped_over_runs() {
-        let mut results = results("nodes = [1, 2, 3]", |settings| match settings.nodes {
+        let mut results = results("nodes = [1, 2, 3, 4]", |settings| match settings.nodes {
+            4 => Vec::new(),
             1 => vec![Done { unfinished: 40, ..done(0, 0, &[]) }],
             _ => vec![Done { failed: 2, ..done(0, 0, &[1.0; 500]) }],
         });
         results.runs[0].outcome.measured.offered = Some(40.0);
         results.runs.iter_mut().for_each(|run| run.outcome.notes.push("the mix is off".to_owned()));
+        results.runs[1].outcome.measured.failures = [("23505".to_owned(), 2)].into();
         let warnings = warnings(&results);
         let starts: Vec<_> = warnings
             .iter()
@@ -140,12 +157,13 @@ mod tests {
         assert_eq!(
             starts,
             [
-                "in 1 of 3 runs no transaction finished during the measurement",
-                "the offered load saturated the cluster in 1 of 3 runs (1)",
-                "4 transactions failed in 2 of 3 runs (2; 3)",
-                "40 transactions did not finish in 1 of 3 runs (1)",
+                "in 1 of 4 runs no transaction finished during the measurement",
+                "the offered load saturated the cluster in 1 of 4 runs (1)",
+                "4 transactions failed in 2 of 4 runs (2; 3)",
+                "40 transactions did not finish in 1 of 4 runs (1)",
             ]
         );
-        assert_eq!(warnings[4..], ["the mix is off in all 3 runs"]);
+        assert_eq!(warnings[4], "the most frequent error of an attempt, 2 times, was 23505");
+        assert_eq!(warnings[5..], ["the mix is off in all 4 runs"]);
     }
 }
