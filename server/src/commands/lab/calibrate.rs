@@ -6,6 +6,9 @@
 //! errors. The time of a small fsync is measured separately, and added to the CPU cost of a log
 //! write, which includes replicating and applying it.
 //!
+//! All protocols share the code that executes a statement and reads rows, so Calvin takes these two
+//! costs from the first fit. Its own loads could not tell them from the cost of its messages.
+//!
 //! # Caveats
 //!
 //! * Rows and statements differ, so an average of these loads is not exact for any other.
@@ -107,15 +110,17 @@ pub async fn run(args: CalibrateArgs) -> Result<(), CalibrateError> {
     if args.data_dir.exists() {
         return Err(CalibrateError::Taken(args.data_dir));
     }
-    let measure = async |protocol: Protocol| {
+    let measure = async |protocol: Protocol, shared| {
         eprintln!("{}:", protocol.name());
-        let measured = measure(&args, protocol).await;
+        let measured = measure(&args, protocol, shared).await;
         // The folder may not exist.
         let _ = fs::remove_dir_all(&args.data_dir);
         measured
     };
     // Commit wait adds a timer to plain two-phase commit, and no work.
-    let (times, calvin) = (measure(Protocol::TwoPhase).await?, measure(Protocol::Calvin).await?);
+    let times = measure(Protocol::TwoPhase, [0.0; KINDS]).await?;
+    let [statement, row_read] = [times.statement, times.row_read].map(|it| it.0.as_secs_f64());
+    let calvin = measure(Protocol::Calvin, [statement, 0.0, row_read, 0.0, 0.0]).await?;
     let now = World::real(0).true_time().to_string();
     let day = now.get(..10).unwrap_or_default();
     say(&format!(
@@ -127,7 +132,12 @@ pub async fn run(args: CalibrateArgs) -> Result<(), CalibrateError> {
     Ok(())
 }
 
-async fn measure(args: &CalibrateArgs, protocol: Protocol) -> Result<ServiceTimes, CalibrateError> {
+/// Measures one protocol. The times in `known` that are not zero are kept.
+async fn measure(
+    args: &CalibrateArgs,
+    protocol: Protocol,
+    known: Counts,
+) -> Result<ServiceTimes, CalibrateError> {
     let settings = Settings {
         topology: "local".to_owned(),
         epsilon: Span::default(),
@@ -164,7 +174,7 @@ async fn measure(args: &CalibrateArgs, protocol: Protocol) -> Result<ServiceTime
         counted.push((busy, counts));
     }
     testbed.cluster.shutdown().await;
-    let [statement, request, row_read, row_written, sync] = explain(&counted);
+    let [statement, request, row_read, row_written, sync] = fit_remaining(&counted, &known);
     // To a tenth of a microsecond.
     let span = |seconds: f64| Span(Duration::from_secs_f64((seconds * 1e7).round() / 1e7));
     Ok(ServiceTimes {
@@ -245,6 +255,16 @@ fn durable_write(env: &Env, folder: &Path) -> io::Result<Duration> {
     Ok(Duration::from_micros(u64::try_from(took[100].as_micros()).unwrap_or_default()))
 }
 
+/// Keeps the times in `known` that are not zero, and fits the others to the CPU time that is left.
+fn fit_remaining(counted: &[(f64, Counts)], known: &Counts) -> Counts {
+    let remainder = |(busy, counts): &(f64, Counts)| {
+        let unknown = std::array::from_fn(|at| if known[at] > 0.0 { 0.0 } else { counts[at] });
+        (busy - together(counts, known), unknown)
+    };
+    let fitted = explain(&counted.iter().map(remainder).collect::<Vec<_>>());
+    std::array::from_fn(|at| known[at] + fitted[at])
+}
+
 /// The times that explain best for how long processors were busy; none is less than nothing.
 fn explain(counted: &[(f64, Counts)]) -> Counts {
     let busy = counted.iter().filter(|(busy, _)| *busy > 0.0);
@@ -304,6 +324,14 @@ fn least_squares(rows: &[Counts], free: [bool; KINDS]) -> Counts {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_known_time_separates_counts_that_always_occur_together() {
+        let counted = [(0.2, [1_000.0, 14_000.0, 0.0, 0.0, 0.0])];
+        let [statement, request, ..] = fit_remaining(&counted, &[60e-6, 0.0, 0.0, 0.0, 0.0]);
+        assert!((statement - 60e-6).abs() < 1e-9, "{statement}");
+        assert!((request - 10e-6).abs() < 1e-9, "{request}");
+    }
 
     #[test]
     fn times_are_found_from_what_they_add_up_to() {
