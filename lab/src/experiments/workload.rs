@@ -144,7 +144,7 @@ impl Load {
             ("define", &["script"], !self.define.is_empty()),
             ("clients", CROWD, self.clients.is_some()),
             ("from", CROWD, self.from.is_some()),
-            ("think", CROWD, self.think.is_some()),
+            ("think", CROWD, self.think.is_some() && self.name != "pairs"),
             ("rate", CROWD, self.rate.is_some() && self.name != "tpcc"),
             ("operation", &["rows"], self.operation.is_some()),
             ("participants", &["rows"], self.participants.is_some()),

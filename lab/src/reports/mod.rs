@@ -21,7 +21,13 @@ pub use warnings::warnings;
 use std::time::Duration;
 
 use crate::experiments::Protocol;
-use crate::experiments::outcome::Run;
+use crate::experiments::outcome::{Results, Run};
+
+/// Sentences that state a comparison of protocols over ε; none for other experiments.
+#[must_use]
+pub fn findings(results: &Results) -> Vec<String> {
+    plots::findings(results, &summary::cells(results))
+}
 
 impl Protocol {
     /// The consistency that the protocol guarantees.

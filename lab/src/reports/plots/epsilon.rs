@@ -89,7 +89,7 @@ impl<'a> Comparison<'a> {
         let apart = "clocks of the first two regions are 2ε apart, the most that ε allows.";
         if !has_widest_skew(&cells) {
             return has_widest_skew(&self.pair_cells)
-                .then(|| format!("For the pairs, the {apart}"))
+                .then(|| format!("For the pairs only, the {apart}"))
                 .into_iter()
                 .collect();
         }
@@ -185,7 +185,8 @@ impl<'a> Comparison<'a> {
             });
             Some(enumerated(&parts.collect::<Vec<_>>()))
         };
-        let across = if self.latency.shown.len() > 1 { ", across the panels below," } else { "" };
+        let across =
+            if self.latency.shown.len() > 1 { ", across the plotted settings," } else { "" };
         Some(format!(
             "At ε = {least} ms the median latency{across} is {}; at ε = {most} ms it is {}.",
             at(least)?,
@@ -207,7 +208,7 @@ impl<'a> Comparison<'a> {
             match shares.is_empty() {
                 true => right.push(label),
                 false => wrong.push(format!(
-                    "for up to {}% of the pairs with {label} (first at ε = {} ms)",
+                    "for up to {}% of the pairs with {label} (in this sweep, from ε = {} ms)",
                     rounded(bounds(&shares).1 * 100.0),
                     bounds(&epsilons).0
                 )),
@@ -286,11 +287,11 @@ mod tests {
             [
                 "Commit wait adds no latency up to ε = 32 ms, because the wait overlaps with the commit; \
                  beyond that, each millisecond of ε adds two.",
-                "At ε = 0 ms the median latency, across the panels below, is 64 to 124 ms with commit wait, \
+                "At ε = 0 ms the median latency, across the plotted settings, is 64 to 124 ms with commit wait, \
                  64 to 124 ms with plain 2PC and 90 to 150 ms with Calvin; at ε = 100 ms it is 200 to 260 ms \
                  with commit wait, 64 to 124 ms with plain 2PC and 90 to 150 ms with Calvin.",
                 "With clocks 2ε apart, the later of two causally ordered transactions got the earlier \
-                 timestamp for up to 100% of the pairs with plain 2PC (first at ε = 40 ms), and for no pair \
+                 timestamp for up to 100% of the pairs with plain 2PC (in this sweep, from ε = 40 ms), and for no pair \
                  with commit wait or Calvin.",
             ]
         );

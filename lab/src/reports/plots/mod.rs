@@ -115,7 +115,7 @@ fn of_sweep<'a>(keys: &[String], cells: &[&'a Cell<'a>]) -> Vec<Figure> {
             );
         }
         figures.extend(
-            [MEDIAN, THROUGHPUT, TAIL].map(|measure| sweep::along(keys, &cells, axis, measure)),
+            [MEDIAN, TAIL, THROUGHPUT].map(|measure| sweep::along(keys, &cells, axis, measure)),
         );
     }
     if cells.iter().any(|cell| cell.number(MEDIAN.column).is_some()) {
@@ -147,7 +147,7 @@ mod tests {
 
     #[test]
     fn the_sweep_decides_which_plots_lead() {
-        let usual = ["median-latency", "throughput", "latency-at-99", "latency-cdf"];
+        let usual = ["median-latency", "latency-at-99", "throughput", "latency-cdf"];
         assert_eq!(names(""), ["latency-cdf"]);
         assert_eq!(names("epsilon = ['1ms', '2ms']"), usual);
         assert_eq!(names("protocol = ['calvin', 'two_phase']"), usual);

@@ -193,6 +193,12 @@ pub(super) fn along<'a>(
     } else {
         facets.columns.min(2)
     };
+    let is_closed_loop = cells.iter().any(|cell| cell.runs[0].settings.workload.rate.is_none());
+    let caution = (is_closed_loop && measure.column == THROUGHPUT.column).then(|| {
+        "Clients wait for each answer, so throughput follows from their number and the latency. \
+         It is not the cluster's capacity."
+            .to_owned()
+    });
     Figure {
         name: measure.file.to_owned(),
         title: format!("{} by {}", measure.title, key_label(&axis.key)),
@@ -205,7 +211,7 @@ pub(super) fn along<'a>(
             height: facets.height(),
             panels,
         }],
-        notes: facets.notes,
+        notes: caution.into_iter().chain(facets.notes).collect(),
     }
 }
 

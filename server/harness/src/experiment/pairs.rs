@@ -61,7 +61,7 @@ pub(super) async fn perform(testbed: &Testbed<'_>) -> Result<Outcome, TestbedErr
     }
     let began = testbed.env.moment();
     while testbed.env.moment().since(began) < testbed.settings.duration.0 {
-        testbed.env.sleep(PAUSE).await;
+        testbed.env.sleep(PAUSE + testbed.settings.workload.think.unwrap_or_default().0).await;
         pairs += 1;
         let rows = [pairs, pairs + TABLET];
         let asked = testbed.env.moment();

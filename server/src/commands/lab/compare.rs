@@ -232,6 +232,9 @@ impl CompareArgs {
     fn text(&self) -> String {
         let quoted = |text: &String| toml::Value::from(text.as_str()).to_string();
         let mut text = "name = \"compare\"\n".to_owned();
+        if self.workload.is_none() {
+            text += default_description();
+        }
         line(&mut text, "topology", &self.topology, quoted);
         if !self.only.is_empty() {
             let names = self.only.iter().map(|name| name.trim()).collect::<Vec<_>>();
@@ -253,7 +256,10 @@ impl CompareArgs {
         line(&mut text, "seed", &[self.seed], u64::to_string);
         text += match self.workload {
             Some(_) => "\n[workload]\n",
-            None => "worst-skew-for-pairs = true\n\n[workload]\nname = [\"rows\", \"pairs\"]\n",
+            None => {
+                "worst-skew-for-pairs = true\n\n[workload]\nname = [\"rows\", \"pairs\"]\n\
+                     think = \"10ms\"\n"
+            }
         };
         line(&mut text, "name", self.workload.as_slice(), quoted);
         line(&mut text, "setup", load.setup.as_slice(), quoted);
@@ -278,6 +284,13 @@ impl CompareArgs {
         line(&mut text, "waits", if self.no_wait { &[false] } else { &[] }, bool::to_string);
         self.also.added(text)
     }
+}
+
+/// The lines `title` and `about` of the shipped experiment that the default comparison equals.
+fn default_description() -> &'static str {
+    let text = include_str!("../../../../docs/experiments/epsilon.toml");
+    let lines = text.find("title = ").zip(text.find("topology = "));
+    lines.map_or("", |(from, to)| &text[from..to])
 }
 
 /// Names the option in place of the line.
@@ -340,11 +353,13 @@ mod tests {
             (&["--clients", "4"], include_str!("../../../../docs/experiments/compare.toml")),
         ] {
             let mut shipped = Experiment::read("compare.toml", text).expect("valid");
-            for (_, settings) in &mut shipped.runs {
+            let mut default = read(args).expect("valid");
+            assert_eq!(default.runs[0].1.about == shipped.runs[0].1.about, args.is_empty());
+            for (_, settings) in shipped.runs.iter_mut().chain(&mut default.runs) {
                 (settings.title, settings.about) = Default::default();
                 "compare".clone_into(&mut settings.name);
             }
-            assert_eq!(read(args).expect("valid").runs, shipped.runs);
+            assert_eq!(default.runs, shipped.runs);
         }
     }
 

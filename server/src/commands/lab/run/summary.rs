@@ -2,7 +2,7 @@
 
 use meridian_lab::experiments::Protocol;
 use meridian_lab::experiments::outcome::{Results, Run};
-use meridian_lab::reports::{COLUMNS, SummaryRow, summary_rows};
+use meridian_lab::reports::{COLUMNS, SummaryRow, findings, summary_rows};
 
 use crate::table::{right_align, table};
 
@@ -17,7 +17,7 @@ const SHOWN: [&str; 10] = [
     "failed",
     "unfinished",
     "retries",
-    "failed_attempts",
+    "rolled_back",
 ];
 
 /// The results of the workload `pairs`.
@@ -29,7 +29,7 @@ const MOST_ROWS: usize = 60;
 /// The most violations that are printed for one run.
 const MOST_VIOLATIONS: usize = 5;
 
-/// The table, the guarantee of each protocol, and the violations.
+/// The table, the guarantee of each protocol, the findings and the violations.
 pub(super) fn text(results: &Results) -> String {
     let mut lines = vec![numbers(results)];
     if results.runs.iter().any(|run| run.settings.repetitions > 1) {
@@ -40,8 +40,13 @@ pub(super) fn text(results: &Results) -> String {
             lines.push(format!("{}: {}", protocol.name(), protocol.guarantee()));
         }
     }
+    lines.extend(findings(results));
     for (number, run) in (1..).zip(&results.runs) {
         lines.extend(violation_lines(number, run));
+    }
+    let mut checked = results.runs.iter().filter_map(|run| run.outcome.violations.as_ref());
+    if checked.clone().next().is_some() && checked.all(Vec::is_empty) {
+        lines.push("The checkers found no violation.".to_owned());
     }
     lines.join("\n")
 }
@@ -51,7 +56,13 @@ fn numbers(results: &Results) -> String {
     let has_floors = results.runs.iter().any(|run| !run.outcome.floors.is_empty());
     let swept = results.swept.iter().map(String::as_str).filter(|name| *name != "repetition");
     let names: Vec<&str> = swept.chain(["transaction", "region"]).collect();
-    let shown = SHOWN.into_iter().filter(|name| has_floors || *name != "floor_ms");
+    let mut done = results.runs.iter().flat_map(|run| &run.outcome.measured.done);
+    let has_rollbacks = done.any(|done| done.rolled_back > 0);
+    let shown = SHOWN.into_iter().filter(|name| match *name {
+        "floor_ms" => has_floors,
+        "rolled_back" => has_rollbacks,
+        _ => true,
+    });
     let shown: Vec<&str> = shown.chain(SHOWN_OF_PAIRS.into_iter().filter(|_| has_pairs)).collect();
     let mut rows = summary_rows(results);
     if rows.len() > MOST_ROWS && !has_floors {
@@ -152,6 +163,11 @@ mod tests {
         assert_eq!(text.matches("\nviolation in run 2 (4ms): a cycle").count(), 5, "{text}");
         assert!(text.contains("run 2 (4ms): 2 more are in results.json"), "{text}");
         assert!(text.ends_with("\nexpected violation in run 3 (4ms): a cycle"), "{text}");
+    }
+
+    #[test]
+    fn a_clean_check_is_reported() {
+        assert!(text(&results(&[(false, 0)])).ends_with("The checkers found no violation."));
     }
 
     #[test]
