@@ -272,7 +272,10 @@ mod tests {
         let end =
             ",reversed,seen,failed,unfinished,offered_per_second,saturated,rolled_back,guarantee";
         assert!(lines[0].ends_with(end), "{text}");
-        assert!(lines[1].ends_with(",0,0,,,0,strict serializability regardless of clocks"), "{text}");
+        assert!(
+            lines[1].ends_with(",0,0,,,0,strict serializability regardless of clocks"),
+            "{text}"
+        );
         assert_eq!(lines[0].split(',').count(), lines[1].split(',').count());
     }
 
