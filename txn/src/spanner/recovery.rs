@@ -25,7 +25,7 @@ const ALIVE: Duration = Duration::from_millis(500);
 /// and while there are none.
 const LOOK: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(1));
 
-/// Who has heard of an outcome.
+/// The participants that have acknowledged an outcome.
 pub(super) struct Told {
     pub(super) all: bool,
     /// The participants that this node leads, and that have applied it.
