@@ -10,5 +10,15 @@ pub use crate::workloads::{
 #[doc(hidden)]
 pub use crate::{
     benchmarks as bench, benchmarks as loads, checkers as check, experiments as experiment,
-    histories as history, reports as report,
+    histories as history,
 };
+
+#[doc(hidden)]
+pub mod report {
+    pub use crate::reports::*;
+
+    /// The released columns, which are the first of [`crate::reports::COLUMNS`]. The length is part
+    /// of the constant's type.
+    pub const COLUMNS: [(&str, usize); 32] =
+        *crate::reports::COLUMNS.first_chunk().expect("columns are only appended");
+}
