@@ -293,9 +293,18 @@ fn a_server_that_stops_answers_its_calls_and_breaks_its_streams() {
         assert_eq!(answer.unwrap(), "sleep");
         let error = incoming.next().await.unwrap().unwrap_err();
         assert!(matches!(error, NetError::Broken { .. }), "{error}");
-        let error = one.call(2, "hello").await.unwrap_err();
-        assert!(matches!(error, NetError::Unreachable { .. }), "{error}");
+        assert_unreachable(&one, 2).await;
     });
+}
+
+/// The first call to a server that has stopped may still use the old connection and break with
+/// it. After that there is no connection.
+async fn assert_unreachable(from: &Node, to: u64) {
+    let mut error = from.call(to, "hello").await.unwrap_err();
+    if matches!(error, NetError::Broken { .. }) {
+        error = from.call(to, "hello").await.unwrap_err();
+    }
+    assert!(matches!(error, NetError::Unreachable { .. }), "{error}");
 }
 
 /// A node with an identity on a disk of its own.
@@ -457,15 +466,7 @@ fn a_peer_that_comes_back_is_found_at_once() {
         one.call(2, "hello").await.unwrap();
         drop(two.stop.take());
         (&mut two.stopped).await.unwrap();
-        // The first may still find the old connection, and break with it; then there is none.
-        match one.call(2, "hello").await {
-            Err(NetError::Unreachable { .. }) => {}
-            Err(NetError::Broken { .. }) => {
-                let next = one.call(2, "hello").await;
-                assert!(matches!(next, Err(NetError::Unreachable { .. })), "{next:?}");
-            }
-            other => panic!("{other:?}"),
-        }
+        assert_unreachable(&one, 2).await;
         let listener = TcpListener::bind(&two.address).await.unwrap();
         let (id, env) = (NodeId::new(2), World::real(2).node(3));
         let registry = Registry::new();
