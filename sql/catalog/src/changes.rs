@@ -8,6 +8,7 @@ use meridian_txn::table_range;
 
 use crate::model::comment::Subject;
 use crate::model::procedure::ProcedureInfo;
+use crate::model::property::{Property, PropertyKey};
 use crate::model::sequence::SequenceInfo;
 use crate::model::snapshot::CatalogSnapshot;
 use crate::model::statistics::Statistics;
@@ -29,6 +30,7 @@ pub struct CatalogChanges {
     schemas: BTreeMap<String, Option<u64>>,
     /// Procedures by their names.
     procedures: BTreeMap<String, Option<Arc<ProcedureInfo>>>,
+    properties: BTreeMap<PropertyKey, Option<Property>>,
     /// The catalog with these changes, and the version of the one that they were laid over.
     laid: Mutex<Option<(u64, Arc<CatalogSnapshot>)>>,
 }
@@ -50,7 +52,8 @@ impl Clone for CatalogChanges {
         let (views, comments) = (self.views.clone(), self.comments.clone());
         let (counted, schemas) = (self.counted.clone(), self.schemas.clone());
         let (procedures, laid) = (self.procedures.clone(), Mutex::default());
-        Self { tables, sequences, views, comments, counted, schemas, procedures, laid }
+        let properties = self.properties.clone();
+        Self { tables, sequences, views, comments, counted, schemas, procedures, properties, laid }
     }
 }
 
@@ -66,6 +69,7 @@ impl CatalogChanges {
             counted: BTreeMap::new(),
             schemas: BTreeMap::new(),
             procedures: BTreeMap::new(),
+            properties: BTreeMap::new(),
             laid: Mutex::new(None),
         }
     }
@@ -75,7 +79,7 @@ impl CatalogChanges {
         let Self { tables, sequences, views, comments, counted, schemas, procedures, .. } = self;
         let relations = tables.is_empty() && sequences.is_empty() && views.is_empty();
         let others = comments.is_empty() && counted.is_empty() && schemas.is_empty();
-        relations && others && procedures.is_empty()
+        relations && others && procedures.is_empty() && self.properties.is_empty()
     }
 
     /// The catalog as the transaction sees it.
@@ -104,37 +108,15 @@ impl CatalogChanges {
         let others = base.views.iter().filter(|old| !self.views.contains_key(&old.id));
         let views = others.chain(self.views.values().flatten()).cloned().collect();
         let snapshot = CatalogSnapshot::new(version(), tables);
-        let mut procedures = base.procedures().clone();
-        for (name, procedure) in &self.procedures {
-            match procedure {
-                Some(procedure) => procedures.insert(name.clone(), Arc::clone(procedure)),
-                None => procedures.remove(name),
-            };
-        }
-        let mut comments = base.comments().clone();
-        for (on, comment) in &self.comments {
-            match comment {
-                Some(comment) => comments.insert(on.clone(), Arc::clone(comment)),
-                None => comments.remove(on),
-            };
-        }
-        let mut counted = base.counted().clone();
-        for (table, statistics) in &self.counted {
-            match statistics {
-                Some(statistics) => counted.insert(*table, Arc::clone(statistics)),
-                None => counted.remove(table),
-            };
-        }
-        let mut schemas = base.schemas().clone();
-        for (name, id) in &self.schemas {
-            match id {
-                Some(id) => schemas.insert(name.clone(), *id),
-                None => schemas.remove(name),
-            };
-        }
-        let snapshot = snapshot.with_sequences(sequences).with_views(views).with_comments(comments);
-        let snapshot = snapshot.with_counted(counted).with_schemas(schemas);
-        let snapshot = Arc::new(snapshot.with_procedures(procedures));
+        let snapshot = snapshot
+            .with_sequences(sequences)
+            .with_views(views)
+            .with_comments(changed_map(base.comments(), &self.comments))
+            .with_counted(changed_map(base.counted(), &self.counted))
+            .with_schemas(changed_map(base.schemas(), &self.schemas))
+            .with_procedures(changed_map(base.procedures(), &self.procedures))
+            .with_properties(changed_map(base.properties(), &self.properties));
+        let snapshot = Arc::new(snapshot);
         *laid = Some((base.version, Arc::clone(&snapshot)));
         snapshot
     }
@@ -222,6 +204,12 @@ impl CatalogChanges {
         self.laid = Mutex::default();
     }
 
+    /// Sets or removes a property.
+    pub fn change_property(&mut self, key: PropertyKey, to: Option<Property>) {
+        self.properties.insert(key, to);
+        self.laid = Mutex::default();
+    }
+
     /// This was counted in a table.
     pub fn count(&mut self, table: u64, statistics: Option<Statistics>) {
         self.counted.insert(table, statistics.map(Arc::new));
@@ -237,4 +225,19 @@ impl CatalogChanges {
             Change::Dropped(range) => (*table, u64::MAX, Some(range)),
         })
     }
+}
+
+/// A map with some entries set or removed.
+fn changed_map<K: Ord + Clone, V: Clone>(
+    base: &BTreeMap<K, V>,
+    changes: &BTreeMap<K, Option<V>>,
+) -> BTreeMap<K, V> {
+    let mut changed = base.clone();
+    for (key, value) in changes {
+        match value {
+            Some(value) => changed.insert(key.clone(), value.clone()),
+            None => changed.remove(key),
+        };
+    }
+    changed
 }

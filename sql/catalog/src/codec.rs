@@ -67,6 +67,15 @@ pub fn schema(table: &TableInfo) -> SchemaRef {
     projected_schema(table, &all)
 }
 
+/// Arrow's schema of the visible columns, for rows whose NOT NULL constraints are not checked yet.
+#[must_use]
+pub fn nullable_schema(table: &TableInfo) -> SchemaRef {
+    let fields = table.columns[..table.shown()]
+        .iter()
+        .map(|column| column.pg_type.field(&column.name, true));
+    Arc::new(Schema::new(fields.collect::<Vec<_>>()))
+}
+
 /// Arrow's schema of the columns that are seen.
 #[must_use]
 pub fn shown_schema(table: &TableInfo) -> SchemaRef {

@@ -15,14 +15,25 @@ use crate::model::table::TableInfo;
 /// A key and what is stored there.
 pub type Pair = (Vec<u8>, Vec<u8>);
 
+/// Evaluates the expressions and the predicate of an index.
+pub trait Evaluate: std::fmt::Debug + Send + Sync {
+    /// For rows with all columns of the table: which of them are indexed, and the value of each
+    /// expression. The expressions are NULL for the other rows.
+    ///
+    /// # Errors
+    /// Those of the expressions.
+    fn evaluate(&self, columns: &[ArrayRef]) -> Result<(Vec<bool>, Vec<ArrayRef>), SqlError>;
+}
+
 /// Makes the entries of one index.
 #[derive(Debug)]
 pub struct Entries {
     /// The index.
     pub index: Arc<TableInfo>,
     codec: RowCodec,
-    /// Where the index's columns are among the table's; none for the key of the row.
+    /// Where the index's columns are among the table's; none for an expression and for the key of the row.
     sources: Vec<Option<usize>>,
+    computed: Option<Box<dyn Evaluate>>,
 }
 
 impl Entries {
@@ -30,10 +41,14 @@ impl Entries {
     ///
     /// # Errors
     /// When the index has a column of a type that isn't stored.
-    pub fn new(table: &TableInfo, index: &Arc<TableInfo>) -> Result<Self, SqlError> {
+    pub fn new(
+        table: &TableInfo,
+        index: &Arc<TableInfo>,
+        computed: Option<Box<dyn Evaluate>>,
+    ) -> Result<Self, SqlError> {
         let source = |id: u32| table.columns.iter().position(|column| column.id == id);
         let sources = index.columns.iter().map(|column| source(column.id)).collect();
-        Ok(Self { codec: codec::row_codec(index)?, index: Arc::clone(index), sources })
+        Ok(Self { codec: codec::row_codec(index)?, index: Arc::clone(index), sources, computed })
     }
 
     /// Whether no two rows may have the same entry.
@@ -42,29 +57,63 @@ impl Entries {
         self.index.index.is_some_and(|index| index.unique)
     }
 
-    /// Whether one of the indexed columns is NULL, so that the row is like no other.
-    pub fn has_null(&self, columns: &[ArrayRef], row: usize) -> bool {
-        let indexed = self.index.index.map_or(0, |index| index.indexed);
-        self.sources[..indexed].iter().flatten().any(|&source| columns[source].is_null(row))
-    }
-
-    /// The entries of rows, given all their columns and their keys.
+    /// The entries of rows, given all their columns and their keys. A row that a partial index leaves
+    /// out has none.
     ///
     /// # Errors
-    /// `XX000` if these aren't the table's.
-    pub fn of(&self, columns: &[ArrayRef], keys: &[Vec<u8>]) -> Result<Vec<Pair>, SqlError> {
+    /// Those of the index's expressions; `XX000` if these aren't the table's rows.
+    pub fn of(
+        &self,
+        columns: &[ArrayRef],
+        keys: &[Vec<u8>],
+    ) -> Result<Vec<Option<Pair>>, SqlError> {
+        self.entries(columns, keys, true)
+    }
+
+    /// The same without the entries that have a NULL in an indexed column, and so conflict with none.
+    ///
+    /// # Errors
+    /// As [`Self::of`].
+    pub fn without_nulls(
+        &self,
+        columns: &[ArrayRef],
+        keys: &[Vec<u8>],
+    ) -> Result<Vec<Option<Pair>>, SqlError> {
+        self.entries(columns, keys, false)
+    }
+
+    fn entries(
+        &self,
+        columns: &[ArrayRef],
+        keys: &[Vec<u8>],
+        with_nulls: bool,
+    ) -> Result<Vec<Option<Pair>>, SqlError> {
+        let (wanted, computed) = match &self.computed {
+            Some(computed) => {
+                computed.evaluate(columns).map(|(wanted, values)| (Some(wanted), values))?
+            }
+            None => (None, Vec::new()),
+        };
+        let mut computed = computed.into_iter();
+        let column = |source: &Option<usize>| {
+            source.map(|at| Arc::clone(&columns[at])).or_else(|| computed.next())
+        };
+        let own: Vec<Option<ArrayRef>> = self.sources.iter().map(column).collect();
+        let indexed = &own[..self.index.index.map_or(0, |index| index.indexed)];
+        let has_null = |row| indexed.iter().flatten().any(|column| column.is_null(row));
         let row_key = || {
-            let key =
-                |(row, key): (usize, &'_ Vec<u8>)| self.has_null(columns, row).then(|| key.clone());
+            let key = |(row, key): (usize, &'_ Vec<u8>)| has_null(row).then(|| key.clone());
             Arc::new(keys.iter().enumerate().map(key).collect::<BinaryArray>()) as ArrayRef
         };
-        let column = |source: &Option<usize>| match source {
-            Some(source) => Arc::clone(&columns[*source]),
-            None => row_key(),
-        };
-        let columns: Vec<ArrayRef> = self.sources.iter().map(column).collect();
+        let columns: Vec<ArrayRef> =
+            own.iter().map(|column| column.clone().unwrap_or_else(row_key)).collect();
         let encoder = self.codec.encoder(&columns)?;
-        Ok((0..keys.len()).map(|row| (encoder.key(row), encoder.value(row))).collect())
+        let has_entry = |row: usize| {
+            wanted.as_ref().is_none_or(|wanted| wanted[row]) && (with_nulls || !has_null(row))
+        };
+        Ok((0..keys.len())
+            .map(|row| has_entry(row).then(|| (encoder.key(row), encoder.value(row))))
+            .collect())
     }
 
     /// The key, in its table, of the row that an entry belongs to.

@@ -15,16 +15,22 @@ pub mod store;
 pub mod updatable;
 
 pub use changes::CatalogChanges;
+pub use model::access::{
+    Access, BOOTSTRAP_ROLE, DATABASE_OWNER, DEFAULT_DATABASE, DatabaseInfo, EVERYONE, Grant,
+    RoleInfo, Securable,
+};
 pub use model::comment::Subject;
-pub use model::procedure::{Argument, ProcedureInfo};
-pub use model::schema::{PUBLIC, PUBLIC_ID};
+pub use model::procedure::{Argument, FunctionInfo, ProcedureInfo};
+pub use model::property::{CLUSTER, ComputedIndex, Layout, Property, PropertyKey};
+pub use model::schema::{PUBLIC, PUBLIC_ID, TEMPORARY, temporary_owner, temporary_schema};
 pub use model::sequence::{OwnedBy, SequenceInfo};
 pub use model::snapshot::CatalogSnapshot;
 pub use model::statistics::Statistics;
 pub use model::table::{
     CheckInfo, ColumnInfo, ForeignKey, IndexInfo, Interleaved, MAX_CHECKS, OnDelete,
-    ReferentialAction, TableInfo, relation_oid,
+    ReferentialAction, TableInfo, check_oid, relation_oid,
 };
+pub use model::user_type::{Domain, TypeInfo, TypeValues};
 pub use model::view::{CheckOption, SourceColumn, ViewInfo, ViewSource};
 pub use store::backfill_claim::{
     build_row, claimed as claimed_build, row_key as build_key, rows as build_rows,

@@ -1,8 +1,11 @@
 //! Tests for the shape of a parsed statement.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast;
+
+use crate::fold;
 
 /// Whether there is a subquery in it.
 pub fn has_subquery<T: ast::Visit>(part: &T) -> bool {
@@ -91,4 +94,21 @@ pub fn is_plain(function: &ast::Function, list: &ast::FunctionArgumentList) -> b
         && function.within_group.is_empty()
         && list.duplicate_treatment.is_none()
         && list.clauses.is_empty()
+}
+
+/// The names of all WITH queries in a query.
+#[must_use]
+pub fn names_of_with(query: &ast::Query) -> BTreeSet<String> {
+    struct With(BTreeSet<String>);
+    impl ast::Visitor for With {
+        type Break = ();
+        fn pre_visit_query(&mut self, query: &ast::Query) -> ControlFlow<()> {
+            let tables = query.with.iter().flat_map(|with| &with.cte_tables);
+            self.0.extend(tables.map(|table| fold(&table.alias.name)));
+            ControlFlow::Continue(())
+        }
+    }
+    let mut with = With(BTreeSet::new());
+    let _: ControlFlow<()> = ast::Visit::visit(query, &mut with);
+    with.0
 }

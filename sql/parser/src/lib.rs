@@ -3,6 +3,7 @@
 
 pub mod build;
 pub mod column_name;
+pub mod conflict_target;
 mod error_position;
 pub mod grammar;
 pub mod identifier;

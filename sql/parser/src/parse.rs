@@ -8,7 +8,10 @@ use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use meridian_sql_types::SqlError;
 
-use crate::grammar::{Grammar, bare_trim, plain_table, split_signs, substring_similar};
+use crate::grammar::{
+    Grammar, bare_trim, conflict_target, overriding, plain_quantified_operators, plain_table,
+    split_signs, substring_similar,
+};
 use crate::limits::{self, MAX_RECURSION};
 use crate::statement::{Kind, Statement, control, copy, cursor, definition};
 use crate::tokens::{Offsets, syntax_error, tokenize};
@@ -133,8 +136,11 @@ fn parse_piece(
     plain_table(&mut read);
     split_signs(&mut read);
     bare_trim(&mut read);
+    plain_quantified_operators(&mut read);
     substring_similar(&mut read);
-    let kind = with_parser(read, |parser| {
+    conflict_target::fold_targets(&mut read);
+    let clauses = overriding::take(&mut read);
+    let mut kind = with_parser(read, |parser| {
         let kind = parse_kind(parser).map_err(|e| located(&e))?;
         let rest = parser.peek_token();
         if rest.token != Token::EOF {
@@ -146,8 +152,11 @@ fn parse_piece(
         Ok(kind)
     })?;
     // The queries inside other kinds of statements are checked when they are planned.
-    if let Kind::Sql(statement) = &kind {
+    if let Kind::Sql(statement) = &mut kind {
         limits::syntax::check(statement.as_ref())?;
+        if !clauses.is_empty() {
+            overriding::restore(Arc::make_mut(statement), clauses);
+        }
     }
     let text = sql.get(start..end).unwrap_or(sql);
     if as_of.is_some() && !reads(&kind) {
@@ -188,7 +197,14 @@ fn unread(tokens: &[TokenWithSpan]) -> Option<SqlError> {
         .collect();
     let has = |feature: &[&str]| words.windows(feature.len()).any(|words| words == feature);
     let features = [
-        ["ALTER", "SEQUENCE"],
+        ["CREATE", "AGGREGATE"],
+        ["ALTER", "AGGREGATE"],
+        ["ATTACH", "PARTITION"],
+        ["DEFAULT", "PRIVILEGES"],
+        ["MATERIALIZED", "VIEW"],
+        ["CREATE", "TRIGGER"],
+        ["CREATE", "RULE"],
+        ["INCLUDING", "ALL"],
         ["EXCLUDE", "CURRENT"],
         ["EXCLUDE", "GROUP"],
         ["EXCLUDE", "NO"],
@@ -201,8 +217,6 @@ fn unread(tokens: &[TokenWithSpan]) -> Option<SqlError> {
         ["BREADTH", "FIRST"],
         ["DEPTH", "FIRST"],
         ["BY", "DISTINCT"],
-        ["OVERRIDING", "SYSTEM"],
-        ["OVERRIDING", "USER"],
         ["RECURSIVE", "VIEW"],
         ["ROWS", "FROM"],
         ["SCHEMA", "CREATE"],
@@ -210,10 +224,6 @@ fn unread(tokens: &[TokenWithSpan]) -> Option<SqlError> {
     ];
     if let Some(feature) = features.iter().find(|feature| has(*feature)) {
         return Some(SqlError::unsupported(format!("{} is not supported", feature.join(" "))));
-    }
-    let target = words.iter().skip_while(|word| *word != "CONFLICT");
-    if has(&["ON", "CONFLICT"]) && target.take_while(|word| *word != "DO").any(|it| it == "WHERE") {
-        return Some(SqlError::unsupported("ON CONFLICT (...) WHERE is not supported"));
     }
     let solid = tokens.iter().map(|token| &token.token);
     let solid: Vec<_> = solid.filter(|token| !matches!(token, Token::Whitespace(_))).collect();

@@ -33,10 +33,15 @@ pub fn tokenize(sql: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
 /// is stored in defaults, constraints and views, and identifies cached plans.
 fn make_printable(token: &mut Token) {
     if let Token::SingleQuotedString(text) = token
-        && (text.contains("''") || text.contains("\\'"))
+        && !is_printable(text)
     {
         *token = Token::EscapedStringLiteral(std::mem::take(text));
     }
+}
+
+/// Whether sqlparser prints a quoted string with this value correctly.
+pub(crate) fn is_printable(text: &str) -> bool {
+    !(text.contains("''") || text.contains("\\'"))
 }
 
 /// Where each line begins, in bytes: the parser speaks of lines and columns.

@@ -1,5 +1,7 @@
 //! The statement context: the part of a session that queries, DML and DDL run in.
 
+mod database;
+pub(crate) mod deferred;
 mod last_commit;
 mod reads;
 pub(crate) mod settings;
@@ -15,16 +17,17 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
+use datafusion::catalog::TableProvider;
 use datafusion::execution::session_state::SessionState;
 use datafusion::logical_expr::ScalarUDF;
 use datafusion::logical_expr::planner::ExprPlanner;
-use meridian_sql_catalog::CatalogSnapshot;
+use meridian_sql_catalog::{CatalogSnapshot, Property, PropertyKey, RoleInfo, temporary_owner};
 use meridian_sql_functions::random;
 use meridian_sql_parser::Statement;
 use meridian_sql_types::error::not_deterministic;
 use meridian_sql_types::{Notice, SessionFormat, SqlError};
 use meridian_truetime::{Timestamp, mutants};
-use meridian_txn::Age;
+use meridian_txn::{Age, OwnWrites};
 
 pub(crate) use self::last_commit::LastCommit;
 
@@ -35,9 +38,11 @@ use crate::exec::scan::HighWater;
 use crate::plan::cache::Variant;
 use crate::plan::resources::expr_planners;
 use crate::plan::scope::Spent;
+use crate::plan::session_calls::{Results, SessionCalls};
 use crate::plan::{Relations, Resources, Scope, views};
 use crate::system::meridian;
 use crate::system::pg_catalog::{Backend, PgCatalog, SessionInfo, SessionNumbers};
+use crate::tablets::catalog_cache::CatalogCache;
 use crate::tablets::sequences::Numbers;
 use crate::tablets::{Tablets, Transaction};
 
@@ -99,6 +104,22 @@ pub(crate) struct StatementContext {
     pub(crate) backfilling: Option<u64>,
     /// The values of sequences that the session has taken.
     numbers: Arc<Numbers>,
+    calls: Arc<SessionCalls>,
+    /// The catalog of the session's database, once its name is resolved.
+    catalog_cache: OnceLock<Arc<CatalogCache>>,
+    /// The session's schema for temporary tables, which need not exist yet.
+    temporary_schema: Option<String>,
+    /// What the finished parts of a statement with writes inside WITH leave for the others.
+    pub(crate) with_queries: Option<WithQueries>,
+}
+
+/// The state of a statement that has writes inside WITH.
+#[derive(Debug)]
+pub(crate) struct WithQueries {
+    /// The rows of each finished WITH query, under a schema and a name.
+    pub(crate) results: Vec<((&'static str, String), Arc<dyn TableProvider>)>,
+    /// What the transaction had written before the statement, which is what its queries see.
+    pub(crate) before: OwnWrites,
 }
 
 #[derive(Clone)]
@@ -139,11 +160,17 @@ impl StatementContext {
             settings.start_with(name, value)?;
         }
         let numbers = Arc::new(Numbers::new(&resources.sequences));
+        let (database, id) = database::split(&parameters.database);
+        let catalog_cache = id.map_or_else(OnceLock::new, |id| resources.catalog.of(id).into());
         Ok(Self {
             numbers,
+            calls: Arc::default(),
+            catalog_cache,
+            temporary_schema: None,
+            with_queries: None,
             resources,
             user: parameters.user,
-            database: parameters.database,
+            database: database.to_owned(),
             backend: parameters.backend,
             settings,
             epoch: 0,
@@ -175,6 +202,7 @@ impl StatementContext {
     ) -> Result<Self, SqlError> {
         let mut context = Self::new(Arc::clone(resources), parameters)?;
         context.deterministic = true;
+        context.catalog_cache.get_or_init(|| Arc::clone(&resources.catalog));
         // No numbers, whatever the engine has of them.
         context.numbers = Arc::new(Numbers::new(&Arc::default()));
         context.block = Some(context.block_of(txn, catalog, began));
@@ -209,7 +237,10 @@ impl StatementContext {
 
     /// What the statement in hand is planned in.
     pub(crate) fn scope(&self) -> Scope {
-        let scope = self.scope_in(self.catalog());
+        let mut scope = self.scope_in(self.catalog());
+        for ((schema, name), rows) in self.with_queries.iter().flat_map(|own| &own.results) {
+            scope = scope.placing((schema, name), Arc::clone(rows));
+        }
         match self.reads_as_of() {
             Some(at) => scope.reading_as_of(at),
             None => scope,
@@ -234,6 +265,8 @@ impl StatementContext {
             within: views::Within::default(),
             planners: prepared.planners,
             numbers: Arc::clone(&self.numbers),
+            calls: Arc::clone(&self.calls),
+            catalog: Arc::clone(self.catalog_cache()),
             planning: Arc::clone(&self.planning),
             past: None,
             seen: Some(Variant::default()),
@@ -252,7 +285,8 @@ impl StatementContext {
             return cached.clone();
         }
         let postgres =
-            PgCatalog::new(Arc::clone(snapshot), meridian::views(), Arc::new(self.info()));
+            PgCatalog::new(Arc::clone(snapshot), meridian::views(), Arc::new(self.info()))
+                .in_cluster(self.tablets(), self.temporary_schema.clone());
         let mut state = self.resources.base.clone();
         for function in postgres.functions() {
             register(&mut state, function);
@@ -262,7 +296,9 @@ impl StatementContext {
                 register(&mut state, ScalarUDF::clone(&function));
             }
         }
-        let (format, search_path) = (self.format(), self.settings.search_path(&self.user));
+        let (format, mut search_path) = (self.format(), self.settings.search_path(&self.user));
+        search_path.retain(|schema| temporary_owner(schema).is_none());
+        search_path.splice(..0, self.temporary_schema.clone());
         state.config_mut().options_mut().execution.time_zone = Some(format.to_string());
         let relations = self.resources.relations(Arc::clone(snapshot), postgres.schemas());
         // Plans have functions in them.
@@ -307,7 +343,7 @@ impl StatementContext {
 
     /// The catalog, with what the session's transaction has changed.
     pub(crate) fn catalog(&self) -> Arc<CatalogSnapshot> {
-        let catalog = &self.resources.catalog;
+        let catalog = self.catalog_cache();
         if let Some(kept) = self.kept_catalog() {
             return kept;
         }
@@ -321,8 +357,8 @@ impl StatementContext {
             return Ok(self.catalog());
         }
         match self.keeps_catalog_of() {
-            Some(at) => self.correct_catalog(self.resources.catalog.as_of(at).await?),
-            None => drop(self.resources.catalog.refresh(min).await?),
+            Some(at) => self.correct_catalog(self.catalog_cache().as_of(at).await?),
+            None => drop(self.catalog_cache().refresh(min).await?),
         }
         Ok(self.catalog())
     }
@@ -351,7 +387,7 @@ impl StatementContext {
         let settings = self.settings.all().filter(|(name, ..)| PLANNING.contains(name));
         SessionParameters {
             user: self.user.clone(),
-            database: self.database.clone(),
+            database: self.resolved_database(),
             backend: Backend::default(),
             options: settings.map(|(name, value, _)| (name.to_owned(), value.to_owned())).collect(),
         }
@@ -407,6 +443,25 @@ impl StatementContext {
     pub(crate) fn begin_statement(&mut self) {
         self.planning.reset();
         self.watch = None;
+        self.with_queries = None;
+        if self.calls.are_expected() {
+            self.calls.replace(Results::default());
+        }
+    }
+
+    /// Gives the session the settings of its role and its database, as far as this gateway knows them.
+    pub(crate) fn apply_stored_settings(&mut self) {
+        let snapshot = self.catalog();
+        for key in
+            [PropertyKey::role(&self.user), PropertyKey::database_settings(self.database_id())]
+        {
+            if let Some(Property::Role(RoleInfo { settings, .. }) | Property::Settings(settings)) =
+                snapshot.properties().get(&key)
+            {
+                let changes = self.settings.start_with_defaults(settings);
+                self.settings_changed(changes);
+            }
+        }
     }
 
     /// Whether a transaction of several statements is open, explicit or implicit.
@@ -418,8 +473,17 @@ impl StatementContext {
         self.deterministic
     }
 
-    pub(crate) fn database(&self) -> &str {
-        &self.database
+    pub(crate) fn calls(&self) -> &SessionCalls {
+        &self.calls
+    }
+
+    pub(crate) fn temporary_schema(&self) -> Option<&str> {
+        self.temporary_schema.as_deref()
+    }
+
+    pub(crate) fn set_temporary_schema(&mut self, schema: Option<String>) {
+        self.temporary_schema = schema;
+        self.epoch += 1;
     }
 
     pub(crate) fn tablets(&self) -> &Arc<dyn Tablets> {

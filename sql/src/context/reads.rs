@@ -24,10 +24,17 @@ impl StatementContext {
         wait: Wait,
     ) -> Result<Arc<ScanContext>, TxnError> {
         let reads = match (self.block_txn(), self.block_reads()) {
-            (Some(txn), _) if self.tries_again() => {
-                Reads::Under(Under::new(txn, modes.for_writing(), wait))
+            (Some(txn), _) => {
+                let mut under = Under::new(
+                    txn,
+                    if self.tries_again() { modes.for_writing() } else { modes },
+                    wait,
+                );
+                if let Some(with_queries) = &self.with_queries {
+                    under.own = with_queries.before.clone();
+                }
+                Reads::Under(under)
             }
-            (Some(txn), _) => Reads::Under(Under::new(txn, modes, wait)),
             (None, Some(reads)) => reads,
             (None, None) => self.lone_reads(survey()).await?,
         };

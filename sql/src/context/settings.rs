@@ -29,7 +29,7 @@ enum Kind {
     Size,
     /// A time zone.
     Zone,
-    /// `ISO`, and the order in which day, month and year are read.
+    /// The output style of dates, and the order in which day, month and year are read.
     DateStyle,
     /// How old reads may be.
     Staleness,
@@ -76,7 +76,15 @@ const SETTINGS: &[Setting] = &[
         "Whether NULL in an array literal means a null value.",
     ),
     setting("backslash_quote", "safe_encoding", Kind::Fixed, false, "Whether \\' is a quote."),
+    setting("block_size", "8192", Kind::ReadOnly, false, "The size of a page in PostgreSQL."),
     setting("bytea_output", "hex", Kind::Fixed, false, "The output format of bytea."),
+    setting(
+        "check_function_bodies",
+        "on",
+        Kind::Bool,
+        false,
+        "Whether the body of a new routine is checked.",
+    ),
     setting(
         "client_encoding",
         "UTF8",
@@ -116,6 +124,14 @@ const SETTINGS: &[Setting] = &[
         true,
         "Whether new transactions are read-only.",
     ),
+    setting("default_with_oids", "off", Kind::Fixed, false, "Tables have no object id column."),
+    setting(
+        "escape_string_warning",
+        "on",
+        Kind::Bool,
+        false,
+        "No effect: backslashes in strings are literal.",
+    ),
     setting(
         "extra_float_digits",
         "1",
@@ -134,6 +150,7 @@ const SETTINGS: &[Setting] = &[
     setting("integer_datetimes", "on", Kind::ReadOnly, true, "Times are integers."),
     setting("IntervalStyle", "postgres", Kind::Fixed, true, "The output format of intervals."),
     setting("is_superuser", "on", Kind::ReadOnly, true, "Whether the user is a superuser."),
+    setting("jit", "off", Kind::Bool, false, "No effect: there is no JIT compiler."),
     setting(
         "lc_collate",
         "C",
@@ -148,6 +165,13 @@ const SETTINGS: &[Setting] = &[
         Kind::ReadOnly,
         false,
         "The maximum length of an identifier.",
+    ),
+    setting(
+        "max_index_keys",
+        "32",
+        Kind::ReadOnly,
+        false,
+        "The maximum number of columns in an index.",
     ),
     setting(
         "meridian.commit_protocol",
@@ -225,6 +249,13 @@ const SETTINGS: &[Setting] = &[
         false,
         "The maximum duration of a statement.",
     ),
+    setting(
+        "synchronize_seqscans",
+        "on",
+        Kind::Bool,
+        false,
+        "No effect: a scan starts at its first key.",
+    ),
     setting("synchronous_commit", "on", Kind::Text, false, "Always on."),
     setting(
         "TimeZone",
@@ -285,6 +316,22 @@ impl Settings {
             self.initial.insert(setting.name, value);
         }
         Ok(())
+    }
+
+    /// Initial values for the settings that the client has given none. Returns what it has to be told.
+    pub(crate) fn start_with_defaults(
+        &mut self,
+        defaults: &BTreeMap<String, String>,
+    ) -> Vec<(String, String)> {
+        let before = self.reported();
+        for (name, value) in defaults {
+            if !self.initial.contains_key(name.as_str())
+                && let Err(error) = self.start_with(name, value)
+            {
+                tracing::warn!(%error, "ignoring a stored setting");
+            }
+        }
+        self.reported().into_iter().filter(|now| !before.contains(now)).collect()
     }
 
     /// The present value, and the name as SHOW writes it.
@@ -466,18 +513,17 @@ fn normalized(setting: &Setting, value: &str, current: &str) -> Result<String, S
         },
         Kind::ReadOnly => Err(invalid()),
         Kind::Fixed if value.eq_ignore_ascii_case(setting.default) => Ok(setting.default.into()),
+        Kind::Fixed if boolean(&lower) == Some(setting.default) => Ok(setting.default.into()),
         Kind::Fixed => Err(SqlError::unsupported(format!(
             "parameter \"{}\" supports only the value \"{}\"",
             setting.name, setting.default
         ))),
-        Kind::Bool => match lower.as_str() {
-            "on" | "true" | "yes" | "1" | "t" | "y" => Ok("on".to_owned()),
-            "off" | "false" | "no" | "0" | "f" | "n" => Ok("off".to_owned()),
-            _ => Err(SqlError::new(
+        Kind::Bool => boolean(&lower).map(str::to_owned).ok_or_else(|| {
+            SqlError::new(
                 SqlState::INVALID_PARAMETER_VALUE,
                 format!("parameter \"{}\" requires a Boolean value", setting.name),
-            )),
-        },
+            )
+        }),
         Kind::Integer(low, high) => match value.trim().parse::<i64>() {
             Ok(number) if (low..=high).contains(&number) => Ok(number.to_string()),
             _ => Err(invalid()),
@@ -506,26 +552,7 @@ fn normalized(setting: &Setting, value: &str, current: &str) -> Result<String, S
             }
             .to_owned())
         }
-        Kind::DateStyle => {
-            let mut order = None;
-            for part in lower.split(',').map(str::trim) {
-                let given = match part {
-                    "iso" => continue,
-                    "dmy" | "euro" | "european" => "DMY",
-                    "ymd" => "YMD",
-                    "mdy" | "us" | "noneuro" | "noneuropean" => "MDY",
-                    "german" | "postgres" | "sql" => {
-                        return Err(SqlError::unsupported("only DateStyle ISO is supported"));
-                    }
-                    _ => return Err(invalid()),
-                };
-                if order.replace(given).is_some_and(|before| before != given) {
-                    return Err(invalid().detail("Conflicting \"datestyle\" specifications."));
-                }
-            }
-            // Without an order, the current one stays.
-            Ok(order.map_or_else(|| current.to_owned(), |order| format!("ISO, {order}")))
-        }
+        Kind::DateStyle => date_style(&lower, current).ok_or_else(invalid),
         Kind::Zone => {
             let value = value.trim_matches('\'');
             let local = matches!(lower.as_str(), "default" | "local");
@@ -533,6 +560,37 @@ fn normalized(setting: &Setting, value: &str, current: &str) -> Result<String, S
             zone.map(|zone| zone.name().to_owned()).map_err(|_| invalid())
         }
     }
+}
+
+fn boolean(text: &str) -> Option<&'static str> {
+    match text {
+        "on" | "true" | "yes" | "1" | "t" | "y" => Some("on"),
+        "off" | "false" | "no" | "0" | "f" | "n" => Some("off"),
+        _ => None,
+    }
+}
+
+/// A style and an order of fields. What the text leaves out stays as in `current`.
+fn date_style(text: &str, current: &str) -> Option<String> {
+    let (mut style, mut order) = (None, None);
+    for part in text.split(',').map(|part| part.trim().trim_matches('"')) {
+        let (slot, given) = match part {
+            "iso" => (&mut style, "ISO"),
+            "german" => (&mut style, "German"),
+            "postgres" => (&mut style, "Postgres"),
+            "sql" => (&mut style, "SQL"),
+            "dmy" | "euro" | "european" => (&mut order, "DMY"),
+            "ymd" => (&mut order, "YMD"),
+            "mdy" | "us" | "noneuro" | "noneuropean" => (&mut order, "MDY"),
+            _ => return None,
+        };
+        if slot.replace(given).is_some_and(|before| before != given) {
+            return None;
+        }
+    }
+    let current = current.split_once(", ")?;
+    let order = order.or((style == Some("German")).then_some("DMY"));
+    Some(format!("{}, {}", style.unwrap_or(current.0), order.unwrap_or(current.1)))
 }
 
 /// `1500`, `64kB`, `512MB`, `1GB`
@@ -602,7 +660,8 @@ mod tests {
             ("statement_timeout", "2s", Some("2000")),
             ("statement_timeout", "2 weeks", None),
             ("datestyle", "iso, dmy", Some("ISO, DMY")),
-            ("datestyle", "german", None),
+            ("datestyle", "german", Some("German, DMY")),
+            ("datestyle", "martian", None),
             ("timezone", "-3", Some("<-03>+03")),
             ("timezone", "Middle/Earth", None),
             ("transaction_isolation", "read committed", Some("serializable")),

@@ -23,11 +23,11 @@
 //! * Changes to the cluster (ALTER TABLE ... SET, functions of `meridian`) cannot be undone. They are
 //!   refused in a block, and commit an implicit transaction before they run.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::LastCommit;
 use futures::future::BoxFuture;
-use meridian_sql_catalog::{CatalogChanges, CatalogSnapshot};
+use meridian_sql_catalog::{CatalogChanges, CatalogSnapshot, Subject};
 use meridian_sql_parser::statement::control::{Control, Modes};
 use meridian_sql_parser::{Kind, Statement};
 use meridian_sql_types::{Notice, SqlError, SqlState};
@@ -35,6 +35,7 @@ use meridian_truetime::Timestamp;
 use meridian_txn::{Age, ReadAt, Readers, Reading, Savepoint, Wait};
 
 use super::StatementContext;
+use super::deferred::Deferred;
 use super::settings::Settings;
 use super::staleness::ReadStaleness;
 use crate::error_mapping::txn_error;
@@ -57,6 +58,7 @@ pub(super) struct Block {
     /// The catalog that it began to read with, if it only reads: it sees one schema.
     kept: Kept,
     savepoints: Vec<Point>,
+    deferred: Mutex<Deferred>,
     /// `now()`.
     pub(super) began: Timestamp,
     /// What ROLLBACK goes back to.
@@ -103,6 +105,7 @@ struct Point {
     settings: Settings,
     /// How many cursors had been declared.
     cursors: usize,
+    constraint_modes: Vec<(Option<Subject>, bool)>,
 }
 
 /// How a statement reaches the session.
@@ -218,7 +221,7 @@ impl StatementContext {
         implicit: bool,
     ) -> Result<Block, SqlError> {
         let work = Work::at(at, Reads::Stale, self.resources.tablets.readers());
-        let then = self.resources.catalog.around(at).await?;
+        let then = self.catalog_cache().around(at).await?;
         let modes = Modes { read_only: Some(true), ..Modes::default() };
         let kept = Mutex::new(Some((then, false)));
         Ok(Block { work, kept, ..self.new_block(implicit, &modes) })
@@ -235,6 +238,7 @@ impl StatementContext {
             catalog: CatalogChanges::default(),
             kept: Kept::default(),
             savepoints: Vec::new(),
+            deferred: Mutex::default(),
             began: self.resources.tablets.now().middle(),
             settings: self.settings.clone(),
         }
@@ -441,9 +445,24 @@ impl StatementContext {
         }
     }
 
+    /// What the open transaction leaves for its commit.
+    pub(crate) fn deferred(&self) -> Option<MutexGuard<'_, Deferred>> {
+        self.block.as_ref().map(Block::deferred)
+    }
+
+    async fn prepare_commit(&mut self) -> Result<(), SqlError> {
+        let steps =
+            self.deferred().map(|mut own| std::mem::take(&mut own.steps)).unwrap_or_default();
+        self.cursors.hold().await?;
+        for step in steps.into_values() {
+            step(self).await?;
+        }
+        Ok(())
+    }
+
     async fn commit(&mut self) -> Result<(), SqlError> {
         if self.block.is_some()
-            && let Err(error) = self.cursors.hold().await
+            && let Err(error) = self.prepare_commit().await
         {
             self.roll_back();
             return Err(error);
@@ -552,7 +571,16 @@ impl StatementContext {
                 };
                 let catalog = block.catalog.clone();
                 let (name, read_only) = (name.clone(), block.read_only);
-                block.savepoints.push(Point { name, at, catalog, read_only, settings, cursors });
+                let constraint_modes = block.deferred().modes.clone();
+                block.savepoints.push(Point {
+                    name,
+                    at,
+                    catalog,
+                    read_only,
+                    settings,
+                    cursors,
+                    constraint_modes,
+                });
                 "SAVEPOINT"
             }
             Control::Release(name) => {
@@ -570,6 +598,7 @@ impl StatementContext {
                 block.stage = Stage::Used;
                 block.catalog = block.savepoints[place].catalog.clone();
                 block.read_only = block.savepoints[place].read_only;
+                block.deferred().modes.clone_from(&block.savepoints[place].constraint_modes);
                 let at = block.savepoints[place].at;
                 match (&block.work, at) {
                     (Work::Writes(txn), Some(at)) => txn.roll_back_to(at),
@@ -707,6 +736,10 @@ impl StatementContext {
 }
 
 impl Block {
+    fn deferred(&self) -> MutexGuard<'_, Deferred> {
+        self.deferred.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// The last savepoint of that name.
     fn find(&self, name: &str) -> Result<usize, SqlError> {
         self.savepoints.iter().rposition(|point| point.name == name).ok_or_else(|| {

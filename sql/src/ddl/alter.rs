@@ -9,28 +9,27 @@
 //!
 //! * A new column with a default is written into every row, in this one transaction. PostgreSQL
 //!   stores the value in the catalog instead.
-//! * A column's type can only become a wider one of the same kind.
-//! * The name of the primary key constraint follows the table's name.
+//! * A primary key that was given no name follows the name of its table.
 
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast::{self, AlterColumnOperation, AlterTableOperation};
 use futures::TryStreamExt;
-use meridian_sql_catalog::{CheckInfo, ColumnInfo, OwnedBy, TableInfo, codec, store};
-use meridian_sql_parser::{fold, parse_expression, quote_identifier};
+use meridian_sql_catalog::{ColumnInfo, OwnedBy, Property, TableInfo, codec};
+use meridian_sql_parser::{fold, quote_identifier};
 use meridian_sql_types::{Notice, PgType, SqlError, SqlState};
-use meridian_txn::Mode;
 
 use super::columns::{check_defaults, column, own_sequence};
+use super::comment::Found;
 use super::dependents::{Dependents, Thing, indexes_with};
 use super::foreign_keys::NewReference;
 use super::{
-    ATTEMPTS, altered, change_table, check_name, choose_name, constraints, drop, lock_rows,
-    never_the_same, new_id, reference, refresh, schema, sequence, transaction, view,
+    ATTEMPTS, altered, change_table, check_name, choose_name, column_type, constraints, drop,
+    lock_rows, never_the_same, new_id, properties, reference, refresh, rename, sequence,
+    stored_text, transaction, view,
 };
 use crate::context::StatementContext;
-use crate::error_mapping::txn_error;
+
 use crate::outcome::Outcome;
 use crate::{dml, query};
 
@@ -52,15 +51,25 @@ pub(super) async fn alter_table(
         if context.scope().view_named(&reference(&alter.name)?).is_some() {
             return view::alter_as_table(context, alter).await;
         }
+        if let [AlterTableOperation::RenameTable { table_name: ast::RenameTableNameKind::To(to) }] =
+            alter.operations.as_slice()
+            && let Ok(Found::Index(_) | Found::KeyIndex(_) | Found::Sequence(_)) =
+                Found::of(&context.scope(), &alter.name)
+        {
+            let to = ast::Ident::with_quote('"', reference(to)?.table());
+            return rename::relation(context, "table", &alter.name, &to)
+                .await
+                .and_then(|()| done());
+        }
         let Some(table) = altered(context, alter)? else { return done() };
         if !lock_rows(context, &*txn, [table.as_ref()]).await? {
             fresh = true;
             continue;
         }
+        column_type::check_order(&alter.operations)?;
         let mut id = table.id;
         for operation in &alter.operations {
-            let table = context.catalog().table_by_id(id).cloned();
-            let table = table.ok_or_else(|| SqlError::internal("the table is gone"))?;
+            let table = current(context, id)?;
             id = apply(context, &table, operation).await?;
         }
         return done();
@@ -89,20 +98,36 @@ async fn apply(
         AlterTableOperation::RenameColumn { old_column_name, new_column_name } => {
             rename_column(context, table, old_column_name, new_column_name).await?;
         }
+        AlterTableOperation::AlterColumn {
+            column_name,
+            op: AlterColumnOperation::SetDataType { data_type, using, .. },
+        } => {
+            return column_type::alter(
+                context,
+                table,
+                position(table, column_name)?,
+                data_type,
+                using.as_ref(),
+            )
+            .await;
+        }
+        AlterTableOperation::RenameConstraint { old_name, new_name } => {
+            rename::constraint(context, table, &fold(old_name), fold(new_name)).await?;
+        }
         AlterTableOperation::AlterColumn { column_name, op } => {
             alter_column(context, table, column_name, op).await?;
         }
         AlterTableOperation::RenameTable { table_name } => {
             let (ast::RenameTableNameKind::As(name) | ast::RenameTableNameKind::To(name)) =
                 table_name;
-            rename_table(context, table, name).await?;
+            rename::table(context, table, reference(name)?.table().to_owned()).await?;
         }
         AlterTableOperation::AddConstraint { constraint, not_valid: false } => {
             return constraints::add(context, table, constraint).await;
         }
         AlterTableOperation::DropConstraint { if_exists, name, drop_behavior } => {
             let cascade = *drop_behavior == Some(ast::DropBehavior::Cascade);
-            constraints::drop(context, table, &fold(name), *if_exists, cascade).await?;
+            return constraints::drop(context, table, &fold(name), *if_exists, cascade).await;
         }
         other => {
             let message = format!("ALTER TABLE ... {other} is not supported");
@@ -112,7 +137,16 @@ async fn apply(
     Ok(table.id)
 }
 
-fn position(table: &TableInfo, name: &ast::Ident) -> Result<usize, SqlError> {
+/// A table as the transaction has left it so far.
+pub(super) fn current(context: &StatementContext, table: u64) -> Result<Arc<TableInfo>, SqlError> {
+    context
+        .catalog()
+        .table_by_id(table)
+        .cloned()
+        .ok_or_else(|| SqlError::internal("the table is gone"))
+}
+
+pub(super) fn position(table: &TableInfo, name: &ast::Ident) -> Result<usize, SqlError> {
     let name = fold(name);
     table.position(&name).filter(|&at| !table.columns[at].is_hidden()).ok_or_else(|| {
         let message = format!("column \"{name}\" of relation \"{}\" does not exist", table.name);
@@ -164,7 +198,7 @@ async fn add_column(
     let txn = transaction(context)?;
     let version = context.catalog_changes().version_of(table) + 1;
     let id = u32::try_from(FIRST_ADDED + version).unwrap_or(u32::MAX);
-    let (mut new, keys) = column(definition, id)?;
+    let (mut new, keys) = column(&context.scope(), definition, id)?;
     if if_not_exists && table.position(&new.name).is_some() {
         let message = format!(
             "column \"{}\" of relation \"{}\" already exists, skipping",
@@ -194,26 +228,23 @@ async fn add_column(
     // A hidden column stays the last.
     changed.columns.insert(table.shown(), new);
     changed.primary_key.iter_mut().filter(|at| **at >= table.shown()).for_each(|at| *at += 1);
-    change_table(context, &*txn, table, changed).await?;
+    change_table(context, &*txn, table, changed.clone()).await?;
+    let computes = column_type::record(context, &changed, std::slice::from_ref(definition)).await?;
     let column = quote_identifier(&name);
-    if has_default {
+    if has_default || computes {
         let sql = format!("UPDATE {} SET {column} = DEFAULT", full_name(table));
         dml::run_within(context, &sql).await?;
     }
     if required {
         set_nullable(context, table.id, &name, false).await?;
     }
-    let there = |context: &StatementContext, id| {
-        let table = context.catalog().table_by_id(id).cloned();
-        table.ok_or_else(|| SqlError::internal("the table is gone"))
-    };
     let mut id = table.id;
     for key in keys {
-        let table = there(context, id)?;
+        let table = current(context, id)?;
         id = constraints::add_key(context, &table, key.named(&table, &name)).await?;
     }
     for option in &definition.options {
-        let table = there(context, id)?;
+        let table = current(context, id)?;
         match &option.option {
             ast::ColumnOption::Check(check) => {
                 let name = option.name.as_ref().or(check.name.as_ref());
@@ -222,7 +253,7 @@ async fn add_column(
             ast::ColumnOption::ForeignKey(key) => {
                 let name = option.name.as_ref().or(key.name.as_ref());
                 let new = NewReference { name, column: Some(&definition.name), key };
-                constraints::add_reference(context, &table, &new).await?;
+                id = constraints::add_reference(context, &table, &new).await?;
             }
             _ => {}
         }
@@ -237,8 +268,7 @@ async fn set_nullable(
     column: &str,
     nullable: bool,
 ) -> Result<(), SqlError> {
-    let table = context.catalog().table_by_id(table).cloned();
-    let table = table.ok_or_else(|| SqlError::internal("the table is gone"))?;
+    let table = current(context, table)?;
     let position = table.position(column).ok_or_else(|| SqlError::internal("no such column"))?;
     if table.columns[position].nullable == nullable {
         return Ok(());
@@ -260,7 +290,7 @@ async fn set_nullable(
 }
 
 /// Changes a column in the table's description and in those of its indexes.
-async fn change_column(
+pub(super) async fn change_column(
     context: &mut StatementContext,
     table: &TableInfo,
     position: usize,
@@ -283,7 +313,7 @@ async fn change_column(
     Ok(())
 }
 
-async fn drop_column(
+pub(super) async fn drop_column(
     context: &mut StatementContext,
     table: u64,
     name: &ast::Ident,
@@ -309,7 +339,6 @@ async fn drop_column(
         return Err(SqlError::unsupported("dropping a column of the primary key is not supported")
             .hint("Create another table and copy the rows."));
     }
-    let indexes: Vec<_> = indexes_with(&snapshot, table, column.id).cloned().collect();
     let named = vec![Thing::Column(Arc::clone(table), column.id)];
     let dependents = Dependents::of(&context.scope(), named);
     if !(cascade || dependents.is_empty()) {
@@ -324,46 +353,20 @@ async fn drop_column(
         }
     }
     drop::take_all(context, &*txn, &dependents).await?;
+    let snapshot = context.catalog();
+    let indexes: Vec<_> = indexes_with(&snapshot, table, column.id).cloned().collect();
     lock_rows(context, &*txn, indexes.iter().map(AsRef::as_ref)).await?;
     drop::take_away(context, &*txn, &snapshot, &indexes).await?;
     let owned = snapshot.sequence_of(table.id, column.id).map(|(sequence, _)| Arc::clone(sequence));
     sequence::take_away(context, &*txn, &owned.into_iter().collect::<Vec<_>>())?;
-    let table = context.catalog().table_by_id(table.id).cloned();
-    let table = table.ok_or_else(|| SqlError::internal("the table is gone"))?;
+    let table = current(context, table.id)?;
+    let position = self::position(&table, name)?;
     let mut changed = TableInfo::clone(&table);
     changed.columns.remove(position);
     changed.primary_key.iter_mut().filter(|at| **at > position).for_each(|at| *at -= 1);
     changed.foreign_keys.retain(|key| !key.columns.contains(&column.id));
-    let checks = std::mem::take(&mut changed.checks).into_iter();
-    let stays = |check: &CheckInfo| {
-        parse_expression(&check.expression)
-            .is_ok_and(|mut expr| !rename(&mut expr, &column.name, None))
-    };
-    changed.checks = checks.filter(stays).collect();
+    changed.checks.retain(|check| !stored_text::mentions(&check.expression, &column.name));
     change_table(context, &*txn, &table, changed).await
-}
-
-/// Gives a column another name in an expression; whether it is there.
-fn rename(expr: &mut ast::Expr, from: &str, to: Option<&str>) -> bool {
-    let mut found = false;
-    let _: ControlFlow<()> = ast::visit_expressions_mut(expr, |expr| {
-        let name = match expr {
-            ast::Expr::Identifier(name) => Some(name),
-            ast::Expr::CompoundIdentifier(path) => path.last_mut(),
-            _ => None,
-        };
-        if let Some(name) = name.filter(|name| fold(name) == from) {
-            found = true;
-            if let Some(to) = to {
-                *name = match quote_identifier(to) == to {
-                    true => ast::Ident::new(to),
-                    false => ast::Ident::with_quote('"', to),
-                };
-            }
-        }
-        ControlFlow::Continue(())
-    });
-    found
 }
 
 async fn rename_column(
@@ -376,10 +379,24 @@ async fn rename_column(
     check_name(&to)?;
     taken(table, &to)?;
     let mut table = table.clone();
-    for check in &mut table.checks {
-        let mut expr = parse_expression(&check.expression)?;
-        if rename(&mut expr, &fold(from), Some(&to)) {
-            check.expression = expr.to_string();
+    let (txn, snapshot, from) = (transaction(context)?, context.catalog(), fold(from));
+    let rename = |text: &mut String| stored_text::rename(text, &from, &to);
+    table.checks.iter_mut().for_each(|check| rename(&mut check.expression));
+    let objects = [table.id].into_iter().chain(snapshot.indexes_of(table.id).map(|index| index.id));
+    for (key, old) in objects.flat_map(|id| snapshot.properties_of(id)) {
+        let mut new = old.clone();
+        match &mut new {
+            Property::Generated(_, text) => rename(text),
+            Property::Computed(own) => own
+                .expressions
+                .iter_mut()
+                .map(|(_, text)| text)
+                .chain(&mut own.predicate)
+                .for_each(rename),
+            _ => {}
+        }
+        if new != *old {
+            properties::change(context, &*txn, key.clone(), Some(new))?;
         }
     }
     change_column(context, &table, position, |column| column.name.clone_from(&to)).await
@@ -403,7 +420,14 @@ async fn alter_column(
             return set_nullable(context, table.id, &column.name, true).await;
         }
         AlterColumnOperation::SetDefault { .. } | AlterColumnOperation::DropDefault => {
-            let owned = context.catalog().sequence_of(table.id, column.id).map(|(_, kind)| kind);
+            let snapshot = context.catalog();
+            if snapshot.generation(table.id, column.id).is_some() {
+                return Err(SqlError::syntax(format!(
+                    "column \"{}\" of relation \"{}\" is a generated column",
+                    column.name, table.name
+                )));
+            }
+            let owned = snapshot.sequence_of(table.id, column.id).map(|(_, kind)| kind);
             if matches!(owned, Some(OwnedBy::Always | OwnedBy::ByDefault)) {
                 let message = format!(
                     "column \"{}\" of relation \"{}\" is an identity column",
@@ -413,64 +437,15 @@ async fn alter_column(
             }
             changed.columns[position].default = match operation {
                 AlterColumnOperation::SetDefault { value } => Some(value.to_string()),
-                _ => None,
+                _ => snapshot
+                    .column_type(table.id, column.id)
+                    .and_then(|own| own.domain()?.default.clone()),
             };
             check_defaults(&context.scope(), &mut changed.columns[position..=position])?;
-        }
-        AlterColumnOperation::SetDataType { data_type, using: None, .. } => {
-            let to = PgType::column_from_sql(data_type)?;
-            if !is_wider(column.pg_type, to) {
-                let message = format!("changing type {} to {to} is not supported", column.pg_type);
-                return Err(SqlError::unsupported(message)
-                    .hint("Add another column, copy the values, and drop this one."));
-            }
-            if let Some(view) =
-                context.catalog().views.iter().find(|view| view.uses(table.id, Some(column.id)))
-            {
-                let message = "cannot alter type of a column used by a view or rule";
-                return Err(SqlError::unsupported(message).detail(format!(
-                    "rule _RETURN on view {} depends on column \"{}\"",
-                    view.name, column.name
-                )));
-            }
-            return change_column(context, table, position, |column| column.pg_type = to).await;
         }
         other => {
             return Err(SqlError::unsupported(format!("ALTER COLUMN {other} is not supported")));
         }
     }
     change_table(context, &*txn, table, changed).await
-}
-
-/// Whether what is stored of one type is the same of the other.
-fn is_wider(from: PgType, to: PgType) -> bool {
-    let text = |of| match of {
-        PgType::Varchar(Some(length)) => Some(u64::from(length)),
-        PgType::Text | PgType::Varchar(None) => Some(u64::MAX),
-        _ => None,
-    };
-    match (from, to) {
-        (from, to) if from == to => true,
-        (PgType::Int2, PgType::Int4 | PgType::Int8) | (PgType::Int4, PgType::Int8) => true,
-        (from, to) => text(from).zip(text(to)).is_some_and(|(from, to)| from <= to),
-    }
-}
-
-async fn rename_table(
-    context: &mut StatementContext,
-    table: &TableInfo,
-    name: &ast::ObjectName,
-) -> Result<(), SqlError> {
-    let txn = transaction(context)?;
-    let name = reference(name)?.table().to_owned();
-    check_name(&name)?;
-    let key = store::name_row_key(&table.schema, &name)?;
-    let there = txn.get(vec![key], Mode::Update, context.lock_wait()).await;
-    let there = there.map_err(|error| txn_error(&error))?.into_iter().flatten().next().is_some();
-    if there {
-        let message = format!("relation \"{name}\" already exists");
-        return Err(SqlError::new(SqlState::DUPLICATE_TABLE, message));
-    }
-    schema::hide(context, &*txn, &table.schema, &name).await?;
-    change_table(context, &*txn, table, TableInfo { name, ..table.clone() }).await
 }

@@ -121,6 +121,7 @@ pub(super) async fn count(
     let columns: BTreeMap<u32, &ColumnInfo> = table
         .key_columns()
         .chain(indexes)
+        .filter(|column| table.columns.iter().any(|own| own.id == column.id))
         .filter(|column| !column.is_hidden() && !column.pg_type.arrow_type().is_floating())
         .filter(|column| !matches!(column.pg_type.arrow_type(), DataType::Null))
         .map(|column| (column.id, column))

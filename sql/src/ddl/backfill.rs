@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::TryStreamExt;
 use meridian_sql_catalog::TableInfo;
 use meridian_sql_catalog::codec::{self, whole_table};
-use meridian_sql_catalog::index_entries::{Entries, not_unique};
+use meridian_sql_catalog::index_entries::not_unique;
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_storage::KeyRange;
 use meridian_txn::{Age, Mode, ReadAt, TxnError};
@@ -18,6 +18,7 @@ use crate::error_mapping::{QueryError, Staleness};
 use crate::exec::scan::operator::{Batches, Scan, Visits, read};
 use crate::exec::scan::provider::locate;
 use crate::exec::scan::{Modes, Reads, Under};
+use crate::plan::compiled::stored;
 use crate::tablets::Transaction;
 use crate::tablets::backoff::Backoff;
 
@@ -37,13 +38,14 @@ pub(super) async fn add_entries(
     let reads = Reads::Under(Under::new(txn, Modes::default(), context.lock_wait()));
     let all = (0..table.columns.len()).collect();
     let mut batches = rows_of(context, table, (range, all, None), reads).await?;
-    let (codec, entries) = (codec::row_codec(table)?, Entries::new(table, index)?);
+    let (codec, entries) =
+        (codec::row_codec(table)?, stored::entries(&context.scope(), table, index)?);
     while let Some(batch) = batches.try_next().await? {
         let keys: Vec<Vec<u8>> = {
             let encoder = codec.encoder(batch.columns())?;
             (0..batch.num_rows()).map(|row| encoder.key(row)).collect()
         };
-        let found = entries.of(batch.columns(), &keys)?;
+        let found: Vec<_> = entries.of(batch.columns(), &keys)?.into_iter().flatten().collect();
         if !entries.are_unique() {
             found.into_iter().for_each(|(key, value)| txn.put(key, value));
         } else if beside_others {
@@ -60,7 +62,7 @@ pub(super) async fn add_entries(
 }
 
 /// Some columns of a table's rows in a range, of the first ones if there is a limit.
-async fn rows_of(
+pub(super) async fn rows_of(
     context: &StatementContext,
     table: &Arc<TableInfo>,
     (range, projection, limit): (KeyRange, Vec<usize>, Option<usize>),

@@ -14,7 +14,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use meridian_sql_catalog::{build_key, build_row, build_rows, claimed_build};
+use meridian_sql_catalog::{DEFAULT_DATABASE, build_key, build_row, build_rows, claimed_build};
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_storage::KeyRange;
 use meridian_truetime::{EnvironmentExt, Timestamp};
@@ -22,7 +22,7 @@ use meridian_txn::{Mode, Node, ReadAt, SYSTEM_TABLET, ScanRequest};
 
 use super::backfill::backfill;
 use super::{Task, run_alone};
-use crate::context::{SessionParameters, StatementContext};
+use crate::context::StatementContext;
 use crate::error_mapping::txn_error;
 use crate::plan::Resources;
 use crate::tablets::Transaction;
@@ -96,8 +96,7 @@ async fn take_up(resources: &Arc<Resources>) -> Result<(), SqlError> {
         if until >= now.earliest {
             continue;
         }
-        let mut context =
-            StatementContext::new(Arc::clone(resources), SessionParameters::default())?;
+        let mut context = context_of(resources, index).await?;
         if !take(&mut context, index).await? {
             continue;
         }
@@ -125,4 +124,15 @@ async fn take(context: &mut StatementContext, index: u64) -> Result<bool, SqlErr
     claim(context, &*txn, index)?;
     context.commit_txn(&txn).await.map_err(|error| txn_error(&error))?;
     Ok(true)
+}
+
+/// A context in the database that has an index; in the default one if none has it.
+async fn context_of(resources: &Arc<Resources>, index: u64) -> Result<StatementContext, SqlError> {
+    let default = resources.catalog.refresh(Timestamp::MIN).await?;
+    for id in default.databases().map(|own| own.id).collect::<Vec<_>>() {
+        if resources.catalog.of(id).refresh(Timestamp::MIN).await?.relation_by_id(index).is_some() {
+            return StatementContext::in_database(resources, id);
+        }
+    }
+    StatementContext::in_database(resources, DEFAULT_DATABASE)
 }

@@ -61,7 +61,7 @@ pub(super) fn checks(
                 format!("constraint \"{name}\" for relation \"{}\" already exists", table.name);
             return Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message));
         }
-        checks.push(CheckInfo { name, expression: kept(&check.expr) });
+        checks.push(CheckInfo { name, expression: scope.stored_text(&check.expr)? });
     }
     checks.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(checks)
@@ -81,7 +81,7 @@ pub(super) fn add(
         .iter()
         .map(|check| check.name.clone())
         .chain(foreign_keys)
-        .chain([table.primary_key_name()])
+        .chain([scope.snapshot.primary_key_name(table)])
         .collect();
     let name = match name {
         Some(name) => fold(name),
@@ -97,7 +97,7 @@ pub(super) fn add(
         let message = format!("tables can have at most {MAX_CHECKS} constraints");
         return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
     }
-    table.checks.push(CheckInfo { name: name.clone(), expression: kept(condition) });
+    table.checks.push(CheckInfo { name: name.clone(), expression: scope.stored_text(condition)? });
     table.checks.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(name)
 }
@@ -108,15 +108,24 @@ fn check_condition(
     table: &TableInfo,
     condition: &ast::Expr,
 ) -> Result<(), SqlError> {
-    if has_subquery(condition) {
-        return Err(SqlError::unsupported("cannot use subquery in check constraint"));
-    }
     let schema = codec::schema(table);
     let schema = DFSchema::try_from_qualified_schema(table.name.as_str(), &schema);
     let schema = schema.map_err(|error| sql_error(&error))?;
-    let planned = scope.plan_expression(condition.clone(), &schema, &[])?;
-    check_date_style(scope, condition, &schema)?;
-    let (_, field) = planned.to_field(&schema).map_err(|error| sql_error(&error))?;
+    check_boolean(scope, &schema, condition)
+}
+
+/// The same for a condition over these columns.
+pub(super) fn check_boolean(
+    scope: &Scope,
+    schema: &DFSchema,
+    condition: &ast::Expr,
+) -> Result<(), SqlError> {
+    if has_subquery(condition) {
+        return Err(SqlError::unsupported("cannot use subquery in check constraint"));
+    }
+    let planned = scope.plan_expression(condition.clone(), schema, &[])?;
+    check_date_style(scope, condition, schema)?;
+    let (_, field) = planned.to_field(schema).map_err(|error| sql_error(&error))?;
     let pg_type = PgType::of_field(&field);
     if !matches!(pg_type, PgType::Bool | PgType::Unknown) {
         let message = format!("argument of CHECK must be type boolean, not type {pg_type}");
@@ -144,18 +153,4 @@ fn choose(table: &TableInfo, condition: &ast::Expr, taken: &mut BTreeSet<String>
     let name = choose_name((&table.name, column), "check", |name| taken.contains(name));
     taken.insert(name.clone());
     name
-}
-
-/// A condition as it is kept: its columns are the table's, whatever that is called.
-fn kept(condition: &ast::Expr) -> String {
-    let mut condition = condition.clone();
-    let _: ControlFlow<()> = ast::visit_expressions_mut(&mut condition, |expr| {
-        if let ast::Expr::CompoundIdentifier(path) = expr
-            && let Some(column) = path.pop()
-        {
-            *expr = ast::Expr::Identifier(column);
-        }
-        ControlFlow::Continue(())
-    });
-    condition.to_string()
 }

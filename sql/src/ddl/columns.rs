@@ -9,7 +9,8 @@ use meridian_sql_types::row::key_type;
 use meridian_sql_types::{PgType, SqlError, SqlState};
 
 use super::check_name;
-use super::index::{MAX_KEY_COLUMNS, NewIndex};
+use super::column_type::{domain_default, stored_as};
+use super::new_index::{MAX_KEY_COLUMNS, NewIndex};
 use super::sequence::{self, NewSequence};
 use crate::dml::{check_default, next_of};
 use crate::plan::Scope;
@@ -22,6 +23,8 @@ pub(super) struct Contents<'a> {
     pub(super) columns: Vec<ColumnInfo>,
     /// The positions of the primary key's columns.
     pub(super) primary_key: Vec<usize>,
+    /// The name that was given to the primary key.
+    pub(super) key_name: Option<String>,
     /// What UNIQUE constraints rest on.
     pub(super) unique: Vec<NewIndex>,
     /// The positions of columns whose values come from a sequence of their own.
@@ -32,6 +35,8 @@ pub(super) struct Contents<'a> {
 pub(super) struct Key {
     pub(super) name: Option<String>,
     pub(super) primary: bool,
+    /// Whether it is initially deferred, if it is deferrable.
+    pub(super) deferral: Option<bool>,
     pub(super) columns: Vec<usize>,
 }
 
@@ -43,7 +48,10 @@ impl Key {
 }
 
 /// The columns, and the keys among them.
-pub(super) fn columns(create: &ast::CreateTable) -> Result<Contents<'_>, SqlError> {
+pub(super) fn columns<'a>(
+    scope: &Scope,
+    create: &'a ast::CreateTable,
+) -> Result<Contents<'a>, SqlError> {
     let table = create.name.0.last().map(ToString::to_string).unwrap_or_default();
     if create.columns.len() > MAX_COLUMNS {
         let message = format!("tables can have at most {MAX_COLUMNS} columns");
@@ -53,7 +61,7 @@ pub(super) fn columns(create: &ast::CreateTable) -> Result<Contents<'_>, SqlErro
     let mut all: Vec<Key> = Vec::new();
     let mut sequences = Vec::new();
     for (definition, id) in create.columns.iter().zip(1..) {
-        let (column, keys) = column(definition, id)?;
+        let (column, keys) = column(scope, definition, id)?;
         sequences.extend(
             own_sequence(definition, &column)?.map(|(kind, new)| (columns.len(), kind, new)),
         );
@@ -73,6 +81,7 @@ pub(super) fn columns(create: &ast::CreateTable) -> Result<Contents<'_>, SqlErro
         let message = format!("multiple primary keys for table \"{table}\" are not allowed");
         return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
     }
+    let key_name = keys.first().and_then(|key| key.name.clone());
     let key = match keys.pop() {
         Some(key) => key.columns,
         None => {
@@ -82,8 +91,8 @@ pub(super) fn columns(create: &ast::CreateTable) -> Result<Contents<'_>, SqlErro
     };
     // What is said twice is made once.
     let mut made: Vec<NewIndex> = Vec::new();
-    for Key { name, columns, .. } in unique {
-        let new = NewIndex::constraint(name, &columns);
+    for Key { name, columns, deferral, .. } in unique {
+        let new = NewIndex::constraint(name, &columns, deferral);
         let same = made.iter().any(|other| other.columns == new.columns);
         if new.name.is_some() || columns != key && !same {
             made.push(new);
@@ -93,7 +102,7 @@ pub(super) fn columns(create: &ast::CreateTable) -> Result<Contents<'_>, SqlErro
         columns[position].nullable = false;
     }
     check_columns(&columns, &key)?;
-    Ok(Contents { columns, primary_key: key, unique: made, sequences })
+    Ok(Contents { columns, primary_key: key, key_name, unique: made, sequences })
 }
 
 /// Refuses a primary key that can't be one.
@@ -123,16 +132,17 @@ fn check_columns(columns: &[ColumnInfo], key: &[usize]) -> Result<(), SqlError> 
 
 /// A column, and the keys that consist of it alone.
 pub(super) fn column(
+    scope: &Scope,
     definition: &ast::ColumnDef,
     id: u32,
 ) -> Result<(ColumnInfo, Vec<Key>), SqlError> {
     let name = fold(&definition.name);
     check_name(&name)?;
     let serial = serial(&definition.data_type);
-    let pg_type = serial.map_or_else(|| PgType::column_from_sql(&definition.data_type), Ok)?;
+    let pg_type = serial.map_or_else(|| stored_as(scope, &definition.data_type), Ok)?;
     let nullable = serial.is_none();
     let mut column = ColumnInfo { id, name, pg_type, nullable, default: None };
-    let (mut keys, mut null): (Vec<Key>, _) = (Vec::new(), None);
+    let (mut keys, mut null, mut generated) = (Vec::<Key>::new(), None, false);
     for option in &definition.options {
         match &option.option {
             ast::ColumnOption::Null => null = Some(true),
@@ -141,20 +151,40 @@ pub(super) fn column(
                 null = null.or(Some(false));
             }
             ast::ColumnOption::Default(expr) => column.default = Some(expr.to_string()),
-            ast::ColumnOption::PrimaryKey(_) => {
-                keys.push(Key { name: None, primary: true, columns: Vec::new() });
+            ast::ColumnOption::PrimaryKey(key) => {
+                let name = option.name.as_ref().or(key.name.as_ref()).map(fold);
+                keys.push(Key { name, primary: true, deferral: None, columns: Vec::new() });
             }
             ast::ColumnOption::Unique(unique) => {
                 refuse(unique)?;
                 let name = option.name.as_ref().or(unique.name.as_ref()).map(fold);
-                keys.push(Key { name, primary: false, columns: Vec::new() });
+                keys.push(Key {
+                    name,
+                    primary: false,
+                    deferral: deferral(unique.characteristics),
+                    columns: Vec::new(),
+                });
             }
             // See `own_sequence`.
             ast::ColumnOption::Generated { generation_expr: None, .. } => column.nullable = false,
+            // See `column_type::record`.
+            ast::ColumnOption::Generated {
+                generation_expr_mode: Some(ast::GeneratedExpressionMode::Stored),
+                ..
+            } => generated = true,
             // See `checks` and `references`.
             ast::ColumnOption::Check(_) | ast::ColumnOption::ForeignKey(_) => {}
             other => return Err(unsupported_option(other)),
         }
+    }
+    if generated && column.default.is_some() {
+        return Err(SqlError::syntax(format!(
+            "both default and generation expression specified for column \"{}\"",
+            column.name
+        )));
+    }
+    if !generated && column.default.is_none() {
+        column.default = domain_default(scope, &definition.data_type);
     }
     let is_key = keys.iter().any(|key| key.primary);
     if null == Some(true) && (!column.nullable || is_key) {
@@ -166,7 +196,7 @@ pub(super) fn column(
 }
 
 /// What `serial` and its like stand for.
-fn serial(data_type: &ast::DataType) -> Option<PgType> {
+pub(super) fn serial(data_type: &ast::DataType) -> Option<PgType> {
     match data_type.to_string().to_lowercase().as_str() {
         "smallserial" | "serial2" => Some(PgType::Int2),
         "serial" | "serial4" => Some(PgType::Int4),
@@ -208,14 +238,14 @@ pub(super) fn own_sequence<'a>(
     Ok(Some((kind, NewSequence { pg_type: column.pg_type, options })))
 }
 
+/// Whether a constraint is initially deferred, if it is deferrable.
+pub(super) fn deferral(how: Option<ast::ConstraintCharacteristics>) -> Option<bool> {
+    let deferred = how?.initially == Some(ast::DeferrableInitial::Deferred);
+    (deferred || how?.deferrable == Some(true)).then_some(deferred)
+}
+
 /// What a UNIQUE constraint can't be.
 fn refuse(unique: &ast::UniqueConstraint) -> Result<(), SqlError> {
-    let deferrable = unique.characteristics.is_some_and(|how| {
-        how.deferrable == Some(true) || how.initially == Some(ast::DeferrableInitial::Deferred)
-    });
-    if deferrable {
-        return Err(SqlError::unsupported("DEFERRABLE constraints are not supported"));
-    }
     if unique.nulls_distinct == ast::NullsDistinctOption::NotDistinct {
         return Err(SqlError::unsupported("NULLS NOT DISTINCT is not supported"));
     }
@@ -225,7 +255,7 @@ fn refuse(unique: &ast::UniqueConstraint) -> Result<(), SqlError> {
 fn unsupported_option(option: &ast::ColumnOption) -> SqlError {
     let feature = match option {
         ast::ColumnOption::Generated { .. } | ast::ColumnOption::Identity(_) => {
-            "generated columns are".to_owned()
+            "a generated column that is not STORED is".to_owned()
         }
         ast::ColumnOption::Collation(_) => "COLLATE is".to_owned(),
         other => format!("{other} is"),
@@ -238,11 +268,18 @@ pub(super) fn table_constraint(
     constraint: &ast::TableConstraint,
     columns: &[ColumnInfo],
 ) -> Result<Option<Key>, SqlError> {
-    let (name, names, primary) = match constraint {
-        ast::TableConstraint::PrimaryKey(key) => (None, &key.columns, true),
+    let (name, names, primary, deferral) = match constraint {
+        ast::TableConstraint::PrimaryKey(key) => {
+            (key.name.as_ref().map(fold), &key.columns, true, None)
+        }
         ast::TableConstraint::Unique(unique) => {
             refuse(unique)?;
-            (unique.name.as_ref().map(fold), &unique.columns, false)
+            (
+                unique.name.as_ref().map(fold),
+                &unique.columns,
+                false,
+                deferral(unique.characteristics),
+            )
         }
         // See `checks` and `references`.
         ast::TableConstraint::ForeignKey(_) | ast::TableConstraint::Check(_) => return Ok(None),
@@ -265,22 +302,20 @@ pub(super) fn table_constraint(
         }
         positions.push(position);
     }
-    Ok(Some(Key { name, primary, columns: positions }))
+    Ok(Some(Key { name, primary, deferral, columns: positions }))
 }
 
-/// A default that names sequences, with their object ids instead: it goes on with them, whatever they will be
-/// called. None if it names none.
-fn with_sequences(scope: &Scope, expr: &ast::Expr) -> Option<String> {
-    let (mut expr, mut found) = (expr.clone(), false);
+/// A default with object ids in place of the names of sequences, so that it survives their renaming.
+fn with_sequences(scope: &Scope, mut expr: ast::Expr) -> ast::Expr {
     let _: ControlFlow<()> = ast::visit_expressions_mut(&mut expr, |expr| {
         if let Some(sequence) = next_of(scope, None, expr)
             && let Ok(bound) = parse_expression(&sequence::next_of(sequence.id))
         {
-            (*expr, found) = (bound, true);
+            *expr = bound;
         }
         ControlFlow::Continue(())
     });
-    found.then(|| expr.to_string())
+    expr
 }
 
 /// A default must be an expression without columns, and fit its column if it is a constant.
@@ -291,7 +326,7 @@ pub(super) fn check_defaults(scope: &Scope, columns: &mut [ColumnInfo]) -> Resul
             continue;
         };
         let expr = parse_expression(default)?;
-        let bound = with_sequences(scope, &expr);
+        let stored = scope.stored_text(&with_sequences(scope, expr.clone()))?;
         let has_column = |error: &SqlError| error.sqlstate == SqlState::UNDEFINED_COLUMN;
         let planned = match scope.plan_expression(expr, &schema, &[]) {
             Err(error) if has_column(&error) => {
@@ -305,7 +340,7 @@ pub(super) fn check_defaults(scope: &Scope, columns: &mut [ColumnInfo]) -> Resul
             return Err(SqlError::unsupported("cannot use column reference in DEFAULT expression"));
         }
         check_default(scope, default, column)?;
-        column.default = bound.or(column.default.take());
+        column.default = Some(stored);
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! COMMENT, and the upkeep of comments when their objects change.
+//! COMMENT ON.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use crate::plan::scope::undefined_table;
 use crate::tablets::Transaction;
 
 /// A relation that a name stands for.
-enum Found {
+pub(super) enum Found {
     Table(Arc<TableInfo>),
     Index(Arc<TableInfo>),
     /// The index of this table's primary key.
@@ -73,12 +73,7 @@ fn subject(scope: &Scope, on: &Commented) -> Result<(Subject, Option<Found>), Sq
     Ok(match on {
         Commented::Relation(kind, name) => {
             let found = Found::of(scope, name)?;
-            if found.kind() != *kind {
-                let article = if *kind == "index" { "an" } else { "a" };
-                let name = reference(name)?;
-                let message = format!("\"{}\" is not {article} {kind}", name.table());
-                return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
-            }
+            found.expect(kind, name)?;
             (found.itself(), Some(found))
         }
         Commented::Column(name) => {
@@ -119,9 +114,13 @@ fn subject(scope: &Scope, on: &Commented) -> Result<(Subject, Option<Found>), Sq
 }
 
 /// The constraint of that name, whatever it is.
-fn constraint_of(snapshot: &CatalogSnapshot, table: &TableInfo, name: &str) -> Option<Subject> {
+pub(super) fn constraint_of(
+    snapshot: &CatalogSnapshot,
+    table: &TableInfo,
+    name: &str,
+) -> Option<Subject> {
     let has_key = table.shown() == table.columns.len();
-    if has_key && table.primary_key_name() == name {
+    if has_key && snapshot.primary_key_name(table) == name {
         return Some(Subject::key(table.id));
     }
     if table.interleaved.is_some() && table.interleave_name() == name {
@@ -140,7 +139,7 @@ fn constraint_of(snapshot: &CatalogSnapshot, table: &TableInfo, name: &str) -> O
 }
 
 impl Found {
-    fn of(scope: &Scope, name: &ast::ObjectName) -> Result<Self, SqlError> {
+    pub(super) fn of(scope: &Scope, name: &ast::ObjectName) -> Result<Self, SqlError> {
         let name = reference(name)?;
         let found = scope.table_named(&name).map(Self::Table);
         let found = found.or_else(|| scope.index_named(&name).map(Self::Index));
@@ -154,7 +153,7 @@ impl Found {
         }
         // The index of a primary key has no entry of its own.
         let keyed = scope.snapshot.tables.iter().find(|table| {
-            table.primary_key_name() == name.table()
+            scope.snapshot.primary_key_name(table) == name.table()
                 && table.shown() == table.columns.len()
                 && !table.is_system()
                 && name.schema().map_or_else(
@@ -171,13 +170,23 @@ impl Found {
         }
     }
 
-    fn kind(&self) -> &'static str {
+    pub(super) fn kind(&self) -> &'static str {
         match self {
             Self::Table(_) => "table",
             Self::Index(_) | Self::KeyIndex(_) => "index",
             Self::View(_) => "view",
             Self::Sequence(_) => "sequence",
         }
+    }
+
+    /// Refuses a relation of another kind.
+    pub(super) fn expect(&self, kind: &str, name: &ast::ObjectName) -> Result<(), SqlError> {
+        if self.kind() == kind {
+            return Ok(());
+        }
+        let article = if kind == "index" { "an" } else { "a" };
+        let message = format!("\"{}\" is not {article} {kind}", reference(name)?.table());
+        Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message))
     }
 
     fn itself(&self) -> Subject {
@@ -205,7 +214,7 @@ impl Found {
     }
 
     /// Locks its catalog row against a drop. Returns whether this gateway's catalog is current.
-    async fn lock(
+    pub(super) async fn lock(
         &self,
         context: &StatementContext,
         txn: &dyn Transaction,
@@ -248,49 +257,5 @@ pub(super) fn set(
         None => txn.delete(comment_row_key(&on)?),
     }
     context.change_catalog(|changes| changes.comment(on, comment));
-    Ok(())
-}
-
-/// A relation goes, and with it all comments on it and its parts.
-pub(super) fn forget(
-    context: &mut StatementContext,
-    txn: &dyn Transaction,
-    relation: u64,
-) -> Result<(), SqlError> {
-    let gone: Vec<_> = context.catalog().comments_on(relation).map(|(on, _)| on.clone()).collect();
-    gone.into_iter().try_for_each(|on| set(context, txn, on, None))
-}
-
-/// A table has changed: comments on columns and constraints that it no longer has go.
-pub(super) fn follow(
-    context: &mut StatementContext,
-    txn: &dyn Transaction,
-    new: &TableInfo,
-) -> Result<(), SqlError> {
-    let id = new.id;
-    let is_there = |on: &Subject| {
-        let mut names = new.checks.iter().map(|check| &check.name);
-        let mut keys = new.foreign_keys.iter().map(|key| &key.name);
-        new.columns.iter().any(|column| Subject::column(id, column.id) == *on)
-            || names.any(|name| Subject::constraint(id, name) == *on)
-            || keys.any(|name| Subject::constraint(id, name) == *on)
-            || !(on.part.starts_with("column ") || on.part.starts_with("constraint "))
-    };
-    let snapshot = context.catalog();
-    let gone = snapshot.comments_on(id).map(|(on, _)| on).filter(|on| !is_there(on));
-    gone.cloned().try_for_each(|on| set(context, txn, on, None))
-}
-
-/// Moves the comments of a recreated relation from that catalog to the new relation.
-pub(super) fn hand_over(
-    context: &mut StatementContext,
-    txn: &dyn Transaction,
-    old: &CatalogSnapshot,
-    (from, to): (u64, u64),
-) -> Result<(), SqlError> {
-    for (on, comment) in old.comments_on(from) {
-        let on = Subject { relation: to, part: on.part.clone() };
-        set(context, txn, on, Some(comment))?;
-    }
     Ok(())
 }

@@ -2,36 +2,29 @@
 //!
 //! A new constraint is validated against the existing rows.
 //!
-//! A table without a primary key stores its rows under hidden row ids. ADD PRIMARY KEY changes
-//! their keys, so it recreates the table and its indexes in the same transaction, with a new object
-//! id.
+//! A table without a primary key stores its rows under hidden row ids. Adding or dropping a primary key
+//! changes the keys of all rows, so it [recreates](super::rebuild) the table.
 
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast;
-use futures::TryStreamExt;
-use meridian_sql_catalog::codec::{self, whole_table};
-use meridian_sql_catalog::{IndexInfo, SequenceInfo, TableInfo, store};
+use meridian_sql_catalog::codec::whole_table;
+use meridian_sql_catalog::{ColumnInfo, ForeignKey, Property, Subject, TableInfo};
 use meridian_sql_parser::quote_identifier;
-use meridian_sql_types::{Notice, SessionFormat, SqlError, SqlState};
-use meridian_txn::PlacementChange;
+use meridian_sql_types::{Notice, SqlError, SqlState};
 
-use super::alter::{first_row, full_name};
+use super::alter::{current, first_row, full_name};
 use super::backfill::add_entries;
 use super::columns::{self, Key};
-use super::foreign_keys::{self, NewReference, rests_on};
-use super::index::{self, NewIndex};
+use super::foreign_keys::{self, NewReference, is_unique_on, rests_on};
+use super::index;
+use super::new_index::NewIndex;
+use super::rebuild::{Rebuild, rebuild};
 use super::{
-    analyze, change_table, checks, comment, create, drop, lock_rows, never_the_same, sequence,
-    transaction, view,
+    change_table, check_name, checks, drop, layout, lock_rows, never_the_same, properties,
+    transaction,
 };
 use crate::context::StatementContext;
-use crate::dml::limit_memory;
-use crate::error_mapping::{sql_error, txn_error};
-use crate::exec::scan::operator::{Scan, Visits, read};
-use crate::exec::scan::provider::locate;
-use crate::exec::scan::{Modes, Reads, Under};
-use crate::tablets::Transaction;
 
 /// Adds a constraint; the table's id then.
 pub(super) async fn add(
@@ -45,7 +38,7 @@ pub(super) async fn add(
         }
         ast::TableConstraint::ForeignKey(key) => {
             let new = NewReference { name: key.name.as_ref(), column: None, key };
-            add_reference(context, table, &new).await?;
+            return add_reference(context, table, &new).await;
         }
         other => match columns::table_constraint(other, &table.columns)? {
             Some(key) => return add_key(context, table, key).await,
@@ -67,6 +60,17 @@ pub(super) async fn add_check(
     let txn = transaction(context)?;
     let mut changed = TableInfo::clone(table);
     let name = checks::add(&context.scope(), &mut changed, name, condition)?;
+    validate_check(context, table, &name, condition).await?;
+    change_table(context, &*txn, table, changed).await
+}
+
+/// Refuses a CHECK that some row violates.
+pub(super) async fn validate_check(
+    context: &StatementContext,
+    table: &TableInfo,
+    name: &str,
+    condition: &ast::Expr,
+) -> Result<(), SqlError> {
     let sql = format!("SELECT 1 FROM {} WHERE NOT ({condition}) LIMIT 1", full_name(table));
     if first_row(context, &sql).await?.is_some() {
         let message = format!(
@@ -78,26 +82,36 @@ pub(super) async fn add_check(
             .table(&table.name)
             .constraint(name));
     }
-    change_table(context, &*txn, table, changed).await
+    Ok(())
 }
 
-/// Adds a FOREIGN KEY whose rows all refer to something.
+/// Adds a FOREIGN KEY whose rows all refer to something; the table's id then.
 pub(super) async fn add_reference(
     context: &mut StatementContext,
     table: &Arc<TableInfo>,
     new: &NewReference<'_>,
-) -> Result<(), SqlError> {
+) -> Result<u64, SqlError> {
     let txn = transaction(context)?;
     let other = foreign_keys::lock_parent(context, &*txn, new, table).await?;
     let parent = other.as_ref().unwrap_or(table);
-    let key = new.resolve(&context.catalog(), table, parent)?;
     let mut changed = TableInfo::clone(table);
-    foreign_keys::add(&mut changed, key.clone())?;
+    let key = new.add(context, &mut changed, parent)?;
     // From here on no other transaction changes either.
     change_table(context, &*txn, table, changed).await?;
     if let Some(parent) = &other {
         change_table(context, &*txn, parent, TableInfo::clone(parent)).await?;
     }
+    validate_reference(context, table, parent, &key).await?;
+    layout::interleave(context, table.id, &key).await
+}
+
+/// Refuses a FOREIGN KEY that some row violates.
+pub(super) async fn validate_reference(
+    context: &StatementContext,
+    table: &TableInfo,
+    parent: &TableInfo,
+    key: &ForeignKey,
+) -> Result<(), SqlError> {
     let names = |table: &TableInfo, ids: &[u32]| -> Vec<String> {
         table.positions_of(ids).map(|at| quote_identifier(&table.columns[at].name)).collect()
     };
@@ -128,7 +142,7 @@ pub(super) async fn add_reference(
         return Err(SqlError::new(SqlState::FOREIGN_KEY_VIOLATION, message)
             .schema(&table.schema)
             .table(&table.name)
-            .constraint(key.name)
+            .constraint(&key.name)
             .detail(format!(
                 "Key ({own})=({values}) is not present in table \"{}\".",
                 parent.name
@@ -144,142 +158,130 @@ pub(super) async fn add_key(
     key: Key,
 ) -> Result<u64, SqlError> {
     if key.primary {
-        return add_primary_key(context, table, &key.columns).await;
+        return add_primary_key(context, table, key).await;
     }
     let txn = transaction(context)?;
     change_table(context, &*txn, table, TableInfo::clone(table)).await?;
-    let new = NewIndex::constraint(key.name, &key.columns);
+    let new = NewIndex::constraint(key.name, &key.columns, key.deferral);
     let placement = index::placement(context, table).await?;
     let index = Arc::new(index::enter(context, &*txn, table, &new, &placement, true).await?);
     let added = add_entries(context, &txn, (table, &index), whole_table(table), false).await;
     added.map_err(|error| error.sql)?;
+    if key.deferral.is_some() {
+        validate_unique(context, table, &index).await?;
+    }
     Ok(table.id)
+}
+
+/// Refuses duplicates in the index of a deferrable constraint, which itself allows them.
+pub(super) async fn validate_unique(
+    context: &StatementContext,
+    table: &TableInfo,
+    index: &TableInfo,
+) -> Result<(), SqlError> {
+    let names: Vec<_> =
+        index.indexed_columns().map(|column| quote_identifier(&column.name)).collect();
+    let (list, given) = (names.join(", "), names.join(" IS NOT NULL AND "));
+    let sql = format!(
+        "SELECT {list} FROM {} WHERE {given} IS NOT NULL GROUP BY {list} HAVING count(*) > 1 LIMIT 1",
+        full_name(table)
+    );
+    let Some(values) = first_row(context, &sql).await? else { return Ok(()) };
+    Err(SqlError::new(
+        SqlState::UNIQUE_VIOLATION,
+        format!("could not create unique index \"{}\"", index.name),
+    )
+    .constraint(&index.name)
+    .detail(format!("Key ({list})=({}) is duplicated.", values.join(", "))))
+}
+
+/// Records the name of a primary key, unless it is the default one.
+pub(super) fn name_primary_key(
+    context: &mut StatementContext,
+    table: &TableInfo,
+    name: Option<String>,
+) -> Result<(), SqlError> {
+    let Some(name) = name.filter(|name| *name != table.primary_key_name()) else { return Ok(()) };
+    check_name(&name)?;
+    properties::set(
+        context,
+        &*transaction(context)?,
+        Subject::key(table.id),
+        Property::KeyName(name),
+    )
 }
 
 async fn add_primary_key(
     context: &mut StatementContext,
     table: &Arc<TableInfo>,
-    key: &[usize],
+    key: Key,
 ) -> Result<u64, SqlError> {
     if table.shown() == table.columns.len() {
         let message = format!("multiple primary keys for table \"{}\" are not allowed", table.name);
         return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
     }
+    let mut how = Rebuild::of(table);
+    how.new.columns.truncate(table.shown());
+    for &position in &key.columns {
+        how.new.columns[position].nullable = false;
+    }
+    how.new.primary_key = key.columns;
+    columns::check_key(&how.new)?;
+    name_primary_key(context, table, key.name)?;
+    rebuild(context, table, how).await
+}
+
+async fn drop_primary_key(
+    context: &mut StatementContext,
+    table: &Arc<TableInfo>,
+    name: &str,
+    cascade: bool,
+) -> Result<u64, SqlError> {
     let snapshot = context.catalog();
-    if let Some((other, _)) = snapshot.references_to(table.id).next() {
-        let message = "adding a primary key to a table that others refer to is not supported";
-        return Err(SqlError::unsupported(message)
-            .detail(format!("Table \"{}\" refers to \"{}\".", other.name, table.name)));
+    if table.interleaved.is_some() || snapshot.children(table.id).next().is_some() {
+        return Err(SqlError::unsupported(
+            "dropping the primary key of an interleaved table or its parent is not supported",
+        ));
     }
-    let txn = transaction(context)?;
-    let mut new = TableInfo::clone(table);
-    new.columns.truncate(table.shown());
-    new.primary_key = key.to_vec();
-    for &position in key {
-        new.columns[position].nullable = false;
-    }
-    columns::check_key(&new)?;
-    let placement: PlacementChange = index::placement(context, table).await?;
-    // From here on no other transaction changes the rows.
-    change_table(context, &*txn, table, TableInfo::clone(table)).await?;
-    // The ids of added columns follow from the version: it goes on.
-    new.version = context.catalog_changes().version_of(table);
-    if !create::create_root(context, &*txn, &mut new, &placement).await? {
-        return Err(never_the_same());
-    }
-    copy_rows(context, &txn, table, &new).await?;
-    let indexes: Vec<_> = snapshot.indexes_of(table.id).cloned().collect();
-    // Its sequences go on with the new table.
-    for sequence in snapshot.owned_sequences(table.id) {
-        let mut moved = SequenceInfo::clone(sequence);
-        moved.owner = sequence.owner.map(|(_, column, kind)| (new.id, column, kind));
-        sequence::replace(context, &*txn, sequence, moved)?;
-    }
-    view::hand_over(context, &*txn, table.id, new.id)?;
-    let old = context.catalog();
-    let gone: Vec<_> = std::iter::once(table).chain(&indexes).cloned().collect();
-    lock_rows(context, &*txn, indexes.iter().map(AsRef::as_ref)).await?;
-    drop::take_away(context, &*txn, &old, &gone).await?;
-    for (key, row) in store::rows(&new)? {
-        txn.put(key, row);
-    }
-    context.change_catalog(|changes| changes.create(new.clone()));
-    comment::hand_over(context, &*txn, &old, (table.id, new.id))?;
-    analyze::hand_over(context, &*txn, &old, (table.id, new.id))?;
-    let (before, table) = (old, Arc::new(new));
-    for old in indexes {
-        let Some(info) = old.index else { continue };
-        let again = again(&table, &old, info);
-        let index = Arc::new(index::enter(context, &*txn, &table, &again, &placement, true).await?);
-        comment::hand_over(context, &*txn, &before, (old.id, index.id))?;
-        let added = add_entries(context, &txn, (&table, &index), whole_table(&table), false).await;
-        added.map_err(|error| error.sql)?;
-    }
-    Ok(table.id)
-}
-
-/// What was said of an index, for a table with the same columns.
-fn again(table: &TableInfo, index: &TableInfo, info: IndexInfo) -> NewIndex {
-    let ids: Vec<u32> = index.columns.iter().map(|column| column.id).collect();
-    let positions: Vec<usize> = table.positions_of(&ids[..info.indexed + info.included]).collect();
-    let (indexed, included) = positions.split_at(info.indexed.min(positions.len()));
-    NewIndex {
-        name: Some(index.name.clone()),
-        columns: indexed
-            .iter()
-            .enumerate()
-            .map(|(place, &at)| (at, info.descending >> place & 1 == 1))
-            .collect(),
-        included: included.to_vec(),
-        unique: info.unique,
-        constraint: info.constraint,
-        parent: None,
-    }
-}
-
-/// Writes a table's rows under the keys that they have in another.
-async fn copy_rows(
-    context: &StatementContext,
-    txn: &Arc<dyn Transaction>,
-    from: &Arc<TableInfo>,
-    to: &TableInfo,
-) -> Result<(), SqlError> {
-    let tablets = context.tablets();
-    let parts = locate(tablets.as_ref(), vec![whole_table(from)]).await;
-    let scan = Scan {
-        table: Arc::clone(from),
-        parts: parts.map_err(|error| txn_error(&error))?,
-        projection: (0..to.columns.len()).collect(),
-        filters: Vec::new(),
-        partial: None,
-        limit: None,
-        reverse: false,
+    let has_index = |key: &ForeignKey| {
+        snapshot.indexes_of(table.id).any(|index| {
+            snapshot.computed(index.id).is_none() && is_unique_on(index, &key.parent_columns)
+        })
     };
-    let reads = Reads::Under(Under::new(txn, Modes::default(), context.lock_wait()));
-    let mut batches = read(scan, Arc::clone(tablets), context.statement(reads), Visits::default());
-    let codec = codec::row_codec(to)?;
-    while let Some(batch) = batches.try_next().await.map_err(|e| sql_error(&e))? {
-        for &position in &to.primary_key {
-            if datafusion::arrow::array::Array::null_count(batch.column(position)) > 0 {
-                let column = &to.columns[position].name;
-                let message =
-                    format!("column \"{column}\" of relation \"{}\" contains null values", to.name);
-                return Err(SqlError::new(SqlState::NOT_NULL_VIOLATION, message));
-            }
+    drop_references(context, table, name, cascade, |key| !has_index(key)).await?;
+    let (table, txn) = (current(context, table.id)?, transaction(context)?);
+    properties::remove(context, &*txn, table.id, |on, _| *on == Subject::key(table.id))?;
+    let mut how = Rebuild::of(&table);
+    how.new.primary_key = vec![table.columns.len()];
+    how.new.columns.push(ColumnInfo::row_id());
+    rebuild(context, &table, how).await
+}
+
+/// Drops the foreign keys that rest on a constraint, or refuses to without CASCADE.
+async fn drop_references(
+    context: &mut StatementContext,
+    table: &TableInfo,
+    name: &str,
+    cascade: bool,
+    rests: impl Fn(&ForeignKey) -> bool,
+) -> Result<(), SqlError> {
+    let snapshot = context.catalog();
+    for (other, key) in
+        snapshot.references_to(table.id).filter(|(_, key)| rests(key)).collect::<Vec<_>>()
+    {
+        if !cascade {
+            let message = format!(
+                "cannot drop constraint {name} on table {} because other objects depend on it",
+                table.name
+            );
+            return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
+                .detail(format!(
+                    "constraint {} on table {} depends on index {name}",
+                    key.name, other.name
+                ))
+                .hint("Use DROP ... CASCADE to drop the dependent objects too."));
         }
-        let encoder = codec.encoder(batch.columns())?;
-        for row in 0..batch.num_rows() {
-            let key = encoder.key(row);
-            if txn.insert(key.clone(), encoder.value(row)).is_err() {
-                let name = to.primary_key_name();
-                let message = format!("could not create unique index \"{name}\"");
-                let values = codec.describe_key(&key, &SessionFormat::default())?;
-                return Err(SqlError::new(SqlState::UNIQUE_VIOLATION, message)
-                    .constraint(name)
-                    .detail(format!("Key {values} is duplicated.")));
-            }
-        }
-        limit_memory(context, txn.as_ref())?;
+        Box::pin(drop_of(context, other.id, &key.name)).await?;
     }
     Ok(())
 }
@@ -295,23 +297,23 @@ pub(super) async fn drop_of(
     if !lock_rows(context, &*txn, [table.as_ref()]).await? {
         return Err(never_the_same());
     }
-    drop(context, &table, name, false, true).await
+    drop(context, &table, name, false, true).await.map(|_| ())
 }
 
-/// Drops the constraint of that name.
+/// Drops the constraint of that name; the table's id then.
 pub(super) async fn drop(
     context: &mut StatementContext,
     table: &Arc<TableInfo>,
     name: &str,
     if_exists: bool,
     cascade: bool,
-) -> Result<(), SqlError> {
+) -> Result<u64, SqlError> {
     let txn = transaction(context)?;
     let mut changed = TableInfo::clone(table);
     changed.checks.retain(|check| check.name != name);
     changed.foreign_keys.retain(|key| key.name != name);
     if changed != **table {
-        return change_table(context, &*txn, table, changed).await;
+        return change_table(context, &*txn, table, changed).await.map(|()| table.id);
     }
     let snapshot = context.catalog();
     let is_it = |index: &&Arc<TableInfo>| {
@@ -319,36 +321,22 @@ pub(super) async fn drop(
     };
     if let Some(index) = snapshot.indexes_of(table.id).find(is_it) {
         let gone = std::slice::from_ref(index);
-        let resting: Vec<_> = snapshot
-            .references_to(table.id)
-            .filter(|(_, key)| rests_on(&snapshot, key, gone))
-            .map(|(other, key)| (Arc::clone(other), key.name.clone()))
-            .collect();
-        if let Some((other, key)) = resting.first().filter(|_| !cascade) {
-            let what = format!("constraint {name} on table {}", table.name);
-            let message = format!("cannot drop {what} because other objects depend on it");
-            return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
-                .detail(format!("constraint {key} on table {} depends on index {name}", other.name))
-                .hint("Use DROP ... CASCADE to drop the dependent objects too."));
-        }
-        for (other, key) in resting {
-            Box::pin(drop_of(context, other.id, &key)).await?;
-        }
+        drop_references(context, table, name, cascade, |key| rests_on(&snapshot, key, gone))
+            .await?;
         // A later foreign key to the table must see that the index is gone.
-        let table = context.catalog().table_by_id(table.id).cloned();
-        let table = table.ok_or_else(|| SqlError::internal("the table is gone"))?;
+        let table = current(context, table.id)?;
         change_table(context, &*txn, &table, TableInfo::clone(&table)).await?;
         lock_rows(context, &*txn, [index.as_ref()]).await?;
-        return drop::take_away(context, &*txn, &snapshot, gone).await;
+        return drop::take_away(context, &*txn, &snapshot, gone).await.map(|()| table.id);
     }
-    if name == table.primary_key_name() && table.shown() == table.columns.len() {
-        return Err(SqlError::unsupported("dropping a primary key is not supported"));
+    if name == snapshot.primary_key_name(table) && table.shown() == table.columns.len() {
+        return drop_primary_key(context, table, name, cascade).await;
     }
     let message = format!("constraint \"{name}\" of relation \"{}\" does not exist", table.name);
     if if_exists {
         let message = format!("{message}, skipping");
         context.notice(Notice::new(SqlState::SUCCESSFUL_COMPLETION, message));
-        return Ok(());
+        return Ok(table.id);
     }
     Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message))
 }

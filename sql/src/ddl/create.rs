@@ -9,13 +9,14 @@ use meridian_sql_types::{Notice, SqlError, SqlState};
 use meridian_truetime::Timestamp;
 use meridian_txn::{Mode, Mutation, PlacementChange, directory_key, directory_put, new_table};
 
+use super::alter::current;
 use super::columns::{Contents, check_defaults, columns};
 use super::options::TableOptions;
 use super::schema::new_name;
 use super::sequence::{self, NewSequence};
 use super::{
-    ATTEMPTS, change_table, checks, choose_name, foreign_keys, index, lock_rows, never_the_same,
-    new_id, raise, transaction,
+    ATTEMPTS, change_table, checks, choose_name, column_type, constraints, foreign_keys, index,
+    lock_rows, never_the_same, new_id, properties, raise, temporary, transaction,
 };
 use crate::context::StatementContext;
 use crate::error_mapping::txn_error;
@@ -27,11 +28,47 @@ use crate::tablets::Transaction;
 const MAX_LEVELS: usize = 16;
 
 /// Where the rows of a new table go.
-enum Place {
+pub(super) enum Place {
     /// Into tablets of its own.
     Root(PlacementChange),
     /// Below the rows of another table.
     Below(TableReference, OnDelete),
+}
+
+impl Place {
+    pub(super) fn below(parent: &TableInfo, on_delete: OnDelete) -> Self {
+        Self::Below(
+            TableReference::partial(parent.schema.as_str(), parent.name.as_str()),
+            on_delete,
+        )
+    }
+
+    /// Gives a new table its id and its root. False if it has to be tried again.
+    pub(super) async fn assign(
+        &self,
+        context: &mut StatementContext,
+        txn: &dyn Transaction,
+        table: &mut TableInfo,
+    ) -> Result<bool, SqlError> {
+        match self {
+            Self::Root(placement) => create_root(context, txn, table, placement).await,
+            Self::Below(parent, on_delete) => {
+                create_below(context, txn, table, (parent, *on_delete)).await
+            }
+        }
+    }
+
+    /// The placement for the indexes of the table that has this place.
+    pub(super) async fn of_indexes(
+        &self,
+        context: &StatementContext,
+        table: u64,
+    ) -> Result<PlacementChange, SqlError> {
+        match self {
+            Self::Root(placement) => Ok(placement.clone()),
+            Self::Below(..) => index::placement(context, &*current(context, table)?).await,
+        }
+    }
 }
 
 pub(super) async fn create_table(
@@ -42,9 +79,11 @@ pub(super) async fn create_table(
     refuse_options(create)?;
     let place = place(create)?;
     let txn = transaction(context)?;
-    let (schema, name) = new_name(context, &*txn, &create.name).await?;
-    let Contents { mut columns, primary_key, unique, sequences } = columns(create)?;
+    let (schema, name) =
+        new_name(context, &*txn, &temporary::name(&create.name, create.temporary)?).await?;
     let scope = context.scope();
+    let Contents { mut columns, primary_key, key_name, unique, sequences } =
+        columns(&scope, create)?;
     check_defaults(&scope, &mut columns)?;
     let (version, root, interleaved) = (1, 0, None);
     let checks = Vec::new();
@@ -88,22 +127,17 @@ pub(super) async fn create_table(
             context.refresh(txn.seen()).await?;
             continue;
         }
-        let created = match &place {
-            Place::Root(placement) => create_root(context, &*txn, &mut table, placement).await?,
-            Place::Below(parent, on_delete) => {
-                create_below(context, &*txn, &mut table, (parent, *on_delete)).await?
-            }
-        };
-        if created {
+        if place.assign(context, &*txn, &mut table).await? {
             refer(context, &*txn, create, &mut table).await?;
             for (key, row) in store::rows(&table)? {
                 txn.insert(key, row).map_err(|error| txn_error(&error))?;
             }
             context.change_catalog(|changes| changes.create(table.clone()));
-            let placement = match &place {
-                Place::Root(placement) => placement.clone(),
-                Place::Below(..) => index::placement(context, &table).await?,
-            };
+            properties::own(context, &*txn, table.id)?;
+            constraints::name_primary_key(context, &table, key_name)?;
+            column_type::record(context, &table, &create.columns).await?;
+            temporary::on_commit(context, &table, create.on_commit)?;
+            let placement = place.of_indexes(context, table.id).await?;
             for new in &unique {
                 index::enter(context, &*txn, &table, new, &placement, true).await?;
             }
@@ -150,7 +184,7 @@ async fn refer(
     table.foreign_keys.clear();
     for new in foreign_keys::all(create) {
         if let Some(parent) = foreign_keys::lock_parent(context, txn, &new, table).await? {
-            foreign_keys::add(table, new.resolve(&context.catalog(), table, &parent)?)?;
+            new.add(context, table, &parent)?;
             change_table(context, txn, &parent, TableInfo::clone(&parent)).await?;
         }
     }
@@ -168,7 +202,7 @@ async fn refer_to_itself(
     for reference in foreign_keys::all(create) {
         let scope = context.scope();
         if reference.parent(&scope, table)?.is_none() {
-            foreign_keys::add(&mut new, reference.resolve(&scope.snapshot, table, table)?)?;
+            reference.add(context, &mut new, table)?;
         }
     }
     if new == *table { Ok(()) } else { change_table(context, txn, table, new).await }
@@ -241,6 +275,7 @@ async fn create_below(
 ) -> Result<bool, SqlError> {
     let scope = context.scope();
     let parent = parent_table(&scope, parent)?;
+    temporary::check_reference(table, &parent)?;
     let above = below(&scope.snapshot, table, &parent, on_delete)?;
     if !lock_rows(context, txn, &above).await? {
         return Ok(false);
@@ -340,13 +375,12 @@ fn refuse_options(create: &ast::CreateTable) -> Result<(), SqlError> {
     let unsupported = [
         (create.query.is_some(), "CREATE TABLE AS"),
         (create.like.is_some() || create.clone.is_some(), "CREATE TABLE LIKE"),
-        (create.temporary || create.transient || create.volatile, "a temporary table"),
+        (create.transient || create.volatile, "this table option"),
         (create.or_replace, "CREATE OR REPLACE TABLE"),
         (create.external, "an external table"),
         (create.inherits.is_some(), "INHERITS"),
         (create.partition_by.is_some() || create.partition_of.is_some(), "PARTITION BY"),
         (other_options, "this table option"),
-        (create.on_commit.is_some(), "ON COMMIT"),
         (create.comment.is_some() || create.strict || create.without_rowid, "this table option"),
         (create.order_by.is_some() || create.cluster_by.is_some(), "this table option"),
     ];

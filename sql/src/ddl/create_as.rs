@@ -9,7 +9,7 @@ use meridian_truetime::Timestamp;
 
 use super::create::create_table;
 use super::schema::new_name;
-use super::transaction;
+use super::{temporary, transaction};
 use crate::admin::cluster_call;
 use crate::context::StatementContext;
 use crate::dml;
@@ -21,12 +21,10 @@ pub(super) async fn create_table_as(
     context: &mut StatementContext,
     TableAs { table: new, query, with_data }: &TableAs,
 ) -> Result<Outcome, SqlError> {
-    if let Some(feature) = new.unsupported {
-        return Err(SqlError::unsupported(format!("{feature} is not supported")));
-    }
     let done = |tag: String| Ok(Outcome::Done { tag });
     let txn = transaction(context)?;
-    let (schema, name) = new_name(context, &*txn, &new.name).await?;
+    let (schema, name) =
+        new_name(context, &*txn, &temporary::name(&new.name, new.temporary)?).await?;
     if new.if_not_exists {
         context.refresh(Timestamp::MIN).await?;
         if context.catalog().is_taken(&schema, &name) {
@@ -42,6 +40,7 @@ pub(super) async fn create_table_as(
         return Err(SqlError::internal("no table to create"));
     };
     let mut create = ast::CreateTable::clone(create);
+    create.on_commit = new.on_commit;
     if !new.options.is_empty() {
         create.table_options = ast::CreateTableOptions::With(new.options.clone());
     }
@@ -81,10 +80,17 @@ async fn columns(
     if new.columns.len() > answered.len() {
         return Err(SqlError::syntax("too many column names were specified"));
     }
-    let mut given = new.columns.iter().map(fold);
+    let (mut given, snapshot) = (new.columns.iter().map(fold), context.catalog());
     let column = |column: &ColumnDescription| {
         let name = given.next().unwrap_or_else(|| column.name.clone());
-        format!("{} {}", quote_identifier(&name), column.pg_type)
+        let table = snapshot.tables.iter().find(|table| Some(table.oid()) == column.table_oid);
+        let declared = table.zip(column.column_number).and_then(|(table, number)| {
+            snapshot.column_type(table.id, table.columns.get(usize::try_from(number - 1).ok()?)?.id)
+        });
+        match declared.or_else(|| snapshot.type_by_oid(column.pg_type.oid())) {
+            Some(own) => format!("{} pg_catalog.\"{}\"", quote_identifier(&name), own.oid()),
+            None => format!("{} {}", quote_identifier(&name), column.pg_type),
+        }
     };
     Ok(answered.iter().map(column).collect())
 }

@@ -9,13 +9,18 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast;
-use meridian_sql_catalog::{CatalogSnapshot, SequenceInfo, TableInfo, ViewInfo};
-use meridian_sql_parser::parse_expression;
+use meridian_sql_catalog::{
+    CatalogSnapshot, FunctionInfo, PUBLIC, ProcedureInfo, SequenceInfo, TableInfo, TypeInfo,
+    ViewInfo,
+};
+use meridian_sql_parser::{parse_expression, parse_query};
 use meridian_sql_types::{Notice, SqlError, SqlState};
 
 use super::foreign_keys::rests_on;
+use super::stored_text::{mentions, of_index};
 use crate::dml::next_of;
 use crate::plan::Scope;
+use crate::plan::user_objects::{functions_in, types_in};
 
 /// Something that others may depend on.
 #[derive(Clone, Debug)]
@@ -24,12 +29,15 @@ pub(super) enum Thing {
     Table(Arc<TableInfo>),
     /// A column of a table, by its id.
     Column(Arc<TableInfo>, u32),
-    /// A FOREIGN KEY constraint of a table, by its name.
+    /// A FOREIGN KEY or CHECK constraint of a table, by its name.
     Key(Arc<TableInfo>, String),
     /// The default of a column of a table.
     Default(Arc<TableInfo>, u32),
     View(Arc<ViewInfo>),
     Sequence(Arc<SequenceInfo>),
+    Type(TypeInfo),
+    Function(FunctionInfo),
+    Procedure(Arc<ProcedureInfo>),
 }
 
 /// What is to go, and what depends on it.
@@ -47,10 +55,16 @@ impl Thing {
     fn id(&self) -> (u64, u32) {
         match self {
             Self::Schema(_) => (0, 0),
+            Self::Type(own) => (own.id, 0),
+            Self::Function(own) => (own.routine.id, 0),
+            Self::Procedure(own) => (own.id, 0),
             Self::Table(table) => (table.id, 0),
             Self::Column(table, id) => (table.id, *id),
             Self::Key(table, name) => {
-                let place = table.foreign_keys.iter().position(|key| key.name == *name);
+                let keys = table.foreign_keys.iter().map(|key| &key.name);
+                let place = keys
+                    .chain(table.checks.iter().map(|check| &check.name))
+                    .position(|own| own == name);
                 (table.id, u32::MAX / 2 - u32::try_from(place.unwrap_or(0)).unwrap_or_default())
             }
             Self::Default(table, id) => (table.id, u32::MAX / 2 + id % (u32::MAX / 2)),
@@ -68,6 +82,12 @@ impl Thing {
         };
         match self {
             Self::Schema(name) => format!("schema {name}"),
+            Self::Type(own) => format!("type {}", own.name),
+            Self::Function(own) => format!("function {}", own.routine.signature()),
+            Self::Procedure(own) => format!("function {}", own.signature()),
+            Self::Table(own) if own.index.is_some() => {
+                format!("index {}", scope.shown_name(&own.schema, &own.name))
+            }
             Self::Table(own) => table(own),
             Self::Column(own, id) => format!("column {} of {}", column(own, *id), table(own)),
             Self::Key(own, name) => format!("constraint {name} on {}", table(own)),
@@ -82,7 +102,10 @@ impl Thing {
     /// The table that takes it along when it goes.
     fn owner(&self) -> Option<u64> {
         match self {
-            Self::Key(table, _) | Self::Default(table, _) => Some(table.id),
+            Self::Key(table, _) | Self::Default(table, _) | Self::Column(table, _) => {
+                Some(table.id)
+            }
+            Self::Table(index) => index.index.map(|index| index.table),
             Self::Sequence(sequence) => sequence.owner.map(|(table, ..)| table),
             _ => None,
         }
@@ -106,7 +129,22 @@ impl Thing {
                 let sequences = snapshot.sequences.iter().filter(|own| own.schema == *name);
                 let tables = tables.cloned().map(Self::Table);
                 let views = views.cloned().map(Self::View);
-                tables.chain(views).chain(sequences.cloned().map(Self::Sequence)).collect()
+                let id = snapshot.schema(name);
+                let types =
+                    snapshot.types().filter(|own| Some(own.schema) == id).cloned().map(Self::Type);
+                let functions = snapshot
+                    .functions()
+                    .filter(|own| Some(own.schema) == id)
+                    .cloned()
+                    .map(Self::Function);
+                let procedures = snapshot
+                    .procedures()
+                    .values()
+                    .filter(|_| name == PUBLIC)
+                    .cloned()
+                    .map(Self::Procedure);
+                let relations = tables.chain(views).chain(sequences.cloned().map(Self::Sequence));
+                relations.chain(types).chain(functions).chain(procedures).collect()
             }
             Self::Table(table) => {
                 let children = snapshot.children(table.id).cloned().map(Self::Table);
@@ -120,11 +158,20 @@ impl Thing {
                 let keys = keys(table.id).filter(|(_, key)| {
                     key.parent_columns.contains(id) || rests_on(snapshot, key, &gone)
                 });
-                keys.map(|(key, _)| key).chain(views(table.id, Some(*id))).collect()
+                let generated = snapshot
+                    .generated(table.id)
+                    .filter(|(_, text)| mentions_column(text, table, *id));
+                let generated = generated.map(|(id, _)| Self::Column(Arc::clone(table), id));
+                keys.map(|(key, _)| key)
+                    .chain(views(table.id, Some(*id)))
+                    .chain(generated)
+                    .collect()
             }
             Self::View(view) => views(view.id, None).collect(),
             Self::Sequence(sequence) => defaults_with(scope, sequence),
-            Self::Key(..) | Self::Default(..) => Vec::new(),
+            Self::Type(own) => users_of_type(snapshot, own.id),
+            Self::Function(own) => views_calling(snapshot, own).cloned().map(Self::View).collect(),
+            Self::Key(..) | Self::Default(..) | Self::Procedure(_) => Vec::new(),
         }
     }
 }
@@ -132,11 +179,69 @@ impl Thing {
 /// The indexes of a table that have that column.
 pub(super) fn indexes_with<'s>(
     snapshot: &'s CatalogSnapshot,
-    table: &TableInfo,
+    table: &'s TableInfo,
     column: u32,
 ) -> impl Iterator<Item = &'s Arc<TableInfo>> {
-    let has = move |index: &&Arc<TableInfo>| index.columns.iter().any(|own| own.id == column);
+    let has = move |index: &&Arc<TableInfo>| {
+        index.columns.iter().any(|own| own.id == column)
+            || snapshot
+                .computed(index.id)
+                .into_iter()
+                .flat_map(of_index)
+                .any(|text| mentions_column(text, table, column))
+    };
     snapshot.indexes_of(table.id).filter(has)
+}
+
+fn mentions_column(text: &str, table: &TableInfo, column: u32) -> bool {
+    table.positions_of(&[column]).any(|at| mentions(text, &table.columns[at].name))
+}
+
+/// The views that have a cast to a type.
+pub(super) fn views_naming_type(
+    snapshot: &CatalogSnapshot,
+    id: u64,
+) -> impl Iterator<Item = &Arc<ViewInfo>> {
+    snapshot.views.iter().filter(move |view| {
+        parse_query(&view.query)
+            .is_ok_and(|query| types_in(snapshot, &view.search_path, &query).contains(&id))
+    })
+}
+
+fn views_calling<'s>(
+    snapshot: &'s CatalogSnapshot,
+    function: &'s FunctionInfo,
+) -> impl Iterator<Item = &'s Arc<ViewInfo>> {
+    snapshot.views.iter().filter(|view| {
+        parse_query(&view.query).is_ok_and(|query| {
+            functions_in(snapshot, &view.search_path, &query).contains(&function.routine.id)
+        })
+    })
+}
+
+/// What has a type, or has a cast to it.
+fn users_of_type(snapshot: &CatalogSnapshot, id: u64) -> Vec<Thing> {
+    let names_it = |text: &str| {
+        parse_expression(text).is_ok_and(|expr| types_in(snapshot, &[], &expr).contains(&id))
+    };
+    let mut found: Vec<_> = views_naming_type(snapshot, id).cloned().map(Thing::View).collect();
+    for table in &snapshot.tables {
+        for column in &table.columns {
+            let has_it = snapshot.column_type(table.id, column.id).is_some_and(|own| own.id == id);
+            if has_it || snapshot.generation(table.id, column.id).is_some_and(names_it) {
+                found.push(Thing::Column(Arc::clone(table), column.id));
+            } else if column.default.as_deref().is_some_and(names_it) {
+                found.push(Thing::Default(Arc::clone(table), column.id));
+            }
+        }
+        let checks = table.checks.iter().filter(|check| names_it(&check.expression));
+        found.extend(checks.map(|check| Thing::Key(Arc::clone(table), check.name.clone())));
+    }
+    let computes = |index: &&Arc<TableInfo>| {
+        snapshot.computed(index.id).into_iter().flat_map(of_index).any(names_it)
+    };
+    found.extend(snapshot.indexes.iter().filter(computes).cloned().map(Thing::Table));
+    found
 }
 
 /// The defaults that take numbers of a sequence.
@@ -211,6 +316,17 @@ impl Dependents {
         })
     }
 
+    /// The columns that go because they depend on something, with the ids of their tables.
+    pub(super) fn columns(&self) -> Vec<(u64, u32)> {
+        self.others
+            .iter()
+            .filter_map(|(thing, _)| match thing {
+                Thing::Column(table, id) => Some((table.id, *id)),
+                _ => None,
+            })
+            .collect()
+    }
+
     /// Tables that stay, without foreign keys or defaults that they have now.
     pub(super) fn changed(&self) -> Vec<(Arc<TableInfo>, TableInfo)> {
         let mut changed: Vec<(Arc<TableInfo>, TableInfo)> = Vec::new();
@@ -223,7 +339,10 @@ impl Dependents {
             });
             let new = &mut changed[place].1;
             match thing {
-                Thing::Key(_, name) => new.foreign_keys.retain(|key| key.name != *name),
+                Thing::Key(_, name) => {
+                    new.foreign_keys.retain(|key| key.name != *name);
+                    new.checks.retain(|check| check.name != *name);
+                }
                 Thing::Default(_, id) => {
                     let column = new.columns.iter_mut().find(|column| column.id == *id);
                     column.into_iter().for_each(|column| column.default = None);

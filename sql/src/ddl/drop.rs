@@ -11,8 +11,9 @@ use meridian_txn::{directory_key, first_tablet, table_range};
 use super::dependents::{Dependents, Thing};
 use super::index::drop_index;
 use super::{
-    ATTEMPTS, analyze, backfill_recovery, change_table, comment, is_missing, lock_rows,
-    never_the_same, reference, refresh, refuse_system, schema, sequence, transaction, view,
+    ATTEMPTS, alter, analyze, backfill_recovery, change_table, function, is_missing, lock_rows,
+    never_the_same, procedure, properties, reference, refresh, refuse_system, schema, sequence,
+    transaction, user_types, view,
 };
 use crate::context::StatementContext;
 use crate::error_mapping::{own_writes_error, txn_error};
@@ -151,7 +152,7 @@ fn tables_of(snapshot: &CatalogSnapshot, all: &Dependents) -> Vec<Arc<TableInfo>
 
 /// Locks what is to go, so that nothing more will depend on it; whether it is all as the catalog of that version
 /// has it.
-async fn lock(
+pub(super) async fn lock(
     context: &mut StatementContext,
     txn: &dyn Transaction,
     all: &Dependents,
@@ -177,8 +178,22 @@ async fn lock(
     {
         return Ok(false);
     }
+    let keys: Vec<_> = all
+        .all()
+        .filter_map(|thing| match thing {
+            Thing::Type(own) => Some(user_types::key(own)),
+            Thing::Function(own) => Some(function::key(own)),
+            _ => None,
+        })
+        .collect();
+    for key in &keys {
+        properties::lock(context, txn, key, meridian_txn::Mode::Update).await?;
+    }
     // Tables say by their versions that something depends on them.
-    let silent = !schemas.is_empty() || !views.is_empty() || all.sequences().next().is_some();
+    let silent = !keys.is_empty()
+        || !schemas.is_empty()
+        || !views.is_empty()
+        || all.sequences().next().is_some();
     Ok(!silent || context.refresh(txn.seen()).await?.version == version)
 }
 
@@ -197,9 +212,36 @@ pub(super) async fn take_all(
     take_away(context, txn, &snapshot, &tables).await?;
     let sequences: Vec<_> = all.sequences().cloned().collect();
     sequence::take_away(context, txn, &sequences)?;
+    for (table, column) in all.columns() {
+        // It may have gone with another column.
+        let table = alter::current(context, table)?;
+        let Some(at) = table.positions_of(&[column]).next() else { continue };
+        if !lock_rows(context, txn, [table.as_ref()]).await? {
+            return Err(never_the_same());
+        }
+        let name = ast::Ident::with_quote('"', &table.columns[at].name);
+        Box::pin(alter::drop_column(context, table.id, &name, false, true)).await?;
+    }
     for thing in all.all() {
-        if let Thing::Schema(name) = thing {
-            schema::change(context, txn, name, None)?;
+        match thing {
+            Thing::Schema(name) => {
+                if let Some(id) = snapshot.schema(name) {
+                    properties::remove(context, txn, id, |_, _| true)?;
+                }
+                schema::change(context, txn, name, None)?;
+            }
+            Thing::Type(own) => {
+                properties::forget(context, txn, own.id)?;
+                properties::change(context, txn, user_types::key(own), None)?;
+            }
+            Thing::Function(own) => {
+                properties::forget(context, txn, own.routine.id)?;
+                properties::change(context, txn, function::key(own), None)?;
+            }
+            Thing::Procedure(own) => {
+                procedure::remove(context, txn, &own.name).await?;
+            }
+            _ => {}
         }
     }
     Ok(())
@@ -231,12 +273,12 @@ pub(super) async fn take_away(
         }
     }
     for table in tables {
-        let sequences: Vec<_> = snapshot.owned_sequences(table.id).cloned().collect();
+        let sequences: Vec<_> = context.catalog().owned_sequences(table.id).cloned().collect();
         sequence::take_away(context, txn, &sequences)?;
         for (key, _) in store::rows(table)? {
             txn.delete(key);
         }
-        comment::forget(context, txn, table.id)?;
+        properties::forget(context, txn, table.id)?;
         analyze::forget(context, txn, table.id)?;
         if table.index.is_some_and(|index| !index.ready) {
             backfill_recovery::release(txn, table.id)?;

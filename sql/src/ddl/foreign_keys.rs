@@ -6,12 +6,18 @@
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast;
-use meridian_sql_catalog::{CatalogSnapshot, ForeignKey, MAX_CHECKS, ReferentialAction, TableInfo};
+use meridian_sql_catalog::{
+    CatalogSnapshot, ForeignKey, MAX_CHECKS, Property, ReferentialAction, Subject, TableInfo,
+};
 use meridian_sql_parser::fold;
 use meridian_sql_types::row::key_type;
 use meridian_sql_types::{PgType, SqlError, SqlState};
 
-use super::{ATTEMPTS, check_name, choose_name, lock_rows, never_the_same, reference, refresh};
+use super::columns::deferral;
+use super::{
+    ATTEMPTS, check_name, choose_name, lock_rows, never_the_same, properties, reference, refresh,
+    temporary, transaction,
+};
 use crate::context::StatementContext;
 use crate::plan::Scope;
 use crate::tablets::Transaction;
@@ -71,20 +77,36 @@ impl NewReference<'_> {
         Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message))
     }
 
+    /// Adds the constraint to a table's description, and records whether it is deferrable.
+    pub(super) fn add(
+        &self,
+        context: &mut StatementContext,
+        table: &mut TableInfo,
+        parent: &TableInfo,
+    ) -> Result<ForeignKey, SqlError> {
+        let key = self.resolve(&context.catalog(), table, parent)?;
+        check_types(table, parent, &key)?;
+        add(table, key.clone())?;
+        if let Some(deferred) = deferral(self.key.characteristics) {
+            properties::set(
+                context,
+                &*transaction(context)?,
+                Subject::constraint(table.id, &key.name),
+                Property::Deferrable(deferred),
+            )?;
+        }
+        Ok(key)
+    }
+
     /// The constraint, between these tables.
-    pub(super) fn resolve(
+    fn resolve(
         &self,
         snapshot: &CatalogSnapshot,
         own: &TableInfo,
         parent: &TableInfo,
     ) -> Result<ForeignKey, SqlError> {
         let key = self.key;
-        let deferrable = key.characteristics.is_some_and(|how| {
-            how.deferrable == Some(true) || how.initially == Some(ast::DeferrableInitial::Deferred)
-        });
-        if deferrable {
-            return Err(SqlError::unsupported("DEFERRABLE constraints are not supported"));
-        }
+        temporary::check_reference(own, parent)?;
         if !matches!(key.match_kind, None | Some(ast::ConstraintReferenceMatchKind::Simple)) {
             return Err(SqlError::unsupported("MATCH FULL and PARTIAL are not supported"));
         }
@@ -138,16 +160,6 @@ impl NewReference<'_> {
             }
         };
         check_name(&name)?;
-        for (&column, &referred) in columns.iter().zip(&parent_columns) {
-            let (column, referred) = (&own.columns[column], &parent.columns[referred]);
-            if !fit(column.pg_type, referred.pg_type) {
-                let message = format!("foreign key constraint \"{name}\" cannot be implemented");
-                return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message).detail(format!(
-                    "Key columns \"{}\" and \"{}\" are of incompatible types: {} and {}.",
-                    column.name, referred.name, column.pg_type, referred.pg_type
-                )));
-            }
-        }
         Ok(ForeignKey {
             name,
             columns: own_ids,
@@ -159,8 +171,29 @@ impl NewReference<'_> {
     }
 }
 
-/// Adds foreign keys to a table's description, in the order of their names.
-pub(super) fn add(table: &mut TableInfo, key: ForeignKey) -> Result<(), SqlError> {
+/// Refuses a foreign key whose values cannot be found among those that it refers to.
+pub(super) fn check_types(
+    own: &TableInfo,
+    parent: &TableInfo,
+    key: &ForeignKey,
+) -> Result<(), SqlError> {
+    for (column, referred) in
+        own.positions_of(&key.columns).zip(parent.positions_of(&key.parent_columns))
+    {
+        let (column, referred) = (&own.columns[column], &parent.columns[referred]);
+        if !fit(column.pg_type, referred.pg_type) {
+            let message = format!("foreign key constraint \"{}\" cannot be implemented", key.name);
+            return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message).detail(format!(
+                "Key columns \"{}\" and \"{}\" are of incompatible types: {} and {}.",
+                column.name, referred.name, column.pg_type, referred.pg_type
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Adds a foreign key to a table's description, in the order of their names.
+fn add(table: &mut TableInfo, key: ForeignKey) -> Result<(), SqlError> {
     let checks = table.checks.iter().map(|check| &check.name);
     if checks.chain(table.foreign_keys.iter().map(|key| &key.name)).any(|name| *name == key.name) {
         let message =
@@ -185,7 +218,9 @@ fn is_unique(
     gone: &[Arc<TableInfo>],
 ) -> bool {
     let key: Vec<u32> = table.primary_key.iter().map(|&at| table.columns[at].id).collect();
-    let stays = |index: &&Arc<TableInfo>| !gone.iter().any(|other| other.id == index.id);
+    let stays = |index: &&Arc<TableInfo>| {
+        snapshot.computed(index.id).is_none() && !gone.iter().any(|other| other.id == index.id)
+    };
     same(&key, columns)
         || snapshot.indexes_of(table.id).filter(stays).any(|index| is_unique_on(index, columns))
 }
@@ -230,7 +265,7 @@ fn same(key: &[u32], columns: &[u32]) -> bool {
         && key.iter().all(|column| columns.contains(column))
 }
 
-fn is_unique_on(index: &TableInfo, columns: &[u32]) -> bool {
+pub(super) fn is_unique_on(index: &TableInfo, columns: &[u32]) -> bool {
     let indexed: Vec<u32> = index.indexed_columns().map(|column| column.id).collect();
     index.index.is_some_and(|info| info.unique && info.ready) && same(&indexed, columns)
 }

@@ -23,200 +23,28 @@
 
 use std::sync::Arc;
 
-use datafusion::common::TableReference;
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::codec::whole_table;
-use meridian_sql_catalog::{CatalogSnapshot, ColumnInfo, IndexInfo, OnDelete, TableInfo, store};
-use meridian_sql_parser::fold;
-use meridian_sql_parser::grammar::INTERLEAVE_IN_PARENT;
-use meridian_sql_types::row::key_type;
+use meridian_sql_catalog::{
+    CatalogSnapshot, ComputedIndex, IndexInfo, OnDelete, Property, Subject, TableInfo, store,
+};
+
 use meridian_sql_types::{Notice, SqlError, SqlState};
 use meridian_txn::{Mode, PlacementChange, table_range};
 
 use super::backfill::add_entries;
 use super::foreign_keys::rests_on;
+use super::new_index::NewIndex;
 use super::{
-    ATTEMPTS, Task, backfill_recovery, change_table, check_name, create, drop, lock_rows,
-    never_the_same, new_id, reference, refresh, refuse_system, run_alone, transaction,
+    ATTEMPTS, Task, backfill_recovery, change_table, create, drop, layout, lock_rows,
+    never_the_same, new_id, properties, reference, refresh, refuse_system, run_alone, transaction,
 };
 use crate::context::StatementContext;
-use crate::ddl;
+use crate::plan::compiled::stored;
+
 use crate::error_mapping::txn_error;
 use crate::outcome::Outcome;
 use crate::tablets::Transaction;
-
-/// PostgreSQL's limit on the columns of an index.
-pub(super) const MAX_KEY_COLUMNS: usize = 32;
-
-/// What is said of an index that is to be made.
-#[derive(Clone, Debug, Default)]
-pub(super) struct NewIndex {
-    /// It gets one if it has none.
-    pub(super) name: Option<String>,
-    /// The indexed columns by their positions, and whether they are in descending order.
-    pub(super) columns: Vec<(usize, bool)>,
-    pub(super) included: Vec<usize>,
-    pub(super) unique: bool,
-    pub(super) constraint: bool,
-    /// The table that it is interleaved in.
-    pub(super) parent: Option<TableReference>,
-}
-
-impl NewIndex {
-    /// For a UNIQUE constraint.
-    pub(super) fn constraint(name: Option<String>, columns: &[usize]) -> Self {
-        let columns = columns.iter().map(|&column| (column, false)).collect();
-        Self { name, columns, unique: true, constraint: true, ..Self::default() }
-    }
-
-    fn read(create: &ast::CreateIndex, table: &TableInfo) -> Result<Self, SqlError> {
-        let btree = create.using.as_ref().is_none_or(|using| *using == ast::IndexType::BTree);
-        let unsupported = [
-            (!btree, "an index that is no btree"),
-            (create.predicate.is_some(), "a partial index"),
-            (create.nulls_distinct == Some(false), "NULLS NOT DISTINCT"),
-            (!create.index_options.is_empty() || !create.alter_options.is_empty(), "this option"),
-        ];
-        if let Some((_, feature)) = unsupported.iter().find(|(there, _)| *there) {
-            return Err(SqlError::unsupported(format!("{feature} is not supported")));
-        }
-        let mut columns = Vec::new();
-        for column in &create.columns {
-            if let Some(class) = &column.operator_class
-                // Text is compared by its bytes anyway.
-                && !["text_pattern_ops", "varchar_pattern_ops", "bpchar_pattern_ops"]
-                    .contains(&class.to_string().to_lowercase().as_str())
-            {
-                let message = format!("operator class {class} is not supported");
-                return Err(SqlError::unsupported(message));
-            }
-            let ast::Expr::Identifier(name) = &column.column.expr else {
-                return Err(SqlError::unsupported("an index of an expression is not supported"));
-            };
-            let options = column.column.options;
-            let descending = options.asc == Some(false);
-            if options.nulls_first.is_some_and(|first| first != descending) {
-                return Err(SqlError::unsupported("NULLS FIRST and NULLS LAST are not supported")
-                    .detail("NULLs come last, and first in descending order."));
-            }
-            columns.push((position(table, name)?, descending));
-        }
-        let included: Result<_, _> =
-            create.include.iter().map(|name| position(table, name)).collect();
-        let parent = create.with.iter().find_map(interleaved_in);
-        let name = create.name.as_ref().map(reference);
-        let name = name.transpose()?.map(|name| name.table().to_owned());
-        if let Some(name) = &name {
-            check_name(name)?;
-        }
-        let (unique, constraint, included) = (create.unique, false, included?);
-        Ok(Self { name, columns, included, unique, constraint, parent })
-    }
-
-    /// The index as a table. It has no place yet.
-    fn describe(
-        &self,
-        table: &TableInfo,
-        name: String,
-        ready: bool,
-    ) -> Result<TableInfo, SqlError> {
-        if self.columns.len() + self.included.len() > MAX_KEY_COLUMNS {
-            let message = format!("cannot use more than {MAX_KEY_COLUMNS} columns in an index");
-            return Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, message));
-        }
-        let mut positions: Vec<usize> = Vec::new();
-        let mut descending = 0;
-        for (place, &(position, down)) in self.columns.iter().enumerate() {
-            let column = &table.columns[position];
-            if key_type(column.pg_type).is_none() {
-                let message =
-                    format!("an index of column \"{}\" of type {}", column.name, column.pg_type);
-                return Err(SqlError::unsupported(format!("{message} is not supported")));
-            }
-            if positions.contains(&position) {
-                let message = format!("column \"{}\" twice in an index", column.name);
-                return Err(SqlError::unsupported(format!("{message} is not supported")));
-            }
-            descending |= u32::from(down) << place;
-            positions.push(position);
-        }
-        let indexed = positions.len();
-        for position in &self.included {
-            if !positions.contains(position) {
-                positions.push(*position);
-            }
-        }
-        let included = positions.len() - indexed;
-        let missing = table.primary_key.iter().filter(|position| !positions.contains(position));
-        let missing: Vec<usize> = missing.copied().collect();
-        positions.extend(missing);
-        let mut key: Vec<usize> = (0..indexed).collect();
-        let column = |&position: &usize| {
-            let column = &table.columns[position];
-            ColumnInfo { default: None, ..column.clone() }
-        };
-        let mut columns: Vec<ColumnInfo> = positions.iter().map(column).collect();
-        if self.unique {
-            key.push(columns.len());
-            columns.push(ColumnInfo::row_key());
-        } else {
-            let place = |column: &usize| positions.iter().position(|position| position == column);
-            key.extend(table.primary_key.iter().filter_map(place).filter(|&at| at >= indexed));
-        }
-        let index = IndexInfo {
-            table: table.id,
-            unique: self.unique,
-            constraint: self.constraint,
-            ready,
-            indexed,
-            included,
-            descending,
-            since: meridian_truetime::Timestamp::MIN,
-        };
-        Ok(TableInfo {
-            id: 0,
-            schema: table.schema.clone(),
-            name,
-            version: 1,
-            root: 0,
-            interleaved: None,
-            columns,
-            primary_key: key,
-            checks: Vec::new(),
-            foreign_keys: Vec::new(),
-            index: Some(index),
-        })
-    }
-
-    /// The name that PostgreSQL would choose: `t_a_b_idx`, `t_a_key`, with a number if that is taken.
-    fn choose_name(&self, snapshot: &CatalogSnapshot, table: &TableInfo) -> String {
-        let columns = self.columns.iter().map(|(position, _)| position).chain(&self.included);
-        let columns: Vec<_> =
-            columns.map(|&position| table.columns[position].name.as_str()).collect();
-        let kind = if self.constraint { "key" } else { "idx" };
-        let is_taken = |name: &str| snapshot.is_taken(&table.schema, name);
-        ddl::choose_name((&table.name, &columns.join("_")), kind, is_taken)
-    }
-}
-
-fn position(table: &TableInfo, name: &ast::Ident) -> Result<usize, SqlError> {
-    table.position(&fold(name)).ok_or_else(|| {
-        let message = format!("column \"{}\" does not exist", fold(name));
-        SqlError::new(SqlState::UNDEFINED_COLUMN, message)
-    })
-}
-
-/// `interleave_in_parent = t` among the options of an index. PostgreSQL's own mean nothing here.
-fn interleaved_in(option: &ast::Expr) -> Option<TableReference> {
-    let ast::Expr::BinaryOp { left, op: ast::BinaryOperator::Eq, right } = option else {
-        return None;
-    };
-    if !left.to_string().eq_ignore_ascii_case(INTERLEAVE_IN_PARENT) {
-        return None;
-    }
-    let name = right.to_string();
-    Some(TableReference::parse_str(name.trim_matches('\'')))
-}
 
 /// Runs a CREATE INDEX that comes alone, while others go on writing to the table.
 pub(super) async fn create_beside_others(
@@ -265,7 +93,7 @@ pub(super) async fn create_index(
             fresh = true;
             continue;
         }
-        let new = NewIndex::read(create, &table)?;
+        let new = NewIndex::read(&context.scope(), create, &table)?;
         if let Some(name) = new.name.as_ref().filter(|_| create.if_not_exists)
             && context.catalog().is_taken(&table.schema, name)
         {
@@ -341,7 +169,8 @@ pub(super) async fn enter(
             context.refresh(txn.seen()).await?;
             continue;
         }
-        match &new.parent {
+        let restored = layout::take_parent(context, table, &index.name)?;
+        match new.parent.as_ref().or(restored.as_ref()) {
             None => {
                 if !create::create_root(context, txn, &mut index, placement).await? {
                     continue;
@@ -379,6 +208,19 @@ pub(super) async fn enter(
             txn.insert(key, row).map_err(|error| txn_error(&error))?;
         }
         context.change_catalog(|changes| changes.create(index.clone()));
+        if let Some(deferred) = new.deferral {
+            properties::set(context, txn, Subject::key(index.id), Property::Deferrable(deferred))?;
+        }
+        if new.computed != ComputedIndex::default() {
+            properties::set(
+                context,
+                txn,
+                Subject::relation(index.id),
+                Property::Computed(new.computed.clone()),
+            )?;
+            // A write must not be the first to find that the expressions cannot be compiled.
+            stored::entries(&context.scope(), &Arc::new(table.clone()), &Arc::new(index.clone()))?;
+        }
         return Ok(index);
     }
     Err(never_the_same())

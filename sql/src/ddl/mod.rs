@@ -58,32 +58,48 @@
 //! * TRUNCATE deletes row by row, so it is as slow and as large as DELETE.
 //! * ALTER TABLE ... SET and RESET change placement only, and are not transactional.
 
+mod access;
 mod alter;
+mod alter_sequence;
 mod analyze;
 pub(crate) mod auto_analyze;
 mod backfill;
 pub(crate) mod backfill_recovery;
 mod checks;
+mod column_type;
 mod columns;
 mod comment;
 mod constraints;
 mod create;
 mod create_as;
+mod database;
 mod dependents;
 mod drop;
 mod foreign_keys;
+mod function;
 mod index;
+mod layout;
+mod new_index;
+mod objects;
 mod options;
 mod placement;
 mod procedure;
+mod properties;
+mod rebuild;
+mod rename;
 mod schema;
 mod sequence;
 mod sources;
+mod stored_text;
+pub(crate) mod temporary;
+mod transaction_statements;
 mod truncate;
+mod user_types;
 mod view;
 
 pub(crate) use placement::place_table;
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use datafusion::common::TableReference;
@@ -91,7 +107,7 @@ use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::{TableInfo, store};
 use meridian_sql_parser::statement::definition::Definition;
-use meridian_sql_types::{Notice, SqlError, SqlState};
+use meridian_sql_types::{Notice, PgType, SqlError, SqlState};
 use meridian_truetime::Timestamp;
 use meridian_txn::{Mode, TxnError, new_table, table_range};
 
@@ -101,6 +117,7 @@ use crate::outcome::Outcome;
 use crate::plan::Scope;
 use crate::tablets::Transaction;
 use crate::tablets::backoff::Backoff;
+use crate::tablets::catalog_keys::in_database;
 
 /// How often a change is looked at again because this gateway's catalog had lagged.
 const ATTEMPTS: u32 = 20;
@@ -117,6 +134,8 @@ enum Task<'a> {
     Finish(u64),
     /// That index can't be made.
     GiveUp(u64),
+    /// Removes the database that the context is in.
+    DropDatabase,
 }
 
 /// Runs a statement that changes the catalog, or takes all rows of tables away: in the session's
@@ -133,6 +152,20 @@ pub(crate) async fn run(
         _ if alone => run_alone(context, &mut Task::Statement(statement)).await,
         _ => attempt(context, &mut Task::Statement(statement)).await,
     }
+}
+
+/// What errors call a statement that [`run`] takes.
+pub(crate) fn tag(statement: &ast::Statement) -> String {
+    match statement {
+        ast::Statement::Drop { object_type, .. } => return format!("DROP {object_type}"),
+        ast::Statement::CreateTable(_) => "CREATE TABLE",
+        ast::Statement::CreateView(_) => "CREATE VIEW",
+        ast::Statement::CreateIndex(_) => "CREATE INDEX",
+        ast::Statement::CreateSequence { .. } => "CREATE SEQUENCE",
+        ast::Statement::Truncate(_) => "TRUNCATE TABLE",
+        _ => "ALTER TABLE",
+    }
+    .to_owned()
 }
 
 /// The statement that was making an index was ended from outside: the index goes away.
@@ -182,6 +215,14 @@ async fn run_alone(
 async fn attempt(context: &mut StatementContext, task: &mut Task<'_>) -> Result<Outcome, SqlError> {
     context.open_series();
     context.use_block().await?;
+    let done = |tag: &str| Outcome::Done { tag: tag.to_owned() };
+    if !matches!(
+        task,
+        Task::DropDatabase
+            | Task::Definition(Definition::Lock { .. } | Definition::SetConstraints { .. })
+    ) {
+        database::lock_own(context, Mode::Shared).await?;
+    }
     let statement = match task {
         Task::Statement(statement) => *statement,
         Task::Definition(Definition::AlterView { name, if_exists, change }) => {
@@ -196,8 +237,21 @@ async fn attempt(context: &mut StatementContext, task: &mut Task<'_>) -> Result<
         Task::Definition(Definition::RenameSchema(from, to)) => {
             return schema::rename(context, from, to).await;
         }
-        Task::Definition(Definition::GiveSchema(name, to)) => {
-            return schema::give(context, name, to).await;
+        Task::Definition(Definition::Object(own)) => {
+            return Box::pin(objects::run(context, own)).await.map(|()| done(own.tag()));
+        }
+        Task::Definition(Definition::Lock { tables, excludes_writers, nowait }) => {
+            return transaction_statements::lock(context, tables, *excludes_writers, *nowait)
+                .await
+                .map(|()| done("LOCK TABLE"));
+        }
+        Task::Definition(Definition::SetConstraints { names, deferred }) => {
+            return transaction_statements::set_constraints(context, names, *deferred)
+                .await
+                .map(|()| done("SET CONSTRAINTS"));
+        }
+        Task::DropDatabase => {
+            return database::remove_own(context).await.map(|()| done("DROP DATABASE"));
         }
         Task::Definition(Definition::SetSchema(how)) => return schema::set(context, how).await,
         Task::Definition(Definition::CreateProcedure(new)) => {
@@ -222,6 +276,10 @@ async fn attempt(context: &mut StatementContext, task: &mut Task<'_>) -> Result<
         Task::Finish(index) => return index::finish(context, *index).await,
         Task::GiveUp(index) => return index::give_up(context, *index).await,
     };
+    if may_name_user_types(statement) {
+        context.refresh(Timestamp::MIN).await?;
+        user_types::lock_named(context, statement).await?;
+    }
     match statement {
         ast::Statement::CreateTable(create) => create::create_table(context, create).await,
         ast::Statement::CreateView(create) => view::create_view(context, create).await,
@@ -236,9 +294,42 @@ async fn attempt(context: &mut StatementContext, task: &mut Task<'_>) -> Result<
     }
 }
 
+/// Whether a statement has a column or a cast of a type that is not built in.
+fn may_name_user_types(statement: &ast::Statement) -> bool {
+    use ast::{AlterColumnOperation::SetDataType, AlterTableOperation as Operation};
+    let is_foreign = |own: &ast::DataType| {
+        matches!(own, ast::DataType::Custom(..))
+            && columns::serial(own).is_none()
+            && PgType::from_sql(own).is_err()
+    };
+    let in_columns = match statement {
+        ast::Statement::CreateTable(create) => {
+            create.columns.iter().any(|column| is_foreign(&column.data_type))
+        }
+        ast::Statement::AlterTable(alter) => {
+            alter.operations.iter().any(|operation| match operation {
+                Operation::AddColumn { column_def, .. } => is_foreign(&column_def.data_type),
+                Operation::AlterColumn { op: SetDataType { data_type, .. }, .. } => {
+                    is_foreign(data_type)
+                }
+                _ => false,
+            })
+        }
+        _ => false,
+    };
+    let in_cast = |expr: &ast::Expr| match expr {
+        ast::Expr::Cast { data_type, .. } if is_foreign(data_type) => ControlFlow::Break(()),
+        _ => ControlFlow::Continue(()),
+    };
+    in_columns || ast::visit_expressions(statement, in_cast).is_break()
+}
+
 /// The transaction that a change belongs to.
 fn transaction(context: &StatementContext) -> Result<Arc<dyn Transaction>, SqlError> {
-    context.block_txn().cloned().ok_or_else(|| SqlError::internal("a change in no transaction"))
+    context
+        .block_txn()
+        .map(|txn| in_database(txn, context.database_id()))
+        .ok_or_else(|| SqlError::internal("a change in no transaction"))
 }
 
 /// An id that no relation and no schema has had.
@@ -382,7 +473,7 @@ async fn change_table(
         txn.put(key, row);
     }
     // An index-only scan names only the index.
-    comment::follow(context, txn, &new)?;
+    properties::follow(context, txn, &new)?;
     let seen = old.index.is_none() && (new.name != old.name || new.columns != old.columns);
     context.change_catalog(|changes| changes.alter(new, version));
     if seen { change_indexes(context, txn, old.id).await } else { Ok(()) }

@@ -7,15 +7,18 @@ use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::store::procedure::{row_key, to_row};
 use meridian_sql_catalog::{Argument, ProcedureInfo, TableInfo};
 use meridian_sql_parser::fold;
-use meridian_sql_parser::statement::definition::{Mode, NewProcedure};
-use meridian_sql_types::{Notice, PgType, SqlError, SqlState};
+use meridian_sql_parser::statement::definition::{Mode, NewArgument, NewProcedure};
+use meridian_sql_types::{Notice, SqlError, SqlState};
 use meridian_truetime::Timestamp;
 use meridian_txn::Mode as Lock;
 
-use super::{ATTEMPTS, check_name, lock_rows, never_the_same, new_id, retire_plans, transaction};
+use super::{
+    ATTEMPTS, check_name, lock_rows, never_the_same, new_id, properties, retire_plans, transaction,
+};
 use crate::context::StatementContext;
 use crate::error_mapping::{catalog_may_lag, txn_error};
 use crate::outcome::Outcome;
+use crate::plan::Scope;
 use crate::plpgsql::{named, read};
 use crate::tablets::Transaction;
 
@@ -27,15 +30,19 @@ pub(super) async fn create(
     new: &NewProcedure,
 ) -> Result<Outcome, SqlError> {
     let txn = transaction(context)?;
-    let mut procedure = describe(new)?;
-    match read(&context.scope(), &procedure) {
-        Err(error) if catalog_may_lag(&error) => {
-            context.refresh(Timestamp::MIN).await?;
-            read(&context.scope(), &procedure)?;
+    if let Some(language) = new.language.as_ref().map(fold).filter(|own| own != "plpgsql") {
+        return Err(SqlError::unsupported(format!("language \"{language}\" is not supported"))
+            .hint("Write it in plpgsql."));
+    }
+    let mut procedure = describe(&context.scope(), named(&new.name)?, &new.arguments, &new.body)?;
+    if context.settings().is_on("check_function_bodies")
+        && let Err(error) = read(&context.scope(), &procedure)
+    {
+        if !catalog_may_lag(&error) {
+            return Err(error);
         }
-        program => {
-            program?;
-        }
+        context.refresh(Timestamp::MIN).await?;
+        read(&context.scope(), &procedure)?;
     }
     let replaced = take_away(context, &*txn, &procedure.name, new.or_replace).await?;
     if replaced && !new.or_replace {
@@ -47,6 +54,13 @@ pub(super) async fn create(
         ));
     }
     procedure.id = new_id(context).await?;
+    let snapshot = context.catalog();
+    if let Some(old) = snapshot.procedure(&procedure.name) {
+        properties::hand_over(context, &*txn, &snapshot, (old.id, procedure.id))?;
+        properties::forget(context, &*txn, old.id)?;
+    } else {
+        properties::own(context, &*txn, procedure.id)?;
+    }
     let (key, row) = to_row(&procedure)?;
     txn.put(key, row);
     let name = procedure.name.clone();
@@ -62,37 +76,49 @@ pub(super) async fn drop(
     let txn = transaction(context)?;
     for name in names {
         let name = named(name)?;
-        if !take_away(context, &*txn, &name, true).await? {
+        if !remove(context, &*txn, &name).await? {
             let message = format!("procedure {name}() does not exist");
             if !if_exists {
                 return Err(SqlError::new(SqlState::UNDEFINED_FUNCTION, message));
             }
             context.notice(Notice::remark(format!("{message}, skipping")));
-            continue;
         }
-        txn.delete(row_key(&name)?);
-        context.change_catalog(|changes| changes.change_procedure(&name, None));
     }
     Ok(Outcome::Done { tag: "DROP PROCEDURE".to_owned() })
 }
 
-/// The procedure that a statement describes. It has no id yet.
-fn describe(new: &NewProcedure) -> Result<ProcedureInfo, SqlError> {
-    let name = named(&new.name)?;
-    check_name(&name)?;
-    if let Some(language) = new.language.as_ref().map(fold).filter(|own| own != "plpgsql") {
-        return Err(SqlError::unsupported(format!("language \"{language}\" is not supported"))
-            .hint("Write it in plpgsql."));
+/// Drops a procedure; whether it existed.
+pub(super) async fn remove(
+    context: &mut StatementContext,
+    txn: &dyn Transaction,
+    name: &str,
+) -> Result<bool, SqlError> {
+    let exists = take_away(context, txn, name, true).await?;
+    if let Some(old) = context.catalog().procedure(name).filter(|_| exists) {
+        properties::forget(context, txn, old.id)?;
+        txn.delete(row_key(name)?);
+        context.change_catalog(|changes| changes.change_procedure(name, None));
     }
-    if new.body.len() > MAX_BODY {
+    Ok(exists)
+}
+
+/// The procedure or function that a statement describes. It has no id yet.
+pub(super) fn describe(
+    scope: &Scope,
+    name: String,
+    given: &[NewArgument],
+    body: &str,
+) -> Result<ProcedureInfo, SqlError> {
+    check_name(&name)?;
+    if body.len() > MAX_BODY {
         let message = format!("the text of a procedure is longer than {} KiB", MAX_BODY >> 10);
         return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
     }
     let mut arguments: Vec<Argument> = Vec::new();
-    for own in &new.arguments {
+    for own in given {
         let name = fold(&own.name);
         check_name(&name)?;
-        if arguments.iter().any(|other| other.name == name) {
+        if !name.is_empty() && arguments.iter().any(|other| other.name == name) {
             let message = format!("parameter name \"{name}\" used more than once");
             return Err(SqlError::new(SqlState::INVALID_OBJECT_DEFINITION, message));
         }
@@ -101,15 +127,11 @@ fn describe(new: &NewProcedure) -> Result<ProcedureInfo, SqlError> {
             let message = "input parameters after one with a default value must also have defaults";
             return Err(SqlError::new(SqlState::INVALID_OBJECT_DEFINITION, message));
         }
-        let pg_type = PgType::from_sql(&own.data_type)?;
         // As in PostgreSQL, an argument's type has no length.
-        let pg_type = match pg_type {
-            PgType::Array(_) => pg_type,
-            other => other.base().plain(),
-        };
+        let pg_type = scope.routine_type(&own.data_type)?.without_modifier();
         arguments.push(Argument { name, mode: own.mode, pg_type, default: own.default.clone() });
     }
-    Ok(ProcedureInfo { id: 0, name, arguments, body: new.body.clone() })
+    Ok(ProcedureInfo { id: 0, name, arguments, body: body.to_owned() })
 }
 
 /// Locks the row of a procedure, and returns whether it exists. If it `goes`, the tables that it

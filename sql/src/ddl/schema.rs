@@ -16,14 +16,13 @@
 //! # Caveats
 //!
 //! * A sequence hides another only after each gateway has reloaded its catalog.
-//! * Everything belongs to one role, whatever AUTHORIZATION says.
 
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::{
-    PUBLIC, SYSTEM_SCHEMA, SequenceInfo, Subject, TableInfo, ViewInfo, schema_row, schema_row_key,
-    store, stored_schema,
+    PUBLIC, PropertyKey, SYSTEM_SCHEMA, SequenceInfo, Subject, TEMPORARY, TableInfo, ViewInfo,
+    schema_row, schema_row_key, store, stored_schema, temporary_owner,
 };
 use meridian_sql_parser::fold;
 use meridian_sql_parser::statement::definition::{Move, NewSchema};
@@ -32,14 +31,14 @@ use meridian_truetime::Timestamp;
 use meridian_txn::Mode;
 
 use super::{
-    ATTEMPTS, change_table, check_name, comment, is_missing, lock_rows, never_the_same, new_id,
-    no_table, reference, refuse_system as refuse_system_table, retire_plans, sequence, transaction,
-    view,
+    ATTEMPTS, access, change_table, check_name, comment, is_missing, lock_rows, never_the_same,
+    new_id, no_table, properties, reference, refuse_system as refuse_system_table, retire_plans,
+    sequence, transaction, view,
 };
 use crate::context::StatementContext;
 use crate::error_mapping::txn_error;
 use crate::outcome::Outcome;
-use crate::system::pg_catalog::OWNER_NAME;
+
 use crate::tablets::Transaction;
 
 fn is_system(schema: &str) -> bool {
@@ -103,21 +102,60 @@ pub(super) fn change(
     Ok(())
 }
 
-/// The schema and name of a new relation. The schema cannot be dropped until the transaction ends.
+/// The schema and name of a new relation.
 pub(super) async fn new_name(
+    context: &mut StatementContext,
+    txn: &dyn Transaction,
+    name: &ast::ObjectName,
+) -> Result<(String, String), SqlError> {
+    let (schema, name) = creation_schema(context, txn, name).await?;
+    hide(context, txn, &schema, &name).await?;
+    Ok((schema, name))
+}
+
+/// The session's schema for temporary objects, which is created with the first of them.
+async fn temporary(
+    context: &mut StatementContext,
+    txn: &dyn Transaction,
+) -> Result<String, SqlError> {
+    let name = context.temporary_schema().map(str::to_owned);
+    let name = name
+        .ok_or_else(|| SqlError::unsupported("this kind of temporary object is not supported"))?;
+    lock(context, txn, std::slice::from_ref(&name), Mode::Update).await?;
+    if context.catalog().schema(&name).is_none() {
+        let id = new_id(context).await?;
+        change(context, txn, &name, Some(id))?;
+    }
+    Ok(name)
+}
+
+/// The schema and name of a new object. The schema cannot be dropped until the transaction ends.
+pub(super) async fn creation_schema(
     context: &mut StatementContext,
     txn: &dyn Transaction,
     name: &ast::ObjectName,
 ) -> Result<(String, String), SqlError> {
     let name = reference(name)?;
     check_name(name.table())?;
+    if let Some(schema) =
+        name.schema().filter(|own| *own == TEMPORARY || temporary_owner(own).is_some())
+    {
+        if schema != TEMPORARY && Some(schema) != context.temporary_schema() {
+            return Err(SqlError::new(
+                SqlState::INVALID_TABLE_DEFINITION,
+                "cannot create relations in temporary schemas of other sessions",
+            ));
+        }
+        return Ok((temporary(context, txn).await?, name.table().to_owned()));
+    }
     for _ in 0..ATTEMPTS {
         let (place, mut asked) = {
             let scope = context.scope();
             match name.schema() {
                 Some(schema) => (Some(schema.to_owned()), vec![schema.to_owned()]),
                 None => {
-                    let path = &scope.search_path;
+                    let path =
+                        &scope.search_path[usize::from(scope.temporary_schema().is_some())..];
                     let place = path.iter().position(|own| scope.relations.has_schema(own));
                     let asked = path.iter().take(place.map_or(path.len(), |place| place + 1));
                     (place.map(|place| path[place].clone()), asked.cloned().collect())
@@ -136,7 +174,6 @@ pub(super) async fn new_name(
         if context.catalog().schema(&schema).is_none() {
             return Err(missing(&schema));
         }
-        hide(context, txn, &schema, name.table()).await?;
         return Ok((schema, name.table().to_owned()));
     }
     Err(never_the_same())
@@ -150,7 +187,10 @@ pub(super) async fn hide(
     schema: &str,
     name: &str,
 ) -> Result<(), SqlError> {
-    if schema == PUBLIC || context.catalog().is_taken(schema, name) {
+    if schema == PUBLIC
+        || temporary_owner(schema).is_some()
+        || context.catalog().is_taken(schema, name)
+    {
         return Ok(());
     }
     let key = store::name_row_key(PUBLIC, name)?;
@@ -169,19 +209,6 @@ pub(super) async fn hide(
         return Err(never_the_same());
     }
     retire_plans(context, txn, &tables).await
-}
-
-/// The role that a statement names.
-fn role(context: &StatementContext, name: &ast::Ident) -> Result<String, SqlError> {
-    let (role, user) = (fold(name), context.user());
-    let own = ["current_user", "session_user", "current_role"];
-    if name.quote_style.is_none() && own.contains(&role.as_str()) {
-        return Ok(user.to_owned());
-    }
-    if role == user || role == OWNER_NAME {
-        return Ok(role);
-    }
-    Err(SqlError::new(SqlState::UNDEFINED_OBJECT, format!("role \"{role}\" does not exist")))
 }
 
 /// Refuses a name that no schema of users can have.
@@ -205,8 +232,11 @@ pub(super) async fn create(
 ) -> Result<Outcome, SqlError> {
     let done = || Ok(Outcome::Done { tag: "CREATE SCHEMA".to_owned() });
     let txn = transaction(context)?;
-    let owner = new.owner.as_ref().map(|owner| role(context, owner)).transpose()?;
-    let name = new.name.as_ref().map(fold).or(owner).unwrap_or_default();
+    if new.owner.is_some() {
+        context.refresh(Timestamp::MIN).await?;
+    }
+    let owner = new.owner.as_ref().map(|owner| access::role(context, owner)).transpose()?;
+    let name = new.name.as_ref().map(fold).or_else(|| owner.clone()).unwrap_or_default();
     check_new(&name)?;
     for _ in 0..ATTEMPTS {
         if !lock(context, &*txn, std::slice::from_ref(&name), Mode::Update).await? {
@@ -223,25 +253,13 @@ pub(super) async fn create(
         }
         let id = new_id(context).await?;
         change(context, &*txn, &name, Some(id))?;
+        match &owner {
+            Some(owner) => access::give(context, PropertyKey::access(id), owner).await?,
+            None => properties::own(context, &*txn, id)?,
+        }
         return done();
     }
     Err(never_the_same())
-}
-
-/// ALTER SCHEMA ... OWNER TO, which changes nothing.
-pub(super) async fn give(
-    context: &mut StatementContext,
-    name: &ast::Ident,
-    to: &ast::Ident,
-) -> Result<Outcome, SqlError> {
-    context.refresh(Timestamp::MIN).await?;
-    let name = fold(name);
-    if context.catalog().schema(&name).is_none() {
-        refuse_system(&name)?;
-        return Err(missing(&name));
-    }
-    role(context, to)?;
-    Ok(Outcome::Done { tag: "ALTER SCHEMA".to_owned() })
 }
 
 pub(super) async fn rename(
@@ -330,6 +348,9 @@ pub(super) async fn set(context: &mut StatementContext, how: &Move) -> Result<Ou
         }
         if !lock(context, &*txn, std::slice::from_ref(&to), Mode::Shared).await? {
             continue;
+        }
+        if temporary_owner(&to).is_some() {
+            return Err(SqlError::unsupported("cannot move objects into temporary schemas"));
         }
         if context.catalog().schema(&to).is_none() {
             refuse_system(&to)?;

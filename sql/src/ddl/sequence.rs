@@ -13,7 +13,7 @@ use meridian_truetime::Timestamp;
 use meridian_txn::Mode;
 
 use super::schema::new_name;
-use super::{ATTEMPTS, comment, never_the_same, new_id, no_table, transaction};
+use super::{ATTEMPTS, never_the_same, new_id, no_table, properties, temporary, transaction};
 use crate::context::StatementContext;
 use crate::error_mapping::txn_error;
 use crate::outcome::Outcome;
@@ -29,15 +29,7 @@ pub(super) struct NewSequence<'a> {
 impl NewSequence<'_> {
     /// The sequence, without an id.
     pub(super) fn describe(&self, schema: &str, name: &str) -> Result<SequenceInfo, SqlError> {
-        let (least, greatest) = match self.pg_type {
-            PgType::Int2 => (i16::MIN.into(), i16::MAX.into()),
-            PgType::Int4 => (i32::MIN.into(), i32::MAX.into()),
-            PgType::Int8 => (i64::MIN, i64::MAX),
-            _ => {
-                let message = "sequence type must be smallint, integer, or bigint";
-                return Err(invalid(message.to_owned()));
-            }
-        };
+        let (least, greatest) = limits(self.pg_type)?;
         let (mut increment, mut cache, mut cycles) = (1, 1, false);
         let (mut min, mut max, mut start) = (None, None, None);
         for option in self.options {
@@ -96,11 +88,21 @@ impl NewSequence<'_> {
     }
 }
 
+/// The least and the greatest value of a sequence's type.
+pub(super) fn limits(pg_type: PgType) -> Result<(i64, i64), SqlError> {
+    match pg_type {
+        PgType::Int2 => Ok((i16::MIN.into(), i16::MAX.into())),
+        PgType::Int4 => Ok((i32::MIN.into(), i32::MAX.into())),
+        PgType::Int8 => Ok((i64::MIN, i64::MAX)),
+        _ => Err(invalid("sequence type must be smallint, integer, or bigint".to_owned())),
+    }
+}
+
 fn invalid(message: String) -> SqlError {
     SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
 }
 
-fn number(expr: &ast::Expr) -> Result<i64, SqlError> {
+pub(super) fn number(expr: &ast::Expr) -> Result<i64, SqlError> {
     let text = expr.to_string().replace(' ', "");
     text.parse()
         .map_err(|_| SqlError::syntax(format!("{expr} is not a valid number for a sequence")))
@@ -121,17 +123,14 @@ pub(super) async fn create_sequence(
     else {
         return Err(SqlError::internal("not a CREATE SEQUENCE"));
     };
-    if *temporary {
-        return Err(SqlError::unsupported("a temporary sequence is not supported"));
-    }
     let done = || Ok(Outcome::Done { tag: "CREATE SEQUENCE".to_owned() });
     let txn = transaction(context)?;
-    let (schema, name) = new_name(context, &*txn, name).await?;
+    let (schema, name) = new_name(context, &*txn, &temporary::name(name, *temporary)?).await?;
     let pg_type = data_type.as_ref().map_or(Ok(PgType::Int8), PgType::column_from_sql)?;
     let new = NewSequence { pg_type, options: sequence_options };
     let mut sequence = new.describe(&schema, &name)?;
-    if let Some(owner) = owned_by.as_ref().filter(|owner| fold_all(owner) != ["none"]) {
-        sequence.owner = Some(owning(context, owner)?);
+    if let Some(owner) = owned_by {
+        sequence.owner = owning(context, owner)?;
     }
     if context.catalog().is_taken(&schema, &name) {
         context.refresh(Timestamp::MIN).await?;
@@ -151,12 +150,15 @@ fn fold_all(name: &ast::ObjectName) -> Vec<String> {
     parts.map(fold).collect()
 }
 
-/// `OWNED BY t.c`
-fn owning(
+/// The column of `OWNED BY t.c`; none for `OWNED BY NONE`.
+pub(super) fn owning(
     context: &StatementContext,
     owner: &ast::ObjectName,
-) -> Result<(u64, u32, OwnedBy), SqlError> {
+) -> Result<Option<(u64, u32, OwnedBy)>, SqlError> {
     let parts = fold_all(owner);
+    if parts == ["none"] {
+        return Ok(None);
+    }
     let Some((column, table)) = parts.split_last().filter(|(_, table)| !table.is_empty()) else {
         return Err(SqlError::syntax("invalid OWNED BY option")
             .hint("Specify OWNED BY table.column or OWNED BY NONE."));
@@ -172,7 +174,7 @@ fn owning(
         let message = format!("column \"{column}\" of relation \"{}\" does not exist", found.name);
         SqlError::new(SqlState::UNDEFINED_COLUMN, message)
     })?;
-    Ok((found.id, found.columns[position].id, OwnedBy::Serial))
+    Ok(Some((found.id, found.columns[position].id, OwnedBy::Serial)))
 }
 
 /// Makes a sequence, which has an id, a part of the transaction.
@@ -196,6 +198,7 @@ pub(super) async fn enter(
         for (key, row) in sequence_rows(&sequence)? {
             txn.insert(key, row).map_err(|error| txn_error(&error))?;
         }
+        properties::own(context, txn, sequence.id)?;
         context.change_catalog(|changes| changes.change_sequence(sequence.id, Some(sequence)));
         return Ok(());
     }
@@ -235,7 +238,7 @@ pub(super) fn take_away(
             txn.delete(key);
         }
         txn.delete(position_key(sequence.id)?);
-        comment::forget(context, txn, sequence.id)?;
+        properties::forget(context, txn, sequence.id)?;
         context.change_catalog(|changes| changes.change_sequence(sequence.id, None));
     }
     Ok(())

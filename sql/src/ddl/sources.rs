@@ -4,7 +4,7 @@
 //! the origin of each column that it uses.
 
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
+
 use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
@@ -17,7 +17,7 @@ use datafusion::logical_expr::{Distinct, Expr, LogicalPlan, Subquery, TableSourc
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::{CatalogSnapshot, ColumnInfo, SourceColumn, ViewInfo, ViewSource};
-use meridian_sql_parser::fold;
+use meridian_sql_parser::inspect::names_of_with;
 use meridian_sql_types::SqlError;
 
 use crate::error_mapping::sql_error;
@@ -134,21 +134,6 @@ pub(super) fn sources(scope: &Scope, query: &ast::Query) -> Result<Vec<ViewSourc
         return Err(SqlError::unsupported(message).detail(format!("It reads \"{name}\".")));
     }
     Ok(uses.finish())
-}
-
-fn names_of_with(query: &ast::Query) -> BTreeSet<String> {
-    struct With(BTreeSet<String>);
-    impl ast::Visitor for With {
-        type Break = ();
-        fn pre_visit_query(&mut self, query: &ast::Query) -> ControlFlow<()> {
-            let tables = query.with.iter().flat_map(|with| &with.cte_tables);
-            self.0.extend(tables.map(|table| fold(&table.alias.name)));
-            ControlFlow::Continue(())
-        }
-    }
-    let mut with = With(BTreeSet::new());
-    let _: ControlFlow<()> = ast::Visit::visit(query, &mut with);
-    with.0
 }
 
 /// What a plan reads, as far as it was looked at.

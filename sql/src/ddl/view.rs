@@ -10,7 +10,7 @@ use std::sync::Arc;
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::updatable::simple;
 use meridian_sql_catalog::{
-    CheckOption, ColumnInfo, TableInfo, ViewInfo, store, view_row_key, view_rows,
+    CheckOption, ColumnInfo, Property, Subject, TableInfo, ViewInfo, store, view_row_key, view_rows,
 };
 use meridian_sql_parser::parameters::parameter_count;
 use meridian_sql_parser::statement::definition::ViewChange;
@@ -22,8 +22,8 @@ use meridian_txn::Mode;
 use super::schema::{hide, new_name};
 use super::sources::sources;
 use super::{
-    ATTEMPTS, check_name, comment, lock_rows, never_the_same, new_id, no_table, raise, reference,
-    retire_plans, transaction,
+    ATTEMPTS, check_name, lock_rows, never_the_same, new_id, no_table, properties, raise,
+    reference, retire_plans, temporary, transaction,
 };
 use crate::context::StatementContext;
 use crate::error_mapping::{catalog_may_lag, txn_error};
@@ -41,7 +41,12 @@ pub(super) async fn create_view(
 ) -> Result<Outcome, SqlError> {
     refuse(create)?;
     let txn = transaction(context)?;
-    let name = new_name(context, &*txn, &create.name).await?;
+    let name = new_name(
+        context,
+        &*txn,
+        &temporary::name(&create.name, create.temporary || reads_temporary(context, create))?,
+    )
+    .await?;
     for attempt in 0..ATTEMPTS {
         let mut view = match describe(context, create, name.clone()) {
             // Another gateway may have changed what it reads.
@@ -82,14 +87,32 @@ pub(super) async fn create_view(
             retire_plans(context, &*txn, &before).await?;
         } else {
             view.id = new_id(context).await?;
+            properties::own(context, &*txn, view.id)?;
         }
         for table in &tables {
             raise(context, &*txn, table)?;
+        }
+        for column in &view.columns {
+            if let Some(own) = snapshot.type_by_oid(column.pg_type.oid()) {
+                properties::set(
+                    context,
+                    &*txn,
+                    Subject::column(view.id, column.id),
+                    Property::ColumnType(column.id, own.id),
+                )?;
+            }
         }
         enter(context, &*txn, old.as_deref(), view)?;
         return Ok(Outcome::Done { tag: "CREATE VIEW".to_owned() });
     }
     Err(never_the_same())
+}
+
+/// A view of a temporary relation is temporary itself.
+fn reads_temporary(context: &StatementContext, create: &ast::CreateView) -> bool {
+    let Some(own) = context.temporary_schema() else { return false };
+    sources(&context.scope(), &create.query)
+        .is_ok_and(|all| all.iter().any(|source| source.schema == own))
 }
 
 /// What PostgreSQL has and isn't here, and what it hasn't.
@@ -105,7 +128,6 @@ fn refuse(create: &ast::CreateView) -> Result<(), SqlError> {
     let typed = create.columns.iter().any(|column| column.options.is_some());
     let unsupported = [
         (create.materialized, "a materialized view"),
-        (create.temporary, "a temporary view"),
         (!create.query.locks.is_empty(), "FOR UPDATE in a view"),
         (typed || create.secure || create.or_alter || create.comment.is_some(), "this CREATE VIEW"),
     ];
@@ -338,7 +360,7 @@ pub(super) async fn take_away(
         for (key, _) in view_rows(view)? {
             txn.delete(key);
         }
-        comment::forget(context, txn, view.id)?;
+        properties::forget(context, txn, view.id)?;
         context.change_catalog(|changes| changes.change_view(view.id, None));
     }
     Ok(())

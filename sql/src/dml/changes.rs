@@ -15,6 +15,8 @@ use meridian_txn::Mutation;
 use super::foreign_keys::{Target, select};
 use super::{check_nulls, duplicate_key, too_large};
 use crate::error_mapping::sql_error;
+use crate::plan::Scope;
+use crate::plan::compiled::stored;
 
 /// The mutations of a statement, at most one per key.
 pub(super) struct Changes {
@@ -28,6 +30,8 @@ pub(super) struct Changes {
     /// refers to it, and which of its foreign keys does.
     needs: BTreeMap<(Vec<u8>, u64, usize), Need>,
     lost: Vec<Lost>,
+    /// The new entries in the indexes of deferrable UNIQUE constraints.
+    pub(super) unchecked: Vec<(Arc<TableInfo>, Vec<u8>)>,
 }
 
 /// The table and constraint that require a referenced key.
@@ -59,8 +63,8 @@ struct Change {
 impl Changes {
     /// None yet, and no more than so many bytes.
     pub(super) fn new(limit: usize) -> Self {
-        let (rows, entries, bytes, needs, lost) = Default::default();
-        Self { rows, entries, bytes, limit, needs, lost }
+        let (rows, entries, bytes, needs, lost, unchecked) = Default::default();
+        Self { rows, entries, bytes, limit, needs, lost, unchecked }
     }
 
     /// How much there is to write.
@@ -225,6 +229,7 @@ impl Change {
 
 /// A table and its indexes, for rows that come and go.
 pub(super) struct Stored {
+    snapshot: Arc<CatalogSnapshot>,
     table: Arc<TableInfo>,
     pub(super) codec: RowCodec,
     indexes: Vec<Entries>,
@@ -235,17 +240,16 @@ pub(super) struct Stored {
 }
 
 impl Stored {
-    pub(super) fn new(
-        snapshot: &CatalogSnapshot,
-        table: &Arc<TableInfo>,
-    ) -> Result<Self, SqlError> {
-        let indexes = snapshot.indexes_of(table.id).map(|index| Entries::new(table, index));
+    pub(super) fn new(scope: &Scope, table: &Arc<TableInfo>) -> Result<Self, SqlError> {
+        let snapshot = &scope.snapshot;
+        let indexes =
+            snapshot.indexes_of(table.id).map(|index| stored::entries(scope, table, index));
         let indexes = indexes.collect::<Result<_, _>>()?;
         let targets = table.foreign_keys.iter().map(|key| Target::new(snapshot, key).map(Arc::new));
         let targets = targets.collect::<Result<_, _>>()?;
         let is_referenced = snapshot.references_to(table.id).next().is_some();
         let (codec, table) = (codec::row_codec(table)?, Arc::clone(table));
-        Ok(Self { table, codec, indexes, targets, is_referenced })
+        Ok(Self { snapshot: Arc::clone(snapshot), table, codec, indexes, targets, is_referenced })
     }
 
     /// Whether others refer to its rows.
@@ -311,7 +315,7 @@ impl Stored {
     fn write(&self, columns: &[ArrayRef], changes: &mut Changes) -> Result<(), SqlError> {
         let keys = self.add_rows(columns, changes)?;
         for entries in &self.indexes {
-            for entry in entries.of(columns, &keys)? {
+            for entry in entries.of(columns, &keys)?.into_iter().flatten() {
                 self.add_entry(entries, entry, changes)?;
             }
         }
@@ -327,7 +331,7 @@ impl Stored {
         self.lose(columns, None, changes);
         let keys = self.keys(columns)?;
         for entries in &self.indexes {
-            for entry in entries.of(columns, &keys)? {
+            for entry in entries.of(columns, &keys)?.into_iter().flatten() {
                 changes.remove_entry(entries, entry)?;
             }
         }
@@ -360,7 +364,7 @@ impl Stored {
     fn unwrite(&self, columns: &[ArrayRef], changes: &mut Changes) -> Result<(), SqlError> {
         let keys = self.keys(columns)?;
         for entries in &self.indexes {
-            for (key, _) in entries.of(columns, &keys)? {
+            for (key, _) in entries.of(columns, &keys)?.into_iter().flatten() {
                 // One that the statement hasn't touched was there before, and stayed the same.
                 let there = || Change { removed: true, ..Change::default() };
                 changes.entries.entry(key).or_insert_with(there).new = None;
@@ -387,8 +391,8 @@ impl Stored {
             let old = entries.of(old, &old_keys)?;
             for (old, new) in old.into_iter().zip(entries.of(new, &new_keys)?) {
                 if old != new {
-                    changes.remove_entry(entries, old)?;
-                    self.add_entry(entries, new, changes)?;
+                    old.map(|old| changes.remove_entry(entries, old)).transpose()?;
+                    new.map(|new| self.add_entry(entries, new, changes)).transpose()?;
                 }
             }
         }
@@ -409,7 +413,7 @@ impl Stored {
             let rows = changes.rows.entry(self.table.id).or_default();
             let change = rows.entry(key.clone()).or_default();
             if change.new.is_some() {
-                return Err(duplicate_key(&self.table, key));
+                return Err(duplicate_key(&self.snapshot, &self.table, key));
             }
             change.new = Some(value);
         }
@@ -430,6 +434,9 @@ impl Stored {
         // An entry of its own for each row can't meet another's.
         change.replaces = !entries.are_unique();
         change.new = Some(value);
+        if entries.index.index.is_some_and(|index| index.constraint && !index.unique) {
+            changes.unchecked.push((Arc::clone(&entries.index), key));
+        }
         Ok(())
     }
 }

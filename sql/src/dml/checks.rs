@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use datafusion::arrow::array::{Array, ArrayRef, BooleanArray};
 use datafusion::sql::sqlparser::ast;
-use meridian_sql_catalog::{CheckInfo, TableInfo};
+use meridian_sql_catalog::TableInfo;
 use meridian_sql_parser::parse_expression;
 use meridian_sql_types::{SqlError, SqlState};
 
 use super::{Work, failing_row, reading_plan, rows, source_query};
 use crate::error_mapping::QueryError;
 use crate::plan::compiled::{Inputs, RowExpressions};
+use crate::plan::user_objects::{domain_conditions, with_value};
 use crate::plan::{Parameters, Scope};
 use crate::query::Reading;
 
@@ -20,7 +21,10 @@ pub(super) async fn verify(
     table: &Arc<TableInfo>,
     written: &[Vec<ArrayRef>],
 ) -> Result<(), QueryError> {
-    if table.checks.is_empty() || written.iter().all(|columns| columns[0].is_empty()) {
+    let has_domains = || work.scope.snapshot.domain_columns(table.id).next().is_some();
+    if table.checks.is_empty() && !has_domains()
+        || written.iter().all(|columns| columns[0].is_empty())
+    {
         return Ok(());
     }
     let none = Parameters::default();
@@ -44,7 +48,12 @@ pub(super) async fn verify(
                 met.is_some_and(|met| met.is_valid(row) && !met.value(row))
             });
             if let Some(violated) = violated {
-                return Err(violation(table, violated, written, before + row).into());
+                let mut of_domains = of_domains(work.scope, table)?;
+                return Err(match violated.checked_sub(of_domains.len()) {
+                    Some(check) => violation(table, check, written, before + row),
+                    None => of_domains.swap_remove(violated).1,
+                }
+                .into());
             }
         }
         before += batch.num_rows();
@@ -58,17 +67,27 @@ fn conditions(
     table: &Arc<TableInfo>,
     written: &[Vec<ArrayRef>],
 ) -> Result<(Scope, ast::Query), SqlError> {
-    let condition = |(place, check): (usize, &CheckInfo)| {
-        let alias = ast::Ident::with_quote('"', format!("\u{1}{place}"));
-        let expr = parse_expression(&check.expression)?;
-        Ok(ast::SelectItem::ExprWithAlias { expr, alias })
-    };
-    let conditions: Result<Vec<_>, SqlError> =
-        table.checks.iter().enumerate().map(condition).collect();
-    let name = [&table.schema, &table.name].map(|name| ast::Ident::with_quote('"', name));
-    let from = source_query::from(&ast::ObjectName::from(name.to_vec()), None);
-    let query = source_query::select(None, conditions?, vec![from], None)?;
+    let of_domains = of_domains(work.scope, table)?.into_iter().map(|(condition, _)| Ok(condition));
+    let own = table.checks.iter().map(|check| parse_expression(&check.expression));
+    let query = source_query::of_rows(table, of_domains.chain(own).collect::<Result<_, _>>()?)?;
     Ok((rows::written(&work.scope.for_stored_expressions(), table, written)?, query))
+}
+
+/// The conditions of the domains of a table's columns, each with its error.
+fn of_domains(scope: &Scope, table: &TableInfo) -> Result<Vec<(ast::Expr, SqlError)>, SqlError> {
+    let mut all = Vec::new();
+    for (id, name, domain) in scope.snapshot.domain_columns(table.id) {
+        for position in table.positions_of(&[id]) {
+            let column =
+                ast::Expr::Identifier(ast::Ident::with_quote('"', &table.columns[position].name));
+            all.extend(
+                domain_conditions(name, domain)?
+                    .into_iter()
+                    .map(|(condition, error)| (with_value(condition, &column), error)),
+            );
+        }
+    }
+    Ok(all)
 }
 
 /// `23514` with the row that fails: the one of that number among all.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use datafusion::arrow::array::{Array, ArrayRef, BooleanArray};
-use datafusion::arrow::datatypes::{Field, Schema};
+
 use datafusion::arrow::record_batch::{RecordBatch, RecordBatchOptions};
 use datafusion::common::ScalarValue;
 use datafusion::common::tree_node::TreeNode;
@@ -24,6 +24,7 @@ use super::{Dml, Verb, Work, Write, reading_plan, rows, run_alone, run_in, sourc
 use crate::context::StatementContext;
 use crate::copy::{Copied, Field as Given, Record};
 use crate::error_mapping::{QueryError, sql_error, txn_error};
+use crate::plan::compiled::stored::generate;
 use crate::plan::{Parameters, Scope};
 use crate::query::Reading;
 use crate::tablets::Transaction;
@@ -47,7 +48,7 @@ pub(crate) fn copied_columns(
             .hint("To enable copying to a view, provide an INSTEAD OF INSERT trigger."));
     }
     let table = target::table(scope, table)?;
-    let positions = target::all_or_these(&table, columns)?;
+    let positions = target::copied(&scope.snapshot, &table, columns)?;
     if let Some(filter) = filter {
         condition(scope, &table, filter, &[])?;
     }
@@ -79,7 +80,13 @@ pub(crate) fn readable_columns(
     let Ok(provider) = scope.resolve(&reference) else { return Ok((None, names)) };
     let schema = provider.schema();
     let all: Vec<String> = schema.fields().iter().map(|field| field.name().clone()).collect();
-    if names.is_empty() {
+    if let Some(table) = scope.table_named(&reference).filter(|_| names.is_empty()) {
+        names.extend(
+            target::copied(&scope.snapshot, &table, &[])?
+                .into_iter()
+                .map(|at| table.columns[at].name.clone()),
+        );
+    } else if names.is_empty() {
         names.clone_from(&all);
     }
     Ok((Some((reference.table().to_owned(), all)), names))
@@ -160,7 +167,7 @@ pub(super) async fn plan(
 ) -> Result<Write, QueryError> {
     let scope = work.scope;
     let table = target::table(scope, &copied.table)?;
-    let targets = target::all_or_these(&table, &copied.columns)?;
+    let targets = target::copied(&scope.snapshot, &table, &copied.columns)?;
     let malformed = |message| SqlError::new(SqlState::BAD_COPY_FILE_FORMAT, message);
     if let Some(row) = given.iter().find(|row| row.fields.len() > targets.len()) {
         let message = "extra data after last expected column".to_owned();
@@ -200,10 +207,11 @@ pub(super) async fn plan(
         };
         (0..table.columns.len()).map(column).collect::<Result<Vec<_>, _>>()?
     };
-    let columns = match &copied.filter {
+    let mut columns = match &copied.filter {
         Some(filter) => part(&columns, &wanted(work, &table, filter, &columns).await?)?,
         None => columns,
     };
+    generate(scope, &table, &mut columns)?;
     let mut changes = work.changes();
     work.stored(&table)?.add(&columns, &mut changes)?;
     let count = columns.first().map_or(given.len(), Array::len) as u64;
@@ -237,12 +245,7 @@ fn as_they_came(
     table: &Arc<TableInfo>,
     columns: &[ArrayRef],
 ) -> Result<Scope, SqlError> {
-    let shown = codec::shown_schema(table);
-    let fields = shown.fields().iter().map(|field| {
-        let field = Field::clone(field);
-        field.with_nullable(true)
-    });
-    let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
+    let schema = codec::nullable_schema(table);
     let mut batches = Vec::new();
     if let Some(first) = columns.first() {
         let options = RecordBatchOptions::new().with_row_count(Some(first.len()));
@@ -263,11 +266,7 @@ fn condition(
     if has_subquery(filter) {
         return Err(SqlError::unsupported("cannot use subquery in COPY FROM WHERE condition"));
     }
-    let alias = ast::Ident::with_quote('"', "\u{1}");
-    let item = ast::SelectItem::ExprWithAlias { expr: filter.clone(), alias };
-    let name = [&table.schema, &table.name].map(|name| ast::Ident::with_quote('"', name));
-    let from = source_query::from(&ast::ObjectName::from(name.to_vec()), None);
-    let query = source_query::select(None, vec![item], vec![from], None)?;
+    let query = source_query::of_rows(table, vec![filter.clone()])?;
     let scope = as_they_came(scope, table, columns)?;
     let plan = reading_plan(&scope, &query, &no_parameters())?;
     for (what, state, found) in [

@@ -10,7 +10,7 @@
 //!
 //! # Caveats
 //!
-//! * RESTRICT is the same as NO ACTION.
+//! * RESTRICT is the same as NO ACTION, except that it is never [deferred](super::deferred).
 //! * Without an index on the referencing columns their whole table is read, as in PostgreSQL.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +22,7 @@ use datafusion::common::{Column, ScalarValue};
 use datafusion::logical_expr::utils::{conjunction, disjunction};
 use datafusion::logical_expr::{Expr, col, lit};
 use meridian_sql_catalog::{
-    CatalogSnapshot, ColumnInfo, ForeignKey, ReferentialAction, TableInfo, codec,
+    CatalogSnapshot, ColumnInfo, ForeignKey, ReferentialAction, Subject, TableInfo, codec,
 };
 use meridian_sql_types::assign::assign_array;
 use meridian_sql_types::row::RowCodec;
@@ -37,6 +37,7 @@ use crate::error_mapping::{QueryError, sql_error};
 use crate::exec::scan::ranges::MAX_BRANCHES;
 use crate::exec::scan::{Modes, TabletTable, Under};
 use crate::plan::Parameters;
+use crate::plan::compiled::stored::generate;
 use crate::query::Reading;
 
 /// Where the rows are that a foreign key refers to.
@@ -64,7 +65,9 @@ impl Target {
         let (relation, order) = own
             .or_else(|| {
                 snapshot.indexes_of(parent.id).find_map(|index| {
-                    let info = index.index.filter(|info| info.unique && info.ready)?;
+                    let info = index.index.filter(|info| {
+                        info.unique && info.ready && snapshot.computed(index.id).is_none()
+                    })?;
                     Some((index, order(index, info.indexed)?))
                 })
             })
@@ -93,6 +96,13 @@ impl Target {
         let keys = self.codec.keys_of(&columns?)?;
         let has_null = |row| values.iter().any(|value| value.is_null(row));
         Ok(keys.into_iter().enumerate().map(|(row, key)| (!has_null(row)).then_some(key)).collect())
+    }
+
+    /// The values of the foreign key's columns that refer to a place.
+    fn values(&self, place: &[u8]) -> Result<Vec<ScalarValue>, SqlError> {
+        let mut values: Vec<_> = self.order.iter().zip(self.codec.decode_key(place)?).collect();
+        values.sort_by_key(|(at, _)| **at);
+        Ok(values.into_iter().map(|(_, value)| value).collect())
     }
 
     /// `(a, b)=(1, x)`, by the names that the columns have in the table given.
@@ -125,7 +135,11 @@ pub(super) async fn enforce(work: &Work<'_>, changes: &mut Changes) -> Result<()
         for (child, key) in snapshot.references_to(lost.table.id) {
             let action = if lost.new.is_some() { key.on_update } else { key.on_delete };
             let mut follow = Follow::new(work, child, key, &lost)?;
+            let constraint = Subject::constraint(child.id, &key.name);
             match action {
+                ReferentialAction::NoAction if work.defers(&constraint) => {
+                    work.defer(constraint, follow.lost_values(changes)?)?;
+                }
                 // What else the statement does may take those rows away.
                 ReferentialAction::NoAction | ReferentialAction::Restrict => forbidden.push(follow),
                 ReferentialAction::SetDefault => {
@@ -147,10 +161,7 @@ pub(super) async fn enforce(work: &Work<'_>, changes: &mut Changes) -> Result<()
     for (place, need) in changes.needs() {
         match changes.holds(&need.target.relation, place) {
             Some(true) => {}
-            Some(false) if is_needed(work, changes, need, place)? => {
-                return Err(not_present(need, place).into());
-            }
-            Some(false) => {}
+            Some(false) => require(work, changes, need, place)?,
             None => unknown.push((place, need)),
         }
     }
@@ -158,12 +169,98 @@ pub(super) async fn enforce(work: &Work<'_>, changes: &mut Changes) -> Result<()
         let places = some.iter().map(|(place, _)| (*place).clone()).collect();
         let there = work.txn.get(places, Mode::Shared, work.context.lock_wait()).await;
         for ((place, need), there) in some.iter().zip(there.map_err(QueryError::from)?) {
-            if there.is_none() && is_needed(work, changes, need, place)? {
-                return Err(not_present(need, place).into());
+            if there.is_none() {
+                require(work, changes, need, place)?;
             }
         }
     }
     Ok(())
+}
+
+/// Fails, or defers the check, if the statement leaves a row that refers to a missing one.
+fn require(
+    work: &Work<'_>,
+    changes: &Changes,
+    need: &Need,
+    place: &[u8],
+) -> Result<(), QueryError> {
+    let constraint = Subject::constraint(need.child.id, &need.target.key.name);
+    if work.defers(&constraint) {
+        return Ok(work.defer(constraint, vec![need.target.values(place)?])?);
+    }
+    if is_needed(work, changes, need, place)? {
+        Err(not_present(need, place).into())
+    } else {
+        Ok(())
+    }
+}
+
+/// Checks that stored rows refer to rows that exist.
+pub(super) async fn check_rows(
+    work: &Work<'_>,
+    child: &Arc<TableInfo>,
+    key: &ForeignKey,
+    rows: &[Vec<ArrayRef>],
+) -> Result<(), QueryError> {
+    let need = Need {
+        child: Arc::clone(child),
+        target: Arc::new(Target::new(&work.scope.snapshot, key)?),
+    };
+    let mut places = BTreeSet::new();
+    for columns in rows {
+        places.extend(
+            need.target.places(&select(child, columns, &key.columns))?.into_iter().flatten(),
+        );
+    }
+    work.stored(child)?;
+    for places in Vec::from_iter(places).chunks(LOOKUPS) {
+        let there = work
+            .txn
+            .get(places.to_vec(), Mode::Shared, work.context.lock_wait())
+            .await
+            .map_err(QueryError::from)?;
+        if let Some((place, _)) = places.iter().zip(there).find(|(_, there)| there.is_none()) {
+            return Err(not_present(&need, place).into());
+        }
+    }
+    Ok(())
+}
+
+/// The stored rows of a table that have one of these lists of values in the columns with these ids.
+pub(super) async fn rows_with(
+    work: &Work<'_>,
+    table: &Arc<TableInfo>,
+    ids: &[u32],
+    values: &[Vec<ScalarValue>],
+    for_writing: bool,
+) -> Result<Vec<Vec<ArrayRef>>, QueryError> {
+    let equal = |values: &Vec<ScalarValue>| {
+        let equal = table.positions_of(ids).zip(values).map(|(position, value)| {
+            let column = &table.columns[position];
+            // No row has a value that its column cannot hold.
+            let value = value.cast_to(&column.pg_type.arrow_type()).ok()?;
+            Some(col(Column::from_name(&column.name)).eq(lit(value)))
+        });
+        conjunction(equal.collect::<Option<Vec<_>>>()?)
+    };
+    let conditions: Vec<Expr> = values.iter().filter_map(equal).collect();
+    let provider = work.scope.relations.table(&table.schema, &table.name);
+    let provider = provider.as_deref().and_then(|found| found.downcast_ref::<TabletTable>());
+    let provider = provider.ok_or_else(|| SqlError::internal("a table without tablets"))?.whole();
+    let mut rows = Vec::new();
+    for condition in conditions.chunks(MAX_BRANCHES).filter_map(|some| disjunction(some.to_vec())) {
+        let scan = Arc::new(provider.read(None, &[condition], None, work.scope.past).await?);
+        let under = if for_writing {
+            work.under(table)
+        } else {
+            Under::new(work.txn, Modes::default(), work.context.lock_wait())
+        };
+        let read =
+            Reading::of(work.context, work.scope, scan, under, work.context.max_transaction_size())
+                .await?;
+        rows.extend(read.batches.iter().map(|batch| batch.columns().to_vec()));
+    }
+    Ok(rows)
 }
 
 /// Whether a row that the statement leaves refers there.
@@ -226,26 +323,15 @@ impl Follow {
         stay && changes.holds(&self.target.relation, place) == Some(true)
     }
 
-    /// The rows of which nothing took the place, as many at a time as key ranges are made of, as conditions on the referring columns.
-    fn conditions(&self, changes: &Changes) -> Result<Vec<Expr>, SqlError> {
-        let child = self.stored.table();
-        let columns: Vec<_> = child.positions_of(&self.target.key.columns).collect();
-        let mut rows: Vec<Expr> = Vec::new();
-        'rows: for (row, place) in self.places.iter().enumerate() {
-            if place.as_ref().is_none_or(|place| self.is_taken(place, changes)) {
-                continue;
-            }
-            let mut equal = Vec::new();
-            for (&column, values) in columns.iter().zip(&self.old) {
-                let column = &child.columns[column];
-                let value = ScalarValue::try_from_array(values, row).map_err(|e| sql_error(&e))?;
-                // What the column can't hold, no row refers to.
-                let Ok(value) = value.cast_to(&column.pg_type.arrow_type()) else { continue 'rows };
-                equal.push(col(Column::from_name(&column.name)).eq(lit(value)));
-            }
-            rows.extend(conjunction(equal));
-        }
-        Ok(rows.chunks(MAX_BRANCHES).filter_map(|some| disjunction(some.to_vec())).collect())
+    /// The referenced values of the lost rows that no other row has replaced.
+    fn lost_values(&self, changes: &Changes) -> Result<Vec<Vec<ScalarValue>>, SqlError> {
+        let rows = self.places.iter().enumerate().filter(|(_, place)| {
+            place.as_ref().is_some_and(|place| !self.is_taken(place, changes))
+        });
+        let values = rows.map(|(row, _)| {
+            self.old.iter().map(|column| ScalarValue::try_from_array(column, row)).collect()
+        });
+        values.collect::<Result<_, _>>().map_err(|error| sql_error(&error))
     }
 
     async fn find(
@@ -254,24 +340,10 @@ impl Follow {
         changes: &Changes,
         for_writing: bool,
     ) -> Result<Found, QueryError> {
-        let (child, scope) = (self.stored.table(), work.scope);
-        let provider = scope.relations.table(&child.schema, &child.name);
-        let provider = provider.as_deref().and_then(|found| found.downcast_ref::<TabletTable>());
-        let provider =
-            provider.ok_or_else(|| SqlError::internal("a table without tablets"))?.whole();
-        let mut found = Found::default();
-        for condition in self.conditions(changes)? {
-            let scan = Arc::new(provider.read(None, &[condition], None, scope.past).await?);
-            let under = if for_writing {
-                work.under(child)
-            } else {
-                Under::new(work.txn, Modes::default(), work.context.lock_wait())
-            };
-            let limit = work.context.max_transaction_size();
-            let read = Reading::of(work.context, scope, scan, under, limit).await?;
-            for batch in read.batches {
-                found.there.extend(changes.untouched(&self.stored, batch.columns())?);
-            }
+        let (child, mut found) = (self.stored.table(), Found::default());
+        let lost = self.lost_values(changes)?;
+        for columns in rows_with(work, child, &self.target.key.columns, &lost, for_writing).await? {
+            found.there.extend(changes.untouched(&self.stored, &columns)?);
         }
         let written = changes.written(&self.stored)?;
         let places = self.target.places(&select(child, &written, &self.target.key.columns))?;
@@ -386,6 +458,7 @@ impl Follow {
                 _ => new_null_array(&wanted, rows),
             };
         }
+        generate(work.scope, child, &mut new)?;
         Ok(new)
     }
 

@@ -9,7 +9,8 @@ use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::sql::sqlparser::ast;
-use meridian_sql_catalog::TableInfo;
+use meridian_sql_catalog::{OwnedBy, TableInfo};
+use meridian_sql_parser::grammar::overriding::Overriding;
 use meridian_sql_parser::inspect::has_subquery;
 use meridian_sql_parser::parameters;
 use meridian_sql_types::assign::assign_array;
@@ -23,6 +24,7 @@ use super::values::{Defaults, Evaluator, Given, is_default, is_literal};
 use super::{Work, Write, reading_plan, refuse_identity};
 use crate::error_mapping::{QueryError, sql_error};
 use crate::plan::analyze::coerce_expression;
+use crate::plan::compiled::stored::generate;
 use crate::plan::{Inference, Parameters, Scope};
 use crate::query::Reading;
 use crate::rewrite::rewritten;
@@ -47,7 +49,8 @@ pub(super) async fn plan(
     refuse(insert)?;
     let target = Target::of(work.scope, target::name(insert)?, "INSERT")?;
     let conflicts = conflicts(work.scope, &target, insert)?;
-    let rows = proposed(work, &target, (insert, with), parameters).await?;
+    let mut rows = proposed(work, &target, (insert, with), parameters).await?;
+    rows.iter_mut().try_for_each(|columns| generate(work.scope, &target.table, columns))?;
     let stored = work.stored(&target.table)?;
     let mut changes = work.changes();
     let (count, rows) = match &conflicts {
@@ -97,28 +100,30 @@ async fn proposed(
         Source::Rows(rows) => {
             let targets = &columns(target, insert, width(rows)?)?;
             let given = |source: usize| !rows.iter().all(|row| is_default(&row.content[source]));
-            refuse_given(scope, table, targets, given)?;
+            let targets = &accepted(scope, table, insert, targets, given)?;
             let read = read_subqueries(work, &target.table, (rows, with), parameters).await?;
             Ok(vec![value_columns(table, (&evaluator, &defaults), targets, rows, read)?])
         }
         Source::Query(query) => {
             let plan = reading_plan(scope, &query, parameters)?;
             let targets = &columns(target, insert, plan.schema().fields().len())?;
-            refuse_given(scope, table, targets, |_| true)?;
+            let targets = &accepted(scope, table, insert, targets, |_| true)?;
             let mut types: Vec<PgType> =
                 plan.schema().fields().iter().map(|field| PgType::of_field(field)).collect();
             untype_literals(&query.body, &mut types);
             let limit = context.max_transaction_size();
-            let reading = Reading::run(context, scope, &plan, work.under(table), limit).await?;
+            let reading =
+                Reading::run(context, scope, &plan, work.source_under(table), limit).await?;
             let whole = |batch: &RecordBatch| {
-                let column = |position: usize| match targets.iter().position(|&t| t == position) {
-                    Some(source) => {
-                        let (values, column) = (batch.column(source), &table.columns[position]);
-                        let (from, to) = (types[source], column.pg_type);
-                        assign_array(values, from, to, &column.name, &scope.format)
-                    }
-                    None => defaults.array(table, position, batch.num_rows()),
-                };
+                let column =
+                    |position: usize| match targets.iter().position(|&t| t == Some(position)) {
+                        Some(source) => {
+                            let (values, column) = (batch.column(source), &table.columns[position]);
+                            let (from, to) = (types[source], column.pg_type);
+                            assign_array(values, from, to, &column.name, &scope.format)
+                        }
+                        None => defaults.array(table, position, batch.num_rows()),
+                    };
                 (0..table.columns.len()).map(column).collect::<Result<Vec<_>, _>>()
             };
             Ok(reading.batches.iter().map(whole).collect::<Result<_, _>>()?)
@@ -126,19 +131,31 @@ async fn proposed(
     }
 }
 
-/// Refuses values for columns that take their own only.
-fn refuse_given(
+/// The column that each value goes to; none if OVERRIDING USER VALUE ignores it. Refuses values for
+/// columns that generate their own.
+fn accepted(
     scope: &Scope,
     table: &TableInfo,
+    insert: &ast::Insert,
     targets: &[usize],
     given: impl Fn(usize) -> bool,
-) -> Result<(), SqlError> {
-    let given = targets.iter().enumerate().filter(|(source, _)| given(*source));
-    given.map(|(_, &position)| position).try_for_each(|position| {
-        refuse_identity(&scope.snapshot, table, position, |name| {
-            format!("cannot insert a non-DEFAULT value into column \"{name}\"")
-        })
-    })
+) -> Result<Vec<Option<usize>>, SqlError> {
+    let is_identity = |position: usize| {
+        let owned = scope.snapshot.sequence_of(table.id, table.columns[position].id);
+        owned.is_some_and(|(_, kind)| kind != OwnedBy::Serial)
+    };
+    let accepted = |(source, &position): (usize, &usize)| match Overriding::of(insert)
+        .filter(|_| is_identity(position))
+    {
+        Some(Overriding::User) => Ok(None),
+        None if given(source) => {
+            let message =
+                |name: &str| format!("cannot insert a non-DEFAULT value into column \"{name}\"");
+            refuse_identity(&scope.snapshot, table, position, message).map(|()| Some(position))
+        }
+        _ => Ok(Some(position)),
+    };
+    targets.iter().enumerate().map(accepted).collect()
 }
 
 /// A quoted literal in the select list takes the type of the column that it is inserted into.
@@ -197,7 +214,8 @@ async fn read_subqueries(
     let Some(query) = subqueries(rows, with)? else { return Ok(BTreeMap::new()) };
     let plan = reading_plan(work.scope, &query, parameters)?;
     let limit = work.context.max_transaction_size();
-    let read = Reading::run(work.context, work.scope, &plan, work.under(table), limit).await?;
+    let read =
+        Reading::run(work.context, work.scope, &plan, work.source_under(table), limit).await?;
     let row = read.batches.iter().find(|batch| batch.num_rows() > 0);
     let row = row.ok_or_else(|| SqlError::internal("the subqueries of VALUES gave no row"))?;
     let mut values = BTreeMap::new();
@@ -212,12 +230,12 @@ async fn read_subqueries(
 fn value_columns(
     table: &TableInfo,
     (evaluator, defaults): (&Evaluator<'_>, &Defaults<'_>),
-    targets: &[usize],
+    targets: &[Option<usize>],
     rows: &[Row],
     mut read: BTreeMap<(usize, usize), Given>,
 ) -> Result<Vec<ArrayRef>, SqlError> {
     let column = |position: usize| {
-        let Some(source) = targets.iter().position(|&target| target == position) else {
+        let Some(source) = targets.iter().position(|&target| target == Some(position)) else {
             return defaults.array(table, position, rows.len());
         };
         let column = &table.columns[position];

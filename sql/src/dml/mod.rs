@@ -13,6 +13,7 @@ mod changes;
 mod checks;
 mod conflict;
 mod copy_from;
+mod deferred;
 mod foreign_keys;
 mod insert;
 mod interleave;
@@ -25,6 +26,7 @@ mod update;
 mod values;
 
 pub(crate) use copy_from::{copied_columns, copy, lock_copied, readable_columns};
+pub(crate) use deferred::check_deferred;
 pub(crate) use leader::only_leader;
 pub(crate) use values::next_of;
 
@@ -117,6 +119,15 @@ impl Work<'_> {
         Under::new(self.txn, modes, self.context.lock_wait())
     }
 
+    /// The same for the source query, which does not see what other parts of its statement have written.
+    fn source_under(&self, table: &TableInfo) -> Under {
+        let mut under = self.under(table);
+        if let Some(with_queries) = &self.context.with_queries {
+            under.own = with_queries.before.clone();
+        }
+        under
+    }
+
     /// Runs the source query of an UPDATE or DELETE of a table. The query is built only if it has to
     /// be planned.
     async fn read_source(
@@ -129,15 +140,20 @@ impl Work<'_> {
         let with_text = || query().map(|query| (query.clone(), query.to_string().into()));
         if let Some(text) = self.text
             && let Some(compiled) = CompiledQuery::of(scope, (text, parameters), with_text)
-            && let Some(reading) =
-                Reading::compiled(context, scope, (&compiled, parameters), self.under(table), limit)
-                    .await?
+            && let Some(reading) = Reading::compiled(
+                context,
+                scope,
+                (&compiled, parameters),
+                self.source_under(table),
+                limit,
+            )
+            .await?
         {
             return Ok((reading, Arc::clone(&compiled.columns)));
         }
         let plan = reading_plan(scope, &query()?, parameters)?;
         let reading =
-            Box::pin(Reading::run(context, scope, &plan, self.under(table), limit)).await?;
+            Box::pin(Reading::run(context, scope, &plan, self.source_under(table), limit)).await?;
         Ok((reading, result_columns(&plan)))
     }
 
@@ -153,7 +169,7 @@ impl Work<'_> {
     /// A table whose rows are about to change, and its indexes.
     fn stored(&self, table: &Arc<TableInfo>) -> Result<Stored, QueryError> {
         self.planned_under(table)?;
-        let stored = Stored::new(&self.scope.snapshot, table)?;
+        let stored = Stored::new(self.scope, table)?;
         stored.concerned().try_for_each(|relation| self.planned_under(relation))?;
         Ok(stored)
     }
@@ -314,6 +330,40 @@ pub(crate) async fn run_within(context: &StatementContext, sql: &str) -> Result<
     run_in(context, txn, &write, &none).await.map(drop)
 }
 
+/// The values of an expression over rows of a table, and their type.
+pub(crate) async fn evaluate_rows(
+    context: &StatementContext,
+    table: &Arc<TableInfo>,
+    expr: &ast::Expr,
+    columns: &[ArrayRef],
+) -> Result<(ArrayRef, PgType), SqlError> {
+    let txn = context.block_txn().ok_or_else(|| SqlError::internal("in no transaction"))?;
+    let scope = rows::written(&context.scope(), table, &[columns.to_vec()])?;
+    let plan = reading_plan(
+        &scope,
+        &source_query::of_rows(table, vec![expr.clone()])?,
+        &Parameters::default(),
+    )?;
+    let under = Under::new(txn, Modes::default(), context.lock_wait());
+    let read =
+        Reading::run(context, &scope, &plan, under, usize::MAX).await.map_err(|error| error.sql)?;
+    let parts: Vec<&dyn Array> =
+        read.batches.iter().map(|batch| batch.column(0).as_ref()).collect();
+    let values = datafusion::arrow::compute::concat(&parts)
+        .ok()
+        .filter(|values| Some(values.len()) == columns.first().map(Array::len));
+    let values = values
+        .ok_or_else(|| SqlError::unsupported("this expression must have one value for each row"))?;
+    Ok((
+        values,
+        if values::is_literal(expr) {
+            PgType::Unknown
+        } else {
+            PgType::of_field(plan.schema().field(0))
+        },
+    ))
+}
+
 /// Adds the rows of a query to a table, in the session's transaction; how many there are.
 pub(crate) async fn fill(
     context: &StatementContext,
@@ -408,6 +458,8 @@ async fn compute(
         }
         None => None,
     };
+    let unchecked = std::mem::take(&mut changes.unchecked);
+    let savepoint = (!unchecked.is_empty()).then(|| txn.savepoint());
     for mutation in changes.finish() {
         match mutation {
             Mutation::Insert { key, value } => {
@@ -416,6 +468,11 @@ async fn compute(
             Mutation::Put { key, value } => txn.put(key, value),
             Mutation::Delete { key } => txn.delete(key),
         }
+    }
+    if let Some(savepoint) = savepoint {
+        Box::pin(deferred::check_entries(&work, unchecked))
+            .await
+            .inspect_err(|_| txn.roll_back_to(savepoint))?;
     }
     context.resources().write_counts.add(table.id, count);
     // Other statements lock each row, so spilling would only leave the leader's memory unbounded.
@@ -481,7 +538,7 @@ fn duplicate(snapshot: &CatalogSnapshot, key: &[u8]) -> SqlError {
         return duplicate_entry(table, index, key);
     }
     match relation {
-        Some(table) => duplicate_key(table, key),
+        Some(table) => duplicate_key(snapshot, table, key),
         None => txn_error(&TxnError::DuplicateKey { key: key.to_vec() }),
     }
 }
@@ -503,6 +560,10 @@ fn refuse_identity(
     message: impl FnOnce(&str) -> String,
 ) -> Result<(), SqlError> {
     let column = &table.columns[position];
+    if snapshot.generation(table.id, column.id).is_some() {
+        let detail = format!("Column \"{}\" is a generated column.", column.name);
+        return Err(SqlError::new(SqlState::GENERATED_ALWAYS, message(&column.name)).detail(detail));
+    }
     match snapshot.sequence_of(table.id, column.id) {
         Some((_, OwnedBy::Always)) => {
             let name = &column.name;
@@ -515,8 +576,8 @@ fn refuse_identity(
 }
 
 /// `23505` with all that clients look at.
-fn duplicate_key(table: &TableInfo, key: &[u8]) -> SqlError {
-    let constraint = table.primary_key_name();
+fn duplicate_key(snapshot: &CatalogSnapshot, table: &TableInfo, key: &[u8]) -> SqlError {
+    let constraint = snapshot.primary_key_name(table);
     let error = SqlError::unique(&table.schema, &table.name, &constraint);
     let described = codec::row_codec(table)
         .and_then(|codec| codec.describe_key(key, &SessionFormat::default()));
@@ -582,6 +643,26 @@ impl<'a> Dml<'a> {
         Self { text: Some(text), ..self }
     }
 
+    /// Whether it only adds rows, without looking at those that its table has.
+    pub(crate) fn only_adds(&self) -> bool {
+        matches!(self.write, Verb::Insert(insert) if insert.on.is_none())
+    }
+
+    /// Whether it has RETURNING.
+    pub(crate) fn returns_rows(&self) -> bool {
+        matches!(self.returning(), Ok(Some(_)))
+    }
+
+    /// The table that it writes.
+    pub(crate) fn table(&self, scope: &Scope) -> Result<Arc<TableInfo>, SqlError> {
+        Ok(match self.write {
+            Verb::Insert(insert) => Target::of(scope, target::name(insert)?, "INSERT")?.table,
+            Verb::Update(update) => update::updated(scope, update)?.table,
+            Verb::Delete(delete) | Verb::Truncate(delete) => update::deleted(scope, delete)?.table,
+            Verb::Copy(copied, _) => target::table(scope, &copied.table)?,
+        })
+    }
+
     /// What it is called.
     pub(crate) fn verb(&self) -> &'static str {
         match self.write {
@@ -644,7 +725,11 @@ pub(crate) fn check_default(
         return assign::check(PgType::Int8, column.pg_type, &column.name);
     }
     let value = |scope| values::Evaluator::new(scope, &none).value(&expr, column);
-    let now = value(scope)?;
+    let now = match value(scope) {
+        // As in PostgreSQL, a value that does not fit its column fails only when it is used.
+        Err(error) if error.sqlstate == SqlState::STRING_DATA_RIGHT_TRUNCATION => return Ok(()),
+        now => now?,
+    };
     if let Cow::Owned(stored) = scope.for_stored_expressions()
         && values::is_literal(&expr)
         && value(&stored).ok() != Some(now)

@@ -78,3 +78,21 @@ pub(super) fn under(with: Option<&ast::With>, query: &ast::Query) -> ast::Query 
     }
     query
 }
+
+/// A query of these expressions over the rows of a table.
+pub(super) fn of_rows(
+    table: &meridian_sql_catalog::TableInfo,
+    expressions: Vec<ast::Expr>,
+) -> Result<ast::Query, SqlError> {
+    let item = |(place, expr)| ast::SelectItem::ExprWithAlias {
+        expr,
+        alias: ast::Ident::with_quote('"', format!("\u{1}{place}")),
+    };
+    let name = [&table.schema, &table.name].map(|name| ast::Ident::with_quote('"', name));
+    select(
+        None,
+        expressions.into_iter().enumerate().map(item).collect(),
+        vec![from(&name.to_vec().into(), None)],
+        None,
+    )
+}

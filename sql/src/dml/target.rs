@@ -9,7 +9,7 @@ use datafusion::common::TableReference;
 use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::updatable::{NO_COLUMNS, Obstacle, Updatable};
-use meridian_sql_catalog::{TableInfo, ViewInfo};
+use meridian_sql_catalog::{CatalogSnapshot, TableInfo, ViewInfo};
 use meridian_sql_parser::fold;
 use meridian_sql_types::{SqlError, SqlState};
 
@@ -253,12 +253,24 @@ pub(super) fn columns(table: &TableInfo, names: &[ast::Ident]) -> Result<Vec<usi
     Ok(positions)
 }
 
-/// The positions of the named columns, or of all of them.
-pub(super) fn all_or_these(
+/// The positions of the columns that COPY names, or of all that are not generated.
+pub(super) fn copied(
+    snapshot: &CatalogSnapshot,
     table: &TableInfo,
     names: &[ast::Ident],
 ) -> Result<Vec<usize>, SqlError> {
-    if names.is_empty() { Ok((0..table.shown()).collect()) } else { columns(table, names) }
+    let is_generated =
+        |position: &usize| snapshot.generation(table.id, table.columns[*position].id).is_some();
+    if names.is_empty() {
+        return Ok((0..table.shown()).filter(|position| !is_generated(position)).collect());
+    }
+    let positions = columns(table, names)?;
+    if let Some(position) = positions.iter().copied().find(is_generated) {
+        let message = format!("column \"{}\" is a generated column", table.columns[position].name);
+        return Err(SqlError::new(SqlState::INVALID_COLUMN_REFERENCE, message)
+            .detail("Generated columns cannot be used in COPY."));
+    }
+    Ok(positions)
 }
 
 /// The position of a named column.

@@ -22,6 +22,7 @@ use super::target::{self, Target};
 use super::values::{Defaults, Evaluator, is_default};
 use super::{Work, Write, infer_reading, reading_plan, refuse_identity, source_query};
 use crate::error_mapping::{QueryError, sql_error};
+use crate::plan::compiled::stored::generate;
 use crate::plan::{Inference, Parameters, Scope};
 
 /// Where a new value comes from.
@@ -162,6 +163,7 @@ impl<'a> Assigning<'a> {
                     }
                 };
             }
+            generate(work.scope, table, &mut new)?;
             stored.replace(old, &new, changes)?;
             count += rows as u64;
             new.extend_from_slice(&batch.columns()[width..width + self.joined.len()]);

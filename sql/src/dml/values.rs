@@ -220,7 +220,19 @@ impl<'e> Defaults<'e> {
 
     fn of(&self, table: &TableInfo, position: usize) -> Result<&Value, SqlError> {
         let parsed = self.defaults[position].get_or_init(|| {
-            let Some(text) = &table.columns[position].default else { return Ok(Value::Null) };
+            let column = &table.columns[position];
+            let of_domain = || {
+                self.evaluator
+                    .scope
+                    .snapshot
+                    .column_type(table.id, column.id)?
+                    .domain()?
+                    .default
+                    .as_ref()
+            };
+            let Some(text) = column.default.as_ref().or_else(of_domain) else {
+                return Ok(Value::Null);
+            };
             let expr = parse_expression(text)?;
             Ok(match next_of(self.evaluator.scope, Some(&table.schema), &expr) {
                 Some(sequence) => Value::Next(sequence),

@@ -23,13 +23,17 @@ mod cte;
 mod decorrelate;
 pub(crate) mod limits;
 mod normalize;
+pub(crate) mod object_names;
 mod optimizer;
+mod origin;
 mod parameters;
-pub(crate) mod planner;
+mod planner;
 pub(crate) mod resources;
 pub(crate) mod scope;
+pub(crate) mod session_calls;
 pub(crate) mod template;
 pub(crate) mod updatable_views;
+pub(crate) mod user_objects;
 pub(crate) mod views;
 
 pub(crate) use parameters::{Inference, Parameters};

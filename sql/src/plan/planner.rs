@@ -32,9 +32,9 @@ use meridian_truetime::Moment;
 use super::analyze::coerce;
 use super::analyze::literals::PgTypePlanner;
 use super::cte::{materialized, recursive};
-use super::decorrelate;
 use super::normalize::{functional_dependencies, normalize, unions};
 use super::scope::Scope;
+use super::{decorrelate, object_names, user_objects};
 use crate::error_mapping::sql_error;
 use crate::plan;
 use crate::rewrite::dialect::rewrite_expression;
@@ -93,6 +93,7 @@ impl Scope {
         parameters: &[Option<FieldRef>],
     ) -> Result<LogicalPlan, SqlError> {
         refuse_locks(&query)?;
+        user_objects::resolve(self, &mut query)?;
         resolve_names(self, &mut query)?;
         let shares = materialized::mark(self, &mut query);
         let formats = (self.constants.as_ref().unwrap_or(&self.format), &self.format);
@@ -105,6 +106,7 @@ impl Scope {
             .and_then(normalize)
             .and_then(functional_dependencies::forgotten)
             .and_then(|plan| coerce(plan, formats.0, formats.1))
+            .and_then(|plan| object_names::in_casts(self, plan))
             .and_then(|plan| if shares { materialized::share_marked(plan) } else { Ok(plan) })
             .and_then(|plan| decorrelate::unnest(plan, formats))
             .and_then(|plan| functional_dependencies::hidden(plan, false))
@@ -125,9 +127,24 @@ impl Scope {
     ) -> Result<Expr, SqlError> {
         limits::syntax::check(&expression)?;
         rewrite_expression(&mut expression);
+        user_objects::resolve(self, &mut expression)?;
         let planner = SqlToRel::new_with_options(self, parser_options());
         let mut context = PlannerContext::new().with_prepare_param_data_types(parameters.to_vec());
         planner.sql_to_expr(expression, schema, &mut context).map_err(|e| sql_error(&e))
+    }
+
+    /// Whether a function of any kind has this name in `pg_catalog`.
+    pub(crate) fn is_built_in(&self, name: &str) -> bool {
+        self.session.scalar_functions().contains_key(name) && !functions::is_foreign(name)
+            || self.is_other_function(name)
+    }
+
+    /// Whether a function that is not scalar has this name.
+    fn is_other_function(&self, name: &str) -> bool {
+        self.session.aggregate_functions().contains_key(name)
+            || self.session.window_functions().contains_key(name)
+            || self.session.higher_order_functions().contains_key(name)
+            || name == "unnest"
     }
 
     /// Analyzes and optimizes.
@@ -211,7 +228,10 @@ impl ContextProvider for Scope {
     }
 
     fn get_type_planner(&self) -> Option<Arc<dyn TypePlanner>> {
-        Some(Arc::new(PgTypePlanner))
+        Some(Arc::new(PgTypePlanner {
+            catalog: Arc::clone(&self.snapshot),
+            search_path: Arc::clone(&self.search_path),
+        }))
     }
 
     fn get_function_meta(&self, name: &str) -> Option<Arc<ScalarUDF>> {
@@ -220,12 +240,11 @@ impl ContextProvider for Scope {
         if found.is_some() && !functions::is_foreign(name) {
             return found.cloned();
         }
+        if let Some(found) = self.calls.function(&self.snapshot, name) {
+            return Some(found);
+        }
         // What isn't there is refused with the types of its arguments, which only a function sees.
-        let another = self.session.aggregate_functions().contains_key(name)
-            || self.session.window_functions().contains_key(name)
-            || self.session.higher_order_functions().contains_key(name)
-            || name == "unnest"
-            || name.contains('.');
+        let another = self.is_other_function(name) || name.contains('.');
         (!another).then(|| Arc::new(functions::missing(name)))
     }
 

@@ -35,7 +35,7 @@ use crate::cluster_view::ClusterView;
 use crate::error_mapping::sql_error;
 use crate::exec::scan::ranges::MAX_RANGES;
 use crate::exec::scan::{TabletTable, Ways};
-use crate::system::meridian;
+use crate::system::{meridian, sequence};
 use crate::tablets::Tablets;
 use crate::tablets::catalog_cache::CatalogCache;
 use crate::tablets::row_ids::RowIds;
@@ -116,6 +116,7 @@ impl Resources {
             cluster: Arc::clone(&self.cluster),
             functions: Arc::clone(&self.functions),
             postgres,
+            sequences: Arc::clone(&self.sequences),
             providers: Mutex::default(),
         })
     }
@@ -126,6 +127,7 @@ struct AllRelations {
     tablets: Arc<dyn Tablets>,
     cluster: Arc<dyn ClusterView>,
     functions: Arc<TaskContext>,
+    sequences: Arc<Sequences>,
     postgres: [(&'static str, Arc<dyn SchemaProvider>); 2],
     /// The stored tables that were asked for, by id.
     providers: Mutex<BTreeMap<u64, Arc<TabletTable>>>,
@@ -137,13 +139,21 @@ impl Relations for AllRelations {
             let mut providers = self.providers.lock().unwrap_or_else(PoisonError::into_inner);
             let provider = providers.entry(table.id).or_insert_with(|| {
                 let ways = Ways {
-                    indexes: self.snapshot.indexes_of(table.id).cloned().collect(),
+                    indexes: self
+                        .snapshot
+                        .indexes_of(table.id)
+                        .filter(|index| self.snapshot.computed(index.id).is_none())
+                        .cloned()
+                        .collect(),
                     counted: self.snapshot.counted().get(&table.id).cloned(),
                     functions: Arc::clone(&self.functions),
                 };
                 Arc::new(TabletTable::new(Arc::clone(table), ways, Arc::clone(&self.tablets)))
             });
             return Some(Arc::clone(provider) as _);
+        }
+        if let Some(sequence) = self.snapshot.sequence(schema, name) {
+            return Some(sequence::relation(sequence, &self.sequences, &self.tablets));
         }
         if schema == catalog::SYSTEM_SCHEMA {
             return meridian::table(name, &self.snapshot, &self.cluster);
@@ -203,7 +213,7 @@ pub(crate) fn base_state(runtime: Arc<RuntimeEnv>, env: &Env) -> SessionState {
         .with_optimizer_rules(optimizer::logical_rules())
         .with_runtime_env(runtime)
         .with_default_features()
-        .with_type_planner(Arc::new(PgTypePlanner))
+        .with_type_planner(Arc::new(PgTypePlanner::default()))
         .with_scalar_functions(functions)
         .with_aggregate_functions(aggregates)
         .with_physical_optimizer_rules(optimizer::physical_rules())

@@ -15,7 +15,9 @@ use datafusion::logical_expr::planner::{ContextProvider, ExprPlanner};
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog as catalog;
 use meridian_sql_catalog::admin_functions::check;
-use meridian_sql_catalog::{CatalogSnapshot, PUBLIC, SequenceInfo, TableInfo, ViewInfo};
+use meridian_sql_catalog::{
+    CatalogSnapshot, PUBLIC, SequenceInfo, TEMPORARY, TableInfo, ViewInfo, temporary_owner,
+};
 use meridian_sql_parser::identifier::identifiers;
 use meridian_sql_parser::search_path::with_system;
 use meridian_sql_parser::{fold, quote_identifier};
@@ -23,11 +25,14 @@ use meridian_sql_types::{DateOrder, SessionFormat, SqlError, SqlState};
 use meridian_truetime::Timestamp;
 
 use super::cache::Variant;
+use super::compiled::stored;
 use super::resources::{Resources, expr_planners};
+use super::session_calls::SessionCalls;
 use super::views;
 use crate::exec::scan::{ReadsAsOf, TabletTable};
 use crate::rewrite::Resolver;
 use crate::system::meridian;
+use crate::tablets::catalog_cache::CatalogCache;
 use crate::tablets::sequences::Numbers;
 
 /// Finds tables that aren't the catalog's own rows.
@@ -66,6 +71,9 @@ pub(crate) struct Scope {
     pub(crate) planners: Arc<[Arc<dyn ExprPlanner>]>,
     /// The session's, of sequences.
     pub(crate) numbers: Arc<Numbers>,
+    pub(crate) calls: Arc<SessionCalls>,
+    /// The cache of its database's catalog.
+    pub(crate) catalog: Arc<CatalogCache>,
     /// Counts what planning takes.
     pub(crate) planning: Arc<Spent>,
     /// The earliest time that the statement may read as of, if that isn't now.
@@ -228,11 +236,7 @@ impl Scope {
             if let Some(index) = self.index_named(name) {
                 return Err(not_opened(&index));
             }
-            Err(match self.sequence_named(name.schema(), name.table()) {
-                Some(_) => SqlError::unsupported("a sequence as a table is not supported")
-                    .hint("Use nextval, currval and setval, or pg_sequences."),
-                None => undefined_table(name),
-            })
+            Err(undefined_table(name))
         })
     }
 
@@ -242,6 +246,7 @@ impl Scope {
         schema: &str,
         name: &str,
     ) -> Option<Result<Arc<dyn TableProvider>, SqlError>> {
+        let schema = self.schema_meant(schema);
         match self.relations.table(schema, name) {
             Some(table) => Some(Ok(table)),
             None if (schema, name) == (catalog::SYSTEM_SCHEMA, check::NAME) => {
@@ -253,10 +258,35 @@ impl Scope {
 
     /// The hidden relation behind `meridian.check`, whose argument is resolved in this scope.
     fn check_relation(&self) -> Arc<dyn TableProvider> {
-        let Resources { tablets, catalog, protocol, .. } = self.resources.as_ref();
-        let (tablets, catalog, scope) = (Arc::clone(tablets), Arc::clone(catalog), self.clone());
-        let checker = meridian::check::Checker { tablets, catalog, protocol: *protocol };
+        let Resources { tablets, protocol, .. } = self.resources.as_ref();
+        let (tablets, catalog, scope, own) =
+            (Arc::clone(tablets), Arc::clone(&self.catalog), self.clone(), self.clone());
+        let entries = Arc::new(
+            move |snapshot: &Arc<CatalogSnapshot>,
+                  table: &Arc<TableInfo>,
+                  index: &Arc<TableInfo>| {
+                stored::entries(
+                    &Self { snapshot: Arc::clone(snapshot), ..own.clone() },
+                    table,
+                    index,
+                )
+            },
+        );
+        let checker = meridian::check::Checker { tablets, catalog, protocol: *protocol, entries };
         meridian::check::relation(checker, Box::new(move |name| user_table(&scope, name)))
+    }
+
+    /// The session's schema for temporary tables, which comes first in its search path.
+    pub(crate) fn temporary_schema(&self) -> Option<&str> {
+        self.search_path
+            .first()
+            .map(String::as_str)
+            .filter(|schema| temporary_owner(schema).is_some())
+    }
+
+    /// `pg_temp` stands for that schema.
+    pub(crate) fn schema_meant<'n>(&'n self, schema: &'n str) -> &'n str {
+        self.temporary_schema().filter(|_| schema == TEMPORARY).unwrap_or(schema)
     }
 
     /// The view that a name stands for.
@@ -271,7 +301,9 @@ impl Scope {
         name: &str,
     ) -> Option<&'n str> {
         let is_there = |schema: &&str| self.snapshot.is_taken(schema, name);
-        schema.or_else(|| self.search_path.iter().map(String::as_str).find(is_there))
+        schema
+            .map(|schema| self.schema_meant(schema))
+            .or_else(|| self.search_path.iter().map(String::as_str).find(is_there))
     }
 
     /// A relation's name as an identifier, with its schema where it isn't found without.

@@ -13,7 +13,9 @@ use datafusion::sql::sqlparser::ast;
 use meridian_sql_types::{ColumnDescription, PG_TYPE_KEY, PgType, SqlError};
 
 use super::cache::{CachedPlan, PlanKey};
+use super::object_names;
 use super::optimizer::simplify::{input_schema, simplify};
+use super::origin::origin;
 use super::parameters::{Inference, Parameters};
 use super::scope::Scope;
 use crate::error_mapping::sql_error;
@@ -54,6 +56,7 @@ pub(crate) fn template(
         return Ok(cached);
     }
     let plan = scope.plan_query(rewritten(query)?, fields)?;
+    let plan = object_names::in_result(scope, plan).map_err(|e| sql_error(&e))?;
     // What the optimizer would replace by its value must be optimized at each execution.
     let optimized = !calls_stable(&plan)?;
     let plan = Arc::new(if optimized { scope.optimize(&plan)? } else { plan });
@@ -185,9 +188,15 @@ pub(super) fn calls_only_shared_functions(
 
 /// The columns of a plan's result.
 pub(crate) fn result_columns(plan: &LogicalPlan) -> Arc<[ColumnDescription]> {
-    let describe =
-        |field: &FieldRef| ColumnDescription::new(shown(field.name()), PgType::of_field(field));
-    plan.schema().fields().iter().map(describe).collect()
+    let describe = |(position, field): (usize, &FieldRef)| {
+        let (table_oid, column_number) = origin(plan, position).unzip();
+        ColumnDescription {
+            table_oid,
+            column_number,
+            ..ColumnDescription::new(shown(field.name()), PgType::of_field(field))
+        }
+    };
+    plan.schema().fields().iter().enumerate().map(describe).collect()
 }
 
 /// The columns of a query's result. Parameters whose type nothing determines become `text`.

@@ -218,6 +218,7 @@ async fn attempt(
         }
     }
     let repeats = repeats
+        && executor.context().temporary_schema().is_none()
         && !executor.context().resources().protocol.has_leaders()
         && program.is_closed(&executor.context().scope())
         && !program.wanders();

@@ -69,15 +69,15 @@ pub(super) struct Run<'r> {
     first: Option<&'r Budget>,
 }
 
-fn null(pg_type: PgType) -> Result<ScalarValue, SqlError> {
+pub(super) fn null(pg_type: PgType) -> Result<ScalarValue, SqlError> {
     ScalarValue::try_from(&pg_type.arrow_type()).map_err(|error| sql_error(&error))
 }
 
 /// A variable's type as that of a parameter, which has no length.
 fn of_parameter(pg_type: PgType) -> PgType {
     match pg_type {
-        PgType::Array(_) | PgType::Char(_) => pg_type,
-        other => other.base().plain(),
+        PgType::Char(_) => pg_type,
+        other => other.without_modifier(),
     }
 }
 
@@ -119,6 +119,18 @@ impl<'r> Run<'r> {
             Value::Record(_) => None,
         });
         Ok((values.collect(), self.trail))
+    }
+
+    /// Runs a function, and returns its result if it has come to a RETURN.
+    pub(super) async fn result(
+        mut self,
+        executor: &mut dyn Executor,
+    ) -> Result<Option<ScalarValue>, SqlError> {
+        let next = self.steps(executor, &self.program.steps).await?;
+        Ok(match self.values.swap_remove(1 + self.procedure.arguments.len()) {
+            Value::One(value) if next == Next::Return => Some(value),
+            _ => None,
+        })
     }
 
     fn steps<'a>(

@@ -31,6 +31,7 @@
 mod budget;
 mod call;
 mod deterministic;
+mod function;
 mod interpreter;
 mod names;
 mod parser;
@@ -38,6 +39,7 @@ mod program;
 mod reexecution;
 
 pub(crate) use call::{call, describe};
+pub(crate) use function::call_function;
 pub(crate) use reexecution::reexecute;
 
 use std::collections::BTreeMap;
@@ -47,7 +49,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use datafusion::common::ScalarValue;
 use datafusion::sql::sqlparser::ast;
 use futures::future::BoxFuture;
-use meridian_sql_catalog::{PUBLIC, ProcedureInfo};
+use meridian_sql_catalog::{FunctionInfo, PUBLIC, ProcedureInfo};
 use meridian_sql_parser::{Statement, fold};
 use meridian_sql_types::{PgType, SqlError};
 
@@ -62,20 +64,24 @@ use crate::prepared::Prepared;
 pub(crate) struct Programs(BTreeMap<u64, (u64, Arc<str>, Arc<Program>)>);
 
 impl Programs {
-    pub(crate) fn get(
+    fn get(
         &mut self,
         scope: &Scope,
-        of: &ProcedureInfo,
+        id: u64,
+        read: impl FnOnce() -> Result<Program, SqlError>,
     ) -> Result<Arc<Program>, SqlError> {
         let version = scope.snapshot.version;
-        if let Some((known, settings, program)) = self.0.get(&of.id)
+        if let Some((known, settings, program)) = self.0.get(&id)
             && (*known, settings) == (version, &scope.settings)
         {
             return Ok(Arc::clone(program));
         }
-        let program = Arc::new(read(scope, of)?);
-        self.0.retain(|id, _| scope.snapshot.procedures().values().any(|own| own.id == *id));
-        self.0.insert(of.id, (version, Arc::clone(&scope.settings), Arc::clone(&program)));
+        let program = Arc::new(read()?);
+        self.0.retain(|id, _| {
+            scope.snapshot.procedures().values().any(|own| own.id == *id)
+                || scope.snapshot.functions().any(|own| own.routine.id == *id)
+        });
+        self.0.insert(id, (version, Arc::clone(&scope.settings), Arc::clone(&program)));
         Ok(program)
     }
 }
@@ -85,11 +91,18 @@ impl Programs {
 /// # Errors
 /// `42601`, `0A000` and others for what is wrong with it.
 pub(crate) fn read(scope: &Scope, procedure: &ProcedureInfo) -> Result<Program, SqlError> {
-    parser::read(scope, procedure).map_err(|mut error| {
-        // It would be one in the text of the statement.
-        error.position = None;
-        error
-    })
+    parser::read(scope, procedure, None).map_err(without_position)
+}
+
+/// Reads a function's text.
+pub(crate) fn read_function(scope: &Scope, function: &FunctionInfo) -> Result<Program, SqlError> {
+    parser::read(scope, &function.routine, Some(function)).map_err(without_position)
+}
+
+/// A position in a routine's text would be taken for one in the client's statement.
+fn without_position(mut error: SqlError) -> SqlError {
+    error.position = None;
+    error
 }
 
 /// After a failed re-execution, this many calls of the procedure are not re-executed.
@@ -146,5 +159,9 @@ pub(crate) trait Executor: Send + Sync {
 /// The program of a procedure, under the executor's current catalog and settings.
 fn compiled(executor: &dyn Executor, of: &ProcedureInfo) -> Result<Arc<Program>, SqlError> {
     let scope = executor.context().scope();
-    executor.programs().lock().unwrap_or_else(PoisonError::into_inner).get(&scope, of)
+    executor
+        .programs()
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .get(&scope, of.id, || read(&scope, of))
 }

@@ -31,6 +31,8 @@ pub(super) struct Names<'n> {
     pub(super) frames: &'n [BTreeMap<String, usize>],
     /// What the parameters are.
     pub(super) uses: Vec<Use>,
+    /// As in a function in SQL, a name is a column if it can be one.
+    pub(super) columns_win: bool,
     /// The columns of the queries around a name.
     levels: Vec<Columns>,
     /// What queries in WITH select, by their names.
@@ -48,7 +50,17 @@ impl<'n> Names<'n> {
     ) -> Self {
         let (uses, levels, sources) = (Vec::new(), Vec::new(), Vec::new());
         let with = BTreeMap::new();
-        Self { scope, procedure, variables, frames, uses, levels, with, sources }
+        Self {
+            scope,
+            procedure,
+            variables,
+            frames,
+            uses,
+            columns_win: false,
+            levels,
+            with,
+            sources,
+        }
     }
 
     fn find(&self, name: &str) -> Option<usize> {
@@ -154,6 +166,9 @@ impl<'n> Names<'n> {
             return Ok(is_record.then_some(Use { variable, part: Part::Field(field) }));
         }
         if self.levels.iter().any(|columns| columns.contains(&name)) {
+            if self.columns_win {
+                return Ok(None);
+            }
             let message = format!("column reference \"{name}\" is ambiguous");
             return Err(SqlError::new(SqlState::AMBIGUOUS_COLUMN, message)
                 .detail("It could refer to either a PL/pgSQL variable or a table column.")

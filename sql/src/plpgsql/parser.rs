@@ -9,7 +9,7 @@ use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast::{self, Visit, VisitMut};
 use datafusion::sql::sqlparser::parser::Parser;
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
-use meridian_sql_catalog::{ProcedureInfo, TableInfo};
+use meridian_sql_catalog::{FunctionInfo, ProcedureInfo, TableInfo};
 use meridian_sql_parser::inspect::has_subquery;
 use meridian_sql_parser::parameters::parameter_count;
 use meridian_sql_parser::parse::{expression, parse_part, parse_tokens};
@@ -32,7 +32,11 @@ use crate::plan::Scope;
 /// # Errors
 /// `42601` for what PL/pgSQL doesn't have, `0A000` for what it has and isn't here, `42702` for a name that is both a
 /// variable's and a column's.
-pub(super) fn read(scope: &Scope, procedure: &ProcedureInfo) -> Result<Program, SqlError> {
+pub(super) fn read(
+    scope: &Scope,
+    procedure: &ProcedureInfo,
+    function: Option<&FunctionInfo>,
+) -> Result<Program, SqlError> {
     let tokens = tokenize(&procedure.body)?;
     let mut reader = Reader {
         scope,
@@ -40,6 +44,8 @@ pub(super) fn read(scope: &Scope, procedure: &ProcedureInfo) -> Result<Program, 
         tokens: &tokens,
         at: 0,
         procedure: &procedure.name,
+        function,
+        arguments: procedure.arguments.len(),
         variables: Vec::new(),
         frames: vec![BTreeMap::new()],
         relations: Vec::new(),
@@ -47,14 +53,21 @@ pub(super) fn read(scope: &Scope, procedure: &ProcedureInfo) -> Result<Program, 
         numbered: 0,
         depth: 0,
     };
-    reader.variable("found".to_owned(), Kind::Of(PgType::Bool), (false, false));
+    let is_sql = function.is_some_and(|own| own.traits.is_sql);
+    reader.variable(
+        if is_sql { "" } else { "found" }.to_owned(),
+        Kind::Of(PgType::Bool),
+        (false, false),
+    );
     for argument in &procedure.arguments {
         reader.variable(argument.name.clone(), Kind::Of(argument.pg_type), (false, false));
     }
-    let mut steps = Vec::new();
+    if let Some(function) = function {
+        reader.variable(String::new(), Kind::Of(function.returns), (false, false));
+    }
     let line = reader.line();
-    let block = reader.block(None)?;
-    steps.push(Step { line, what: block });
+    let steps =
+        if is_sql { reader.sql_body()? } else { vec![Step { line, what: reader.block(None)? }] };
     let _ = reader.takes(&Token::SemiColon);
     match reader.peek() {
         None => {}
@@ -75,6 +88,8 @@ struct Reader<'t> {
     tokens: &'t [TokenWithSpan],
     at: usize,
     procedure: &'t str,
+    function: Option<&'t FunctionInfo>,
+    arguments: usize,
     variables: Vec<Variable>,
     /// What names stand for, in this block and those around it.
     frames: Vec<BTreeMap<String, usize>>,
@@ -216,6 +231,52 @@ impl<'t> Reader<'t> {
         Ok(place)
     }
 
+    /// The variable for a function's result, unless it has none.
+    fn result(&self) -> Option<usize> {
+        self.function.filter(|own| own.returns != PgType::Void).map(|_| 1 + self.arguments)
+    }
+
+    /// The statements of a function in SQL.
+    fn sql_body(&mut self) -> Result<Vec<Step>, SqlError> {
+        let (line, mut steps) = (self.line(), Vec::new());
+        let is_solid =
+            |token: &TokenWithSpan| !matches!(token.token, Token::Whitespace(_) | Token::EOF);
+        for tokens in self
+            .tokens
+            .split(|token| token.token == Token::SemiColon)
+            .filter(|own| own.iter().any(is_solid))
+        {
+            steps.push(Step { line, what: What::Perform(self.sql(tokens)?) });
+        }
+        self.at = self.tokens.len();
+        if let Some(result) = self.result() {
+            let answers =
+                |sql: &Sql| Dml::of(&sql.statement).is_none_or(|write| write.returns_rows());
+            match steps.pop().map(|step| step.what) {
+                Some(What::Perform(sql)) if answers(&sql) => {
+                    steps.push(Step { line, what: What::Sql(sql, Some((vec![result], false))) });
+                }
+                _ => return Err(SqlError::new(
+                    SqlState::INVALID_FUNCTION_DEFINITION,
+                    "return type mismatch in function",
+                )
+                .detail(
+                    "Function's final statement must be SELECT or INSERT/UPDATE/DELETE RETURNING.",
+                )),
+            }
+        }
+        steps.push(Step { line, what: What::Return });
+        Ok(steps)
+    }
+
+    /// What follows RETURN.
+    fn returned(&mut self) -> Result<What, SqlError> {
+        let Some(result) = self.result() else { return self.end().map(|()| What::Return) };
+        let (line, tokens) = (self.line(), self.until(None)?);
+        let steps = [What::Assign(result, self.expression(tokens)?), What::Return];
+        Ok(What::Block(None, steps.map(|what| Step { line, what }).into()))
+    }
+
     /// `[DECLARE ...] BEGIN ... END [label]`
     fn block(&mut self, label: Option<String>) -> Result<What, SqlError> {
         self.frames.push(BTreeMap::new());
@@ -261,7 +322,13 @@ impl<'t> Reader<'t> {
             Ok((given, not_null, has_value.then(|| parser.parse_expr()).transpose()?))
         })?;
         let kind = match (given, copied) {
-            (Some(given), _) => Kind::Of(PgType::from_sql(&given)?),
+            (Some(given), _) => Kind::Of(self.scope.type_named(&given).and_then(|own| {
+                if matches!(own, PgType::Enum(_)) {
+                    Ok(own)
+                } else {
+                    self.scope.routine_type(&given)
+                }
+            })?),
             (None, Some(copied)) => Kind::Of(copied?),
             (None, None) => Kind::Record,
         };
@@ -364,8 +431,18 @@ impl<'t> Reader<'t> {
         if label.is_some() {
             return Err(near(next));
         }
-        let absent =
-            ["execute", "commit", "rollback", "open", "fetch", "move", "close", "case", "call"];
+        let absent = [
+            "exception",
+            "execute",
+            "commit",
+            "rollback",
+            "open",
+            "fetch",
+            "move",
+            "close",
+            "case",
+            "call",
+        ];
         if let Some(word) = absent.iter().find(|word| is(next, word)) {
             return Err(unsupported(&word.to_uppercase()));
         }
@@ -377,8 +454,7 @@ impl<'t> Reader<'t> {
         } else if self.says(&["continue"]) {
             self.leave(true)?
         } else if self.says(&["return"]) {
-            self.end()?;
-            What::Return
+            self.returned()?
         } else if self.says(&["null"]) {
             self.end()?;
             return Ok(None);
@@ -668,6 +744,12 @@ impl<'t> Reader<'t> {
             return Err(unsupported(&word.to_uppercase()));
         };
         let mut ast = ast::Statement::clone(ast);
+        if Dml::of(&ast).is_some() && self.function.is_some_and(|own| own.traits.volatility != 'v')
+        {
+            return Err(SqlError::unsupported(
+                "a statement that writes is not allowed in a non-volatile function",
+            ));
+        }
         let uses = self.resolve(&mut ast)?;
         Ok(Sql { statement: Arc::new(ast), uses, kept: self.keep() })
     }
@@ -687,7 +769,7 @@ impl<'t> Reader<'t> {
     }
 
     fn expression_of(&mut self, mut expr: ast::Expr) -> Result<Expression, SqlError> {
-        if has_subquery(&expr) || takes_numbers(&expr) {
+        if has_subquery(&expr) || takes_numbers(&expr) || self.scope.has_session_calls(&expr) {
             let statement = parse_one(&format!("SELECT {expr}"))?;
             let statement = statement.ast().ok_or_else(|| SqlError::internal("not a query"))?;
             let mut statement = ast::Statement::clone(statement);
@@ -710,12 +792,12 @@ impl<'t> Reader<'t> {
         });
         self.operations.note(part);
         let given = parameter_count(part)?;
-        let arguments = self.frames[0].len() - 1;
-        if given > arguments {
+        if given > self.arguments {
             let message = format!("there is no parameter ${given}");
             return Err(SqlError::new(SqlState::UNDEFINED_PARAMETER, message));
         }
         let mut names = Names::new(self.scope, self.procedure, &self.variables, &self.frames);
+        names.columns_win = self.function.is_some_and(|own| own.traits.is_sql);
         match VisitMut::visit(part, &mut names) {
             ControlFlow::Break(error) => Err(error),
             ControlFlow::Continue(()) => Ok(names.uses),

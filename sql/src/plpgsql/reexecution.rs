@@ -137,7 +137,8 @@ async fn run_once(
     txn: Arc<dyn Transaction>,
     notices: &mut Vec<Notice>,
 ) -> Result<Vec<u8>, SqlError> {
-    let catalog = resources.catalog.as_of(at).await?;
+    let catalog =
+        resources.catalog.of(StatementContext::database_in(&call.database)).as_of(at).await?;
     let Some(procedure) = catalog.procedure(&call.name).filter(|own| own.id == call.id).cloned()
     else {
         return Err(not_deterministic());

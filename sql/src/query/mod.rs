@@ -142,8 +142,8 @@ pub(crate) async fn answered(
 ) -> Result<Outcome, QueryError> {
     // With the first batch the query is on its way; until then it can begin again.
     let first = batches.try_next().await?;
-    if context.numbers().are_taken() {
-        // It may want more of a sequence than there are at hand: nothing is sent before it has all.
+    if context.numbers().are_taken() || context.calls().are_expected() {
+        // The statement may still restart, so nothing is sent before it has ended.
         let reserved = MemoryConsumer::new("Result").register(&context.query_runtime().memory_pool);
         let mut all = Vec::new();
         while let Some(batch) = batches.try_next().await? {

@@ -164,6 +164,7 @@ fn name_items(items: &mut [SelectItem], apart: Apart) {
         matches!(item, SelectItem::Wildcard(_) | SelectItem::QualifiedWildcard(..))
     };
     let with_all = items.iter().any(wild);
+    let wildcards: Vec<SelectItem> = items.iter().filter(|item| wild(item)).cloned().collect();
     for (position, item) in items.iter_mut().enumerate() {
         let (expr, name) = match item {
             SelectItem::UnnamedExpr(expr) => {
@@ -174,11 +175,13 @@ fn name_items(items: &mut [SelectItem], apart: Apart) {
             _ => continue,
         };
         let plain = matches!(item, SelectItem::UnnamedExpr(e) if is_column(e));
+        let repeats =
+            plain && wildcards.iter().any(|own| apart != Apart::None || may_include(own, &expr));
         let apart = match item {
             SelectItem::UnnamedExpr(_) => !plain && apart != Apart::None,
             _ => apart == Apart::All || apart != Apart::None && with_all,
         };
-        let unique = taken.insert(name.clone()) && !(plain && with_all) && !apart;
+        let unique = taken.insert(name.clone()) && !repeats && !apart;
         // A column keeps its table's name with it, which ORDER BY may use.
         if plain && unique {
             continue;
@@ -186,6 +189,18 @@ fn name_items(items: &mut [SelectItem], apart: Apart) {
         let name = if unique { name } else { format!("{name}{MARK}{position}") };
         *item = SelectItem::ExprWithAlias { expr, alias: Ident::with_quote('"', name) };
     }
+}
+
+/// Whether a wildcard may stand for a column: unless they name different tables.
+fn may_include(wildcard: &SelectItem, column: &Expr) -> bool {
+    let (
+        SelectItem::QualifiedWildcard(ast::SelectItemQualifiedWildcardKind::ObjectName(table), _),
+        Expr::CompoundIdentifier(path),
+    ) = (wildcard, column)
+    else {
+        return true;
+    };
+    table.0.last().and_then(|part| part.as_ident()).map(fold) == path.iter().rev().nth(1).map(fold)
 }
 
 fn is_column(expr: &Expr) -> bool {

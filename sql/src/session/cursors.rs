@@ -24,11 +24,20 @@ impl Session {
         statement: &CursorStatement,
     ) -> Option<Arc<[ColumnDescription]>> {
         match statement {
-            CursorStatement::Fetch { cursor, moves: false, .. } => {
-                self.context.cursors().find(cursor).ok().map(|cursor| cursor.columns)
-            }
+            CursorStatement::Fetch { cursor, moves: false, .. } => self.describe_cursor(cursor),
             _ => None,
         }
+    }
+
+    /// The columns of the cursor with this name, which the wire protocol can describe like a portal.
+    #[must_use]
+    pub fn describe_cursor(&self, name: &str) -> Option<Arc<[ColumnDescription]>> {
+        self.context.cursors().find(name).ok().map(|cursor| cursor.columns)
+    }
+
+    /// Closes the cursor with this name, if there is one.
+    pub fn close_cursor(&mut self, name: &str) {
+        self.context.cursors().all().remove(name);
     }
 
     /// Whether a statement fetches from a BINARY cursor: whatever isn't asked for in a format is sent in that.
@@ -50,12 +59,13 @@ impl Session {
         &mut self,
         text: Arc<str>,
         statement: &CursorStatement,
+        parameters: &Parameters,
         series: Series,
     ) -> Result<Outcome, SqlError> {
         let done = |tag: &str| Ok(Outcome::Done { tag: tag.to_owned() });
         match statement {
             CursorStatement::Declare(declare) => {
-                self.declare(text, declare, series).await?;
+                self.declare(text, declare, parameters, series).await?;
                 done("DECLARE CURSOR")
             }
             CursorStatement::Fetch { cursor, direction, moves } => {
@@ -77,6 +87,7 @@ impl Session {
         &mut self,
         statement: Arc<str>,
         declare: &Declare,
+        parameters: &Parameters,
         series: Series,
     ) -> Result<(), SqlError> {
         let Declare { name, scroll, hold, query, .. } = declare;
@@ -120,8 +131,8 @@ impl Session {
                 .hint("Close those that are no longer needed."));
         }
         self.context.use_block().await?;
-        let none = Parameters::default();
-        let outcome = query::select(&self.context, None, query, &none).await?;
+
+        let outcome = query::select(&self.context, None, query, parameters).await?;
         let Outcome::Rows { columns, batches, .. } = outcome else {
             return Err(SqlError::internal("a query without rows"));
         };

@@ -186,7 +186,7 @@ impl Session {
         write: &Dml<'_>,
         parameters: &Parameters,
     ) -> Result<Option<Outcome>, SqlError> {
-        if self.is_guest || self.context.in_block() {
+        if self.is_guest || self.context.in_block() || self.context.temporary_schema().is_some() {
             return Ok(None);
         }
         let Some((concerned, leader)) = dml::only_leader(&self.context, write, parameters).await
@@ -196,7 +196,9 @@ impl Session {
         let statement = prepared.statement();
         // The text of a PREPARE statement was regenerated, so check that it parses to the same.
         let again = parse_one(statement.sql());
-        if !again.is_ok_and(|again| again.ast() == statement.ast()) {
+        let calls_session =
+            statement.ast().is_some_and(|ast| self.context.scope().has_session_calls(ast.as_ref()));
+        if calls_session || !again.is_ok_and(|again| again.ast() == statement.ast()) {
             return Ok(None);
         }
         let request = self.request(&concerned, statement.sql(), parameters)?;
@@ -254,7 +256,7 @@ impl Session {
             types: parameters.types.clone(),
             values: row_of(&parameters.values)?,
             user: self.context.user().to_owned(),
-            database: self.context.database().to_owned(),
+            database: self.context.resolved_database(),
             settings,
             seen: self.context.high_water().get(),
         };

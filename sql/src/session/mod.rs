@@ -1,19 +1,21 @@
 //! A client's session, which dispatches each statement to the module that runs it.
 //!
 //! A new statement gets an arm in `Session::run`. If sqlparser lacks its syntax, it also gets a
-//! [`Kind`] in the parser crate, and an arm in `Session::execute_statement`.
+//! [`Kind`] in the parser crate, and an arm in `Session::dispatch`.
 
 mod auto_parameters;
+mod calls;
 mod copy;
 pub(crate) mod cursors;
 mod describe;
 mod forward;
-mod functions;
+mod holdings;
 mod lost_snapshot;
 mod named_statements;
 mod prepare;
 mod state;
 mod utility;
+mod with_writes;
 
 pub(crate) use forward::{FORWARD, ForwardService};
 
@@ -30,11 +32,12 @@ use meridian_sql_parser as parser;
 use meridian_sql_parser::statement::copy::{Copying, Source};
 use meridian_sql_parser::statement::definition::Definition;
 use meridian_sql_parser::{Kind, Statement};
-use meridian_sql_types::{SqlError, SqlState};
+use meridian_sql_types::{Notice, PgType, SqlError, SqlState};
 use meridian_truetime::{EnvironmentExt, Moment, Timestamp};
 
 use self::copy::{Copy, CopyIn};
 use self::forward::Forwarded;
+use self::holdings::Holdings;
 use self::prepare::same_columns;
 use crate::admin::cluster_call;
 use crate::context::{Series, SessionParameters, StatementContext};
@@ -59,6 +62,13 @@ pub struct Session {
     /// Prepared statements by name.
     kept: BTreeMap<String, Prepared>,
     programs: Arc<Mutex<Programs>>,
+    holdings: Option<Holdings>,
+    /// How many user functions are running.
+    call_depth: u32,
+    /// Counts the statements that have written rows.
+    writes: u64,
+    /// Whether the settings of its role and database are in effect.
+    has_started: bool,
 }
 
 impl Session {
@@ -72,7 +82,18 @@ impl Session {
     /// `programs` caches compiled procedures, and may be shared with other sessions.
     pub(crate) fn new(context: StatementContext, programs: Arc<Mutex<Programs>>) -> Self {
         let kept = BTreeMap::new();
-        Self { context, forwarded: None, is_guest: false, copying: None, kept, programs }
+        Self {
+            context,
+            forwarded: None,
+            is_guest: false,
+            copying: None,
+            kept,
+            programs,
+            holdings: None,
+            call_depth: 0,
+            writes: 0,
+            has_started: false,
+        }
     }
 
     /// Splits a text into its statements and parses them.
@@ -104,6 +125,7 @@ impl Session {
     ) -> BoxFuture<'a, Result<Outcome, SqlError>> {
         Box::pin(async move {
             let result = self.execute_statement(prepared, parameters, series).await;
+            self.release_transaction_locks().await;
             self.report_lost_snapshot(prepared, result)
         })
     }
@@ -114,13 +136,19 @@ impl Session {
         parameters: Vec<ScalarValue>,
         series: Series,
     ) -> Result<Outcome, SqlError> {
-        let kind = prepared.inner.statement.kind();
-        match kind {
+        match prepared.statement().kind() {
             Kind::Empty => return Ok(Outcome::Empty),
             Kind::Control(_) => {}
             Kind::Sql(_) | Kind::Copy(_) | Kind::Cursor(_) | Kind::Definition(_) => {
                 self.context.check_not_failed()?;
             }
+        }
+
+        if !self.has_started {
+            Box::pin(self.start()).await?;
+        }
+        if self.holdings.is_some() {
+            Box::pin(self.check_lease()).await?;
         }
         self.context.begin_statement();
         let types = prepared.parameters();
@@ -132,29 +160,16 @@ impl Session {
             );
             return Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, message));
         }
-        let parameters = prepared.bind(parameters);
+        let mut parameters = prepared.bind(parameters);
+        for own in parameters.types.iter_mut().filter(|own| matches!(own, PgType::Enum(_))) {
+            *own = self.context.catalog().current_type(*own);
+        }
         let env = Arc::clone(self.context.tablets().env());
         let timeout = self.context.settings().statement_timeout();
         let run = async {
-            match kind {
-                Kind::Sql(ast) => self.run(prepared, ast, &parameters, series).await,
-                Kind::Control(control) => self.context.control(control, series).await,
-                Kind::Copy(copying) => self.run_copy(copying, series).await,
-                Kind::Cursor(cursor) => {
-                    let text = prepared.inner.statement.shared_sql();
-                    let outcome = self.run_cursor(text, cursor, series).await?;
-                    same_columns(prepared, &outcome)?;
-                    Ok(outcome)
-                }
-                Kind::Definition(own) => {
-                    if let Definition::Maintenance { vacuums: true, .. } = own.as_ref() {
-                        self.context.check_outside("VACUUM")?;
-                    }
-                    self.context.check_may_write(own.tag())?;
-                    let alone = series == Series::Alone && !self.context.in_block();
-                    ddl::define(&mut self.context, own, alone).await
-                }
-                Kind::Empty => Ok(Outcome::Empty),
+            match self.dispatch(prepared, &parameters, series).await {
+                Err(error) => Box::pin(self.run_calls(prepared, &parameters, series, error)).await,
+                outcome => outcome,
             }
         };
         let run = AssertUnwindSafe(run).catch_unwind();
@@ -168,6 +183,70 @@ impl Session {
             Ok(outcome) => Ok(until(outcome?, env, deadline)),
             Err(_) => Err(self.interrupted("canceling statement due to statement timeout").await),
         }
+    }
+
+    /// Resolves the session's database, and applies the stored settings.
+    async fn start(&mut self) -> Result<(), SqlError> {
+        self.context.connect().await?;
+        self.has_started = true;
+        if !(self.is_guest || self.context.is_deterministic()) {
+            self.context.apply_stored_settings();
+        }
+        Ok(())
+    }
+
+    async fn dispatch(
+        &mut self,
+        prepared: &Prepared,
+        parameters: &Parameters,
+        series: Series,
+    ) -> Result<Outcome, SqlError> {
+        match prepared.statement().kind() {
+            Kind::Sql(ast) => self.run(prepared, ast, parameters, series).await,
+            Kind::Control(control) => self.context.control(control, series).await,
+            Kind::Copy(copying) => self.run_copy(copying, series).await,
+            Kind::Cursor(cursor) => {
+                let text = prepared.inner.statement.shared_sql();
+                let outcome = self.run_cursor(text, cursor, parameters, series).await?;
+                same_columns(prepared, &outcome)?;
+                Ok(outcome)
+            }
+            Kind::Definition(own) => Box::pin(self.run_definition(own, series)).await,
+            Kind::Empty => Ok(Outcome::Empty),
+        }
+    }
+
+    async fn run_definition(
+        &mut self,
+        definition: &Definition,
+        series: Series,
+    ) -> Result<Outcome, SqlError> {
+        let (alone, tag) = (series == Series::Alone && !self.context.in_block(), definition.tag());
+        let outside = || {
+            SqlError::new(
+                SqlState::NO_ACTIVE_SQL_TRANSACTION,
+                format!("{tag} can only be used in transaction blocks"),
+            )
+        };
+        match definition {
+            Definition::Lock { .. } if alone => return Err(outside()),
+            Definition::SetConstraints { .. } if alone => self.context.notice(Notice {
+                severity: "WARNING",
+                ..Notice::new(outside().sqlstate, outside().message.clone())
+            }),
+            Definition::Lock { .. } | Definition::SetConstraints { .. } => {}
+            Definition::Maintenance { vacuums: true, .. } => {
+                self.context.check_outside(tag)?;
+                self.context.check_may_write(tag)?;
+            }
+            _ => self.context.check_may_write(tag)?,
+        }
+        if let Definition::TableAs(new) = definition
+            && ddl::temporary::is_meant(&new.table.name, new.table.temporary)
+        {
+            self.allow_temporary().await?;
+        }
+        ddl::define(&mut self.context, definition, alone).await
     }
 
     async fn run_write(
@@ -192,7 +271,7 @@ impl Session {
         {
             self.context.refresh(Timestamp::MIN).await?;
         }
-        dml::run(&mut self.context, write, parameters).await
+        dml::run(&mut self.context, write, parameters).await.inspect(|_| self.writes += 1)
     }
 
     async fn run(
@@ -202,6 +281,11 @@ impl Session {
         parameters: &Parameters,
         series: Series,
     ) -> Result<Outcome, SqlError> {
+        if with_writes::are_in(ast) {
+            let outcome = Box::pin(with_writes::run(&mut self.context, ast, parameters)).await?;
+            self.writes += 1;
+            return same_columns(prepared, &outcome).map(|()| outcome);
+        }
         if let Some(write) = Dml::of(ast) {
             let text = prepared.statement().shared_sql();
             let write = write.with_text(&text);
@@ -211,9 +295,6 @@ impl Session {
         }
         match ast {
             ast::Statement::Query(query) => {
-                if let Some(alone) = functions::SessionFunction::of(query) {
-                    return alone.run(self).await;
-                }
                 if let Some(call) = cluster_call(query) {
                     return call.run(&mut self.context, parameters).await;
                 }
@@ -248,25 +329,10 @@ impl Session {
             | ast::Statement::AlterTable(_)
             | ast::Statement::Drop { .. }
             | ast::Statement::Truncate(_) => {
-                self.context.check_may_write(match ast {
-                    ast::Statement::CreateTable(_) => "CREATE TABLE",
-                    ast::Statement::CreateView(_) => "CREATE VIEW",
-                    ast::Statement::CreateIndex(_) => "CREATE INDEX",
-                    ast::Statement::CreateSequence { .. } => "CREATE SEQUENCE",
-                    ast::Statement::AlterTable(_) => "ALTER TABLE",
-                    ast::Statement::Truncate(_) => "TRUNCATE TABLE",
-                    ast::Statement::Drop { object_type: ast::ObjectType::Index, .. } => {
-                        "DROP INDEX"
-                    }
-                    ast::Statement::Drop { object_type: ast::ObjectType::View, .. } => "DROP VIEW",
-                    ast::Statement::Drop { object_type: ast::ObjectType::Schema, .. } => {
-                        "DROP SCHEMA"
-                    }
-                    ast::Statement::Drop { object_type: ast::ObjectType::Sequence, .. } => {
-                        "DROP SEQUENCE"
-                    }
-                    _ => "DROP TABLE",
-                })?;
+                self.context.check_may_write(&ddl::tag(ast))?;
+                if ddl::temporary::is_created_by(ast) {
+                    Box::pin(self.allow_temporary()).await?;
+                }
                 let alone = series == Series::Alone && !self.context.in_block();
                 ddl::run(&mut self.context, ast, alone).await
             }
@@ -286,6 +352,12 @@ impl Session {
             other => {
                 if series == Series::Part {
                     self.context.open_series();
+                }
+                if let ast::Statement::Discard {
+                    object_type: own @ (ast::DiscardObject::ALL | ast::DiscardObject::TEMP),
+                } = other
+                {
+                    Box::pin(self.discard_holdings(*own == ast::DiscardObject::ALL)).await?;
                 }
                 utility::run(self, other)
             }

@@ -71,7 +71,9 @@ impl Session {
                 .detail(format!("Expected {expected} parameters but got {got}.")));
         }
         let (scope, none) = (self.context.scope(), Parameters::default());
-        let value = |(expr, pg_type)| dml::evaluate(&scope, expr, &none, pg_type);
+        let value = |(expr, pg_type)| {
+            dml::evaluate(&scope, expr, &none, scope.snapshot.current_type(pg_type))
+        };
         let values = parameters.iter().zip(types.iter().copied()).map(value);
         Ok((prepared.clone(), values.collect::<Result<_, _>>()?))
     }
@@ -112,8 +114,10 @@ impl Session {
                         .detail("Only SELECT, INSERT, UPDATE, DELETE and VALUES are prepared."));
                 }
                 // A parameter has no length or precision.
-                let plain = |own: PgType| if own.is_array() { own } else { own.base().plain() };
-                let types = data_types.iter().map(|it| PgType::from_sql(it).map(plain).map(Some));
+                let scope = self.context.scope();
+                let types = data_types
+                    .iter()
+                    .map(|it| scope.type_named(it).map(PgType::without_modifier).map(Some));
                 let types = types.collect::<Result<Vec<_>, _>>()?;
                 let statement = Statement::of(Arc::new(ast::Statement::clone(statement)));
                 let prepared = self.prepare(&statement, &types).await?;

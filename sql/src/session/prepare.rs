@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast;
 use futures::future::BoxFuture;
+use meridian_sql_parser::parameters::parameter_count;
+use meridian_sql_parser::statement::cursor::CursorStatement;
 use meridian_sql_parser::{Kind, Statement};
 use meridian_sql_types::{ColumnDescription, PgType, SqlError};
 
@@ -39,10 +41,11 @@ impl Session {
     ) -> Result<Prepared, SqlError> {
         if !statement.is_empty() {
             self.context.check_may_run(statement)?;
+            self.context.connect().await?;
         }
         let past = self.context.as_of(statement)?;
         let scope = match past {
-            Some(at) => self.context.scope_in(self.context.resources().catalog.around(at).await?),
+            Some(at) => self.context.scope_in(self.context.catalog_cache().around(at).await?),
             None => self.context.scope(),
         };
         if past.is_none()
@@ -61,7 +64,7 @@ impl Session {
                 // Another gateway may have changed it.
                 let fresh = match past {
                     Some(at) => {
-                        self.context.scope_in(self.context.resources().catalog.as_of(at).await?)
+                        self.context.scope_in(self.context.catalog_cache().as_of(at).await?)
                     }
                     None if self.context.refresh_if_older(scope.snapshot.version).await? => {
                         self.context.scope()
@@ -98,6 +101,12 @@ impl Session {
         given: &[Option<PgType>],
     ) -> Result<(Vec<PgType>, Option<Arc<[ColumnDescription]>>), SqlError> {
         if let Kind::Cursor(cursor) = statement.kind() {
+            if let CursorStatement::Declare(declare) = cursor.as_ref()
+                && parameter_count(&declare.query)? > 0
+            {
+                let query = ast::Statement::Query(declare.query.clone());
+                return Ok((describe::describe(scope, None, &query, given)?.0, None));
+            }
             return Ok((Vec::new(), self.cursor_columns(cursor)));
         }
         let Some(ast) = statement.ast() else {
@@ -119,7 +128,10 @@ pub(super) fn same_columns(prepared: &Prepared, outcome: &Outcome) -> Result<(),
         return Ok(());
     };
     let same = told.len() == columns.len()
-        && told.iter().zip(columns.iter()).all(|(a, b)| a.name == b.name && a.pg_type == b.pg_type);
+        && told.iter().zip(columns.iter()).all(|(a, b)| {
+            a.name == b.name
+                && (a.pg_type.oid(), a.pg_type.typmod()) == (b.pg_type.oid(), b.pg_type.typmod())
+        });
     if same {
         return Ok(());
     }

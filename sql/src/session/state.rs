@@ -75,6 +75,8 @@ impl Session {
     pub fn fail(&mut self, error: &SqlError) {
         self.copying = None;
         self.context.fail(error);
+        self.call_depth = 0;
+        self.end_transaction_locks();
     }
 
     /// Ends a series of statements, and commits its implicit transaction.
@@ -82,7 +84,14 @@ impl Session {
     /// # Errors
     /// As COMMIT.
     pub fn finish(&mut self) -> BoxFuture<'_, Result<(), SqlError>> {
-        self.context.finish()
+        if self.holdings.is_none() {
+            return self.context.finish();
+        }
+        Box::pin(async {
+            let finished = self.context.finish().await;
+            self.release_transaction_locks().await;
+            finished
+        })
     }
 
     /// What to tell of a statement, or an end of a series, that was dropped where it stood: that it
@@ -115,6 +124,12 @@ impl Session {
     #[must_use]
     pub fn reported_parameters(&self) -> Vec<(String, String)> {
         self.context.settings().reported()
+    }
+
+    /// The enum type with this object id, or the base type of such a domain, as far as this node knows.
+    #[must_use]
+    pub fn user_type(&self, oid: u32) -> Option<PgType> {
+        Some(self.context.catalog().type_by_oid(oid)?.pg_type().without_modifier())
     }
 
     /// The current value of a setting.

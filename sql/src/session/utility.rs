@@ -72,6 +72,8 @@ pub(super) fn run(session: &mut Session, statement: &ast::Statement) -> Result<O
             let value: ArrayRef = Arc::new(StringArray::from(vec![value]));
             result_rows(columns, vec![value], "SHOW", false)
         }
+        // There is no LISTEN, so a session never has a channel to leave.
+        Statement::UNLISTEN { .. } => done("UNLISTEN"),
         Statement::Discard { object_type } => {
             if matches!(object_type, ast::DiscardObject::ALL) {
                 session.context.check_outside("DISCARD ALL")?;

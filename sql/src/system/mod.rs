@@ -2,3 +2,4 @@
 
 pub(crate) mod meridian;
 pub mod pg_catalog;
+pub(crate) mod sequence;

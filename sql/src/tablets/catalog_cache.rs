@@ -1,12 +1,12 @@
 //! A gateway's cache of the catalog. It is reloaded when a name is not found, when a tablet reports
 //! a newer schema, and after the gateway's own changes.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 
-use meridian_sql_catalog::store::bootstrap::{self, STATISTICS, TABLES};
-use meridian_sql_catalog::store::{self, system};
-use meridian_sql_catalog::{CatalogSnapshot, codec};
+use meridian_sql_catalog::store::{self, bootstrap, database};
+use meridian_sql_catalog::{CatalogSnapshot, DEFAULT_DATABASE};
 use meridian_sql_types::SqlError;
 use meridian_storage::KeyRange;
 use meridian_truetime::Timestamp;
@@ -15,7 +15,7 @@ use meridian_txn::{ReadAt, Row, SYSTEM_TABLET, ScanRequest};
 use super::Tablets;
 use crate::error_mapping::txn_error;
 
-/// A gateway's view of the catalog.
+/// A gateway's view of one database's catalog.
 #[derive(Debug)]
 pub(crate) struct CatalogCache {
     tablets: Arc<dyn Tablets>,
@@ -23,7 +23,10 @@ pub(crate) struct CatalogCache {
     /// One refresh at a time. Waiters take its result if it is recent enough.
     refreshing: tokio::sync::Mutex<()>,
     /// The last version that a snapshot got.
-    versions: AtomicU64,
+    versions: Arc<AtomicU64>,
+    database: u64,
+    /// In the default database's cache, those of the others that this gateway has used.
+    others: Mutex<BTreeMap<u64, Arc<Self>>>,
 }
 
 #[derive(Debug)]
@@ -51,14 +54,51 @@ impl Current {
 }
 
 impl CatalogCache {
+    /// The cache of the default database.
     pub(crate) fn new(tablets: Arc<dyn Tablets>) -> Self {
+        Self::empty(tablets, DEFAULT_DATABASE, Arc::default())
+    }
+
+    fn empty(tablets: Arc<dyn Tablets>, database: u64, versions: Arc<AtomicU64>) -> Self {
         let snapshot = Arc::new(CatalogSnapshot::new(0, bootstrap::tables()));
         let (since, past, read_at) = (Timestamp::MAX, None, Timestamp::MIN);
         let current =
             Current { snapshot, since, past, decoded: None, read_at, begun: 0, succeeded: 0 };
         let current = RwLock::new(current);
-        let (refreshing, versions) = (tokio::sync::Mutex::default(), AtomicU64::default());
-        Self { tablets, current, refreshing, versions }
+        let (refreshing, others) = Default::default();
+        Self { tablets, current, refreshing, versions, database, others }
+    }
+
+    /// The cache of any database, from that of the default one.
+    pub(crate) fn of(self: &Arc<Self>, database: u64) -> Arc<Self> {
+        if database == self.database {
+            return Arc::clone(self);
+        }
+        let new = || {
+            Arc::new(Self::empty(Arc::clone(&self.tablets), database, Arc::clone(&self.versions)))
+        };
+        Arc::clone(
+            self.others
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .entry(database)
+                .or_insert_with(new),
+        )
+    }
+
+    /// This cache and those that were made from it.
+    pub(crate) fn all(self: &Arc<Self>) -> Vec<Arc<Self>> {
+        let others = self.others.lock().unwrap_or_else(PoisonError::into_inner);
+        [self].into_iter().chain(others.values()).cloned().collect()
+    }
+
+    /// Drops the cache of a database that no longer exists.
+    pub(crate) fn forget(&self, database: u64) {
+        self.others.lock().unwrap_or_else(PoisonError::into_inner).remove(&database);
+    }
+
+    pub(crate) fn database(&self) -> u64 {
+        self.database
     }
 
     /// The present snapshot.
@@ -89,7 +129,7 @@ impl CatalogCache {
             (current.begun, current.read_at.max(min))
         };
         let at = ReadAt::Strong { min, began: self.tablets.now().latest };
-        let (read_at, rows) = read_rows(self.tablets.as_ref(), at).await?;
+        let (read_at, rows) = self.read(at).await?;
         let fresh = store::decode(&rows)?.snapshot();
         let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
         current.read_at = current.read_at.max(read_at);
@@ -125,7 +165,7 @@ impl CatalogCache {
     /// # Errors
     /// When the system tablet can't be read.
     pub(crate) async fn as_of(&self, at: Timestamp) -> Result<Arc<CatalogSnapshot>, SqlError> {
-        let (_, rows) = read_rows(self.tablets.as_ref(), ReadAt::Exact(at)).await?;
+        let (_, rows) = self.read(ReadAt::Exact(at)).await?;
         let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
         let then = match current.decoded.take() {
             Some((known, then)) if known == rows => then,
@@ -143,20 +183,33 @@ impl CatalogCache {
         Ok(then)
     }
 
+    /// The rows of the catalog, with the keys that they have in the default database; and the timestamp
+    /// that they were read at.
+    async fn read(&self, mut at: ReadAt) -> Result<(Timestamp, Vec<Row>), SqlError> {
+        let (mut read_at, mut all, prefix) =
+            (Timestamp::MIN, Vec::new(), database::prefix(self.database));
+        for range in database::ranges(self.database) {
+            let (own_at, rows) = read_rows(self.tablets.as_ref(), range, at).await?;
+            (read_at, at) = (own_at, ReadAt::Exact(own_at));
+            all.extend(rows);
+        }
+        for row in all.iter_mut().filter(|row| row.key.starts_with(&prefix)) {
+            row.key.drain(..prefix.len());
+        }
+        Ok((read_at, all))
+    }
+
     fn current(&self) -> RwLockReadGuard<'_, Current> {
         self.current.read().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The rows that describe relations; and the timestamp that they were read at.
-pub(super) async fn read_rows(
+/// The rows in a range of the system tablet, and the timestamp that they were read at.
+pub(crate) async fn read_rows(
     tablets: &dyn Tablets,
+    mut range: KeyRange,
     mut at: ReadAt,
 ) -> Result<(Timestamp, Vec<Row>), SqlError> {
-    // These tables lie side by side.
-    let first = codec::key_prefix(system(TABLES).as_ref());
-    let last = KeyRange::prefix(codec::key_prefix(system(STATISTICS).as_ref()));
-    let mut range = KeyRange { start: first, end: last.end };
     let mut rows = Vec::new();
     loop {
         let request = ScanRequest { range: range.clone(), at, limit: u64::MAX, reverse: false };
@@ -171,4 +224,10 @@ pub(super) async fn read_rows(
             _ => return Ok((page.at, rows)),
         }
     }
+}
+
+/// The present row with this key in the system tablet. It takes no lock.
+pub(crate) async fn read_row(tablets: &dyn Tablets, key: Vec<u8>) -> Result<Option<Row>, SqlError> {
+    let at = ReadAt::Strong { min: Timestamp::MIN, began: tablets.now().latest };
+    Ok(read_rows(tablets, KeyRange::point(key), at).await?.1.pop())
 }

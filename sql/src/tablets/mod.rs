@@ -2,10 +2,13 @@
 //!
 //! [`Tablets`] has one implementation for a cluster, and one in memory for tests.
 
+pub(crate) mod advisory_locks;
 pub(crate) mod backoff;
 pub(crate) mod catalog_cache;
+pub(crate) mod catalog_keys;
 pub(crate) mod cluster;
 pub mod fragment;
+pub(crate) mod lease;
 pub(crate) mod row_ids;
 pub(crate) mod sequences;
 pub(crate) mod serialization;

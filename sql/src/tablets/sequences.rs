@@ -24,6 +24,7 @@ use meridian_txn::{CommitProtocol, Mode, TxnError, Wait};
 
 use super::Tablets;
 use super::backoff::Backoff;
+use super::catalog_cache::read_row;
 use crate::error_mapping::txn_error;
 
 /// The size of a first block, and the largest.
@@ -47,6 +48,26 @@ struct Block {
 impl Sequences {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Block>> {
         self.blocks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// How far a sequence has come. If the latest block is this engine's, its unused values do not count.
+    pub(crate) async fn position(
+        &self,
+        tablets: &dyn Tablets,
+        sequence: &SequenceInfo,
+    ) -> Result<Position, SqlError> {
+        let Some(row) = read_row(tablets, position_key(sequence.id)?).await? else {
+            return Ok(Position { last: sequence.start, taken: false });
+        };
+        let stored = position(&row.key, &row.value)?;
+        let used = self.lock().get(&sequence.id).and_then(|block| {
+            let used = block.next.checked_sub(block.increment)?;
+            let end =
+                i64::try_from(block.left).ok()?.checked_mul(block.increment)?.checked_add(used)?;
+            (stored.taken && end == stored.last && (sequence.min..=sequence.max).contains(&used))
+                .then_some(used)
+        });
+        Ok(Position { last: used.unwrap_or(stored.last), ..stored })
     }
 
     /// So many numbers, or as many as are there.

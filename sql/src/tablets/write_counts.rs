@@ -1,7 +1,7 @@
 //! Counts the rows that a gateway's statements write, to tell when statistics are stale.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use meridian_sql_catalog::CatalogSnapshot;
 
@@ -39,11 +39,14 @@ impl WriteCounts {
     }
 
     /// The tables whose statistics are stale.
-    pub(crate) fn stale(&self, catalog: &CatalogSnapshot) -> Vec<u64> {
+    pub(crate) fn stale(&self, catalogs: &[Arc<CatalogSnapshot>]) -> Vec<u64> {
         let mut stale = Vec::new();
         self.lock().retain(|table, count| {
-            let known = catalog.counted().get(table).map_or(0, |counted| counted.rows);
-            if catalog.table_by_id(*table).is_none() {
+            let known = catalogs
+                .iter()
+                .find_map(|own| own.counted().get(table))
+                .map_or(0, |counted| counted.rows);
+            if catalogs.iter().all(|own| own.table_by_id(*table).is_none()) {
                 count.misses += 1;
             } else if count.rows >= THRESHOLD + known / FRACTION {
                 stale.push(*table);

@@ -61,11 +61,7 @@ fn what_is_not_supported_is_refused_by_name() {
     with_bench(|mut b| async move {
         for (sql, expected) in [
             ("create table t (a int primary key references u)", "42P01: relation \"u\" does not"),
-            ("create table t (a int, unique (a) deferrable)", "0A000: DEFERRABLE constraints are"),
-            ("create table t (a int generated always as (1) stored)", "0A000: generated columns"),
             ("create table t (a int primary key) engine = x", "0A000: this table option is not"),
-            ("create temp table t (a int primary key)", "0A000: a temporary table is not"),
-            ("create temp table t as select 1", "0A000: a temporary table is not"),
             ("create table t (a int primary key, a text)", "42701: column \"a\" specified more"),
             ("create table t (a int primary key, primary key (a))", "42P16: multiple primary keys"),
             (

@@ -63,5 +63,6 @@ pub use format::{DateOrder, SessionFormat, session_format};
 pub use json::normalize as normalize_json;
 pub use notice::Notice;
 pub use pg_type::arrow::{PG_TYPE_KEY, UNCONSTRAINED, literal};
+pub use pg_type::enumeration::EnumType;
 pub use pg_type::{BaseType, MAX_NUMERIC_PRECISION, PgType, TypeFacts};
 pub use value::Value;

@@ -67,7 +67,11 @@ where
             Message::Close(target) => {
                 match target {
                     Target::Statement(name) => self.session.forget(&name),
-                    Target::Portal(name) => drop(self.portals.0.remove(&name)),
+                    Target::Portal(name) => {
+                        if self.portals.0.remove(&name).is_none() {
+                            self.session.close_cursor(&name);
+                        }
+                    }
                 }
                 self.put(Backend::CloseComplete(CloseComplete::new()))
             }
@@ -141,7 +145,10 @@ where
         if name.is_empty() {
             self.session.forget("");
         }
-        let types: Vec<_> = types.iter().map(|oid| type_of(*oid)).collect::<Result<_, _>>()?;
+        let own = |oid: &u32| {
+            self.session.user_type(*oid).map_or_else(|| type_of(*oid), |own| Ok(Some(own)))
+        };
+        let types: Vec<_> = types.iter().map(own).collect::<Result<_, _>>()?;
         let statement = self.session.parse_one(sql)?;
         let prepared = self.session.prepare(&statement, &types);
         let prepared = {
@@ -202,7 +209,10 @@ where
     }
 
     fn describe_portal(&mut self, name: &str) -> Result<(), Failure> {
-        let portal = self.portals.0.get(name).ok_or_else(|| no_portal(name))?;
+        let Some(portal) = self.portals.0.get(name) else {
+            let columns = self.session.describe_cursor(name).ok_or_else(|| no_portal(name))?;
+            return Ok(rows::encode_description(&columns, &[], &mut self.wire.output)?);
+        };
         if matches!(portal.state, State::Undefined) {
             return self.put(Backend::NoData(NoData::new()));
         }
@@ -320,7 +330,8 @@ fn full(kept: usize) -> Result<(), SqlError> {
 
 /// The type that a client gives a parameter; `None` if it leaves that to the server.
 fn type_of(oid: u32) -> Result<Option<PgType>, SqlError> {
-    if oid == 0 {
+    // A user type that this node has not heard of yet is inferred from the statement.
+    if oid == 0 || oid >= FIRST_USER_OID {
         return Ok(None);
     }
     PgType::from_oid(oid, -1).map(Some).ok_or_else(|| {
@@ -328,6 +339,9 @@ fn type_of(oid: u32) -> Result<Option<PgType>, SqlError> {
         SqlError::new(SqlState::UNDEFINED_OBJECT, message)
     })
 }
+
+/// The first object id that PostgreSQL gives to what users create.
+const FIRST_USER_OID: u32 = 16_384;
 
 fn decode_value(
     value: Option<&[u8]>,
@@ -339,6 +353,8 @@ fn decode_value(
         return ScalarValue::try_from(&pg_type.arrow_type())
             .map_err(|error| SqlError::internal(error.to_string()));
     };
+    // The statement checks a label, because the type may have gained some since it was prepared.
+    let pg_type = if matches!(pg_type, PgType::Enum(_)) { PgType::Text } else { pg_type };
     match format {
         Format::Binary => binary::decode(pg_type, bytes),
         Format::Text => {

@@ -1,11 +1,14 @@
 //! The schema model. It is immutable: a change makes a new [`TableInfo`](table::TableInfo) with a
 //! higher schema version, in a new snapshot.
 
+pub(crate) mod access;
 pub(crate) mod comment;
 pub(crate) mod procedure;
+pub(crate) mod property;
 pub(crate) mod schema;
 pub(crate) mod sequence;
 pub(crate) mod snapshot;
 pub(crate) mod statistics;
 pub(crate) mod table;
+pub(crate) mod user_type;
 pub(crate) mod view;

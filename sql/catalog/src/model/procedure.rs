@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use meridian_sql_parser::quote_identifier;
 use meridian_sql_parser::statement::definition::Mode;
+use meridian_sql_parser::statement::routine::Traits;
 use meridian_sql_types::PgType;
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +15,7 @@ use super::table::relation_oid;
 pub(crate) type Procedures = BTreeMap<String, Arc<ProcedureInfo>>;
 
 /// Statements under a name.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ProcedureInfo {
     /// Unique among relations and procedures, and never reused: a replacement gets a new one.
     pub id: u64,
@@ -38,6 +40,38 @@ pub struct Argument {
     pub default: Option<String>,
 }
 
+/// A function in SQL or PL/pgSQL.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct FunctionInfo {
+    /// Its id, name, arguments and source text.
+    pub routine: ProcedureInfo,
+    /// The id of its schema.
+    pub schema: u64,
+    /// The type of its result.
+    pub returns: PgType,
+    /// Its language, volatility and strictness.
+    pub traits: Traits,
+}
+
+impl FunctionInfo {
+    /// Its arguments as they would be declared: `payer text, amount numeric DEFAULT 0`.
+    #[must_use]
+    pub fn declared(&self, with_defaults: bool) -> String {
+        let declared = self.routine.arguments.iter().map(|own| own.declared(with_defaults));
+        declared.collect::<Vec<_>>().join(", ")
+    }
+}
+
+impl Argument {
+    fn declared(&self, with_default: bool) -> String {
+        let name = (!self.name.is_empty()).then(|| quote_identifier(&self.name));
+        let default =
+            self.default.as_ref().filter(|_| with_default).map(|it| format!("DEFAULT {it}"));
+        let parts = name.into_iter().chain([self.pg_type.display_name()]).chain(default);
+        parts.collect::<Vec<_>>().join(" ")
+    }
+}
+
 impl ProcedureInfo {
     /// The arguments that are given back.
     pub fn results(&self) -> impl Iterator<Item = &Argument> {
@@ -53,15 +87,13 @@ impl ProcedureInfo {
     /// Its arguments as they would be declared: `IN payer text, INOUT rest numeric DEFAULT 0`.
     #[must_use]
     pub fn declared(&self, with_defaults: bool) -> String {
-        let declared = self.arguments.iter().map(|Argument { name, mode, pg_type, default }| {
-            let mode = match mode {
+        let declared = self.arguments.iter().map(|argument| {
+            let mode = match argument.mode {
                 Mode::In => "IN",
                 Mode::Out => "OUT",
                 Mode::InOut => "INOUT",
             };
-            let default = default.as_ref().filter(|_| with_defaults);
-            let default = default.map_or_else(String::new, |value| format!(" DEFAULT {value}"));
-            format!("{mode} {name} {}{default}", pg_type.display_name())
+            format!("{mode} {}", argument.declared(with_defaults))
         });
         declared.collect::<Vec<_>>().join(", ")
     }

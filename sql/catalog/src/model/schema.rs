@@ -14,3 +14,18 @@ pub const PUBLIC_ID: u64 = 0;
 pub(crate) fn first() -> Schemas {
     Schemas::from([(PUBLIC.to_owned(), PUBLIC_ID)])
 }
+
+/// The name by which a session knows its schema for temporary tables.
+pub const TEMPORARY: &str = "pg_temp";
+
+/// The real name of that schema, for the session with this lease.
+#[must_use]
+pub fn temporary_schema(session: u64) -> String {
+    format!("{TEMPORARY}_{session}")
+}
+
+/// The session whose temporary schema this is.
+#[must_use]
+pub fn temporary_owner(schema: &str) -> Option<u64> {
+    schema.strip_prefix(TEMPORARY)?.strip_prefix('_')?.parse().ok()
+}

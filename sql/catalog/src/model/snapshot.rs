@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use super::comment::{Comments, Subject};
 use super::procedure::{ProcedureInfo, Procedures};
+use super::property::{Properties, Property};
 use super::schema::{self, Schemas};
 use super::sequence::{OwnedBy, SequenceInfo};
 use super::statistics::Counted;
-use super::table::{ForeignKey, TableInfo};
+use super::table::{ColumnInfo, ForeignKey, TableInfo};
 use super::view::ViewInfo;
 
 /// All tables and indexes, as a gateway saw them at one moment.
@@ -28,6 +29,7 @@ pub struct CatalogSnapshot {
     counted: Counted,
     schemas: Schemas,
     procedures: Procedures,
+    properties: Properties,
     names: BTreeMap<String, BTreeMap<String, u64>>,
     /// Positions of what is interleaved right in a table, by its id.
     children: BTreeMap<u64, Vec<usize>>,
@@ -138,6 +140,39 @@ impl CatalogSnapshot {
     #[must_use]
     pub fn with_procedures(self, procedures: Procedures) -> Self {
         Self { procedures, ..self }
+    }
+
+    /// The same with these properties. They give columns their enum types, so they come last.
+    #[must_use]
+    pub fn with_properties(mut self, properties: Properties) -> Self {
+        self.properties = properties;
+        let typed = self.properties.iter().filter_map(|(key, property)| match property {
+            Property::ColumnType(column, id) => {
+                Some((key.on.relation, *column, self.type_by_id(*id)?.pg_type()))
+            }
+            _ => None,
+        });
+        for (relation, id, pg_type) in typed.collect::<Vec<_>>() {
+            let retype = |columns: &mut Vec<ColumnInfo>| {
+                columns.iter_mut().filter(|own| own.id == id).for_each(|own| own.pg_type = pg_type);
+            };
+            for table in self.tables.iter_mut().chain(&mut self.indexes) {
+                if table.id == relation || table.index.is_some_and(|index| index.table == relation)
+                {
+                    retype(&mut Arc::make_mut(table).columns);
+                }
+            }
+            for view in self.views.iter_mut().filter(|view| view.id == relation) {
+                retype(&mut Arc::make_mut(view).columns);
+            }
+        }
+        self
+    }
+
+    /// All properties.
+    #[must_use]
+    pub fn properties(&self) -> &Properties {
+        &self.properties
     }
 
     /// All procedures.

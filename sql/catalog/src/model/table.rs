@@ -183,6 +183,13 @@ pub fn relation_oid(id: u64) -> u32 {
     u32::try_from(FIRST_USER_OID + id * 2).unwrap_or(u32::MAX)
 }
 
+/// The object id of a constraint of the table or domain with that id, by its place among them.
+#[must_use]
+pub fn check_oid(id: u64, place: usize) -> u32 {
+    let number = id * MAX_CHECKS as u64 + place as u64;
+    FIRST_CHECK_OID.saturating_add(u32::try_from(number).unwrap_or(u32::MAX))
+}
+
 impl TableInfo {
     /// The table's object id for PostgreSQL's catalogs: lasting, and unique among relations.
     #[must_use]
@@ -219,8 +226,7 @@ impl TableInfo {
     /// At most [`MAX_CHECKS`] have one.
     #[must_use]
     pub fn check_oid(&self, place: usize) -> u32 {
-        let number = self.id * MAX_CHECKS as u64 + place as u64;
-        FIRST_CHECK_OID.saturating_add(u32::try_from(number).unwrap_or(u32::MAX))
+        check_oid(self.id, place)
     }
 
     /// The order of the key's column at that place.

@@ -31,6 +31,11 @@ pub(crate) const SCHEMAS: u64 = 27;
 /// One row per procedure.
 pub(crate) const PROCEDURES: u64 = 28;
 
+/// One row per property of an object in a database.
+pub(crate) const PROPERTIES: u64 = 29;
+/// One row per property that all databases share.
+pub(crate) const SHARED_PROPERTIES: u64 = 32;
+
 /// One row per view.
 pub(crate) const VIEWS: u64 = 30;
 /// One row per comment.
@@ -43,6 +48,13 @@ pub(crate) const SEQUENCE_VALUES: u64 = 40;
 
 /// One row per index that is being filled.
 pub(crate) const BUILDS: u64 = 41;
+
+/// The prefix of the catalog rows of created databases ([`super::database`]). It is no table.
+pub(crate) const DATABASES: u64 = 42;
+/// One row per session that holds a lease.
+pub(crate) const SESSIONS: u64 = 43;
+/// One row per advisory lock that is held.
+pub(crate) const ADVISORY_LOCKS: u64 = 44;
 
 /// All system tables.
 #[must_use]
@@ -62,6 +74,10 @@ pub fn tables() -> Vec<Arc<TableInfo>> {
         statistics(),
         sequence_values(),
         builds(),
+        properties(PROPERTIES, "catalog_properties"),
+        properties(SHARED_PROPERTIES, "catalog_shared_properties"),
+        sessions(),
+        advisory_locks(),
     ]
 }
 
@@ -271,6 +287,31 @@ fn builds() -> Arc<TableInfo> {
         &[("index_id", PgType::Int8, false), ("claimed_until", PgType::Timestamptz, false)],
         1,
     )
+}
+
+fn properties(id: u64, name: &str) -> Arc<TableInfo> {
+    let columns = [
+        ("object_id", PgType::Int8, false),
+        ("part", PgType::Text, false),
+        ("kind", PgType::Text, false),
+        ("value", PgType::Jsonb, false),
+    ];
+    table(id, name, &columns, 3)
+}
+
+fn sessions() -> Arc<TableInfo> {
+    let columns =
+        [("session_id", PgType::Int8, false), ("leased_until", PgType::Timestamptz, false)];
+    table(SESSIONS, "catalog_sessions", &columns, 1)
+}
+
+fn advisory_locks() -> Arc<TableInfo> {
+    let columns = [
+        ("database_id", PgType::Int8, false),
+        ("key", PgType::Text, false),
+        ("holders", PgType::Jsonb, false),
+    ];
+    table(ADVISORY_LOCKS, "catalog_advisory_locks", &columns, 2)
 }
 
 fn table(id: u64, name: &str, columns: &[(&str, PgType, bool)], key: usize) -> Arc<TableInfo> {

@@ -3,7 +3,10 @@
 pub(crate) mod backfill_claim;
 pub mod bootstrap;
 pub(crate) mod comment;
+pub mod database;
+pub mod lease;
 pub mod procedure;
+pub mod property;
 pub(crate) mod schema;
 pub(crate) mod sequence;
 pub(crate) mod statistics;
@@ -19,11 +22,12 @@ use meridian_truetime::Timestamp;
 use meridian_txn::Row;
 
 use self::bootstrap::{
-    CHECKS, COLUMNS, COMMENTS, FOREIGN_KEYS, INDEXES, NAMES, PROCEDURES, SCHEMAS, SEQUENCES,
-    STATISTICS, TABLES, VIEWS,
+    CHECKS, COLUMNS, COMMENTS, FOREIGN_KEYS, INDEXES, NAMES, PROCEDURES, PROPERTIES, SCHEMAS,
+    SEQUENCES, SHARED_PROPERTIES, STATISTICS, TABLES, VIEWS,
 };
 use crate::model::comment::Comments;
 use crate::model::procedure::Procedures;
+use crate::model::property::Properties;
 use crate::model::schema::Schemas;
 use crate::model::sequence::SequenceInfo;
 use crate::model::snapshot::CatalogSnapshot;
@@ -58,13 +62,23 @@ pub struct Listed {
     pub(crate) counted: Counted,
     pub(crate) schemas: Schemas,
     pub(crate) procedures: Procedures,
+    pub(crate) properties: Properties,
 }
 
 impl Listed {
     /// All of it as one snapshot, of no version.
     #[must_use]
     pub fn snapshot(self) -> CatalogSnapshot {
-        let Self { relations, sequences, views, comments, counted, schemas, procedures } = self;
+        let Self {
+            relations,
+            sequences,
+            views,
+            comments,
+            counted,
+            schemas,
+            procedures,
+            properties,
+        } = self;
         let snapshot = CatalogSnapshot::new(0, relations).with_sequences(sequences);
         snapshot
             .with_views(views)
@@ -72,6 +86,7 @@ impl Listed {
             .with_counted(counted)
             .with_schemas(schemas)
             .with_procedures(procedures)
+            .with_properties(properties)
     }
 }
 
@@ -94,8 +109,12 @@ pub fn decode(rows: &[Row]) -> Result<Listed, SqlError> {
     let (statistics_codec, mut counted) = (system_codec(STATISTICS)?, Counted::new());
     let (schemas_codec, mut schemas) = (system_codec(SCHEMAS)?, model::schema::first());
     let (procedures_codec, mut procedures) = (system_codec(PROCEDURES)?, Procedures::new());
+    let mut properties = Properties::new();
     for row in rows {
         match codec::root_of(&row.key) {
+            Some(PROPERTIES | SHARED_PROPERTIES) => {
+                properties.extend([property::from_row(&row.key, &row.value)?]);
+            }
             Some(TABLES) => {
                 let values = tables_codec.decode_scalars(&row.key, &row.value)?;
                 let table = table_from(&values)?;
@@ -172,7 +191,7 @@ pub fn decode(rows: &[Row]) -> Result<Listed, SqlError> {
     }
     let relations = interleaved(tables)?;
     let views = views.into_iter().map(Arc::new).collect();
-    Ok(Listed { relations, sequences, views, comments, counted, schemas, procedures })
+    Ok(Listed { relations, sequences, views, comments, counted, schemas, procedures, properties })
 }
 
 /// All tables, where each knows how it lies in the one above it.
@@ -232,7 +251,14 @@ pub(crate) fn column_row(
             int4(position),
             ScalarValue::Int32(i32::try_from(column.id).ok()),
             text(&column.name),
-            text(&column.pg_type.to_string()),
+            // A property gives an enum column its type.
+            text(
+                &match column.pg_type {
+                    PgType::Enum(_) => PgType::Text,
+                    other => other,
+                }
+                .to_string(),
+            ),
             ScalarValue::Boolean(Some(column.nullable)),
             ScalarValue::Utf8(column.default.clone()),
             place.map_or(ScalarValue::Int32(None), int4),

@@ -27,19 +27,23 @@ pub(super) fn functions() -> [Arc<AggregateUDF>; 2] {
 #[derive(Debug)]
 struct ByKey {
     wanted: Ordering,
-    jsonb: bool,
+    pg_type: PgType,
     value: ScalarValue,
     key: Option<ScalarValue>,
 }
 
 fn has_keys(args: &AccumulatorArgs<'_>) -> bool {
-    key_type(args.return_field.data_type(), holds_jsonb(&args.return_field)).is_some()
+    matches!(PgType::of_field(&args.return_field), PgType::Enum(_))
+        || key_type(args.return_field.data_type(), holds_jsonb(&args.return_field)).is_some()
 }
 
 impl Accumulator for ByKey {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         let [values] = values else { return internal_err!("one column is compared") };
-        let keys = keys(values, self.jsonb).map_err(external)?;
+        let keys: ArrayRef = match self.pg_type {
+            PgType::Enum(own) => Arc::new(own.ranks(values).map_err(external)?),
+            other => keys(values, other.base() == BaseType::Jsonb).map_err(external)?,
+        };
         let compare = make_comparator(&keys, &keys, SortOptions::default())?;
         let loses = self.wanted.reverse();
         let rows = (0..keys.len()).filter(|row| keys.is_valid(*row));
@@ -94,6 +98,7 @@ impl AggregateUDFImpl for Extreme {
         let own = fields.first().map_or(PgType::Unknown, |field| PgType::of_field(field));
         Ok(Arc::new(match own {
             PgType::Char(_)
+            | PgType::Enum(_)
             | PgType::Jsonb
             | PgType::Array(BaseType::Varchar | BaseType::Jsonb) => {
                 own.field(field.name(), true).with_data_type(field.data_type().clone())
@@ -110,8 +115,8 @@ impl AggregateUDFImpl for Extreme {
         if has_keys(&args) {
             let wanted = if self.name() == "max" { Ordering::Greater } else { Ordering::Less };
             let value = ScalarValue::try_new_null(args.return_field.data_type())?;
-            let jsonb = holds_jsonb(&args.return_field);
-            return Ok(Box::new(ByKey { wanted, jsonb, value, key: None }));
+            let pg_type = PgType::of_field(&args.return_field);
+            return Ok(Box::new(ByKey { wanted, pg_type, value, key: None }));
         }
         self.0.accumulator(args)
     }

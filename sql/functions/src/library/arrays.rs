@@ -327,6 +327,9 @@ pub(super) fn functions() -> Vec<Functions> {
         of("accumulated(array) array", accumulated),
         of("trim_array(array, int4) array", trimmed),
         of("array_subscript(array, int4) item", subscript),
+// The subscripts of the catalogs' vectors and of a name begin with 0.
+ of("vector_subscript(array, int4) item", |call| Ok(usize::try_from(call.int(1)).ok().and_then(|at| call.list(0).into_iter().nth(at)).into())),
+ of("name_subscript(text, int4) text", |call| Ok(usize::try_from(call.int(1)).ok().and_then(|at| call.text(0).chars().nth(at)).into())),
         of("array_part(array, int4, int4) array", slice),
         of(
             "generate_subscripts(array, int4) setof int4; generate_subscripts(array, int4, bool) setof int4",

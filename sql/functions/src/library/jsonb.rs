@@ -54,7 +54,7 @@ fn json_of(
         let members = records.fields().iter().zip(records.columns()).map(member);
         return Ok(format!("{{{}}}", members.collect::<Result<Vec<_>, SqlError>>()?.join(",")));
     }
-    let shown = text::format(array, row, pg_type, format)?;
+    let shown = text::format(array, row, pg_type, &format.clone().with_iso_dates())?;
     let finite = !matches!(shown.as_str(), "NaN" | "Infinity" | "-Infinity");
     match pg_type {
         PgType::Json | PgType::Jsonb => Ok(shown),

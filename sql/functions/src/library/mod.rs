@@ -15,6 +15,7 @@ mod records;
 mod series;
 mod sizes;
 mod strings;
+mod system;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock};
@@ -42,6 +43,7 @@ static ALL: LazyLock<Vec<Arc<ScalarUDF>>> = LazyLock::new(|| {
         strings::functions(),
         ordered_set::functions(),
         json::functions(),
+        system::functions(),
     ];
     let functions = bound(themes.into_iter().flatten().collect());
     functions.into_iter().chain([records::function()]).map(Arc::new).collect()

@@ -9,7 +9,9 @@
 //! `CREATE TABLE ... (...) INTERLEAVE IN PARENT t ON DELETE CASCADE` and
 //! `CREATE INDEX ... (...), INTERLEAVE IN t` become options, as if they stood in WITH (...).
 
+pub(crate) mod conflict_target;
 mod operands;
+pub mod overriding;
 mod precedence;
 
 use std::any::TypeId;
@@ -27,7 +29,7 @@ use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 use meridian_sql_types::SqlError;
 
-use self::operands::{begins_query, in_list, precise_interval};
+use self::operands::{begins_query, in_list, padded_string, precise_interval};
 use crate::limits;
 
 const INNER: PostgreSqlDialect = PostgreSqlDialect {};
@@ -132,6 +134,27 @@ pub(crate) fn split_signs(tokens: &mut Vec<TokenWithSpan>) {
     }
 }
 
+/// Rewrites `OPERATOR(pg_catalog.=) ANY` as `= ANY`. sqlparser takes only plain comparisons there.
+pub(crate) fn plain_quantified_operators(tokens: &mut Vec<TokenWithSpan>) {
+    for at in (0..tokens.len()).rev() {
+        if !overriding::is(&tokens[at], "operator") {
+            continue;
+        }
+        let solid =
+            (at + 1..tokens.len()).filter(|at| !matches!(tokens[*at].token, Token::Whitespace(_)));
+        let next: Vec<usize> = solid.take(6).collect();
+        if let [open, schema, dot, operator, close, quantifier] = next[..]
+            && [open, dot, close].map(|at| &tokens[at].token)
+                == [&Token::LParen, &Token::Period, &Token::RParen]
+            && overriding::is(&tokens[schema], "pg_catalog")
+            && ["any", "some", "all"].iter().any(|word| overriding::is(&tokens[quantifier], word))
+        {
+            let operator = tokens[operator].clone();
+            drop(tokens.splice(at..=close, [operator]));
+        }
+    }
+}
+
 /// Has `trim(LEADING FROM x)` say `trim(LEADING x)`, which is the same.
 pub(crate) fn bare_trim(tokens: &mut Vec<TokenWithSpan>) {
     let side =
@@ -203,7 +226,7 @@ fn symmetric(
 }
 
 /// The options of a sequence, which PostgreSQL takes in any order.
-fn sequence_options(parser: &mut Parser) -> Result<Vec<SequenceOptions>, ParserError> {
+pub(crate) fn sequence_options(parser: &mut Parser) -> Result<Vec<SequenceOptions>, ParserError> {
     let mut options = Vec::new();
     loop {
         options.push(if parser.parse_keyword(Keyword::INCREMENT) {
@@ -286,6 +309,8 @@ fn identity(parser: &mut Parser) -> Result<Option<ColumnOption>, ParserError> {
 
 /// What follows CREATE.
 fn create(parser: &mut Parser) -> Result<Statement, ParserError> {
+    // Every table is logged.
+    let _ = parser.parse_keyword(Keyword::UNLOGGED);
     if parser.peek_keyword(Keyword::SEQUENCE) {
         return create_sequence(parser);
     }
@@ -448,7 +473,9 @@ impl Dialect for Grammar {
         if begins_query(parser) {
             return Some(parser.parse_query().map(Expr::Subquery));
         }
-        precise_interval(parser).or_else(|| precedence::prefix(parser))
+        precise_interval(parser)
+            .or_else(|| padded_string(parser))
+            .or_else(|| precedence::prefix(parser))
     }
 
     /// The parser asks this at the start of each select list.

@@ -1,11 +1,12 @@
 //! Operands that sqlparser does not read, or reads as something else.
 
-use datafusion::sql::sqlparser::ast::{CastKind, DataType, Expr};
+use datafusion::sql::sqlparser::ast::{CastKind, DataType, Expr, Ident, TypedString, Value};
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::Token;
 
 use crate::limits::MAX_RECURSION;
+use crate::tokens::is_printable;
 
 /// The words with which a query goes on after a part of it in parentheses.
 const CONTINUATIONS: [Keyword; 7] = [
@@ -106,4 +107,32 @@ pub(super) fn precise_interval(parser: &mut Parser) -> Option<Result<Expr, Parse
             format: None,
         })
     }))
+}
+
+/// `N'text'`, and `bpchar 'text'`, which it stands for and is printed as.
+pub(super) fn padded_string(parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
+    let text = match (&parser.peek_token_ref().token, &parser.peek_nth_token_ref(1).token) {
+        (Token::NationalStringLiteral(text), _) => text.clone(),
+        (
+            Token::Word(word),
+            Token::SingleQuotedString(text) | Token::EscapedStringLiteral(text),
+        ) if word.value.eq_ignore_ascii_case("bpchar") => {
+            let text = text.clone();
+            parser.advance_token();
+            text
+        }
+        _ => return None,
+    };
+    parser.advance_token();
+    let value = if is_printable(&text) {
+        Value::SingleQuotedString(text)
+    } else {
+        Value::EscapedStringLiteral(text)
+    };
+    let data_type = DataType::Custom(vec![Ident::new("bpchar")].into(), Vec::new());
+    Some(Ok(Expr::TypedString(TypedString {
+        data_type,
+        value: value.into(),
+        uses_odbc_syntax: false,
+    })))
 }

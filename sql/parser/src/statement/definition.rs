@@ -1,7 +1,7 @@
 //! The DDL statements whose PostgreSQL syntax sqlparser lacks.
 
 use datafusion::sql::sqlparser::ast::{
-    DataType, Ident, ObjectName, Query, SetExpr, SqlOption, Statement,
+    DataType, Ident, ObjectName, OnCommit, Query, SetExpr, SqlOption, Statement,
 };
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
@@ -9,6 +9,7 @@ use datafusion::sql::sqlparser::tokenizer::Token;
 use serde::{Deserialize, Serialize};
 
 use super::control::{expect, words};
+use super::object::{self, ObjectStatement};
 
 /// One of these.
 #[derive(Clone, Debug)]
@@ -39,8 +40,24 @@ pub enum Definition {
     CreateSchema(NewSchema),
     /// ALTER SCHEMA ... RENAME TO.
     RenameSchema(Ident, Ident),
-    /// ALTER SCHEMA ... OWNER TO.
-    GiveSchema(Ident, Ident),
+    /// A statement on another kind of object.
+    Object(ObjectStatement),
+    /// LOCK TABLE.
+    Lock {
+        /// The tables.
+        tables: Vec<ObjectName>,
+        /// Whether the mode conflicts with writes.
+        excludes_writers: bool,
+        /// NOWAIT.
+        nowait: bool,
+    },
+    /// SET CONSTRAINTS.
+    SetConstraints {
+        /// The constraints; none for ALL.
+        names: Vec<ObjectName>,
+        /// DEFERRED, and not IMMEDIATE.
+        deferred: bool,
+    },
     /// ALTER ... SET SCHEMA.
     SetSchema(Move),
     /// CREATE PROCEDURE.
@@ -157,19 +174,16 @@ pub struct NewTable {
     pub columns: Vec<Ident>,
     /// WITH (...).
     pub options: Vec<SqlOption>,
-    /// What it asks for and isn't there.
-    pub unsupported: Option<&'static str>,
+    /// TEMPORARY.
+    pub temporary: bool,
+    /// ON COMMIT.
+    pub on_commit: Option<OnCommit>,
 }
 
 impl NewTable {
-    fn new(name: ObjectName, (temporary, unlogged): (bool, bool)) -> Self {
-        let unsupported = match (temporary, unlogged) {
-            (true, _) => Some("a temporary table"),
-            (_, true) => Some("an unlogged table"),
-            _ => None,
-        };
+    fn new(name: ObjectName, temporary: bool) -> Self {
         let (columns, options) = (Vec::new(), Vec::new());
-        Self { name, if_not_exists: false, columns, options, unsupported }
+        Self { name, if_not_exists: false, columns, options, temporary, on_commit: None }
     }
 }
 
@@ -195,7 +209,10 @@ impl Definition {
             Self::Maintenance { vacuums: true, .. } => "VACUUM",
             Self::Maintenance { .. } => "ANALYZE",
             Self::CreateSchema(_) => "CREATE SCHEMA",
-            Self::RenameSchema(..) | Self::GiveSchema(..) => "ALTER SCHEMA",
+            Self::RenameSchema(..) => "ALTER SCHEMA",
+            Self::Object(own) => own.tag(),
+            Self::Lock { .. } => "LOCK TABLE",
+            Self::SetConstraints { .. } => "SET CONSTRAINTS",
             Self::SetSchema(how) => how.tag(),
             Self::CreateProcedure(_) => "CREATE PROCEDURE",
             Self::DropProcedures { .. } => "DROP PROCEDURE",
@@ -209,6 +226,15 @@ pub(crate) fn parse(parser: &mut Parser<'_>) -> Result<Option<Definition>, Parse
         && let Some(moved) = parser.maybe_parse(set_schema)?
     {
         return Ok(Some(Definition::SetSchema(moved)));
+    }
+    if let Some(own) = object::parse(parser)? {
+        return Ok(Some(Definition::Object(own)));
+    }
+    if words(parser, &["lock"]) {
+        return lock(parser).map(Some);
+    }
+    if words(parser, &["set", "constraints"]) {
+        return set_constraints(parser).map(Some);
     }
     if words(parser, &["create", "schema"]) {
         return create_schema(parser).map(Some);
@@ -340,7 +366,7 @@ fn create_procedure(parser: &mut Parser<'_>, or_replace: bool) -> Result<Definit
     Ok(Definition::CreateProcedure(new))
 }
 
-fn argument(parser: &mut Parser<'_>) -> Result<NewArgument, ParserError> {
+pub(super) fn argument(parser: &mut Parser<'_>) -> Result<NewArgument, ParserError> {
     let mode = if words(parser, &["inout"]) || words(parser, &["in", "out"]) {
         Mode::InOut
     } else if words(parser, &["out"]) {
@@ -349,11 +375,21 @@ fn argument(parser: &mut Parser<'_>) -> Result<NewArgument, ParserError> {
         let _ = words(parser, &["in"]);
         Mode::In
     };
-    let name = parser.parse_identifier()?;
-    if matches!(parser.peek_token_ref().token, Token::Comma | Token::RParen) {
-        return parser.expected_ref("a name and a type", parser.peek_token_ref());
-    }
-    let data_type = parser.parse_data_type()?;
+    let unnamed = parser.maybe_parse(|parser| {
+        let data_type = parser.parse_data_type()?;
+        let ends =
+            matches!(parser.peek_token_ref().token, Token::Comma | Token::RParen | Token::Eq)
+                || parser.peek_keyword(Keyword::DEFAULT);
+        if ends {
+            Ok(data_type)
+        } else {
+            parser.expected_ref("the end of an argument", parser.peek_token_ref())
+        }
+    })?;
+    let (name, data_type) = match unnamed {
+        Some(data_type) => (Ident::new(""), data_type),
+        None => (parser.parse_identifier()?, parser.parse_data_type()?),
+    };
     let has_default = words(parser, &["default"]) || parser.consume_token(&Token::Eq);
     let default = has_default.then(|| parser.parse_expr()).transpose()?;
     Ok(NewArgument { name, mode, data_type, default: default.map(|expr| expr.to_string()) })
@@ -362,23 +398,13 @@ fn argument(parser: &mut Parser<'_>) -> Result<NewArgument, ParserError> {
 /// `[IF EXISTS] name [(types)], ... [CASCADE | RESTRICT]`; there is one of each name.
 fn drop_procedures(parser: &mut Parser<'_>) -> Result<Definition, ParserError> {
     let if_exists = words(parser, &["if", "exists"]);
-    let names = parser.parse_comma_separated(|parser| {
-        let name = parser.parse_object_name(false)?;
-        if parser.consume_token(&Token::LParen) {
-            while !parser.consume_token(&Token::RParen) {
-                if parser.next_token().token == Token::EOF {
-                    return parser.expected_ref(")", parser.peek_token_ref());
-                }
-            }
-        }
-        Ok(name)
-    })?;
+    let names = parser.parse_comma_separated(object::object_name)?;
     let _ = words(parser, &["cascade"]) || words(parser, &["restrict"]);
     Ok(Definition::DropProcedures { names, if_exists })
 }
 
 /// A text, however it is quoted.
-fn text(parser: &mut Parser<'_>, what: &str) -> Result<String, ParserError> {
+pub(super) fn text(parser: &mut Parser<'_>, what: &str) -> Result<String, ParserError> {
     match parser.next_token().token {
         Token::SingleQuotedString(text) | Token::EscapedStringLiteral(text) => Ok(text),
         Token::DollarQuotedString(text) => Ok(text.value),
@@ -389,11 +415,50 @@ fn text(parser: &mut Parser<'_>, what: &str) -> Result<String, ParserError> {
     }
 }
 
+/// `[TABLE] [ONLY] t, ... [IN mode MODE] [NOWAIT]`
+fn lock(parser: &mut Parser<'_>) -> Result<Definition, ParserError> {
+    let _ = words(parser, &["table"]);
+    let tables = parser.parse_comma_separated(|parser| {
+        let _ = words(parser, &["only"]);
+        parser.parse_object_name(false)
+    })?;
+    let mut excludes_writers = true;
+    if words(parser, &["in"]) {
+        let modes: [&[&str]; 8] = [
+            &["access", "share"],
+            &["row", "share"],
+            &["row", "exclusive"],
+            &["share", "update", "exclusive"],
+            &["share", "row", "exclusive"],
+            &["share"],
+            &["exclusive"],
+            &["access", "exclusive"],
+        ];
+        let Some(mode) = modes.iter().position(|mode| words(parser, mode)) else {
+            return parser.expected_ref("a lock mode", parser.peek_token_ref());
+        };
+        excludes_writers = mode >= 4;
+        expect(parser, "mode")?;
+    }
+    Ok(Definition::Lock { tables, excludes_writers, nowait: words(parser, &["nowait"]) })
+}
+
+/// `{ALL | name, ...} {DEFERRED | IMMEDIATE}`
+fn set_constraints(parser: &mut Parser<'_>) -> Result<Definition, ParserError> {
+    let names = match words(parser, &["all"]) {
+        true => Vec::new(),
+        false => parser.parse_comma_separated(|parser| parser.parse_object_name(false))?,
+    };
+    let deferred = words(parser, &["deferred"]);
+    if !deferred {
+        expect(parser, "immediate")?;
+    }
+    Ok(Definition::SetConstraints { names, deferred })
+}
+
 fn alter_schema(parser: &mut Parser<'_>) -> Result<Definition, ParserError> {
     let name = parser.parse_identifier()?;
-    if words(parser, &["owner", "to"]) {
-        return Ok(Definition::GiveSchema(name, parser.parse_identifier()?));
-    }
+
     expect(parser, "rename")?;
     expect(parser, "to")?;
     Ok(Definition::RenameSchema(name, parser.parse_identifier()?))
@@ -434,16 +499,26 @@ fn table_as(parser: &mut Parser<'_>) -> Result<NewTable, ParserError> {
     while ["local", "global", "temporary", "temp"].into_iter().any(|word| words(parser, &[word])) {
         temporary = true;
     }
-    let unlogged = words(parser, &["unlogged"]);
+
+    let _ = words(parser, &["unlogged"]);
     expect(parser, "table")?;
     let if_not_exists = words(parser, &["if", "not", "exists"]);
-    let mut table = NewTable::new(parser.parse_object_name(false)?, (temporary, unlogged));
+    let mut table = NewTable::new(parser.parse_object_name(false)?, temporary);
     table.if_not_exists = if_not_exists;
     if parser.consume_token(&Token::LParen) {
         table.columns = parser.parse_comma_separated(Parser::parse_identifier)?;
         parser.expect_token(&Token::RParen)?;
     }
     table.options = parser.parse_options(Keyword::WITH)?;
+    if words(parser, &["on", "commit"]) {
+        let actions: [(&[&str], _); 3] = [
+            (&["drop"], OnCommit::Drop),
+            (&["preserve", "rows"], OnCommit::PreserveRows),
+            (&["delete", "rows"], OnCommit::DeleteRows),
+        ];
+        table.on_commit =
+            actions.into_iter().find(|(own, _)| words(parser, own)).map(|(_, action)| action);
+    }
     expect(parser, "as")?;
     Ok(table)
 }
@@ -466,7 +541,7 @@ pub(crate) fn select_into(statement: &Statement) -> Option<Definition> {
     }
     let SetExpr::Select(select) = first else { return None };
     let into = select.into.take()?;
-    let table = NewTable::new(into.name, (into.temporary, into.unlogged));
+    let table = NewTable::new(into.name, into.temporary);
     Some(Definition::TableAs(TableAs { table, query, with_data: true }))
 }
 

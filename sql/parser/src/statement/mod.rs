@@ -4,6 +4,9 @@ pub mod control;
 pub mod copy;
 pub mod cursor;
 pub mod definition;
+pub mod object;
+pub mod privileges;
+pub mod routine;
 
 use std::sync::Arc;
 

@@ -5,9 +5,9 @@
 //! inserting the missing keys. DO UPDATE is an UPDATE of the rows found, each joined with its
 //! proposed row as `excluded`.
 
+mod arbiters;
 mod upsert;
 
-use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -16,12 +16,13 @@ use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::index_entries::Entries;
-use meridian_sql_catalog::{CatalogSnapshot, IndexInfo, TableInfo, codec};
+use meridian_sql_catalog::{CatalogSnapshot, TableInfo, codec};
 use meridian_sql_parser::fold;
 use meridian_sql_parser::inspect::has_subquery;
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_txn::Mode;
 
+use self::arbiters::arbiters;
 use self::upsert::Upsert;
 use super::changes::{Changes, Stored};
 use super::target::{self, Target};
@@ -210,9 +211,10 @@ impl<'a> Conflicts<'a> {
         let Some(index) = arbiter.index(stored) else {
             return Ok(keys.into_iter().map(Some).collect());
         };
-        let entries = index.of(columns, &keys)?.into_iter().enumerate();
-        Ok(entries
-            .map(|(row, (place, _))| (!index.has_null(columns, row)).then_some(place))
+        Ok(index
+            .without_nulls(columns, &keys)?
+            .into_iter()
+            .map(|entry| entry.map(|(place, _)| place))
             .collect())
     }
 
@@ -270,61 +272,5 @@ impl<'a> Conflicts<'a> {
             }
         }
         Ok(rows.finish()?)
-    }
-}
-
-/// The arbiters that a statement names; all of them where it names none and nothing is done.
-fn arbiters(
-    snapshot: &CatalogSnapshot,
-    table: &TableInfo,
-    on: &ast::OnConflict,
-) -> Result<Vec<Arbiter>, SqlError> {
-    let has_key = table.shown() == table.columns.len();
-    let unique: Vec<_> = snapshot
-        .indexes_of(table.id)
-        .filter_map(|index| Some((index, index.index.filter(|info| info.unique && info.ready)?)))
-        .collect();
-    match &on.conflict_target {
-        Some(ast::ConflictTarget::Columns(names)) => {
-            let named: Result<BTreeSet<usize>, _> =
-                names.iter().map(|name| target::column(table, name)).collect();
-            let named = named?;
-            if has_key && named == table.primary_key.iter().copied().collect() {
-                return Ok(vec![Arbiter::PrimaryKey]);
-            }
-            let named: BTreeSet<u32> = named.into_iter().map(|at| table.columns[at].id).collect();
-            let same = |index: &TableInfo| {
-                index.indexed_columns().map(|column| column.id).collect::<BTreeSet<_>>() == named
-            };
-            if let Some((index, _)) = unique.iter().find(|(index, _)| same(index)) {
-                return Ok(vec![Arbiter::Index(index.id)]);
-            }
-            let message =
-                "there is no unique or exclusion constraint matching the ON CONFLICT specification";
-            Err(SqlError::new(SqlState::INVALID_COLUMN_REFERENCE, message))
-        }
-        Some(ast::ConflictTarget::OnConstraint(name)) => {
-            let name = fold(target::last_ident(name)?);
-            if has_key && name == table.primary_key_name() {
-                return Ok(vec![Arbiter::PrimaryKey]);
-            }
-            let same = |(index, info): &&(&Arc<TableInfo>, IndexInfo)| {
-                info.constraint && index.name == name
-            };
-            if let Some((index, _)) = unique.iter().find(same) {
-                return Ok(vec![Arbiter::Index(index.id)]);
-            }
-            let message =
-                format!("constraint \"{name}\" for table \"{}\" does not exist", table.name);
-            Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message))
-        }
-        None if matches!(on.action, ast::OnConflictAction::DoNothing) => {
-            let indexes = unique.iter().map(|(index, _)| Arbiter::Index(index.id));
-            Ok(std::iter::once(Arbiter::PrimaryKey).chain(indexes).collect())
-        }
-        None => Err(SqlError::syntax(
-            "ON CONFLICT DO UPDATE requires inference specification or constraint name",
-        )
-        .hint("For example, ON CONFLICT (column_name).")),
     }
 }

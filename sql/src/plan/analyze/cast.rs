@@ -67,7 +67,7 @@ pub(super) fn uncast(expr: &mut Expr) {
 /// A constant that tells its type, where one without would be another: a quoted literal may become anything, a
 /// small integer is no `bigint`.
 pub(crate) fn told_as(value: ScalarValue, pg_type: PgType) -> Expr {
-    let told = [(PG_TYPE_KEY.to_owned(), pg_type.to_string())];
+    let told = [(PG_TYPE_KEY.to_owned(), pg_type.tag())];
     let field = Field::new("", value.data_type(), true).with_metadata(told.into());
     Expr::Literal(value, Some(FieldMetadata::from(&field)))
 }
@@ -142,6 +142,7 @@ pub(super) fn coerce(
 /// An expression of that type, where DataFusion would only know that it is a string.
 pub(crate) fn told(expr: Expr, pg_type: PgType) -> Expr {
     match pg_type.base() {
+        _ if matches!(pg_type, PgType::Enum(_)) => itself(expr, pg_type),
         BaseType::Json | BaseType::Jsonb | BaseType::Varchar | BaseType::Char => {
             itself(expr, pg_type)
         }
@@ -162,7 +163,7 @@ pub(super) fn converted(expr: Expr, from: PgType, target: PgType) -> Expr {
 }
 
 fn named(pg_type: PgType) -> Expr {
-    Expr::Literal(ScalarValue::Utf8(Some(pg_type.to_string())), None)
+    Expr::Literal(ScalarValue::Utf8(Some(pg_type.tag())), None)
 }
 
 /// Whether Arrow converts as PostgreSQL does.
@@ -182,6 +183,20 @@ fn arrow_agrees(from: PgType, target: PgType) -> bool {
         }
         _ => from == target,
     }
+}
+
+/// Whether a call is a cast whose result depends on the session's time zone or date style.
+pub(crate) fn depends_on_time_zone(call: &ScalarFunction) -> bool {
+    let type_at = |place: usize| type_argument(call.args.get(place)?.as_literal()).ok();
+    let is_date = |own| matches!(own, PgType::Date | PgType::Timestamp | PgType::Timestamptz);
+    let Some((from, to)) =
+        type_at(1).zip(type_at(2)).filter(|(from, to)| call.name() == NAME && from != to)
+    else {
+        return false;
+    };
+    [(from, to), (to, from)]
+        .into_iter()
+        .any(|(one, other)| one == PgType::Timestamptz || is_date(one) && other.is_string())
 }
 
 /// The function that casts.

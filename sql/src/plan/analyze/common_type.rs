@@ -99,7 +99,7 @@ pub(crate) fn typed(mut expr: Expr, schema: &DFSchema) -> Expr {
 
 /// The one type of all, if they have one, but for lengths.
 fn shared_type(types: impl Iterator<Item = (PgType, DataType)>) -> Option<PgType> {
-    let mut types = types.map(|(own, _)| without_modifier(own));
+    let mut types = types.map(|(own, _)| own.without_modifier());
     let first = types.next()?;
     types.all(|own| own == first).then_some(first).filter(|own| !own.is_string())
 }
@@ -137,10 +137,6 @@ fn rank(pg_type: PgType) -> u8 {
     }
 }
 
-fn without_modifier(pg_type: PgType) -> PgType {
-    if pg_type.is_array() { pg_type } else { pg_type.base().plain() }
-}
-
 /// [`common_type`] of the expressions that have a type. Values of one `char(n)` keep their length.
 fn common(what: &str, types: &[Option<(PgType, DataType)>]) -> Result<Option<PgType>> {
     let known = || types.iter().flatten().map(|(own, _)| *own);
@@ -157,15 +153,19 @@ pub(crate) fn common_type(
 ) -> Result<Option<PgType>> {
     let mut found: Option<PgType> = None;
     for own in types {
-        let own = without_modifier(own);
+        let own = own.without_modifier();
         let Some(before) = found else {
             found = Some(own);
             continue;
         };
+        if before.is_oid() && own.is_oid() {
+            found = Some(if before == own { own } else { PgType::Oid });
+            continue;
+        }
         let (Some(one), Some(other)) = (category(before), category(own)) else {
             return Ok((before == own).then_some(own));
         };
-        if one != other {
+        if one != other || one == 'E' && before.oid() != own.oid() {
             let (before, own) = (before.display_name(), own.display_name());
             let message = format!("{what} types {before} and {own} cannot be matched");
             return Err(external(SqlError::new(SqlState::DATATYPE_MISMATCH, message)));
@@ -212,7 +212,7 @@ fn convert(
         }
         return Ok(free);
     }
-    let same = match (without_modifier(*own), target) {
+    let same = match (own.without_modifier(), target) {
         // The elements may differ in their scales.
         (_, PgType::Array(BaseType::Numeric)) => false,
         (PgType::Char(_), _) => true,
@@ -260,7 +260,7 @@ pub(super) fn unify(
     };
     let quoted = exprs.iter().any(|expr| unknown_text(expr).is_some());
     // A literal is not padded to the length of the others.
-    let target = if quoted { without_modifier(target) } else { target };
+    let target = if quoted { target.without_modifier() } else { target };
     let free = need_own_scale(target, &types, quoted);
     let mut changed = false;
     for (expr, own) in exprs.iter_mut().zip(&types) {
@@ -347,6 +347,16 @@ pub(super) fn call(
                 "nullif" => Some(Kind::NullIf),
                 _ => None,
             };
+            if let (Some(Kind::Greatest | Kind::Least), Some(PgType::Enum(of))) = (kind, own) {
+                call.args
+                    .iter_mut()
+                    .for_each(|argument| comparison::to_order_key(argument, schema));
+                let label =
+                    comparison::translated(Expr::ScalarFunction(call), of, |label, rank| {
+                        (rank, label)
+                    });
+                return Ok(Transformed::yes(cast::told(label, PgType::Enum(of))));
+            }
             let jsonb = own.is_some_and(|own| own.base() == BaseType::Jsonb);
             let mut types = call.args.iter().filter_map(|arg| known(arg, schema));
             if let Some(kind) = kind
@@ -399,7 +409,9 @@ fn bare(expr: &Expr) -> Expr {
 /// Whether DataFusion would lose the common type over a branch's NULL. A union keeps the mark of a
 /// JSON type only if every branch has it; the other operations have the types of their left branch.
 fn needs_type(what: &str, target: PgType) -> bool {
-    what != "UNION" || matches!(target.base(), BaseType::Json | BaseType::Jsonb)
+    what != "UNION"
+        || matches!(target, PgType::Enum(_))
+        || matches!(target.base(), BaseType::Json | BaseType::Jsonb)
 }
 
 /// The branches of UNION, EXCEPT or INTERSECT, with columns of the same types.

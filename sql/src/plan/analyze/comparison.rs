@@ -10,16 +10,16 @@ use datafusion::arrow::compute::kernels::zip::zip;
 use datafusion::arrow::compute::{cast as arrow_cast, is_null, nullif, or_kleene};
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::{DFSchema, Result, ScalarValue, internal_err};
-use datafusion::logical_expr::expr::{InList, ScalarFunction};
+use datafusion::logical_expr::expr::{Case, InList, ScalarFunction};
 use datafusion::logical_expr::{
     Between, ColumnarValue, Expr, ExprSchemable, Operator, ReturnFieldArgs, ScalarFunctionArgs,
     ScalarUDF, ScalarUDFImpl, Signature, SortExpr, Volatility, binary_expr, lit,
 };
 use meridian_sql_functions::arithmetic::numeric::{self, Operation};
 use meridian_sql_parser::limits::shallow;
-use meridian_sql_types::PgType;
 use meridian_sql_types::error::external;
 use meridian_sql_types::order::{self, holds_jsonb};
+use meridian_sql_types::{EnumType, PgType};
 
 use super::cast::{self, Formats};
 use super::common_type::{known, unify};
@@ -57,6 +57,15 @@ pub(crate) fn binary(
     };
     if category(l).zip(category(r)).is_some_and(|(l, r)| l != r) {
         return Err(external(undefined(op, l, r)));
+    }
+    if let (PgType::Enum(_), PgType::Enum(_)) = (l, r) {
+        if l.oid() != r.oid() {
+            return Err(external(undefined(op, l, r)));
+        }
+        if matches!(op, Operator::Lt | Operator::LtEq | Operator::Gt | Operator::GtEq) {
+            to_order_key(&mut left, schema);
+            to_order_key(&mut right, schema);
+        }
     }
     if let Some(common) = operand_type((&left, l), (&right, r), formats) {
         for (operand, own) in [(&mut left, l), (&mut right, r)] {
@@ -192,10 +201,36 @@ pub(super) fn to_key(expr: &mut Expr, schema: &DFSchema) {
     }
 }
 
+/// The same where order matters. Enum values are equal if their labels are, but sort by position.
+pub(super) fn to_order_key(expr: &mut Expr, schema: &DFSchema) {
+    if let Expr::ScalarFunction(row) = expr
+        && row.name() == "struct"
+    {
+        for field in &mut row.args {
+            if matches!(known(field, schema), Some((PgType::Enum(_), _))) {
+                to_order_key(field, schema);
+            }
+        }
+    }
+    match known(expr, schema) {
+        Some((PgType::Enum(own), _)) => {
+            *expr = translated(std::mem::take(expr), own, |label, rank| (label, rank));
+        }
+        _ => to_key(expr, schema),
+    }
+}
+
+/// Maps between the labels of an enum type and their positions, in the direction that `pair` gives.
+pub(super) fn translated(expr: Expr, own: EnumType, pair: fn(Expr, Expr) -> (Expr, Expr)) -> Expr {
+    let pairs = own.labels().iter().zip(0_i32..).map(|(label, rank)| pair(lit(label), lit(rank)));
+    let pairs: Vec<_> = pairs.map(|(from, to)| (Box::new(from), Box::new(to))).collect();
+    if pairs.is_empty() { expr } else { Expr::Case(Case::new(Some(Box::new(expr)), pairs, None)) }
+}
+
 /// The same for the expressions of ORDER BY.
 pub(super) fn to_sort_keys(order: &mut [SortExpr], schema: &DFSchema) {
     for by in order {
-        to_key(&mut by.expr, schema);
+        to_order_key(&mut by.expr, schema);
     }
 }
 

@@ -14,12 +14,14 @@ use datafusion::logical_expr::expr::Placeholder;
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr, TypePlanner};
 use datafusion::logical_expr::{Expr, ExprSchemable};
 use datafusion::sql::sqlparser::ast::{BinaryOperator, DataType as SqlType};
+use meridian_sql_catalog::CatalogSnapshot;
 use meridian_sql_types::error::external;
 use meridian_sql_types::{
     BaseType, PG_TYPE_KEY, PgType, SessionFormat, SqlError, SqlState, literal,
 };
 
 use super::{cast, operators};
+use crate::plan::user_objects::type_named;
 
 /// Resolves operands before DataFusion compares their types.
 #[derive(Debug)]
@@ -206,15 +208,18 @@ fn fold_integers(expr: &RawBinaryExpr) -> Result<Option<Expr>> {
 }
 
 /// Types by their PostgreSQL names.
-#[derive(Debug)]
-pub(crate) struct PgTypePlanner;
+#[derive(Debug, Default)]
+pub(crate) struct PgTypePlanner {
+    pub(crate) catalog: Arc<CatalogSnapshot>,
+    pub(crate) search_path: Arc<[String]>,
+}
 
 impl TypePlanner for PgTypePlanner {
     fn plan_type_field(
         &self,
         sql_type: &SqlType,
     ) -> Result<Option<datafusion::arrow::datatypes::FieldRef>> {
-        let pg_type = PgType::from_sql(sql_type).map_err(external)?;
+        let pg_type = type_named(&self.catalog, &self.search_path, sql_type).map_err(external)?;
         let mut field = pg_type.field("", true);
         if pg_type == PgType::Text {
             // Else it would keep what is told of the document that becomes a text.

@@ -85,7 +85,7 @@ fn coerce_node(
         let name = names.save(&expr);
         let mut expr = coerce_expression(outer.retyped(expr)?, schema, formats)?;
         if sorts {
-            comparison::to_key(&mut expr, schema);
+            comparison::to_order_key(&mut expr, schema);
         }
         Ok(Transformed::yes(name.restore(expr)))
     };

@@ -43,6 +43,7 @@ pub(super) fn category(pg_type: PgType) -> Option<char> {
         PgType::Uuid => 'U',
         PgType::Bytea => 'X',
         PgType::Jsonb => 'J',
+        PgType::Enum(_) => 'E',
         PgType::Array(element) => category(element.plain())?.to_ascii_lowercase(),
         _ => return None,
     })

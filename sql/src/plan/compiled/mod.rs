@@ -7,6 +7,7 @@
 //! |---|---|
 //! | [`CompiledQuery`] | a query of one table with conditions, a select list, a constant LIMIT, and an ORDER BY that a key provides; also the source query of a write |
 //! | [`RowExpressions`] | RETURNING and CHECK, over rows in memory |
+//! | [`stored::StoredExpressions`] | generated columns, and the expressions and predicates of indexes |
 //! | [`Formula`] | an expression without columns: in VALUES, a default, or PL/pgSQL |
 //!
 //! All other plans take the general path. Both paths start from the same logical plan and end in the
@@ -19,6 +20,7 @@ mod formula;
 mod inputs;
 mod query;
 mod steps;
+pub(crate) mod stored;
 mod table_read;
 
 pub(crate) use formula::Formula;

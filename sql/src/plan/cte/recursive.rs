@@ -41,7 +41,7 @@ fn is_plain(data_type: &DataType) -> bool {
 }
 
 /// The name of the recursive query, if a scan reads its work table.
-fn work_table_name(scan: &TableScan) -> Option<String> {
+pub(crate) fn work_table_name(scan: &TableScan) -> Option<String> {
     let provider = source_as_provider(&scan.source).ok()?;
     provider.downcast_ref::<WorkTable>().map(|table| table.name.clone())
 }

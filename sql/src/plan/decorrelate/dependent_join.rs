@@ -16,7 +16,8 @@ use datafusion::logical_expr::expr::WindowFunction;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::{
     Aggregate, Distinct, Expr, ExprFunctionExt, ExprSchemable, Join, Limit, LogicalPlan,
-    LogicalPlanBuilder, Projection, Sort, SortExpr, SubqueryAlias, Union, Window, cast, lit,
+    LogicalPlanBuilder, Projection, RecursiveQuery, Sort, SortExpr, SubqueryAlias, TableSource,
+    Union, Window, cast, lit,
 };
 use meridian_sql_types::PgType;
 
@@ -24,7 +25,7 @@ use super::predicate_pull_up::has_outer_reference;
 use super::{Unnesting, filtered, joined, restored, same, unsupported};
 use crate::plan::analyze::cast::told;
 use crate::plan::analyze::guards;
-use crate::plan::cte::materialized;
+use crate::plan::cte::{materialized, recursive};
 use crate::plan::decorrelate;
 use crate::plan::normalize::grouping_sets;
 
@@ -39,6 +40,8 @@ pub(super) struct DependentJoin<'u, 'f> {
     guarded: bool,
     /// Each row has its own combination.
     per_row: bool,
+    /// The work tables of the recursive queries that are being rewritten, with the combination's columns.
+    work_tables: Vec<(String, Arc<dyn TableSource>)>,
 }
 
 /// The columns of `input` that a query names.
@@ -146,7 +149,15 @@ impl<'u, 'f> DependentJoin<'u, 'f> {
         let combinations = Projection::try_new(named.collect(), Arc::new(rows))?;
         let combinations = Arc::new(LogicalPlan::Projection(combinations));
         let combinations = LogicalPlan::Distinct(Distinct::All(combinations));
-        Ok(Some(Self { unnesting, columns, written, combinations, guarded, per_row }))
+        Ok(Some(Self {
+            unnesting,
+            columns,
+            written,
+            combinations,
+            guarded,
+            per_row,
+            work_tables: Vec::new(),
+        }))
     }
 
     /// The columns with the combination, which are the last of a rewritten plan.
@@ -173,8 +184,33 @@ impl<'u, 'f> DependentJoin<'u, 'f> {
     }
 
     fn is_named_below(&self, plan: &LogicalPlan) -> bool {
-        plan.expressions().iter().any(|expr| self.is_named_in(expr))
+        self.work_table(plan).is_some()
+            || plan.expressions().iter().any(|expr| self.is_named_in(expr))
             || plan.inputs().into_iter().any(|below| self.is_named_below(below))
+    }
+
+    /// The wider work table for a scan of a recursive query's rows, which carry their combination.
+    fn work_table(&self, plan: &LogicalPlan) -> Option<&Arc<dyn TableSource>> {
+        let LogicalPlan::TableScan(scan) = plan else { return None };
+        let name = recursive::work_table_name(scan)?;
+        self.work_tables.iter().rfind(|(own, _)| *own == name).map(|(_, table)| table)
+    }
+
+    fn recursive(&mut self, query: &RecursiveQuery) -> Result<LogicalPlan> {
+        let first = self.plan(&query.static_term)?;
+        self.work_tables.push((
+            query.name.clone(),
+            recursive::work_table(&query.name, first.schema().as_arrow()),
+        ));
+        let later = self.plan(&query.recursive_term);
+        self.work_tables.pop();
+        let query = RecursiveQuery::try_new(
+            query.name.clone(),
+            Arc::new(first),
+            Arc::new(later?),
+            query.is_distinct,
+        )?;
+        recursive::typed(query, self.unnesting.formats).map(LogicalPlan::RecursiveQuery)
     }
 
     /// Whether a plan that names no outer column is still computed for each combination: because it
@@ -229,6 +265,10 @@ impl<'u, 'f> DependentJoin<'u, 'f> {
 
     /// The plan for all combinations, whose columns are the last ones.
     pub(super) fn plan(&mut self, plan: &LogicalPlan) -> Result<LogicalPlan> {
+        if let (LogicalPlan::TableScan(scan), Some(wider)) = (plan, self.work_table(plan)) {
+            return LogicalPlanBuilder::scan(scan.table_name.clone(), Arc::clone(wider), None)?
+                .build();
+        }
         if !self.is_named_below(plan) && !self.must_wait(plan) {
             return joined(plan.clone(), self.combinations()?, JoinType::Inner, []);
         }
@@ -260,6 +300,7 @@ impl<'u, 'f> DependentJoin<'u, 'f> {
                 .unnest_columns_with_options(unnest.exec_columns.clone(), unnest.options.clone())?
                 .build()?,
             LogicalPlan::Union(union) => self.united(union)?,
+            LogicalPlan::RecursiveQuery(query) => self.recursive(query)?,
             LogicalPlan::Aggregate(aggregate) => self.aggregated(aggregate, plan)?,
             LogicalPlan::Window(window) => self.windowed(window, plan)?,
             LogicalPlan::Join(join) => self.joined(join, plan)?,

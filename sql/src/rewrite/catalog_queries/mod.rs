@@ -10,7 +10,7 @@
 //! | `pg_catalog.f(x)`, `a OPERATOR(pg_catalog.~) b` | `f(x)`, `a ~ b` |
 //! | `x COLLATE "C"`, or `pg_catalog.default` | `x`: every string is ordered by its bytes |
 //! | `x::regclass` (`regtype`, `regproc`, ...) | `regclassin(x)`, an object id |
-//! | the same shown, or cast to text | `regclassout(regclassin(x))`, a name |
+//! | the same cast to text | `regclassout(regclassin(x))`, a name |
 //! | `generate_subscripts(x, 1)` | `array_subscripts(x, 1, first)` |
 //! | `ARRAY(SELECT x ...)` | `(SELECT array_agg(x) ...)`, empty for NULL |
 //! | `x = ANY('{a,b}')`, `x <> ALL('{a,b}')` | `x IN ('a', 'b')`, `x NOT IN ('a', 'b')` |
@@ -39,7 +39,6 @@ use crate::system::pg_catalog::definition;
 /// None yet: what can't be rewritten is left as it is, for the planner to refuse.
 pub fn rewrite_query(query: &mut Query) -> Result<(), SqlError> {
     let _ = query.visit(&mut Dialect);
-    show_names(&mut query.body);
     Ok(())
 }
 
@@ -188,6 +187,10 @@ fn binary(left: &mut Expr, op: &mut BinaryOperator, right: &mut Expr) {
             show_name(right);
         }
         BinaryOperator::Eq | BinaryOperator::NotEq => {
+            if is_call(left, "regtypein") || is_call(right, "regtypein") {
+                as_object_id(left);
+                as_object_id(right);
+            }
             if is_array_column(left)
                 && let Some(array) = build::array_literal(right)
             {
@@ -256,9 +259,23 @@ fn cast(expr: &mut Expr) {
     if matches!(name.as_str(), "text" | "name" | "varchar") {
         show_name(inner);
     }
+    if name == "oid" {
+        as_object_id(inner);
+    }
     let name = if name == "regprocedure" { "regproc" } else { name.as_str() };
     if let Some((_, input, _)) = OBJECT_NAMES.iter().find(|(kind, ..)| *kind == name) {
         *expr = build::call(input, vec![build::take(inner)]);
+    }
+}
+
+fn is_call(expr: &Expr, function: &str) -> bool {
+    matches!(expr, Expr::Function(call) if catalog_name(&call.name).as_deref() == Some(function))
+}
+
+/// `pg_typeof` gives a type's name; this looks up its object id.
+fn as_object_id(expr: &mut Expr) {
+    if is_call(expr, "pg_typeof") {
+        *expr = build::call("regtypein", vec![build::take(expr)]);
     }
 }
 
@@ -273,26 +290,6 @@ fn show_name(expr: &mut Expr) {
                 let shown = build::take(expr);
                 *expr = build::call(output, vec![shown]);
             }
-        }
-        _ => {}
-    }
-}
-
-/// In a result, object ids that go by names are shown as those.
-fn show_names(body: &mut SetExpr) {
-    match body {
-        SetExpr::Select(select) => {
-            for item in &mut select.projection {
-                if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item
-                {
-                    show_name(expr);
-                }
-            }
-        }
-        SetExpr::Query(query) => show_names(&mut query.body),
-        SetExpr::SetOperation { left, right, .. } => {
-            show_names(left);
-            show_names(right);
         }
         _ => {}
     }

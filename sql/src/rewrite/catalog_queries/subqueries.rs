@@ -20,15 +20,15 @@
 //!    here does an error get lost (21000, more than one row), so this is for catalogs alone.
 //!
 //! Where the outer relation is a catalog that is always empty (`pg_policy`), the subquery never
-//! runs and NULL stands for it, whatever it looks like; and so it does for a subquery over one, and for
-//! SQLAlchemy's question what an identity column's sequence was told, which it sees without its options.
+//! runs and NULL stands for it, whatever it looks like; and so it does for a subquery over one.
 
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::helpers::attached_token::AttachedToken;
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, CaseWhen, Expr, FunctionArguments, GroupByExpr, ObjectNamePart, Query, Select,
-    SelectItem, SetExpr, TableFactor, Visit, VisitMut, Visitor, VisitorMut, visit_expressions,
+    BinaryOperator, CaseWhen, CastKind, DataType, Expr, FunctionArguments, GroupByExpr, Ident,
+    ObjectNamePart, Query, Select, SelectItem, SetExpr, TableFactor, Visit, VisitMut, Visitor,
+    VisitorMut,
 };
 use meridian_sql_parser::{build, fold};
 
@@ -122,7 +122,7 @@ pub(super) fn decorrelate(query: &Query) -> Option<Expr> {
         return None;
     }
     let is_aggregate = aggregates(value);
-    if !is_aggregate && (yields_nothing(&select.from) || is_of_sequences(select)) {
+    if !is_aggregate && yields_nothing(&select.from) {
         return Some(build::null());
     }
     let mut value = value.clone();
@@ -160,21 +160,6 @@ pub(super) fn decorrelate(query: &Query) -> Option<Expr> {
             else_result: None,
         },
     })
-}
-
-/// A subquery for what an identity column's sequence was told: it is tied to the outer row by a function, which
-/// nothing joins with.
-fn is_of_sequences(select: &Select) -> bool {
-    let of_column = |expr: &Expr| match expr {
-        Expr::Function(call) if call.name.to_string().ends_with("pg_get_serial_sequence") => {
-            ControlFlow::Break(())
-        }
-        _ => ControlFlow::Continue(()),
-    };
-    visit_expressions(&select.selection, of_column).is_break()
-        && matches!(select.from.as_slice(), [from] if from.joins.is_empty()
-        && matches!(&from.relation, TableFactor::Table { name, .. }
-            if name.0.last().and_then(ObjectNamePart::as_ident).map(fold).as_deref() == Some("pg_sequence")))
 }
 
 pub(super) fn with_body(query: &Query, select: Select) -> Query {
@@ -324,13 +309,33 @@ pub(super) fn name_the_tables(select: &mut Select) {
                 _ => None,
             };
             if let Some((_, Some(definition))) = definition {
-                *expr = build::call("regclassin", vec![build::number(definition.oid)]);
+                let (inner, data_type) = (
+                    Box::new(build::string(&definition.oid.to_string())),
+                    DataType::Custom(vec![Ident::new("oid")].into(), Vec::new()),
+                );
+                *expr = Expr::Cast {
+                    kind: CastKind::DoubleColon,
+                    expr: inner,
+                    data_type,
+                    array: false,
+                    format: None,
+                };
             }
             ControlFlow::Continue(())
         }
     }
     let scope = Scope::of(&select.from);
     if scope.has_catalogs() {
+        for item in &mut select.projection {
+            if let SelectItem::UnnamedExpr(expr) = item
+                && build::column_name(expr).as_deref() == Some("tableoid")
+            {
+                *item = SelectItem::ExprWithAlias {
+                    expr: build::take(expr),
+                    alias: Ident::new("tableoid"),
+                };
+            }
+        }
         let _ = select.visit(&mut Namer(scope));
     }
 }

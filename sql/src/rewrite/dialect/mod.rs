@@ -23,6 +23,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 use meridian_sql_parser::build::{self, typed};
 use meridian_sql_parser::column_name::name_of;
+use meridian_sql_parser::fold;
 use meridian_sql_types::SqlError;
 
 use super::output_names::{
@@ -238,6 +239,7 @@ impl VisitorMut for Expressions {
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<SqlError> {
         in_array(expr);
+        subscripted_column(expr);
         ControlFlow::Continue(())
     }
 
@@ -343,6 +345,27 @@ impl VisitorMut for Expressions {
     }
 }
 
+/// In `t.c[1]`, the parser takes `c` for a field of `t`. In `(r).f`, DataFusion wants the name as a string.
+fn subscripted_column(expr: &mut Expr) {
+    let Expr::CompoundFieldAccess { root, access_chain } = expr else { return };
+    if let (Expr::Nested(_), [AccessExpr::Dot(field)]) =
+        (root.as_ref(), access_chain.as_mut_slice())
+        && let Expr::Identifier(name) = field
+    {
+        *field = build::string(&fold(name));
+    }
+    let Expr::Identifier(first) = root.as_ref() else { return };
+    let names = access_chain.iter().map_while(|access| match access {
+        AccessExpr::Dot(Expr::Identifier(name)) => Some(name),
+        _ => None,
+    });
+    let path: Vec<Ident> = [first].into_iter().chain(names).cloned().collect();
+    if path.len() > 1 && path.len() <= access_chain.len() {
+        access_chain.drain(..path.len() - 1);
+        **root = Expr::CompoundIdentifier(path);
+    }
+}
+
 /// What an operator becomes, if DataFusion lacks it or gives it another meaning.
 fn binary(left: &mut Expr, op: &BinaryOperator, right: &mut Expr) -> Option<Expr> {
     use BinaryOperator as Op;
@@ -386,7 +409,8 @@ fn rewrite_call(expr: &mut Expr) {
         let collects = is_called(&call.name, "array_agg");
         let other = averages::rewritten(call)
             .or_else(|| calls::rewritten(call))
-            .or_else(|| table_functions::taken_apart(call));
+            .or_else(|| table_functions::taken_apart(call))
+            .or_else(|| table_functions::expanded_array(call));
         if let Some(other) = other {
             *expr = other;
         } else if collects {

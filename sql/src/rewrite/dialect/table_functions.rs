@@ -10,9 +10,10 @@
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    CastKind, DataType, ExceptSelectItem, Expr, Function, FunctionArg, FunctionArgExpr, Ident,
-    ObjectName, OrderByKind, Query, Select, SelectItem, SetExpr, TableAlias, TableAliasColumnDef,
-    TableFactor, TableWithJoins, UnaryOperator, Value, Visit, VisitMut, Visitor, VisitorMut,
+    CastKind, DataType, ExceptSelectItem, Expr, Function, FunctionArg, FunctionArgExpr,
+    FunctionArguments, Ident, ObjectName, OrderByKind, Query, Select, SelectItem, SetExpr,
+    TableAlias, TableAliasColumnDef, TableFactor, TableWithJoins, UnaryOperator, Value, Visit,
+    VisitMut, Visitor, VisitorMut,
 };
 use meridian_sql_catalog::SYSTEM_SCHEMA;
 use meridian_sql_catalog::admin_functions::check;
@@ -21,7 +22,7 @@ use meridian_sql_parser::inspect::visit_own_expressions;
 use meridian_sql_parser::{build, fold, parse_query};
 use meridian_sql_types::PgType;
 
-use super::{is_called, rows};
+use super::{cast_to, is_called, rows};
 use crate::rewrite::join_using;
 
 /// Functions whose column has a name of its own.
@@ -36,6 +37,23 @@ const OF_VALUES: [&str; 4] = [
 pub(super) fn taken_apart(call: &Function) -> Option<Expr> {
     rows_of(&name_of(&call.name)?)?;
     Some(rows_out(Expr::Function(call.clone())))
+}
+
+/// `information_schema._pg_expandarray(a)`: a record of each element `x` and its position `n`.
+pub(super) fn expanded_array(call: &Function) -> Option<Expr> {
+    let FunctionArguments::List(list) = &call.args else { return None };
+    let [FunctionArg::Unnamed(FunctionArgExpr::Expr(array))] = list.args.as_slice() else {
+        return None;
+    };
+    if !is_called(&call.name, "information_schema._pg_expandarray") {
+        return None;
+    }
+    let mut position = rows_out(build::call("ordinals", vec![array.clone()]));
+    cast_to(&mut position, DataType::Integer(None));
+    Some(build::call(
+        "named_struct",
+        vec![build::string("x"), rows_out(array.clone()), build::string("n"), position],
+    ))
 }
 
 /// The name of a function that answers rows.
@@ -83,6 +101,16 @@ impl VisitorMut for Tables {
         let aliases: Vec<Ident> = joined.filter_map(alias_of_value).collect();
         if !aliases.is_empty() {
             let _: ControlFlow<()> = select.visit(&mut Named(aliases));
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Nothing stands beside the first item of FROM, so what it names belongs to an outer query.
+    fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
+        if let Some(TableFactor::Derived { lateral, .. }) =
+            select.from.first_mut().map(|from| &mut from.relation)
+        {
+            *lateral = false;
         }
         ControlFlow::Continue(())
     }
@@ -282,6 +310,14 @@ impl Called {
                 let values = format!("{kind}_object_values{text}");
                 vec![(key, call(&format!("{kind}_object_keys"))), (value, call(&values))]
             }
+            "pg_options_to_table" => vec![
+                ("option_name".to_owned(), call("option_names")),
+                ("option_value".to_owned(), call("option_values")),
+            ],
+            "pg_get_keywords" => vec![
+                ("word".to_owned(), call("keyword_words")),
+                ("catcode".to_owned(), call("keyword_categories")),
+            ],
             name if OF_VALUES.contains(&name) => vec![(value, call(name))],
             name if rows_of(name).is_some() => {
                 vec![(alias.unwrap_or_else(|| name.to_owned()), call(name))]

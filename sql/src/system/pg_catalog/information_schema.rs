@@ -1,13 +1,13 @@
 //! The rows of `information_schema`'s views.
 
 use meridian_sql_catalog::{
-    ColumnInfo, OnDelete, OwnedBy, ReferentialAction, SequenceInfo, TableInfo,
+    ColumnInfo, OnDelete, OwnedBy, ReferentialAction, SequenceInfo, Subject, TableInfo,
 };
 use meridian_sql_types::{PgType, Value};
 
 use super::definition::Definition;
 use super::rows::{Row, Rows, referred_index};
-use super::state::{CatalogState, OWNER_NAME, Relation};
+use super::state::{CatalogState, Relation};
 use super::types;
 
 /// What PostgreSQL calls the greatest length of a string without a limit, in bytes.
@@ -44,7 +44,7 @@ fn schemata(world: &CatalogState, definition: &Definition) -> Vec<Row> {
         definition.row([
             ("catalog_name", database(world)),
             ("schema_name", name.into()),
-            ("schema_owner", OWNER_NAME.into()),
+            ("schema_owner", world.schema_access(name).owner.into()),
         ])
     };
     world.namespaces().iter().map(row).collect()
@@ -62,7 +62,7 @@ fn tables(world: &CatalogState, definition: &Definition) -> Vec<Row> {
         Some(definition.row([
             ("table_catalog", database(world)),
             ("table_schema", relation.schema().to_owned().into()),
-            ("table_name", relation.name().into()),
+            ("table_name", world.name_of(relation).into()),
             ("table_type", kind.into()),
             ("is_insertable_into", yes_or_no(writable)),
             ("is_typed", "NO".into()),
@@ -87,7 +87,7 @@ fn views(world: &CatalogState, definition: &Definition) -> Vec<Row> {
             definition.row([
                 ("table_catalog", database(world)),
                 ("table_schema", relation.schema().to_owned().into()),
-                ("table_name", relation.name().into()),
+                ("table_name", world.name_of(relation).into()),
                 ("view_definition", world.view_definition(relation.oid(), false).into()),
                 ("check_option", check.into()),
                 ("is_updatable", yes_or_no(writable)),
@@ -121,16 +121,41 @@ fn columns(world: &CatalogState, definition: &Definition) -> Vec<Row> {
                         Some((_, OwnedBy::ByDefault)) => Some("BY DEFAULT"),
                         _ => None,
                     };
-                    let default = column.default.as_ref().filter(|_| identity.is_none());
+                    let generation = world.snapshot.generation(table.id, column.id);
+                    let default =
+                        world.column_expression(table, column).filter(|_| generation.is_none());
                     let default = default.map(|default| world.default_text(default));
                     let more = [
                         ("column_default", default.into()),
                         ("is_identity", yes_or_no(identity.is_some())),
+                        (
+                            "is_generated",
+                            if generation.is_some() { "ALWAYS" } else { "NEVER" }.into(),
+                        ),
+                        (
+                            "generation_expression",
+                            generation.map(|text| world.default_text(text)).into(),
+                        ),
                         ("identity_generation", identity.into()),
                         ("is_nullable", yes_or_no(column.nullable)),
                         ("is_updatable", yes_or_no(!table.is_system())),
                     ];
                     definition.set(&mut row, more);
+                    if let Some(own) = world
+                        .snapshot
+                        .column_type(table.id, column.id)
+                        .filter(|own| own.domain().is_some())
+                    {
+                        let schema = world.snapshot.schema_name(own.schema).to_owned();
+                        definition.set(
+                            &mut row,
+                            [
+                                ("domain_catalog", database(world)),
+                                ("domain_schema", schema.into()),
+                                ("domain_name", (&own.name).into()),
+                            ],
+                        );
+                    }
                     rows.push(row);
                 }
             }
@@ -166,14 +191,16 @@ fn column_row(
     pg_type: PgType,
 ) -> Row {
     let facts = Facts::of(pg_type);
-    let data_type = match pg_type.is_array() {
-        true => "ARRAY".to_owned(),
-        false => types::format_type(pg_type.oid(), None),
+    let own = world.snapshot.type_by_oid(pg_type.oid());
+    let data_type = match pg_type {
+        PgType::Array(_) => "ARRAY".to_owned(),
+        PgType::Enum(_) => "USER-DEFINED".to_owned(),
+        _ => types::format_type(pg_type.oid(), None),
     };
     definition.row([
         ("table_catalog", database(world)),
         ("table_schema", relation.schema().to_owned().into()),
-        ("table_name", relation.name().into()),
+        ("table_name", world.name_of(relation).into()),
         ("column_name", name.to_owned().into()),
         ("ordinal_position", (position + 1).into()),
         ("is_nullable", "YES".into()),
@@ -185,7 +212,12 @@ fn column_row(
         ("numeric_scale", facts.scale.into()),
         ("datetime_precision", facts.time_digits.into()),
         ("udt_catalog", database(world)),
-        ("udt_schema", "pg_catalog".into()),
+        (
+            "udt_schema",
+            own.map_or("pg_catalog", |own| world.snapshot.schema_name(own.schema))
+                .to_owned()
+                .into(),
+        ),
         ("udt_name", pg_type.typname().into()),
         ("dtd_identifier", (position + 1).to_string().into()),
         ("is_self_referencing", "NO".into()),
@@ -271,7 +303,7 @@ fn unique(world: &CatalogState) -> impl Iterator<Item = (&TableInfo, &TableInfo)
 }
 
 fn constraints(world: &CatalogState, definition: &Definition) -> Vec<Row> {
-    let row = |table: &TableInfo, name: String, kind: &'static str| {
+    let row = |table: &TableInfo, name: String, kind: &'static str, deferral: Option<bool>| {
         definition.row([
             ("constraint_catalog", database(world)),
             ("constraint_schema", (&table.schema).into()),
@@ -280,19 +312,23 @@ fn constraints(world: &CatalogState, definition: &Definition) -> Vec<Row> {
             ("table_schema", (&table.schema).into()),
             ("table_name", (&table.name).into()),
             ("constraint_type", kind.into()),
-            ("is_deferrable", "NO".into()),
-            ("initially_deferred", "NO".into()),
+            ("is_deferrable", yes_or_no(deferral.is_some())),
+            ("initially_deferred", yes_or_no(deferral == Some(true))),
             ("enforced", "YES".into()),
         ])
     };
-    let primary_key = |table: &TableInfo| row(table, table.primary_key_name(), "PRIMARY KEY");
-    let foreign_key = |table: &TableInfo| row(table, table.interleave_name(), "FOREIGN KEY");
+    let primary_key =
+        |table: &TableInfo| row(table, world.snapshot.primary_key_name(table), "PRIMARY KEY", None);
+    let foreign_key = |table: &TableInfo| row(table, table.interleave_name(), "FOREIGN KEY", None);
     let foreign_keys = world.interleaved().map(|(table, _)| foreign_key(table));
     let references = world.foreign_keys();
-    let references =
-        references.map(|(table, _, key, _)| row(table, key.name.clone(), "FOREIGN KEY"));
+    let references = references.map(|(table, _, key, _)| {
+        row(table, key.name.clone(), "FOREIGN KEY", world.key_deferral(table, key))
+    });
     let foreign_keys = foreign_keys.chain(references);
-    let unique = unique(world).map(|(index, table)| row(table, index.name.clone(), "UNIQUE"));
+    let unique = unique(world).map(|(index, table)| {
+        row(table, index.name.clone(), "UNIQUE", world.snapshot.deferral(&Subject::key(index.id)))
+    });
     world.keyed_tables().map(primary_key).chain(unique).chain(foreign_keys).collect()
 }
 
@@ -319,12 +355,12 @@ fn references(world: &CatalogState, definition: &Definition) -> Vec<Row> {
             Some(OnDelete::Cascade) => "CASCADE",
             _ => "NO ACTION",
         };
-        let unique = (parent, parent.primary_key_name());
+        let unique = (parent, world.snapshot.primary_key_name(parent));
         row(table, &table.interleave_name(), unique, ["NO ACTION", on_delete])
     });
     let references = world.foreign_keys().map(|(table, parent, key, _)| {
         let index = world.relation(referred_index(world, parent, key));
-        let unique = (parent, index.map(|index| index.name()).unwrap_or_default());
+        let unique = (parent, index.map(|index| world.name_of(index)).unwrap_or_default());
         row(table, &key.name, unique, [rule(key.on_update), rule(key.on_delete)])
     });
     interleaved.chain(references).collect()
@@ -358,7 +394,7 @@ fn key_columns(world: &CatalogState, definition: &Definition) -> Vec<Row> {
         }
     };
     for table in world.keyed_tables() {
-        add(table, table.primary_key_name(), table.key_columns().collect(), false);
+        add(table, world.snapshot.primary_key_name(table), table.key_columns().collect(), false);
     }
     for (index, table) in unique(world) {
         add(table, index.name.clone(), index.indexed_columns().collect(), false);
@@ -392,7 +428,7 @@ fn constraint_columns(world: &CatalogState, definition: &Definition) -> Vec<Row>
             }
         };
     for table in world.keyed_tables() {
-        add(table, table.key_columns().collect(), table, table.primary_key_name());
+        add(table, table.key_columns().collect(), table, world.snapshot.primary_key_name(table));
     }
     for (index, table) in unique(world) {
         add(table, index.indexed_columns().collect(), table, index.name.clone());

@@ -14,6 +14,7 @@
 pub(crate) mod definition;
 mod functions;
 pub(crate) mod information_schema;
+mod owners;
 mod provider;
 pub(crate) mod rows;
 #[cfg(test)]
@@ -21,12 +22,13 @@ mod sample;
 #[cfg(test)]
 mod session_tests;
 pub(crate) mod state;
+mod statements;
 #[cfg(test)]
 mod tests;
 mod types;
+mod user_types;
 mod viewdef;
 
-pub(crate) use state::OWNER_NAME;
 pub use state::{Backend, SessionInfo, SessionNumbers, SystemView};
 
 use std::sync::Arc;
@@ -36,6 +38,7 @@ use datafusion::logical_expr::ScalarUDF;
 use meridian_sql_catalog::CatalogSnapshot;
 
 use self::state::CatalogState;
+use crate::tablets::Tablets;
 
 /// The catalogs as one session sees them with one snapshot. Cheap to make and to clone.
 #[derive(Clone, Debug)]
@@ -52,6 +55,18 @@ impl PgCatalog {
         session: Arc<SessionInfo>,
     ) -> Self {
         Self { world: Arc::new(CatalogState::new(snapshot, session, views)) }
+    }
+
+    /// The same with the cluster that knows where tables are placed, and the session's temporary schema.
+    pub(crate) fn in_cluster(
+        mut self,
+        tablets: &Arc<dyn Tablets>,
+        temporary_schema: Option<String>,
+    ) -> Self {
+        if let Some(world) = Arc::get_mut(&mut self.world) {
+            (world.tablets, world.temporary_schema) = (Some(Arc::clone(tablets)), temporary_schema);
+        }
+        self
     }
 
     /// The schemas to register, with their names: `pg_catalog` and `information_schema`.

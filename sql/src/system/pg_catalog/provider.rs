@@ -11,6 +11,7 @@ use datafusion::datasource::TableType;
 use datafusion::datasource::memory::MemorySourceConfig;
 use datafusion::logical_expr::Expr;
 use datafusion::physical_plan::ExecutionPlan;
+use meridian_sql_types::error::external;
 use meridian_sql_types::value;
 
 use super::definition::{self, Definition};
@@ -59,13 +60,19 @@ struct Relation {
 }
 
 impl Relation {
-    fn batch(&self) -> Result<RecordBatch> {
+    async fn batch(&self) -> Result<RecordBatch> {
         let definition = self.definition;
         let make = match definition.schema {
             "information_schema" => information_schema::of(definition.name),
             _ => rows::of(definition.name),
         };
-        let rows = make.map(|make| make(&self.world, definition)).unwrap_or_default();
+        let rows = match make {
+            Some(make) => make(&self.world, definition),
+            None if definition.name == rows::labels::RELATION => {
+                rows::labels::rows(&self.world, definition).await.map_err(external)?
+            }
+            None => Vec::new(),
+        };
         let fields = definition.arrow.fields().iter().enumerate();
         let arrays: Vec<ArrayRef> = fields
             .map(|(position, field)| {
@@ -94,7 +101,7 @@ impl TableProvider for Relation {
         _: &[Expr],
         _: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let batches = [vec![self.batch()?]];
+        let batches = [vec![self.batch().await?]];
         Ok(MemorySourceConfig::try_new_exec(&batches, self.schema(), projection.cloned())?)
     }
 }

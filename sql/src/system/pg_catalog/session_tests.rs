@@ -77,10 +77,37 @@ fn clients_queries_run_in_a_session() {
                     let columns = result.unwrap_or_default();
                     assert_eq!(columns[2], "balance|numeric(12,2)|0.00|f|||");
                     assert_eq!(columns.len(), 5);
+                } else if name == "python" && query.contains("AS format_type") {
+                    let columns = result.unwrap_or_default();
+                    let balance = "balance|numeric(12,2)|0.00|f|accounts|";
+                    assert!(columns.iter().any(|row| row.starts_with(balance)), "{columns:?}");
+                    assert_eq!(columns.len(), 9);
                 }
             }
         }
         assert!(failures.is_empty(), "{}", failures.join("\n"));
+    });
+}
+
+#[test]
+fn names_become_object_ids_and_back() {
+    in_world(|world| async move {
+        let mut session = session(&world).await;
+        for (sql, expected) in [
+            ("SELECT 'accounts'::regclass", "accounts"),
+            ("SELECT 'accounts'::regclass::oid::regclass", "accounts"),
+            ("SELECT 'public.accounts'::pg_catalog.regclass::pg_catalog.text", "accounts"),
+            ("SELECT 'information_schema.tables'::regclass", "information_schema.tables"),
+            ("SELECT '\"Odd Name\"'::regclass || '!'", "\"Odd Name\"!"),
+            ("SELECT 'int4'::regtype, 'int4'::regtype::oid", "integer|23"),
+            ("SELECT 'public'::regnamespace::oid, 2200::regnamespace", "2200|public"),
+            ("SELECT 'array_in'::regproc::oid, 750::regproc", "750|array_in"),
+            ("SELECT to_regclass('nothing') IS NULL", "t"),
+            ("SELECT relname FROM pg_class WHERE oid = 'accounts'::regclass", "accounts"),
+            ("SELECT count(*) FROM pg_attribute WHERE attrelid = 'accounts'::regclass", "5"),
+        ] {
+            assert_eq!(rows(&mut session, sql).await.expect(sql), [expected], "{sql}");
+        }
     });
 }
 

@@ -2,32 +2,28 @@
 //! the session.
 
 use std::collections::BTreeMap;
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use meridian_sql_catalog::updatable::Updatable;
 use meridian_sql_catalog::{
-    CatalogSnapshot, CheckInfo, ColumnInfo, ForeignKey, IndexInfo, OnDelete, PUBLIC_ID,
-    ReferentialAction, SequenceInfo, Subject, TableInfo, ViewInfo, relation_oid,
+    CatalogSnapshot, ForeignKey, IndexInfo, PUBLIC_ID, SequenceInfo, Subject, TEMPORARY, TableInfo,
+    ViewInfo, relation_oid,
 };
 use meridian_sql_parser::quote_identifier;
 use meridian_sql_parser::search_path::{schemas_of, with_system};
 use meridian_sql_types::PgType;
-use meridian_storage::Order;
 
 use super::definition::{self, Definition};
 use super::viewdef;
 use crate::exec::cursors::Cursors;
+use crate::tablets::Tablets;
 use crate::tablets::sequences::Numbers;
 
-/// The role that owns everything: PostgreSQL's bootstrap superuser.
+/// The role that owns the system's objects: PostgreSQL's bootstrap superuser.
 pub(super) const OWNER: u32 = 10;
-/// The name of that role.
-pub(crate) const OWNER_NAME: &str = "meridian";
 
-/// The role of the session, where it goes by another name.
-const SESSION_ROLE: u32 = 16_383;
-/// The object id of the only database.
+/// The object id of the default database.
 pub(super) const DATABASE: u32 = 5;
 
 /// The access methods of tables and of indexes.
@@ -43,7 +39,7 @@ pub(super) const PUBLIC: u32 = 2200;
 
 const INFORMATION_SCHEMA: u32 = 13_207;
 /// Below 16384, where PostgreSQL's tools expect what users created.
-const MERIDIAN: u32 = 16_382;
+pub(super) const MERIDIAN: u32 = 16_382;
 /// The functions of the schema `meridian` follow from here.
 pub(super) const FUNCTIONS: u32 = 15_500;
 
@@ -134,6 +130,8 @@ pub(crate) struct CatalogState {
     pub(super) snapshot: Arc<CatalogSnapshot>,
     pub(super) session: Arc<SessionInfo>,
     pub(super) views: Arc<[SystemView]>,
+    pub(super) tablets: Option<Arc<dyn Tablets>>,
+    pub(super) temporary_schema: Option<String>,
     namespaces: OnceLock<Vec<(u32, String)>>,
     search_path: OnceLock<Vec<String>>,
 }
@@ -176,17 +174,6 @@ impl Relation<'_> {
             Self::System(definition) => definition.schema,
         }
     }
-
-    pub(super) fn name(&self) -> String {
-        match self {
-            Self::Table(relation) | Self::Index(relation) => relation.name.clone(),
-            Self::PrimaryKey(table) => table.primary_key_name(),
-            Self::Sequence(sequence) => sequence.name.clone(),
-            Self::View(view) => view.name.clone(),
-            Self::SystemView(view, _) => view.name.clone(),
-            Self::System(definition) => definition.name.to_owned(),
-        }
-    }
 }
 
 fn view_oid(position: usize) -> u32 {
@@ -208,12 +195,36 @@ impl CatalogState {
             let (comments, schemas) = (snapshot.comments().clone(), snapshot.schemas().clone());
             let shown = shown.with_sequences(sequences).with_views(views).with_comments(comments);
             let shown = shown.with_procedures(snapshot.procedures().clone());
-            Arc::new(shown.with_counted(snapshot.counted().clone()).with_schemas(schemas))
+            Arc::new(
+                shown
+                    .with_counted(snapshot.counted().clone())
+                    .with_schemas(schemas)
+                    .with_properties(snapshot.properties().clone()),
+            )
         } else {
             snapshot
         };
         let (namespaces, search_path) = (OnceLock::new(), OnceLock::new());
-        Self { snapshot, session, views, namespaces, search_path }
+        Self {
+            snapshot,
+            session,
+            views,
+            tablets: None,
+            temporary_schema: None,
+            namespaces,
+            search_path,
+        }
+    }
+
+    pub(super) fn name_of(&self, relation: Relation<'_>) -> String {
+        match relation {
+            Relation::Table(relation) | Relation::Index(relation) => relation.name.clone(),
+            Relation::PrimaryKey(table) => self.snapshot.primary_key_name(table),
+            Relation::Sequence(sequence) => sequence.name.clone(),
+            Relation::View(view) => view.name.clone(),
+            Relation::SystemView(view, _) => view.name.clone(),
+            Relation::System(definition) => definition.name.to_owned(),
+        }
     }
 
     /// Every relation: tables and their indexes, views, then the system's own.
@@ -262,9 +273,12 @@ impl CatalogState {
     /// the search path.
     pub(super) fn find_relation(&self, schema: Option<&str>, name: &str) -> Option<Relation<'_>> {
         let Some(schema) = schema else {
-            let mut path = with_system(self.search_path());
+            let mut path =
+                self.temporary_schema.as_deref().into_iter().chain(with_system(self.search_path()));
             return path.find_map(|schema| self.find_relation(Some(schema), name));
         };
+        let schema =
+            self.temporary_schema.as_deref().filter(|_| schema == TEMPORARY).unwrap_or(schema);
         let system = definition::relations(schema).and_then(|relations| relations.get(name));
         if let Some(definition) = system {
             return Some(Relation::System(definition));
@@ -284,8 +298,9 @@ impl CatalogState {
         if let Some((at, view)) = views.find(|(_, v)| v.schema == schema && v.name == name) {
             return Some(Relation::SystemView(view, at));
         }
-        let table = self.snapshot.table(schema, name.strip_suffix("_pkey")?)?;
-        (!table.primary_key.is_empty()).then_some(Relation::PrimaryKey(table))
+        self.keyed_tables()
+            .find(|table| table.schema == schema && self.snapshot.primary_key_name(table) == name)
+            .map(Relation::PrimaryKey)
     }
 
     /// The indexes that aren't a primary key's, each with its table.
@@ -329,19 +344,6 @@ impl CatalogState {
         self.namespaces().iter().find_map(|(own, schema)| (*own == oid).then_some(schema.as_str()))
     }
 
-    /// Every role with its object id.
-    pub(super) fn roles(&self) -> Vec<(u32, String)> {
-        let mut roles = vec![(OWNER, OWNER_NAME.to_owned())];
-        if self.session.user != OWNER_NAME {
-            roles.push((SESSION_ROLE, self.session.user.clone()));
-        }
-        roles
-    }
-
-    pub(super) fn role_name(&self, oid: u32) -> Option<String> {
-        self.roles().into_iter().find_map(|(own, name)| (own == oid).then_some(name))
-    }
-
     /// The schemas in which unqualified names are looked for, without the system's.
     pub(super) fn search_path(&self) -> &[String] {
         self.search_path.get_or_init(|| {
@@ -355,14 +357,14 @@ impl CatalogState {
 
     /// Whether a relation is found by its name alone.
     pub(super) fn is_visible(&self, relation: &Relation) -> bool {
-        let found = self.find_relation(None, &relation.name());
+        let found = self.find_relation(None, &self.name_of(*relation));
         found.is_some_and(|found| found.oid() == relation.oid())
     }
 
     /// A relation's name as an expression of SQL: with the schema where it isn't found without.
     pub(super) fn regclass_name(&self, oid: u32) -> String {
         let Some(relation) = self.relation(oid) else { return oid.to_string() };
-        let name = quote_identifier(&relation.name());
+        let name = quote_identifier(&self.name_of(relation));
         if self.is_visible(&relation) {
             return name;
         }
@@ -395,79 +397,6 @@ impl CatalogState {
         })
     }
 
-    /// A default as it is shown: sequences have their names there, and are kept as numbers.
-    pub(super) fn default_text(&self, default: &str) -> String {
-        const CAST: &str = "'::regclass";
-        let (mut text, mut rest) = (String::new(), default);
-        while let Some((before, after)) = rest.split_once(CAST) {
-            let number = before.rsplit_once('\'').filter(|(front, _)| !front.ends_with('\''));
-            match number.and_then(|(front, number)| Some((front, number.parse::<u32>().ok()?))) {
-                Some((front, oid)) => {
-                    let name = self.regclass_name(oid).replace('\'', "''");
-                    let _ = write!(text, "{front}'{name}{CAST}");
-                }
-                None => text.extend([before, CAST]),
-            }
-            rest = after;
-        }
-        text + rest
-    }
-
-    fn foreign_key_definition(&self, oid: u32) -> Option<String> {
-        let (table, parent, key, _) = self.foreign_keys().find(|(.., own)| *own == oid)?;
-        let list = |table: &TableInfo, ids: &[u32]| {
-            key_list(table.positions_of(ids).map(|position| &table.columns[position]))
-        };
-        let action = |on, action| match action {
-            ReferentialAction::NoAction => String::new(),
-            ReferentialAction::Restrict => format!(" ON {on} RESTRICT"),
-            ReferentialAction::Cascade => format!(" ON {on} CASCADE"),
-            ReferentialAction::SetNull => format!(" ON {on} SET NULL"),
-            ReferentialAction::SetDefault => format!(" ON {on} SET DEFAULT"),
-        };
-        Some(format!(
-            "FOREIGN KEY ({}) REFERENCES {}({}){}{}",
-            list(table, &key.columns),
-            self.regclass_name(parent.oid()),
-            list(parent, &key.parent_columns),
-            action("UPDATE", key.on_update),
-            action("DELETE", key.on_delete)
-        ))
-    }
-
-    fn check(&self, oid: u32) -> Option<&CheckInfo> {
-        self.snapshot.tables.iter().find_map(|table| {
-            let place = (0..table.checks.len()).find(|place| table.check_oid(*place) == oid)?;
-            table.checks.get(place)
-        })
-    }
-
-    /// `PRIMARY KEY (a, b)`, `CHECK (a > 0)`, or `FOREIGN KEY (a) REFERENCES t(b) ON DELETE CASCADE` for the
-    /// constraint that stands for being interleaved.
-    pub(super) fn constraint_definition(&self, oid: u32) -> Option<String> {
-        if let Some(table) = self.primary_key(oid) {
-            return Some(format!("PRIMARY KEY ({})", key_list(table.key_columns())));
-        }
-        if let Some(Relation::Index(index)) = self.relation(oid) {
-            return Some(format!("UNIQUE ({})", key_list(index.indexed_columns())));
-        }
-        if let Some(check) = self.check(oid) {
-            return Some(format!("CHECK ({})", check.expression));
-        }
-        if let Some(definition) = self.foreign_key_definition(oid) {
-            return Some(definition);
-        }
-        let mut interleaved = self.interleaved();
-        let (table, parent) = interleaved.find(|(table, _)| table.interleave_oid() == oid)?;
-        let key = key_list(table.key_columns().take(parent.primary_key.len()));
-        let action = match table.interleaved?.on_delete {
-            OnDelete::NoAction => "",
-            OnDelete::Cascade => " ON DELETE CASCADE",
-        };
-        let (name, columns) = (self.regclass_name(parent.oid()), key_list(parent.key_columns()));
-        Some(format!("FOREIGN KEY ({key}) REFERENCES {name}({columns}){action}"))
-    }
-
     /// How many rows a table had when it was last counted.
     pub(super) fn rows_of(&self, table: u64) -> Option<usize> {
         usize::try_from(self.snapshot.counted().get(&table)?.rows).ok()
@@ -495,7 +424,7 @@ impl CatalogState {
         if id == 0 {
             return match on.part.strip_prefix("schema ") {
                 Some(schema) => Some(("pg_namespace", self.namespace_oid(schema)?, 0)),
-                None => Some(("pg_database", DATABASE, 0)),
+                None => Some(("pg_database", self.database_oid(), 0)),
             };
         }
         let table = self.snapshot.relation_by_id(id);
@@ -542,63 +471,6 @@ impl CatalogState {
             _ => None,
         }
     }
-
-    /// The statement that would create an index, or just one of its columns.
-    pub(super) fn index_definition(
-        &self,
-        index: Relation<'_>,
-        column: usize,
-        pretty: bool,
-    ) -> Option<String> {
-        let (table, keys, included, unique) = match index {
-            Relation::PrimaryKey(table) => {
-                let keys: Vec<_> = table.key_columns().map(|key| (key, "")).collect();
-                (table, keys, Vec::new(), true)
-            }
-            Relation::Index(index) => {
-                let info = index.index?;
-                let order =
-                    |place| if index.key_order(place) == Order::Desc { " DESC" } else { "" };
-                let keys = index.indexed_columns().enumerate();
-                let keys = keys.map(|(place, key)| (key, order(place))).collect();
-                let included = &index.columns[info.indexed..info.indexed + info.included];
-                let table = self.snapshot.table_by_id(info.table)?;
-                (table.as_ref(), keys, included.iter().collect(), info.unique)
-            }
-            _ => return None,
-        };
-        if column > 0 {
-            let mut columns = keys.iter().map(|(key, _)| *key).chain(included);
-            return columns.nth(column - 1).map(|key| quote_identifier(&key.name));
-        }
-        let mut name = quote_identifier(&table.name);
-        if !(pretty && self.is_visible(&Relation::Table(table))) {
-            name = format!("{}.{name}", quote_identifier(&table.schema));
-        }
-        let keys: Vec<_> = keys
-            .iter()
-            .map(|(key, order)| format!("{}{order}", quote_identifier(&key.name)))
-            .collect();
-        let included = match included.as_slice() {
-            [] => String::new(),
-            columns => format!(" INCLUDE ({})", key_list(columns.iter().copied())),
-        };
-        Some(format!(
-            "CREATE {}INDEX {} ON {name} USING btree ({}){included}",
-            if unique { "UNIQUE " } else { "" },
-            quote_identifier(&index.name()),
-            keys.join(", ")
-        ))
-    }
-}
-
-fn key_list<'c>(columns: impl Iterator<Item = &'c ColumnInfo>) -> String {
-    let mut list = String::new();
-    for (position, column) in columns.enumerate() {
-        let comma = if position > 0 { ", " } else { "" };
-        let _ = write!(list, "{comma}{}", quote_identifier(&column.name));
-    }
-    list
 }
 
 #[cfg(test)]
@@ -611,8 +483,11 @@ mod tests {
         let world = sample::world();
         for relation in world.relations() {
             let found = world.relation(relation.oid()).expect("it was listed");
-            assert_eq!((found.schema(), found.name()), (relation.schema(), relation.name()));
-            let by_name = world.find_relation(Some(relation.schema()), &relation.name());
+            assert_eq!(
+                (found.schema(), world.name_of(found)),
+                (relation.schema(), world.name_of(relation))
+            );
+            let by_name = world.find_relation(Some(relation.schema()), &world.name_of(relation));
             assert_eq!(by_name.map(|found| found.oid()), Some(relation.oid()));
         }
         for (oid, name) in world.namespaces() {

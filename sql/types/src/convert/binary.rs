@@ -264,6 +264,11 @@ impl<'a> Reader<'a> {
     fn value(&mut self, pg_type: PgType) -> Result<ScalarValue, SqlError> {
         Ok(match pg_type {
             PgType::Bool => ScalarValue::Boolean(Some(self.array::<1>()? != [0])),
+            PgType::Enum(own) => {
+                let label = self.text()?;
+                own.rank(label)?;
+                ScalarValue::from(label)
+            }
             PgType::Int2 => ScalarValue::Int16(Some(i16::from_be_bytes(self.array()?))),
             PgType::Int4 => ScalarValue::Int32(Some(self.i32()?)),
             PgType::Int8 => ScalarValue::Int64(Some(self.i64()?)),

@@ -9,7 +9,7 @@ use super::assign::assign;
 use super::{array, bytea};
 use crate::cell::Cell;
 use crate::error::{SqlError, SqlState};
-use crate::format::SessionFormat;
+use crate::format::{SessionFormat, dates};
 use crate::numeric::decimal::{self, Decimal};
 use crate::numeric::unconstrained;
 use crate::pg_type::{PgType, arrow};
@@ -56,6 +56,7 @@ pub fn parse(
     }
     Ok(match pg_type {
         PgType::Bool => ScalarValue::Boolean(Some(parse_bool(text)?)),
+        PgType::Enum(own) => own.rank(text).map(|_| ScalarValue::from(text))?,
         PgType::Int2 => ScalarValue::Int16(Some(number::parse_integer(text)?)),
         PgType::Int4 => ScalarValue::Int32(Some(number::parse_integer(text)?)),
         PgType::Int8 => ScalarValue::Int64(Some(number::parse_integer(text)?)),
@@ -258,12 +259,10 @@ pub(super) fn write(
         }
         Cell::Bytes(bytes) if pg_type == PgType::Uuid => bytea::write_uuid(bytes, out),
         Cell::Bytes(bytes) => bytea::write_bytea(bytes, out),
-        Cell::Date(days) => calendar::write_date(*days, out),
+        Cell::Date(days) => dates::write_date(*days, session, out),
         Cell::Time(micros) => calendar::write_time(*micros, out),
         Cell::Timestamp(micros) => {
-            let zoned = pg_type == PgType::Timestamptz;
-            let offset = zoned.then(|| session.time_zone.offset_at(*micros));
-            calendar::write_timestamp(*micros, offset, out);
+            dates::write_timestamp(*micros, pg_type == PgType::Timestamptz, session, out);
         }
         Cell::Interval(value) => interval::write(*value, out),
         Cell::List(elements) => match pg_type {

@@ -1,5 +1,6 @@
 //! The settings of a session that decide how values are read and written as text.
 
+pub(crate) mod dates;
 pub(crate) mod zone;
 
 use std::fmt;
@@ -22,9 +23,32 @@ pub struct SessionFormat {
 /// a [`SessionFormat`] with a struct literal, which another field would break.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Style {
+    date_output: DateOutput,
     date_order: DateOrder,
     /// `extra_float_digits`, if it is zero or less.
     extra_float_digits: Option<i8>,
+}
+
+/// How dates are written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum DateOutput {
+    #[default]
+    Iso,
+    German,
+    Postgres,
+    Sql,
+}
+
+impl DateOutput {
+    /// What precedes the order in `DateStyle`.
+    fn prefix(self) -> &'static str {
+        match self {
+            Self::Iso => "",
+            Self::German => "German, ",
+            Self::Postgres => "Postgres, ",
+            Self::Sql => "SQL, ",
+        }
+    }
 }
 
 /// How an ambiguous date such as `03/04/05` is read.
@@ -58,7 +82,11 @@ impl SessionFormat {
         let mut orders = [DateOrder::Dmy, DateOrder::Ymd].into_iter();
         let date_order = orders.find(|order| date_style.ends_with(order.name()));
         let mut time_zone = TimeZone::parse(zone)?;
+        let mut outputs = [DateOutput::German, DateOutput::Postgres, DateOutput::Sql].into_iter();
         time_zone.style = Style {
+            date_output: outputs
+                .find(|output| date_style.starts_with(output.prefix()))
+                .unwrap_or_default(),
             date_order: date_order.unwrap_or_default(),
             extra_float_digits: float_digits.parse().ok().filter(|digits| *digits <= 0),
         };
@@ -88,6 +116,17 @@ impl SessionFormat {
         self
     }
 
+    pub(crate) fn date_output(&self) -> DateOutput {
+        self.time_zone.style.date_output
+    }
+
+    /// The same format with dates in ISO 8601, as JSON has them under every `DateStyle`.
+    #[must_use]
+    pub fn with_iso_dates(mut self) -> Self {
+        self.time_zone.style.date_output = DateOutput::Iso;
+        self
+    }
+
     /// How many digits to add to a float type's precision. `None` asks for the shortest text that
     /// is read back exactly.
     pub(crate) fn extra_float_digits(&self) -> Option<i8> {
@@ -104,7 +143,13 @@ impl fmt::Display for SessionFormat {
         if style == Style::default() {
             return Ok(());
         }
-        write!(f, "\n{}\n{}", style.date_order.name(), style.extra_float_digits.unwrap_or(1))
+        write!(
+            f,
+            "\n{}{}\n{}",
+            style.date_output.prefix(),
+            style.date_order.name(),
+            style.extra_float_digits.unwrap_or(1)
+        )
     }
 }
 

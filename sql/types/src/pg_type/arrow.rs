@@ -56,6 +56,7 @@ impl PgType {
             | Self::AclItem
             | Self::Record
             | Self::Void
+            | Self::Enum(_)
             | Self::Unknown => DataType::Utf8,
         }
     }
@@ -75,12 +76,13 @@ impl PgType {
     #[must_use]
     pub fn field(self, name: &str, nullable: bool) -> Field {
         let arrow_type = self.arrow_type();
-        let told = Self::of_arrow(&arrow_type) == self;
+        // Without metadata, a cast to `oid` would keep that of a `regclass`.
+        let told = Self::of_arrow(&arrow_type) == self && self != Self::Oid;
         let field = Field::new(name, arrow_type, nullable);
         if told {
             return field;
         }
-        field.with_metadata([(PG_TYPE_KEY.to_owned(), self.to_string())].into())
+        field.with_metadata([(PG_TYPE_KEY.to_owned(), self.tag())].into())
     }
 
     /// The type of a field of a result: what its metadata says, if that fits its Arrow type (an
@@ -118,14 +120,15 @@ impl PgType {
     /// What PostgreSQL would call a value of that Arrow type.
     ///
     /// DataFusion's unsigned integers, small floats and so on become the next PostgreSQL type that
-    /// holds them, except `UInt64`, which is how some functions count: `bigint`.
+    /// holds them, except `UInt64`, which is how some functions count: `bigint`. Only object ids are `UInt32`.
     #[must_use]
     pub fn of_arrow(data_type: &DataType) -> Self {
         match data_type {
             DataType::Boolean => Self::Bool,
             DataType::Int8 | DataType::Int16 | DataType::UInt8 => Self::Int2,
             DataType::Int32 | DataType::UInt16 => Self::Int4,
-            DataType::Int64 | DataType::UInt32 | DataType::UInt64 => Self::Int8,
+            DataType::Int64 | DataType::UInt64 => Self::Int8,
+            DataType::UInt32 => Self::Oid,
             DataType::Float16 | DataType::Float32 => Self::Float4,
             DataType::Float64 => Self::Float8,
             DataType::Decimal32(..)
@@ -221,7 +224,7 @@ mod tests {
     fn arrow_types_without_a_postgresql_type_get_the_nearest() {
         let pairs = [
             (DataType::UInt64, PgType::Int8),
-            (DataType::UInt32, PgType::Int8),
+            (DataType::UInt32, PgType::Oid),
             (DataType::Int8, PgType::Int2),
             (DataType::Utf8View, PgType::Text),
             (DataType::Null, PgType::Text),

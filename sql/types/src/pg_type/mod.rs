@@ -1,11 +1,14 @@
 //! The supported types, and their entries in `pg_type`.
 
 pub(crate) mod arrow;
+pub(crate) mod enumeration;
 mod names;
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+
+use self::enumeration::EnumType;
 
 /// The greatest precision of a stored `numeric(p,s)`: what 128 bits hold.
 pub const MAX_NUMERIC_PRECISION: u8 = 38;
@@ -303,6 +306,8 @@ pub enum PgType {
     Array(BaseType),
     /// `json`: as it was written
     Json,
+    /// An enum type. Its base type is `text`, as which it is stored.
+    Enum(EnumType),
 }
 
 impl PgType {
@@ -317,7 +322,7 @@ impl PgType {
             Self::Float4 => BaseType::Float4,
             Self::Float8 => BaseType::Float8,
             Self::Numeric { .. } | Self::UnboundedNumeric => BaseType::Numeric,
-            Self::Text => BaseType::Text,
+            Self::Text | Self::Enum(_) => BaseType::Text,
             Self::Varchar(_) => BaseType::Varchar,
             Self::Char(_) => BaseType::Char,
             Self::Bytea => BaseType::Bytea,
@@ -354,6 +359,7 @@ impl PgType {
     pub const fn oid(self) -> u32 {
         match self {
             Self::Array(element) => element.facts().array_oid,
+            Self::Enum(own) => own.oid(),
             other => other.base().facts().oid,
         }
     }
@@ -363,6 +369,7 @@ impl PgType {
     pub fn typname(self) -> String {
         match self {
             Self::Array(element) => format!("_{}", element.facts().name),
+            Self::Enum(own) => own.name().to_owned(),
             other => other.base().facts().name.to_owned(),
         }
     }
@@ -464,11 +471,30 @@ impl PgType {
         matches!(self, Self::Text | Self::Varchar(_) | Self::Char(_) | Self::Name)
     }
 
+    /// The same type without its length or precision.
+    #[must_use]
+    pub const fn without_modifier(self) -> Self {
+        match self {
+            Self::Array(_) | Self::Enum(_) => self,
+            other => other.base().plain(),
+        }
+    }
+
+    /// A text from which [`Self::from_text`] gets the type back, on any node.
+    #[must_use]
+    pub fn tag(self) -> String {
+        match self {
+            Self::Enum(own) => serde_json::to_string(&own).unwrap_or_default(),
+            other => other.to_string(),
+        }
+    }
+
     /// The name without the modifier, as error messages give it: `character varying`.
     #[must_use]
     pub fn display_name(self) -> String {
         match self {
             Self::Array(element) => format!("{}[]", element.facts().display),
+            Self::Enum(own) => own.name().to_owned(),
             other => other.base().facts().display.to_owned(),
         }
     }
@@ -480,6 +506,7 @@ impl fmt::Display for PgType {
         let name = self.base().facts().display;
         match self {
             Self::Array(_) => write!(f, "{name}[]"),
+            Self::Enum(own) => f.write_str(own.name()),
             Self::Varchar(Some(length)) | Self::Char(Some(length)) => write!(f, "{name}({length})"),
             // What `format_type` calls a bpchar without a modifier, which isn't `character(1)`.
             Self::Char(None) => f.write_str("bpchar"),

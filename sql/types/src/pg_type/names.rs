@@ -131,6 +131,7 @@ impl PgType {
                 | Self::Uuid
                 | Self::Json
                 | Self::Jsonb
+                | Self::Enum(_)
         )
     }
 
@@ -140,6 +141,10 @@ impl PgType {
     /// As [`Self::from_sql`].
     pub fn from_text(text: &str) -> Result<Self, SqlError> {
         let text = text.trim();
+        if text.starts_with('{') {
+            let own = serde_json::from_str(text).map_err(|_| SqlError::undefined_type(text));
+            return own.map(Self::Enum);
+        }
         if let Some(element) = text.strip_suffix("[]") {
             return Ok(Self::Array(Self::from_text(element)?.array_element(text)?));
         }

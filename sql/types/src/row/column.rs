@@ -53,9 +53,12 @@ impl<'a> Column<'a> {
             PgType::Float8 => Self::Float8(array.as_primitive()),
             PgType::Numeric { .. } => Self::Numeric(array.as_primitive()),
             PgType::UnboundedNumeric => Self::Free(array.as_primitive()),
-            PgType::Text | PgType::Varchar(_) | PgType::Char(_) | PgType::Json | PgType::Jsonb => {
-                Self::Text(array.as_string())
-            }
+            PgType::Text
+            | PgType::Varchar(_)
+            | PgType::Char(_)
+            | PgType::Json
+            | PgType::Jsonb
+            | PgType::Enum(_) => Self::Text(array.as_string()),
             PgType::Bytea => Self::Bytes(array.as_binary()),
             PgType::Date => Self::Date(array.as_primitive()),
             PgType::Time => Self::Time(array.as_primitive()),

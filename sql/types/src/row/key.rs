@@ -24,7 +24,7 @@ pub fn key_type(pg_type: PgType) -> Option<KeyType> {
         PgType::Int2 | PgType::Int4 | PgType::Int8 => KeyType::Int,
         PgType::Float4 | PgType::Float8 => KeyType::Float,
         PgType::Numeric { .. } => KeyType::Decimal,
-        PgType::Text | PgType::Varchar(_) | PgType::Char(_) => KeyType::Text,
+        PgType::Text | PgType::Varchar(_) | PgType::Char(_) | PgType::Enum(_) => KeyType::Text,
         PgType::Bytea => KeyType::Bytes,
         PgType::Date => KeyType::Date,
         PgType::Time => KeyType::Time,

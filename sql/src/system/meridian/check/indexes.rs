@@ -32,15 +32,16 @@ const ROW_LOOKUPS: usize = 256;
 pub(super) async fn check(
     tablets: &dyn Tablets,
     table: &TableInfo,
-    index: &Arc<TableInfo>,
+    entries: Entries,
     at: Timestamp,
 ) -> Result<Finding, SqlError> {
+    let index = &Arc::clone(&entries.index);
     let comparison = Comparison {
         reader: Reader { tablets, at },
         table,
         rows: codec::row_codec(table)?,
         keys: codec::row_codec(index)?,
-        entries: Entries::new(table, index)?,
+        entries,
     };
     let (status, rows, detail) = match comparison.run().await {
         Ok((count, missing, surplus)) => {
@@ -115,10 +116,11 @@ impl Comparison<'_> {
             (Some(whole_table(self.table)), 0, Faults::default());
         while let Some(rows) = self.reader.page(&self.rows, &mut rest).await? {
             let expected = self.entries_of(&rows)?;
-            let keys = expected.iter().map(|(key, _)| key.clone()).collect();
+            let keys = expected.iter().flatten().map(|(key, _)| key.clone()).collect();
             let stored = self.reader.get(keys).await?;
             let stored: BTreeSet<Pair> = stored.into_iter().map(|it| (it.key, it.value)).collect();
             for (row, entry) in rows.iter().zip(&expected) {
+                let Some(entry) = entry else { continue };
                 if stored.contains(entry) {
                     found += 1;
                 } else {
@@ -136,7 +138,8 @@ impl Comparison<'_> {
             for stored in page.chunks(ROW_LOOKUPS) {
                 let keys = stored.iter().filter_map(|entry| self.row_of(entry)).collect();
                 let rows = self.reader.get(keys).await?;
-                let expected: BTreeSet<Pair> = self.entries_of(&rows)?.into_iter().collect();
+                let expected: BTreeSet<Pair> =
+                    self.entries_of(&rows)?.into_iter().flatten().collect();
                 for entry in stored {
                     if !expected.contains(&(entry.key.clone(), entry.value.clone())) {
                         surplus.add(&self.keys, &entry.key);
@@ -152,7 +155,7 @@ impl Comparison<'_> {
         self.entries.row_of((self.table, &self.rows), (&entry.key, &entry.value)).ok()
     }
 
-    fn entries_of(&self, rows: &[Row]) -> Result<Vec<Pair>, SqlError> {
+    fn entries_of(&self, rows: &[Row]) -> Result<Vec<Option<Pair>>, SqlError> {
         let columns: Vec<usize> = (0..self.table.columns.len()).collect();
         let mut decoder = self.rows.decoder(&columns, rows.len());
         for row in rows {

@@ -23,6 +23,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
 use meridian_sql_catalog::admin_functions::check::{ARGUMENT, COLUMNS, NAME, misplaced};
 use meridian_sql_catalog::codec::whole_table;
+use meridian_sql_catalog::index_entries::Entries;
 use meridian_sql_catalog::key_text::readable_bound;
 use meridian_sql_catalog::{CatalogSnapshot, TableInfo};
 use meridian_sql_types::error::external;
@@ -36,14 +37,29 @@ use crate::tablets::Tablets;
 use crate::tablets::catalog_cache::CatalogCache;
 
 /// What a check reads through.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct Checker {
+    /// Compiles an index of a table in a catalog.
+    pub(crate) entries: EntriesOf,
+
     pub(crate) tablets: Arc<dyn Tablets>,
     pub(crate) catalog: Arc<CatalogCache>,
     pub(crate) protocol: CommitProtocol,
 }
 
 /// Finds the table that the argument names.
+type EntriesOf = Arc<
+    dyn Fn(&Arc<CatalogSnapshot>, &Arc<TableInfo>, &Arc<TableInfo>) -> Result<Entries, SqlError>
+        + Send
+        + Sync,
+>;
+
+impl fmt::Debug for Checker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(NAME)
+    }
+}
+
 type Resolve = Box<dyn Fn(&str) -> Result<Arc<TableInfo>, SqlError> + Send + Sync>;
 
 /// The hidden relation.
@@ -206,7 +222,9 @@ async fn check(checker: Checker, named: Arc<TableInfo>) -> Result<Vec<Finding>, 
         }
     }
     for index in indexes {
-        findings.push(indexes::check(tablets, table, index, at).await?);
+        findings.push(
+            indexes::check(tablets, table, (checker.entries)(&catalog, table, index)?, at).await?,
+        );
     }
     Ok(findings)
 }

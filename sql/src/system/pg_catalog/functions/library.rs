@@ -3,8 +3,8 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use meridian_sql_catalog::SequenceInfo;
 use meridian_sql_catalog::admin_functions::{FUNCTIONS, Function};
+use meridian_sql_catalog::{Securable, SequenceInfo, temporary_owner};
 use meridian_sql_functions::Outcome;
 use meridian_sql_parser::quote_identifier;
 use meridian_sql_types::error::not_deterministic;
@@ -18,21 +18,13 @@ use super::{Body, SessionFunction, text_of};
 use crate::system::pg_catalog::state::{
     CatalogState, FUNCTIONS as FIRST_FUNCTION, Relation, SessionInfo, UTF8,
 };
-use crate::system::pg_catalog::types;
-use crate::tablets::sequences::Numbers;
 
-/// Settings that PostgreSQL's clients read and that have nothing to set here.
-const PRESETS: [(&str, &str); 5] = [
-    ("block_size", "8192"),
-    ("default_table_access_method", "heap"),
-    ("jit", "off"),
-    ("max_identifier_length", "63"),
-    ("max_index_keys", "32"),
-];
+use crate::tablets::sequences::Numbers;
 
 /// Every function of the library.
 pub(super) fn all() -> Vec<SessionFunction> {
     let mut functions = vec![
+        strict("acldefault", 2..=2, PgType::Array(BaseType::AclItem), default_privileges),
         called("current_catalog", 0..=0, PgType::Name, current_database),
         called("current_database", 0..=0, PgType::Name, current_database),
         called("current_role", 0..=0, PgType::Name, current_user),
@@ -51,8 +43,6 @@ pub(super) fn all() -> Vec<SessionFunction> {
             Ok(Value::Int(numbers(world)?.last()?))
         })
         .lenient(),
-        changing("set_config", 3..=3, PgType::Text, |_, _| Err(only_alone("set_config"))).lenient(),
-        changing("pg_sleep", 1..=1, PgType::Void, |_, _| Err(only_alone("pg_sleep"))).lenient(),
         changing("setval", 2..=3, PgType::Int8, set_value),
         strict("pg_get_serial_sequence", 2..=2, PgType::Text, serial_sequence),
         called("pg_backend_pid", 0..=0, PgType::Int4, |w, _| Ok(client(w)?.backend.pid.into())),
@@ -63,6 +53,9 @@ pub(super) fn all() -> Vec<SessionFunction> {
         strict("pg_get_constraintdef", 1..=2, PgType::Text, constraint_definition),
         strict("pg_get_expr", 2..=3, PgType::Text, |_, args| Ok(args[0].clone())),
         strict("pg_function_is_visible", 1..=1, PgType::Bool, |w, args| {
+            if let Some(own) = args[0].as_oid().and_then(|oid| w.function(oid)) {
+                return Ok(w.is_function_visible(own).into());
+            }
             let visible = || w.search_path().iter().any(|schema| schema == "meridian");
             Ok((function_of(args).is_none() || visible()).into())
         }),
@@ -72,8 +65,14 @@ pub(super) fn all() -> Vec<SessionFunction> {
         strict("pg_get_function_identity_arguments", 1..=1, PgType::Text, |world, args| {
             Ok(arguments_of(world, args, false).into())
         }),
-        strict("pg_get_function_result", 1..=1, PgType::Text, |_, args| {
-            Ok(function_of(args).map(|function| function.returns.to_string()).into())
+        strict("pg_get_function_result", 1..=1, PgType::Text, |world, args| {
+            let own = args[0]
+                .as_oid()
+                .and_then(|oid| world.function(oid))
+                .map(|own| own.returns.display_name());
+            Ok(own
+                .or_else(|| function_of(args).map(|function| function.returns.to_string()))
+                .into())
         }),
         strict("pg_get_indexdef", 1..=3, PgType::Text, index_definition),
         strict("pg_get_viewdef", 1..=2, PgType::Text, |world, args| {
@@ -83,14 +82,48 @@ pub(super) fn all() -> Vec<SessionFunction> {
         }),
         strict("pg_get_userbyid", 1..=1, PgType::Name, user_by_id),
         called("pg_is_in_recovery", 0..=0, PgType::Bool, |_, _| Ok(false.into())),
-        strict("pg_is_other_temp_schema", 1..=1, PgType::Bool, |_, _| Ok(false.into())),
-        called("pg_my_temp_schema", 0..=0, PgType::Oid, |_, _| Ok(Value::Int(0))),
+        strict("pg_is_other_temp_schema", 1..=1, PgType::Bool, |world, args| {
+            let name = args[0].as_oid().and_then(|oid| world.namespace_name(oid));
+            Ok((name.and_then(temporary_owner).is_some()
+                && name != world.temporary_schema.as_deref())
+            .into())
+        }),
+        called("pg_my_temp_schema", 0..=0, PgType::Oid, |world, _| {
+            Ok(world
+                .temporary_schema
+                .as_ref()
+                .and_then(|own| world.namespace_oid(own))
+                .unwrap_or(0)
+                .into())
+        }),
+        strict("pg_type_is_visible", 1..=1, PgType::Bool, |world, args| {
+            Ok(args[0]
+                .as_oid()
+                .and_then(|oid| world.snapshot.type_by_oid(oid))
+                .is_none_or(|own| world.is_type_visible(own))
+                .into())
+        }),
         strict("pg_relation_is_publishable", 1..=1, PgType::Bool, relation_is_publishable),
         strict("pg_table_is_visible", 1..=1, PgType::Bool, table_is_visible),
         strict("pg_tablespace_location", 1..=1, PgType::Text, |_, _| Ok("".into())),
         strict("obj_description", 1..=2, PgType::Text, object_description),
         strict("col_description", 2..=2, PgType::Text, column_description),
         strict("shobj_description", 2..=2, PgType::Text, object_description),
+        strict("row_security_active", 1..=1, PgType::Bool, |_, _| Ok(false.into())),
+        called("session_user", 0..=0, PgType::Name, current_user),
+        called("user", 0..=0, PgType::Name, current_user),
+        called("version", 0..=0, PgType::Text, version),
+    ];
+    functions.extend(object_names());
+    functions.extend(visible_everywhere());
+    functions.extend(privileges());
+    functions.extend(without_answer());
+    functions
+}
+
+/// Input and output of the object id types.
+fn object_names() -> Vec<SessionFunction> {
+    vec![
         strict("regclassin", 1..=1, PgType::Regclass, regclass_in),
         strict("regclassout", 1..=1, PgType::Text, regclass_out),
         strict("regnamespacein", 1..=1, PgType::Regnamespace, regnamespace_in),
@@ -101,20 +134,12 @@ pub(super) fn all() -> Vec<SessionFunction> {
         strict("regroleout", 1..=1, PgType::Text, user_by_id),
         strict("regtypein", 1..=1, PgType::Regtype, regtype_in),
         strict("regtypeout", 1..=1, PgType::Text, regtype_out),
-        strict("row_security_active", 1..=1, PgType::Bool, |_, _| Ok(false.into())),
-        called("session_user", 0..=0, PgType::Name, current_user),
         strict("to_regclass", 1..=1, PgType::Regclass, |w, a| Ok(found(regclass_in(w, a)))),
         strict("to_regnamespace", 1..=1, PgType::Regnamespace, |w, a| {
             Ok(found(regnamespace_in(w, a)))
         }),
         strict("to_regtype", 1..=1, PgType::Regtype, |w, a| Ok(found(regtype_in(w, a)))),
-        called("user", 0..=0, PgType::Name, current_user),
-        called("version", 0..=0, PgType::Text, version),
-    ];
-    functions.extend(visible_everywhere());
-    functions.extend(privileges());
-    functions.extend(without_answer());
-    functions
+    ]
 }
 
 /// Called whatever its arguments are.
@@ -147,11 +172,6 @@ fn changing(
     SessionFunction::new(name, arity, returns, body).volatile()
 }
 
-fn only_alone(name: &str) -> SqlError {
-    SqlError::unsupported(format!("{name} must be the whole statement"))
-        .hint(format!("SELECT {name}(...) with constants, and nothing else in the statement."))
-}
-
 /// The client's session, which is not available to a re-execution.
 fn client(world: &CatalogState) -> Result<&SessionInfo, SqlError> {
     if world.session.is_determined { Err(not_deterministic()) } else { Ok(&world.session) }
@@ -159,6 +179,9 @@ fn client(world: &CatalogState) -> Result<&SessionInfo, SqlError> {
 
 /// The arguments of a function or procedure, as they would be declared.
 fn arguments_of(world: &CatalogState, args: &[Value], with_defaults: bool) -> Option<String> {
+    if let Some(own) = args[0].as_oid().and_then(|oid| world.function(oid)) {
+        return Some(own.declared(with_defaults));
+    }
     let mut procedures = world.snapshot.procedures().values();
     match procedures.find(|procedure| Some(procedure.oid()) == args[0].as_oid()) {
         Some(procedure) => Some(procedure.declared(with_defaults)),
@@ -179,7 +202,7 @@ fn sequence<'w>(
     match world.relation(oid) {
         Some(Relation::Sequence(sequence)) => Ok((sequence, numbers(world)?)),
         found => {
-            let name = found.map_or_else(|| oid.to_string(), |relation| relation.name());
+            let name = found.map_or_else(|| oid.to_string(), |relation| world.name_of(relation));
             let message = format!("\"{name}\" is not a sequence");
             Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message))
         }
@@ -224,7 +247,7 @@ fn cancel_backend(world: &CatalogState, args: &[Value]) -> Outcome {
     Ok(pid.is_some_and(|pid| (backend.cancel)(pid)).into())
 }
 
-/// Objects other than relations are all in `pg_catalog`, which is always on the search path.
+/// Objects of these kinds are all in `pg_catalog`, which is always on the search path.
 fn visible_everywhere() -> impl Iterator<Item = SessionFunction> {
     let names = [
         "pg_collation_is_visible",
@@ -234,7 +257,6 @@ fn visible_everywhere() -> impl Iterator<Item = SessionFunction> {
         "pg_opfamily_is_visible",
         "pg_statistics_obj_is_visible",
         "pg_ts_config_is_visible",
-        "pg_type_is_visible",
     ];
     names.into_iter().map(|name| strict(name, 1..=1, PgType::Bool, |_, _| Ok(true.into())))
 }
@@ -295,6 +317,27 @@ fn function_of(args: &[Value]) -> Option<&'static Function> {
     FUNCTIONS.get(usize::try_from(position).ok()?)
 }
 
+/// The privileges on a new object of a kind, by its letter, with this owner.
+fn default_privileges(world: &CatalogState, args: &[Value]) -> Outcome {
+    let kind = match text_of(&args[0]).as_str() {
+        "r" => Securable::Table,
+        "s" => Securable::Sequence,
+        "n" => Securable::Schema,
+        "d" => Securable::Database,
+        "f" => Securable::Routine,
+        // Languages have the privileges of types.
+        "T" | "l" => Securable::Type,
+        other => {
+            return Err(SqlError::unsupported(format!(
+                "privileges of the object type \"{other}\" are not supported"
+            )));
+        }
+    };
+    let owner =
+        args[1].as_oid().and_then(|oid| world.role_name(oid)).unwrap_or_else(|| text_of(&args[1]));
+    Ok(kind.default_grants(&owner).iter().map(|grant| grant.item(&owner)).collect())
+}
+
 fn current_database(world: &CatalogState, _: &[Value]) -> Outcome {
     Ok((&world.session.database).into())
 }
@@ -317,26 +360,23 @@ fn current_schemas(world: &CatalogState, args: &[Value]) -> Outcome {
 
 fn current_setting(world: &CatalogState, args: &[Value]) -> Outcome {
     let name = text_of(&args[0]);
-    let folded = name.to_ascii_lowercase();
-    let preset = PRESETS.iter().find(|(preset, _)| *preset == folded);
-    match (client(world)?.settings.get(&folded), preset) {
-        (Some(value), _) => Ok(value.into()),
-        (None, Some((_, value))) => Ok((*value).into()),
-        (None, None) if args.get(1).is_some_and(Value::is_true) => Ok(Value::Null),
-        (None, None) => Err(SqlError::new(
+    match client(world)?.settings.get(&name.to_ascii_lowercase()) {
+        Some(value) => Ok(value.into()),
+        None if args.get(1).is_some_and(Value::is_true) => Ok(Value::Null),
+        None => Err(SqlError::new(
             SqlState::UNDEFINED_OBJECT,
             format!("unrecognized configuration parameter \"{name}\""),
         )),
     }
 }
 
-fn format_type(_: &CatalogState, args: &[Value]) -> Outcome {
+fn format_type(world: &CatalogState, args: &[Value]) -> Outcome {
     let Some(oid) = args[0].as_oid() else { return Ok(Value::Null) };
     if oid == 0 {
         return Ok("-".into());
     }
     let modifier = args[1].as_int().and_then(|modifier| i32::try_from(modifier).ok());
-    Ok(types::format_type(oid, modifier).into())
+    Ok(world.format_type(oid, modifier).into())
 }
 
 fn char_to_encoding(_: &CatalogState, args: &[Value]) -> Outcome {

@@ -1,11 +1,13 @@
 //! Input and output of `regclass` and the other object id types.
 
+use datafusion::sql::sqlparser::ast::Ident;
 use meridian_sql_functions::Outcome;
 use meridian_sql_parser::identifier::identifiers;
 use meridian_sql_parser::quote_identifier;
 use meridian_sql_types::{SqlError, SqlState, Value};
 
 use super::text_of;
+use crate::plan::user_objects::function_named;
 use crate::system::pg_catalog::state::CatalogState;
 use crate::system::pg_catalog::types;
 
@@ -62,20 +64,33 @@ pub(super) fn regnamespace_out(world: &CatalogState, args: &[Value]) -> Outcome 
     Ok(name.map_or_else(|| text_of(&args[0]), quote_identifier).into())
 }
 
-pub(super) fn regproc_in(_: &CatalogState, args: &[Value]) -> Outcome {
+pub(super) fn regproc_in(world: &CatalogState, args: &[Value]) -> Outcome {
     by_number_or(args, |text| {
         let name = text.strip_prefix("pg_catalog.").unwrap_or(text);
         let known = types::functions().into_iter().find(|(_, known)| *known == name);
-        known.map(|(oid, _)| Value::from(oid)).ok_or_else(|| {
+        let own = || {
+            let name = identifiers(text)
+                .ok()?
+                .into_iter()
+                .map(|part| Ident::with_quote('"', part))
+                .collect::<Vec<_>>()
+                .into();
+            Some(function_named(&world.snapshot, world.search_path(), &name)?.routine.oid())
+        };
+        known.map(|(oid, _)| oid).or_else(own).map(Value::from).ok_or_else(|| {
             let message = format!("function \"{text}\" does not exist");
             SqlError::new(SqlState::UNDEFINED_FUNCTION, message)
         })
     })
 }
 
-pub(super) fn regproc_out(_: &CatalogState, args: &[Value]) -> Outcome {
+pub(super) fn regproc_out(world: &CatalogState, args: &[Value]) -> Outcome {
     let Some(oid) = args[0].as_oid() else { return Ok(Value::Null) };
-    let name = types::functions().get(&oid).map(|name| (*name).to_owned());
+    let name = types::functions().get(&oid).map(|name| (*name).to_owned()).or_else(|| {
+        world.function(oid).map(|own| {
+            world.qualified(own.schema, &own.routine.name, world.is_function_visible(own))
+        })
+    });
     Ok(name.unwrap_or_else(|| if oid == 0 { "-".to_owned() } else { oid.to_string() }).into())
 }
 
@@ -89,18 +104,27 @@ pub(super) fn regrole_in(world: &CatalogState, args: &[Value]) -> Outcome {
     })
 }
 
-pub(super) fn regtype_in(_: &CatalogState, args: &[Value]) -> Outcome {
+pub(super) fn regtype_in(world: &CatalogState, args: &[Value]) -> Outcome {
     by_number_or(args, |text| {
         let info = types::by_name(text.strip_prefix("pg_catalog.").unwrap_or(text));
-        info.map(|info| info.oid.into()).ok_or_else(|| SqlError::undefined_type(text))
+        let own = || match identifiers(text).ok()?.as_slice() {
+            [name] => world.find_type(None, name),
+            [schema, name] => world.find_type(Some(schema), name),
+            _ => None,
+        };
+        info.map(|info| info.oid)
+            .or_else(|| Some(own()?.oid()))
+            .map(Value::from)
+            .ok_or_else(|| SqlError::undefined_type(text))
     })
 }
 
-pub(super) fn regtype_out(_: &CatalogState, args: &[Value]) -> Outcome {
+pub(super) fn regtype_out(world: &CatalogState, args: &[Value]) -> Outcome {
     let Some(oid) = args[0].as_oid() else { return Ok(Value::Null) };
     Ok(match types::by_oid(oid) {
         Some(_) => types::format_type(oid, None),
         None if oid == 0 => "-".to_owned(),
+        None if world.snapshot.type_by_oid(oid).is_some() => world.format_type(oid, None),
         None => oid.to_string(),
     }
     .into())

@@ -1,23 +1,18 @@
 //! Catalogs whose rows don't depend on what tables there are.
 
-use meridian_sql_catalog::admin_functions::{FUNCTIONS, Kind, Parameter};
-use meridian_sql_parser::statement::definition::Mode;
-use meridian_sql_types::{PgType, Value};
+use meridian_sql_catalog::PropertyKey;
+use meridian_sql_types::Value;
 
 use super::{Row, catalog_oid};
 use crate::exec::cursors::Cursor;
 use crate::system::pg_catalog::definition::Definition;
-use crate::system::pg_catalog::state::{
-    self, BTREE, COLLATION, CatalogState, DATABASE, HEAP, OWNER, UTF8,
-};
+use crate::system::pg_catalog::owners::{acl, owner};
+use crate::system::pg_catalog::state::{self, BTREE, COLLATION, CatalogState, HEAP, OWNER, UTF8};
 use crate::system::pg_catalog::types::{self, TypeInfo};
 
 /// The object ids of the default collation and of `C`.
 const DEFAULT_COLLATION: u32 = 100;
 const C_COLLATION: u32 = 950;
-/// The object id of the pseudo-type `"any"`.
-const ANY: u32 = 2276;
-
 /// The tablespace of everything.
 const TABLESPACE: u32 = 1663;
 
@@ -26,7 +21,8 @@ pub(super) fn namespaces(world: &CatalogState, definition: &Definition) -> Vec<R
         definition.row([
             ("oid", (*oid).into()),
             ("nspname", name.into()),
-            ("nspowner", OWNER.into()),
+            ("nspowner", owner(&world.schema_access(name))),
+            ("nspacl", acl(&world.schema_access(name))),
         ])
     };
     world.namespaces().iter().map(row).collect()
@@ -65,18 +61,23 @@ pub(super) fn users(world: &CatalogState, definition: &Definition) -> Vec<Row> {
 }
 
 pub(super) fn databases(world: &CatalogState, definition: &Definition) -> Vec<Row> {
-    vec![definition.row([
-        ("oid", DATABASE.into()),
-        ("datname", (&world.session.database).into()),
-        ("datdba", OWNER.into()),
-        ("encoding", UTF8.into()),
-        ("datlocprovider", 'c'.into()),
-        ("datallowconn", true.into()),
-        ("datconnlimit", (-1).into()),
-        ("dattablespace", TABLESPACE.into()),
-        ("datcollate", COLLATION.into()),
-        ("datctype", COLLATION.into()),
-    ])]
+    let row = |(id, oid, name): (u64, u32, &str)| {
+        let access = world.snapshot.access(&PropertyKey::database_access(id));
+        definition.row([
+            ("oid", oid.into()),
+            ("datname", name.to_owned().into()),
+            ("datdba", owner(&access)),
+            ("datacl", acl(&access)),
+            ("encoding", UTF8.into()),
+            ("datlocprovider", 'c'.into()),
+            ("datallowconn", true.into()),
+            ("datconnlimit", (-1).into()),
+            ("dattablespace", TABLESPACE.into()),
+            ("datcollate", COLLATION.into()),
+            ("datctype", COLLATION.into()),
+        ])
+    };
+    world.databases().into_iter().map(row).collect()
 }
 
 pub(super) fn tablespaces(_: &CatalogState, definition: &Definition) -> Vec<Row> {
@@ -140,19 +141,6 @@ pub(super) fn shared_descriptions(world: &CatalogState, definition: &Definition)
     comments.map(row).collect()
 }
 
-pub(super) fn languages(_: &CatalogState, definition: &Definition) -> Vec<Row> {
-    let languages = [(12_u32, "internal"), (14, "sql")];
-    let row = |(oid, name): (u32, &'static str)| {
-        definition.row([
-            ("oid", oid.into()),
-            ("lanname", name.into()),
-            ("lanowner", OWNER.into()),
-            ("lanpltrusted", (name == "sql").into()),
-        ])
-    };
-    languages.map(row).into()
-}
-
 /// The default operator class of a type's B-trees, numbered after the type.
 pub(super) fn operator_class_oid(info: &TypeInfo) -> u32 {
     10_000 + info.oid
@@ -174,101 +162,35 @@ pub(super) fn operator_classes(_: &CatalogState, definition: &Definition) -> Vec
     ordered.map(row).collect()
 }
 
-pub(super) fn all_types(_: &CatalogState, definition: &Definition) -> Vec<Row> {
-    let row = |info: &TypeInfo| {
-        let [input, output, receive, send, modifier_in, modifier_out] =
-            info.functions.map(|(_, oid)| Value::from(oid));
-        definition.row([
-            ("oid", info.oid.into()),
-            ("typname", info.name.into()),
-            ("typnamespace", state::PG_CATALOG.into()),
-            ("typowner", OWNER.into()),
-            ("typlen", info.length.into()),
-            ("typbyval", info.by_value.into()),
-            ("typtype", info.kind.into()),
-            ("typcategory", info.category.into()),
-            ("typispreferred", info.preferred.into()),
-            ("typisdefined", true.into()),
-            ("typdelim", ','.into()),
-            ("typelem", info.element.into()),
-            ("typarray", info.array.into()),
-            ("typinput", input),
-            ("typoutput", output),
-            ("typreceive", receive),
-            ("typsend", send),
-            ("typmodin", modifier_in),
-            ("typmodout", modifier_out),
-            ("typalign", info.align.into()),
-            ("typstorage", info.storage.into()),
-            ("typtypmod", (-1).into()),
-            ("typcollation", info.collation.into()),
-        ])
-    };
-    types::all().map(row).collect()
-}
-
-/// The functions that read and write types, because drivers look up what `pg_type` names; those
-/// of the schema `meridian`; and procedures.
-pub(super) fn functions(world: &CatalogState, definition: &Definition) -> Vec<Row> {
-    let row = |(oid, name): (u32, &'static str)| {
-        definition.row([
-            ("oid", oid.into()),
-            ("proname", name.into()),
-            ("pronamespace", state::PG_CATALOG.into()),
-            ("proowner", OWNER.into()),
-            ("prolang", 12.into()),
-            ("procost", 1.into()),
-            ("prokind", 'f'.into()),
-            ("proisstrict", true.into()),
-            ("provolatile", 'i'.into()),
-            ("proparallel", 's'.into()),
-            ("prosrc", name.into()),
-        ])
-    };
-    let mut rows: Vec<_> = types::functions().into_iter().map(row).collect();
-    rows.extend((state::FUNCTIONS..).zip(FUNCTIONS).map(|(oid, function)| {
-        let parameters = || function.parameters.iter();
-        let of = |p: &Parameter| p.kind.pg_type().map_or(ANY, PgType::oid);
-        let variadic = parameters().any(|p| p.kind == Kind::KeyColumns);
-        definition.row([
-            ("oid", oid.into()),
-            ("proname", function.name.into()),
-            ("pronamespace", world.namespace_oid("meridian").into()),
-            ("proowner", OWNER.into()),
-            ("prolang", 12.into()),
-            ("procost", 1.into()),
-            ("provariadic", if variadic { ANY } else { 0 }.into()),
-            ("prokind", 'f'.into()),
-            ("proretset", function.returns.is_set().into()),
-            ("provolatile", 'v'.into()),
-            ("proparallel", 'u'.into()),
-            ("pronargs", function.parameters.len().into()),
-            ("pronargdefaults", parameters().filter(|p| p.default.is_some()).count().into()),
-            ("prorettype", function.returns.pg_type().oid().into()),
-            ("proargtypes", parameters().map(of).collect()),
-            ("proargnames", parameters().map(|p| p.name).collect()),
-            ("prosrc", function.name.into()),
-        ])
-    }));
-    rows.extend(world.snapshot.procedures().values().map(|procedure| {
-        let given = || procedure.arguments.iter().filter(|argument| argument.mode != Mode::Out);
-        definition.row([
-            ("oid", procedure.oid().into()),
-            ("proname", (&procedure.name).into()),
-            ("pronamespace", state::PUBLIC.into()),
-            ("proowner", OWNER.into()),
-            ("procost", 100.into()),
-            ("prokind", 'p'.into()),
-            ("provolatile", 'v'.into()),
-            ("proparallel", 'u'.into()),
-            ("pronargs", given().count().into()),
-            ("prorettype", PgType::Void.oid().into()),
-            ("proargtypes", given().map(|argument| argument.pg_type.oid()).collect()),
-            ("proargnames", procedure.arguments.iter().map(|argument| &argument.name).collect()),
-            ("prosrc", (&procedure.body).into()),
-        ])
-    }));
-    rows
+/// The row of a built-in type in `pg_type`.
+pub(super) fn type_row(definition: &Definition, info: &TypeInfo) -> Row {
+    let [input, output, receive, send, modifier_in, modifier_out] =
+        info.functions.map(|(_, oid)| Value::from(oid));
+    definition.row([
+        ("oid", info.oid.into()),
+        ("typname", info.name.into()),
+        ("typnamespace", state::PG_CATALOG.into()),
+        ("typowner", OWNER.into()),
+        ("typlen", info.length.into()),
+        ("typbyval", info.by_value.into()),
+        ("typtype", info.kind.into()),
+        ("typcategory", info.category.into()),
+        ("typispreferred", info.preferred.into()),
+        ("typisdefined", true.into()),
+        ("typdelim", ','.into()),
+        ("typelem", info.element.into()),
+        ("typarray", info.array.into()),
+        ("typinput", input),
+        ("typoutput", output),
+        ("typreceive", receive),
+        ("typsend", send),
+        ("typmodin", modifier_in),
+        ("typmodout", modifier_out),
+        ("typalign", info.align.into()),
+        ("typstorage", info.storage.into()),
+        ("typtypmod", (-1).into()),
+        ("typcollation", info.collation.into()),
+    ])
 }
 
 pub(super) fn cursors(world: &CatalogState, definition: &Definition) -> Vec<Row> {

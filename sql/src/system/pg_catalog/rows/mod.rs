@@ -1,20 +1,28 @@
 //! The rows of the relations in `pg_catalog`. A relation without a function here is always empty.
 
+mod constraints;
+mod dependencies;
 mod fixed;
+pub(crate) mod labels;
+mod routines;
+mod user_types;
+
+pub(super) use constraints::referred_index;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meridian_sql_catalog::{
-    CheckInfo, ColumnInfo, ForeignKey, IndexInfo, OnDelete, OwnedBy, ReferentialAction,
-    SequenceInfo, TableInfo,
+    ColumnInfo, IndexInfo, OwnedBy, SequenceInfo, TableInfo, temporary_owner,
 };
 use meridian_sql_types::{PgType, Value};
 use meridian_storage::Order;
 
 use super::definition::{self, Definition};
-use super::state::{BTREE, CatalogState, HEAP, OWNER, OWNER_NAME, Relation};
+use super::owners::{acl, owner};
+use super::state::{BTREE, CatalogState, HEAP, Relation};
 use super::types::{self, TypeInfo};
+use crate::system::sequence::COLUMNS as SEQUENCE_COLUMNS;
 
 pub(super) type Row = Vec<Value>;
 /// Makes the rows of one relation.
@@ -29,17 +37,20 @@ pub(crate) fn of(name: &str) -> Option<Rows> {
         "pg_authid" | "pg_roles" => fixed::roles,
         "pg_class" => classes,
         "pg_collation" => fixed::collations,
-        "pg_constraint" => constraints,
+        "pg_constraint" => constraints::rows,
         "pg_cursors" => fixed::cursors,
         "pg_database" => fixed::databases,
-        "pg_depend" => dependencies,
+        "pg_depend" => dependencies::rows,
+        "pg_enum" => user_types::labels,
+        "pg_extension" => dependencies::extensions,
+        "pg_rewrite" => dependencies::rules,
         "pg_description" => fixed::descriptions,
         "pg_index" => indexes,
         "pg_indexes" => index_list,
-        "pg_language" => fixed::languages,
+        "pg_language" => routines::languages,
         "pg_namespace" => fixed::namespaces,
         "pg_opclass" => fixed::operator_classes,
-        "pg_proc" => fixed::functions,
+        "pg_proc" => routines::rows,
         "pg_sequence" => sequences,
         "pg_sequences" => sequence_list,
         "pg_settings" => fixed::settings,
@@ -47,7 +58,7 @@ pub(crate) fn of(name: &str) -> Option<Rows> {
         "pg_shdescription" => fixed::shared_descriptions,
         "pg_tables" => tables,
         "pg_tablespace" => fixed::tablespaces,
-        "pg_type" => fixed::all_types,
+        "pg_type" => user_types::with_built_in,
         "pg_views" => views,
         _ => return None,
     })
@@ -72,10 +83,6 @@ fn has_index(world: &CatalogState, relation: Relation) -> bool {
     let Relation::Table(table) = relation else { return false };
     !table.primary_key.is_empty() || world.snapshot.indexes_of(table.id).next().is_some()
 }
-
-/// What a sequence has where a table has columns.
-const SEQUENCE_COLUMNS: [(&str, PgType); 3] =
-    [("last_value", PgType::Int8), ("log_cnt", PgType::Int8), ("is_called", PgType::Bool)];
 
 /// The columns of an index that were named when it was created.
 fn seen_columns(index: &TableInfo) -> &[ColumnInfo] {
@@ -119,17 +126,22 @@ fn classes(world: &CatalogState, definition: &Definition) -> Vec<Row> {
             }
             _ => None,
         };
+        let access_of = world.relation_access(relation);
         let has_file = if kind == 'v' { 0 } else { relation.oid() };
         definition.row([
             ("oid", relation.oid().into()),
-            ("relname", relation.name().into()),
+            ("relname", world.name_of(relation).into()),
             ("relnamespace", world.namespace_oid(relation.schema()).into()),
-            ("relowner", OWNER.into()),
+            ("relowner", owner(&access_of)),
+            ("relacl", acl(&access_of)),
             ("relam", access.into()),
             ("relfilenode", has_file.into()),
             ("reltuples", rows.map_or(Value::Int(-1), Value::from)),
             ("relhasindex", has_index(world, relation).into()),
-            ("relpersistence", 'p'.into()),
+            (
+                "relpersistence",
+                if temporary_owner(relation.schema()).is_some() { 't' } else { 'p' }.into(),
+            ),
             ("relkind", kind.into()),
             ("relnatts", columns.into()),
             ("relchecks", checks.into()),
@@ -153,6 +165,9 @@ struct Attribute<'a> {
     has_default: bool,
     /// `a` or `d` for an identity column.
     identity: &'static str,
+    is_generated: bool,
+    /// The built-in type as which its values are stored.
+    stored_as: u32,
 }
 
 /// The letter for how a column comes to its identity.
@@ -181,15 +196,21 @@ impl<'a> Attribute<'a> {
             not_null: false,
             has_default: false,
             identity: "",
+            is_generated: false,
+            stored_as: pg_type.oid(),
+        };
+        let declared = |table: u64, column: &'a ColumnInfo| {
+            let (type_oid, modifier) = world.declared_type(table, column);
+            Self { type_oid, modifier, ..typed(&column.name, column.pg_type) }
         };
         let attributes: Vec<Self> = match relation {
             Relation::Table(table) => {
                 let of_column = |column: &'a ColumnInfo| Self {
                     not_null: !column.nullable,
-                    has_default: column.default.is_some()
-                        && identity(world, table, column).is_empty(),
+                    has_default: world.column_expression(table, column).is_some(),
+                    is_generated: world.snapshot.generation(table.id, column.id).is_some(),
                     identity: identity(world, table, column),
-                    ..typed(&column.name, column.pg_type)
+                    ..declared(table.id, column)
                 };
                 table.columns.iter().map(of_column).collect()
             }
@@ -218,6 +239,8 @@ impl<'a> Attribute<'a> {
                     not_null: column.not_null,
                     has_default: false,
                     identity: "",
+                    is_generated: false,
+                    stored_as: types::oid_of(column.type_name),
                 };
                 system.columns.iter().map(of_column).collect()
             }
@@ -230,7 +253,8 @@ impl<'a> Attribute<'a> {
     }
 
     fn row(&self, definition: &Definition, position: usize) -> Row {
-        let info = types::by_oid(self.type_oid);
+        // Only an enum type is unknown, and it is described like `oid`.
+        let info = types::by_oid(self.stored_as).or_else(|| types::by_oid(PgType::Oid.oid()));
         let facts = |of: fn(&TypeInfo) -> Value| info.map_or(Value::Null, of);
         definition.row([
             ("attrelid", self.relation.into()),
@@ -248,6 +272,7 @@ impl<'a> Attribute<'a> {
             ("attnotnull", self.not_null.into()),
             ("atthasdef", self.has_default.into()),
             ("attidentity", self.identity.into()),
+            ("attgenerated", if self.is_generated { "s" } else { "" }.into()),
             ("attislocal", true.into()),
             ("attcollation", facts(|info| info.collation.into())),
         ])
@@ -264,9 +289,7 @@ fn defaults(world: &CatalogState, definition: &Definition) -> Vec<Row> {
     let mut rows = Vec::new();
     for table in user_tables(world) {
         for (position, column) in table.columns.iter().enumerate() {
-            let default = column.default.as_ref();
-            let default = default.filter(|_| identity(world, table, column).is_empty());
-            if let Some(default) = default {
+            if let Some(default) = world.column_expression(table, column) {
                 rows.push(definition.row([
                     ("oid", default_oid(table, position).into()),
                     ("adrelid", table.oid().into()),
@@ -290,10 +313,14 @@ fn positions(table: &TableInfo, index: &TableInfo) -> Vec<usize> {
 }
 
 fn indexes(world: &CatalogState, definition: &Definition) -> Vec<Row> {
-    let row = |oid: u32, table: &TableInfo, columns: &[usize], keys: usize| {
-        let info = |column: usize| types::by_oid(table.columns[column].pg_type.oid());
-        let collation = |&column: &usize| info(column).map_or(0, |info| info.collation);
-        let class = |&column: &usize| info(column).map_or(0, fixed::operator_class_oid);
+    let row = |oid: u32, table: &TableInfo, columns: &[&ColumnInfo], keys: usize| {
+        let info = |column: &&ColumnInfo| types::by_oid(column.pg_type.oid());
+        let collation = |column| info(column).map_or(0, |info| info.collation);
+        let class = |column| info(column).map_or(0, fixed::operator_class_oid);
+        // An expression has the number 0.
+        let number = |column: &&ColumnInfo| {
+            table.positions_of(&[column.id]).next().map_or(0, |position| position + 1)
+        };
         let columns = columns.iter();
         definition.row([
             ("indexrelid", oid.into()),
@@ -306,21 +333,34 @@ fn indexes(world: &CatalogState, definition: &Definition) -> Vec<Row> {
             ("indisvalid", true.into()),
             ("indisready", true.into()),
             ("indislive", true.into()),
-            ("indkey", columns.clone().map(|&position| position + 1).collect()),
+            ("indkey", columns.clone().map(number).collect()),
             ("indcollation", columns.clone().take(keys).map(collation).collect()),
             ("indclass", columns.take(keys).map(class).collect()),
             ("indoption", (0..keys).map(|_| 0).collect()),
         ])
     };
     let primary_key = |table: &TableInfo| {
-        row(table.primary_key_oid(), table, &table.primary_key, table.primary_key.len())
+        row(
+            table.primary_key_oid(),
+            table,
+            &table.key_columns().collect::<Vec<_>>(),
+            table.primary_key.len(),
+        )
     };
     let index = |(index, table, info): (&TableInfo, &TableInfo, IndexInfo)| {
-        let mut row = row(index.oid(), table, &positions(table, index), info.indexed);
+        let mut row =
+            row(index.oid(), table, &seen_columns(index).iter().collect::<Vec<_>>(), info.indexed);
         // Descending, with NULLs first.
         let option = |place| if index.key_order(place) == Order::Desc { 3 } else { 0 };
+        let expressions: Vec<_> = index
+            .indexed_columns()
+            .filter_map(|column| world.index_expression(index, column))
+            .collect();
         let own = [
-            ("indisunique", info.unique.into()),
+            ("indisunique", (info.unique || info.constraint).into()),
+            ("indimmediate", (info.unique || !info.constraint).into()),
+            ("indexprs", (!expressions.is_empty()).then(|| expressions.join(", ")).into()),
+            ("indpred", world.index_predicate(index).into()),
             ("indisprimary", false.into()),
             ("indisvalid", info.ready.into()),
             ("indoption", (0..info.indexed).map(option).collect()),
@@ -336,7 +376,7 @@ fn index_list(world: &CatalogState, definition: &Definition) -> Vec<Row> {
         definition.row([
             ("schemaname", (&table.schema).into()),
             ("tablename", (&table.name).into()),
-            ("indexname", index.name().into()),
+            ("indexname", world.name_of(index).into()),
             ("indexdef", world.index_definition(index, 0, false).into()),
         ])
     };
@@ -367,7 +407,7 @@ fn sequence_list(world: &CatalogState, definition: &Definition) -> Vec<Row> {
         definition.row([
             ("schemaname", (&sequence.schema).into()),
             ("sequencename", (&sequence.name).into()),
-            ("sequenceowner", OWNER_NAME.into()),
+            ("sequenceowner", world.access(sequence.id).owner.into()),
             ("data_type", sequence.pg_type.oid().into()),
             ("start_value", Value::Int(sequence.start)),
             ("min_value", Value::Int(sequence.min)),
@@ -380,208 +420,6 @@ fn sequence_list(world: &CatalogState, definition: &Definition) -> Vec<Row> {
     world.snapshot.sequences.iter().map(row).collect()
 }
 
-/// The letter for what becomes of referring rows.
-fn action(action: ReferentialAction) -> char {
-    match action {
-        ReferentialAction::NoAction => 'a',
-        ReferentialAction::Restrict => 'r',
-        ReferentialAction::Cascade => 'c',
-        ReferentialAction::SetNull => 'n',
-        ReferentialAction::SetDefault => 'd',
-    }
-}
-
-/// Where columns are, as the catalogs count, given by their ids.
-fn numbers(table: &TableInfo, ids: &[u32]) -> Value {
-    table.positions_of(ids).map(|position| position + 1).collect()
-}
-
-/// The object id of the index that a foreign key rests on.
-pub(super) fn referred_index(world: &CatalogState, parent: &TableInfo, key: &ForeignKey) -> u32 {
-    let same = |columns: Vec<u32>| {
-        columns.len() == key.parent_columns.len()
-            && columns.iter().all(|column| key.parent_columns.contains(column))
-    };
-    if same(parent.key_columns().map(|column| column.id).collect()) {
-        return parent.primary_key_oid();
-    }
-    let mut indexes = world.snapshot.indexes_of(parent.id);
-    let index = indexes.find(|index| {
-        index.index.is_some_and(|info| info.unique)
-            && same(index.indexed_columns().map(|column| column.id).collect())
-    });
-    index.map_or(0, |index| index.oid())
-}
-
-/// Primary keys, UNIQUE constraints, checks, foreign keys and, as such, what tables are interleaved in.
-fn constraints(world: &CatalogState, definition: &Definition) -> Vec<Row> {
-    // Its index has the same object id.
-    let key = |oid: u32, name: String, table: &TableInfo, kind: char, columns: Value| {
-        definition.row([
-            ("oid", oid.into()),
-            ("conname", name.into()),
-            ("connamespace", world.namespace_oid(&table.schema).into()),
-            ("contype", kind.into()),
-            ("convalidated", true.into()),
-            ("conrelid", table.oid().into()),
-            ("conindid", oid.into()),
-            ("confupdtype", ' '.into()),
-            ("confdeltype", ' '.into()),
-            ("confmatchtype", ' '.into()),
-            ("conislocal", true.into()),
-            ("connoinherit", true.into()),
-            ("conkey", columns),
-        ])
-    };
-    let primary_key = |table: &TableInfo| {
-        key(table.primary_key_oid(), table.primary_key_name(), table, 'p', key_numbers(table))
-    };
-    let unique = |(index, table, info): (&TableInfo, &TableInfo, IndexInfo)| {
-        let columns = positions(table, index).iter().map(|&position| position + 1).collect();
-        info.constraint.then(|| key(index.oid(), index.name.clone(), table, 'u', columns))
-    };
-    let foreign_key = |(table, parent): (&TableInfo, &TableInfo)| {
-        let on_delete = match table.interleaved.map(|interleaved| interleaved.on_delete) {
-            Some(OnDelete::Cascade) => 'c',
-            _ => 'a',
-        };
-        let own = table.primary_key.iter().take(parent.primary_key.len());
-        definition.row([
-            ("oid", table.interleave_oid().into()),
-            ("conname", table.interleave_name().into()),
-            ("connamespace", world.namespace_oid(&table.schema).into()),
-            ("contype", 'f'.into()),
-            ("convalidated", true.into()),
-            ("conrelid", table.oid().into()),
-            ("conindid", parent.primary_key_oid().into()),
-            ("confrelid", parent.oid().into()),
-            ("confupdtype", 'a'.into()),
-            ("confdeltype", on_delete.into()),
-            ("confmatchtype", 's'.into()),
-            ("conislocal", true.into()),
-            ("connoinherit", true.into()),
-            ("conkey", own.map(|&position| position + 1).collect()),
-            ("confkey", key_numbers(parent)),
-        ])
-    };
-    let check = |table: &TableInfo| {
-        let check = |(place, check): (usize, &CheckInfo)| {
-            definition.row([
-                ("oid", table.check_oid(place).into()),
-                ("conname", check.name.clone().into()),
-                ("connamespace", world.namespace_oid(&table.schema).into()),
-                ("contype", 'c'.into()),
-                ("convalidated", true.into()),
-                ("conrelid", table.oid().into()),
-                ("confupdtype", ' '.into()),
-                ("confdeltype", ' '.into()),
-                ("confmatchtype", ' '.into()),
-                ("conislocal", true.into()),
-            ])
-        };
-        table.checks.iter().enumerate().map(check).collect::<Vec<_>>()
-    };
-    let reference = |(table, parent, key, oid): (&TableInfo, &TableInfo, &ForeignKey, u32)| {
-        definition.row([
-            ("oid", oid.into()),
-            ("conname", (&key.name).into()),
-            ("connamespace", world.namespace_oid(&table.schema).into()),
-            ("contype", 'f'.into()),
-            ("convalidated", true.into()),
-            ("conrelid", table.oid().into()),
-            ("conindid", referred_index(world, parent, key).into()),
-            ("confrelid", parent.oid().into()),
-            ("confupdtype", action(key.on_update).into()),
-            ("confdeltype", action(key.on_delete).into()),
-            ("confmatchtype", 's'.into()),
-            ("conislocal", true.into()),
-            ("connoinherit", true.into()),
-            ("conkey", numbers(table, &key.columns)),
-            ("confkey", numbers(parent, &key.parent_columns)),
-        ])
-    };
-    let primary_keys = world.keyed_tables().map(primary_key);
-    let keys = primary_keys.chain(world.indexes().filter_map(unique));
-    let foreign_keys = world.interleaved().map(foreign_key);
-    let foreign_keys = foreign_keys.chain(world.foreign_keys().map(reference));
-    keys.chain(foreign_keys).chain(user_tables(world).flat_map(check)).collect()
-}
-
-/// An index belongs to its constraint, and that to its table; a foreign key needs the other table.
-fn dependencies(world: &CatalogState, definition: &Definition) -> Vec<Row> {
-    let (class, constraint) = (catalog_oid("pg_class"), catalog_oid("pg_constraint"));
-    let mut rows = Vec::new();
-    for table in world.keyed_tables() {
-        rows.push(definition.row([
-            ("classid", class.into()),
-            ("objid", table.primary_key_oid().into()),
-            ("refclassid", constraint.into()),
-            ("refobjid", table.primary_key_oid().into()),
-            ("deptype", 'i'.into()),
-        ]));
-        for column in &table.primary_key {
-            rows.push(definition.row([
-                ("classid", constraint.into()),
-                ("objid", table.primary_key_oid().into()),
-                ("refclassid", class.into()),
-                ("refobjid", table.oid().into()),
-                ("refobjsubid", attribute_number(*column)),
-                ("deptype", 'a'.into()),
-            ]));
-        }
-    }
-    for (index, table, info) in world.indexes() {
-        if info.constraint {
-            rows.push(definition.row([
-                ("classid", class.into()),
-                ("objid", index.oid().into()),
-                ("refclassid", constraint.into()),
-                ("refobjid", index.oid().into()),
-                ("deptype", 'i'.into()),
-            ]));
-        }
-        for column in positions(table, index) {
-            rows.push(definition.row([
-                ("classid", if info.constraint { constraint } else { class }.into()),
-                ("objid", index.oid().into()),
-                ("refclassid", class.into()),
-                ("refobjid", table.oid().into()),
-                ("refobjsubid", attribute_number(column)),
-                ("deptype", 'a'.into()),
-            ]));
-        }
-    }
-    for sequence in &world.snapshot.sequences {
-        let Some((table, column, kind)) = sequence.owner else { continue };
-        let Some(table) = world.snapshot.table_by_id(table) else { continue };
-        for position in table.positions_of(&[column]) {
-            rows.push(definition.row([
-                ("classid", class.into()),
-                ("objid", sequence.oid().into()),
-                ("refclassid", class.into()),
-                ("refobjid", table.oid().into()),
-                ("refobjsubid", attribute_number(position)),
-                ("deptype", if kind == OwnedBy::Serial { 'a' } else { 'i' }.into()),
-            ]));
-        }
-    }
-    for (table, parent) in world.interleaved() {
-        for (of, how) in [(table, 'a'), (parent, 'n')] {
-            for column in of.primary_key.iter().take(parent.primary_key.len()) {
-                rows.push(definition.row([
-                    ("classid", constraint.into()),
-                    ("objid", table.interleave_oid().into()),
-                    ("refclassid", class.into()),
-                    ("refobjid", of.oid().into()),
-                    ("refobjsubid", attribute_number(*column)),
-                    ("deptype", how.into()),
-                ]));
-            }
-        }
-    }
-    rows
-}
-
 fn tables(world: &CatalogState, definition: &Definition) -> Vec<Row> {
     let row = |relation: Relation| {
         let has_indexes = match relation {
@@ -591,8 +429,8 @@ fn tables(world: &CatalogState, definition: &Definition) -> Vec<Row> {
         };
         Some(definition.row([
             ("schemaname", relation.schema().to_owned().into()),
-            ("tablename", relation.name().into()),
-            ("tableowner", OWNER_NAME.into()),
+            ("tablename", world.name_of(relation).into()),
+            ("tableowner", world.relation_access(relation).owner.into()),
             ("hasindexes", has_indexes.into()),
             ("hasrules", false.into()),
             ("hastriggers", false.into()),
@@ -612,8 +450,8 @@ fn views(world: &CatalogState, definition: &Definition) -> Vec<Row> {
         is_view.then(|| {
             definition.row([
                 ("schemaname", relation.schema().to_owned().into()),
-                ("viewname", relation.name().into()),
-                ("viewowner", OWNER_NAME.into()),
+                ("viewname", world.name_of(relation).into()),
+                ("viewowner", world.relation_access(relation).owner.into()),
                 ("definition", world.view_definition(relation.oid(), false).into()),
             ])
         })
@@ -657,7 +495,7 @@ mod tests {
             ("pg_index", "indrelid", "pg_class", "oid"),
             ("pg_constraint", "conrelid", "pg_class", "oid"),
             ("pg_constraint", "conindid", "pg_index", "indexrelid"),
-            ("pg_depend", "objid", "pg_constraint", "oid"),
+            ("pg_depend", "classid", "pg_class", "oid"),
             ("pg_database", "dattablespace", "pg_tablespace", "oid"),
             ("pg_database", "datdba", "pg_roles", "oid"),
             ("pg_type", "typoutput", "pg_proc", "oid"),

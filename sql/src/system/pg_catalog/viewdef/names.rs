@@ -165,6 +165,6 @@ pub(super) fn relation(
 }
 
 fn named(world: &CatalogState, oid: u32, columns: Vec<Column>) -> (String, String, Vec<Column>) {
-    let name = world.relation(oid).map(|relation| relation.name()).unwrap_or_default();
+    let name = world.relation(oid).map(|relation| world.name_of(relation)).unwrap_or_default();
     (world.regclass_name(oid), name, columns)
 }

@@ -33,6 +33,12 @@ fn strength(source: PgType, target: PgType) -> Option<Strength> {
     use PgType as P;
     let assignment = Some(Strength::Assignment);
     let explicit = Some(Strength::Explicit);
+    if let (P::Enum(source), P::Enum(target)) = (source, target) {
+        return assignment.filter(|_| source.oid() == target.oid());
+    }
+    if matches!(target, P::Enum(_)) && source != P::Unknown {
+        return explicit.filter(|_| source.is_string());
+    }
     let same = source.base() == target.base() && source.is_array() == target.is_array();
     if source == P::Unknown || same {
         return assignment;
@@ -42,6 +48,9 @@ fn strength(source: PgType, target: PgType) -> Option<Strength> {
     }
     if target.is_string() {
         return assignment;
+    }
+    if let P::Enum(_) = source {
+        return None;
     }
     if source.is_string() {
         return explicit;
@@ -97,7 +106,7 @@ pub fn assign_array(
 ) -> Result<ArrayRef, SqlError> {
     let source = if *values.data_type() == DataType::Null { PgType::Unknown } else { source };
     check(source, target, column)?;
-    Cast { source, target, excess: Excess::Refused, session }.array(values)
+    converted(values, (source, target), Excess::Refused, session)
 }
 
 /// [`assign_array`] of one value.
@@ -131,7 +140,7 @@ pub fn cast_array(
             format!("cannot cast type {} to {}", source.display_name(), target.display_name()),
         ));
     }
-    Cast { source, target, excess: Excess::Cut, session }.array(values)
+    converted(values, (source, target), Excess::Cut, session)
 }
 
 /// [`cast_array`] of one value.
@@ -145,6 +154,22 @@ pub fn cast(
     session: &SessionFormat,
 ) -> Result<ScalarValue, SqlError> {
     scalar(value, |values| cast_array(values, source, target, session))
+}
+
+/// An enum is converted as its label.
+fn converted(
+    values: &ArrayRef,
+    (source, target): (PgType, PgType),
+    excess: Excess,
+    session: &SessionFormat,
+) -> Result<ArrayRef, SqlError> {
+    let stored = |own| if let PgType::Enum(_) = own { PgType::Text } else { own };
+    let values =
+        Cast { source: stored(source), target: stored(target), excess, session }.array(values)?;
+    if let PgType::Enum(own) = target {
+        own.ranks(&values)?;
+    }
+    Ok(values)
 }
 
 fn scalar(

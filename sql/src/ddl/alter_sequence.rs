@@ -1,0 +1,172 @@
+//! ALTER SEQUENCE, and changes of a column's identity.
+//!
+//! # Caveats
+//!
+//! * RESTART acts like `setval`: at once, even if the transaction rolls back.
+//! * Other gateways use up the values that they have reserved before they follow a change.
+
+use datafusion::sql::sqlparser::ast::{Expr, Ident, ObjectName, SequenceOptions, Value};
+use meridian_sql_catalog::{OwnedBy, SequenceInfo, TableInfo};
+use meridian_sql_parser::statement::object::{IdentityChange, SequenceClauses};
+use meridian_sql_types::{Notice, PgType, SqlError, SqlState};
+
+use super::alter::{first_row, position};
+use super::comment::Found;
+use super::sequence::{self, NewSequence};
+use super::{change_table, choose_name, never_the_same, new_id, reference, transaction};
+use crate::context::StatementContext;
+
+async fn locked(
+    context: &StatementContext,
+    kind: &str,
+    name: &ObjectName,
+) -> Result<Found, SqlError> {
+    let found = Found::of(&context.scope(), name)?;
+    found.expect(kind, name)?;
+    if found.lock(context, &*transaction(context)?).await? {
+        Ok(found)
+    } else {
+        Err(never_the_same())
+    }
+}
+
+pub(super) async fn alter(
+    context: &mut StatementContext,
+    name: &ObjectName,
+    clauses: &SequenceClauses,
+) -> Result<(), SqlError> {
+    let Found::Sequence(old) = locked(context, "sequence", name).await? else { return Ok(()) };
+    let owner = match &clauses.owned_by {
+        Some(_) if old.owner.is_some_and(|(.., kind)| kind != OwnedBy::Serial) => {
+            return Err(SqlError::unsupported("cannot change ownership of identity sequence"));
+        }
+        Some(owner) => sequence::owning(context, owner)?,
+        None => old.owner,
+    };
+    let pg_type = clauses.data_type.as_ref().map_or(Ok(old.pg_type), PgType::column_from_sql)?;
+    change(
+        context,
+        &old,
+        SequenceInfo { owner, ..changed(&old, pg_type, &clauses.options)? },
+        clauses,
+    )
+    .await
+}
+
+/// A sequence with another type and more options. A limit that was its type's follows the type.
+pub(super) fn changed(
+    old: &SequenceInfo,
+    pg_type: PgType,
+    given: &[SequenceOptions],
+) -> Result<SequenceInfo, SqlError> {
+    let number = |value: i64| Expr::value(Value::Number(value.to_string(), false));
+    let (before, now) = (sequence::limits(old.pg_type)?, sequence::limits(pg_type)?);
+    let mut options = vec![
+        SequenceOptions::IncrementBy(number(old.increment), true),
+        SequenceOptions::MinValue(Some(number(if old.min == before.0 { now.0 } else { old.min }))),
+        SequenceOptions::MaxValue(Some(number(if old.max == before.1 { now.1 } else { old.max }))),
+        SequenceOptions::StartWith(number(old.start), true),
+        SequenceOptions::Cache(number(old.cache)),
+        SequenceOptions::Cycle(!old.cycles),
+    ];
+    options.extend_from_slice(given);
+    let new = NewSequence { pg_type, options: &options }.describe(&old.schema, &old.name)?;
+    Ok(SequenceInfo { id: old.id, owner: old.owner, ..new })
+}
+
+async fn change(
+    context: &mut StatementContext,
+    old: &SequenceInfo,
+    new: SequenceInfo,
+    clauses: &SequenceClauses,
+) -> Result<(), SqlError> {
+    let position = if clauses.restarts {
+        Some((clauses.restart_with.as_deref().map_or(Ok(new.start), sequence::number)?, false))
+    } else if clauses.options.is_empty() && old.pg_type == new.pg_type {
+        None
+    } else {
+        // Setting the position gives back the values that were reserved under the old options.
+        let now = context.resources().sequences.position(&**context.tablets(), old).await?;
+        Some((now.last, now.taken))
+    };
+    if let Some((value, _)) = position.filter(|(value, _)| !(new.min..=new.max).contains(value)) {
+        let message = match value < new.min {
+            true => format!("RESTART value ({value}) cannot be less than MINVALUE ({})", new.min),
+            false => {
+                format!("RESTART value ({value}) cannot be greater than MAXVALUE ({})", new.max)
+            }
+        };
+        return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
+    }
+    sequence::replace(context, &*transaction(context)?, old, new)?;
+    if let Some((value, taken)) = position {
+        first_row(context, &format!("SELECT setval('{}', {value}, {taken})", old.oid())).await?;
+    }
+    Ok(())
+}
+
+/// ALTER COLUMN ... ADD, SET or DROP of its identity.
+pub(super) async fn identity(
+    context: &mut StatementContext,
+    table: &ObjectName,
+    column: &Ident,
+    how: &IdentityChange,
+) -> Result<(), SqlError> {
+    let Found::Table(table) = locked(context, "table", table).await? else { return Ok(()) };
+    let (txn, snapshot, at) = (transaction(context)?, context.catalog(), position(&table, column)?);
+    let (column, mut new) = (&table.columns[at], TableInfo::clone(&table));
+    let owned =
+        snapshot.sequence_of(table.id, column.id).filter(|(_, kind)| *kind != OwnedBy::Serial);
+    let owner = |always| {
+        Some((table.id, column.id, if always { OwnedBy::Always } else { OwnedBy::ByDefault }))
+    };
+    let refuse = |why: &str| {
+        SqlError::new(
+            SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+            format!("column \"{}\" of relation \"{}\" {why}", column.name, table.name),
+        )
+    };
+    match (how, owned) {
+        (IdentityChange::Add(..), Some(_)) => return Err(refuse("is already an identity column")),
+        (IdentityChange::Add(..), _) if column.nullable => {
+            return Err(refuse("must be declared NOT NULL before identity can be added"));
+        }
+        (IdentityChange::Add(..), _)
+            if column.default.is_some() || snapshot.generation(table.id, column.id).is_some() =>
+        {
+            return Err(refuse("already has a default value"));
+        }
+        (IdentityChange::Add(always, clauses), None) => {
+            let name = match &clauses.name {
+                Some(name) => reference(name)?.table().to_owned(),
+                None => choose_name((&table.name, &column.name), "seq", |name| {
+                    snapshot.is_taken(&table.schema, name)
+                }),
+            };
+            let own = NewSequence { pg_type: column.pg_type, options: &clauses.options }
+                .describe(&table.schema, &name)?;
+            let own = SequenceInfo { id: new_id(context).await?, owner: owner(*always), ..own };
+            new.columns[at].default = Some(sequence::next_of(own.id));
+            sequence::enter(context, &*txn, own).await?;
+        }
+        (IdentityChange::Drop(true), None) => {
+            context.notice(Notice::remark(
+                refuse("is not an identity column, skipping").message.clone(),
+            ));
+            return Ok(());
+        }
+        (_, None) => return Err(refuse("is not an identity column")),
+        (IdentityChange::Set(always, clauses), Some((old, _))) => {
+            let own = SequenceInfo {
+                owner: always.map_or(old.owner, owner),
+                ..changed(old, old.pg_type, &clauses.options)?
+            };
+            change(context, old, own, clauses).await?;
+        }
+        (IdentityChange::Drop(_), Some((old, _))) => {
+            new.columns[at].default = None;
+            sequence::take_away(context, &*txn, std::slice::from_ref(old))?;
+        }
+    }
+    change_table(context, &*txn, &table, new).await
+}

@@ -1,0 +1,137 @@
+//! Dispatches the statements on types, functions, sequences, roles and databases.
+
+use datafusion::sql::sqlparser::ast::ObjectName;
+use meridian_sql_parser::statement::object::{ObjectKind, ObjectStatement};
+use meridian_sql_types::{Notice, SqlError, SqlState};
+use meridian_truetime::Timestamp;
+
+use super::dependents::{Dependents, Thing};
+use super::{
+    access, alter_sequence, database, drop, function, is_missing, layout, rename, transaction,
+    user_types,
+};
+use crate::context::StatementContext;
+use crate::plan::user_objects::split;
+
+pub(super) async fn run(
+    context: &mut StatementContext,
+    statement: &ObjectStatement,
+) -> Result<(), SqlError> {
+    use ObjectStatement as Of;
+    context.refresh(Timestamp::MIN).await?;
+    match statement {
+        Of::Unsupported(feature) => {
+            Err(SqlError::unsupported(format!("{feature} is not supported")))
+        }
+        Of::Owner { kind, name, if_exists, to } => {
+            let done = access::set_owner(context, *kind, name, to).await;
+            skipping(context, *if_exists, done)
+        }
+        Of::Rename { kind: ObjectKind::Type | ObjectKind::Domain, name, to, .. } => {
+            user_types::rename(context, name, to).await
+        }
+        Of::Rename { kind, name, if_exists, to } => {
+            let done = rename::relation(context, kind.name(), name, to).await;
+            skipping(context, *if_exists, done)
+        }
+        Of::Drop { kind, names, if_exists, cascade } => {
+            drop_named(context, *kind, names, (*if_exists, *cascade)).await
+        }
+        Of::Privileges(own) => access::grant(context, own).await,
+        Of::CreateRole(name) => access::create_role(context, name).await,
+        Of::RoleSetting { role, name, value } => {
+            access::set_default(context, role, name, value.as_deref()).await
+        }
+        Of::CreateDatabase { name, owner } => database::create(context, name, owner.as_ref()).await,
+        Of::DatabaseSetting { database, name, value } => {
+            database::set_default(
+                context,
+                &split(database).unwrap_or_default().1,
+                name,
+                value.as_deref(),
+            )
+            .await
+        }
+        Of::CreateEnum { name, labels } => user_types::create_enum(context, name, labels).await,
+        Of::AddLabel { name, label, if_not_exists, beside } => {
+            user_types::add_label(context, name, (label, *if_not_exists), beside.as_ref()).await
+        }
+        Of::CreateDomain(new) => user_types::create_domain(context, new).await,
+        Of::CreateFunction(new) => function::create(context, new).await,
+        Of::AlterSequence { name, if_exists, clauses } => {
+            let done = alter_sequence::alter(context, name, clauses).await;
+            skipping(context, *if_exists, done)
+        }
+        Of::Identity { table, column, change } => {
+            alter_sequence::identity(context, table, column, change).await
+        }
+        Of::Label { provider, table, label } => {
+            layout::label(context, provider.as_ref(), table, label.as_deref()).await
+        }
+    }
+}
+
+/// Under IF EXISTS, turns the error for a missing relation into a notice.
+fn skipping(
+    context: &mut StatementContext,
+    if_exists: bool,
+    done: Result<(), SqlError>,
+) -> Result<(), SqlError> {
+    match done {
+        Err(error) if if_exists && is_missing(&error) => {
+            skip(context, &error);
+            Ok(())
+        }
+        done => done,
+    }
+}
+
+fn skip(context: &mut StatementContext, error: &SqlError) {
+    context.notice(Notice::remark(format!("{}, skipping", error.message)));
+}
+
+async fn drop_named(
+    context: &mut StatementContext,
+    kind: ObjectKind,
+    names: &[ObjectName],
+    (if_exists, cascade): (bool, bool),
+) -> Result<(), SqlError> {
+    let missing =
+        [SqlState::UNDEFINED_OBJECT, SqlState::UNDEFINED_FUNCTION, SqlState::INVALID_CATALOG_NAME];
+    let mut things = Vec::new();
+    for name in names {
+        let last = split(name).map(|(_, last)| last).unwrap_or_default();
+        let done = match kind {
+            ObjectKind::Role => access::drop_role(context, &last).await,
+            ObjectKind::Database => database::remove(context, &last).await,
+            ObjectKind::Function => {
+                function::named(&context.scope(), name).map(|own| things.push(Thing::Function(own)))
+            }
+            _ => user_types::named(&context.scope(), name).and_then(|own| {
+                if kind == ObjectKind::Domain && own.domain().is_none() {
+                    return Err(SqlError::new(
+                        SqlState::WRONG_OBJECT_TYPE,
+                        format!("\"{last}\" is not a domain"),
+                    ));
+                }
+                things.push(Thing::Type(own));
+                Ok(())
+            }),
+        };
+        match done {
+            Err(error) if if_exists && missing.contains(&error.sqlstate) => skip(context, &error),
+            done => done?,
+        }
+    }
+    let (txn, version) = (transaction(context)?, context.catalog().version);
+    let all = Dependents::of(&context.scope(), things);
+    if !(cascade || all.is_empty()) {
+        return Err(all.refuse());
+    }
+    if !drop::lock(context, &*txn, &all, version).await? {
+        return Err(super::never_the_same());
+    }
+    drop::take_all(context, &*txn, &all).await?;
+    all.notice().into_iter().for_each(|notice| context.notice(notice));
+    Ok(())
+}

@@ -1,0 +1,207 @@
+//! What a session holds beyond its transactions: advisory locks and a schema of temporary tables.
+//!
+//! Both rest on a [`Lease`], which the session takes when it first needs one. A task renews the lease,
+//! and gives everything up once the session has been dropped.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+
+use meridian_sql_catalog::{temporary_owner, temporary_schema};
+use meridian_sql_types::{SqlError, SqlState};
+use meridian_truetime::{EnvironmentExt, Timestamp};
+use tokio::sync::{Mutex, MutexGuard, mpsc};
+
+use super::Session;
+use crate::context::StatementContext;
+use crate::ddl::temporary::drop_schema;
+use crate::plan::Resources;
+use crate::tablets::advisory_locks::AdvisoryLocks;
+use crate::tablets::lease::{Lease, RENEWAL};
+
+#[derive(Debug)]
+pub(super) struct Holdings {
+    pub(super) shared: Arc<Shared>,
+    /// Wakes the task, which ends when this is dropped.
+    wake: mpsc::Sender<()>,
+    /// Whether the open transaction has asked for a lock that ends with it.
+    pub(super) has_transaction_locks: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Shared {
+    pub(super) lease: Lease,
+    locks: Mutex<AdvisoryLocks>,
+    /// Whoever next looks at the locks releases those of the transaction.
+    transaction_ended: AtomicBool,
+    has_temporary_schema: AtomicBool,
+}
+
+impl Shared {
+    /// The locks, once other sessions can have all that were given up.
+    pub(super) async fn locks(&self) -> Result<MutexGuard<'_, AdvisoryLocks>, SqlError> {
+        let mut locks = self.locks.lock().await;
+        self.settle(&mut locks).await?;
+        Ok(locks)
+    }
+
+    async fn settle(&self, locks: &mut AdvisoryLocks) -> Result<(), SqlError> {
+        if self.transaction_ended.swap(false, Ordering::Relaxed) {
+            locks.unlock_all(|hold| hold.for_transaction);
+        }
+        locks.settle(&self.lease).await
+    }
+
+    /// Releases all locks.
+    pub(super) async fn unlock(&self, also_of_transaction: bool) -> Result<(), SqlError> {
+        let mut locks = self.locks.lock().await;
+        locks.unlock_all(|hold| also_of_transaction || !hold.for_transaction);
+        self.settle(&mut locks).await
+    }
+
+    async fn maintain(&self) -> Result<(), SqlError> {
+        self.lease.renew().await?;
+        // A session that waits for a lock has settled the others before.
+        match self.locks.try_lock() {
+            Ok(mut locks) => self.settle(&mut locks).await,
+            Err(_) => Ok(()),
+        }
+    }
+
+    async fn give_up(&self, resources: &Weak<Resources>, database: u64) -> Result<(), SqlError> {
+        self.unlock(true).await?;
+        self.lease.release().await?;
+        let Some(resources) =
+            resources.upgrade().filter(|_| self.has_temporary_schema.load(Ordering::Relaxed))
+        else {
+            return Ok(());
+        };
+        drop_schema(
+            &mut StatementContext::in_database(&resources, database)?,
+            &temporary_schema(self.lease.id),
+            true,
+        )
+        .await
+    }
+}
+
+impl Session {
+    pub(super) async fn holdings(&mut self) -> Result<&mut Holdings, SqlError> {
+        if let Some(holdings) = self.holdings.take() {
+            return Ok(self.holdings.insert(holdings));
+        }
+        let (tablets, database) = (self.context.tablets(), self.context.database_id());
+        let lease = Lease::take(tablets, self.context.resources().protocol).await?;
+        let (locks, (transaction_ended, has_temporary_schema)) =
+            (Mutex::new(AdvisoryLocks::new(database)), Default::default());
+        let shared = Arc::new(Shared { lease, locks, transaction_ended, has_temporary_schema });
+        let (wake, mut woken) = mpsc::channel(1);
+        let (own, env, resources) = (
+            Arc::clone(&shared),
+            Arc::clone(tablets.env()),
+            Arc::downgrade(self.context.resources()),
+        );
+        tablets.env().spawn(async move {
+            while env.timeout(RENEWAL, woken.recv()).await.ok() != Some(None) {
+                if let Err(error) = own.maintain().await {
+                    tracing::debug!(%error, "could not renew a session's lease");
+                }
+            }
+            if let Err(error) = Box::pin(own.give_up(&resources, database)).await {
+                tracing::debug!(%error, "could not clean up after a session");
+            }
+        });
+        Ok(self.holdings.insert(Holdings { shared, wake, has_transaction_locks: false }))
+    }
+
+    /// Names the session's temporary schema, and drops those of sessions whose leases have ended.
+    pub(super) async fn allow_temporary(&mut self) -> Result<(), SqlError> {
+        if self.context.temporary_schema().is_some() {
+            return Ok(());
+        }
+        let shared = Arc::clone(&self.holdings().await?.shared);
+        let mut own =
+            StatementContext::in_database(self.context.resources(), self.context.database_id())?;
+        for schema in own.refresh(Timestamp::MIN).await?.schemas().keys() {
+            if let Some(session) = temporary_owner(schema)
+                && shared.lease.has_ended(session).await?
+            {
+                drop_schema(&mut own, schema, true).await?;
+            }
+        }
+        shared.has_temporary_schema.store(true, Ordering::Relaxed);
+        self.context.set_temporary_schema(Some(temporary_schema(shared.lease.id)));
+        Ok(())
+    }
+
+    /// Refuses a statement once, if other sessions may have taken over what this one holds.
+    pub(super) async fn check_lease(&mut self) -> Result<(), SqlError> {
+        let Some(Holdings { shared, .. }) =
+            self.holdings.as_ref().filter(|own| !own.shared.lease.is_valid())
+        else {
+            return Ok(());
+        };
+        shared.lease.renew().await?;
+        if shared.lease.is_valid() {
+            return Ok(());
+        }
+        let held_nothing =
+            shared.locks.lock().await.is_empty() && self.context.temporary_schema().is_none();
+        self.holdings = None;
+        self.context.set_temporary_schema(None);
+        if held_nothing {
+            return Ok(());
+        }
+        Err(SqlError::new(
+            SqlState::OPERATOR_INTERVENTION,
+            "the session has lost its advisory locks and temporary tables",
+        )
+        .detail("Its node could not reach the cluster for too long."))
+    }
+
+    /// Has the transaction's advisory locks released, if it has ended. Returns whether it had any.
+    pub(super) fn end_transaction_locks(&mut self) -> bool {
+        let Some(own) = self
+            .holdings
+            .as_mut()
+            .filter(|own| own.has_transaction_locks && !self.context.in_block())
+        else {
+            return false;
+        };
+        own.has_transaction_locks = false;
+        own.shared.transaction_ended.store(true, Ordering::Relaxed);
+        // The task is awake already if this fails.
+        let _ = own.wake.try_send(());
+        true
+    }
+
+    /// The same, and waits until other sessions can take them. The task retries after an error.
+    pub(super) async fn release_transaction_locks(&mut self) {
+        if self.end_transaction_locks()
+            && let Some(own) = &self.holdings
+            && let Err(error) = Box::pin(own.shared.locks()).await
+        {
+            tracing::debug!(%error, "could not release advisory locks");
+        }
+    }
+
+    /// The part of DISCARD TEMP, or of DISCARD ALL, that other nodes see.
+    pub(super) async fn discard_holdings(&mut self, all: bool) -> Result<(), SqlError> {
+        if all {
+            self.context.check_outside("DISCARD ALL")?;
+        }
+        if let Some(own) = self.holdings.as_ref().filter(|_| all) {
+            own.shared.unlock(false).await?;
+        }
+        let snapshot = self.context.catalog();
+        let Some(schema) = self
+            .context
+            .temporary_schema()
+            .filter(|own| snapshot.schema(own).is_some())
+            .map(str::to_owned)
+        else {
+            return Ok(());
+        };
+        let alone = !self.context.in_block();
+        drop_schema(&mut self.context, &schema, alone).await
+    }
+}

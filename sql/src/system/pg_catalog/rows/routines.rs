@@ -1,0 +1,129 @@
+//! The rows of `pg_proc` and `pg_language`.
+
+use meridian_sql_catalog::admin_functions::{FUNCTIONS, Kind, Parameter};
+use meridian_sql_catalog::{PUBLIC, ProcedureInfo};
+use meridian_sql_parser::statement::definition::Mode;
+use meridian_sql_types::PgType;
+
+use super::Row;
+use crate::system::pg_catalog::definition::Definition;
+use crate::system::pg_catalog::owners::{acl, owner};
+use crate::system::pg_catalog::state::{self, CatalogState, OWNER};
+use crate::system::pg_catalog::types;
+
+/// The object id of the pseudo-type `"any"`.
+const ANY: u32 = 2276;
+
+const INTERNAL: u32 = 12;
+const SQL: u32 = 14;
+const PLPGSQL: u32 = 13_540;
+
+pub(super) fn languages(_: &CatalogState, definition: &Definition) -> Vec<Row> {
+    let row = |(oid, name): (u32, &'static str)| {
+        definition.row([
+            ("oid", oid.into()),
+            ("lanname", name.into()),
+            ("lanowner", OWNER.into()),
+            ("lanispl", (oid == PLPGSQL).into()),
+            ("lanpltrusted", (oid != INTERNAL).into()),
+        ])
+    };
+    [(INTERNAL, "internal"), (SQL, "sql"), (PLPGSQL, "plpgsql")].map(row).into()
+}
+
+/// The row of a user's procedure, which that of a function is made from.
+fn procedure(
+    world: &CatalogState,
+    definition: &Definition,
+    of: &ProcedureInfo,
+    schema: &str,
+) -> Row {
+    let (given, access) =
+        (|| of.arguments.iter().filter(|own| own.mode != Mode::Out), world.access(of.id));
+    definition.row([
+        ("oid", of.oid().into()),
+        ("proname", (&of.name).into()),
+        ("pronamespace", world.namespace_oid(schema).into()),
+        ("proowner", owner(&access)),
+        ("proacl", acl(&access)),
+        ("prolang", PLPGSQL.into()),
+        ("procost", 100.into()),
+        ("prokind", 'p'.into()),
+        ("provolatile", 'v'.into()),
+        ("proparallel", 'u'.into()),
+        ("pronargs", given().count().into()),
+        ("pronargdefaults", given().filter(|own| own.default.is_some()).count().into()),
+        ("prorettype", PgType::Void.oid().into()),
+        ("proargtypes", given().map(|own| own.pg_type.oid()).collect()),
+        ("proargnames", of.arguments.iter().map(|own| &own.name).collect()),
+        ("prosrc", (&of.body).into()),
+    ])
+}
+
+/// The functions that read and write types, because drivers look up what `pg_type` names; those
+/// of the schema `meridian`; and users' routines.
+pub(super) fn rows(world: &CatalogState, definition: &Definition) -> Vec<Row> {
+    let row = |(oid, name): (u32, &'static str)| {
+        definition.row([
+            ("oid", oid.into()),
+            ("proname", name.into()),
+            ("pronamespace", state::PG_CATALOG.into()),
+            ("proowner", OWNER.into()),
+            ("prolang", INTERNAL.into()),
+            ("procost", 1.into()),
+            ("prokind", 'f'.into()),
+            ("proisstrict", true.into()),
+            ("provolatile", 'i'.into()),
+            ("proparallel", 's'.into()),
+            ("prosrc", name.into()),
+        ])
+    };
+    let mut rows: Vec<_> = types::functions().into_iter().map(row).collect();
+    rows.extend((state::FUNCTIONS..).zip(FUNCTIONS).map(|(oid, function)| {
+        let parameters = || function.parameters.iter();
+        let of = |p: &Parameter| p.kind.pg_type().map_or(ANY, PgType::oid);
+        let variadic = parameters().any(|p| p.kind == Kind::KeyColumns);
+        definition.row([
+            ("oid", oid.into()),
+            ("proname", function.name.into()),
+            ("pronamespace", world.namespace_oid("meridian").into()),
+            ("proowner", OWNER.into()),
+            ("prolang", INTERNAL.into()),
+            ("procost", 1.into()),
+            ("provariadic", if variadic { ANY } else { 0 }.into()),
+            ("prokind", 'f'.into()),
+            ("proretset", function.returns.is_set().into()),
+            ("provolatile", 'v'.into()),
+            ("proparallel", 'u'.into()),
+            ("pronargs", function.parameters.len().into()),
+            ("pronargdefaults", parameters().filter(|p| p.default.is_some()).count().into()),
+            ("prorettype", function.returns.pg_type().oid().into()),
+            ("proargtypes", parameters().map(of).collect()),
+            ("proargnames", parameters().map(|p| p.name).collect()),
+            ("prosrc", function.name.into()),
+        ])
+    }));
+    rows.extend(
+        world.snapshot.procedures().values().map(|own| procedure(world, definition, own, PUBLIC)),
+    );
+    for function in world.snapshot.functions() {
+        let mut row = procedure(
+            world,
+            definition,
+            &function.routine,
+            world.snapshot.schema_name(function.schema),
+        );
+        definition.set(
+            &mut row,
+            [
+                ("prokind", 'f'.into()),
+                ("prolang", if function.traits.is_sql { SQL } else { PLPGSQL }.into()),
+                ("provolatile", function.traits.volatility.into()),
+                ("proisstrict", function.traits.strict.into()),
+                ("prorettype", function.returns.oid().into()),
+            ],
+        );
+        rows.push(row);
+    }
+    rows
+}

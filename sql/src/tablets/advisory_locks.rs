@@ -1,0 +1,162 @@
+//! Advisory locks, which exclude the sessions of all nodes under every commit protocol.
+//!
+//! A lock is a row that lists its holders by their [leases](super::lease). A waiter polls, so waiters
+//! are not served in order, and only `lock_timeout` ends a deadlock.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use meridian_sql_catalog::store::lease::{holders, lock_key, lock_row};
+use meridian_sql_types::{SqlError, SqlState};
+use meridian_truetime::EnvironmentExt;
+
+use super::lease::{Lease, get};
+
+/// The first and the longest pause of a waiter.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(200));
+
+/// How a session holds a lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Hold {
+    pub(crate) exclusive: bool,
+    /// Until its transaction ends.
+    pub(crate) for_transaction: bool,
+}
+
+/// The locks of one session.
+#[derive(Debug)]
+pub(crate) struct AdvisoryLocks {
+    database: u64,
+    /// How often each lock was taken in each way.
+    held: BTreeMap<String, BTreeMap<Hold, u32>>,
+    /// The locks whose rows may give the session more than it holds.
+    unsettled: BTreeSet<String>,
+}
+
+impl AdvisoryLocks {
+    pub(crate) fn new(database: u64) -> Self {
+        Self { database, held: BTreeMap::new(), unsettled: BTreeSet::new() }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.held.is_empty()
+    }
+
+    /// Whether the session holds a lock exclusively, if it holds it.
+    fn mode(&self, lock: &str) -> Option<bool> {
+        self.held.get(lock)?.keys().map(|hold| hold.exclusive).max()
+    }
+
+    /// Takes a lock if that needs no wait.
+    pub(crate) async fn try_lock(
+        &mut self,
+        lease: &Lease,
+        lock: &str,
+        hold: Hold,
+    ) -> Result<bool, SqlError> {
+        if self.mode(lock) < Some(hold.exclusive) {
+            // The statement may be canceled while the row is written.
+            let was_settled = self.unsettled.insert(lock.to_owned());
+            let taken = self.store(lease, lock, Some(hold.exclusive)).await?;
+            if taken || was_settled {
+                self.unsettled.remove(lock);
+            }
+            if !taken {
+                return Ok(false);
+            }
+        }
+        *self.held.entry(lock.to_owned()).or_default().entry(hold).or_default() += 1;
+        Ok(true)
+    }
+
+    /// Waits for a lock, and takes it.
+    pub(crate) async fn lock(
+        &mut self,
+        lease: &Lease,
+        lock: &str,
+        hold: Hold,
+        timeout: Option<Duration>,
+    ) -> Result<(), SqlError> {
+        let env = lease.tablets.env();
+        let (began, mut pause) = (env.moment(), PAUSES.0);
+        while !self.try_lock(lease, lock, hold).await? {
+            if timeout.is_some_and(|timeout| env.moment().since(began) >= timeout) {
+                return Err(SqlError::new(
+                    SqlState::LOCK_NOT_AVAILABLE,
+                    "canceling statement due to lock timeout",
+                ));
+            }
+            env.sleep(pause).await;
+            pause = (pause * 2).min(PAUSES.1);
+        }
+        Ok(())
+    }
+
+    /// Gives up one hold of a lock; false if there is none. [`Self::settle`] must follow.
+    pub(crate) fn unlock(&mut self, lock: &str, hold: Hold) -> bool {
+        let Some(count) = self.held.get_mut(lock).and_then(|holds| holds.get_mut(&hold)) else {
+            return false;
+        };
+        *count -= 1;
+        self.unlock_all(|_| false);
+        true
+    }
+
+    /// Gives up all holds of a kind. [`Self::settle`] must follow.
+    pub(crate) fn unlock_all(&mut self, ends: impl Fn(Hold) -> bool) {
+        self.held.retain(|lock, holds| {
+            let before = holds.len();
+            holds.retain(|hold, count| *count > 0 && !ends(*hold));
+            if holds.len() < before {
+                self.unsettled.insert(lock.clone());
+            }
+            !holds.is_empty()
+        });
+    }
+
+    /// Lets other sessions have what this one has given up.
+    pub(crate) async fn settle(&mut self, lease: &Lease) -> Result<(), SqlError> {
+        while let Some(lock) = self.unsettled.first().cloned() {
+            self.store(lease, &lock, self.mode(&lock)).await?;
+            self.unsettled.remove(&lock);
+        }
+        Ok(())
+    }
+
+    /// Writes the session's mode into a lock's row, unless a live session's conflicts with it.
+    async fn store(
+        &self,
+        lease: &Lease,
+        lock: &str,
+        exclusive: Option<bool>,
+    ) -> Result<bool, SqlError> {
+        lease
+            .transact(|txn| async move {
+                let key = lock_key(self.database, lock)?;
+                let mut all = get(&*txn, key.clone())
+                    .await?
+                    .as_ref()
+                    .map(holders)
+                    .transpose()?
+                    .unwrap_or_default();
+                all.remove(&lease.id);
+                if let Some(exclusive) = exclusive {
+                    for (other, _) in
+                        all.clone().into_iter().filter(|(_, theirs)| exclusive || *theirs)
+                    {
+                        if !lease.ends_if_expired(&*txn, other).await? {
+                            return Ok(false);
+                        }
+                        all.remove(&other);
+                    }
+                    all.insert(lease.id, exclusive);
+                }
+                match all.is_empty() {
+                    true => txn.delete(key),
+                    false => txn.put(key, lock_row(self.database, lock, &all)?.1),
+                }
+                Ok(true)
+            })
+            .await
+    }
+}

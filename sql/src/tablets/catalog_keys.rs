@@ -1,0 +1,155 @@
+//! Directs a transaction's catalog rows to those of a created database.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use meridian_sql_catalog::DEFAULT_DATABASE;
+use meridian_sql_catalog::store::database::stored_key;
+use meridian_storage::{KeyRange, TabletId};
+use meridian_truetime::Timestamp;
+use meridian_txn::{
+    Age, Changes, CommitPath, CommitReport, Mode, OwnWrites, Row, Savepoint, TxnError, Visits, Wait,
+};
+
+use super::fragment::Fragment;
+use super::{FragmentRead, ReadError, Transaction};
+
+/// The transaction through which DDL changes a database. It uses the default database's keys.
+pub(crate) fn in_database(inner: &Arc<dyn Transaction>, database: u64) -> Arc<dyn Transaction> {
+    let inner = Arc::clone(inner);
+    if database == DEFAULT_DATABASE { inner } else { Arc::new(InDatabase { inner, database }) }
+}
+
+#[derive(Debug)]
+struct InDatabase {
+    inner: Arc<dyn Transaction>,
+    database: u64,
+}
+
+#[async_trait]
+impl Transaction for InDatabase {
+    async fn get(
+        &self,
+        keys: Vec<Vec<u8>>,
+        mode: Mode,
+        wait: Wait,
+    ) -> Result<Vec<Option<Row>>, TxnError> {
+        let stored = keys.iter().map(|key| stored_key(self.database, key.clone())).collect();
+        let rows = self.inner.get(stored, mode, wait).await?.into_iter().zip(keys);
+        Ok(rows.map(|(row, key)| row.map(|row| Row { key, ..row })).collect())
+    }
+
+    fn insert(&self, key: Vec<u8>, value: Vec<u8>) -> Result<(), TxnError> {
+        self.inner.insert(stored_key(self.database, key), value)
+    }
+
+    fn put(&self, key: Vec<u8>, value: Vec<u8>) {
+        self.inner.put(stored_key(self.database, key), value);
+    }
+
+    fn delete(&self, key: Vec<u8>) {
+        self.inner.delete(stored_key(self.database, key));
+    }
+
+    fn discard(&self, key: Vec<u8>) {
+        self.inner.discard(stored_key(self.database, key));
+    }
+
+    fn age(&self) -> Age {
+        self.inner.age()
+    }
+
+    fn seen(&self) -> Timestamp {
+        self.inner.seen()
+    }
+
+    fn planned_under(&self, table: u64, version: u64) -> Result<(), TxnError> {
+        self.inner.planned_under(table, version)
+    }
+
+    fn planned_tables(&self) -> usize {
+        self.inner.planned_tables()
+    }
+
+    fn forget_plans_after(&self, tables: usize) {
+        self.inner.forget_plans_after(tables);
+    }
+
+    fn alters(&self, table: u64, version: u64) {
+        self.inner.alters(table, version);
+    }
+
+    fn fences(&self, table: u64, version: u64, range: KeyRange) {
+        self.inner.fences(table, version, range);
+    }
+
+    async fn lock(&self, range: &KeyRange, wait: Wait) -> Result<(), TxnError> {
+        self.inner.lock(range, wait).await
+    }
+
+    async fn check_locks(&self) -> Result<(), TxnError> {
+        self.inner.check_locks().await
+    }
+
+    fn set_wait(&self, wait: Wait) {
+        self.inner.set_wait(wait);
+    }
+
+    fn changes(&self) -> Arc<Changes> {
+        self.inner.changes()
+    }
+
+    fn own_writes(&self) -> OwnWrites {
+        self.inner.own_writes()
+    }
+
+    fn spill(&self, limit: usize) -> Result<(), TxnError> {
+        self.inner.spill(limit)
+    }
+
+    fn size(&self) -> usize {
+        self.inner.size()
+    }
+
+    fn savepoint(&self) -> Savepoint {
+        self.inner.savepoint()
+    }
+
+    fn roll_back_to(&self, savepoint: Savepoint) {
+        self.inner.roll_back_to(savepoint);
+    }
+
+    async fn fragment(
+        &self,
+        tablet: TabletId,
+        fragment: Fragment,
+        mode: Mode,
+        wait: Wait,
+    ) -> Result<FragmentRead, ReadError> {
+        self.inner.fragment(tablet, fragment, mode, wait).await
+    }
+
+    async fn commit(&self) -> Result<Timestamp, TxnError> {
+        self.inner.commit().await
+    }
+
+    async fn cancel(&self) -> bool {
+        self.inner.cancel().await
+    }
+
+    fn report(&self) -> CommitReport {
+        self.inner.report()
+    }
+
+    fn commit_path(&self) -> CommitPath {
+        self.inner.commit_path()
+    }
+
+    fn take_visits(&self) -> Visits {
+        self.inner.take_visits()
+    }
+
+    fn roll_back(&self) {
+        self.inner.roll_back();
+    }
+}
