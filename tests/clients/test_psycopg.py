@@ -7,9 +7,10 @@ import uuid
 
 import psycopg
 import pytest
-from conftest import ADDRESS
 from psycopg.rows import class_row, dict_row, namedtuple_row
 from psycopg.types.json import Jsonb
+
+from conftest import ADDRESS
 
 UTC = dt.timezone.utc
 VALUES = {
@@ -51,16 +52,22 @@ def test_values_come_back(connection, type_name, binary):
 
 def test_arrays(connection):
     connection.execute("CREATE TABLE t (k integer PRIMARY KEY, v text)")
-    connection.cursor().executemany("INSERT INTO t VALUES (%s, %s)", [(n, str(n)) for n in range(9)])
+    connection.cursor().executemany(
+        "INSERT INTO t VALUES (%s, %s)", [(n, str(n)) for n in range(9)]
+    )
     found = connection.execute("SELECT k FROM t WHERE k = ANY(%s) ORDER BY k", [[1, 3, 99]])
     assert found.fetchall() == [(1,), (3,)]
-    assert connection.execute("SELECT array_agg(k ORDER BY k) FROM t").fetchone() == (list(range(9)),)
+    assert connection.execute("SELECT array_agg(k ORDER BY k) FROM t").fetchone() == (
+        list(range(9)),
+    )
 
 
 def test_many_rows_at_once(connection):
     connection.execute("CREATE TABLE t (k serial PRIMARY KEY, v integer NOT NULL)")
     cursor = connection.cursor()
-    cursor.executemany("INSERT INTO t (v) VALUES (%s) RETURNING k", [(n,) for n in range(50)], returning=True)
+    cursor.executemany(
+        "INSERT INTO t (v) VALUES (%s) RETURNING k", [(n,) for n in range(50)], returning=True
+    )
     keys = [cursor.fetchone()[0]]
     while cursor.nextset():
         keys.append(cursor.fetchone()[0])

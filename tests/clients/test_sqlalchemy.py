@@ -7,10 +7,19 @@ import uuid
 
 import pytest
 import sqlalchemy as sa
-from conftest import drop_everything
 from sqlalchemy.dialects.postgresql import INTERVAL, JSONB, insert
 from sqlalchemy.exc import IntegrityError, OperationalError
-from sqlalchemy.orm import DeclarativeBase, Mapped, Session, joinedload, mapped_column, relationship, selectinload
+from sqlalchemy.orm import (
+    DeclarativeBase,
+    Mapped,
+    Session,
+    joinedload,
+    mapped_column,
+    relationship,
+    selectinload,
+)
+
+from conftest import drop_everything
 
 URL = f"postgresql+psycopg://tester@127.0.0.1:{os.environ['MERIDIAN_PORT']}/meridian"
 
@@ -38,8 +47,12 @@ class Person(Base):
     name: Mapped[str] = mapped_column(sa.String(40))
     email: Mapped[str | None] = mapped_column(unique=True)
     age: Mapped[int] = mapped_column(sa.SmallInteger, server_default="18")
-    joined: Mapped[dt.datetime] = mapped_column(sa.DateTime(timezone=True), server_default=sa.func.now())
-    orders: Mapped[list["Order"]] = relationship(back_populates="buyer", cascade="all, delete-orphan")
+    joined: Mapped[dt.datetime] = mapped_column(
+        sa.DateTime(timezone=True), server_default=sa.func.now()
+    )
+    orders: Mapped[list["Order"]] = relationship(
+        back_populates="buyer", cascade="all, delete-orphan"
+    )
     teams: Mapped[list["Team"]] = relationship(secondary=membership, back_populates="people")
 
 
@@ -78,9 +91,19 @@ def session(engine):
     """A session in which Ada has two orders and a team, and Bob has nothing."""
     day = dt.date(2024, 2, 29)
     with Session(engine) as session:
-        first = Order(total=decimal.Decimal("12.50"), day=day, details={"gift": True, "tags": ["a", "b"]})
-        second = Order(total=decimal.Decimal("7.25"), day=day, paid=True, within=dt.timedelta(days=3))
-        ada = Person(name="Ada", email="ada@example.org", age=36, orders=[first, second], teams=[Team(name="Red")])
+        first = Order(
+            total=decimal.Decimal("12.50"), day=day, details={"gift": True, "tags": ["a", "b"]}
+        )
+        second = Order(
+            total=decimal.Decimal("7.25"), day=day, paid=True, within=dt.timedelta(days=3)
+        )
+        ada = Person(
+            name="Ada",
+            email="ada@example.org",
+            age=36,
+            orders=[first, second],
+            teams=[Team(name="Red")],
+        )
         session.add_all([ada, Person(name="Bob")])
         session.commit()
         yield session
@@ -104,7 +127,9 @@ def test_relationships_are_loaded_at_once(session, load):
 
 def test_queries(session):
     spent = sa.func.coalesce(sa.func.sum(Order.total), 0).label("spent")
-    query = sa.select(Person.name, spent).outerjoin(Order).group_by(Person.name).order_by(spent.desc())
+    query = (
+        sa.select(Person.name, spent).outerjoin(Order).group_by(Person.name).order_by(spent.desc())
+    )
     assert session.execute(query).all() == [("Ada", decimal.Decimal("19.75")), ("Bob", 0)]
     gifts = sa.select(Order).where(Order.details["gift"].as_boolean())
     assert session.scalars(gifts).one().total == decimal.Decimal("12.50")
@@ -113,7 +138,10 @@ def test_queries(session):
     idle = sa.select(Person.name).where(~Person.orders.any())
     assert session.scalars(idle).all() == ["Bob"]
     latest = sa.select(sa.func.max(Order.day)).where(Order.buyer_id == Person.id).scalar_subquery()
-    assert session.execute(sa.select(Person.name, latest).order_by(Person.id)).all()[1] == ("Bob", None)
+    assert session.execute(sa.select(Person.name, latest).order_by(Person.id)).all()[1] == (
+        "Bob",
+        None,
+    )
     some = sa.select(Person.name).where(Person.id.in_([1, 2, 3]), Person.name.startswith("A"))
     assert session.scalars(some).all() == ["Ada"]
     rank = sa.func.rank().over(partition_by=Order.buyer_id, order_by=Order.total)
@@ -166,15 +194,22 @@ def test_errors(session):
 def test_reflection(engine):
     inspector = sa.inspect(engine)
     assert set(inspector.get_table_names()) == {"person", "team", "order", "membership"}
-    assert inspector.get_pk_constraint("membership")["constrained_columns"] == ["person_id", "team_id"]
+    assert inspector.get_pk_constraint("membership")["constrained_columns"] == [
+        "person_id",
+        "team_id",
+    ]
     columns = {column["name"]: column for column in inspector.get_columns("person")}
     assert str(columns["name"]["type"]) == "VARCHAR(40)"
     assert columns["email"]["nullable"] and not columns["age"]["nullable"]
     assert columns["joined"]["type"].timezone
-    foreign = {key["constrained_columns"][0]: key for key in inspector.get_foreign_keys("membership")}
+    foreign = {
+        key["constrained_columns"][0]: key for key in inspector.get_foreign_keys("membership")
+    }
     assert foreign["person_id"]["referred_table"] == "person"
     assert foreign["person_id"]["options"] == {"ondelete": "CASCADE"}
-    assert [key["column_names"] for key in inspector.get_unique_constraints("person")] == [["email"]]
+    assert [key["column_names"] for key in inspector.get_unique_constraints("person")] == [
+        ["email"]
+    ]
     assert [check["name"] for check in inspector.get_check_constraints("person")] == ["named"]
     indexes = {index["name"]: index for index in inspector.get_indexes("person")}
     assert indexes["by_name_and_age"]["column_names"] == ["name", "age"]
