@@ -4,7 +4,7 @@ use datafusion::sql::sqlparser::parser::ParserError;
 use datafusion::sql::sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
 use meridian_sql_types::{SqlError, SqlState};
 
-use crate::grammar::Grammar;
+use crate::grammar::{Grammar, is_printable};
 use crate::limits::{self, MAX_RECURSION};
 
 /// The longest text accepted at once, in bytes.
@@ -37,11 +37,6 @@ fn make_printable(token: &mut Token) {
     {
         *token = Token::EscapedStringLiteral(std::mem::take(text));
     }
-}
-
-/// Whether sqlparser prints a quoted string with this value correctly.
-pub(crate) fn is_printable(text: &str) -> bool {
-    !(text.contains("''") || text.contains("\\'"))
 }
 
 /// Where each line begins, in bytes: the parser speaks of lines and columns.

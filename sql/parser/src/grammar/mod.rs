@@ -29,6 +29,7 @@ use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 use meridian_sql_types::SqlError;
 
+pub(crate) use self::operands::is_printable;
 use self::operands::{begins_query, in_list, padded_string, precise_interval};
 use crate::limits;
 

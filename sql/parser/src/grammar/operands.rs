@@ -6,7 +6,6 @@ use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::Token;
 
 use crate::limits::MAX_RECURSION;
-use crate::tokens::is_printable;
 
 /// The words with which a query goes on after a part of it in parentheses.
 const CONTINUATIONS: [Keyword; 7] = [
@@ -135,4 +134,9 @@ pub(super) fn padded_string(parser: &mut Parser) -> Option<Result<Expr, ParserEr
         value: value.into(),
         uses_odbc_syntax: false,
     })))
+}
+
+/// Whether sqlparser prints a quoted string with this value correctly.
+pub(crate) fn is_printable(text: &str) -> bool {
+    !(text.contains("''") || text.contains("\\'"))
 }

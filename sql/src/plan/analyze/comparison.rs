@@ -203,8 +203,9 @@ pub(super) fn to_key(expr: &mut Expr, schema: &DFSchema) {
 
 /// The same where order matters. Enum values are equal if their labels are, but sort by position.
 pub(super) fn to_order_key(expr: &mut Expr, schema: &DFSchema) {
-    if let Expr::ScalarFunction(row) = expr
-        && row.name() == "struct"
+    let named = if let Expr::Alias(alias) = expr { alias.expr.as_mut() } else { &mut *expr };
+    if let Expr::ScalarFunction(row) = named
+        && ["struct", "record_of"].contains(&row.name())
     {
         for field in &mut row.args {
             if matches!(known(field, schema), Some((PgType::Enum(_), _))) {
