@@ -10,6 +10,7 @@
 
 pub mod applier;
 mod backlog;
+pub mod clock_monitor;
 mod codec;
 mod compat;
 pub mod failpoints;

@@ -14,6 +14,7 @@
 //! sleeps doesn't hold up the others. Keep-alives notice a peer that vanished.
 //!
 //! With a [`NodeIdentity`], nodes tell each other who they are and refuse whom they don't know as such.
+//! With [`NodeTls`], they prove it and encrypt their connections.
 //! With a [`Latency`], a peer seems farther away than it is: whoever calls or opens a stream delays
 //! both directions of it.
 
@@ -50,6 +51,7 @@ mod peer;
 #[allow(missing_docs, unused_qualifications, clippy::pedantic, reason = "includes generated code")]
 mod proto;
 mod server;
+mod tls;
 
 use delay::{delayed, pass};
 use identity::{Beginning, check_version};
@@ -61,6 +63,10 @@ use server::MeshNode;
 pub use crate::compat::grpc::Passport;
 pub use delay::Latency;
 pub use identity::{MeetError, NodeIdentity, Refusal, Verdict};
+pub use tls::{ANY_NODE, NodeTls, TlsError, crypto_provider, node_name};
+
+/// The receiver of a request that asks which node is at an address. No node has this id.
+const ANYONE: NodeId = NodeId::new(0);
 
 /// How long a node may take to answer a greeting.
 const MEETING: Duration = Duration::from_secs(2);
@@ -163,6 +169,12 @@ impl GrpcTransport {
         self.0.peers.set_address(node, address);
     }
 
+    /// The nodes whose addresses are known.
+    #[must_use]
+    pub fn peers(&self) -> Vec<NodeId> {
+        self.0.peers.ids()
+    }
+
     /// How many messages this node has sent to another since it started, and how many bytes they
     /// had: requests, answers, and messages of streams, without any framing.
     #[must_use]
@@ -198,6 +210,35 @@ impl GrpcTransport {
         met.unwrap_or_else(|Elapsed| Err(NetError::DeadlineExceeded { to, deadline }.into()))
     }
 
+    /// The id of the node that listens at an address. Neither node remembers the other; to call it, pass
+    /// the id to [`GrpcTransport::set_address`].
+    ///
+    /// # Errors
+    /// When no node can be reached there, or it refuses this one.
+    pub async fn identify(&self, address: &str, deadline: Duration) -> Result<NodeId, MeetError> {
+        let asking = async {
+            let mut client = peer::dial(self.0.passport.as_deref(), ANYONE, address).await?;
+            let mut request = Request::new(MeetRequest::default());
+            self.sign(request.metadata_mut(), ANYONE)?;
+            let answer =
+                client.meet(request).await.map_err(|status| self.refusal(&status, ANYONE))?;
+            Ok(NodeId::new(answer.into_inner().node))
+        };
+        let asked = self.0.home.env.timeout(deadline, asking).await;
+        asked.unwrap_or_else(|Elapsed| {
+            Err(NetError::DeadlineExceeded { to: ANYONE, deadline }.into())
+        })
+    }
+
+    /// Why a meeting has failed.
+    fn refusal(&self, status: &Status, to: NodeId) -> MeetError {
+        self.heed(status);
+        match verdict(status) {
+            Some(verdict) => Refusal { verdict, reason: status.message().to_owned() }.into(),
+            None => meaning(status, to, "meeting").into(),
+        }
+    }
+
     /// Says who this node is, and learns who the other is.
     async fn introduce(&self, mut client: Client, to: NodeId) -> Result<(), MeetError> {
         let Some(passport) = &self.0.passport else { return Ok(()) };
@@ -205,17 +246,8 @@ impl GrpcTransport {
         let voters = voters.into_iter().map(NodeId::get).collect();
         let mut request = Request::new(MeetRequest { voters, done });
         self.sign(request.metadata_mut(), to)?;
-        let answer = match client.meet(request).await {
-            Ok(answer) => answer.into_inner(),
-            Err(status) => {
-                self.heed(&status);
-                let reason = status.message().to_owned();
-                return Err(match verdict(&status) {
-                    Some(verdict) => Refusal { verdict, reason }.into(),
-                    None => meaning(&status, to, "meeting").into(),
-                });
-            }
-        };
+        let answer =
+            client.meet(request).await.map_err(|status| self.refusal(&status, to))?.into_inner();
         check_version(self.0.home.id, to, answer.protocol)
             .inspect_err(|refusal| passport.complain(&refusal.reason))?;
         let store = answer.store.parse().map_err(|error| NetError::broken(to, error))?;
@@ -241,7 +273,7 @@ impl GrpcTransport {
             }
             .boxed()
         };
-        self.0.peers.connect(&self.0.home.env, (to, class), greet).boxed()
+        self.0.peers.connect(&self.0.home.env, self.0.passport.as_ref(), (to, class), greet).boxed()
     }
 
     /// As [`GrpcTransport::connect`]; whatever is in the way, nothing was executed.

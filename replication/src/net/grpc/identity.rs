@@ -16,8 +16,8 @@
 //! each other start with a handshake (a *meeting*), which also spreads the cluster's initial
 //! voters.
 //!
-//! This guards against mistakes, not attacks: nothing is authenticated, and a copy of a folder is
-//! the same store.
+//! Without [TLS](NodeTls) this guards against mistakes, not attacks. A copy of a folder is always the
+//! same store.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -26,6 +26,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use meridian_storage::{Identity, NodeId, StoreId};
 use tokio::sync::watch;
 
+use super::tls::NodeTls;
 use crate::net::{NetError, PROTOCOL_VERSION};
 
 /// How many different complaints are logged.
@@ -132,6 +133,7 @@ pub struct NodeIdentity {
     exposed: watch::Sender<Option<String>>,
     /// What was complained about, so that it is logged once.
     complaints: Mutex<BTreeSet<String>>,
+    tls: Option<NodeTls>,
 }
 
 impl fmt::Debug for NodeIdentity {
@@ -145,7 +147,17 @@ impl NodeIdentity {
     #[must_use]
     pub fn new(identity: Arc<Identity>, proposal: Vec<NodeId>) -> Self {
         let exposed = watch::Sender::new(None);
-        Self { identity, proposal, exposed, complaints: Mutex::default() }
+        Self { identity, proposal, exposed, complaints: Mutex::default(), tls: None }
+    }
+
+    /// The same identity, which the node proves with a certificate and requires its peers to prove.
+    #[must_use]
+    pub fn with_tls(self, tls: Option<NodeTls>) -> Self {
+        Self { tls, ..self }
+    }
+
+    pub(super) fn tls(&self) -> Option<&NodeTls> {
+        self.tls.as_ref()
     }
 
     /// The identity that it was issued for.

@@ -10,18 +10,19 @@
 //! accepts connections also for a process that hangs.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use meridian_storage::NodeId;
 use meridian_truetime::env::{Env, EnvironmentExt};
 use tokio::sync::watch;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::{Channel, ClientTlsConfig, Endpoint};
 
-use super::identity::MeetError;
+use super::identity::{MeetError, NodeIdentity};
 use super::proto::mesh_client::MeshClient;
-use super::{CONNECTION_WINDOW, ENVELOPE, MAX_FRAME, WINDOW};
+use super::tls::is_tls_failure;
+use super::{ANYONE, CONNECTION_WINDOW, ENVELOPE, MAX_FRAME, WINDOW};
 use crate::net::traffic_class::TrafficClass;
 use crate::net::{MAX_MESSAGE, NetError};
 
@@ -68,6 +69,10 @@ impl Peers {
         }
     }
 
+    pub fn ids(&self) -> Vec<NodeId> {
+        self.lock().keys().copied().collect()
+    }
+
     /// Whether it is known where `to` is.
     pub fn check(&self, to: NodeId) -> Result<(), NetError> {
         if self.lock().contains_key(&to) { Ok(()) } else { Err(unknown(to)) }
@@ -77,6 +82,7 @@ impl Peers {
     pub async fn connect(
         &self,
         env: &Env,
+        passport: Option<&Arc<NodeIdentity>>,
         (to, class): (NodeId, TrafficClass),
         greet: impl FnOnce(Client) -> Greeting + Send + 'static,
     ) -> Result<Connected, MeetError> {
@@ -87,7 +93,7 @@ impl Peers {
             match peer.attempts.get(&class).filter(|attempt| !failed(attempt)) {
                 Some(attempt) => attempt.clone(),
                 None => {
-                    let attempt = begin(env, to, peer.address.clone(), greet);
+                    let attempt = begin(env, passport.cloned(), to, peer.address.clone(), greet);
                     peer.attempts.insert(class, attempt.clone());
                     attempt
                 }
@@ -123,35 +129,54 @@ fn unknown(to: NodeId) -> NetError {
 
 fn begin(
     env: &Env,
+    passport: Option<Arc<NodeIdentity>>,
     to: NodeId,
     address: String,
     greet: impl FnOnce(Client) -> Greeting + Send + 'static,
 ) -> Attempt {
     let (tell, attempt) = watch::channel(None);
     env.spawn(async move {
-        tell.send_replace(Some(connect(to, &address, greet).await));
+        let greeted = async {
+            let client = dial(passport.as_deref(), to, &address).await?;
+            greet(client.clone()).await.map(|()| client)
+        };
+        tell.send_replace(Some(greeted.await));
     });
     attempt
 }
 
-async fn connect(
+/// Opens a connection to a node, or to [`ANYONE`] at an address.
+pub(super) async fn dial(
+    passport: Option<&NodeIdentity>,
     to: NodeId,
     address: &str,
-    greet: impl FnOnce(Client) -> Greeting + Send,
-) -> Result<Client, MeetError> {
-    let channel = match endpoint(address) {
-        Ok(endpoint) => endpoint.connect().await.map_err(|error| innermost(&error)),
-        Err(error) => Err(format!("bad address {address:?}: {error}")),
-    };
-    let client = MeshClient::new(channel.map_err(|reason| NetError::unreachable(to, reason))?)
+) -> Result<Client, NetError> {
+    let tls =
+        passport.and_then(NodeIdentity::tls).map(|tls| tls.client((to != ANYONE).then_some(to)));
+    let endpoint = endpoint(address, tls).map_err(|error| {
+        NetError::unreachable(to, format!("bad address {address:?}: {}", innermost(&error)))
+    })?;
+    let channel = endpoint.connect().await.map_err(|error| {
+        let reason = innermost(&error);
+        if let Some(passport) = passport.filter(|_| is_tls_failure(&error)) {
+            passport.complain(&format!("the TLS handshake with {address} failed: {reason}"));
+        }
+        NetError::unreachable(to, reason)
+    })?;
+    Ok(MeshClient::new(channel)
         .max_decoding_message_size(MAX_MESSAGE + ENVELOPE)
-        .max_encoding_message_size(MAX_MESSAGE + ENVELOPE);
-    greet(client.clone()).await?;
-    Ok(client)
+        .max_encoding_message_size(MAX_MESSAGE + ENVELOPE))
 }
 
-fn endpoint(address: &str) -> Result<Endpoint, tonic::transport::Error> {
-    Ok(Endpoint::from_shared(format!("http://{address}"))?
+fn endpoint(
+    address: &str,
+    tls: Option<ClientTlsConfig>,
+) -> Result<Endpoint, tonic::transport::Error> {
+    let endpoint = match tls {
+        Some(tls) => Endpoint::from_shared(format!("https://{address}"))?.tls_config(tls)?,
+        None => Endpoint::from_shared(format!("http://{address}"))?,
+    };
+    Ok(endpoint
         .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)
         .initial_stream_window_size(WINDOW)

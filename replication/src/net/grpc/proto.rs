@@ -36,6 +36,9 @@ pub struct MeetResponse {
     /// The receiver's protocol version; missing in version 1.
     #[prost(uint32, optional, tag = "4")]
     pub protocol: Option<u32>,
+    /// The receiver's id.
+    #[prost(uint64, tag = "5")]
+    pub node: u64,
 }
 
 /// One request, answer or message of a stream.

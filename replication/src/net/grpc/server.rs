@@ -13,7 +13,7 @@ use meridian_storage::NodeId;
 use meridian_truetime::env::{EnvironmentExt, Work};
 use tokio::net::TcpListener;
 use tokio::sync::{oneshot, watch};
-use tonic::metadata::MetadataMap;
+
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status, Streaming};
@@ -22,9 +22,10 @@ use super::identity::{Beginning, Claim, NodeIdentity, check_version};
 use super::peer::{KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT};
 use super::proto::mesh_server::{Mesh, MeshServer};
 use super::proto::{CallRequest, CallResponse, Frame, MeetRequest, MeetResponse};
+use super::tls::is_of_node;
 use super::{
-    CLUSTER, CONNECTION_WINDOW, ENVELOPE, FROM, Finish, KNOWS, MAX_FRAME, PROTOCOL, SERVICE, STORE,
-    TO, Traffic, WINDOW, arriving, receive, refused, status,
+    ANYONE, CLUSTER, CONNECTION_WINDOW, ENVELOPE, FROM, Finish, KNOWS, MAX_FRAME, PROTOCOL,
+    SERVICE, STORE, TO, Traffic, WINDOW, arriving, receive, refused, status,
 };
 use crate::net::local::{self, Home};
 use crate::net::{MAX_MESSAGE, NetError, PROTOCOL_VERSION, Service, stream};
@@ -53,6 +54,10 @@ impl MeshNode {
         shutdown: impl Future<Output = ()> + Send,
     ) -> io::Result<()> {
         let env = Arc::clone(&self.home.env);
+        let mut builder = Server::builder();
+        if let Some(tls) = self.passport.as_deref().and_then(NodeIdentity::tls) {
+            builder = builder.tls_config(tls.server()).map_err(io::Error::other)?;
+        }
         let (stop, mut stopping) = watch::channel(false);
         let serving = Serving { node: self, stopping: stopping.clone() };
         let mesh = MeshServer::new(serving)
@@ -62,7 +67,7 @@ impl MeshNode {
             shutdown.await;
             stop.send_replace(true);
         };
-        let serving = Server::builder()
+        let serving = builder
             .initial_stream_window_size(WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
             .max_frame_size(MAX_FRAME)
@@ -88,11 +93,13 @@ impl MeshNode {
     }
 
     /// Whom a request is from, if this node is willing to talk to it.
-    fn admit(&self, metadata: &MetadataMap) -> Result<NodeId, Status> {
+    fn admit<T>(&self, request: &Request<T>) -> Result<NodeId, Status> {
+        let metadata = request.metadata();
         let text = |key| metadata.get(key).and_then(|value| value.to_str().ok());
         let node = |key| text(key).and_then(|text| text.parse().ok()).map(NodeId::new);
         let missing = || Status::invalid_argument("the request is not from a Meridian node");
         let (from, to) = node(FROM).zip(node(TO)).ok_or_else(missing)?;
+        self.authenticate(request, from, to)?;
         let version = text(PROTOCOL).and_then(|text| text.parse().ok());
         if let Err(refusal) = check_version(self.home.id, from, version) {
             self.passport.iter().for_each(|passport| passport.complain(&refusal.reason));
@@ -114,10 +121,31 @@ impl MeshNode {
         Ok(from)
     }
 
+    /// Under TLS, refuses a request whose certificate was not issued for its sender.
+    fn authenticate<T>(
+        &self,
+        request: &Request<T>,
+        from: NodeId,
+        to: NodeId,
+    ) -> Result<(), Status> {
+        let Some(passport) = self.passport.as_ref().filter(|own| own.tls().is_some()) else {
+            return Ok(());
+        };
+        if request
+            .peer_certs()
+            .is_some_and(|chain| chain.first().is_some_and(|own| is_of_node(own, from)))
+        {
+            return Ok(());
+        }
+        let reason = format!("the caller's certificate was not issued for node {}", from.get());
+        passport.complain(&reason);
+        Err(status(&NetError::unreachable(to, reason)))
+    }
+
     /// Whom a request is from, and the service that it is for.
-    fn addressed(&self, metadata: &MetadataMap) -> Result<(NodeId, Arc<dyn Service>), Status> {
-        let from = self.admit(metadata)?;
-        let name = metadata.get(SERVICE).and_then(|name| name.to_str().ok());
+    fn addressed<T>(&self, request: &Request<T>) -> Result<(NodeId, Arc<dyn Service>), Status> {
+        let from = self.admit(request)?;
+        let name = request.metadata().get(SERVICE).and_then(|name| name.to_str().ok());
         let name = name.ok_or_else(|| Status::invalid_argument("no service is named"))?;
         let service = self.home.service(name).map_err(|error| status(&error))?;
         Ok((from, service))
@@ -127,7 +155,12 @@ impl MeshNode {
 #[async_trait]
 impl Mesh for Serving {
     async fn meet(&self, request: Request<MeetRequest>) -> Result<Response<MeetResponse>, Status> {
-        let from = self.node.admit(request.metadata())?;
+        let node = self.node.home.id.get();
+        if request.metadata().get(TO).is_some_and(|to| *to == ANYONE.get().to_string()) {
+            // Under TLS the handshake has shown that the caller is a node of this cluster.
+            return Ok(Response::new(MeetResponse { node, ..MeetResponse::default() }));
+        }
+        let from = self.node.admit(&request)?;
         let Some(passport) = &self.node.passport else {
             return Err(Status::unimplemented("this node has no identity"));
         };
@@ -140,11 +173,12 @@ impl Mesh for Serving {
             voters: voters.into_iter().map(NodeId::get).collect(),
             done,
             protocol: Some(PROTOCOL_VERSION),
+            node,
         }))
     }
 
     async fn call(&self, request: Request<CallRequest>) -> Result<Response<CallResponse>, Status> {
-        let (from, service) = self.node.addressed(request.metadata())?;
+        let (from, service) = self.node.addressed(&request)?;
         let request = request.into_inner().payload;
         let here = self.node.home.id;
         let work = self.node.home.env.work(Work::Request);
@@ -166,7 +200,7 @@ impl Mesh for Serving {
         &self,
         request: Request<Streaming<Frame>>,
     ) -> Result<Response<Self::StreamStream>, Status> {
-        let (from, service) = self.node.addressed(request.metadata())?;
+        let (from, service) = self.node.addressed(&request)?;
         let (outgoing, outlet, last_word) = stream::outgoing(from);
         let (inlet, incoming) = stream::incoming(from);
         // What is added to the latency, the opener adds.
