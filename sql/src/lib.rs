@@ -38,7 +38,7 @@ pub use context::transaction::Series;
 pub use copy::writer::CopyWriter;
 pub use datafusion::arrow;
 pub use datafusion::common::ScalarValue;
-pub use engine::Engine;
+pub use engine::{Administrator, Engine};
 pub use meridian_sql_catalog as catalog;
 pub use meridian_sql_parser::Statement;
 pub use meridian_sql_parser::limits::STACK;

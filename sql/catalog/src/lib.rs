@@ -17,11 +17,13 @@ pub mod updatable;
 pub use changes::CatalogChanges;
 pub use model::access::{
     Access, BOOTSTRAP_ROLE, DATABASE_OWNER, DEFAULT_DATABASE, DatabaseInfo, EVERYONE, Grant,
-    RoleInfo, Securable,
+    Securable,
 };
+pub use model::authority::{Authority, denied};
 pub use model::comment::Subject;
 pub use model::procedure::{Argument, FunctionInfo, ProcedureInfo};
 pub use model::property::{CLUSTER, ComputedIndex, Layout, Property, PropertyKey};
+pub use model::role::RoleInfo;
 pub use model::schema::{PUBLIC, PUBLIC_ID, TEMPORARY, temporary_owner, temporary_schema};
 pub use model::sequence::{OwnedBy, SequenceInfo};
 pub use model::snapshot::CatalogSnapshot;
@@ -31,6 +33,7 @@ pub use model::table::{
     ReferentialAction, TableInfo, check_oid, relation_oid,
 };
 pub use model::user_type::{Domain, TypeInfo, TypeValues};
+pub use model::verifier::Verifier;
 pub use model::view::{CheckOption, SourceColumn, ViewInfo, ViewSource};
 pub use store::backfill_claim::{
     build_row, claimed as claimed_build, row_key as build_key, rows as build_rows,

@@ -248,3 +248,10 @@ impl Updatable {
         self.conditions.iter().any(|(_, checked)| *checked)
     }
 }
+
+/// The id of the table or view directly below a view that reads only one.
+#[must_use]
+pub fn written_relation(view: &ViewInfo) -> Option<u64> {
+    let query = parse_query(&view.query).ok()?;
+    Some(source(view, query.body.as_select()?)?.relation)
+}

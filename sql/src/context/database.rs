@@ -4,8 +4,10 @@
 //! before the session's first statement, so connecting needs no other node.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::future::try_join;
 use meridian_sql_catalog::store::property::{from_row, row_key};
 use meridian_sql_catalog::{DEFAULT_DATABASE, Property, PropertyKey};
 use meridian_sql_types::SqlError;
@@ -30,23 +32,46 @@ pub(super) fn split(database: &str) -> (&str, Option<u64>) {
 }
 
 impl StatementContext {
-    /// Resolves the name of the session's database, unless that was done.
+    /// Resolves the names of the session's database and user, unless that was done.
     pub(crate) async fn connect(&self) -> Result<(), SqlError> {
-        if self.catalog_cache.get().is_some() {
+        if self.is_connected.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let (key, tablets, default) =
-            (PropertyKey::database(&self.database), self.tablets(), &self.resources.catalog);
-        let lookup = Box::pin(read_row(&**tablets, row_key(&key)?));
-        let found = match tablets.env().timeout(LOOKUP_TIMEOUT, lookup).await {
+        let role = async {
+            match self.may_be_registered() {
+                true => self.shared_property(PropertyKey::role(&self.user)).await,
+                false => Ok(None),
+            }
+        };
+        if Box::pin(try_join(role, self.find_database())).await?.0.is_some() {
+            self.registered.store(true, Ordering::Relaxed);
+        }
+        self.is_connected.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// A property of the cluster; as this node knows it, if the system tablet does not answer.
+    async fn shared_property(&self, key: PropertyKey) -> Result<Option<Property>, SqlError> {
+        let lookup = Box::pin(read_row(&**self.tablets(), row_key(&key)?));
+        Ok(match self.tablets().env().timeout(LOOKUP_TIMEOUT, lookup).await {
             Ok(Ok(row)) => {
                 row.map(|row| from_row(&row.key, &row.value)).transpose()?.map(|(_, own)| own)
             }
-            _ => default
+            _ => self
+                .resources
+                .catalog
                 .all()
                 .iter()
                 .find_map(|cache| cache.snapshot().properties().get(&key).cloned()),
-        };
+        })
+    }
+
+    async fn find_database(&self) -> Result<(), SqlError> {
+        if self.catalog_cache.get().is_some() {
+            return Ok(());
+        }
+        let default = &self.resources.catalog;
+        let found = self.shared_property(PropertyKey::database(&self.database)).await?;
         let cache = match found {
             Some(Property::Database(database)) => {
                 let cache = default.of(database.id);

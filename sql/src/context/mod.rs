@@ -1,5 +1,6 @@
 //! The statement context: the part of a session that queries, DML and DDL run in.
 
+pub(crate) mod authority;
 mod database;
 pub(crate) mod deferred;
 mod last_commit;
@@ -14,6 +15,7 @@ pub(crate) use transaction::Series;
 pub(crate) use watch::Watch;
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -21,12 +23,14 @@ use datafusion::catalog::TableProvider;
 use datafusion::execution::session_state::SessionState;
 use datafusion::logical_expr::ScalarUDF;
 use datafusion::logical_expr::planner::ExprPlanner;
-use meridian_sql_catalog::{CatalogSnapshot, Property, PropertyKey, RoleInfo, temporary_owner};
+use meridian_sql_catalog::{
+    Authority, CatalogSnapshot, Property, PropertyKey, RoleInfo, temporary_owner,
+};
 use meridian_sql_functions::random;
 use meridian_sql_parser::Statement;
 use meridian_sql_types::error::not_deterministic;
 use meridian_sql_types::{Notice, SessionFormat, SqlError};
-use meridian_truetime::{Timestamp, mutants};
+use meridian_truetime::{Moment, Timestamp, mutants};
 use meridian_txn::{Age, OwnWrites};
 
 pub(crate) use self::last_commit::LastCommit;
@@ -39,7 +43,7 @@ use crate::plan::cache::Variant;
 use crate::plan::resources::expr_planners;
 use crate::plan::scope::Spent;
 use crate::plan::session_calls::{Results, SessionCalls};
-use crate::plan::{Relations, Resources, Scope, views};
+use crate::plan::{Relations, Resources, Scope, privileges, views};
 use crate::system::meridian;
 use crate::system::pg_catalog::{Backend, PgCatalog, SessionInfo, SessionNumbers};
 use crate::tablets::catalog_cache::CatalogCache;
@@ -47,8 +51,14 @@ use crate::tablets::sequences::Numbers;
 use crate::tablets::{Tablets, Transaction};
 
 /// The settings that say what a statement means.
-const PLANNING: [&str; 5] =
-    ["TimeZone", "DateStyle", "extra_float_digits", "search_path", "meridian.max_transaction_size"];
+const PLANNING: [&str; 6] = [
+    "role",
+    "TimeZone",
+    "DateStyle",
+    "extra_float_digits",
+    "search_path",
+    "meridian.max_transaction_size",
+];
 
 /// What a client says of itself when it connects.
 #[derive(Clone, Debug, Default)]
@@ -69,6 +79,12 @@ pub struct SessionParameters {
 pub(crate) struct StatementContext {
     resources: Arc<Resources>,
     user: String,
+    /// Whether the user's privileges are checked ([`authority`]).
+    registered: AtomicBool,
+    /// Whether the user and the database were looked up.
+    is_connected: AtomicBool,
+    /// When a superuser last failed to confirm its privileges.
+    unconfirmed: Option<Moment>,
     database: String,
     backend: Backend,
     settings: Settings,
@@ -125,6 +141,9 @@ pub(crate) struct WithQueries {
 #[derive(Clone)]
 struct PreparedState {
     catalog: u64,
+    /// The version of the catalog that `authority` is from.
+    privileges: Option<u64>,
+    authority: Option<Arc<Authority>>,
     epoch: u64,
     state: Arc<SessionState>,
     relations: Arc<dyn Relations>,
@@ -155,7 +174,8 @@ impl StatementContext {
         resources: Arc<Resources>,
         parameters: SessionParameters,
     ) -> Result<Self, SqlError> {
-        let mut settings = Settings::new(&parameters.user, resources.protocol);
+        let user = parameters.user.trim_end_matches(authority::REGISTERED).to_owned();
+        let mut settings = Settings::new(&user, resources.protocol);
         for (name, value) in &parameters.options {
             settings.start_with(name, value)?;
         }
@@ -169,7 +189,11 @@ impl StatementContext {
             temporary_schema: None,
             with_queries: None,
             resources,
-            user: parameters.user,
+            registered: AtomicBool::new(user != parameters.user),
+            unconfirmed: None,
+            // Another node has looked both up before it sends a database with its id.
+            is_connected: AtomicBool::new(parameters.database.contains('\0')),
+            user,
             database: database.to_owned(),
             backend: parameters.backend,
             settings,
@@ -254,6 +278,8 @@ impl StatementContext {
             resources: Arc::clone(&self.resources),
             snapshot,
             relations: prepared.relations,
+            authority: prepared.authority,
+            written: None,
             session: prepared.state,
             own: OnceLock::new(),
             now: began.unwrap_or_else(|| self.resources.tablets.now().middle()).to_utc(),
@@ -277,16 +303,20 @@ impl StatementContext {
     }
 
     fn state_for(&self, snapshot: &Arc<CatalogSnapshot>) -> PreparedState {
+        let privileges = self.privileges();
+        let version = privileges.as_ref().map(|own| own.version);
         let mut cached = self.prepared_state.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(cached) = cached.as_ref()
             && cached.catalog == snapshot.version
             && cached.epoch == self.epoch
+            && cached.privileges == version
         {
             return cached.clone();
         }
+        let authority = privileges.and_then(|own| self.authority_in(own));
         let postgres =
             PgCatalog::new(Arc::clone(snapshot), meridian::views(), Arc::new(self.info()))
-                .in_cluster(self.tablets(), self.temporary_schema.clone());
+                .in_cluster(self.tablets(), self.temporary_schema.clone(), authority.clone());
         let mut state = self.resources.base.clone();
         for function in postgres.functions() {
             register(&mut state, function);
@@ -296,16 +326,24 @@ impl StatementContext {
                 register(&mut state, ScalarUDF::clone(&function));
             }
         }
-        let (format, mut search_path) = (self.format(), self.settings.search_path(&self.user));
+        let (format, mut search_path) = (self.format(), self.settings.search_path(self.user()));
+        search_path.retain(|schema| {
+            authority.as_ref().is_none_or(|own| privileges::may_use(own, snapshot, schema))
+        });
         search_path.retain(|schema| temporary_owner(schema).is_none());
         search_path.splice(..0, self.temporary_schema.clone());
         state.config_mut().options_mut().execution.time_zone = Some(format.to_string());
         let relations = self.resources.relations(Arc::clone(snapshot), postgres.schemas());
         // Plans have functions in them.
         let deterministic = if self.deterministic { " determined" } else { "" };
-        let settings = format!("{:?} {search_path:?} {format}{deterministic}", self.database);
+        // A cached plan was checked for one role, under one version of its privileges.
+        let checked = authority.as_ref().map(|own| (&own.role().name, version));
+        let settings =
+            format!("{:?} {search_path:?} {format}{deterministic} {checked:?}", self.database);
         let fresh = PreparedState {
             catalog: snapshot.version,
+            privileges: version,
+            authority,
             epoch: self.epoch,
             state: Arc::new(state),
             relations,
@@ -327,7 +365,7 @@ impl StatementContext {
 
     fn info(&self) -> SessionInfo {
         SessionInfo {
-            user: self.user.clone(),
+            user: self.user().to_owned(),
             database: self.database.clone(),
             backend: self.backend.clone(),
             numbers: SessionNumbers(Some(Arc::clone(&self.numbers))),
@@ -386,15 +424,11 @@ impl StatementContext {
     pub(crate) fn parameters(&self) -> SessionParameters {
         let settings = self.settings.all().filter(|(name, ..)| PLANNING.contains(name));
         SessionParameters {
-            user: self.user.clone(),
+            user: self.resolved_user(),
             database: self.resolved_database(),
             backend: Backend::default(),
             options: settings.map(|(name, value, _)| (name.to_owned(), value.to_owned())).collect(),
         }
-    }
-
-    pub(crate) fn user(&self) -> &str {
-        &self.user
     }
 
     pub(crate) fn resources(&self) -> &Arc<Resources> {

@@ -7,6 +7,7 @@ use meridian_sql_parser::search_path::{path_entries, schemas_of};
 use meridian_sql_types::{SessionFormat, SqlError, SqlState, TimeZone};
 use meridian_txn::CommitProtocol;
 
+use super::authority::NO_ROLE;
 use super::staleness::ReadStaleness;
 
 /// The version of PostgreSQL whose catalogs and behaviour clients find.
@@ -234,6 +235,14 @@ const SETTINGS: &[Setting] = &[
     setting("server_encoding", "UTF8", Kind::ReadOnly, true, "The server's character set."),
     setting("server_version", SERVER_VERSION, Kind::ReadOnly, true, "The version."),
     setting("server_version_num", "150010", Kind::ReadOnly, false, "The version as a number."),
+    setting(
+        "password_encryption",
+        "scram-sha-256",
+        Kind::Fixed,
+        false,
+        "How passwords are stored.",
+    ),
+    setting("role", NO_ROLE, Kind::Text, false, "The current role."),
     setting("session_authorization", "", Kind::ReadOnly, true, "The user."),
     setting(
         "standard_conforming_strings",
@@ -410,9 +419,30 @@ impl Settings {
         Ok(report.then(|| (setting.name.to_owned(), self.value(setting).to_owned())))
     }
 
-    /// Everything back to its initial value.
+    /// The role that SET ROLE has chosen.
+    pub(crate) fn role(&self) -> Option<&str> {
+        let given =
+            [&self.local, &self.changed, &self.initial].into_iter().find_map(|map| map.get("role"));
+        given.map(String::as_str).filter(|role| *role != NO_ROLE)
+    }
+
+    /// Sets `is_superuser`, and returns what the client has to be told.
+    pub(crate) fn set_superuser(&mut self, is_superuser: bool) -> Option<(String, String)> {
+        (!is_superuser).then(|| {
+            self.initial.insert("is_superuser", "off".to_owned());
+            ("is_superuser".to_owned(), "off".to_owned())
+        })
+    }
+
+    /// Everything but the role back to its initial value.
     pub(crate) fn reset_all(&mut self) -> Vec<(String, String)> {
-        let changed: Vec<_> = self.changed.keys().chain(self.local.keys()).copied().collect();
+        let changed: Vec<_> = self
+            .changed
+            .keys()
+            .chain(self.local.keys())
+            .copied()
+            .filter(|name| *name != "role")
+            .collect();
         changed.into_iter().filter_map(|name| self.reset(name).ok().flatten()).collect()
     }
 

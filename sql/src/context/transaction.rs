@@ -31,7 +31,7 @@ use meridian_sql_catalog::{CatalogChanges, CatalogSnapshot, Subject};
 use meridian_sql_parser::statement::control::{Control, Modes};
 use meridian_sql_parser::{Kind, Statement};
 use meridian_sql_types::{Notice, SqlError, SqlState};
-use meridian_truetime::Timestamp;
+use meridian_truetime::{EnvironmentExt, Timestamp};
 use meridian_txn::{Age, ReadAt, Readers, Reading, Savepoint, Wait};
 
 use super::StatementContext;
@@ -42,6 +42,7 @@ use crate::error_mapping::txn_error;
 use crate::exec::scan::Reads;
 use crate::outcome::{Outcome, TransactionStatus};
 use crate::tablets::Transaction;
+use crate::tablets::catalog_cache::PRIVILEGE_LEASE;
 
 /// A transaction of several statements.
 #[derive(Debug)]
@@ -476,6 +477,7 @@ impl StatementContext {
     }
 
     async fn commit_block(&mut self) -> Result<(), SqlError> {
+        let revokes = self.deferred().is_some_and(|own| own.revokes);
         let Some(Block { work, settings, catalog, .. }) = self.block.take() else { return Ok(()) };
         if let Work::Writes(txn) = work {
             txn.set_wait(self.lock_wait());
@@ -500,6 +502,13 @@ impl StatementContext {
             {
                 // The change is committed; a later statement will reload the catalog.
                 tracing::debug!(%error, "could not reload the catalog after a change");
+            }
+            if revokes {
+                // An interruption must not report that the transaction was canceled.
+                self.committing = Some(txn);
+                // The margin allows for clocks that run at different rates.
+                self.tablets().env().sleep(PRIVILEGE_LEASE + PRIVILEGE_LEASE / 20).await;
+                self.committing = None;
             }
         }
         self.end_settings(Ok(()));

@@ -1,61 +1,23 @@
-//! OWNER TO, GRANT and REVOKE, and roles. Privileges are recorded, and not enforced.
-
-use std::collections::BTreeMap;
+//! OWNER TO, and GRANT and REVOKE of privileges.
 
 use datafusion::sql::sqlparser::ast::{Ident, ObjectName};
 use meridian_sql_catalog::{
-    Access, BOOTSTRAP_ROLE, DATABASE_OWNER, EVERYONE, Grant, PUBLIC, Property, PropertyKey,
-    RoleInfo, Securable,
+    Access, DATABASE_OWNER, EVERYONE, PUBLIC, Property, PropertyKey, RoleInfo, Securable,
 };
 use meridian_sql_parser::fold;
 use meridian_sql_parser::statement::object::ObjectKind;
 use meridian_sql_parser::statement::privileges::Privileges;
-use meridian_sql_types::{SqlError, SqlState};
+use meridian_sql_types::{Notice, SqlError, SqlState};
 use meridian_txn::Mode;
 
 use super::comment::Found;
-use super::{check_name, database, properties, schema, transaction, user_types};
+use super::roles::{self, role};
+use super::{database, properties, schema, transaction, user_types};
 use crate::context::StatementContext;
 use crate::plan::user_objects::split;
 
-/// Most dumps name this role, so it always exists.
-const POSTGRES: &str = "postgres";
-
-const PRIVILEGES: [(&str, char); 13] = [
-    ("select", 'r'),
-    ("insert", 'a'),
-    ("update", 'w'),
-    ("delete", 'd'),
-    ("truncate", 'D'),
-    ("references", 'x'),
-    ("trigger", 't'),
-    ("usage", 'U'),
-    ("create", 'C'),
-    ("connect", 'c'),
-    ("temporary", 'T'),
-    ("temp", 'T'),
-    ("execute", 'X'),
-];
-
-fn missing_role(role: &str) -> SqlError {
-    SqlError::new(SqlState::UNDEFINED_OBJECT, format!("role \"{role}\" does not exist"))
-}
-
-/// The role that a statement names. The catalog must be current.
-pub(super) fn role(context: &StatementContext, name: &Ident) -> Result<String, SqlError> {
-    let (role, user) = (fold(name), context.user());
-    let own = ["current_user", "session_user", "current_role"];
-    if name.quote_style.is_none() && own.contains(&role.as_str()) {
-        return Ok(user.to_owned());
-    }
-    if role == user || role == POSTGRES || context.catalog().role_names().contains(role.as_str()) {
-        return Ok(role);
-    }
-    Err(missing_role(&role))
-}
-
 /// The key of a named object's owner and privileges, and its kind. An index has none.
-fn object(
+pub(super) fn object(
     context: &StatementContext,
     kind: ObjectKind,
     name: &ObjectName,
@@ -110,41 +72,28 @@ fn object(
     Ok(Some((PropertyKey::access(id), securable)))
 }
 
-async fn change(
-    context: &mut StatementContext,
-    key: PropertyKey,
-    how: impl FnOnce(&mut Access),
-) -> Result<(), SqlError> {
-    let txn = transaction(context)?;
-    properties::lock(context, &*txn, &key, Mode::Update).await?;
-    let mut access = context.catalog().access(&key);
-    how(&mut access);
-    properties::change(context, &*txn, key, Some(Property::Access(access)))
-}
-
 /// Gives an object to a role, with the privileges of its former owner.
 pub(super) async fn give(
     context: &mut StatementContext,
-    key: PropertyKey,
+    (key, kind): (PropertyKey, Securable),
     to: &str,
 ) -> Result<(), SqlError> {
-    change(context, key, |access| {
-        let before = std::mem::replace(&mut access.owner, to.to_owned());
-        let Some(grants) = access.grants.as_mut().filter(|_| before != to) else { return };
-        let theirs = grants
-            .extract_if(.., |grant| grant.grantee == to)
-            .flat_map(|grant| grant.privileges)
-            .collect();
-        match grants.iter_mut().find(|grant| grant.grantee == before) {
-            Some(grant) => {
-                to.clone_into(&mut grant.grantee);
-                grant.privileges.append(&mut { theirs });
-            }
-            None => grants.push(Grant { grantee: to.to_owned(), privileges: theirs }),
-        }
-        grants.retain(|grant| !grant.privileges.is_empty());
-    })
-    .await
+    let txn = transaction(context)?;
+    properties::lock(context, &*txn, &key, Mode::Update).await?;
+    let catalog = context.catalog();
+    let mut access = catalog.access(&key);
+    let loses = |role: &RoleInfo| {
+        !role.is_superuser && catalog.memberships(&role.name, true).contains(&access.owner)
+    };
+    // The users of a view read with the privileges of its owner.
+    let is_shared = access.grants.is_some() && catalog.view_by_id(key.on.relation).is_some();
+    if access.owner != to
+        && (is_shared || access.owner == DATABASE_OWNER || catalog.created_roles().any(loses))
+    {
+        context.note_revocation();
+    }
+    access.give(kind, to);
+    properties::change(context, &*txn, key, Some(Property::Access(access)))
 }
 
 /// ALTER ... OWNER TO. A table takes its sequences along.
@@ -156,11 +105,12 @@ pub(super) async fn set_owner(
 ) -> Result<(), SqlError> {
     let (found, to, snapshot) =
         (object(context, kind, name)?, role(context, to)?, context.catalog());
-    let Some((key, _)) = found else { return Ok(()) };
+    let Some((key, securable)) = found else { return Ok(()) };
+    roles::require_member(context, &to)?;
     for sequence in snapshot.owned_sequences(key.on.relation) {
-        give(context, PropertyKey::access(sequence.id), &to).await?;
+        give(context, (PropertyKey::access(sequence.id), Securable::Sequence), &to).await?;
     }
-    give(context, key, &to).await
+    give(context, (key, securable), &to).await
 }
 
 /// The objects of a kind in a schema.
@@ -209,8 +159,8 @@ fn letters(statement: &Privileges, on: Securable) -> Result<String, SqlError> {
     if statement.names.is_empty() {
         return Ok(on.privileges().to_owned());
     }
-    let letter = |name: &String| match PRIVILEGES.iter().find(|(known, _)| known == name) {
-        Some((_, letter)) if on.privileges().contains(*letter) => Ok(*letter),
+    let letter = |name: &String| match Securable::letter(name) {
+        Some(letter) if on.privileges().contains(letter) => Ok(letter),
         Some(_) => {
             let message = format!(
                 "invalid privilege type {} for {}",
@@ -241,132 +191,66 @@ pub(super) async fn grant(
     }
     let mut objects = Vec::new();
     for name in &statement.objects {
-        if statement.in_schemas {
-            objects.extend(in_schema(context, statement.kind, name)?);
+        let found = if statement.in_schemas {
+            in_schema(context, statement.kind, name)?
         } else {
             let is_index =
                 || SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is an index"));
-            objects.push(object(context, statement.kind, name)?.ok_or_else(is_index)?);
-        }
+            vec![object(context, statement.kind, name)?.ok_or_else(is_index)?]
+        };
+        objects.extend(found.into_iter().map(|(key, securable)| (key, securable, name)));
     }
-    for (key, securable) in objects {
-        let letters = letters(statement, securable)?;
-        change(context, key, |access| {
-            let grants =
-                access.grants.get_or_insert_with(|| securable.default_grants(&access.owner));
+    for (key, securable, name) in objects {
+        let (txn, letters) = (transaction(context)?, letters(statement, securable)?);
+        properties::lock(context, &*txn, &key, Mode::Update).await?;
+        let grantors = grantors(context, statement, (&key, securable, name), &letters)?;
+        let mut access = context.catalog().access(&key);
+        for (letter, grantor) in grantors {
             for grantee in &grantees {
-                if !grants.iter().any(|grant| grant.grantee == *grantee) {
-                    grants.push(Grant::new(grantee, ""));
-                }
+                let change = if statement.grants { Access::grant } else { Access::revoke };
+                change(
+                    &mut access,
+                    securable,
+                    (grantor.as_deref(), grantee),
+                    &letter.to_string(),
+                    statement.grant_option,
+                );
             }
-            for Grant { privileges, .. } in
-                grants.iter_mut().filter(|grant| grantees.contains(&grant.grantee))
-            {
-                for letter in letters.chars() {
-                    match (statement.grants, statement.grant_option) {
-                        (true, option) => *privileges.entry(letter).or_default() |= option,
-                        (false, true) => {
-                            privileges.entry(letter).and_modify(|option| *option = false);
-                        }
-                        (false, false) => {
-                            privileges.remove(&letter);
-                        }
-                    }
-                }
-            }
-            grants.retain(|grant| !grant.privileges.is_empty());
-        })
-        .await?;
+        }
+        if access.remove_abandoned() && !statement.cascade {
+            return Err(SqlError::new(
+                SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
+                "dependent privileges exist",
+            )
+            .hint("Use CASCADE to revoke them too."));
+        }
+        properties::change(context, &*txn, key, Some(Property::Access(access)))?;
+    }
+    if !statement.grants {
+        context.note_revocation();
     }
     Ok(())
 }
 
-pub(super) async fn create_role(
+/// The privileges that the current role can pass on, each with the role whose grant option it uses; none for
+/// the owner. It warns of the others.
+fn grantors(
     context: &mut StatementContext,
-    name: &Ident,
-) -> Result<(), SqlError> {
-    let (txn, name) = (transaction(context)?, fold(name));
-    check_name(&name)?;
-    if name.starts_with("pg_") || [PUBLIC, "none"].contains(&name.as_str()) {
-        return Err(SqlError::new(
-            SqlState::RESERVED_NAME,
-            format!("role name \"{name}\" is reserved"),
-        ));
-    }
-    let key = PropertyKey::role(&name);
-    if properties::lock(context, &*txn, &key, Mode::Update).await?.is_some()
-        || name == BOOTSTRAP_ROLE
-    {
-        return Err(SqlError::new(
-            SqlState::DUPLICATE_OBJECT,
-            format!("role \"{name}\" already exists"),
-        ));
-    }
-    properties::change(
-        context,
-        &*txn,
-        key,
-        Some(Property::Role(RoleInfo { name, ..RoleInfo::default() })),
-    )
-}
-
-/// Sets or removes one of the settings of a role or a database.
-pub(super) fn change_default(
-    context: &StatementContext,
-    defaults: &mut BTreeMap<String, String>,
-    setting: &str,
-    value: Option<&str>,
-) -> Result<(), SqlError> {
-    if setting == "all" && value.is_none() {
-        defaults.clear();
-        return Ok(());
-    }
-    let name = context.settings().get(setting)?.0;
-    if name == "meridian.commit_protocol" {
-        return Err(SqlError::unsupported(
-            "a commit protocol for a role or a database is not supported",
-        ));
-    }
-    defaults.remove(name);
-    if let Some(value) = value {
-        context.settings().clone().set(name, value)?;
-        defaults.insert(name.to_owned(), value.to_owned());
-    }
-    Ok(())
-}
-
-/// ALTER ROLE ... SET, or RESET without a value.
-pub(super) async fn set_default(
-    context: &mut StatementContext,
-    name: &Ident,
-    setting: &str,
-    value: Option<&str>,
-) -> Result<(), SqlError> {
-    let (txn, name) = (transaction(context)?, role(context, name)?);
-    let key = PropertyKey::role(&name);
-    let mut role = match properties::lock(context, &*txn, &key, Mode::Update).await? {
-        Some(Property::Role(role)) => role,
-        _ => RoleInfo { name, ..RoleInfo::default() },
+    statement: &Privileges,
+    (key, securable, name): (&PropertyKey, Securable, &ObjectName),
+    letters: &str,
+) -> Result<Vec<(char, Option<String>)>, SqlError> {
+    let Some(authority) = context.authority().filter(|own| !own.owns(key)) else {
+        return Ok(letters.chars().map(|letter| (letter, None)).collect());
     };
-    change_default(context, &mut role.settings, setting, value)?;
-    properties::change(context, &*txn, key, Some(Property::Role(role)))
-}
-
-/// DROP ROLE. It looks for what the role owns in this database and among the databases.
-pub(super) async fn drop_role(context: &mut StatementContext, name: &str) -> Result<(), SqlError> {
-    let (txn, key) = (transaction(context)?, PropertyKey::role(name));
-    if [context.user(), DATABASE_OWNER, BOOTSTRAP_ROLE].contains(&name) {
-        return Err(SqlError::new(
-            SqlState::OBJECT_IN_USE,
-            format!("role \"{name}\" cannot be dropped because it is in use"),
-        ));
+    let name = split(name).unwrap_or_default().1;
+    authority.require(key, securable, securable.privileges(), (statement.kind.name(), &name))?;
+    let grantor = |letter| Some((letter, Some(authority.grantor(key, securable, letter)?)));
+    let found: Vec<_> = letters.chars().filter_map(grantor).collect();
+    if found.is_empty() || found.len() < statement.names.len() {
+        let amount = if found.is_empty() { "no" } else { "not all" };
+        let verb = if statement.grants { "were granted" } else { "could be revoked" };
+        context.notice(Notice::warning(format!("{amount} privileges {verb} for \"{name}\"")));
     }
-    let exists = properties::lock(context, &*txn, &key, Mode::Update).await?.is_some();
-    let names_it = |own: &Property| matches!(own, Property::Access(access) if access.roles().any(|role| role == name));
-    if context.catalog().properties().values().any(names_it) {
-        let message =
-            format!("role \"{name}\" cannot be dropped because some objects depend on it");
-        return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message));
-    }
-    if exists { properties::change(context, &*txn, key, None) } else { Err(missing_role(name)) }
+    Ok(found)
 }

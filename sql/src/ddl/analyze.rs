@@ -97,8 +97,9 @@ pub(super) async fn tables(
 ) -> Result<Vec<Arc<TableInfo>>, SqlError> {
     context.refresh(Timestamp::MIN).await?;
     let scope = context.scope();
+    let is_own = |table: &TableInfo| scope.require_owner(table.id, ("table", &table.name)).is_ok();
     if names.is_empty() {
-        let own = scope.snapshot.tables.iter().filter(|table| !table.is_system());
+        let own = scope.snapshot.tables.iter().filter(|table| !table.is_system() && is_own(table));
         return Ok(own.cloned().collect());
     }
     let mut tables = Vec::new();
@@ -106,7 +107,8 @@ pub(super) async fn tables(
         let name = reference(name)?;
         let table = scope.table_named(&name).ok_or_else(|| no_table(&scope, &name))?;
         refuse_system(&table)?;
-        tables.push(table);
+        // As in PostgreSQL, the tables of other roles are skipped.
+        tables.extend(is_own(&table).then_some(table));
     }
     Ok(tables)
 }

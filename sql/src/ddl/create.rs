@@ -296,7 +296,9 @@ pub(super) fn parent_table(scope: &Scope, name: &TableReference) -> Result<Table
     };
     match scope.table_named(name) {
         Some(table) if table.is_system() => Err(wrong_kind("a table of the catalog")),
-        Some(table) => Ok(TableInfo::clone(&table)),
+        Some(table) => {
+            scope.require_owner(table.id, ("table", &table.name)).map(|()| TableInfo::clone(&table))
+        }
         // Says that it doesn't exist, if so.
         None => scope.resolve(name).and_then(|_| Err(wrong_kind("not a table"))),
     }

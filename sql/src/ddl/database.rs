@@ -17,7 +17,7 @@ use meridian_sql_types::{SqlError, SqlState};
 use meridian_storage::KeyRange;
 use meridian_txn::{Mode, ReadAt};
 
-use super::{Task, access, check_name, drop, new_id, properties, run_alone, sequence, transaction};
+use super::{Task, check_name, drop, new_id, properties, roles, run_alone, sequence, transaction};
 use crate::context::StatementContext;
 use crate::tablets::catalog_cache::read_rows;
 
@@ -60,8 +60,9 @@ pub(super) async fn create(
     context.check_outside("CREATE DATABASE")?;
     let (txn, name) = (transaction(context)?, fold(name));
     check_name(&name)?;
-    let owner = owner
-        .map_or_else(|| Ok(context.user().to_owned()), |owner| access::role(context, owner))?;
+    let owner =
+        owner.map_or_else(|| Ok(context.user().to_owned()), |owner| roles::role(context, owner))?;
+    roles::require_member(context, &owner)?;
     let key = PropertyKey::database(&name);
     if properties::lock(context, &*txn, &key, Mode::Update).await?.is_some()
         || context.is_default_database(&name)
@@ -93,7 +94,7 @@ pub(super) async fn set_default(
         Some(Property::Settings(own)) => own,
         _ => BTreeMap::new(),
     };
-    access::change_default(context, &mut defaults, setting, value)?;
+    roles::change_default(context, &mut defaults, setting, value)?;
     properties::change(context, &*txn, key, Some(Property::Settings(defaults)))
 }
 

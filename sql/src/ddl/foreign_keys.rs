@@ -67,6 +67,8 @@ impl NewReference<'_> {
                 return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
                     .detail("Foreign keys cannot reference system tables."));
             }
+            scope.require_usage(&parent.schema)?;
+            scope.require(parent.id, "x")?;
             return Ok(Some(parent).filter(|parent| parent.id != own.id));
         }
         if same_schema && name.table() == own.name {

@@ -49,6 +49,7 @@ pub(super) async fn create(
         properties::lock(context, &*txn, &key(&function), Mode::Update).await?
     {
         check_replaced(&old, &function, new.or_replace)?;
+        scope.require_owner(old.routine.id, ("function", &old.routine.name))?;
         function.routine.id = old.routine.id;
     } else {
         function.routine.id = new_id(context).await?;

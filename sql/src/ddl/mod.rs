@@ -83,10 +83,12 @@ mod new_index;
 mod objects;
 mod options;
 mod placement;
+mod privileges;
 mod procedure;
 mod properties;
 mod rebuild;
 mod rename;
+mod roles;
 mod schema;
 mod sequence;
 mod sources;
@@ -105,7 +107,7 @@ use std::sync::Arc;
 use datafusion::common::TableReference;
 use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast;
-use meridian_sql_catalog::{TableInfo, store};
+use meridian_sql_catalog::{TableInfo, Verifier, store};
 use meridian_sql_parser::statement::definition::Definition;
 use meridian_sql_types::{Notice, PgType, SqlError, SqlState};
 use meridian_truetime::Timestamp;
@@ -136,6 +138,8 @@ enum Task<'a> {
     GiveUp(u64),
     /// Removes the database that the context is in.
     DropDatabase,
+    /// Creates the first administrator, with this name and password.
+    Administrator(&'a str, &'a Verifier),
 }
 
 /// Runs a statement that changes the catalog, or takes all rows of tables away: in the session's
@@ -171,6 +175,15 @@ pub(crate) fn tag(statement: &ast::Statement) -> String {
 /// The statement that was making an index was ended from outside: the index goes away.
 pub(crate) async fn give_up(context: &mut StatementContext, index: u64) -> Result<(), SqlError> {
     run_alone(context, &mut Task::GiveUp(index)).await.map(drop)
+}
+
+/// Gives the cluster an administrator, once for each verifier.
+pub(crate) async fn set_administrator(
+    context: &mut StatementContext,
+    name: &str,
+    password: &Verifier,
+) -> Result<(), SqlError> {
+    run_alone(context, &mut Task::Administrator(name, password)).await.map(drop)
 }
 
 /// The same for a definition that sqlparser doesn't know.
@@ -223,6 +236,7 @@ async fn attempt(context: &mut StatementContext, task: &mut Task<'_>) -> Result<
     ) {
         database::lock_own(context, Mode::Shared).await?;
     }
+    Box::pin(privileges::check(context, task)).await?;
     let statement = match task {
         Task::Statement(statement) => *statement,
         Task::Definition(Definition::AlterView { name, if_exists, change }) => {
@@ -249,6 +263,11 @@ async fn attempt(context: &mut StatementContext, task: &mut Task<'_>) -> Result<
             return transaction_statements::set_constraints(context, names, *deferred)
                 .await
                 .map(|()| done("SET CONSTRAINTS"));
+        }
+        Task::Administrator(name, password) => {
+            return roles::set_administrator(context, name, password)
+                .await
+                .map(|()| done("CREATE ROLE"));
         }
         Task::DropDatabase => {
             return database::remove_own(context).await.map(|()| done("DROP DATABASE"));
@@ -416,6 +435,7 @@ fn altered(
         return Ok(None);
     };
     refuse_system(&table)?;
+    scope.require_owner(table.id, ("table", &table.name))?;
     Ok(Some(table))
 }
 

@@ -7,8 +7,8 @@ use meridian_truetime::Timestamp;
 
 use super::dependents::{Dependents, Thing};
 use super::{
-    access, alter_sequence, database, drop, function, is_missing, layout, rename, transaction,
-    user_types,
+    access, alter_sequence, database, drop, function, is_missing, layout, rename, roles,
+    transaction, user_types,
 };
 use crate::context::StatementContext;
 use crate::plan::user_objects::split;
@@ -38,9 +38,11 @@ pub(super) async fn run(
             drop_named(context, *kind, names, (*if_exists, *cascade)).await
         }
         Of::Privileges(own) => access::grant(context, own).await,
-        Of::CreateRole(name) => access::create_role(context, name).await,
+        Of::CreateRole(name, options) => roles::create(context, name, options).await,
+        Of::AlterRole(name, options) => roles::alter(context, name, options).await,
+        Of::Membership(own) => roles::change_members(context, own).await,
         Of::RoleSetting { role, name, value } => {
-            access::set_default(context, role, name, value.as_deref()).await
+            roles::set_default(context, role, name, value.as_deref()).await
         }
         Of::CreateDatabase { name, owner } => database::create(context, name, owner.as_ref()).await,
         Of::DatabaseSetting { database, name, value } => {
@@ -102,7 +104,7 @@ async fn drop_named(
     for name in names {
         let last = split(name).map(|(_, last)| last).unwrap_or_default();
         let done = match kind {
-            ObjectKind::Role => access::drop_role(context, &last).await,
+            ObjectKind::Role => roles::remove(context, &last).await,
             ObjectKind::Database => database::remove(context, &last).await,
             ObjectKind::Function => {
                 function::named(&context.scope(), name).map(|own| things.push(Thing::Function(own)))

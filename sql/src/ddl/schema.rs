@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::{
-    PUBLIC, PropertyKey, SYSTEM_SCHEMA, SequenceInfo, Subject, TEMPORARY, TableInfo, ViewInfo,
+    Access, PUBLIC, Property, SYSTEM_SCHEMA, SequenceInfo, Subject, TEMPORARY, TableInfo, ViewInfo,
     schema_row, schema_row_key, store, stored_schema, temporary_owner,
 };
 use meridian_sql_parser::fold;
@@ -31,9 +31,9 @@ use meridian_truetime::Timestamp;
 use meridian_txn::Mode;
 
 use super::{
-    ATTEMPTS, access, change_table, check_name, comment, is_missing, lock_rows, never_the_same,
-    new_id, no_table, properties, reference, refuse_system as refuse_system_table, retire_plans,
-    sequence, transaction, view,
+    ATTEMPTS, change_table, check_name, comment, is_missing, lock_rows, never_the_same, new_id,
+    no_table, privileges, properties, reference, refuse_system as refuse_system_table,
+    retire_plans, roles, sequence, transaction, view,
 };
 use crate::context::StatementContext;
 use crate::error_mapping::txn_error;
@@ -118,6 +118,9 @@ async fn temporary(
     context: &mut StatementContext,
     txn: &dyn Transaction,
 ) -> Result<String, SqlError> {
+    if let Some(authority) = context.authority() {
+        authority.require_on_database(&context.scope().database, "T")?;
+    }
     let name = context.temporary_schema().map(str::to_owned);
     let name = name
         .ok_or_else(|| SqlError::unsupported("this kind of temporary object is not supported"))?;
@@ -174,6 +177,7 @@ pub(super) async fn creation_schema(
         if context.catalog().schema(&schema).is_none() {
             return Err(missing(&schema));
         }
+        privileges::require_create(context, &schema)?;
         return Ok((schema, name.table().to_owned()));
     }
     Err(never_the_same())
@@ -235,7 +239,8 @@ pub(super) async fn create(
     if new.owner.is_some() {
         context.refresh(Timestamp::MIN).await?;
     }
-    let owner = new.owner.as_ref().map(|owner| access::role(context, owner)).transpose()?;
+    let owner = new.owner.as_ref().map(|owner| roles::role(context, owner)).transpose()?;
+    owner.iter().try_for_each(|owner| roles::require_member(context, owner))?;
     let name = new.name.as_ref().map(fold).or_else(|| owner.clone()).unwrap_or_default();
     check_new(&name)?;
     for _ in 0..ATTEMPTS {
@@ -254,7 +259,12 @@ pub(super) async fn create(
         let id = new_id(context).await?;
         change(context, &*txn, &name, Some(id))?;
         match &owner {
-            Some(owner) => access::give(context, PropertyKey::access(id), owner).await?,
+            Some(owner) => properties::set(
+                context,
+                &*txn,
+                Subject::relation(id),
+                Property::Access(Access::of(owner)),
+            )?,
             None => properties::own(context, &*txn, id)?,
         }
         return done();

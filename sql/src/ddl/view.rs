@@ -83,6 +83,7 @@ pub(super) async fn create_view(
             if read.contains(&old.id) {
                 return Err(infinite(old));
             }
+            context.scope().require_owner(old.id, ("view", &old.name))?;
             view.id = old.id;
             retire_plans(context, &*txn, &before).await?;
         } else {

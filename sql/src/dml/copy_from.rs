@@ -48,6 +48,8 @@ pub(crate) fn copied_columns(
             .hint("To enable copying to a view, provide an INSTEAD OF INSERT trigger."));
     }
     let table = target::table(scope, table)?;
+    scope.require_usage(&table.schema)?;
+    scope.require(table.id, "a")?;
     let positions = target::copied(&scope.snapshot, &table, columns)?;
     if let Some(filter) = filter {
         condition(scope, &table, filter, &[])?;

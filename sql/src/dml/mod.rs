@@ -18,6 +18,7 @@ mod foreign_keys;
 mod insert;
 mod interleave;
 mod leader;
+mod privileges;
 mod returning;
 mod rows;
 mod source_query;
@@ -415,7 +416,7 @@ async fn compute(
     if let Some(watch) = &context.watch {
         watch.begins(txn);
     }
-    let scope = context.scope();
+    let scope = statement.authorized(context.scope())?;
     let work = Work { context, scope: &scope, txn, text: statement.text };
     let with = statement.with;
     let write = match statement.write {
@@ -700,7 +701,7 @@ impl<'a> Dml<'a> {
         scope: &Scope,
         inference: &mut Inference,
     ) -> Result<Option<Arc<[ColumnDescription]>>, SqlError> {
-        let with = self.with;
+        let (scope, with) = (&self.authorized(scope.clone())?, self.with);
         match self.write {
             Verb::Insert(insert) => insert::infer(scope, (insert, with), inference)?,
             Verb::Update(update) => update::infer_update(scope, (update, with), inference)?,
@@ -783,7 +784,7 @@ pub(crate) async fn explain(
     statement: &Dml<'_>,
     parameters: &Parameters,
 ) -> Result<(&'static str, Arc<TableInfo>, Option<Arc<dyn ExecutionPlan>>), SqlError> {
-    let (scope, with) = (context.scope(), statement.with);
+    let (scope, with) = (statement.authorized(context.scope())?, statement.with);
     let (verb, table, plan) = match statement.write {
         Verb::Insert(insert) => {
             let (table, plan) = insert::reading(&scope, (insert, with), parameters)?;

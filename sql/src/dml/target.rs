@@ -42,7 +42,7 @@ pub(super) fn table(scope: &Scope, name: &ast::ObjectName) -> Result<Arc<TableIn
     Ok(Arc::clone(table.table()))
 }
 
-fn reference(name: &ast::ObjectName) -> Result<TableReference, SqlError> {
+pub(super) fn reference(name: &ast::ObjectName) -> Result<TableReference, SqlError> {
     object_name_to_table_reference(name.clone(), true).map_err(|e| sql_error(&e))
 }
 

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use datafusion::arrow::array::{ArrayRef, Int64Array, new_null_array};
 use datafusion::common::ScalarValue;
 use datafusion::sql::sqlparser::ast;
+use meridian_sql_catalog::OwnedBy;
 use meridian_sql_catalog::{ColumnInfo, SequenceInfo, TableInfo};
 use meridian_sql_parser::parameters::placeholder;
 use meridian_sql_parser::{identifier, parse_expression};
@@ -261,7 +262,14 @@ impl<'e> Defaults<'e> {
         let column = &table.columns[position];
         match self.of(table, position)? {
             Value::Next(sequence) if rows > 0 => {
-                let numbers = self.evaluator.scope.numbers.next(sequence, rows as u64)?;
+                let scope = self.evaluator.scope;
+                // As in PostgreSQL, an identity column needs no privilege on its sequence.
+                if scope.authority.is_some()
+                    && !matches!(scope.snapshot.sequence_of(table.id, column.id), Some((own, OwnedBy::Always | OwnedBy::ByDefault)) if own.id == sequence.id)
+                {
+                    scope.require(sequence.id, "Uw")?;
+                }
+                let numbers = scope.numbers.next(sequence, rows as u64)?;
                 let (numbers, format) = (Int64Array::from(numbers), &self.evaluator.scope.format);
                 let (from, to) = (PgType::Int8, column.pg_type);
                 return assign_array(&(Arc::new(numbers) as _), from, to, &column.name, format);

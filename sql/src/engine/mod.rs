@@ -1,6 +1,9 @@
 //! Assembles the SQL engine of a node, and registers its services.
 
+mod login;
 mod reexecution;
+
+pub use login::Administrator;
 
 use std::sync::Arc;
 

@@ -22,13 +22,22 @@ pub(crate) struct PlanKey<P> {
     /// The settings that planning looks at, written out.
     settings: Arc<str>,
     variant: Variant,
+    /// See [`Scope::written`].
+    written: Option<u64>,
 }
 
 impl<P> PlanKey<P> {
     /// Returns `None` in a scope whose plans are valid for one statement only.
     pub(crate) fn new(scope: &Scope, sql: Arc<str>, parameters: Vec<P>) -> Option<Self> {
         let (catalog, settings) = (scope.snapshot.version, Arc::clone(&scope.settings));
-        Some(Self { catalog, sql, parameters, settings, variant: scope.seen? })
+        Some(Self {
+            catalog,
+            sql,
+            parameters,
+            settings,
+            variant: scope.seen?,
+            written: scope.written,
+        })
     }
 }
 

@@ -28,6 +28,7 @@ mod optimizer;
 mod origin;
 mod parameters;
 mod planner;
+pub(crate) mod privileges;
 pub(crate) mod resources;
 pub(crate) mod scope;
 pub(crate) mod session_calls;

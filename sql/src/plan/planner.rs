@@ -172,7 +172,7 @@ impl Scope {
 
 impl ContextProvider for Scope {
     fn get_table_source(&self, name: TableReference) -> Result<Arc<dyn TableSource>> {
-        self.resolve(&name).map(provider_as_source).map_err(external)
+        self.readable(&name).map(provider_as_source).map_err(external)
     }
 
     fn get_table_function_source(

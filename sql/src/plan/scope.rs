@@ -16,7 +16,8 @@ use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog as catalog;
 use meridian_sql_catalog::admin_functions::check;
 use meridian_sql_catalog::{
-    CatalogSnapshot, PUBLIC, SequenceInfo, TEMPORARY, TableInfo, ViewInfo, temporary_owner,
+    Authority, CatalogSnapshot, PUBLIC, SequenceInfo, TEMPORARY, TableInfo, ViewInfo,
+    temporary_owner,
 };
 use meridian_sql_parser::identifier::identifiers;
 use meridian_sql_parser::search_path::with_system;
@@ -53,6 +54,10 @@ pub(crate) struct Scope {
     pub(crate) resources: Arc<Resources>,
     pub(crate) snapshot: Arc<CatalogSnapshot>,
     pub(crate) relations: Arc<dyn Relations>,
+    /// The role whose [privileges](super::privileges) are checked; `None` for a superuser.
+    pub(crate) authority: Option<Arc<Authority>>,
+    /// The target of a write, which the write may read without SELECT.
+    pub(crate) written: Option<u64>,
     /// DataFusion's state with the session's functions and settings.
     pub(crate) session: Arc<SessionState>,
     /// The same for this statement, made when it is asked for.
@@ -218,18 +223,27 @@ impl Scope {
         &self,
         name: &TableReference,
     ) -> Result<Arc<dyn TableProvider>, SqlError> {
+        self.locate(name).map(|(_, provider)| provider)
+    }
+
+    /// The same, with the schema in which it was found.
+    pub(super) fn locate<'n>(
+        &'n self,
+        name: &'n TableReference,
+    ) -> Result<(&'n str, Arc<dyn TableProvider>), SqlError> {
+        let look = |schema: &'n str| {
+            Some(self.relation(schema, name.table())?.map(|found| (schema, found)))
+        };
         let found = match name {
-            TableReference::Bare { table } => {
-                with_system(&self.search_path).find_map(|schema| self.relation(schema, table))
-            }
-            TableReference::Partial { schema, table } => self.relation(schema, table),
+            TableReference::Bare { .. } => with_system(&self.search_path).find_map(look),
+            TableReference::Partial { schema, .. } => look(schema),
             TableReference::Full { catalog, schema, table } => {
                 if *catalog != self.database {
                     return Err(SqlError::unsupported(format!(
                         "cross-database references are not implemented: \"{catalog}.{schema}.{table}\""
                     )));
                 }
-                self.relation(schema, table)
+                look(schema)
             }
         };
         found.unwrap_or_else(|| {

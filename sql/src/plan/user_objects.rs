@@ -254,6 +254,7 @@ fn complete_call(scope: &Scope, expr: &mut Expr) -> Result<(), SqlError> {
         )
     };
     let (name, parameters): (_, Vec<_>) = if let Some(function) = scope.user_function(&call.name) {
+        scope.require_usage(scope.snapshot.schema_name(function.schema))?;
         let own = function
             .routine
             .arguments

@@ -50,6 +50,8 @@ pub(crate) struct Within {
     count: Arc<AtomicUsize>,
     /// The SELECTs in those.
     selects: Arc<AtomicUsize>,
+    /// The relations that the innermost view names.
+    pub(super) sources: Option<Arc<[ViewSource]>>,
 }
 
 impl Within {
@@ -157,6 +159,12 @@ pub(super) fn within(
     let snapshot = Arc::clone(&scope.snapshot);
     inner.relations = Arc::new(AsThen { others, snapshot, view: view.clone() });
     inner.search_path = view.search_path.as_slice().into();
+    // A view that is being created has no id yet, and is checked like a query of its creator.
+    if view.id != 0 {
+        inner.within.sources = Some(view.sources.as_slice().into());
+        inner.authority = scope.authority.as_ref().map(|own| Arc::new(own.of_view_owner(view.id)));
+    }
+    inner.written = None;
     let constants = SessionFormat::parse(&view.time_zone)?;
     inner.planners = expr_planners(&constants);
     inner.constants = Some(constants);

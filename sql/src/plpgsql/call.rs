@@ -198,7 +198,10 @@ async fn attempt(
     repeats: bool,
 ) -> Result<(Arc<ProcedureInfo>, Vec<ScalarValue>), SqlError> {
     let name = named(&call.name)?;
-    if executor.context().catalog().procedure(&name).is_none() {
+    let known = executor.context().catalog().procedure(&name).cloned();
+    if known.is_none_or(|own| {
+        executor.context().authority().is_some() && compiled(&*executor, &own).is_err()
+    }) {
         executor.context().refresh(Timestamp::MIN).await?;
     }
     let procedure =

@@ -25,6 +25,7 @@ pub(crate) async fn call_function(
     let function = function.ok_or_else(|| {
         SqlError::new(SqlState::UNDEFINED_FUNCTION, "the function was dropped during the statement")
     })?;
+    scope.require_execute(id, ("function", &function.routine.name))?;
     if function.traits.strict && arguments.iter().any(ScalarValue::is_null) {
         return null(function.returns);
     }

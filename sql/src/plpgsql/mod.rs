@@ -156,9 +156,11 @@ pub(crate) trait Executor: Send + Sync {
     ) -> BoxFuture<'a, Result<Outcome, SqlError>>;
 }
 
-/// The program of a procedure, under the executor's current catalog and settings.
+/// The program of a procedure, under the executor's current catalog and settings, if its role may run it.
 fn compiled(executor: &dyn Executor, of: &ProcedureInfo) -> Result<Arc<Program>, SqlError> {
     let scope = executor.context().scope();
+    scope.require_usage(PUBLIC)?;
+    scope.require_execute(of.id, ("procedure", &of.name))?;
     executor
         .programs()
         .lock()

@@ -92,6 +92,7 @@ impl<'q> Locking<'q> {
                 let reference = object_name_to_table_reference((*table).clone(), true);
                 let reference = reference.map_err(|e| sql_error(&e))?;
                 if let Some(table) = scope.table_named(&reference) {
+                    scope.require(table.id, "w")?;
                     this.modes.set(table.id, mode);
                     let alias = alias.clone();
                     this.skipping.extend(skips.then_some(Skipping { table, alias, mode }));
@@ -101,6 +102,7 @@ impl<'q> Locking<'q> {
                             "SKIP LOCKED of a view is not supported",
                         ));
                     }
+                    scope.require_written(view.id, "w")?;
                     lock_view(&mut this.modes, scope, clause, (&view, mode))?;
                 }
             }

@@ -133,6 +133,9 @@ impl Session {
         let void = ScalarValue::from("");
         match (&*call.name, call.arguments.as_slice()) {
             ("set_config", [Utf8(Some(name)), Utf8(value), Boolean(local)]) => {
+                if let Some(role) = value.as_ref().filter(|_| name.eq_ignore_ascii_case("role")) {
+                    self.context.check_role(role).await?;
+                }
                 self.set_config(name, value.as_deref(), *local == Some(true))
             }
             ("set_config", _) => {

@@ -255,7 +255,7 @@ impl Session {
             sql: sql.to_owned(),
             types: parameters.types.clone(),
             values: row_of(&parameters.values)?,
-            user: self.context.user().to_owned(),
+            user: self.context.resolved_user(),
             database: self.context.resolved_database(),
             settings,
             seen: self.context.high_water().get(),

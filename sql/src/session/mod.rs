@@ -150,6 +150,9 @@ impl Session {
         if self.holdings.is_some() {
             Box::pin(self.check_lease()).await?;
         }
+        if !matches!(prepared.statement().kind(), Kind::Control(_)) {
+            self.context.confirm_privileges().await?;
+        }
         self.context.begin_statement();
         let types = prepared.parameters();
         if types.len() != parameters.len() {
@@ -185,13 +188,15 @@ impl Session {
         }
     }
 
-    /// Resolves the session's database, and applies the stored settings.
-    async fn start(&mut self) -> Result<(), SqlError> {
+    /// Resolves the session's database, checks that its user may log in, and applies the stored settings.
+    pub(crate) async fn start(&mut self) -> Result<(), SqlError> {
         self.context.connect().await?;
-        self.has_started = true;
         if !(self.is_guest || self.context.is_deterministic()) {
+            self.context.confirm_privileges().await?;
+            self.context.check_login()?;
             self.context.apply_stored_settings();
         }
+        self.has_started = true;
         Ok(())
     }
 
@@ -296,6 +301,7 @@ impl Session {
         match ast {
             ast::Statement::Query(query) => {
                 if let Some(call) = cluster_call(query) {
+                    self.context.require_superuser("change the cluster")?;
                     return call.run(&mut self.context, parameters).await;
                 }
                 let past = self.context.begin_in_the_past(prepared.statement()).await?;
@@ -352,6 +358,9 @@ impl Session {
             other => {
                 if series == Series::Part {
                     self.context.open_series();
+                }
+                if let Some((role, local)) = utility::role_set_by(other)? {
+                    return Box::pin(utility::set_role(self, &role, local)).await;
                 }
                 if let ast::Statement::Discard {
                     object_type: own @ (ast::DiscardObject::ALL | ast::DiscardObject::TEMP),

@@ -8,6 +8,7 @@ use meridian_sql_parser::{fold, quote_identifier};
 use meridian_sql_types::{ColumnDescription, Notice, PgType, SqlError, SqlState};
 
 use super::{Session, named_statements};
+use crate::context::authority::NO_ROLE;
 use crate::outcome::{Outcome, result_rows};
 
 /// The columns of a statement's result, if it is one of those that are run here: `Some(None)` for
@@ -77,6 +78,7 @@ pub(super) fn run(session: &mut Session, statement: &ast::Statement) -> Result<O
         Statement::Discard { object_type } => {
             if matches!(object_type, ast::DiscardObject::ALL) {
                 session.context.check_outside("DISCARD ALL")?;
+                session.context.settings_mut().reset("role")?;
                 let changes = session.context.settings_mut().reset_all();
                 session.context.settings_changed(changes);
                 session.kept.clear();
@@ -95,6 +97,44 @@ pub(super) fn run(session: &mut Session, statement: &ast::Statement) -> Result<O
 #[expect(clippy::unnecessary_wraps, reason = "every statement may fail but these")]
 fn done(tag: &str) -> Result<Outcome, SqlError> {
     Ok(Outcome::Done { tag: tag.to_owned() })
+}
+
+/// The role that a statement sets, and whether only for the transaction.
+pub(super) fn role_set_by(statement: &ast::Statement) -> Result<Option<(String, bool)>, SqlError> {
+    let (role, scope) = match statement {
+        ast::Statement::Set(ast::Set::SetRole { context_modifier, role_name }) => {
+            (role_name.as_ref().map(fold), context_modifier)
+        }
+        ast::Statement::Set(ast::Set::SingleAssignment { scope, variable, values, .. })
+            if object_name(variable).eq_ignore_ascii_case("role") =>
+        {
+            let role = match values.as_slice() {
+                [ast::Expr::Identifier(name)] => {
+                    Some(fold(name)).filter(|own| own != "default" || name.quote_style.is_some())
+                }
+                _ => Some(setting_value(values)?),
+            };
+            (role, scope)
+        }
+        _ => return Ok(None),
+    };
+    Ok(Some((
+        role.unwrap_or_else(|| NO_ROLE.to_owned()),
+        *scope == Some(ast::ContextModifier::Local),
+    )))
+}
+
+pub(super) async fn set_role(
+    session: &mut Session,
+    role: &str,
+    local: bool,
+) -> Result<Outcome, SqlError> {
+    session.context.check_role(role).await?;
+    if !local || session.context.in_block() {
+        let change = session.context.settings_mut().set_for("role", role, local)?;
+        session.context.settings_changed(change);
+    }
+    done("SET")
 }
 
 fn run_set(session: &mut Session, set: &ast::Set) -> Result<Outcome, SqlError> {

@@ -4,16 +4,21 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
+use std::time::Duration;
 
 use meridian_sql_catalog::store::{self, bootstrap, database};
 use meridian_sql_catalog::{CatalogSnapshot, DEFAULT_DATABASE};
 use meridian_sql_types::SqlError;
 use meridian_storage::KeyRange;
-use meridian_truetime::Timestamp;
+use meridian_truetime::{EnvironmentExt, Moment, Timestamp};
 use meridian_txn::{ReadAt, Row, SYSTEM_TABLET, ScanRequest};
 
 use super::Tablets;
 use crate::error_mapping::txn_error;
+
+/// How long a gateway relies on the roles and privileges that it has read. A transaction that takes a
+/// privilege away waits this long after its commit, so every gateway enforces the change once it returns.
+pub(crate) const PRIVILEGE_LEASE: Duration = Duration::from_secs(1);
 
 /// A gateway's view of one database's catalog.
 #[derive(Debug)]
@@ -44,6 +49,10 @@ struct Current {
     begun: u64,
     /// The latest of them that has succeeded.
     succeeded: u64,
+    /// When that one began.
+    confirmed: Option<Moment>,
+    /// When a refresh in the background was last started.
+    renewed: Option<Moment>,
 }
 
 impl Current {
@@ -62,8 +71,17 @@ impl CatalogCache {
     fn empty(tablets: Arc<dyn Tablets>, database: u64, versions: Arc<AtomicU64>) -> Self {
         let snapshot = Arc::new(CatalogSnapshot::new(0, bootstrap::tables()));
         let (since, past, read_at) = (Timestamp::MAX, None, Timestamp::MIN);
-        let current =
-            Current { snapshot, since, past, decoded: None, read_at, begun: 0, succeeded: 0 };
+        let current = Current {
+            snapshot,
+            since,
+            past,
+            decoded: None,
+            read_at,
+            begun: 0,
+            succeeded: 0,
+            confirmed: None,
+            renewed: None,
+        };
         let current = RwLock::new(current);
         let (refreshing, others) = Default::default();
         Self { tablets, current, refreshing, versions, database, others }
@@ -128,18 +146,40 @@ impl CatalogCache {
             current.begun += 1;
             (current.begun, current.read_at.max(min))
         };
+        let began = self.tablets.env().moment();
         let at = ReadAt::Strong { min, began: self.tablets.now().latest };
         let (read_at, rows) = self.read(at).await?;
         let fresh = store::decode(&rows)?.snapshot();
         let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
         current.read_at = current.read_at.max(read_at);
         current.succeeded = number;
+        current.confirmed = Some(began);
         if !current.is(&fresh) {
             let fresh = Arc::new(fresh.with_version(self.new_version()));
             let before = std::mem::replace(&mut current.snapshot, fresh);
             current.past = Some((std::mem::replace(&mut current.since, read_at), before));
         }
         Ok(Arc::clone(&current.snapshot))
+    }
+
+    /// Whether the snapshot's roles and privileges may be relied on now ([`PRIVILEGE_LEASE`]). In the second
+    /// half of the lease it starts a renewal, so that a busy gateway never waits for one.
+    pub(crate) fn holds_lease(self: &Arc<Self>) -> bool {
+        let (env, now) = (self.tablets.env(), self.tablets.env().moment());
+        let is_within =
+            |since: Option<Moment>, time| since.is_some_and(|since| now.since(since) < time);
+        let (confirmed, renewed) = {
+            let current = self.current();
+            (current.confirmed, current.renewed)
+        };
+        let holds = is_within(confirmed, PRIVILEGE_LEASE);
+        if holds && !is_within(confirmed.max(renewed), PRIVILEGE_LEASE / 2) {
+            self.current.write().unwrap_or_else(PoisonError::into_inner).renewed = Some(now);
+            let cache = Arc::clone(self);
+            // After a failure, the lease ends and a statement reports the error.
+            env.spawn(async move { drop(cache.refresh(Timestamp::MIN).await) });
+        }
+        holds
     }
 
     /// A first catalog for a read as of a timestamp: the one of that time, or an earlier one. If

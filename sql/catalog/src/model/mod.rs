@@ -2,13 +2,16 @@
 //! higher schema version, in a new snapshot.
 
 pub(crate) mod access;
+pub(crate) mod authority;
 pub(crate) mod comment;
 pub(crate) mod procedure;
 pub(crate) mod property;
+pub(crate) mod role;
 pub(crate) mod schema;
 pub(crate) mod sequence;
 pub(crate) mod snapshot;
 pub(crate) mod statistics;
 pub(crate) mod table;
 pub(crate) mod user_type;
+pub(crate) mod verifier;
 pub(crate) mod view;

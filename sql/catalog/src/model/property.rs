@@ -9,9 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use meridian_sql_types::PgType;
 use serde::{Deserialize, Serialize};
 
-use super::access::{Access, BOOTSTRAP_ROLE, DatabaseInfo, RoleInfo};
+use super::access::{Access, BOOTSTRAP_ROLE, DatabaseInfo};
 use super::comment::Subject;
 use super::procedure::FunctionInfo;
+use super::role::RoleInfo;
 use super::schema::PUBLIC_ID;
 use super::snapshot::CatalogSnapshot;
 use super::table::TableInfo;
@@ -71,6 +72,12 @@ impl PropertyKey {
         Self::named(CLUSTER, "role", name)
     }
 
+    /// Of the marker that the administrator was given the initial password with this salt.
+    #[must_use]
+    pub fn initial_password(salt: &str) -> Self {
+        Self::named(CLUSTER, "initial password", salt)
+    }
+
     /// Of a database.
     #[must_use]
     pub fn database(name: &str) -> Self {
@@ -108,6 +115,8 @@ pub enum Property {
     Database(DatabaseInfo),
     /// The settings with which the sessions of a database start.
     Settings(BTreeMap<String, String>),
+    /// An initial password was applied, and must not replace a later one.
+    InitialPassword,
 }
 
 impl Property {
@@ -128,6 +137,7 @@ impl Property {
             Self::Role(_) => "role",
             Self::Database(_) => "database",
             Self::Settings(_) => "settings",
+            Self::InitialPassword => "initial password",
         };
         PropertyKey { on, kind }
     }
@@ -181,7 +191,9 @@ impl CatalogSnapshot {
         for property in self.properties().values() {
             match property {
                 Property::Access(access) => names.extend(access.roles()),
-                Property::Role(role) => names.extend([role.name.as_str()]),
+                Property::Role(role) => {
+                    names.extend(role.member_of.keys().chain([&role.name]).map(String::as_str))
+                }
                 _ => {}
             }
         }

@@ -6,6 +6,7 @@ pub mod cursor;
 pub mod definition;
 pub mod object;
 pub mod privileges;
+pub mod role;
 pub mod routine;
 
 use std::sync::Arc;

@@ -9,6 +9,7 @@ use datafusion::sql::sqlparser::tokenizer::Token;
 use super::control::{expect, words};
 use super::definition::text;
 use super::privileges::{self, Privileges};
+use super::role::{self, Membership, RoleOptions};
 use super::routine::{self, NewFunction};
 use crate::grammar::sequence_options;
 
@@ -40,7 +41,9 @@ pub enum ObjectStatement {
         cascade: bool,
     },
     Privileges(Privileges),
-    CreateRole(Ident),
+    CreateRole(Ident, RoleOptions),
+    AlterRole(Ident, RoleOptions),
+    Membership(Membership),
     /// ALTER ROLE ... SET, or RESET if there is no value.
     RoleSetting {
         role: Ident,
@@ -225,8 +228,10 @@ impl ObjectStatement {
                     "REVOKE"
                 }
             }
-            Self::CreateRole(_) => "CREATE ROLE",
-            Self::RoleSetting { .. } => "ALTER ROLE",
+            Self::Membership(own) if own.grants => "GRANT ROLE",
+            Self::Membership(_) => "REVOKE ROLE",
+            Self::CreateRole(..) => "CREATE ROLE",
+            Self::AlterRole(..) | Self::RoleSetting { .. } => "ALTER ROLE",
             Self::CreateDatabase { .. } => "CREATE DATABASE",
             Self::DatabaseSetting { .. } => "ALTER DATABASE",
             Self::CreateEnum { .. } => "CREATE TYPE",
@@ -264,10 +269,10 @@ pub(super) fn parse(parser: &mut Parser<'_>) -> Result<Option<ObjectStatement>, 
     let openings: [(&[&str], Rest); 12] = [
         (&["grant"], |parser| privileges::grant(parser, true)),
         (&["revoke"], |parser| privileges::grant(parser, false)),
-        (&["create", "role"], privileges::create_role),
-        (&["create", "user"], privileges::create_role),
-        (&["alter", "role"], privileges::alter_role),
-        (&["alter", "user"], privileges::alter_role),
+        (&["create", "role"], |parser| role::create(parser, false)),
+        (&["create", "user"], |parser| role::create(parser, true)),
+        (&["alter", "role"], role::alter),
+        (&["alter", "user"], role::alter),
         (&["create", "database"], privileges::create_database),
         (&["create", "function"], |parser| routine::create_function(parser, false)),
         (&["create", "or", "replace", "function"], |parser| routine::create_function(parser, true)),

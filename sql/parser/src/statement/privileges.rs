@@ -1,11 +1,13 @@
-//! GRANT, REVOKE, and the statements on roles and databases.
+//! GRANT, REVOKE and CREATE DATABASE.
 
 use datafusion::sql::sqlparser::ast::{Ident, ObjectName};
+use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::Token;
 
 use super::control::{expect, words};
 use super::object::{ObjectKind, ObjectStatement, object_name, unsupported};
+use super::role;
 use crate::identifier::fold;
 
 /// GRANT or REVOKE.
@@ -15,6 +17,8 @@ pub struct Privileges {
     pub grants: bool,
     /// WITH GRANT OPTION, or GRANT OPTION FOR.
     pub grant_option: bool,
+    /// CASCADE.
+    pub cascade: bool,
     /// The privileges in lower case; none for ALL.
     pub names: Vec<String>,
     /// The kind of the objects.
@@ -30,6 +34,7 @@ pub struct Privileges {
 /// What follows GRANT or REVOKE.
 pub(super) fn grant(parser: &mut Parser<'_>, grants: bool) -> Result<ObjectStatement, ParserError> {
     let mut grant_option = !grants && words(parser, &["grant", "option", "for"]);
+    let admin_option = !grants && words(parser, &["admin", "option", "for"]);
     let names = if words(parser, &["all", "privileges"]) || words(parser, &["all"]) {
         Vec::new()
     } else {
@@ -38,9 +43,10 @@ pub(super) fn grant(parser: &mut Parser<'_>, grants: bool) -> Result<ObjectState
     if parser.peek_token_ref().token == Token::LParen {
         return Ok(unsupported(parser, "a privilege on columns"));
     }
-    if !words(parser, &["on"]) {
-        return Ok(unsupported(parser, "role membership"));
+    if !names.is_empty() && !grant_option && (admin_option || !parser.peek_keyword(Keyword::ON)) {
+        return role::membership(parser, names, grants, admin_option);
     }
+    expect(parser, "on")?;
     let all = [
         ("tables", ObjectKind::Table),
         ("sequences", ObjectKind::Sequence),
@@ -58,11 +64,13 @@ pub(super) fn grant(parser: &mut Parser<'_>, grants: bool) -> Result<ObjectState
     expect(parser, if grants { "to" } else { "from" })?;
     let roles = parser.parse_comma_separated(Parser::parse_identifier)?;
     grant_option |= grants && words(parser, &["with", "grant", "option"]);
-    let _ = !grants && (words(parser, &["cascade"]) || words(parser, &["restrict"]));
+    let cascade = !grants && words(parser, &["cascade"]);
+    let _ = !grants && words(parser, &["restrict"]);
     let in_schemas = in_schemas.is_some();
     Ok(ObjectStatement::Privileges(Privileges {
         grants,
         grant_option,
+        cascade,
         names,
         kind,
         in_schemas,
@@ -72,7 +80,7 @@ pub(super) fn grant(parser: &mut Parser<'_>, grants: bool) -> Result<ObjectState
 }
 
 /// A word, a string or a number.
-fn value(parser: &mut Parser<'_>) -> Result<String, ParserError> {
+pub(super) fn value(parser: &mut Parser<'_>) -> Result<String, ParserError> {
     match parser.peek_token_ref().token.clone() {
         Token::SingleQuotedString(text) | Token::Number(text, _) => {
             parser.advance_token();
@@ -80,35 +88,6 @@ fn value(parser: &mut Parser<'_>) -> Result<String, ParserError> {
         }
         _ => parser.parse_identifier().map(|word| fold(&word)),
     }
-}
-
-/// What follows CREATE ROLE or CREATE USER. Every role can log in and do everything, so an option
-/// that would limit it is refused.
-pub(super) fn create_role(parser: &mut Parser<'_>) -> Result<ObjectStatement, ParserError> {
-    let name = parser.parse_identifier()?;
-    let _ = words(parser, &["with"]);
-    while parser.peek_token_ref().token != Token::EOF {
-        let option = value(parser)?;
-        let is_unlimited = match option.as_str() {
-            "login" | "superuser" | "createdb" | "createrole" | "inherit" => true,
-            "password" => ["", "null"].contains(&value(parser)?.as_str()),
-            "valid" => words(parser, &["until"]) && value(parser)? == "infinity",
-            _ => false,
-        };
-        if !is_unlimited {
-            return Ok(unsupported(parser, &format!("the role option {}", option.to_uppercase())));
-        }
-    }
-    Ok(ObjectStatement::CreateRole(name))
-}
-
-/// What follows ALTER ROLE or ALTER USER.
-pub(super) fn alter_role(parser: &mut Parser<'_>) -> Result<ObjectStatement, ParserError> {
-    let role = parser.parse_identifier()?;
-    Ok(match setting(parser)? {
-        Some((name, value)) => ObjectStatement::RoleSetting { role, name, value },
-        None => unsupported(parser, "ALTER ROLE other than SET and RESET"),
-    })
 }
 
 /// `SET name = value`, or `RESET name` without a value.

@@ -35,7 +35,7 @@ use std::sync::Arc;
 
 use datafusion::catalog::SchemaProvider;
 use datafusion::logical_expr::ScalarUDF;
-use meridian_sql_catalog::CatalogSnapshot;
+use meridian_sql_catalog::{Authority, CatalogSnapshot};
 
 use self::state::CatalogState;
 use crate::tablets::Tablets;
@@ -57,14 +57,16 @@ impl PgCatalog {
         Self { world: Arc::new(CatalogState::new(snapshot, session, views)) }
     }
 
-    /// The same with the cluster that knows where tables are placed, and the session's temporary schema.
+    /// The same with the cluster that knows where tables are placed, the session's temporary schema, and its role.
     pub(crate) fn in_cluster(
         mut self,
         tablets: &Arc<dyn Tablets>,
         temporary_schema: Option<String>,
+        authority: Option<Arc<Authority>>,
     ) -> Self {
         if let Some(world) = Arc::get_mut(&mut self.world) {
             (world.tablets, world.temporary_schema) = (Some(Arc::clone(tablets)), temporary_schema);
+            world.authority = authority;
         }
         self
     }

@@ -37,11 +37,16 @@ impl CatalogState {
     /// Every role with its object id.
     pub(super) fn roles(&self) -> Vec<(u32, String)> {
         let mut names = self.snapshot.role_names();
-        names.insert(&self.session.user);
+        names.extend([self.session.user.as_str(), self.session_user()]);
         let mut roles: Vec<_> =
             names.into_iter().map(|name| (role_oid(name), name.to_owned())).collect();
         roles.sort();
         roles
+    }
+
+    /// The user who has connected.
+    pub(super) fn session_user(&self) -> &String {
+        self.session.settings.get("session_authorization").unwrap_or(&self.session.user)
     }
 
     pub(super) fn role_name(&self, oid: u32) -> Option<String> {
@@ -89,6 +94,14 @@ impl CatalogState {
             ),
         );
         all
+    }
+
+    /// The id of the session's database.
+    pub(super) fn database_id(&self) -> u64 {
+        self.snapshot
+            .databases()
+            .find(|own| own.name == self.session.database)
+            .map_or(DEFAULT_DATABASE, |own| own.id)
     }
 
     /// The object id of the session's database.

@@ -7,8 +7,8 @@ use std::sync::{Arc, OnceLock};
 
 use meridian_sql_catalog::updatable::Updatable;
 use meridian_sql_catalog::{
-    CatalogSnapshot, ForeignKey, IndexInfo, PUBLIC_ID, SequenceInfo, Subject, TEMPORARY, TableInfo,
-    ViewInfo, relation_oid,
+    Authority, CatalogSnapshot, ForeignKey, IndexInfo, PUBLIC_ID, SequenceInfo, Subject, TEMPORARY,
+    TableInfo, ViewInfo, relation_oid,
 };
 use meridian_sql_parser::quote_identifier;
 use meridian_sql_parser::search_path::{schemas_of, with_system};
@@ -132,6 +132,8 @@ pub(crate) struct CatalogState {
     pub(super) views: Arc<[SystemView]>,
     pub(super) tablets: Option<Arc<dyn Tablets>>,
     pub(super) temporary_schema: Option<String>,
+    /// The current role, unless it is a superuser.
+    pub(super) authority: Option<Arc<Authority>>,
     namespaces: OnceLock<Vec<(u32, String)>>,
     search_path: OnceLock<Vec<String>>,
 }
@@ -211,6 +213,7 @@ impl CatalogState {
             views,
             tablets: None,
             temporary_schema: None,
+            authority: None,
             namespaces,
             search_path,
         }

@@ -36,7 +36,7 @@ pub(super) fn all() -> Vec<SessionFunction> {
         called("getdatabaseencoding", 0..=0, PgType::Name, |_, _| Ok("UTF8".into())),
         changing("nextval", 1..=1, PgType::Int8, next_value),
         changing("currval", 1..=1, PgType::Int8, |world, args| {
-            let (sequence, numbers) = sequence(world, args)?;
+            let (sequence, numbers) = sequence(world, args, "Ur")?;
             Ok(Value::Int(numbers.last_of(sequence)?))
         }),
         changing("lastval", 0..=0, PgType::Int8, |world, _| {
@@ -110,13 +110,13 @@ pub(super) fn all() -> Vec<SessionFunction> {
         strict("col_description", 2..=2, PgType::Text, column_description),
         strict("shobj_description", 2..=2, PgType::Text, object_description),
         strict("row_security_active", 1..=1, PgType::Bool, |_, _| Ok(false.into())),
-        called("session_user", 0..=0, PgType::Name, current_user),
+        called("session_user", 0..=0, PgType::Name, |world, _| Ok(world.session_user().into())),
         called("user", 0..=0, PgType::Name, current_user),
         called("version", 0..=0, PgType::Text, version),
     ];
     functions.extend(object_names());
     functions.extend(visible_everywhere());
-    functions.extend(privileges());
+    functions.extend(super::privileges::all());
     functions.extend(without_answer());
     functions
 }
@@ -193,14 +193,21 @@ fn numbers(world: &CatalogState) -> Result<&Arc<Numbers>, SqlError> {
     client(world)?.numbers.0.as_ref().ok_or_else(|| SqlError::internal("a session without numbers"))
 }
 
-/// The sequence that a `regclass` or its text names.
+/// The sequence that a `regclass` or its text names, if the role has any of these privileges on it.
 fn sequence<'w>(
     world: &'w CatalogState,
     args: &[Value],
+    privileges: &str,
 ) -> Result<(&'w Arc<SequenceInfo>, &'w Arc<Numbers>), SqlError> {
     let oid = regclass_in(world, args)?.as_oid().unwrap_or_default();
     match world.relation(oid) {
-        Some(Relation::Sequence(sequence)) => Ok((sequence, numbers(world)?)),
+        Some(Relation::Sequence(sequence)) => {
+            world
+                .authority
+                .iter()
+                .try_for_each(|own| own.require_on_sequence(sequence, privileges))?;
+            Ok((sequence, numbers(world)?))
+        }
         found => {
             let name = found.map_or_else(|| oid.to_string(), |relation| world.name_of(relation));
             let message = format!("\"{name}\" is not a sequence");
@@ -210,12 +217,12 @@ fn sequence<'w>(
 }
 
 fn next_value(world: &CatalogState, args: &[Value]) -> Outcome {
-    let (sequence, numbers) = sequence(world, args)?;
+    let (sequence, numbers) = sequence(world, args, "Uw")?;
     Ok(numbers.next(sequence, 1)?.first().map_or(Value::Null, |number| Value::Int(*number)))
 }
 
 fn set_value(world: &CatalogState, args: &[Value]) -> Outcome {
-    let (sequence, numbers) = sequence(world, args)?;
+    let (sequence, numbers) = sequence(world, args, "w")?;
     let value = args[1].as_int().ok_or_else(|| {
         let message = format!("invalid input syntax for type bigint: \"{}\"", text_of(&args[1]));
         SqlError::new(SqlState::INVALID_TEXT_REPRESENTATION, message)
@@ -244,6 +251,9 @@ fn serial_sequence(world: &CatalogState, args: &[Value]) -> Outcome {
 fn cancel_backend(world: &CatalogState, args: &[Value]) -> Outcome {
     let backend = &client(world)?.backend;
     let pid = args[0].as_int().and_then(|pid| i32::try_from(pid).ok());
+    if let Some(authority) = world.authority.as_ref().filter(|_| pid != Some(backend.pid)) {
+        authority.require_superuser("cancel the statement of another session")?;
+    }
     Ok(pid.is_some_and(|pid| (backend.cancel)(pid)).into())
 }
 
@@ -259,25 +269,6 @@ fn visible_everywhere() -> impl Iterator<Item = SessionFunction> {
         "pg_ts_config_is_visible",
     ];
     names.into_iter().map(|name| strict(name, 1..=1, PgType::Bool, |_, _| Ok(true.into())))
-}
-
-/// Every role may do everything.
-fn privileges() -> impl Iterator<Item = SessionFunction> {
-    let names = [
-        "has_any_column_privilege",
-        "has_column_privilege",
-        "has_database_privilege",
-        "has_function_privilege",
-        "has_language_privilege",
-        "has_schema_privilege",
-        "has_sequence_privilege",
-        "has_server_privilege",
-        "has_table_privilege",
-        "has_tablespace_privilege",
-        "has_type_privilege",
-        "pg_has_role",
-    ];
-    names.into_iter().map(|name| strict(name, 2..=4, PgType::Bool, |_, _| Ok(true.into())))
 }
 
 /// What is asked about things that Meridian has none of, or that the catalogs don't know (the

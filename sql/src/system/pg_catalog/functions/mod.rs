@@ -4,6 +4,7 @@
 mod library;
 #[allow(clippy::unnecessary_wraps, reason = "as above")]
 mod names;
+mod privileges;
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;

@@ -28,38 +28,6 @@ pub(super) fn namespaces(world: &CatalogState, definition: &Definition) -> Vec<R
     world.namespaces().iter().map(row).collect()
 }
 
-pub(super) fn roles(world: &CatalogState, definition: &Definition) -> Vec<Row> {
-    let row = |(oid, name): (u32, String)| {
-        definition.row([
-            ("oid", oid.into()),
-            ("rolname", name.into()),
-            ("rolsuper", true.into()),
-            ("rolinherit", true.into()),
-            ("rolcreaterole", true.into()),
-            ("rolcreatedb", true.into()),
-            ("rolcanlogin", true.into()),
-            ("rolreplication", true.into()),
-            ("rolbypassrls", true.into()),
-            ("rolconnlimit", (-1).into()),
-        ])
-    };
-    world.roles().into_iter().map(row).collect()
-}
-
-pub(super) fn users(world: &CatalogState, definition: &Definition) -> Vec<Row> {
-    let row = |(oid, name): (u32, String)| {
-        definition.row([
-            ("usename", name.into()),
-            ("usesysid", oid.into()),
-            ("usecreatedb", true.into()),
-            ("usesuper", true.into()),
-            ("userepl", true.into()),
-            ("usebypassrls", true.into()),
-        ])
-    };
-    world.roles().into_iter().map(row).collect()
-}
-
 pub(super) fn databases(world: &CatalogState, definition: &Definition) -> Vec<Row> {
     let row = |(id, oid, name): (u64, u32, &str)| {
         let access = world.snapshot.access(&PropertyKey::database_access(id));

@@ -4,6 +4,7 @@ mod constraints;
 mod dependencies;
 mod fixed;
 pub(crate) mod labels;
+mod roles;
 mod routines;
 mod user_types;
 
@@ -34,7 +35,8 @@ pub(crate) fn of(name: &str) -> Option<Rows> {
         "pg_am" => fixed::access_methods,
         "pg_attrdef" => defaults,
         "pg_attribute" => attributes,
-        "pg_authid" | "pg_roles" => fixed::roles,
+        "pg_auth_members" => roles::members,
+        "pg_authid" | "pg_roles" => roles::roles,
         "pg_class" => classes,
         "pg_collation" => fixed::collations,
         "pg_constraint" => constraints::rows,
@@ -54,7 +56,7 @@ pub(crate) fn of(name: &str) -> Option<Rows> {
         "pg_sequence" => sequences,
         "pg_sequences" => sequence_list,
         "pg_settings" => fixed::settings,
-        "pg_shadow" | "pg_user" => fixed::users,
+        "pg_shadow" | "pg_user" => roles::users,
         "pg_shdescription" => fixed::shared_descriptions,
         "pg_tables" => tables,
         "pg_tablespace" => fixed::tablespaces,

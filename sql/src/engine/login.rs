@@ -1,0 +1,84 @@
+//! What a port with authentication needs of the engine.
+
+use std::sync::Arc;
+
+use meridian_sql_catalog::{CatalogSnapshot, DEFAULT_DATABASE, PropertyKey, Verifier};
+use meridian_sql_types::{SqlError, SqlState};
+use meridian_truetime::{EnvironmentExt, Timestamp};
+
+use super::Engine;
+use crate::context::authority::{REGISTERED, SUPERUSER_PATIENCE};
+use crate::context::{SessionParameters, StatementContext};
+use crate::ddl;
+use crate::session::Session;
+
+/// The superuser with which a secure cluster begins.
+///
+/// Each verifier is applied once, at the first login. A later change of the password is kept, and a new
+/// verifier resets a forgotten one.
+#[derive(Clone, Debug)]
+pub struct Administrator {
+    /// The role's name.
+    pub name: String,
+    /// Its initial password.
+    pub password: Verifier,
+}
+
+impl Engine {
+    /// The present roles, which include the administrator.
+    async fn roles(&self, administrator: &Administrator) -> Result<Arc<CatalogSnapshot>, SqlError> {
+        let Administrator { name, password } = administrator;
+        let catalog = self.resources.catalog.refresh(Timestamp::MIN).await?;
+        if catalog.properties().contains_key(&PropertyKey::initial_password(&password.salt())) {
+            return Ok(catalog);
+        }
+        let mut context = StatementContext::in_database(&self.resources, DEFAULT_DATABASE)?;
+        ddl::set_administrator(&mut context, name, password).await?;
+        context.refresh(context.high_water().get()).await
+    }
+
+    /// The verifier of a user's password; `None` if there is no such user, or no valid password. While the
+    /// system tablet does not answer, it is the one that this node knows; only superusers then get a session.
+    ///
+    /// # Errors
+    /// `57P03` if this node has never read the roles.
+    pub async fn verifier(
+        &self,
+        administrator: &Administrator,
+        user: &str,
+    ) -> Result<Option<Verifier>, SqlError> {
+        let tablets = &self.resources.tablets;
+        let known = self.resources.catalog.snapshot();
+        let has_roles = known.created_roles().next().is_some();
+        let patience = if has_roles { SUPERUSER_PATIENCE } else { 4 * SUPERUSER_PATIENCE };
+        let role = match tablets.env().timeout(patience, Box::pin(self.roles(administrator))).await
+        {
+            Ok(Ok(catalog)) => catalog.created_role(user).cloned(),
+            _ if has_roles => known.created_role(user).cloned(),
+            _ => {
+                return Err(SqlError::new(
+                    SqlState::CANNOT_CONNECT_NOW,
+                    "the cluster is not ready to authenticate clients",
+                ));
+            }
+        };
+        let now = tablets.now().middle().to_utc().timestamp_micros();
+        Ok(role
+            .filter(|own| own.valid_until.is_none_or(|until| now < until))
+            .and_then(|own| own.password))
+    }
+
+    /// A session of a client that has proved its password.
+    ///
+    /// # Errors
+    /// `28000` for a role without LOGIN, `42501` without CONNECT on the database, and as [`Engine::session`].
+    pub async fn authenticated_session(
+        self: &Arc<Self>,
+        mut parameters: SessionParameters,
+    ) -> Result<Session, SqlError> {
+        parameters.user.push(REGISTERED);
+        let mut session = self.session(parameters)?;
+        Box::pin(session.start()).await?;
+        Ok(session)
+    }
+}
