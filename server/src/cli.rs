@@ -11,6 +11,8 @@ use crate::commands::lab::check::CheckArgs;
 use crate::commands::lab::compare::CompareArgs;
 use crate::commands::lab::run::{OneArgs, RunArgs};
 use crate::commands::lab::trace::TraceArgs;
+use crate::commands::setup::add::AddArgs;
+use crate::commands::setup::init::InitArgs;
 use crate::commands::sim::SimArgs;
 pub use crate::commands::status::StatusArgs;
 use crate::commands::workload::WorkloadCommand;
@@ -25,7 +27,7 @@ Without a command it runs `demo`: a whole cluster in this process, with one node
 a topology, over a simulated network with real latencies. Every node has its own port, so a client
 connects *from* a region and sees that region's latency.
 
-`start` runs one node of a real cluster, whose nodes are processes that communicate over gRPC.
+`init` sets up a real cluster, whose nodes are processes, and `start` runs one of its nodes.
 `status` shows the state of either kind of cluster. `sim` runs clusters in virtual time with
 injected faults, and checks their guarantees.";
 
@@ -35,7 +37,8 @@ Examples:
   meridian --ephemeral --topology local       no latency, nothing kept
   meridian --topology us-eu-3 --epsilon 10ms  10 ms of clock uncertainty
   psql -h 127.0.0.1 -p 5433                   connect to the first node
-  meridian start --config node1.toml          one node of a real cluster
+  meridian init cluster --nodes 3             the files of a real cluster, with TLS
+  meridian start --config cluster/node1.toml  one of its nodes
   meridian status --connect 127.0.0.1:5433    nodes, tablets, leaders and replicas
   meridian lab list                           the shipped experiments
   meridian sim --count 100                    a hundred clusters with faults, in virtual time";
@@ -65,8 +68,13 @@ pub struct Cli {
 pub enum Command {
     /// Run a cluster of several regions in this process
     Demo(Box<DemoArgs>),
+    /// Write the configuration files and certificates of a secure cluster
+    Init(InitArgs),
     /// Run one node of a cluster of processes, over gRPC
     Start(StartArgs),
+    /// Add a node to a cluster, or remove one
+    #[command(subcommand)]
+    Node(NodeCommand),
     /// Show a cluster's nodes, tablets, leaders and replicas
     Status(StatusArgs),
     /// Simulate clusters with random clients and faults, and check the results
@@ -77,6 +85,13 @@ pub enum Command {
     /// Run a benchmark on any server that speaks PostgreSQL's protocol
     #[command(subcommand)]
     Workload(WorkloadCommand),
+}
+
+/// Changes of a cluster's nodes.
+#[derive(Debug, Subcommand)]
+pub enum NodeCommand {
+    /// Write the configuration and certificate of a new node
+    Add(AddArgs),
 }
 
 /// The experiments.
@@ -114,11 +129,7 @@ impl Cli {
     pub fn into_demo(self) -> Option<DemoArgs> {
         match self.into_command() {
             Command::Demo(demo) => Some(*demo),
-            Command::Start(_)
-            | Command::Status(_)
-            | Command::Sim(_)
-            | Command::Lab(_)
-            | Command::Workload(_) => None,
+            _ => None,
         }
     }
 }

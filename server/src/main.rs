@@ -5,13 +5,16 @@ use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 
 use clap::Parser;
-use meridian_server::cli::{Cli, Command, DemoArgs, LabCommand, StartArgs, StatusArgs};
+use meridian_server::cli::{
+    Cli, Command, DemoArgs, LabCommand, NodeCommand, StartArgs, StatusArgs,
+};
 use meridian_server::commands::demo::config::DemoConfig;
 use meridian_server::commands::lab::calibrate::{self, CalibrateArgs};
 use meridian_server::commands::lab::check::{self, CheckArgs};
 use meridian_server::commands::lab::run::{self, OneArgs, SweepError};
 use meridian_server::commands::lab::trace::{self, TraceArgs};
 use meridian_server::commands::lab::{compare, list};
+use meridian_server::commands::setup::{add, init};
 use meridian_server::commands::sim::{self, SimArgs};
 use meridian_server::commands::workload::{self, WorkloadCommand};
 use meridian_server::commands::{demo, status};
@@ -27,7 +30,13 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() -> ExitCode {
     let done = match Cli::parse().into_command() {
         Command::Demo(args) => run_demo(*args),
+        Command::Init(args) => {
+            init::run(&args).map_err(|error| Failure::new(error, None::<String>))
+        }
         Command::Start(args) => run_start(args),
+        Command::Node(NodeCommand::Add(args)) => {
+            add::run(&args).map_err(|error| Failure::new(error, None::<String>))
+        }
         Command::Status(args) => run_status(args),
         Command::Sim(args) => run_sim(&args),
         Command::Lab(LabCommand::Check(args)) => run_check(*args),

@@ -2,6 +2,7 @@
 
 pub mod demo;
 pub mod lab;
+pub mod setup;
 pub mod sim;
 pub mod status;
 pub mod workload;

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 use clap::Args;
+use meridian_server_harness::clients::connector::{self, Connector};
 use meridian_server_node::console::StopSignals;
 use meridian_server_node::options::fresh_seed;
 use meridian_truetime::{Env, EnvironmentExt, World};
 use meridian_txn::SYSTEM_TABLET;
 use serde::Serialize;
-use tokio_postgres::{Client, NoTls};
+use tokio_postgres::Client;
 
 use crate::address::{Address, address};
 use crate::table::{right_align, table};
@@ -77,6 +78,8 @@ struct NodeStatus {
     sql_address: Option<String>,
     state: String,
     started: Option<DateTime<Utc>>,
+    /// From the true time in the demo; in a real cluster, an estimate from the median clock.
+    clock_offset_ms: Option<f64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -149,16 +152,13 @@ async fn ask(env: &Env, address: &Address) -> Result<Status, StatusError> {
     let unreachable =
         |reason: String| StatusError::Unreachable { address: address.clone(), reason };
     let mut config = tokio_postgres::Config::new();
-    config.host(&address.host).port(address.port).user("meridian").dbname("meridian");
+    config.host(&address.host).port(address.port).dbname("meridian");
     config.application_name("meridian status");
-    let (client, connection) = match env.timeout(CONNECT, config.connect(NoTls)).await {
+    let connector = Connector::from_environment()?;
+    let client = match env.timeout(CONNECT, connector.connect(env, &config)).await {
         Ok(connected) => connected.map_err(|error| unreachable(reason(&error)))?,
         Err(_) => return Err(unreachable(format!("no answer within {} s", CONNECT.as_secs()))),
     };
-    env.spawn(async move {
-        // An error here is an error of the client's next statement.
-        let _ = connection.await;
-    });
     let failed = |reason| StatusError::Answer { address: address.clone(), reason };
     match env.timeout(ANSWER, read(&client)).await {
         Ok(read) => read.map_err(|error| failed(reason(&error))),
@@ -166,20 +166,15 @@ async fn ask(env: &Env, address: &Address) -> Result<Status, StatusError> {
     }
 }
 
-/// What the other side says, or else the first cause.
+/// The reason for an error, with its SQLSTATE.
 fn reason(error: &tokio_postgres::Error) -> String {
-    if let Some(error) = error.as_db_error() {
-        return format!("{} ({})", error.message(), error.code().code());
-    }
-    let mut cause: &dyn std::error::Error = error;
-    while let Some(next) = cause.source() {
-        cause = next;
-    }
-    cause.to_string()
+    let code = error.code().map(|code| format!(" ({})", code.code()));
+    connector::reason(error) + &code.unwrap_or_default()
 }
 
 async fn read(client: &Client) -> Result<Status, tokio_postgres::Error> {
-    let nodes = "SELECT node, region, sql_address, state, started FROM meridian.nodes ORDER BY 1";
+    let nodes = "SELECT node, region, sql_address, state, started, offset_ms
+                 FROM meridian.nodes LEFT JOIN meridian.clocks USING (node) ORDER BY 1";
     let tablets = "SELECT tablet, table_name, range_start, range_end, leader, size_bytes, replicas
                    FROM meridian.tablets ORDER BY 1";
     let replicas = "SELECT tablet, node, leads, applied_index, last_write
@@ -192,6 +187,7 @@ async fn read(client: &Client) -> Result<Status, tokio_postgres::Error> {
             sql_address: row.try_get(2)?,
             state: row.try_get(3)?,
             started: row.try_get(4)?,
+            clock_offset_ms: row.try_get(5)?,
         });
     }
     let mut found: BTreeMap<i64, Vec<ReplicaStatus>> = BTreeMap::new();
@@ -247,7 +243,7 @@ fn with_lag(members: &str, mut answered: Vec<ReplicaStatus>) -> Vec<ReplicaStatu
 
 fn show(status: &Status) -> String {
     let mut nodes = table();
-    nodes.set_header(["node", "region", "SQL", "state", "since"]);
+    nodes.set_header(["node", "region", "SQL", "state", "since", "clock offset"]);
     for node in &status.nodes {
         let since = node.started.map(|started| started.format("%F %T UTC").to_string());
         nodes.add_row([
@@ -256,9 +252,11 @@ fn show(status: &Status) -> String {
             node.sql_address.clone().unwrap_or_default(),
             node.state.clone(),
             since.unwrap_or_default(),
+            node.clock_offset_ms.map(|offset| format!("{offset:+.1} ms")).unwrap_or_default(),
         ]);
     }
     right_align(&mut nodes, 0..1);
+    right_align(&mut nodes, 5..6);
     let mut tablets = table();
     tablets.set_header(["tablet", "table", "from", "to", "leader", "replicas", "size"]);
     for tablet in &status.tablets {
@@ -305,6 +303,7 @@ fn size(bytes: i64) -> String {
 
 /// The options of `meridian status`.
 #[derive(Clone, Debug, Args)]
+#[command(after_help = connector::HELP)]
 pub struct StatusArgs {
     /// SQL address of any node
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:5433", value_parser = address)]
@@ -352,9 +351,12 @@ mod tests {
             sql_address: None,
             state: "running".into(),
             started: None,
+            clock_offset_ms: Some(-1.5),
         };
         let text = show(&Status { nodes: vec![node], tablets: vec![tablet] });
-        for part in ["us-east", "running", "1, 2 (unreachable), 3 (-13)", "1.5 KiB", "public.t"] {
+        for part in
+            ["us-east", "running", "-1.5 ms", "1, 2 (unreachable), 3 (-13)", "1.5 KiB", "public.t"]
+        {
             assert!(text.contains(part), "{part} is missing:\n{text}");
         }
     }

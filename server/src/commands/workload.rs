@@ -19,6 +19,7 @@ use meridian_lab::benchmarks::{
 };
 use meridian_lab::{ClientError, Environment, Reply};
 use meridian_server_harness::clients::NodeTime;
+use meridian_server_harness::clients::connector::{self, Connector};
 use meridian_server_harness::clients::wire::WireDatabase;
 use meridian_server_node::console::say;
 use meridian_server_node::options::{duration, fresh_seed};
@@ -167,10 +168,11 @@ pub enum Isolation {
 
 /// Where the server is.
 #[derive(Clone, Debug, Args)]
+#[command(after_help = connector::HELP)]
 pub struct ServerArgs {
     /// The server, or the nodes of a cluster; terminals connect to them in turn
     #[arg(long, value_name = "URL,...", value_delimiter = ',', value_parser = url,
-          default_value = "postgres://meridian@127.0.0.1:5433/meridian")]
+          default_value = "postgres://127.0.0.1:5433/meridian")]
     pub url: Vec<Config>,
     /// Isolation level
     #[arg(long, value_name = "LEVEL", value_enum, default_value_t)]
@@ -337,7 +339,14 @@ async fn simple<S: Args + Into<u64>, C: Args + Default>(
             let mut first = open(env, &measuring.server).await?;
             let crowd = Crowd { clients, regions: vec![0], think: Duration::ZERO };
             let benchmark = make(some(&mut *first, &size).await?, choice, crowd);
-            let measured = measure(env, &measuring, &*benchmark, &benchmark.seats()).await;
+            let measured = measure(
+                env,
+                database(env, &measuring.server)?,
+                &measuring,
+                &*benchmark,
+                &benchmark.seats(),
+            )
+            .await;
             tell(&measuring, benchmark.kinds(), &measured, &[], || {
                 report(&measured, benchmark.kinds(), |_| None) + &total(&measured)
             })
@@ -370,7 +379,7 @@ fn tpcc(warehouses: u64, sizes: Sizes, regions: usize) -> Box<dyn Benchmark> {
     })
 }
 
-fn database(env: &Env, args: &ServerArgs) -> WireDatabase {
+fn database(env: &Env, args: &ServerArgs) -> io::Result<WireDatabase> {
     let servers = args.url.iter().map(|server| {
         let mut server = server.clone();
         if args.isolation == Isolation::Serializable {
@@ -379,11 +388,12 @@ fn database(env: &Env, args: &ServerArgs) -> WireDatabase {
         server.application_name("meridian workload");
         server
     });
-    WireDatabase::new(Arc::clone(env), servers.collect())
+    Ok(WireDatabase::new(Arc::clone(env), servers.collect())
+        .with_connector(Connector::from_environment()?))
 }
 
 async fn open(env: &Env, args: &ServerArgs) -> Result<Box<dyn Terminal>, WorkloadError> {
-    database(env, args).open(0).await.map_err(failed("no session"))
+    database(env, args)?.open(0).await.map_err(failed("no session"))
 }
 
 /// The regions of Meridian's nodes; none of another server.
@@ -401,7 +411,7 @@ async fn init(
     args: &LoadingArgs,
     make: impl FnOnce(usize) -> Box<dyn Benchmark>,
 ) -> Result<(), WorkloadError> {
-    let database = database(env, &args.server);
+    let database = database(env, &args.server)?;
     let mut first = database.open(0).await.map_err(failed("no session"))?;
     let regions = regions(&mut *first).await?;
     let benchmark = make(regions.len());
@@ -456,11 +466,12 @@ async fn some(terminal: &mut dyn Terminal, sql: &str) -> Result<u64, WorkloadErr
 /// Has clients at work.
 async fn measure(
     env: &Env,
+    database: WireDatabase,
     args: &MeasuringArgs,
     benchmark: &dyn Benchmark,
     seats: &[Seat],
 ) -> Measured {
-    let (database, time) = (database(env, &args.server), NodeTime(Arc::clone(env)));
+    let time = NodeTime(Arc::clone(env));
     let began = time.now();
     let window = Window { from: began + args.ramp, until: began + args.ramp + args.duration };
     let tally = Tally::new(began, window, false);
@@ -537,7 +548,7 @@ async fn run_tpcc(env: &Env, args: RunArgs, terminals: u64) -> Result<(), Worklo
         });
         seats = chosen.map(|at| seats[at]).collect();
     }
-    let measured = measure(env, measuring, &tpcc, &seats).await;
+    let measured = measure(env, database(env, &measuring.server)?, measuring, &tpcc, &seats).await;
     tell(measuring, tpcc.kinds(), &measured, &findings(&measured, tpcc.waits), || {
         let limits = |kind: usize| Some(ResponseTime::of(&measured, kind, tpcc.waits));
         report(&measured, tpcc.kinds(), limits) + &per_minute(&measured, &tpcc)

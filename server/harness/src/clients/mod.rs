@@ -1,5 +1,6 @@
 //! Implementations of the lab's `Client` and `Environment`.
 
+pub mod connector;
 pub mod in_process;
 pub mod session;
 mod time;

@@ -11,9 +11,11 @@ use meridian_lab::benchmarks::{Terminal, Terminals};
 use meridian_lab::{Client, ClientError, Database, Reply};
 use meridian_sql::PgType;
 use meridian_sql::types::{SessionFormat, binary, text};
-use meridian_truetime::{Env, EnvironmentExt};
+use meridian_truetime::Env;
 use postgres_types::{Format, FromSql, IsNull, ToSql, Type};
-use tokio_postgres::{Config, NoTls, Row, SimpleQueryMessage, Statement};
+use tokio_postgres::{Config, Row, SimpleQueryMessage, Statement};
+
+use super::connector::{Connector, reason};
 
 /// Servers that take turns: the nodes of a cluster, or one server alone.
 #[derive(Debug)]
@@ -21,13 +23,20 @@ pub struct WireDatabase {
     env: Env,
     servers: Vec<Config>,
     next: AtomicUsize,
+    connector: Connector,
 }
 
 impl WireDatabase {
     /// Sessions at these servers; their connections are tasks of `env`.
     #[must_use]
     pub fn new(env: Env, servers: Vec<Config>) -> Self {
-        Self { env, servers, next: AtomicUsize::new(0) }
+        Self { env, servers, next: AtomicUsize::new(0), connector: Connector::default() }
+    }
+
+    /// The same, with a password and TLS.
+    #[must_use]
+    pub fn with_connector(self, connector: Connector) -> Self {
+        Self { connector, ..self }
     }
 }
 
@@ -92,12 +101,9 @@ impl WireDatabase {
     async fn session(&self, place: usize) -> Result<WireClient, ClientError> {
         let server = self.servers.get(place % self.servers.len().max(1));
         let server = server.ok_or_else(|| ClientError::new("08001", "there is no server"))?;
-        let connected = server.connect(NoTls).await;
-        let (client, connection) = connected.map_err(|error| client_error(&error))?;
-        self.env.spawn(async move {
-            // An error here is an error of the client's next statement.
-            let _ = connection.await;
-        });
+        let client = self.connector.connect(&self.env, server).await.map_err(|error| {
+            ClientError::new(error.code().map_or("08006", |code| code.code()), &reason(&error))
+        })?;
         Ok(WireClient { connection: client, prepared: BTreeMap::new() })
     }
 }

@@ -12,6 +12,8 @@ use super::error::Violation;
 pub const MAX_STARTUP_FRAME: usize = 10_000;
 /// PostgreSQL's limit on messages that have no reason to be long (`PQ_SMALL_MESSAGE_LIMIT`).
 const MAX_SMALL_FRAME: usize = 10_000;
+/// PostgreSQL's limit on a message of SCRAM (`PG_MAX_SASL_MESSAGE_LENGTH`).
+const MAX_SASL_FRAME: usize = 1024;
 
 /// What a client may open a connection with.
 #[derive(Debug, PartialEq, Eq)]
@@ -73,6 +75,22 @@ impl Opening {
             body.end()?;
         }
         Ok(Self::Startup { version, parameters })
+    }
+}
+
+/// Splits a client's answer during authentication off `input`; `None` while it is incomplete.
+pub fn sasl_response(input: &mut BytesMut) -> Result<Option<Bytes>, Violation> {
+    if input.first().is_some_and(|kind| *kind != b'p') {
+        return Err(Violation::malformed("expected SASL response"));
+    }
+    match peek_length(input, 1) {
+        Some(length) if !(4..=MAX_SASL_FRAME).contains(&length) => {
+            Err(Violation::malformed("invalid length of SASL response"))
+        }
+        Some(length) if input.len() > length => {
+            Ok(Some(input.split_to(1 + length).freeze().slice(5..)))
+        }
+        _ => Ok(None),
     }
 }
 

@@ -28,19 +28,27 @@
 //! one transaction unless the client begins and ends others. Every error goes to the session too
 //! ([`Session::fail`](meridian_sql::Session::fail)), for it fails the transaction that it occurs in.
 //!
-//! **Caveats.** There is no TLS and no password. The demo listens on loopback only; a real node
-//! listens wherever it is configured to. Function calls are refused.
+//! **Security.** With [`Security`], a client needs TLS and its role's password. Without it, any user name
+//! is admitted in plain text. A cancel request is always accepted in plain text, as libpq sends it.
+//!
+//! **Caveats.** Function calls are refused.
 
+mod authentication;
 mod cancel;
 mod connection;
 mod copy;
 mod error;
 mod extended;
 mod frontend;
+mod pending;
 mod rows;
+mod scram;
 mod startup;
 mod wire;
 
+pub use authentication::Security;
+
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,12 +57,21 @@ use meridian_truetime::{Env, EnvironmentExt};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio_rustls::TlsAcceptor;
 
 use self::cancel::Sessions;
 use self::connection::Connection;
 use self::error::End;
-use self::startup::{Request, Startup};
+use self::pending::Pending;
+use self::startup::{Encryption, Request, Startup};
 use self::wire::Wire;
+
+/// A client's connection, encrypted or not.
+type Socket =
+    Wire<Box<dyn AsyncRead + Unpin + Send + Sync>, Box<dyn AsyncWrite + Unpin + Send + Sync>>;
+
+/// How long a connection may take to authenticate, at most.
+const AUTHENTICATION: Duration = Duration::from_secs(10);
 
 /// What clients may take of a node.
 #[derive(Clone, Copy, Debug)]
@@ -92,8 +109,8 @@ pub struct FrontEnd {
     sessions: Arc<Sessions>,
     /// One permit per session.
     places: Arc<Semaphore>,
-    /// One permit per connection that isn't a session yet.
-    doorway: Arc<Semaphore>,
+    pending: Arc<Pending>,
+    security: Option<Arc<Security>>,
     shutdown: watch::Receiver<bool>,
 }
 
@@ -113,9 +130,19 @@ impl FrontEnd {
             limits,
             sessions: Arc::default(),
             places: Arc::new(Semaphore::new(limits.sessions)),
-            doorway: Arc::new(Semaphore::new(limits.sessions)),
+            pending: Arc::default(),
+            security: None,
             shutdown,
         }
+    }
+
+    /// The same front end, which requires TLS and passwords if `security` is given.
+    #[must_use]
+    pub fn with_security(mut self, security: Option<Security>) -> Self {
+        if security.is_some() {
+            self.limits.startup = self.limits.startup.min(AUTHENTICATION);
+        }
+        Self { security: security.map(Arc::new), ..self }
     }
 
     /// Accepts clients until the server stops.
@@ -127,7 +154,7 @@ impl FrontEnd {
                 accepted = listener.accept() => accepted,
             };
             match accepted {
-                Ok((socket, _)) => self.admit(socket),
+                Ok((socket, from)) => self.admit(socket, from.ip()),
                 Err(error) => {
                     // Out of file descriptors, most likely: some will come free.
                     tracing::warn!(%error, "could not accept a connection");
@@ -137,40 +164,40 @@ impl FrontEnd {
         }
     }
 
-    fn admit(&self, socket: TcpStream) {
-        // A flood of connections that never say anything is cut off without a word.
-        let Ok(doorway) = Arc::clone(&self.doorway).try_acquire_owned() else { return };
+    fn admit(&self, socket: TcpStream, from: IpAddr) {
+        let mut ticket = self.pending.enter(from, self.limits.sessions);
         if let Err(error) = socket.set_nodelay(true) {
             tracing::debug!(%error, "no TCP_NODELAY");
         }
-        let (reader, writer) = socket.into_split();
         let front_end = self.clone();
-        self.env.spawn(async move { front_end.greet(reader, writer, doorway).await });
+        self.env.spawn(async move {
+            tokio::select! {
+                () = ticket.displaced() => {}
+                () = front_end.greet(socket) => {}
+            }
+        });
+    }
+
+    fn wire(
+        &self,
+        reader: impl AsyncRead + Unpin + Send + Sync + 'static,
+        writer: impl AsyncWrite + Unpin + Send + Sync + 'static,
+    ) -> Socket {
+        Wire::new(
+            Box::new(reader),
+            Box::new(writer),
+            Arc::clone(&self.env),
+            self.limits.stall,
+            self.shutdown.clone(),
+        )
     }
 
     /// Takes a connection to its session.
-    async fn greet<R, W>(self, reader: R, writer: W, doorway: OwnedSemaphorePermit)
-    where
-        R: AsyncRead + Unpin + Send + 'static,
-        W: AsyncWrite + Unpin + Send + 'static,
-    {
-        let stall = self.limits.stall;
-        let mut wire =
-            Wire::new(reader, writer, Arc::clone(&self.env), stall, self.shutdown.clone());
-        let negotiated = self.env.timeout(self.limits.startup, startup::negotiate(&mut wire)).await;
-        let ended = match negotiated {
-            Ok(Ok(Request::Session(wishes))) => match self.open(wishes, &mut wire) {
-                Ok(opened) => {
-                    drop(doorway);
-                    self.start(wire, opened);
-                    return;
-                }
-                Err(end) => end,
-            },
-            Ok(Ok(Request::Cancel { pid, secret })) => {
-                self.sessions.cancel(pid, secret);
-                End::Gone
-            }
+    async fn greet(&self, socket: TcpStream) {
+        let (reader, writer) = socket.into_split();
+        let mut wire = self.wire(reader, writer);
+        let ended = match self.env.timeout(self.limits.startup, self.negotiate(&mut wire)).await {
+            Ok(Ok(opened)) => return self.start(wire, opened),
             Ok(Err(end)) => end,
             Err(_) => {
                 End::fatal(SqlState::PROTOCOL_VIOLATION, "canceling authentication due to timeout")
@@ -179,25 +206,62 @@ impl FrontEnd {
         wire.close(ended).await;
     }
 
+    /// Encrypts the connection, authenticates the client and opens its session.
+    async fn negotiate(&self, wire: &mut Socket) -> Result<Opened, End> {
+        let mut encryption =
+            if self.security.is_some() { Encryption::Required } else { Encryption::Unavailable };
+        loop {
+            match (startup::negotiate(wire, encryption).await?, &self.security) {
+                (Request::Session(wishes), _) => return self.open(wishes, wire).await,
+                (Request::Cancel { pid, secret }, _) => {
+                    self.sessions.cancel(pid, secret);
+                    return Err(End::Gone);
+                }
+                (Request::Tls, None) => return Err(End::Gone),
+                (Request::Tls, Some(security)) => {
+                    // During the handshake no error can be sent to the client.
+                    let closed = self.wire(tokio::io::empty(), tokio::io::sink());
+                    let (reader, writer) = std::mem::replace(wire, closed).into_halves();
+                    let accepted = TlsAcceptor::from(Arc::clone(&security.tls))
+                        .accept(tokio::io::join(reader, writer));
+                    let (reader, writer) = tokio::io::split(accepted.await.map_err(|error| {
+                        tracing::info!(%error, "the TLS handshake with a client failed");
+                        End::Gone
+                    })?);
+                    (*wire, encryption) = (self.wire(reader, writer), Encryption::Active);
+                }
+            }
+        }
+    }
+
     /// Makes a session, and writes the greeting.
-    fn open<R, W>(&self, wishes: Startup, wire: &mut Wire<R, W>) -> Result<Opened, End> {
-        let place = Arc::clone(&self.places).try_acquire_owned().map_err(|_| {
-            End::fatal(SqlState::TOO_MANY_CONNECTIONS, "sorry, too many clients already")
-        })?;
+    async fn open(&self, wishes: Startup, wire: &mut Socket) -> Result<Opened, End> {
         let (engine, env) = (self.node)().ok_or_else(|| {
             End::fatal(SqlState::CANNOT_CONNECT_NOW, "the node behind this port is stopped")
+        })?;
+        wishes.offer_protocol(&mut wire.output);
+        if let Some(security) = &self.security {
+            authentication::authenticate(wire, &engine, &security.administrator, &wishes.user)
+                .await?;
+        }
+        let place = Arc::clone(&self.places).try_acquire_owned().map_err(|_| {
+            End::fatal(SqlState::TOO_MANY_CONNECTIONS, "sorry, too many clients already")
         })?;
         let registered = self.sessions.enter(env.random());
         let sessions = Arc::clone(&self.sessions);
         let cancel = Arc::new(move |pid| sessions.cancel_any(pid));
         let parameters = SessionParameters {
-            user: wishes.user.clone(),
-            database: wishes.database.clone(),
+            user: wishes.user,
+            database: wishes.database,
             backend: Backend { pid: registered.pid, cancel },
-            options: wishes.settings.clone(),
+            options: wishes.settings,
         };
-        let session = engine.session(parameters).map_err(End::Fatal)?;
-        wishes.accept(
+        let session = match self.security {
+            Some(_) => engine.authenticated_session(parameters).await,
+            None => engine.session(parameters),
+        };
+        let session = session.map_err(End::Fatal)?;
+        startup::accept(
             session.reported_parameters(),
             (registered.pid, registered.secret),
             &mut wire.output,
@@ -206,11 +270,7 @@ impl FrontEnd {
     }
 
     /// Runs a session on its node, with which it ends.
-    fn start<R, W>(&self, wire: Wire<R, W>, opened: Opened)
-    where
-        R: AsyncRead + Unpin + Send + 'static,
-        W: AsyncWrite + Unpin + Send + 'static,
-    {
+    fn start(&self, wire: Socket, opened: Opened) {
         let Opened { env, session, registered, place } = opened;
         let longest = self.limits.message;
         env.spawn(async move {

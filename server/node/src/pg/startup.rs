@@ -1,4 +1,4 @@
-//! Connection startup: refuses encryption, reads the client's parameters, and opens a session.
+//! Connection startup: negotiates encryption, reads the client's parameters, and greets a session.
 
 use std::collections::BTreeMap;
 
@@ -22,6 +22,8 @@ const PROTOCOL: i32 = 3 << 16;
 pub enum Request {
     /// A session.
     Session(Startup),
+    /// A TLS handshake, which the server has agreed to.
+    Tls,
     /// To interrupt what another session runs.
     Cancel {
         /// The other session's process id.
@@ -46,18 +48,38 @@ pub struct Startup {
     newer: bool,
 }
 
-/// Reads messages until the client asks for a session or a cancellation.
-pub async fn negotiate<R, W>(wire: &mut Wire<R, W>) -> Result<Request, End>
+/// Where a connection stands with TLS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Encryption {
+    Unavailable,
+    Required,
+    Active,
+}
+
+/// Reads messages until the client asks for a session, a cancellation, or TLS that the server has.
+pub async fn negotiate<R, W>(wire: &mut Wire<R, W>, encryption: Encryption) -> Result<Request, End>
 where
     R: AsyncRead + Unpin + Send,
     W: AsyncWrite + Unpin + Send,
 {
-    let (mut asked_tls, mut asked_gss) = (false, false);
+    let (mut asked_tls, mut asked_gss) =
+        (encryption == Encryption::Active, encryption == Encryption::Active);
     loop {
-        let asked = match wire.receive(Opening::decode).await? {
+        let opening = wire.receive(Opening::decode).await?;
+        let agrees = opening == Opening::Ssl && encryption == Encryption::Required;
+        let asked = match opening {
             Opening::Ssl => &mut asked_tls,
             Opening::GssEncryption => &mut asked_gss,
             Opening::Cancel { pid, secret } => return Ok(Request::Cancel { pid, secret }),
+            Opening::Startup { .. } if encryption == Encryption::Required => {
+                let error = SqlError::new(
+                    SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
+                    "the server requires TLS",
+                );
+                return Err(End::Fatal(error.hint(
+                    "Connect with sslmode=verify-full, and the cluster's ca.crt as sslrootcert.",
+                )));
+            }
             Opening::Startup { version, parameters } => {
                 return Startup::read(version, parameters)
                     .map(Request::Session)
@@ -72,8 +94,11 @@ where
         if !wire.input.is_empty() {
             return Err(Violation::malformed("received unencrypted data after SSL request").into());
         }
-        wire.output.put_u8(b'N');
+        wire.output.put_u8(if agrees { b'S' } else { b'N' });
         wire.flush().await?;
+        if agrees {
+            return Ok(Request::Tls);
+        }
     }
 }
 
@@ -110,30 +135,30 @@ impl Startup {
         Ok(startup)
     }
 
-    /// Appends the answer to a client that gets its session, up to but without `ReadyForQuery`.
-    pub fn accept(
-        self,
-        status: Vec<(String, String)>,
-        (pid, secret): (i32, i32),
-        output: &mut BytesMut,
-    ) {
-        let mut put = |message: PgWireBackendMessage| {
-            // Lengths are checked here; the names and values are short.
-            if let Err(error) = message.encode(output) {
-                tracing::warn!(%error, "left out of the greeting");
-            }
-        };
+    /// Appends the protocol that the server speaks, if the client has asked for more.
+    pub fn offer_protocol(&self, output: &mut BytesMut) {
         if self.newer || !self.unknown.is_empty() {
-            let offer = NegotiateProtocolVersion::new(PROTOCOL, self.unknown);
-            put(PgWireBackendMessage::NegotiateProtocolVersion(offer));
+            let offer = NegotiateProtocolVersion::new(PROTOCOL, self.unknown.clone());
+            put(PgWireBackendMessage::NegotiateProtocolVersion(offer), output);
         }
-        put(PgWireBackendMessage::Authentication(Authentication::Ok));
-        for (name, value) in status {
-            put(PgWireBackendMessage::ParameterStatus(ParameterStatus::new(name, value)));
-        }
-        let key = BackendKeyData::new(pid, SecretKey::I32(secret));
-        put(PgWireBackendMessage::BackendKeyData(key));
     }
+}
+
+fn put(message: PgWireBackendMessage, output: &mut BytesMut) {
+    // Lengths are checked here; the names and values are short.
+    if let Err(error) = message.encode(output) {
+        tracing::warn!(%error, "left out of the greeting");
+    }
+}
+
+/// Appends the answer to a client that gets its session, up to but without `ReadyForQuery`.
+pub fn accept(status: Vec<(String, String)>, (pid, secret): (i32, i32), output: &mut BytesMut) {
+    put(PgWireBackendMessage::Authentication(Authentication::Ok), output);
+    for (name, value) in status {
+        put(PgWireBackendMessage::ParameterStatus(ParameterStatus::new(name, value)), output);
+    }
+    let key = BackendKeyData::new(pid, SecretKey::I32(secret));
+    put(PgWireBackendMessage::BackendKeyData(key), output);
 }
 
 fn refuse_replication(value: &str) -> Result<(), SqlError> {
@@ -219,7 +244,7 @@ mod tests {
                 }
                 client.shutdown().await.expect("open");
             };
-            let (outcome, ()) = futures::join!(negotiate(&mut wire), talk);
+            let (outcome, ()) = futures::join!(negotiate(&mut wire, Encryption::Unavailable), talk);
             outcome.map_err(|end| match end {
                 End::Gone => "gone".to_owned(),
                 End::Fatal(error) => format!("{} {}", error.sqlstate, error.message),
@@ -294,7 +319,8 @@ mod tests {
         let parameters = vec![pair("user", "u"), pair("_pq_.extra", "1")];
         let startup = Startup::read((3, 2), parameters).expect("valid");
         let mut output = BytesMut::new();
-        startup.accept(vec![pair("a", "b")], (7, 9), &mut output);
+        startup.offer_protocol(&mut output);
+        accept(vec![pair("a", "b")], (7, 9), &mut output);
         let expected = b"v\0\0\0\x17\0\x03\0\0\0\0\0\x01_pq_.extra\0\
             R\0\0\0\x08\0\0\0\0\
             S\0\0\0\x08a\0b\0\

@@ -64,6 +64,11 @@ where
         Self { reader, writer, input, output, env, stall, shutdown }
     }
 
+    /// The two halves. Buffered input and output are lost.
+    pub fn into_halves(self) -> (R, W) {
+        (self.reader, self.writer)
+    }
+
     /// The timers that it goes by.
     pub fn env(&self) -> Env {
         Arc::clone(&self.env)

@@ -17,6 +17,8 @@ use meridian_txn::{CommitProtocol, Member, PlacementChange, SplitOptions};
 use serde::{Deserialize, Deserializer};
 use toml::Spanned;
 
+pub use super::security::SecurityConfig;
+use super::security::SecurityPart;
 use crate::options::{self, splits};
 
 /// The most nodes of a cluster.
@@ -86,6 +88,8 @@ pub struct StartConfig {
     pub max_round_trip: Duration,
     /// How far the system's clock may be off.
     pub epsilon: Duration,
+    /// Whether the node stops while its clock is provably off by more.
+    pub checks_clock: bool,
     /// How many replicas of a tablet vote, if this node is the first to begin the cluster.
     pub voters: usize,
     /// Whether that is written in the file.
@@ -104,6 +108,8 @@ pub struct StartConfig {
     pub retention: Duration,
     /// What to log.
     pub log: Option<String>,
+    /// TLS and passwords. Without them, the node admits every client and every peer.
+    pub security: Option<SecurityConfig>,
 }
 
 #[derive(Deserialize)]
@@ -123,6 +129,7 @@ struct File {
     epoch: Option<Spanned<String>>,
     partitions: Option<Spanned<usize>>,
     retention: Option<Spanned<String>>,
+    security: Option<SecurityPart>,
     #[serde(default)]
     clock: ClockPart,
     #[serde(default)]
@@ -143,11 +150,12 @@ struct Only(#[serde(deserialize_with = "region_list")] Vec<String>);
 struct ClockPart {
     #[serde(default = "default_epsilon", deserialize_with = "duration")]
     epsilon: Duration,
+    check: Option<bool>,
 }
 
 impl Default for ClockPart {
     fn default() -> Self {
-        Self { epsilon: default_epsilon() }
+        Self { epsilon: default_epsilon(), check: None }
     }
 }
 
@@ -375,6 +383,7 @@ fn check(file: File, folder: &Path, text: &str) -> Result<StartConfig, Problem> 
         topology,
         max_round_trip: file.max_round_trip.unwrap_or(added).max(added),
         epsilon: file.clock.epsilon,
+        checks_clock: file.clock.check.unwrap_or(true),
         voters,
         voters_given: file.placement.voters.is_some(),
         placement,
@@ -384,6 +393,7 @@ fn check(file: File, folder: &Path, text: &str) -> Result<StartConfig, Problem> 
         partitions,
         retention,
         log: file.log,
+        security: file.security.map(|part| part.load(id, folder)).transpose()?,
     })
 }
 

@@ -8,8 +8,8 @@
 //! presents its identity ([`NodeIdentity`]) to every peer that it reaches, and exits if one rejects
 //! it, at startup or later.
 //!
-//! When its storage fails, the node restarts inside the process. Any other failure ends the
-//! process.
+//! When its storage fails, the node restarts inside the process. It also stops while its clock is
+//! provably wrong ([`clock_monitor`]). Any other failure ends the process.
 //!
 //! **Cluster bootstrap.** All nodes must agree on the initial replicas of the system tablet, also
 //! after the list of nodes has grown. A new node therefore asks its peers for them. If none knows,
@@ -21,6 +21,7 @@ mod bootstrap;
 pub mod config;
 mod info;
 mod run;
+mod security;
 mod view;
 
 use std::convert::Infallible;
@@ -29,6 +30,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_replication::Failure;
+use meridian_replication::clock_monitor::{self, ClockMonitor};
 use meridian_replication::net::grpc::NodeIdentity;
 use meridian_sql::SqlError;
 use meridian_storage::{FolderDisk, Identity, NodeId, StorageError};
@@ -39,7 +41,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 
 use self::bootstrap::Refused;
-use self::config::{ConfigError, StartConfig};
+use self::config::{ConfigError, SecurityConfig, StartConfig};
 use self::run::{Process, Run};
 use crate::console::{StopSignals, say};
 use crate::options::fresh_seed;
@@ -125,11 +127,18 @@ pub async fn run(config: StartConfig, computing: Handle) -> Result<(), StartErro
     let mut stop = StopSignals::new()?;
     let peers = listen(&config.listen, "the other nodes").await?;
     let clients = listen(&config.sql, "clients").await?;
+    let security = config.security.as_ref().map(SecurityConfig::for_clients);
+    if security.is_none()
+        && let Some(warning) = security::exposure_warning([&config.listen, &config.sql])
+    {
+        eprintln!("{warning}");
+    }
     let process = open(config, peers, computing)?;
     let (shutdown, stopping) = watch::channel(false);
     let condition = Arc::clone(&process.condition);
     let source: NodeSource = Arc::new(move || condition.engine());
-    let front_end = FrontEnd::new(Arc::clone(&process.env), source, Limits::default(), stopping);
+    let front_end = FrontEnd::new(Arc::clone(&process.env), source, Limits::default(), stopping)
+        .with_security(security);
     let (accepting, accepting_ended) = oneshot::channel::<()>();
     let accept = front_end.clone().serve(clients);
     let accept = async move {
@@ -172,7 +181,11 @@ fn open(config: StartConfig, peers: TcpListener, computing: Handle) -> Result<Pr
     let identity = Arc::new(Identity::open(&env, &*disk, &config.cluster, config.id)?);
     let clock: Arc<dyn TrueTime> = Arc::new(SystemClock::new(config.epsilon));
     Ok(Process {
-        passport: Arc::new(NodeIdentity::new(identity, config.first_voters())),
+        passport: Arc::new(
+            NodeIdentity::new(identity, config.first_voters())
+                .with_tls(config.security.as_ref().map(|own| own.tls.clone())),
+        ),
+        clock_monitor: ClockMonitor::new(Arc::clone(&clock), config.checks_clock),
         config: Arc::new(config),
         started: clock.now().earliest,
         peers: peers.into_std()?,
@@ -193,8 +206,19 @@ async fn supervise(
 ) -> Result<Infallible, StartError> {
     let (id, is_alone) = (process.config.id.get(), process.config.peers().is_empty());
     let (mut recovery, mut accept) = (Recovery::default(), Some(accept));
-    let (mut has_served, mut runs) = (false, 0);
+    let (mut has_served, mut is_clock_wrong, mut runs) = (false, false, 0);
     loop {
+        while let Some(problem) = run.check_clock(process).await {
+            if !std::mem::replace(&mut is_clock_wrong, true) {
+                report_clock(id, &problem);
+            }
+            process.condition.set_clock_problem(problem);
+            accept.take().into_iter().for_each(|accept| process.env.spawn(accept));
+            process.env.sleep(clock_monitor::INTERVAL).await;
+        }
+        if std::mem::take(&mut is_clock_wrong) {
+            tracing::warn!("the clock of node {id} agrees with the others again");
+        }
         let started = match run.start(process, &mut recovery).await {
             Ok(node) => Ok(node),
             Err(StartError::Storage(error)) if error.is_damage() && !is_alone => Err(error),
@@ -208,7 +232,17 @@ async fn supervise(
                     say(&banner(&process.config))?;
                     node.env().spawn(announce(Arc::clone(&node), Arc::clone(&process.env)));
                 }
-                run.failed(&node).await
+                let clock_failed = run.clock_failed(process);
+                tokio::select! {
+                    failure = run.failed(&node) => failure,
+                    problem = clock_failed => {
+                        report_clock(id, &problem);
+                        process.condition.set_clock_problem(problem);
+                        (is_clock_wrong, runs) = (true, runs + 1);
+                        std::mem::replace(run, Run::new(process, runs)?).abort().await;
+                        continue;
+                    }
+                }
             }
             Err(error) => Failure::Storage(error),
         };
@@ -220,6 +254,12 @@ async fn supervise(
         std::mem::replace(run, Run::new(process, runs)?).abort().await;
         process.env.sleep(pause).await;
     }
+}
+
+fn report_clock(node: u64, problem: &str) {
+    tracing::error!(
+        "node {node} has stopped serving until its clock is corrected, because {problem}"
+    );
 }
 
 async fn listen(address: &str, whom: &'static str) -> Result<TcpListener, StartError> {
@@ -243,9 +283,14 @@ fn banner(config: &StartConfig) -> String {
     let region = config.own().map_or("", |own| own.region.as_str());
     let (host, port) = config.sql.rsplit_once(':').unwrap_or((&config.sql, "5433"));
     let host = if host == "0.0.0.0" || host == "[::]" { "127.0.0.1" } else { host };
+    let (user, security) = match &config.security {
+        Some(own) => (format!(" -U {} meridian", own.administrator.name), "TLS and passwords"),
+        None => (String::new(), "none"),
+    };
     format!(
         "Meridian {} is running: node {} of cluster {}, in {region}.\n\n\
-         Connect with       psql -h {} -p {port}\n\
+         Connect with       psql -h {} -p {port}{user}\n\
+         Security           {security}\n\
          Other nodes at     {}\n\
          Clock uncertainty  {} (of the system's clock, as declared)\n\
          Added latency      {}\n\

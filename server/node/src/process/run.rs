@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use meridian_replication::clock_monitor::{self, ClockMonitor};
 use meridian_replication::net::grpc::NodeIdentity;
 use meridian_replication::net::{GrpcTransport, Registry};
 use meridian_replication::{Failure, Timing};
@@ -25,6 +26,7 @@ pub(super) struct Process {
     /// Its tasks end with the process.
     pub env: Env,
     pub clock: Arc<dyn TrueTime>,
+    pub clock_monitor: Arc<ClockMonitor>,
     pub started: Timestamp,
     pub disk: Arc<FolderDisk>,
     pub passport: Arc<NodeIdentity>,
@@ -39,6 +41,8 @@ pub(super) struct Condition(Mutex<Current>);
 #[derive(Default)]
 struct Current {
     failure: Option<Failure>,
+    /// Why the clock keeps the node from running.
+    clock_problem: Option<String>,
     serving: Option<(Arc<Engine>, Env, Health)>,
 }
 
@@ -55,13 +59,20 @@ impl Condition {
     /// The `state` in `meridian.nodes`.
     pub fn state(&self) -> String {
         let current = self.lock();
+        if let Some(problem) = &current.clock_problem {
+            return format!("stopped: {problem}");
+        }
         let health = current.serving.as_ref().map(|(.., health)| health);
         let usual = if health.is_some() { "running" } else { "starting" };
         recovery::state(current.failure.as_ref(), health).unwrap_or_else(|| usual.to_owned())
     }
 
     pub fn set_failed(&self, failure: Failure) {
-        *self.lock() = Current { failure: Some(failure), serving: None };
+        *self.lock() = Current { failure: Some(failure), ..Current::default() };
+    }
+
+    pub fn set_clock_problem(&self, problem: String) {
+        *self.lock() = Current { clock_problem: Some(problem), ..Current::default() };
     }
 }
 
@@ -97,6 +108,7 @@ impl Run {
             condition: Arc::clone(condition),
         };
         registry.register(info::SERVICE, Arc::new(service));
+        process.clock_monitor.register(&registry);
         let (server, listener) =
             (transport.clone(), TcpListener::from_std(process.peers.try_clone()?)?);
         let ((listening, stop), (ended, listener_ended)) = (oneshot::channel(), oneshot::channel());
@@ -126,10 +138,16 @@ impl Run {
             None => StartError::Start { node: id, error },
         })?;
         self.node = Some(Arc::clone(&node));
-        let view = View::new(Arc::clone(config), &node, self.transport.clone());
+        let view = View::new(
+            Arc::clone(config),
+            &node,
+            self.transport.clone(),
+            Arc::clone(&process.clock_monitor),
+        );
         let engine = Engine::new(Arc::clone(&node), Arc::new(view), config.protocol)
             .map_err(|error| StartError::Engine { node: id, error })?;
-        *process.condition.lock() = Current { failure: None, serving: Some((engine, env, health)) };
+        *process.condition.lock() =
+            Current { serving: Some((engine, env, health)), ..Current::default() };
         recovery.started(id.get());
         node.claim_leadership().await;
         Ok(node)
@@ -153,6 +171,24 @@ impl Run {
             piece: meridian_txn::PIECE,
             calvin: (config.protocol == CommitProtocol::Calvin)
                 .then_some(CalvinOptions { epoch: config.epoch, partitions: config.partitions }),
+        }
+    }
+
+    /// Compares the clock with those of the peers once, and returns what is wrong with it.
+    pub async fn check_clock(&self, process: &Process) -> Option<String> {
+        compare_clocks(process, &self.transport).await
+    }
+
+    /// Compares the clock with those of the peers until it is found wrong.
+    pub fn clock_failed<'p>(&self, process: &'p Process) -> impl Future<Output = String> + use<'p> {
+        let transport = self.transport.clone();
+        async move {
+            loop {
+                process.env.sleep(clock_monitor::INTERVAL).await;
+                if let Some(problem) = compare_clocks(process, &transport).await {
+                    return problem;
+                }
+            }
         }
     }
 
@@ -193,4 +229,11 @@ impl Run {
         let _ = process.timeout(DRAIN, self.listener_ended).await;
         self.env.halt();
     }
+}
+
+async fn compare_clocks(process: &Process, transport: &GrpcTransport) -> Option<String> {
+    let deadline = Timing::for_round_trip(process.config.max_round_trip).deadline();
+    let mut peers = transport.peers();
+    peers.retain(|peer| *peer != process.config.id);
+    process.clock_monitor.compare(transport, &peers, deadline).await
 }

@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use meridian_replication::clock_monitor::ClockMonitor;
 use meridian_replication::net::GrpcTransport;
 use meridian_sql::cluster_view::{
     ClockRow, ClusterView, LinkRow, LockRow, NodeRow, ReplicaRow, TabletRow,
@@ -28,11 +29,17 @@ pub(super) struct View {
     /// Its registry holds the engine that holds this.
     node: Weak<Node>,
     transport: GrpcTransport,
+    clock_monitor: Arc<ClockMonitor>,
 }
 
 impl View {
-    pub fn new(config: Arc<StartConfig>, node: &Arc<Node>, transport: GrpcTransport) -> Self {
-        Self { config, node: Arc::downgrade(node), transport }
+    pub fn new(
+        config: Arc<StartConfig>,
+        node: &Arc<Node>,
+        transport: GrpcTransport,
+        clock_monitor: Arc<ClockMonitor>,
+    ) -> Self {
+        Self { config, node: Arc::downgrade(node), transport, clock_monitor }
     }
 
     fn node(&self) -> Result<Arc<Node>, SqlError> {
@@ -96,10 +103,16 @@ impl ClusterView for View {
     }
 
     async fn clocks(&self) -> Result<Vec<ClockRow>, SqlError> {
+        let offsets = self.clock_monitor.offsets(self.config.id);
         let rows = self.about().await.into_iter().filter_map(|(node, about)| {
             let About { earliest, latest, .. } = about?;
             let interval = TtInterval { earliest, latest };
-            Some(ClockRow { node, interval, offset_ms: None, drift_ppm: None })
+            Some(ClockRow {
+                node,
+                interval,
+                offset_ms: offsets.get(&node).copied(),
+                drift_ppm: None,
+            })
         });
         Ok(rows.collect())
     }

@@ -16,6 +16,7 @@ use meridian_lab::workloads::recorder::Pace;
 use meridian_lab::workloads::trial::{Trial, Verdict, save};
 use meridian_lab::workloads::{self, bank};
 use meridian_lab::{ClientError, Database, Environment};
+use meridian_server_harness::clients::connector::{self, Connector};
 use meridian_server_harness::clients::wire::WireDatabase;
 use meridian_server_harness::clients::{ClientTime, NodeTime};
 use meridian_server_node::console::say;
@@ -49,13 +50,14 @@ impl From<Promise> for Level {
 
 /// The options of `meridian lab check`.
 #[derive(Clone, Debug, Args)]
+#[command(after_help = connector::HELP)]
 pub struct CheckArgs {
     /// Servers that sessions connect to in turn: the nodes of a cluster, or another database
     #[arg(long, value_name = "HOST:PORT,...", default_value = "127.0.0.1:5433",
           value_delimiter = ',', value_parser = address)]
     pub connect: Vec<Address>,
     /// User name
-    #[arg(long, value_name = "NAME", default_value = "meridian")]
+    #[arg(long, value_name = "NAME", env = "PGUSER", default_value = "meridian")]
     pub user: String,
     /// Database name
     #[arg(long, value_name = "NAME", default_value = "meridian")]
@@ -140,7 +142,8 @@ pub async fn run(args: CheckArgs) -> Result<(), CheckError> {
         server.user(&args.user).dbname(&args.database).application_name("meridian lab");
         server
     });
-    let database = WireDatabase::new(env, servers.collect());
+    let database =
+        WireDatabase::new(env, servers.collect()).with_connector(Connector::from_environment()?);
     let time = ClientTime { time, largest_epsilon: largest_epsilon(&database).await };
     let names = args.workloads.clone();
     let names = names.unwrap_or_else(|| workloads::all().iter().map(ToString::to_string).collect());
