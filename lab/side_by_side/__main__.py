@@ -20,7 +20,7 @@ from report import Sample, table
 from workloads import Driver, Options, Row, Workloads
 
 Start = Callable[[Path], AbstractContextManager[Cluster]]
-SYSTEMS = ("PostgreSQL", "etcd", "Meridian", "Calvin")
+SYSTEMS = ("PostgreSQL", "etcd", "Meridian", "Meridian+TLS", "Calvin")
 
 
 def positive(text: str) -> int:
@@ -103,6 +103,7 @@ def main() -> None:
         "PostgreSQL": clusters.postgres,
         "etcd": clusters.etcd,
         "Meridian": lambda folder: clusters.meridian(folder, binary, "commit_wait"),
+        "Meridian+TLS": lambda folder: clusters.meridian(folder, binary, "commit_wait", tls=True),
         "Calvin": lambda folder: clusters.meridian(folder, binary, "calvin"),
     }
     results: dict[str, dict[str, list[Sample]]] = {row.name: {} for row in rows}

@@ -2,6 +2,8 @@
 
 import contextlib
 import os
+import re
+import secrets
 import shutil
 import subprocess
 import time
@@ -94,19 +96,32 @@ def _processes(folder: Path, commands: list[list[str]]) -> Iterator[list[int]]:
 
 
 @contextlib.contextmanager
-def meridian(folder: Path, binary: Path, protocol: str) -> Iterator[Cluster]:
+def _environment(variables: dict[str, str]) -> Iterator[None]:
+    """Sets variables for the clients that are started meanwhile."""
+    before = dict(os.environ)
+    os.environ.update(variables)
+    try:
+        yield
+    finally:
+        os.environ.clear()
+        os.environ.update(before)
+
+
+@contextlib.contextmanager
+def meridian(folder: Path, binary: Path, protocol: str, *, tls: bool = False) -> Iterator[Cluster]:
     """Three processes with ε = 0 and otherwise default settings."""
-    members = "".join(
-        f'[[nodes]]\nid = {n}\nregion = "r{n}"\n'
-        f'address = "127.0.0.1:745{n}"\nsql = "127.0.0.1:545{n}"\n'
-        for n in NODES
-    )
+    password = secrets.token_hex()
+    with _environment({"MERIDIAN_PASSWORD": password}):
+        options = ["--port", "5451", "--regions", "r1,r2,r3", "--protocol", protocol]
+        run(binary, "init", folder, *options)
     for n in NODES:
-        own = f'cluster = "side"\nnode = {n}\ndata_dir = "data{n}"\nprotocol = "{protocol}"\n'
-        (folder / f"{n}.toml").write_text(f'{own}[clock]\nepsilon = "0ms"\n{members}')
-    commands = [[str(binary), "start", "--config", f"{n}.toml"] for n in NODES]
-    with _processes(folder, commands) as pids:
-        cluster = Cluster(5451, pids, "meridian")
+        path = folder / f"node{n}.toml"
+        text = re.sub(r"epsilon = .*", 'epsilon = "0ms"', path.read_text())
+        path.write_text(text if tls else re.sub(r"\[security\]\n(.+\n)+", "", text))
+    login = {"PGPASSWORD": password, "PGSSLROOTCERT": str(folder / "ca.crt")} if tls else {}
+    commands = [[str(binary), "start", "--config", f"node{n}.toml"] for n in NODES]
+    with _processes(folder, commands) as pids, _environment(login):
+        cluster = Cluster(5451, pids, "admin" if tls else "meridian")
         _wait_until(lambda: run("psql", "-X", cluster.url, "-c", "SELECT 1"), folder)
         yield cluster
 

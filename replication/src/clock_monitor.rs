@@ -11,7 +11,7 @@
 //! * Clocks that are all wrong alike, or a wrong majority, are not noticed.
 //! * If only two nodes answer and they conflict, both may stop.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -32,6 +32,9 @@ pub const INTERVAL: Duration = Duration::from_millis(500);
 
 /// A clock that was wrong is trusted again after so many rounds without a conflict.
 const GOOD_ROUNDS: u32 = 5;
+
+/// An offset is estimated from so many samples.
+const RECENT: usize = 8;
 
 /// A peer's answer.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -71,12 +74,18 @@ struct Judge {
     /// Why the clock is wrong.
     problem: Option<String>,
     good_rounds: u32,
-    offsets: BTreeMap<NodeId, f64>,
+    /// The latest samples of the peers that answered in the last round.
+    recent: BTreeMap<NodeId, VecDeque<Sample>>,
 }
 
 impl Judge {
     fn observe(&mut self, round: &BTreeMap<NodeId, Sample>) {
-        self.offsets = round.iter().map(|(node, sample)| (*node, sample.offset_ms())).collect();
+        self.recent.retain(|node, _| round.contains_key(node));
+        for (node, sample) in round {
+            let recent = self.recent.entry(*node).or_default();
+            recent.push_front(*sample);
+            recent.truncate(RECENT);
+        }
         // A peer that has blamed itself does not stop a running node. It does keep a stopped one from starting.
         let witnesses: Vec<_> =
             round.iter().filter(|(_, own)| !own.peer.is_wrong || self.problem.is_some()).collect();
@@ -151,7 +160,17 @@ impl ClockMonitor {
     /// The estimated offsets from the median clock in milliseconds, of `own` and the peers that last answered.
     #[must_use]
     pub fn offsets(&self, own: NodeId) -> BTreeMap<NodeId, f64> {
-        let mut offsets = self.judge().offsets.clone();
+        // As in NTP, the sample with the shortest round trip is the most accurate.
+        let best = |(node, recent): (&NodeId, &VecDeque<Sample>)| {
+            Some((
+                *node,
+                recent
+                    .iter()
+                    .min_by_key(|own| own.after.latest.since(own.before.latest))?
+                    .offset_ms(),
+            ))
+        };
+        let mut offsets: BTreeMap<_, _> = self.judge().recent.iter().filter_map(best).collect();
         offsets.insert(own, 0.0);
         let mut sorted: Vec<f64> = offsets.values().copied().collect();
         sorted.sort_by(f64::total_cmp);

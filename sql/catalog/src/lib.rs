@@ -10,6 +10,7 @@ mod changes;
 pub mod codec;
 pub mod index_entries;
 pub mod key_text;
+pub mod lookup;
 mod model;
 pub mod store;
 pub mod updatable;

@@ -1,6 +1,7 @@
 //! OWNER TO, and GRANT and REVOKE of privileges.
 
 use datafusion::sql::sqlparser::ast::{Ident, ObjectName};
+use meridian_sql_catalog::lookup::split;
 use meridian_sql_catalog::{
     Access, DATABASE_OWNER, EVERYONE, PUBLIC, Property, PropertyKey, RoleInfo, Securable,
 };
@@ -14,7 +15,6 @@ use super::comment::Found;
 use super::roles::{self, role};
 use super::{database, properties, schema, transaction, user_types};
 use crate::context::StatementContext;
-use crate::plan::user_objects::split;
 
 /// The key of a named object's owner and privileges, and its kind. An index has none.
 pub(super) fn object(

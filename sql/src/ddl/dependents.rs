@@ -9,6 +9,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast;
+use meridian_sql_catalog::lookup::{functions_in, types_in};
 use meridian_sql_catalog::{
     CatalogSnapshot, FunctionInfo, PUBLIC, ProcedureInfo, SequenceInfo, TableInfo, TypeInfo,
     ViewInfo,
@@ -20,7 +21,6 @@ use super::foreign_keys::rests_on;
 use super::stored_text::{mentions, of_index};
 use crate::dml::next_of;
 use crate::plan::Scope;
-use crate::plan::user_objects::{functions_in, types_in};
 
 /// Something that others may depend on.
 #[derive(Clone, Debug)]

@@ -1,6 +1,7 @@
 //! Dispatches the statements on types, functions, sequences, roles and databases.
 
 use datafusion::sql::sqlparser::ast::ObjectName;
+use meridian_sql_catalog::lookup::split;
 use meridian_sql_parser::statement::object::{ObjectKind, ObjectStatement};
 use meridian_sql_types::{Notice, SqlError, SqlState};
 use meridian_truetime::Timestamp;
@@ -11,7 +12,6 @@ use super::{
     transaction, user_types,
 };
 use crate::context::StatementContext;
-use crate::plan::user_objects::split;
 
 pub(super) async fn run(
     context: &mut StatementContext,

@@ -5,6 +5,7 @@
 //! for nothing passes, and the statement reports it.
 
 use datafusion::sql::sqlparser::ast::{self, Ident, ObjectName, ObjectType};
+use meridian_sql_catalog::lookup::split;
 use meridian_sql_catalog::{Authority, PUBLIC, PropertyKey, Securable, denied};
 use meridian_sql_parser::fold;
 use meridian_sql_parser::statement::definition::{Commented, Definition};
@@ -15,7 +16,6 @@ use meridian_truetime::Timestamp;
 use super::comment::Found;
 use super::{Task, access, reference};
 use crate::context::StatementContext;
-use crate::plan::user_objects::split;
 
 /// Requires CREATE on a schema.
 pub(super) fn require_create(context: &StatementContext, schema: &str) -> Result<(), SqlError> {

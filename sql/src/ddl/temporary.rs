@@ -6,6 +6,7 @@
 
 use datafusion::sql::sqlparser::ast::{Ident, ObjectName, OnCommit, Statement};
 use futures::future::BoxFuture;
+use meridian_sql_catalog::lookup::split;
 use meridian_sql_catalog::{Property, Subject, TEMPORARY, TableInfo, temporary_owner};
 use meridian_sql_parser::{parse_one, quote_identifier};
 use meridian_sql_types::{SqlError, SqlState};
@@ -13,7 +14,6 @@ use meridian_sql_types::{SqlError, SqlState};
 use super::alter::full_name;
 use super::{properties, transaction};
 use crate::context::StatementContext;
-use crate::plan::user_objects::split;
 
 fn invalid(message: &str) -> SqlError {
     SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message)

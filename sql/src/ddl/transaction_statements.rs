@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use datafusion::sql::sqlparser::ast::ObjectName;
 use meridian_sql_catalog::codec::whole_table;
+use meridian_sql_catalog::lookup::split;
 use meridian_sql_catalog::{TableInfo, store};
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_truetime::Timestamp;
@@ -15,7 +16,6 @@ use super::{no_table, reference, transaction, view};
 use crate::context::StatementContext;
 use crate::dml::check_deferred;
 use crate::error_mapping::txn_error;
-use crate::plan::user_objects::split;
 
 /// Every mode keeps the tables' definitions as they are. A mode that conflicts with writes locks all
 /// rows exclusively. A read-only transaction has a snapshot of the catalog instead of locks.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use datafusion::common::DFSchema;
 use datafusion::sql::sqlparser::ast::{self, DataType, Ident, ObjectName};
+use meridian_sql_catalog::lookup::types_in;
 use meridian_sql_catalog::{
     CheckInfo, ColumnInfo, Domain, Property, PropertyKey, TypeInfo, TypeValues,
 };
@@ -24,7 +25,7 @@ use super::{
 };
 use crate::context::StatementContext;
 use crate::plan::Scope;
-use crate::plan::user_objects::{types_in, with_value};
+use crate::plan::user_objects::with_value;
 use crate::tablets::Transaction;
 
 pub(super) fn key(of: &TypeInfo) -> PropertyKey {

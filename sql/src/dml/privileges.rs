@@ -6,13 +6,13 @@ use datafusion::sql::sqlparser::ast::{
     self, Expr, OnConflictAction, OnInsert, SelectItem, TableFactor,
 };
 
+use meridian_sql_catalog::lookup::split;
 use meridian_sql_catalog::{PropertyKey, Securable};
 use meridian_sql_parser::fold;
 use meridian_sql_types::SqlError;
 
 use super::{Dml, Verb, target};
 use crate::plan::Scope;
-use crate::plan::user_objects::split;
 
 /// A write's target, and what the write does to it.
 struct Uses<'a> {

@@ -8,6 +8,7 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::ast::{
     self, DataType, Expr, FunctionArg, FunctionArgExpr, Ident, ObjectName, Visit, VisitMut,
 };
+use meridian_sql_catalog::lookup::{function_named, split, user_type};
 use meridian_sql_catalog::{CatalogSnapshot, Domain, FunctionInfo, TypeInfo};
 use meridian_sql_parser::{build, fold, parse_expression};
 use meridian_sql_types::{PgType, SqlError, SqlState};
@@ -15,74 +16,6 @@ use meridian_sql_types::{PgType, SqlError, SqlState};
 use super::Scope;
 use super::session_calls::{USER_FUNCTION, built_in};
 use crate::rewrite::dialect::rewrite_expression;
-
-/// The schema, if there is one, and the last part of a name.
-pub(crate) fn split(name: &ObjectName) -> Option<(Option<String>, String)> {
-    let mut parts = name.0.iter().rev().map(|part| part.as_ident().map(fold));
-    let last = parts.next()??;
-    Some((parts.next().flatten(), last))
-}
-
-/// The user type that a parsed type names under a search path. Built-in types come first.
-pub(crate) fn user_type<'c>(
-    catalog: &'c CatalogSnapshot,
-    path: &[String],
-    data_type: &DataType,
-) -> Option<&'c TypeInfo> {
-    let DataType::Custom(name, _) = data_type else { return None };
-    match split(name)? {
-        (Some(schema), oid) if schema == "pg_catalog" => catalog.type_by_oid(oid.parse().ok()?),
-        (Some(schema), name) => catalog.user_type(&schema, &name),
-        (None, name) => path
-            .iter()
-            .find_map(|schema| catalog.user_type(schema, &name))
-            .filter(|_| PgType::from_sql(data_type).is_err()),
-    }
-}
-
-/// The ids of the user types that the casts in a piece of syntax name.
-pub(crate) fn types_in(
-    catalog: &CatalogSnapshot,
-    path: &[String],
-    syntax: &impl Visit,
-) -> Vec<u64> {
-    let mut found = Vec::new();
-    let _: ControlFlow<()> = ast::visit_expressions(syntax, |expr| {
-        if let Expr::Cast { data_type, .. } = expr {
-            found.extend(user_type(catalog, path, data_type).map(|own| own.id));
-        }
-        ControlFlow::Continue(())
-    });
-    found
-}
-
-/// The user function that a name stands for under a search path.
-pub(crate) fn function_named<'c>(
-    catalog: &'c CatalogSnapshot,
-    path: &[String],
-    name: &ObjectName,
-) -> Option<&'c FunctionInfo> {
-    match split(name)? {
-        (Some(schema), name) => catalog.function(&schema, &name),
-        (None, name) => path.iter().find_map(|schema| catalog.function(schema, &name)),
-    }
-}
-
-/// The ids of the user functions that a piece of syntax calls.
-pub(crate) fn functions_in(
-    catalog: &CatalogSnapshot,
-    path: &[String],
-    syntax: &impl Visit,
-) -> Vec<u64> {
-    let mut found = Vec::new();
-    let _: ControlFlow<()> = ast::visit_expressions(syntax, |expr| {
-        if let Expr::Function(call) = expr {
-            found.extend(function_named(catalog, path, &call.name).map(|own| own.routine.id));
-        }
-        ControlFlow::Continue(())
-    });
-    found
-}
 
 /// The type that a parsed type names; for a domain, its base type.
 pub(crate) fn type_named(

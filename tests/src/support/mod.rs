@@ -4,6 +4,7 @@ mod processes;
 mod psql;
 mod raw;
 mod results;
+mod secure;
 mod server;
 
 use std::path::PathBuf;
@@ -18,6 +19,7 @@ pub use processes::Processes;
 pub use psql::{available as has_psql, psql};
 pub use raw::{Answer, Raw, cstr, field, frame, kinds};
 pub use results::Outcome;
+pub use secure::{PASSWORD, SecureCluster};
 pub use server::{Server, Usage, free_ports, run_in, run_to_end};
 
 /// How long anything may take before the test is given up. Not a claim about speed.

@@ -192,7 +192,7 @@ impl CatalogSnapshot {
             match property {
                 Property::Access(access) => names.extend(access.roles()),
                 Property::Role(role) => {
-                    names.extend(role.member_of.keys().chain([&role.name]).map(String::as_str))
+                    names.extend(role.member_of.keys().chain([&role.name]).map(String::as_str));
                 }
                 _ => {}
             }

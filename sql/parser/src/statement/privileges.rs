@@ -12,6 +12,7 @@ use crate::identifier::fold;
 
 /// GRANT or REVOKE.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent clauses")]
 pub struct Privileges {
     /// Whether it is GRANT.
     pub grants: bool,

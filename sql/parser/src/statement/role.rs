@@ -77,14 +77,14 @@ fn options(
             "inherit" | "noinherit" => once(&mut own.inherit, is_on)?,
             "encrypted" | "noreplication" | "nobypassrls" => {}
             "password" if words(parser, &["null"]) => {
-                once(&mut own.password, Password(String::new()))?
+                once(&mut own.password, Password(String::new()))?;
             }
             "password" => once(&mut own.password, Password(text(parser, "a password in quotes")?))?,
             "valid" if words(parser, &["until"]) => {
-                once(&mut own.valid_until, text(parser, "a timestamp")?)?
+                once(&mut own.valid_until, text(parser, "a timestamp")?)?;
             }
             "in" if creates && (words(parser, &["role"]) || words(parser, &["group"])) => {
-                once(&mut own.in_role, names(parser)?)?
+                once(&mut own.in_role, names(parser)?)?;
             }
             "role" | "user" if creates => once(&mut own.role, names(parser)?)?,
             "admin" if creates => once(&mut own.admin, names(parser)?)?,

@@ -1,13 +1,14 @@
 //! Input and output of `regclass` and the other object id types.
 
 use datafusion::sql::sqlparser::ast::Ident;
+use meridian_sql_catalog::lookup::function_named;
+use meridian_sql_catalog::{PropertyKey, Securable};
 use meridian_sql_functions::Outcome;
 use meridian_sql_parser::identifier::identifiers;
 use meridian_sql_parser::quote_identifier;
 use meridian_sql_types::{SqlError, SqlState, Value};
 
 use super::text_of;
-use crate::plan::user_objects::function_named;
 use crate::system::pg_catalog::state::CatalogState;
 use crate::system::pg_catalog::types;
 
@@ -31,6 +32,12 @@ pub(super) fn regclass_in(world: &CatalogState, args: &[Value]) -> Outcome {
 /// schema or without.
 fn relation_by_text(world: &CatalogState, text: &str) -> Result<u32, SqlError> {
     let parts = identifiers(text)?;
+    if let ([.., schema, _], Some(authority)) = (parts.as_slice(), &world.authority)
+        && world.temporary_schema.as_ref() != Some(schema)
+        && let Some(id) = world.snapshot.schema(schema)
+    {
+        authority.require(&PropertyKey::access(id), Securable::Schema, "U", ("schema", schema))?;
+    }
     let relation = match parts.as_slice() {
         [name] => world.find_relation(None, name),
         [schema, name] | [_, schema, name] => world.find_relation(Some(schema), name),

@@ -16,6 +16,7 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::ViewInfo;
+use meridian_sql_catalog::lookup::{function_named, functions_in, split, types_in, user_type};
 use meridian_sql_parser::identifier::identifiers;
 use meridian_sql_parser::inspect::names_of_with;
 use meridian_sql_parser::{parse_query, quote_identifier};
@@ -25,7 +26,6 @@ use self::names::Names;
 use self::query::Reader;
 use self::typed::Formats;
 use super::state::CatalogState;
-use crate::plan::user_objects::{function_named, functions_in, split, types_in, user_type};
 
 /// Something that this module doesn't know PostgreSQL's form of.
 #[derive(Clone, Copy, Debug)]
