@@ -5,18 +5,31 @@
 //! also by a statement that reads the past.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+
 use std::time::Duration;
 
-use meridian_sql_catalog::{Authority, BOOTSTRAP_ROLE, CatalogSnapshot, RoleInfo, denied};
+use meridian_sql_catalog::{
+    Authority, BOOTSTRAP_ROLE, CatalogSnapshot, EVERYONE, PropertyKey, RoleInfo, Securable, denied,
+};
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_truetime::{EnvironmentExt, Timestamp};
 
 use super::StatementContext;
 
-/// Follows the name in [`SessionParameters::user`](super::SessionParameters) if the session is registered.
-/// No client can send it.
-pub(crate) const REGISTERED: char = '\0';
+/// In [`SessionParameters::user`](super::SessionParameters), separates the name from the id of a registered
+/// session's role. No client can send it.
+const SEPARATOR: char = '\0';
+
+/// The name and the role id in what [`with_role_id`] has given.
+pub(super) fn split(user: &str) -> (&str, Option<u64>) {
+    user.split_once(SEPARATOR)
+        .map_or((user, None), |(name, id)| (name, Some(id.parse().unwrap_or_default())))
+}
+
+/// The user of a registered session.
+pub(crate) fn with_role_id(user: &str, id: u64) -> String {
+    format!("{user}{SEPARATOR}{id}")
+}
 
 /// The value of the setting `role` before SET ROLE.
 pub(crate) const NO_ROLE: &str = "none";
@@ -41,11 +54,11 @@ impl StatementContext {
 
     /// The session's user, for another node that is to run a statement as that.
     pub(crate) fn resolved_user(&self) -> String {
-        self.user.chars().chain(self.is_registered().then_some(REGISTERED)).collect()
+        self.role_id.get().map_or_else(|| self.user.clone(), |id| with_role_id(&self.user, *id))
     }
 
     fn is_registered(&self) -> bool {
-        self.registered.load(Ordering::Relaxed)
+        self.role_id.get().is_some()
     }
 
     /// Whether the session's user could be a created role, which only the catalog can tell.
@@ -65,16 +78,36 @@ impl StatementContext {
         Some(self.catalog_changes().over(&cache.snapshot(), || cache.new_version()))
     }
 
-    /// That of the user who has connected. A role that was dropped has only what PUBLIC has.
+    /// The role of the user who has connected, unless it was dropped since.
+    fn session_role(&self, catalog: &CatalogSnapshot) -> Option<RoleInfo> {
+        match self.role_id.get() {
+            Some(id) => catalog.created_role(&self.user).filter(|role| role.id == *id).cloned(),
+            None => Some(RoleInfo::superuser(&self.user)),
+        }
+    }
+
+    /// What that user may do; only what PUBLIC may, if the role was dropped.
     fn session_authority(&self, catalog: Arc<CatalogSnapshot>) -> Authority {
-        let role = match self.is_registered() {
-            true => catalog
-                .created_role(&self.user)
-                .cloned()
-                .unwrap_or_else(|| RoleInfo::new(&self.user)),
-            false => RoleInfo::superuser(&self.user),
-        };
+        let role = self.session_role(&catalog).unwrap_or_else(|| RoleInfo::new(EVERYONE));
         Authority::new(catalog, self.database_id(), role)
+    }
+
+    /// Requires that the session's user still exists, and may still be its current role. A statement that
+    /// records or compares the current role's name must check this.
+    pub(crate) fn check_identity(&self) -> Result<(), SqlError> {
+        let Some(catalog) = self.privileges() else { return Ok(()) };
+        if self.session_role(&catalog).is_none() {
+            return Err(SqlError::new(
+                SqlState::UNDEFINED_OBJECT,
+                format!("role \"{}\" was concurrently dropped", self.user),
+            ));
+        }
+        match self.settings.role() {
+            Some(role) if !self.session_authority(catalog).is_member(role) => {
+                Err(denied(format!("permission denied to set role \"{role}\"")))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// That of the current role under a catalog from [`Self::privileges`], unless it is a superuser.
@@ -83,8 +116,8 @@ impl StatementContext {
         let current = match self.settings.role() {
             None => own,
             Some(role) if own.is_member(role) => own.of(role),
-            // The membership was revoked, or the role was set in a way that is not checked.
-            Some(_) => Authority::new(catalog, self.database_id(), RoleInfo::new("")),
+            // The membership was revoked.
+            Some(_) => Authority::new(catalog, self.database_id(), RoleInfo::new(EVERYONE)),
         };
         (!current.role().is_superuser).then(|| Arc::new(current))
     }
@@ -129,6 +162,7 @@ impl StatementContext {
             return Err(SqlError::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, message));
         }
         own.require_on_database(&format!("\"{}\"", self.database), "c")?;
+        self.check_identity()?;
         let change = self.settings.set_superuser(own.role().is_superuser);
         self.settings_changed(change);
         Ok(())
@@ -153,6 +187,32 @@ impl StatementContext {
             true => Ok(()),
             false => Err(denied(format!("permission denied to set role \"{role}\""))),
         }
+    }
+
+    /// Removes the rows and keys from the error of a violated constraint, unless the role may read them.
+    pub(crate) fn redact(&self, mut error: SqlError) -> SqlError {
+        let is_violation =
+            error.sqlstate.code().starts_with("23") || error.sqlstate.code() == "44000";
+        let Some(authority) = self.authority().filter(|_| is_violation) else { return error };
+        let catalog = self.catalog();
+        let may_read =
+            |table| authority.has_any(&PropertyKey::access(table), Securable::Table, "r");
+        let table = error
+            .schema
+            .as_deref()
+            .zip(error.table.as_deref())
+            .and_then(|(schema, name)| catalog.table(schema, name));
+        let is_readable = table.is_some_and(|table| {
+            let mut violated = table
+                .foreign_keys
+                .iter()
+                .filter(|key| Some(&key.name) == error.constraint.as_ref());
+            may_read(table.id) && violated.all(|key| may_read(key.parent))
+        });
+        if !is_readable {
+            error.detail = None;
+        }
+        error
     }
 
     /// The transaction takes a privilege away. Without created roles, no session can have relied on it.

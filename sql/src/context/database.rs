@@ -43,8 +43,10 @@ impl StatementContext {
                 false => Ok(None),
             }
         };
-        if Box::pin(try_join(role, self.find_database())).await?.0.is_some() {
-            self.registered.store(true, Ordering::Relaxed);
+        if let (Some(Property::Role(role)), ()) =
+            Box::pin(try_join(role, self.find_database())).await?
+        {
+            self.role_id.get_or_init(|| role.id);
         }
         self.is_connected.store(true, Ordering::Relaxed);
         Ok(())

@@ -79,8 +79,8 @@ pub struct SessionParameters {
 pub(crate) struct StatementContext {
     resources: Arc<Resources>,
     user: String,
-    /// Whether the user's privileges are checked ([`authority`]).
-    registered: AtomicBool,
+    /// The id of the user's role, if its privileges are checked ([`authority`]).
+    role_id: OnceLock<u64>,
     /// Whether the user and the database were looked up.
     is_connected: AtomicBool,
     /// When a superuser last failed to confirm its privileges.
@@ -174,8 +174,8 @@ impl StatementContext {
         resources: Arc<Resources>,
         parameters: SessionParameters,
     ) -> Result<Self, SqlError> {
-        let user = parameters.user.trim_end_matches(authority::REGISTERED).to_owned();
-        let mut settings = Settings::new(&user, resources.protocol);
+        let (user, role_id) = authority::split(&parameters.user);
+        let mut settings = Settings::new(user, resources.protocol);
         for (name, value) in &parameters.options {
             settings.start_with(name, value)?;
         }
@@ -189,11 +189,11 @@ impl StatementContext {
             temporary_schema: None,
             with_queries: None,
             resources,
-            registered: AtomicBool::new(user != parameters.user),
+            role_id: role_id.map_or_else(OnceLock::new, OnceLock::from),
             unconfirmed: None,
             // Another node has looked both up before it sends a database with its id.
             is_connected: AtomicBool::new(parameters.database.contains('\0')),
-            user,
+            user: user.to_owned(),
             database: database.to_owned(),
             backend: parameters.backend,
             settings,

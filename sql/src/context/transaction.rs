@@ -456,7 +456,7 @@ impl StatementContext {
             self.deferred().map(|mut own| std::mem::take(&mut own.steps)).unwrap_or_default();
         self.cursors.hold().await?;
         for step in steps.into_values() {
-            step(self).await?;
+            step(self).await.map_err(|error| self.redact(error))?;
         }
         Ok(())
     }

@@ -262,7 +262,8 @@ async fn attempt(context: &mut StatementContext, task: &mut Task<'_>) -> Result<
         Task::Definition(Definition::SetConstraints { names, deferred }) => {
             return transaction_statements::set_constraints(context, names, *deferred)
                 .await
-                .map(|()| done("SET CONSTRAINTS"));
+                .map(|()| done("SET CONSTRAINTS"))
+                .map_err(|error| context.redact(error));
         }
         Task::Administrator(name, password) => {
             return roles::set_administrator(context, name, password)

@@ -16,6 +16,7 @@ use meridian_truetime::Timestamp;
 use super::comment::Found;
 use super::{Task, access, reference};
 use crate::context::StatementContext;
+use crate::plpgsql;
 
 /// Requires CREATE on a schema.
 pub(super) fn require_create(context: &StatementContext, schema: &str) -> Result<(), SqlError> {
@@ -33,6 +34,7 @@ pub(super) async fn check(context: &StatementContext, task: &Task<'_>) -> Result
         return Ok(());
     }
     context.refresh(Timestamp::MIN).await?;
+    context.check_identity()?;
     let Some(authority) = context.authority() else { return Ok(()) };
     let checker = Checker { context, authority: &authority };
     match task {
@@ -191,6 +193,7 @@ impl Checker<'_> {
                 .owner(ObjectKind::Table, &how.name)
                 .and_then(|()| require_create(self.context, &fold(&how.to))),
             Of::CreateProcedure(new) => {
+                plpgsql::named(&new.name)?;
                 require_create(self.context, PUBLIC)?;
                 if new.or_replace { self.owner(ObjectKind::Procedure, &new.name) } else { Ok(()) }
             }

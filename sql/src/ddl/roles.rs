@@ -82,7 +82,12 @@ async fn lock_existing(context: &StatementContext, name: &str) -> Result<RoleInf
     if name.starts_with("pg_") {
         return Err(reserved(name));
     }
-    Ok(lock(context, name).await?.unwrap_or_else(|| RoleInfo::superuser(name)))
+    if let Some(role) = lock(context, name).await? {
+        return Ok(role);
+    }
+    // A name that was never created stands for a superuser.
+    context.require_superuser("alter superusers")?;
+    Ok(RoleInfo::superuser(name))
 }
 
 fn store(context: &mut StatementContext, role: RoleInfo) -> Result<(), SqlError> {
@@ -162,7 +167,7 @@ pub(super) async fn create(
             format!("role \"{name}\" already exists"),
         ));
     }
-    let mut new = RoleInfo::new(&name);
+    let mut new = RoleInfo { id: context.tablets().env().random(), ..RoleInfo::new(&name) };
     apply(context, &mut new, options)?;
     store(context, new)?;
     for parent in options.in_role.iter().flatten() {

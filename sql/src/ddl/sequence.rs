@@ -5,7 +5,8 @@ use std::sync::Arc;
 use datafusion::common::TableReference;
 use datafusion::sql::sqlparser::ast::{self, SequenceOptions};
 use meridian_sql_catalog::{
-    OwnedBy, SequenceInfo, position_key, relation_oid, sequence_rows, store,
+    Access, OwnedBy, Property, PropertyKey, SequenceInfo, Subject, position_key, relation_oid,
+    sequence_rows, store,
 };
 use meridian_sql_parser::fold;
 use meridian_sql_types::{Notice, PgType, SqlError, SqlState};
@@ -198,7 +199,19 @@ pub(super) async fn enter(
         for (key, row) in sequence_rows(&sequence)? {
             txn.insert(key, row).map_err(|error| txn_error(&error))?;
         }
-        properties::own(context, txn, sequence.id)?;
+        match sequence.owner.filter(|(table, ..)| context.catalog().table_by_id(*table).is_some()) {
+            Some((table, ..)) => {
+                let access =
+                    Access::of(&context.catalog().access(&PropertyKey::access(table)).owner);
+                properties::set(
+                    context,
+                    txn,
+                    Subject::relation(sequence.id),
+                    Property::Access(access),
+                )?;
+            }
+            None => properties::own(context, txn, sequence.id)?,
+        }
         context.change_catalog(|changes| changes.change_sequence(sequence.id, Some(sequence)));
         return Ok(());
     }

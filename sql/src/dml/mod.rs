@@ -267,7 +267,7 @@ async fn run_alone(
             Ok(written) => match context.commit_txn(&txn).await {
                 Ok(()) => return Ok(watched(context, &txn, written)),
                 Err(TxnError::DuplicateKey { key }) => {
-                    return Err(duplicate(&context.catalog(), &key));
+                    return Err(context.redact(duplicate(&context.catalog(), &key)));
                 }
                 Err(error) => QueryError::from(error),
             },
@@ -403,7 +403,7 @@ async fn attempt(
     {
         txn.check_locks().await.map_err(QueryError::from)?;
     }
-    written
+    written.map_err(|error| QueryError { sql: context.redact(error.sql), ..error })
 }
 
 async fn compute(

@@ -7,12 +7,13 @@ use datafusion::sql::sqlparser::ast::{
 };
 
 use meridian_sql_catalog::lookup::split;
-use meridian_sql_catalog::{PropertyKey, Securable};
+use meridian_sql_catalog::{PropertyKey, Securable, denied};
 use meridian_sql_parser::fold;
 use meridian_sql_types::SqlError;
 
 use super::{Dml, Verb, target};
 use crate::plan::Scope;
+use crate::plan::updatable_views::has_internal_name;
 
 /// A write's target, and what the write does to it.
 struct Uses<'a> {
@@ -103,6 +104,17 @@ impl<'a> Dml<'a> {
         in_statement || mentions > 1 || uses.returning.unwrap_or_default().iter().any(is_returned)
     }
 
+    /// The statement's text, without the variations of spelling that a client may use.
+    fn rendered(&self) -> String {
+        let with = self.with.map(ToString::to_string).unwrap_or_default();
+        match self.write {
+            Verb::Insert(insert) => format!("{with} {insert}"),
+            Verb::Update(update) => format!("{with} {update}"),
+            Verb::Delete(delete) | Verb::Truncate(delete) => format!("{with} {delete}"),
+            Verb::Copy(..) => with,
+        }
+    }
+
     /// Checks the privileges on the target, and returns the scope to plan the statement in.
     pub(super) fn authorized(&self, mut scope: Scope) -> Result<Scope, SqlError> {
         let (Some(authority), Some(uses)) = (scope.authority.clone(), self.uses()) else {
@@ -120,6 +132,12 @@ impl<'a> Dml<'a> {
             (None, None) => return Ok(scope),
         };
         scope.require_written(id, uses.letters)?;
+        if view.is_some() && has_internal_name(&self.rendered()) {
+            return Err(denied(format!(
+                "permission denied for the table below view {}",
+                reference.table()
+            )));
+        }
         if !authority.has_any(&PropertyKey::access(id), Securable::Table, "r") {
             let columns: Vec<&str> = columns.iter().map(|column| column.name.as_str()).collect();
             if self.reads(&uses, reference.table(), &columns) {

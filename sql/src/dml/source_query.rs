@@ -1,10 +1,14 @@
 //! Builds the syntax of the query that a write is computed from.
 
+use std::ops::ControlFlow;
+
 use datafusion::sql::sqlparser::ast;
+use meridian_sql_catalog::ViewInfo;
 use meridian_sql_parser::{fold, parse_query};
 use meridian_sql_types::SqlError;
 
 use super::target::Target;
+use crate::plan::updatable_views::TARGET_SCHEMA;
 
 /// `SELECT items FROM tables WHERE condition`
 pub(super) fn select(
@@ -38,6 +42,9 @@ pub(super) fn of_target(mut query: ast::Query, target: &Target) -> Result<ast::Q
         }
         let schema = ast::Ident::with_quote('"', &*target.table.schema);
         name.0.insert(0, ast::ObjectNamePart::Identifier(schema));
+    }
+    if let Some(view) = target.view() {
+        read_as_stored(&mut query, view);
     }
     Ok(query)
 }
@@ -95,4 +102,25 @@ pub(super) fn of_rows(
         vec![from(&name.to_vec().into(), None)],
         None,
     )
+}
+
+/// Has the first table of a query, which is a view, show the columns of the table below it.
+fn read_as_stored(query: &mut ast::Query, view: &ViewInfo) {
+    if let ast::SetExpr::Select(select) = query.body.as_mut()
+        && let Some(ast::TableFactor::Table { name, .. }) =
+            select.from.first_mut().map(|from| &mut from.relation)
+    {
+        *name = [TARGET_SCHEMA, &view.name]
+            .map(|part| ast::Ident::with_quote('"', part))
+            .to_vec()
+            .into();
+    }
+    let _: ControlFlow<()> = ast::visit_expressions_mut(query, |expr| {
+        if let ast::Expr::CompoundIdentifier(path) = expr
+            && matches!(path.as_slice(), [.., schema, name, _] if fold(schema) == view.schema && fold(name) == view.name)
+        {
+            path.drain(..path.len() - 2);
+        }
+        ControlFlow::Continue(())
+    });
 }

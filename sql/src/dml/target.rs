@@ -97,6 +97,11 @@ impl Target {
         self.through.is_some()
     }
 
+    /// The view that it is written to through.
+    pub(super) fn view(&self) -> Option<&ViewInfo> {
+        self.through.as_ref().map(|through| through.view.as_ref())
+    }
+
     /// How many columns the statement sees.
     pub(super) fn width(&self) -> usize {
         match &self.through {

@@ -7,7 +7,7 @@ use meridian_sql_types::{SqlError, SqlState};
 use meridian_truetime::{EnvironmentExt, Timestamp};
 
 use super::Engine;
-use crate::context::authority::{REGISTERED, SUPERUSER_PATIENCE};
+use crate::context::authority::{SUPERUSER_PATIENCE, with_role_id};
 use crate::context::{SessionParameters, StatementContext};
 use crate::ddl;
 use crate::session::Session;
@@ -76,7 +76,14 @@ impl Engine {
         self: &Arc<Self>,
         mut parameters: SessionParameters,
     ) -> Result<Session, SqlError> {
-        parameters.user.push(REGISTERED);
+        // If the role was dropped during the exchange, no role has this id and the session does not start.
+        let id = self
+            .resources
+            .catalog
+            .snapshot()
+            .created_role(&parameters.user)
+            .map_or(u64::MAX, |role| role.id);
+        parameters.user = with_role_id(&parameters.user, id);
         let mut session = self.session(parameters)?;
         Box::pin(session.start()).await?;
         Ok(session)

@@ -22,6 +22,15 @@ use super::views::within;
 use crate::error_mapping::sql_error;
 use crate::rewrite::rewritten;
 
+/// The schema under which [`Sight::Stored`] is found. Other uses of the view in the same statement must not
+/// see the table's columns.
+pub(crate) const TARGET_SCHEMA: &str = "\u{1}target";
+
+/// Whether a statement's text has a name that only the source query of a write may use.
+pub(crate) fn has_internal_name(text: &str) -> bool {
+    text.contains(TARGET_SCHEMA) || text.contains("\u{1}own.")
+}
+
 /// What is seen of such a view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sight {
@@ -146,6 +155,7 @@ impl Scope {
     pub(crate) fn through(&self, updatable: &Updatable, sight: Sight) -> Result<Self, SqlError> {
         let view = &updatable.view;
         let (provider, _) = provider(self, view, sight)?;
-        Ok(self.placing((&view.schema, &view.name), provider))
+        let schema = if sight == Sight::Stored { TARGET_SCHEMA } else { &view.schema };
+        Ok(self.placing((schema, &view.name), provider))
     }
 }

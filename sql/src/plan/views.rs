@@ -22,7 +22,7 @@ use datafusion::datasource::{ViewTable, provider_as_source};
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder};
 use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast;
-use meridian_sql_catalog::{CatalogSnapshot, ColumnInfo, ViewInfo, ViewSource};
+use meridian_sql_catalog::{CatalogSnapshot, ColumnInfo, ViewInfo, ViewSource, denied};
 use meridian_sql_parser::limits::syntax;
 use meridian_sql_parser::parse_query;
 use meridian_sql_types::{SessionFormat, SqlError, SqlState};
@@ -161,6 +161,12 @@ pub(super) fn within(
     inner.search_path = view.search_path.as_slice().into();
     // A view that is being created has no id yet, and is checked like a query of its creator.
     if view.id != 0 {
+        if let Some(own) = &scope.authority
+            && own.catalog().view_by_id(view.id).is_none_or(|now| now.query != view.query)
+        {
+            let error = denied(format!("permission denied for view {}", view.name));
+            return Err(error.detail("Privileges apply only to the present definition of a view."));
+        }
         inner.within.sources = Some(view.sources.as_slice().into());
         inner.authority = scope.authority.as_ref().map(|own| Arc::new(own.of_view_owner(view.id)));
     }

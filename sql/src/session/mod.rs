@@ -193,7 +193,11 @@ impl Session {
         self.context.connect().await?;
         if !(self.is_guest || self.context.is_deterministic()) {
             self.context.confirm_privileges().await?;
-            self.context.check_login()?;
+            if self.context.check_login().is_err() {
+                // The role or its privilege may be newer than the lease.
+                self.context.refresh(Timestamp::MIN).await?;
+                self.context.check_login()?;
+            }
             self.context.apply_stored_settings();
         }
         self.has_started = true;

@@ -200,7 +200,7 @@ fn run_set(session: &mut Session, set: &ast::Set) -> Result<Outcome, SqlError> {
             session.context.settings_changed(change);
         }
         other => {
-            return Err(SqlError::unsupported(format!("SET {other} is not supported")));
+            return Err(SqlError::unsupported(format!("{other} is not supported")));
         }
     }
     done("SET")

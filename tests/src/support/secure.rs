@@ -104,8 +104,8 @@ impl SecureCluster {
         format!("127.0.0.1:{}", self.sql_port(node) + 3)
     }
 
-    /// A session over verified TLS.
-    pub async fn connect(&self, node: u16, user: &str, password: &str) -> Result<Client, Error> {
+    /// The parameters of a session at a node.
+    pub fn config(&self, node: u16, user: &str, password: &str) -> Config {
         let mut config = Config::new();
         config
             .host("127.0.0.1")
@@ -113,9 +113,19 @@ impl SecureCluster {
             .user(user)
             .password(password)
             .dbname("meridian");
+        config
+    }
+
+    /// A session over verified TLS.
+    pub async fn connect(&self, node: u16, user: &str, password: &str) -> Result<Client, Error> {
+        self.connect_with(&self.config(node, user, password)).await
+    }
+
+    /// The same with other parameters.
+    pub async fn connect_with(&self, config: &Config) -> Result<Client, Error> {
         let connector =
             Connector::trusting(&self.file("ca.crt").to_string_lossy()).expect("a certificate");
-        connector.connect(&(real_time() as Env), &config).await
+        connector.connect(&(real_time() as Env), config).await
     }
 }
 

@@ -125,13 +125,16 @@ async fn clients_need_tls_and_a_password(cluster: &SecureCluster) {
     assert_eq!(code(ann.batch_execute("SET ROLE admin").await), "42501");
     assert_eq!(code(ann.batch_execute("SELECT set_config('role', 'admin', false)").await), "42501");
 
-    // A session of a dropped role has no privileges.
-    run(
-        &admin,
-        "DROP ROLE ann; REVOKE CONNECT ON DATABASE meridian FROM PUBLIC; ALTER ROLE team LOGIN",
+    let mut config = cluster.config(2, "ann", "second secret");
+    assert_eq!(code(cluster.connect_with(config.options("-c role=admin")).await), "42501");
+
+    // A session of a dropped role has no privileges, not even those of a new role with its name.
+    run(&admin, "DROP ROLE ann; CREATE ROLE ann SUPERUSER; REVOKE CONNECT ON DATABASE meridian FROM PUBLIC; ALTER ROLE team LOGIN",
     )
     .await;
-    assert_eq!(code(ann.batch_execute("CREATE TABLE mine (k int)").await), "42501");
+    assert_eq!(code(ann.batch_execute("SELECT * FROM pg_authid").await), "42501");
+    assert_eq!(code(ann.batch_execute("CREATE TEMP TABLE mine (k int)").await), "42704");
+    assert_eq!(code(ann.batch_execute("ALTER ROLE ann PASSWORD 'x'").await), "42704");
     assert_eq!(code(cluster.connect(2, "team", "x").await), "42501");
     run(&admin, "GRANT CONNECT ON DATABASE meridian TO PUBLIC").await;
 }
@@ -253,6 +256,21 @@ async fn privileges_hold_on_every_path(cluster: &SecureCluster) {
     assert_eq!(code(bob.batch_execute("UPDATE accounts SET balance = 1").await), "ok");
     assert_eq!(
         code(bob.batch_execute("UPDATE accounts SET balance = 1 WHERE id = 1").await),
+        "42501"
+    );
+    let violation = bob.batch_execute("UPDATE accounts SET id = NULL").await.unwrap_err();
+    assert_eq!(
+        violation.as_db_error().map(|own| (own.code().code(), own.detail())),
+        Some(("23502", None))
+    );
+
+    // A privilege on a view does not extend to its earlier definition.
+    run(&admin, "CREATE VIEW shown AS SELECT balance FROM accounts").await;
+    let then: String = admin.query_one("SELECT now()::text", &[]).await.unwrap().get(0);
+    run(&admin, "CREATE OR REPLACE VIEW shown AS SELECT 0 * balance AS balance FROM accounts; GRANT SELECT ON shown TO bob").await;
+    assert_eq!(code(bob.batch_execute("SELECT * FROM shown").await), "ok");
+    assert_eq!(
+        code(bob.batch_execute(&format!("SELECT * FROM shown AS OF SYSTEM TIME '{then}'")).await),
         "42501"
     );
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use meridian_sql_types::{SqlError, SqlState};
 
-use super::access::{DATABASE_OWNER, EVERYONE, Grant, Securable};
+use super::access::{BOOTSTRAP_ROLE, DATABASE_OWNER, EVERYONE, Grant, Securable};
 use super::property::{Property, PropertyKey};
 use super::role::RoleInfo;
 use super::sequence::SequenceInfo;
@@ -87,14 +87,14 @@ impl Authority {
         Self::new(Arc::clone(&self.catalog), self.database, self.catalog.role(role))
     }
 
-    /// That of a view's owner.
+    /// That of a view's owner. A name that is no role has only the privileges that are recorded for it.
     #[must_use]
-    pub fn of_view_owner(&self, object: u64) -> Self {
-        match self.catalog.view_by_id(object) {
-            Some(_) => self.of(&self.catalog.access(&PropertyKey::access(object)).owner),
-            // The owner of a view that was dropped is not known any more.
-            None => Self::new(Arc::clone(&self.catalog), self.database, RoleInfo::new(EVERYONE)),
+    pub fn of_view_owner(&self, view: u64) -> Self {
+        let owner = self.catalog.access(&PropertyKey::access(view)).owner;
+        if owner == BOOTSTRAP_ROLE || self.catalog.created_role(&owner).is_some() {
+            return self.of(&owner);
         }
+        Self::new(Arc::clone(&self.catalog), self.database, RoleInfo::new(&owner))
     }
 
     /// The role.

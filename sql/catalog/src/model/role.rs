@@ -12,6 +12,8 @@ use super::verifier::Verifier;
 pub struct RoleInfo {
     /// Its name.
     pub name: String,
+    /// Tells the role from an earlier or later one of the same name.
+    pub id: u64,
     /// SUPERUSER: no privilege is checked.
     pub is_superuser: bool,
     /// LOGIN.
@@ -38,6 +40,7 @@ impl RoleInfo {
     pub fn new(name: &str) -> Self {
         Self {
             name: name.to_owned(),
+            id: 0,
             is_superuser: false,
             can_login: false,
             creates_databases: false,
