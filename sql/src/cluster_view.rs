@@ -19,8 +19,8 @@ pub struct NodeRow {
     pub region: String,
     /// Where it listens for SQL.
     pub sql_address: Option<String>,
-    /// `starting`, `running`, `paused`, `stopped`, `unreachable`; or `failed: ` or `damaged: ` with
-    /// the reason.
+    /// `starting`, `running`, `decommissioning`, `paused`, `stopped`, `unreachable`; or `failed: ` or
+    /// `damaged: ` with the reason.
     pub state: String,
     /// When it was started last.
     pub started: Option<Timestamp>,

@@ -6,6 +6,9 @@
 //! gets an id at its first use ([`StoreId`]), a node tells it to whomever it talks to, and everybody
 //! remembers durably the id with which it first saw each node: one with another id is not that node.
 //!
+//! The file also keeps the addresses of the other nodes, because a node needs them to repair its other
+//! files, and its configuration may list only nodes that have left.
+//!
 //! The file is text, a line for each thing remembered, with the line's checksum in front. Lines are
 //! only added. A crash may leave half a line at the end, of which nobody was told.
 //!
@@ -13,9 +16,11 @@
 //! 5f1c30aa meridian identity 7 cluster=demo node=2 store=0b1c...
 //! 93b1d0e7 met node=1 store=77aa...
 //! 1d4e6f02 voters 1,2,3
+//! 0c55e1b9 peer node=4 address=10.0.0.4:7441
+//! 7be2a640 removed node=1
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -92,6 +97,8 @@ struct Memory {
     end: u64,
     met: BTreeMap<NodeId, StoreId>,
     voters: Option<Vec<NodeId>>,
+    peers: BTreeMap<NodeId, String>,
+    removed: BTreeSet<NodeId>,
 }
 
 impl Identity {
@@ -122,7 +129,8 @@ impl Identity {
             Problem::NotOurs => not_ours(place.clone()),
             Problem::Damaged => StorageError::damaged(IDENTITY_FILE, "a line is damaged"),
         })?;
-        let mut memory = Memory { file, end, met: BTreeMap::new(), voters: None };
+        let (met, peers, removed) = Default::default();
+        let mut memory = Memory { file, end, met, voters: None, peers, removed };
         let Some((first, rest)) = lines.split_first() else {
             if has_data {
                 let detail = "it has data, but belongs to no node of a cluster of processes (it may be \
@@ -227,6 +235,47 @@ impl Identity {
         Ok(())
     }
 
+    /// The addresses of the other nodes, as far as they were remembered and are not removed.
+    #[must_use]
+    pub fn peers(&self) -> BTreeMap<NodeId, String> {
+        self.lock().peers.clone()
+    }
+
+    /// Remembers another node's address, durably. An address with white space is ignored.
+    ///
+    /// # Errors
+    /// When it can't be written.
+    pub fn set_peer(&self, node: NodeId, address: &str) -> Result<(), StorageError> {
+        let mut memory = self.lock();
+        let is_known = memory.peers.get(&node).is_some_and(|known| known == address);
+        let is_valid = !address.is_empty() && !address.contains(char::is_whitespace);
+        if is_known || !is_valid || node == self.node || memory.removed.contains(&node) {
+            return Ok(());
+        }
+        memory.add(&format!("peer node={} address={address}", node.get()))?;
+        memory.peers.insert(node, address.to_owned());
+        Ok(())
+    }
+
+    /// Whether another node is known to have been removed from the cluster.
+    #[must_use]
+    pub fn is_removed(&self, node: NodeId) -> bool {
+        self.lock().removed.contains(&node)
+    }
+
+    /// Remembers that another node was removed from the cluster, durably.
+    ///
+    /// # Errors
+    /// When it can't be written.
+    pub fn remove_peer(&self, node: NodeId) -> Result<(), StorageError> {
+        let mut memory = self.lock();
+        if node != self.node && !memory.removed.contains(&node) {
+            memory.add(&format!("removed node={}", node.get()))?;
+            memory.remove(node);
+        }
+        Ok(())
+    }
+
     fn lock(&self) -> MutexGuard<'_, Memory> {
         self.memory.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -243,6 +292,11 @@ impl Memory {
         Ok(())
     }
 
+    fn remove(&mut self, node: NodeId) {
+        self.peers.remove(&node);
+        self.removed.insert(node);
+    }
+
     /// What a line behind the first says; `None` if it says nothing that is known.
     fn recall(&mut self, line: &str) -> Option<()> {
         let (what, rest) = line.split_once(' ')?;
@@ -255,6 +309,12 @@ impl Memory {
             "voters" => {
                 self.voters = Some(rest.split(',').map(node_id).collect::<Option<Vec<_>>>()?);
             }
+            "peer" => {
+                let (node, address) = rest.split_once(' ')?;
+                let address = address.strip_prefix("address=")?.to_owned();
+                self.peers.insert(node_id(node.strip_prefix("node=")?)?, address);
+            }
+            "removed" => self.remove(node_id(rest.strip_prefix("node=")?)?),
             _ => return None,
         }
         Some(())

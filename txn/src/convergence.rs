@@ -57,7 +57,10 @@ async fn check(nodes: &[Arc<Node>]) -> Result<(), String> {
     let mut known = Vec::new();
     for (_, row) in first.directory_rows().await.map_err(text)? {
         match row {
-            DirectoryRow::Live(descriptor) => known.push(descriptor),
+            DirectoryRow::Live(mut descriptor) => {
+                first.engine().locate(&mut descriptor);
+                known.push(descriptor);
+            }
             DirectoryRow::Planned { descriptor, .. } => {
                 return Err(format!("{} is planned", descriptor.id));
             }

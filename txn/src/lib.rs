@@ -8,10 +8,11 @@
 //! | module | contents |
 //! |---|---|
 //! | `api` | requests, results and errors |
-//! | `tablets` | the tablet map, placement, split and merge policy, protected timestamps |
+//! | `tablets` | the membership, the tablet map, placement, balancing, split and merge policy, protected timestamps |
 //! | `gateway` | [`Node`], [`Transaction`], routing, and the `Engine` trait |
 //! | `spanner` | locks, two-phase commit, commit wait, safe time and follower reads |
 //! | `calvin` | sequencers, deterministic scheduling and execution; does not use `spanner` |
+//! | `operation` | joining, decommissioning, replacing lost nodes, balancing, handover |
 //! | [`rebuild`], [`convergence`] | rebuilding a damaged node; checking that replicas agree |
 //! | `node` | [`Node::start`], which chooses the engine |
 
@@ -22,6 +23,7 @@ pub mod convergence;
 pub mod failpoints;
 mod gateway;
 mod node;
+mod operation;
 pub mod rebuild;
 mod spanner;
 mod tablets;
@@ -37,16 +39,19 @@ pub use calvin::{CalvinOptions, EPOCH};
 pub use compat::*;
 pub use gateway::Node;
 pub use gateway::comparison::{ReplicaCheck, Verdict};
+pub use gateway::membership::Policy;
 pub use gateway::transaction::validation::ReadRanges;
 pub use gateway::transaction::visits::Visits;
 pub use gateway::transaction::{Locking, Transaction, Wait};
 pub use meridian_replication::{Generation, Placement, PlacementChange, TabletDescriptor};
-pub use node::NodeOptions;
+pub use node::{MembershipOptions, NodeOptions};
+pub use operation::join::{discover, join};
 pub use spanner::commit::staging::PIECE;
 pub use tablets::autosplit::SplitOptions;
 pub use tablets::map::{
     DirectoryRow, FIRST_USER_TABLE, SYSTEM_TABLET, directory_key, directory_put, first_tablet,
     new_table, table_range,
 };
+pub use tablets::membership::{Contact, Membership, NodeRecord, NodeState};
 pub use tablets::placement::default_placement;
 pub use tablets::protected_timestamps::{DEFAULT_RETENTION, LONGEST_READ, Readers, Reading};

@@ -1,19 +1,22 @@
 //! Assembles a node. This is the only place that chooses an engine.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_replication::net::{Registry, Transport};
 use meridian_replication::{Host, PlacementChange, Timing};
-use meridian_storage::{NodeId, Storage};
+use meridian_storage::{NodeId, Storage, WriteBatch};
 use meridian_truetime::{Env, TrueTime};
 
 use crate::api::{Member, TxnError};
 use crate::calvin::CalvinOptions;
+use crate::gateway::membership::{Policy, Roster};
 use crate::gateway::{Node, NodeParts};
 use crate::tablets::autosplit::SplitOptions;
-use crate::tablets::placement::default_placement;
-use crate::{calvin, rebuild, spanner};
+use crate::tablets::membership::{Contact, Membership, NodeRecord};
+use crate::tablets::placement::{default_placement, unchecked_placement};
+use crate::{calvin, operation, rebuild, spanner};
 
 /// What a node is made of.
 #[derive(Debug)]
@@ -21,7 +24,7 @@ pub struct NodeOptions {
     /// Its identity.
     pub id: NodeId,
     /// All nodes of the cluster with itself, in the same order on every node. The first ones are
-    /// the replicas of the system tablet.
+    /// the first replicas of the system tablet. A replicated [`Membership`] overrides this list.
     pub members: Vec<Member>,
     /// Timers, tasks, chance.
     pub env: Env,
@@ -53,6 +56,24 @@ pub struct NodeOptions {
     pub calvin: Option<CalvinOptions>,
 }
 
+/// How a node finds the cluster's current nodes, and what it does about them.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct MembershipOptions {
+    /// What another node has said ([`join`](crate::join), [`discover`](crate::discover)). The node
+    /// uses this or its stored copy, whichever is newer, and [`NodeOptions::members`] only if it has
+    /// neither.
+    pub known: Option<Membership>,
+    /// How to reach the nodes of [`NodeOptions::members`].
+    pub contacts: BTreeMap<NodeId, Contact>,
+    /// The round trips to regions, for nodes that join later.
+    pub distances: BTreeMap<String, Duration>,
+    /// The sequencers of a new Calvin cluster; see [`Node::start_with_sequencers`].
+    pub sequencers: Option<calvin::Sequencers>,
+    /// What the cluster does by itself.
+    pub policy: Policy,
+}
+
 impl Node {
     /// Starts a node: opens the replicas that its disk has, and the system tablet's if it is one of
     /// its nodes.
@@ -72,6 +93,17 @@ impl Node {
         options: NodeOptions,
         sequencers: Option<calvin::Sequencers>,
     ) -> Result<Arc<Self>, TxnError> {
+        Self::start_with(options, MembershipOptions { sequencers, ..Default::default() }).await
+    }
+
+    /// Starts a node of a cluster whose nodes may have changed.
+    ///
+    /// # Errors
+    /// As for [`Node::start`], and [`TxnError::Refused`] if the node was removed.
+    pub async fn start_with(
+        options: NodeOptions,
+        mut cluster: MembershipOptions,
+    ) -> Result<Arc<Self>, TxnError> {
         let NodeOptions {
             id,
             members,
@@ -88,7 +120,22 @@ impl Node {
             piece,
             calvin: sequenced,
         } = options;
-        let default_placement = default_placement(voters, placement, &members)?;
+        let has_other_data = if sequenced.is_some() { spanner::has_data } else { calvin::has_data };
+        if has_other_data(&storage.data.snapshot()?)? {
+            return Err(another_protocol());
+        }
+        let (policy, sequencers) = (cluster.policy, cluster.sequencers.take());
+        let partitions = sequenced.map_or(1, |options| options.partitions);
+        let roster = roster(id, members, partitions, &storage, cluster)?;
+        let known = roster.membership();
+        if known.version > 0 && known.sequencers.is_empty() != sequenced.is_none() {
+            return Err(another_protocol());
+        }
+        let default_placement = match known.version {
+            0 => default_placement(voters, placement, roster.configured())?,
+            // The stored list of nodes may be out of date, so it must not keep the node from starting.
+            _ => unchecked_placement(voters, placement),
+        };
         let host = Host::new(
             id,
             Arc::clone(&env),
@@ -98,13 +145,11 @@ impl Node {
             &registry,
             timing,
         );
-        let has_other_data = if sequenced.is_some() { spanner::has_data } else { calvin::has_data };
-        if has_other_data(&storage.data.snapshot()?)? {
-            return Err(another_protocol());
-        }
+
         let parts = NodeParts {
             id,
-            members,
+            roster,
+            policy,
             env,
             clock,
             storage,
@@ -121,8 +166,34 @@ impl Node {
             None => spanner::start(parts, voters, splits).await?,
         };
         rebuild::start(&node);
+        operation::start(&node);
         Ok(node)
     }
+}
+
+/// The membership that a node starts with.
+fn roster(
+    id: NodeId,
+    members: Vec<Member>,
+    partitions: usize,
+    storage: &Storage,
+    MembershipOptions { known, contacts, distances, .. }: MembershipOptions,
+) -> Result<Roster, TxnError> {
+    let contact = |node| contacts.get(&node).cloned().unwrap_or_default();
+    let configured = Membership::configured(&members, partitions, contact);
+    let unlisted = || NodeRecord::new(id, String::new(), contact(id), 0);
+    let mut own = configured.node(id).cloned().unwrap_or_else(unlisted);
+    let stored = Membership::stored(&storage.data.snapshot()?)?;
+    let newest = Membership::newest(known.into_iter().chain(stored));
+    let Some(membership) = newest.filter(|membership| membership.version > 0) else {
+        return Ok(Roster::new(own, members, distances, configured));
+    };
+    membership.check_identity(id, &own.region, &own.contact)?;
+    own.partition = membership.node(id).map_or(own.partition, |listed| listed.partition);
+    let mut batch = WriteBatch::new();
+    membership.store(&mut batch)?;
+    storage.data.commit(batch)?;
+    Ok(Roster::new(own, members, distances, membership))
 }
 
 fn another_protocol() -> TxnError {

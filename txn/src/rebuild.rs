@@ -31,6 +31,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::{TxnError, decode, encode};
 use crate::gateway::Node;
+use crate::tablets::membership::Membership;
 
 const SERVICE: &str = "rebuild";
 
@@ -81,6 +82,8 @@ struct Report {
     assigned: Option<BTreeSet<TabletId>>,
     /// Those of the asking node's groups that were dropped or merged away.
     gone: BTreeSet<TabletId>,
+    /// Without it, a rebuilt node could not find groups that have moved.
+    membership: Membership,
 }
 
 /// Replaces the files of a stopped node by empty ones, if the `others` can refill them.
@@ -103,16 +106,20 @@ pub async fn rebuild(
         Err(StorageError::Damaged { .. } | StorageError::Io { .. }) => None,
         Err(error) => return Err(error.into()),
     };
-    let summary = survey(transport, others, own).await?;
-    Ok(Storage::rebuild(disk, summary.initial_contents(node)?)?)
+    let (summary, membership) = survey(transport, others, own).await?;
+    let mut contents = summary.initial_contents(node)?;
+    if let Some(membership) = membership.filter(|it| it.version > 0) {
+        membership.store(&mut contents.records).map_err(std::io::Error::other)?;
+    }
+    Ok(Storage::rebuild(disk, contents)?)
 }
 
-/// Asks the other nodes, and [judges](judge) their reports.
+/// Asks the other nodes, and [judges](judge) their reports. Also returns their newest membership.
 async fn survey(
     transport: &dyn Transport,
     others: &[NodeId],
     own: Option<RaftSummary>,
-) -> Result<RaftSummary, RebuildError> {
+) -> Result<(RaftSummary, Option<Membership>), RebuildError> {
     let groups: Groups = own.as_ref().map(|own| own.groups.keys().copied().collect());
     let request = Bytes::from(encode(&groups).map_err(std::io::Error::other)?);
     let answers =
@@ -125,7 +132,8 @@ async fn survey(
             None => {}
         }
     }
-    judge(own, &reports)
+    let summary = judge(own, &reports)?;
+    Ok((summary, Membership::newest(reports.into_iter().map(|report| report.membership))))
 }
 
 /// What the node must remember, if it can discard its files without losing data. `own` is `None`
@@ -177,8 +185,7 @@ async fn stop_when_rebuildable(node: Weak<Node>, health: Health) {
         if round == 0 {
             tracing::error!("node {}: {damage}", node.id().get());
         }
-        let others = node.members().iter().map(|member| member.id);
-        let others: Vec<NodeId> = others.filter(|other| *other != node.id()).collect();
+        let others = node.peers();
         let own = RaftSummary::read(&node.storage().logs, None).ok();
         match survey(&**node.transport(), &others, own).await {
             Ok(_) => return node.watchdog().report(Failure::Storage(damage)),
@@ -274,6 +281,7 @@ impl RebuildService {
             has_rows: view.is_some_and(|view| node.engine().has_rows_for(to, &view)),
             assigned,
             gone: gone.collect(),
+            membership: Membership::clone(&node.membership()),
         })
     }
 }

@@ -165,6 +165,9 @@ pub struct Settings {
     pub replicas: u8,
     /// The region that leads the tablets; the first one, if none is named.
     pub leader: String,
+    /// Whether the cluster spreads replicas and leaders evenly over the nodes that placement allows.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub balance: bool,
     /// The uncertainty of clocks: half of TrueTime's interval.
     pub epsilon: Span,
     /// How it behaves.
@@ -223,6 +226,7 @@ impl Default for Settings {
             nodes: 1,
             replicas: 3,
             leader: String::new(),
+            balance: false,
             epsilon: Span::millis(4),
             clocks: Clocks::default(),
             skew: Span::default(),

@@ -265,6 +265,12 @@ impl Replica {
         self.handing.heartbeats.upgrade()?.take(self, term, at)
     }
 
+    /// The highest timestamp that was [taken](Replica::take) here. A successor begins above it.
+    #[must_use]
+    pub fn taken(&self) -> Timestamp {
+        self.pulse.taken()
+    }
+
     /// The index of the last entry that is applied here. A view of the data that is opened after
     /// this returns has it.
     #[must_use]
@@ -338,17 +344,25 @@ impl Replica {
         // Who is elected by the new ones must hear from them of what this leader has done.
         self.pulse.set_next_voters(voters.to_vec());
         let changed = match self.lease_of_all().await {
-            Ok(()) => {
-                let voters = voters.iter().map(|voter| voter.get()).collect();
-                let voters = ChangeMembers::ReplaceAllVoters(voters);
-                changed(self.raft.change_membership(voters, true).await)
-            }
+            Ok(()) => self.replace_voters_without_lease(voters).await,
             Err(error) => Err(error),
         };
         self.pulse.set_next_voters(Vec::new());
         changed?;
         self.handing.env.reach(failpoints::REPLACED).await;
         Ok(())
+    }
+
+    /// [`Replica::replace_voters`] for a group whose leaders take no timestamps, and so need no lease.
+    ///
+    /// # Errors
+    /// [`ProposeError`].
+    pub async fn replace_voters_without_lease(
+        &self,
+        voters: &[NodeId],
+    ) -> Result<(), ProposeError> {
+        let voters = ChangeMembers::ReplaceAllVoters(voters.iter().map(|it| it.get()).collect());
+        changed(self.raft.change_membership(voters, true).await)
     }
 
     /// Waits until what this leader has taken lies within its lease.
@@ -411,6 +425,12 @@ impl Replica {
             heartbeats.is_steady(self, member, long)
                 && !heartbeats.uncertainty().is_bound_by_old_promises(member)
         })
+    }
+
+    /// Whether a node answers the heartbeats that this one sends as a leader.
+    #[must_use]
+    pub fn hears(&self, member: NodeId) -> bool {
+        self.handing.heartbeats.upgrade().is_some_and(|heartbeats| heartbeats.hears(member))
     }
 
     /// Hands leadership to `to` as soon as it holds what is in the log now, or after a moment: it

@@ -321,6 +321,11 @@ pub trait Tablets: Debug + Send + Sync {
         to: NodeId,
     ) -> Result<(), TxnError>;
 
+    /// Moves all replicas off a node and removes it from the cluster. False if it was removed before.
+    async fn decommission(&self, _node: NodeId) -> Result<bool, TxnError> {
+        Err(TxnError::Refused { message: "these tablets have no nodes".to_owned(), hint: None })
+    }
+
     /// The tablet's leader, as far as this node knows.
     fn leader(&self, tablet: &TabletDescriptor) -> NodeId;
 

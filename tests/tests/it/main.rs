@@ -22,6 +22,7 @@ mod latency;
 mod layering;
 mod limits;
 mod lost_snapshot;
+mod membership;
 mod migration;
 mod nodes;
 mod parameters;

@@ -15,7 +15,7 @@ use crate::api::{
     CommitProtocol, Committed, Hold, OwnWrites, Procedures, ReadAt, TabletLock, TabletRead,
     TabletStatus, TxnError, TxnLock, WriteRequest,
 };
-use crate::gateway::engine::{Commits, Engine, Maintenance, Reads, Route};
+use crate::gateway::engine::{Commits, Engine, Layout, Maintenance, Reads, Route};
 use crate::gateway::{Node, NodeParts, Transaction, rpc};
 use crate::tablets::map::system_tablet;
 
@@ -34,7 +34,7 @@ pub(crate) async fn start(
     voters: (usize, Option<super::Sequencers>),
     options: CalvinOptions,
 ) -> Result<Arc<Node>, TxnError> {
-    let system = system_tablet(parts.members.iter().map(|member| member.id).collect());
+    let system = system_tablet(parts.roster.members().iter().map(|member| member.id).collect());
     let retention = parts.retention;
     let (calvin, epochs) = Calvin::start(&parts, voters, options).await?;
     let node = Node::assemble(parts, system, Box::new(CalvinEngine(calvin)));
@@ -182,10 +182,14 @@ impl Maintenance for CalvinEngine {
         let calvin = &self.0;
         let through = calvin.visible();
         let view = node.storage().data.snapshot()?;
-        let nodes = node.members().iter().map(|member| member.id).collect();
+        let nodes = node.current_members().iter().map(|member| member.id).collect();
         let mut tablets = vec![system_tablet(nodes)];
         let live = partitions::live(&view, through)?.into_iter();
-        tablets.extend(live.filter(|tablet| calvin.partitions.has(tablet.id)));
+        for mut tablet in live.filter(|tablet| calvin.partitions.has(tablet.id)) {
+            // Nodes may have joined or left since its row was written.
+            self.locate(&mut tablet);
+            tablets.push(tablet);
+        }
         let status = |descriptor: TabletDescriptor| {
             let size_bytes = view.size_of(&descriptor.range)?;
             Ok(TabletStatus {
@@ -212,7 +216,8 @@ impl Maintenance for CalvinEngine {
     }
 
     fn group(&self, _: &Node, id: TabletId) -> Option<TabletDescriptor> {
-        self.0.descriptor(id)
+        let sequencer = self.0.sequencer(id)?;
+        Some(TabletDescriptor { voters: sequencer.replica.status().voters, ..sequencer.wanted() })
     }
 
     fn leads_map(&self, _: &Node) -> bool {

@@ -62,8 +62,7 @@ pub(crate) async fn relay(node: Weak<Node>) {
             continue;
         };
         node.ask_to_close_one(place, wanted);
-        let others = node.members().iter().filter(|member| member.id != node.id());
-        let others: Vec<_> = others.map(|member| member.id).collect();
+        let others = node.peers();
         let Some(other) = others.get(turn % others.len().max(1)) else { continue };
         turn += 1;
         let request = Request::Epochs { place, after, wanted };
@@ -445,11 +444,10 @@ impl Node {
 
     /// Tells all other nodes how far this one is. Whether all have heard it.
     pub(super) async fn tell_others(&self, done: Done) -> bool {
-        let others = self.members().iter().filter(|member| member.id != self.id());
-        let told = others.map(|member| {
+        let told = self.peers().into_iter().map(|peer| {
             let (from, through, digest) = (self.id(), done.through, done.digest);
             let request = Request::Executed { from, through, digest };
-            self.ask::<()>(member.id, group_id(0), request, Effect::Repeatable)
+            self.ask::<()>(peer, group_id(0), request, Effect::Repeatable)
         });
         join_all(told).await.iter().all(Result::is_ok)
     }

@@ -1,6 +1,7 @@
 //! The Raft groups of the sequencers: their order, and who votes in each.
 //!
-//! Both are fixed when a cluster is created, and must be the same on all its nodes.
+//! The order is fixed when a cluster is created. All of its first nodes must derive the same order and
+//! the same first voters. Later voters are in the membership ([`super::relocation`]).
 
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use meridian_storage::{KeyRange, NodeId, Storage};
 
 use super::sequencer;
 use crate::api::Member;
+use crate::tablets::membership::SequencerRecord;
 
 /// The voters of each sequencer, its preferred leader first. Sequencers take their turns within an
 /// epoch in this order.
@@ -92,27 +94,46 @@ impl Sequencers {
     }
 
     /// The sequencer of a region.
-    pub(super) fn led_in(&self, region: &str, members: &[Member]) -> Option<usize> {
+    fn led_in(&self, region: &str, members: &[Member]) -> Option<usize> {
         let is_there =
             |node: &NodeId| members.iter().any(|it| it.id == *node && it.region == region);
         self.0.iter().position(|voters| voters.first().is_some_and(is_there))
     }
 
-    /// The groups. All other members follow without voting.
-    pub(super) fn groups(&self, members: &[Member]) -> Vec<TabletDescriptor> {
-        let group = |(place, voters): (usize, &Vec<NodeId>)| TabletDescriptor {
-            id: sequencer::group_id(place),
-            generation: Generation::FIRST,
-            range: KeyRange::new([], Some(Vec::new())),
-            sticky: false,
-            root_key: Vec::new(),
-            preferred_leader: voters.first().copied().unwrap_or(NodeId::new(0)),
-            voters: voters.clone(),
-            read_only: members.iter().map(|it| it.id).filter(|it| !voters.contains(it)).collect(),
-            placement: Placement::default(),
+    /// The sequencers of a new cluster, as the membership lists them.
+    pub(super) fn records(&self, members: &[Member]) -> Vec<SequencerRecord> {
+        let record = |voters: &Vec<NodeId>| {
+            let leader = members.iter().find(|member| Some(&member.id) == voters.first());
+            let region = leader.map(|member| member.region.clone()).unwrap_or_default();
+            SequencerRecord { region, first_voters: voters.clone(), voters: voters.clone() }
         };
-        self.0.iter().enumerate().map(group).collect()
+        self.0.iter().map(record).collect()
     }
+}
+
+/// The group of a sequencer with these voters. All other members follow without voting.
+pub(super) fn group(place: usize, voters: &[NodeId], members: &[Member]) -> TabletDescriptor {
+    TabletDescriptor {
+        id: sequencer::group_id(place),
+        generation: Generation::FIRST,
+        range: KeyRange::new([], Some(Vec::new())),
+        sticky: false,
+        root_key: Vec::new(),
+        preferred_leader: voters.first().copied().unwrap_or(NodeId::new(0)),
+        voters: voters.to_vec(),
+        read_only: members.iter().map(|it| it.id).filter(|it| !voters.contains(it)).collect(),
+        placement: Placement::default(),
+    }
+}
+
+/// The sequencer that a region's nodes send their input to: its own, or else the nearest.
+pub(super) fn home(region: &str, sequencers: &[SequencerRecord], members: &[Member]) -> usize {
+    let distance = |(_, sequencer): &(usize, &SequencerRecord)| {
+        let leader = members.iter().find(|member| Some(&member.id) == sequencer.voters.first());
+        let is_elsewhere = leader.is_none_or(|leader| leader.region != region);
+        (sequencer.region != region, is_elsewhere, leader.map_or(Duration::MAX, |it| it.round_trip))
+    };
+    sequencers.iter().enumerate().min_by_key(distance).map_or(0, |(place, _)| place)
 }
 
 #[cfg(test)]
@@ -132,7 +153,8 @@ mod tests {
     fn a_group_votes_in_as_many_regions_as_it_can_and_is_led_from_its_own() {
         let members = members(&["a", "b", "a", "c", "b"]);
         let numbers = |nodes: &[NodeId]| nodes.iter().map(|n| n.get()).collect::<Vec<_>>();
-        let groups = Sequencers::in_order(&members, 3).groups(&members);
+        let Sequencers(voters) = Sequencers::in_order(&members, 3);
+        let groups: Vec<_> = voters.iter().map(|voters| group(0, voters, &members)).collect();
         let voters: Vec<_> = groups.iter().map(|group| numbers(&group.voters)).collect();
         assert_eq!(voters, [[1, 2, 4], [2, 4, 1], [4, 1, 2]]);
         assert!(groups.iter().all(|group| numbers(&group.read_only) == [3, 5]));

@@ -1,4 +1,4 @@
-//! Periodic maintenance: keeps each sequencer led from its region, compares the digests of
+//! Periodic maintenance: keeps each sequencer where it should be, compares the digests of
 //! replicas, truncates the input logs, and runs MVCC garbage collection.
 
 use std::collections::BTreeSet;
@@ -13,8 +13,8 @@ use super::execute::record;
 use super::executor::{EXECUTOR, Event};
 use super::node::Calvin;
 use super::progress::{DONE, Done};
-use super::sequencer::Sequencer;
-use super::{Task, gateway, sequencer};
+
+use super::{Task, gateway, relocation, sequencer};
 use crate::api::TxnError;
 use crate::gateway::garbage::{find_horizon, look_at};
 use crate::gateway::{Node, garbage};
@@ -45,7 +45,7 @@ async fn run(node: Weak<Node>, retention: Duration) {
         let Some(node) = node.upgrade() else { return };
         let Some(calvin) = node.calvin() else { return };
         for sequencer in calvin.sequencers.iter().filter(|it| it.replica.leads().is_some()) {
-            lead(&node, sequencer).await;
+            relocation::reconfigure(&node, sequencer).await;
         }
         let done = calvin.progress().done;
         if done.through > told {
@@ -61,20 +61,6 @@ async fn run(node: Weak<Node>, retention: Duration) {
         if let Err(error) = calvin.forget(&node, retention) {
             tracing::debug!(%error, "could not truncate the sequencer log");
         }
-    }
-}
-
-/// What a sequencer's leader sees to: that new nodes follow, and that it is led from its region.
-async fn lead(node: &Node, sequencer: &Sequencer) {
-    let Sequencer { replica, descriptor, .. } = sequencer;
-    let known = replica.status().matched;
-    if let Some(new) = descriptor.read_only.iter().find(|other| !known.contains_key(other)) {
-        // If it fails, it is found missing the next time.
-        let _ = node.env().timeout(INTERVAL, Box::pin(replica.add_learner(*new))).await;
-    }
-    let preferred = descriptor.preferred_leader;
-    if preferred != node.id() && replica.is_steady(preferred) {
-        replica.transfer_leader(preferred).await;
     }
 }
 
@@ -126,9 +112,8 @@ impl Calvin {
     /// which a lagging node can take a copy from another of its partition.
     fn forget(&self, node: &Node, retention: Duration) -> Result<(), TxnError> {
         let told = self.told.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let others = node.members().iter().filter(|member| member.id != node.id());
-        let others =
-            others.map(|member| told.get(&member.id).map_or(Timestamp::MIN, |told| told.0));
+        let progress = |peer| told.get(&peer).map_or(Timestamp::MIN, |told| told.0);
+        let others = node.peers().into_iter().map(progress);
         let own = self.progress().done.through;
         let through = others.min().unwrap_or(Timestamp::MAX).max(own.minus(retention)).min(own);
         let through = through.min(self.lagging_partition().unwrap_or(Timestamp::MAX));

@@ -49,7 +49,8 @@
 //! * Nobody waits for a lock that another session holds: FOR UPDATE is a read that is validated, and NOWAIT and SKIP LOCKED
 //!   find nothing locked.
 //! * All transactions wait while a very large one is written ([`large`]).
-//! * Who votes in the sequencers' groups is fixed when the cluster is created. Nodes that come later follow.
+//! * The number of sequencers is fixed when the cluster is created. A region that is added later uses the nearest one.
+//! * A node keeps its partition. When a node is lost, no other takes over its partition until one is added.
 
 mod calendar;
 mod checkpoint;
@@ -68,6 +69,7 @@ mod partitions;
 mod progress;
 mod reads;
 mod reexecution;
+mod relocation;
 mod requests;
 mod schedule;
 mod sequencer;

@@ -20,9 +20,11 @@ use super::progress::{DONE, Done, Progress, RULES};
 use super::sequencer::{Driver, Log, Sequencer};
 use super::validate::Rules;
 use super::votes::Votes;
-use super::{CalvinOptions, checkpoint, sequencer};
-use crate::api::{Member, Procedures, TxnError, TxnId, decode, encode};
+use super::{CalvinOptions, checkpoint, groups, sequencer};
+use crate::api::{Procedures, TxnError, TxnId, decode, encode};
 use crate::gateway::NodeParts;
+use crate::gateway::membership::Roster;
+use crate::tablets::membership::SequencerRecord;
 
 /// Where a node remembers how the cluster counts epochs.
 const CALENDAR: &[u8] = b"calvin/calendar";
@@ -30,7 +32,7 @@ const CALENDAR: &[u8] = b"calvin/calendar";
 /// And into how many partitions everything is divided.
 const PARTITIONS: &[u8] = b"calvin/partitions";
 
-/// And who votes in each sequencer's group.
+/// And who voted in each sequencer's group at first.
 const VOTERS: &[u8] = b"calvin/voters";
 
 /// Rows that had come into other partitions by then are removed here.
@@ -80,16 +82,21 @@ pub(crate) fn has_data(view: &DataSnapshot) -> Result<bool, TxnError> {
 }
 
 /// Writes what a new node begins with, and refuses the data of a cluster with other options. Returns the
-/// cluster's sequencers: the stored ones, or else those that are `given`, or else those of the members' order.
+/// cluster's sequencers: those of the replicated membership, or else the stored ones, or else those that are
+/// `given`, or else those of the members' order.
 fn create(
     data: &DataStore,
     (epoch, partitions): (Duration, usize),
-    (members, voters): (&[Member], usize),
+    (roster, voters): (&Roster, usize),
     given: Option<Sequencers>,
-) -> Result<(Calendar, Sequencers), TxnError> {
-    let view = data.snapshot()?;
-    let in_order = Sequencers::in_order(members, voters);
-    let calendar = Calendar::new(epoch, in_order.0.len());
+) -> Result<(Calendar, Vec<SequencerRecord>), TxnError> {
+    let (view, membership, members) = (data.snapshot()?, roster.membership(), roster.members());
+    let replicated = Some(membership.sequencers.clone()).filter(|_| membership.version > 0);
+    let in_order = Sequencers::in_order(&members, voters);
+    if replicated.is_none() {
+        Partitions::check(partitions, &members)?;
+    }
+    let calendar = Calendar::new(epoch, replicated.as_ref().map_or(in_order.0.len(), Vec::len));
     if let Some(known) = view.record(CALENDAR)? {
         let known: Calendar = decode(&known)?;
         let divided = view.record(PARTITIONS)?.map_or(Ok(1), |divided| decode(&divided))?;
@@ -99,25 +106,29 @@ fn create(
                 "The epoch length and the numbers of regions and partitions cannot be changed.",
             ));
         }
+        if let Some(replicated) = replicated {
+            return Ok((calendar, replicated));
+        }
         let stored = view.record(VOTERS)?.map(|voters| decode(&voters).map(Sequencers));
         let stored = stored.transpose()?.unwrap_or_else(|| in_order.clone());
         // A node that is added later derives the voters from the same list, unless it is told.
-        if !stored.fit(members) || (given.is_none() && stored != in_order) {
+        if !stored.fit(&members) || (given.is_none() && stored != in_order) {
             return Err(TxnError::refused(
                 "this list of nodes would change the voters of the sequencers",
                 "Keep the first nodes as they were, and add new ones at the end, in a region that has no fewer than the \
                  others.",
             ));
         }
-        return Ok((calendar, stored));
+        return Ok((calendar, stored.records(&members)));
     }
-    let sequencers = given.unwrap_or(in_order);
+    let sequencers = replicated.unwrap_or_else(|| given.unwrap_or(in_order).records(&members));
+    let first_voters: Vec<&[NodeId]> = sequencers.iter().map(|it| &it.first_voters[..]).collect();
     let mut batch = WriteBatch::new();
     batch.put_record(CALENDAR, encode(&calendar)?);
-    batch.put_record(VOTERS, encode(&sequencers.0)?);
+    batch.put_record(VOTERS, encode(&first_voters)?);
     batch.put_record(PARTITIONS, encode(&partitions)?);
-    for (place, group) in sequencers.groups(members).iter().enumerate() {
-        sequencer::create(place, group, &mut batch)?;
+    for (place, voters) in first_voters.iter().enumerate() {
+        sequencer::create(place, &groups::group(place, voters, &members), &mut batch)?;
     }
     data.commit(batch)?;
     Ok((calendar, sequencers))
@@ -131,24 +142,26 @@ impl Calvin {
         (voters, given): (usize, Option<Sequencers>),
         options: CalvinOptions,
     ) -> Result<(Arc<Self>, mpsc::UnboundedReceiver<(usize, Timestamp)>), TxnError> {
-        let NodeParts { members, env, clock, host, transport, registry, .. } = parts;
-        let (id, data) = (parts.id, &parts.storage.data);
+        let NodeParts { roster, env, clock, host, transport, registry, .. } = parts;
+        let (data, members) = (&parts.storage.data, roster.members());
         let CalvinOptions { epoch, partitions: count } = options;
-        let partitions = Partitions::new(count, id, members)?;
-        let (calendar, layout) = create(data, (epoch, count), (members, voters), given)?;
-        let groups = layout.groups(members);
+        let (calendar, records) = create(data, (epoch, count), (roster, voters), given)?;
+        roster.complete(|membership| membership.sequencers.clone_from(&records));
+        let partitions = Partitions::new(count, roster.own(), &roster.membership(), &members);
         let internal = |error: std::io::Error| TxnError::Internal(error.to_string());
         // The logs must not remember what the data file has forgotten.
         host.flush().await.map_err(internal)?;
         let (events, occurred) = mpsc::unbounded_channel();
         let (others, waiting) = mpsc::unbounded_channel();
         let (mut sequencers, mut drivers) = (Vec::new(), Vec::new());
-        for (place, descriptor) in groups.into_iter().enumerate() {
+        for (place, record) in records.iter().enumerate() {
+            let descriptor = groups::group(place, &record.voters, &members);
             let log = Arc::new(Log::open(place, calendar, &data.snapshot()?, events.clone())?);
             let replica = host.open(descriptor.id, Arc::clone(&log) as Arc<_>, None).await;
             let (wishes, wished) = mpsc::unbounded_channel();
             let replica = replica.map_err(internal)?;
-            let sequencer = Arc::new(Sequencer { descriptor, replica, log, wishes });
+            let sequencer =
+                Arc::new(Sequencer { wanted: Mutex::new(descriptor), replica, log, wishes });
             sequencers.push(Arc::clone(&sequencer));
             let (env, clock, others) = (Arc::clone(env), Arc::clone(clock), others.clone());
             drivers.push((Driver { place, env, clock, calendar, sequencer, others }, wished));
@@ -157,8 +170,6 @@ impl Calvin {
         let read = |name: &[u8]| view.record(name);
         let done = read(DONE)?.map_or(Ok(Done::default()), |done| decode(&done))?;
         let rules = read(RULES)?.map_or(Ok(Rules::default()), |rules| decode(&rules))?;
-        let own = members.iter().find(|member| member.id == id).map(|member| &member.region);
-        let home = own.and_then(|own| layout.led_in(own, members));
         let progress = Progress::new(done, rules);
         let cleared = read(CLEARED)?.map_or(Ok(Timestamp::MIN), |cleared| decode(&cleared))?;
         let maps = Maps::read(&view, &partitions, cleared)?;
@@ -173,7 +184,7 @@ impl Calvin {
             votes: Votes::default(),
             calendar,
             sequencers,
-            home: home.unwrap_or_default(),
+            home: groups::home(&roster.own().region, &records, &members),
             visible: watch::Sender::new(progress.done.through),
             progress: Mutex::new(progress),
             missing: Mutex::default(),
@@ -262,22 +273,22 @@ impl Calvin {
 
     /// Whether each sequencer is led from its region, as far as this node knows.
     pub(crate) fn is_led_at_home(&self) -> bool {
-        self.sequencers.iter().all(|it| it.replica.leader() == Some(it.descriptor.preferred_leader))
+        self.sequencers.iter().all(|it| it.replica.leader() == Some(it.wanted().preferred_leader))
     }
 
     /// The sequencer whose group that is.
     pub(super) fn sequencer(&self, group: TabletId) -> Option<&Arc<Sequencer>> {
-        self.sequencers.iter().find(|sequencer| sequencer.descriptor.id == group)
+        self.sequencers.iter().find(|sequencer| sequencer.replica.group() == group)
     }
 
-    /// All sequencers' groups.
+    /// All sequencers' groups, as they should be.
     pub(crate) fn groups(&self) -> Vec<TabletDescriptor> {
-        self.sequencers.iter().map(|sequencer| sequencer.descriptor.clone()).collect()
+        self.sequencers.iter().map(|sequencer| sequencer.wanted()).collect()
     }
 
-    /// A sequencer's group.
+    /// A sequencer's group, as it should be.
     pub(crate) fn descriptor(&self, group: TabletId) -> Option<TabletDescriptor> {
-        self.sequencer(group).map(|sequencer| sequencer.descriptor.clone())
+        self.sequencer(group).map(|sequencer| sequencer.wanted())
     }
 
     /// Whether this node has the same partition as another, and needs no copy itself.
@@ -309,7 +320,7 @@ impl Calvin {
     /// Stands for election in the sequencer of this node's region, if it should lead that.
     pub(crate) async fn claim_leadership(&self) {
         for sequencer in &self.sequencers {
-            if sequencer.descriptor.preferred_leader == sequencer.replica.node() {
+            if sequencer.wanted().preferred_leader == sequencer.replica.node() {
                 sequencer.replica.stand().await;
             }
         }

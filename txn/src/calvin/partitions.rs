@@ -2,7 +2,7 @@
 //!
 //! The nodes of a region have one copy of everything between them, a *replica group*, or several: each has one *partition*,
 //! the nth node of a region that of that number, and they are counted anew where there are more nodes than partitions
-//! (Thomson et al., section 2). In which partition a tablet lies follows from its number, so that all know it without being
+//! (Thomson et al., section 2). A node that joins later gets the partition with the fewest nodes. In which partition a tablet lies follows from its number, so that all know it without being
 //! told; one that is moved gets a new number. The system tablet is on every node: the catalog, the directory, sequences.
 //!
 //! Where tablets begin and end is as of a place in the order ([`Tablets`]): it changes with the directory's rows, and nothing
@@ -10,7 +10,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
 
 use meridian_replication::TabletDescriptor;
 use meridian_storage::{DataSnapshot, Direction, KeyRange, NodeId, TabletId};
@@ -19,6 +20,7 @@ use meridian_truetime::Timestamp;
 use super::Change;
 use crate::api::{Member, Mutation, ReadSet, TxnError};
 use crate::tablets::map::{DirectoryRow, SYSTEM_TABLET, directory_range, system_tablet};
+use crate::tablets::membership::{Membership, NodeRecord};
 
 /// Which node has which partition.
 #[derive(Debug)]
@@ -26,33 +28,65 @@ pub(crate) struct Partitions {
     count: usize,
     /// That of this node.
     own: usize,
-    /// Each node with its own, the nearest first.
-    nodes: Vec<(NodeId, usize)>,
+    id: NodeId,
+    /// Each node with its own: this one, then the nearest first, and those that are away last.
+    nodes: RwLock<Arc<[(NodeId, usize)]>>,
 }
 
 impl Partitions {
+    /// Checks that a new cluster with these nodes can have so many partitions.
+    ///
     /// # Errors
     /// When a region has fewer nodes than there are partitions.
-    pub(super) fn new(count: usize, id: NodeId, members: &[Member]) -> Result<Self, TxnError> {
+    pub(super) fn check(count: usize, members: &[Member]) -> Result<(), TxnError> {
         let mut regions: BTreeMap<&str, usize> = BTreeMap::new();
-        let mut nodes = Vec::new();
         for member in members {
-            let before = regions.entry(&member.region).or_default();
-            nodes.push((member, *before % count.max(1)));
-            *before += 1;
+            *regions.entry(&member.region).or_default() += 1;
         }
-        if let Some((region, nodes)) = regions.iter().find(|(_, nodes)| **nodes < count) {
-            return Err(TxnError::refused(
+        match regions.iter().find(|(_, nodes)| **nodes < count) {
+            None => Ok(()),
+            Some((region, nodes)) => Err(TxnError::refused(
                 format!(
                     "{count} partitions need as many nodes in each region, and {region} has {nodes}"
                 ),
                 "Every region has a copy of everything. Use fewer partitions or more nodes.",
-            ));
+            )),
         }
-        nodes.sort_by_key(|(member, _)| (member.id != id, member.round_trip, member.id));
-        let nodes: Vec<_> = nodes.into_iter().map(|(member, own)| (member.id, own)).collect();
-        let own = nodes.first().map_or(0, |(_, own)| *own);
-        Ok(Self { count, own, nodes })
+    }
+
+    /// The partitions as the node `own` sees them.
+    pub(super) fn new(
+        count: usize,
+        own: &NodeRecord,
+        membership: &Membership,
+        members: &[Member],
+    ) -> Self {
+        let partitions = Self { count, own: own.partition, id: own.id, nodes: RwLock::default() };
+        partitions.set_members(membership, members);
+        partitions
+    }
+
+    /// A node never changes its partition, so this changes only who can be asked.
+    pub(super) fn set_members(&self, membership: &Membership, members: &[Member]) {
+        let mut others: Vec<(&NodeRecord, Duration)> = members
+            .iter()
+            .filter(|member| member.id != self.id)
+            .filter_map(|member| Some((membership.node(member.id)?, member.round_trip)))
+            .collect();
+        others.sort_by_key(|(node, round_trip)| (node.is_away, *round_trip, node.id));
+        let others = others.into_iter().map(|(node, _)| (node.id, node.partition));
+        let nodes = [(self.id, self.own)].into_iter().chain(others).collect();
+        *self.nodes.write().unwrap_or_else(PoisonError::into_inner) = nodes;
+    }
+
+    /// The nodes whose partitions satisfy a condition.
+    fn nodes(&self, wanted: impl Fn(usize) -> bool) -> Vec<NodeId> {
+        let nodes = self.nodes.read().unwrap_or_else(PoisonError::into_inner);
+        nodes.iter().filter(|(_, partition)| wanted(*partition)).map(|(node, _)| *node).collect()
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.count
     }
 
     /// Whether every node has everything.
@@ -74,8 +108,7 @@ impl Partitions {
     /// The nodes that have a tablet, the nearest first.
     pub(crate) fn holders(&self, tablet: TabletId) -> Vec<NodeId> {
         let partition = self.of(tablet);
-        let has = |(_, own): &&(NodeId, usize)| partition.is_none_or(|partition| partition == *own);
-        self.nodes.iter().filter(has).map(|(node, _)| *node).collect()
+        self.nodes(|own| partition.is_none_or(|partition| partition == own))
     }
 
     /// The least number from this one on whose tablet lies on a node.
@@ -86,8 +119,7 @@ impl Partitions {
 
     /// The nodes that have a partition, the nearest first.
     pub(super) fn with(&self, partition: usize) -> impl Iterator<Item = NodeId> {
-        let has = move |(_, own): &&(NodeId, usize)| partition == *own;
-        self.nodes.iter().filter(has).map(|(node, _)| *node)
+        self.nodes(|own| own == partition).into_iter()
     }
 
     /// The other nodes that have what this one has, the nearest first.
@@ -320,7 +352,6 @@ impl Tablets {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
 
     use meridian_replication::{Generation, Placement};
 
@@ -328,6 +359,7 @@ mod tests {
     use crate::tablets::map::directory_gone;
     use crate::tablets::map::directory_put;
     use crate::tablets::map::table_range;
+    use crate::tablets::membership::Contact;
 
     fn members(regions: &[&str]) -> Vec<Member> {
         let member = |(id, region): (u64, &&str)| Member {
@@ -336,6 +368,13 @@ mod tests {
             round_trip: Duration::from_millis(id * 10),
         };
         (1..).zip(regions).map(member).collect()
+    }
+
+    fn partitions(count: usize, node: u64, members: &[Member]) -> Partitions {
+        Partitions::check(count, members).expect("enough nodes");
+        let membership = Membership::configured(members, count, |_| Contact::default());
+        let own = membership.node(NodeId::new(node)).expect("a member");
+        Partitions::new(count, own, &membership, members)
     }
 
     fn descriptor(id: u64, start: &[u8], end: &[u8]) -> TabletDescriptor {
@@ -361,7 +400,7 @@ mod tests {
     fn each_region_has_everything() {
         let members = members(&["a", "a", "b", "b", "b"]);
         let id = |node: NodeId| node.get();
-        let at = |node| Partitions::new(2, NodeId::new(node), &members).expect("enough nodes");
+        let at = |node| partitions(2, node, &members);
         for (tablet, holders) in [(1, [1, 2, 3, 4, 5].as_slice()), (2, &[1, 3, 5]), (3, &[2, 4])] {
             let tablet = TabletId::new(tablet);
             assert_eq!(at(1).holders(tablet).into_iter().map(id).collect::<Vec<_>>(), holders);
@@ -371,7 +410,7 @@ mod tests {
         }
         assert_eq!(at(3).equals().map(id).collect::<Vec<_>>(), [1, 5]);
         assert_eq!(at(3).holders(TabletId::new(2))[0].get(), 3, "nobody is nearer");
-        let few = Partitions::new(3, NodeId::new(1), &members).expect_err("a has two");
+        let few = Partitions::check(3, &members).expect_err("a has two");
         assert!(few.to_string().contains("a has 2"), "{few}");
     }
 
@@ -392,7 +431,7 @@ mod tests {
 
         let members = members(&["a", "a", "a"]);
         let share = |node, change: &Change| {
-            let partitions = Partitions::new(3, NodeId::new(node), &members).expect("enough");
+            let partitions = partitions(3, node, &members);
             let Share { here, others, part } = partitions.share(change, &tablets);
             (here, others.into_iter().collect::<Vec<_>>(), part.map(|part| part.reads.ranges.len()))
         };

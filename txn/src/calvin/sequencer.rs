@@ -23,6 +23,7 @@ use super::epochs::Epochs;
 use super::executor::Event;
 use crate::api::{TxnError, decode, encode};
 use crate::failpoints;
+use crate::gateway::lock;
 
 /// The groups' ids begin here, above those of all tablets.
 const FIRST: u64 = 1 << 40;
@@ -343,10 +344,17 @@ pub(super) enum Wish {
 /// A sequencer as one node has it.
 #[derive(Debug)]
 pub(super) struct Sequencer {
-    pub(super) descriptor: TabletDescriptor,
+    /// Its group as the membership wants it. The Raft configuration follows.
+    pub(super) wanted: Mutex<TabletDescriptor>,
     pub(super) replica: Replica,
     pub(super) log: Arc<Log>,
     pub(super) wishes: UnboundedSender<Wish>,
+}
+
+impl Sequencer {
+    pub(super) fn wanted(&self) -> TabletDescriptor {
+        lock(&self.wanted).clone()
+    }
 }
 
 /// What a sequencer's leader works with.
@@ -365,8 +373,8 @@ type Collected = (Input, Moment, oneshot::Sender<Result<(), TxnError>>);
 
 impl Driver {
     fn not_leader(&self) -> TxnError {
-        let Sequencer { descriptor, replica, .. } = &*self.sequencer;
-        TxnError::NotLeader { tablet: descriptor.id, leader: replica.probable_leader() }
+        let replica = &self.sequencer.replica;
+        TxnError::NotLeader { tablet: replica.group(), leader: replica.probable_leader() }
     }
 
     /// Closes epochs whenever this node leads, for as long as it lives.
@@ -482,7 +490,7 @@ impl Driver {
             Err(error) => Err(ProposeError::Unknown(error.to_string())),
         };
         let leads = !matches!(submitted, Err(ProposeError::NotLeader { .. }));
-        let id = self.sequencer.descriptor.id;
+        let id = self.sequencer.replica.group();
         self.env.spawn(async move {
             let logged = logged(id, submitted).await;
             for tell in tells {

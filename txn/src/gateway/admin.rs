@@ -10,7 +10,8 @@ use meridian_storage::{KeyRange, NodeId, TabletId};
 use super::Node;
 use crate::api::TxnError;
 use crate::tablets::map::{SYSTEM_TABLET, table_of};
-use crate::tablets::placement::{Current, Target, allocate};
+use crate::tablets::membership::NodeState;
+use crate::tablets::placement::{Current, Target};
 use crate::tablets::split::directory_begins;
 
 /// How long a replica may take to move, before whoever waits for it is told that it goes on.
@@ -103,6 +104,7 @@ impl Node {
                 self.split_at(end.clone(), false).await?;
             }
         }
+        self.set_pinned(range, false).await?;
         self.engine().place(self, range, change).await
     }
 
@@ -117,7 +119,7 @@ impl Node {
             read_only: &descriptor.read_only,
             preferred_leader: descriptor.preferred_leader,
         };
-        let (target, preferred_leader) = allocate(&placement, self.members(), current)?;
+        let (target, preferred_leader) = self.allocate(&placement, current)?;
         Ok((placement, preferred_leader, target))
     }
 
@@ -127,7 +129,7 @@ impl Node {
         match self.tablet_map().get(tablet) {
             Some(_) if tablet == SYSTEM_TABLET => Err(TxnError::refused(
                 "the system tablet cannot be moved",
-                "Its replicas are on the cluster's first nodes.",
+                "Its replicas move when their nodes are decommissioned.",
             )),
             Some(descriptor) => Ok(descriptor),
             None => Err(TxnError::refused(
@@ -172,12 +174,16 @@ impl Node {
     ) -> Result<Target, TxnError> {
         let tablet = descriptor.id;
         let hint = "meridian.tablets shows where its replicas are.";
-        let Some(member) = self.members().iter().find(|member| member.id == to) else {
+        let Some(member) = self.member(to) else {
             return Err(TxnError::refused(
                 format!("there is no {to}"),
                 "meridian.nodes shows the nodes.",
             ));
         };
+        if self.membership().state_of(to) == Some(NodeState::Decommissioning) {
+            let message = format!("{to} is being decommissioned");
+            return Err(TxnError::refused(message, "meridian.nodes shows the nodes."));
+        }
         if !descriptor.replicas().any(|node| node == from) {
             return Err(TxnError::refused(format!("{tablet} has no replica on {from}"), hint));
         }

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use meridian_replication::{PlacementChange, TabletDescriptor};
@@ -14,13 +15,18 @@ use meridian_truetime::{Moment, Timestamp};
 
 use super::{Node, Transaction};
 use crate::api::{
-    CommitProtocol, Committed, LeasedRead, OwnWrites, Procedures, ReadAt, TabletLock, TabletRead,
-    TabletStatus, TxnError, TxnLock, WriteRequest,
+    CommitProtocol, Committed, LeasedRead, Member, OwnWrites, Procedures, ReadAt, TabletLock,
+    TabletRead, TabletStatus, TxnError, TxnLock, WriteRequest,
 };
+use crate::tablets::balance::{Group, Move};
+use crate::tablets::membership::Membership;
 use std::any::Any;
 
 /// A transaction protocol, with the replication that it needs.
-pub(crate) trait Engine: Reads + Commits + Layout + Maintenance + Any + Send + Sync {}
+pub(crate) trait Engine:
+    Reads + Commits + Layout + Maintenance + Relocation + Any + Send + Sync
+{
+}
 
 /// How a request finds a node that can answer for a tablet.
 #[derive(Debug)]
@@ -243,4 +249,31 @@ pub(crate) trait Maintenance {
 
     /// Checks the engine's own conditions for a cluster that has converged.
     fn check_converged(&self, nodes: &[Arc<Node>]) -> Result<(), String>;
+}
+
+/// Moves Raft groups and their leadership when nodes join, leave or stop.
+#[async_trait]
+pub(crate) trait Relocation {
+    /// Called with each newer membership, before [`Node::membership`] returns it.
+    fn membership_changed(&self, _membership: &Membership, _members: &[Member]) {}
+
+    /// The epoch length and the number of partitions, if the engine has any. All nodes must agree.
+    fn epoch_and_partitions(&self) -> Option<(Duration, usize)> {
+        None
+    }
+
+    /// The groups that this node leads.
+    fn led_groups(&self, node: &Node) -> Vec<Group>;
+
+    /// Starts a move, unless the group has changed since it was reported.
+    async fn relocate(&self, node: &Node, group: &Group, next: Move) -> Result<(), TxnError>;
+
+    /// Whether this node durably has the rows that no Raft group would copy to it, as of its
+    /// membership.
+    async fn has_caught_up(&self, _node: &Node) -> bool {
+        true
+    }
+
+    /// Hands the leadership of all groups to the given nodes, as far as possible.
+    async fn hand_over(&self, node: &Node, successors: &[NodeId]);
 }

@@ -193,8 +193,7 @@ impl Node {
         let now = self.env().moment();
         let mut replicas: Vec<NodeId> = descriptor.replicas().collect();
         replicas.sort_by_key(|node| {
-            let member = self.members().iter().find(|member| member.id == *node);
-            let distance = member.map_or(Duration::MAX, |member| member.round_trip);
+            let distance = self.distance(*node).unwrap_or(Duration::MAX);
             (self.silent().is_silent(*node, now), Reverse(*node == self.id()), distance, *node)
         });
         replicas

@@ -32,10 +32,9 @@ pub(crate) async fn find_horizon(
 ) -> Option<Timestamp> {
     // Taken before the gateways are asked, and as early as any of their clocks may have it.
     let now = node.clock().now().earliest.minus(node.uncertainty().margin());
-    let asks = node
-        .members()
-        .iter()
-        .map(|member| async { (member.id, node.oldest_read(member.id).await) });
+    let members = node.current_members();
+    let asks =
+        members.iter().map(|member| async { (member.id, node.oldest_read(member.id).await) });
     let (mut oldest, mut may_answer) = (Timestamp::MAX, false);
     for (gateway, answer) in join_all(asks).await {
         match answer {

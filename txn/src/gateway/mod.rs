@@ -6,9 +6,11 @@
 pub(crate) mod admin;
 pub(crate) mod comparison;
 mod deduplication;
+pub(crate) mod departures;
 pub(crate) mod engine;
 mod follower_reads;
 pub(crate) mod garbage;
+pub(crate) mod membership;
 mod reads;
 mod reconcile;
 pub(crate) mod routing;
@@ -31,11 +33,14 @@ use meridian_storage::{NodeId, Storage, TabletId};
 use meridian_truetime::{Env, EnvironmentExt, TrueTime};
 
 use self::deduplication::Deduplicator;
+use self::departures::Departures;
 use self::engine::Engine;
 use self::follower_reads::Silent;
+use self::membership::{Policy, Roster};
 use self::transaction::Held;
 use crate::api::{Member, TabletLock, TabletStatus, TxnError, TxnId};
 use crate::tablets::map::TabletMap;
+use crate::tablets::membership::NodeRecord;
 use crate::tablets::protected_timestamps::Readers;
 use std::any::Any;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -43,7 +48,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// What a node is assembled from, whichever engine it has.
 pub(crate) struct NodeParts {
     pub(crate) id: NodeId,
-    pub(crate) members: Vec<Member>,
+    pub(crate) roster: Roster,
+    pub(crate) policy: Policy,
     pub(crate) env: Env,
     pub(crate) clock: Arc<dyn TrueTime>,
     pub(crate) storage: Storage,
@@ -59,7 +65,9 @@ pub(crate) struct NodeParts {
 /// One node of a cluster.
 pub struct Node {
     id: NodeId,
-    members: Vec<Member>,
+    roster: Roster,
+    policy: Policy,
+    departures: Departures,
     env: Env,
     clock: Arc<dyn TrueTime>,
     storage: Storage,
@@ -102,7 +110,9 @@ impl Node {
         let (first, deduplicator) = (parts.env.random(), Deduplicator::new(parts.env.random()));
         let node = Arc::new_cyclic(|this| Self {
             id: parts.id,
-            members: parts.members,
+            roster: parts.roster,
+            policy: parts.policy,
+            departures: Departures::default(),
             env: parts.env,
             clock: parts.clock,
             storage: parts.storage,
@@ -208,10 +218,19 @@ impl Node {
         self.id
     }
 
-    /// The cluster's nodes.
+    /// The nodes that this node was started with. [`Node::current_members`] includes later changes.
     #[must_use]
     pub fn members(&self) -> &[Member] {
-        &self.members
+        self.roster.configured()
+    }
+
+    /// This node as it was started.
+    pub(crate) fn own_record(&self) -> &NodeRecord {
+        self.roster.own()
+    }
+
+    pub(crate) fn policy(&self) -> Policy {
+        self.policy
     }
 
     /// The node's timers, tasks and chance.

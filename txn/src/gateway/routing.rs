@@ -8,6 +8,7 @@ use meridian_truetime::{EnvironmentExt, Moment};
 use serde::de::DeserializeOwned;
 
 use super::Node;
+use super::departures::Departure;
 use super::engine::Route;
 use super::rpc::{Effect, Rpc};
 use super::search::Search;
@@ -49,7 +50,13 @@ impl Node {
         let mut search = Search::new(self.replicas_of(tablet).await?, self.leader_hint(tablet));
         loop {
             let node = search.node();
-            let error = match attempt(node).await {
+            let outcome = match self.departure(node) {
+                Some(Departure::Closing) => {
+                    Err(TxnError::Unavailable { tablet, reason: format!("{node} is stopping") })
+                }
+                _ => attempt(node).await,
+            };
+            let error = match outcome {
                 Ok(done) => {
                     self.set_leader_hint(tablet, node);
                     return Ok(done);
@@ -81,6 +88,10 @@ impl Node {
             };
             if let Some(pause) = pause {
                 self.pause(pause, deadline, error).await?;
+                // The replicas may have moved off nodes that no longer answer.
+                if let Some(descriptor) = self.known_replicas(tablet) {
+                    search.replicas = descriptor.voters;
+                }
             }
         }
     }
@@ -145,6 +156,14 @@ impl Node {
         }
         self.env().sleep(pause).await;
         Ok(())
+    }
+
+    /// A tablet or group as this node knows it, without asking another.
+    fn known_replicas(&self, tablet: TabletId) -> Option<TabletDescriptor> {
+        match self.engine().route(tablet) {
+            Route::Group(group) => Some(*group),
+            Route::Leader | Route::Copies(_) => self.tablet_map().get(tablet),
+        }
     }
 
     pub(super) async fn replicas_of(&self, tablet: TabletId) -> Result<TabletDescriptor, TxnError> {

@@ -9,10 +9,10 @@ use super::Node;
 use super::routing::{PATIENCE, PAUSE};
 use crate::api::{Mutation, ReadAt, ReadSet, ScanRequest, TxnError, decode, encode};
 use crate::tablets::map::{
-    DirectoryRow, SYSTEM_TABLET, directory_key, directory_range, new_table, table_of, table_range,
-    tablet_counter_key,
+    DirectoryRow, SYSTEM_TABLET, directory_key, directory_range, membership_key, new_table,
+    table_of, table_range, tablet_counter_key,
 };
-use crate::tablets::placement::{Current, allocate};
+use crate::tablets::placement::Current;
 use meridian_replication::Generation;
 
 impl Node {
@@ -53,16 +53,20 @@ impl Node {
         Ok(())
     }
 
-    /// The directory's rows, each with its version.
+    /// The directory's rows, each with its version. Also refreshes the membership.
     pub(crate) async fn directory_rows(&self) -> Result<Vec<(Timestamp, DirectoryRow)>, TxnError> {
-        let mut range = directory_range();
+        let mut range = KeyRange { start: membership_key(), ..directory_range() };
         let mut rows = Vec::new();
         let mut at = self.engine().map_read(self);
         loop {
             let scan = ScanRequest { range: range.clone(), at, limit: u64::MAX, reverse: false };
             let page = self.scan(SYSTEM_TABLET, scan).await?;
             for row in &page.rows {
-                rows.push((row.ts, DirectoryRow::decode(&row.value)?));
+                if row.key == membership_key() {
+                    self.adopt(decode(&row.value)?)?;
+                } else {
+                    rows.push((row.ts, DirectoryRow::decode(&row.value)?));
+                }
             }
             let Some(last) = page.rows.last().filter(|_| page.more) else {
                 return Ok(rows);
@@ -87,7 +91,7 @@ impl Node {
     ) -> Result<TabletDescriptor, TxnError> {
         let placement = self.default_placement().with(change);
         let current = Current { voters: &[], read_only: &[], preferred_leader: self.id() };
-        let (target, preferred_leader) = allocate(&placement, self.members(), current)?;
+        let (target, preferred_leader) = self.allocate(&placement, current)?;
         let mut descriptor = TabletDescriptor {
             id,
             generation: Generation::FIRST,

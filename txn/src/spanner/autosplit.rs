@@ -267,11 +267,13 @@ async fn merge(
     }
     let known = node.tablet_map().all();
     let right = known.iter().find(|known| known.range.start == *end);
-    let Some(right) = right.filter(|right| belong_together(&left, right)) else { return Ok(()) };
+    let Some(right) = right.filter(|right| belong_together(node, &left, right)) else {
+        return Ok(());
+    };
     let (right, others) = node.measured(right.id).await?;
     policy.looked_right(node.env().moment(), Some(&others));
     if right.range.start != *end
-        || !belong_together(&left, &right)
+        || !belong_together(node, &left, &right)
         || !policy.may_merge(standing, &others)
     {
         return Ok(());
@@ -281,12 +283,15 @@ async fn merge(
     node.freeze(right.id, left.id, Some(unchanged)).await.map(drop)
 }
 
-/// Whether nothing but their size speaks for two neighbours: no hand has split them, or placed them
-/// apart.
-fn belong_together(left: &TabletDescriptor, right: &TabletDescriptor) -> bool {
+/// Whether two neighbours may be merged: they were neither split nor placed apart by hand.
+fn belong_together(node: &Node, left: &TabletDescriptor, right: &TabletDescriptor) -> bool {
+    let is_balanced = |tablet: &TabletDescriptor| {
+        node.policy().balance && !node.membership().is_pinned(&tablet.range)
+    };
+    let are_colocated = left.preferred_leader == right.preferred_leader
+        && same_nodes(&left.voters, &right.voters)
+        && same_nodes(&left.read_only, &right.read_only);
     !right.sticky
         && left.placement == right.placement
-        && left.preferred_leader == right.preferred_leader
-        && same_nodes(&left.voters, &right.voters)
-        && same_nodes(&left.read_only, &right.read_only)
+        && (are_colocated || (is_balanced(left) && is_balanced(right)))
 }

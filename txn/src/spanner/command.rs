@@ -76,6 +76,8 @@ pub(crate) enum Command {
     },
     /// Refuse the carried writes of a participant's leaders before this term.
     Recall { participant: TabletId, term: u64 },
+    /// [`Command::Move`] that also replaces a move that is under way.
+    Relocate { generation: Generation, preferred_leader: NodeId, target: Target },
 }
 
 /// What travels with another entry, because no client waits for it.

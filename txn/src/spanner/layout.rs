@@ -157,14 +157,15 @@ impl Layout for Spanner {
                 "meridian.tablets shows where its replicas are.",
             ));
         }
-        let region = node.members().iter().find(|m| m.id == to).map(|m| m.region.as_str());
+        let region = node.member(to).map(|member| member.region);
         let wanted = descriptor.placement.leader_region.as_deref();
-        if wanted.is_some() && wanted != region {
+        if wanted.is_some() && wanted != region.as_deref() {
             return Err(TxnError::refused(
                 format!("{tablet} is to be led in {}", wanted.unwrap_or_default()),
                 "Change its placement with meridian.place.",
             ));
         }
+        node.set_pinned(&descriptor.range, true).await?;
         let prefer = Request::Prefer { tablet, leader: to };
         node.ask_leader::<Timestamp>(tablet, prefer, Effect::Repeatable).await?;
         let transfer = Request::Transfer { tablet, to };
@@ -184,6 +185,7 @@ impl Layout for Spanner {
         loop {
             let descriptor = node.known(tablet).await?;
             let target = node.moved(&descriptor, from, to)?;
+            node.set_pinned(&descriptor.range, true).await?;
             let leads = descriptor.preferred_leader;
             let preferred_leader = if leads == from { to } else { leads };
             let generation = descriptor.generation;

@@ -21,6 +21,7 @@ mod ownership;
 mod reconcile;
 mod reconfiguration;
 mod recovery;
+mod relocation;
 mod replicas;
 mod requests;
 mod safe_time;
@@ -74,13 +75,15 @@ pub(crate) fn has_data(view: &DataSnapshot) -> Result<bool, TxnError> {
     Ok(!stored_tablets(view)?.is_empty())
 }
 
-/// Starts a node. The first `voters` members have the replicas of the system tablet.
+/// Starts a node. In a new cluster, the first `voters` members have the system tablet.
 pub(crate) async fn start(
     parts: NodeParts,
     voters: usize,
     splits: SplitOptions,
 ) -> Result<Arc<Node>, TxnError> {
-    let system = system_tablet(parts.members.iter().take(voters).map(|member| member.id).collect());
+    let first = parts.roster.configured().iter().take(voters).map(|member| member.id).collect();
+    let system = parts.roster.membership().system.clone().unwrap_or_else(|| system_tablet(first));
+    parts.roster.complete(|membership| membership.system = Some(system.clone()));
     let retention = parts.retention;
     let (events, occurred) = mpsc::unbounded_channel();
     let engine = Spanner {

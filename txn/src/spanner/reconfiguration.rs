@@ -27,6 +27,7 @@ use crate::gateway::Node;
 use crate::tablets::map::{
     DirectoryRow, SYSTEM_TABLET, directory_delete, directory_gone, directory_key, directory_put,
 };
+use crate::tablets::membership::Membership;
 use crate::tablets::placement::{Target, same_nodes};
 
 /// A follower with so few entries left to receive has caught up.
@@ -74,7 +75,11 @@ pub(crate) async fn follow_events(node: Weak<Node>, mut events: UnboundedReceive
 
 /// Sees to a tablet, if this node leads it and nobody does yet.
 pub(crate) fn reconfigure(node: &Arc<Node>, tablet: Tablet) {
-    if tablet.replica().leads().is_none() || tablet.id() == SYSTEM_TABLET {
+    // Nobody could find the system tablet elsewhere before there is a replicated membership.
+    if tablet.id() == SYSTEM_TABLET && node.membership().version == 0 {
+        return;
+    }
+    if tablet.replica().leads().is_none() {
         return;
     }
     let mut tending = node.spanner().reconfiguring.lock().unwrap_or_else(PoisonError::into_inner);
@@ -113,7 +118,11 @@ async fn round(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result<(), T
     if state.dropped().is_some_and(|since| since <= node.readers().horizon()) {
         return end(node, tablet, state).await;
     }
-    enter(node, tablet, state).await?;
+    if tablet.id() == SYSTEM_TABLET {
+        enter_system(node, &state.descriptor).await?;
+    } else {
+        enter(node, tablet, state).await?;
+    }
     if let Some(frozen) = state.frozen {
         return merge(node, tablet, state, frozen).await;
     }
@@ -142,6 +151,23 @@ async fn end(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result<(), Txn
     tablet.command(Command::Retire).await?;
     node.tablet_map().learn([DirectoryRow::Gone { tablet: id, into: None }]);
     Ok(())
+}
+
+/// Records the system tablet's descriptor in the membership, unless that has it or a newer one.
+async fn enter_system(node: &Node, descriptor: &TabletDescriptor) -> Result<(), TxnError> {
+    let is_behind = |membership: &Membership| {
+        membership.system.as_ref().is_none_or(|known| known.generation < descriptor.generation)
+    };
+    if !is_behind(&node.membership()) {
+        return Ok(());
+    }
+    node.change_membership(|membership| {
+        if is_behind(membership) {
+            membership.system = Some(descriptor.clone());
+        }
+        Ok(())
+    })
+    .await
 }
 
 /// Enters the descriptor into the directory, unless that knows it, or a newer one. A tablet that is
@@ -328,9 +354,17 @@ async fn move_replicas(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Resu
         return tablet.replica().replace_voters(&voters).await.map_err(unavailable);
     }
     if leaves {
-        let to = Some(descriptor.preferred_leader).filter(|n| target.voters.contains(n));
-        let Some(to) = to.or_else(|| target.voters.first().copied()) else { return Ok(()) };
-        return tablet.transfer(to).await;
+        // The next attempt finds a successor that is not ready yet.
+        let is_ready = |to: &NodeId| {
+            target.voters.contains(to)
+                && node.departure(*to).is_none()
+                && is_near(tablet, *to)
+                && tablet.replica().hears(*to)
+        };
+        let mut successors = [&descriptor.preferred_leader].into_iter().chain(&target.voters);
+        let Some(to) = successors.find(|to| is_ready(to)) else { return Ok(()) };
+        let _drained = tablet.drain().await;
+        return tablet.transfer(*to).await;
     }
     let left: Vec<NodeId> = descriptor
         .read_only
@@ -348,6 +382,8 @@ async fn move_replicas(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Resu
 /// Waits until these replicas have nearly all of the log.
 async fn caught_up(node: &Node, tablet: &Tablet, replicas: &[NodeId]) -> Result<(), TxnError> {
     let give_up = node.env().moment().plus(CATCH_UP);
+    let target = || tablet.machine().state().and_then(|state| state.target);
+    let first_target = target();
     while !replicas.iter().all(|replica| is_near(tablet, *replica)) {
         let unavailable = |reason: &str| {
             let reason = reason.to_owned();
@@ -355,6 +391,9 @@ async fn caught_up(node: &Node, tablet: &Tablet, replicas: &[NodeId]) -> Result<
         };
         if tablet.replica().leads().is_none() {
             return unavailable("it is led elsewhere now");
+        }
+        if target() != first_target {
+            return unavailable("its replicas are to move elsewhere now");
         }
         if node.env().moment() > give_up {
             return unavailable("a new replica does not catch up");
@@ -364,7 +403,7 @@ async fn caught_up(node: &Node, tablet: &Tablet, replicas: &[NodeId]) -> Result<
     Ok(())
 }
 
-fn is_near(tablet: &Tablet, replica: NodeId) -> bool {
+pub(super) fn is_near(tablet: &Tablet, replica: NodeId) -> bool {
     let status = tablet.replica().status();
     let matched = status.matched.get(&replica).copied().unwrap_or(0);
     // Nobody holds the entry of the birth: whoever has matched nothing waits for an image.
@@ -386,11 +425,8 @@ async fn hand_over(node: &Node, tablet: &Tablet, descriptor: &TabletDescriptor) 
         return;
     }
     let region = descriptor.placement.leader_region.as_deref();
-    let region_of = |id: NodeId| {
-        let member = node.members().iter().find(|member| member.id == id);
-        member.map(|member| member.region.as_str())
-    };
-    let in_region = |id: &NodeId| region.is_some() && region_of(*id) == region;
+    let in_region =
+        |id: &NodeId| node.member(*id).is_some_and(|it| Some(it.region.as_str()) == region);
     node.env().sleep(BY_HAND).await;
     let _one_after_the_other = node.spanner().handing_over.lock().await;
     let preferred = [descriptor.preferred_leader].into_iter();
@@ -399,10 +435,16 @@ async fn hand_over(node: &Node, tablet: &Tablet, descriptor: &TabletDescriptor) 
         if candidate == here {
             return;
         }
-        let is_voter = descriptor.voters.contains(&candidate);
-        if is_voter && tablet.replica().is_steady(candidate) && is_near(tablet, candidate) {
+        let may_lead =
+            descriptor.voters.contains(&candidate) && node.departure(candidate).is_none();
+        if may_lead && tablet.replica().is_steady(candidate) && is_near(tablet, candidate) {
             tracing::info!(tablet = %tablet.id(), to = %candidate, "hands over leadership");
-            tablet.replica().transfer_leader(candidate).await;
+            let drained = tablet.drain().await;
+            // The node may have begun to stop while the transactions ended.
+            if node.departure(candidate).is_none() {
+                tablet.replica().transfer_leader(candidate).await;
+            }
+            drop(drained);
             node.env().sleep(PACE).await;
             return;
         }
@@ -413,11 +455,12 @@ async fn hand_over(node: &Node, tablet: &Tablet, descriptor: &TabletDescriptor) 
 /// leader last wanted the replica, as the directory has it or the replica itself.
 pub(crate) fn is_stray(node: &Node, tablet: &Tablet) -> bool {
     let id = tablet.id();
-    if id == SYSTEM_TABLET {
-        return false;
-    }
     let own = tablet.machine().state().map(|state| state.descriptor);
-    let latest = node.tablet_map().get(id).into_iter().chain(own).max_by_key(|d| d.generation);
+    let latest = match id {
+        // Only the stored membership keeps a restarted node from creating the replica anew.
+        SYSTEM_TABLET => node.membership().system.clone(),
+        _ => node.tablet_map().get(id).into_iter().chain(own).max_by_key(|d| d.generation),
+    };
     node.tablet_map().is_gone(id)
         || latest.is_some_and(|latest| {
             latest.generation > tablet.wanted() && !latest.replicas().any(|at| at == node.id())

@@ -13,7 +13,6 @@ use super::tablet::{
 };
 use crate::api::TxnError;
 use crate::gateway::{Node, lock};
-use crate::tablets::map::SYSTEM_TABLET;
 
 impl Node {
     pub(super) fn open_tablets(&self) -> Vec<Tablet> {
@@ -170,9 +169,6 @@ impl Node {
 
     /// Closes this node's replica of a tablet that is gone, or elsewhere now, and deletes its data.
     pub(super) async fn remove_tablet(&self, tablet: TabletId) -> Result<(), TxnError> {
-        if tablet == SYSTEM_TABLET {
-            return Err(TxnError::Internal("the system tablet cannot be removed".into()));
-        }
         let _one_at_a_time = self.spanner().opening.lock().await;
         self.remove_replica(tablet).await
     }

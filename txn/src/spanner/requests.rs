@@ -56,6 +56,13 @@ pub(crate) enum Request {
         preferred_leader: NodeId,
         target: Target,
     },
+    /// A move that the controller has planned.
+    Relocate {
+        tablet: TabletId,
+        generation: Generation,
+        preferred_leader: NodeId,
+        target: Target,
+    },
     Prefer {
         tablet: TabletId,
         leader: NodeId,

@@ -51,6 +51,10 @@ impl Node {
                 let change = Command::Move { generation, preferred_leader, target };
                 answer(self.serve_command(tablet, change).await)
             }
+            Request::Relocate { tablet, generation, preferred_leader, target } => {
+                let change = Command::Relocate { generation, preferred_leader, target };
+                answer(self.serve_command(tablet, change).await)
+            }
             Request::Prefer { tablet, leader } => {
                 answer(self.serve_command(tablet, Command::Prefer { leader }).await)
             }
@@ -98,7 +102,10 @@ impl Node {
                 Err(error) => Err(error),
             }),
             Request::Vote { tablet, txn, by, ballot } => answer(match self.tablet(tablet) {
-                Ok(tablet) => tablet.vote(txn, by, ballot).await,
+                Ok(tablet) => match tablet.admit_vote(txn).await {
+                    Ok(_admitted) => tablet.vote(txn, by, ballot).await,
+                    Err(error) => Err(error),
+                },
                 Err(error) => Err(error),
             }),
             Request::Recall { tablet, participant, term } => answer(match self.tablet(tablet) {
@@ -157,7 +164,7 @@ impl Node {
     /// Lets a participant vote: the coordinator hears of it, the gateway only that it began.
     async fn serve_prepare(&self, mut prepare: Prepare) -> Result<(), TxnError> {
         let tablet = self.tablet(prepare.part.tablet)?;
-        tablet.check_leads().await?;
+        let admitted = tablet.admit(prepare.part.txn.id, prepare.part.txn.age.began).await?;
         prepare.may_be_carried &=
             self.tablet(prepare.coordinator).is_ok_and(|it| it.replica().leads().is_some());
         let node = self.this()?;
@@ -165,7 +172,9 @@ impl Node {
             node.env().work(Work::Write(prepare.part.mutations.len() as u64)).await;
             let (coordinator, by) = (prepare.coordinator, prepare.part.tablet);
             let txn = prepare.part.txn.id;
-            if let Some(ballot) = tablet.prepare(prepare).await {
+            let ballot = tablet.prepare(prepare).await;
+            drop(admitted);
+            if let Some(ballot) = ballot {
                 // If it doesn't arrive, the transaction is aborted after a while.
                 let _ = node.send_vote(coordinator, txn, by, ballot).await;
             }
@@ -181,7 +190,7 @@ impl Node {
     /// Coordinates a transaction, and goes on with it when the gateway is gone.
     async fn serve_commit(&self, commit: Commit) -> Result<Committed, TxnError> {
         let tablet = self.tablet(commit.part.tablet)?;
-        tablet.check_leads().await?;
+        let admitted = tablet.admit(commit.part.txn.id, commit.part.txn.age.began).await?;
         let node = self.this()?;
         let (txn, protocol) = (commit.part.txn.id, commit.protocol);
         let mut participants = commit.participants.clone();
@@ -193,6 +202,7 @@ impl Node {
         self.env().spawn(async move {
             node.env().work(Work::Write(commit.part.mutations.len() as u64)).await;
             let _ = done.send(coordinator.coordinate(commit, tell).await);
+            drop(admitted);
         });
         let node = self.this()?;
         self.env().spawn(async move {

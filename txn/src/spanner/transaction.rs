@@ -226,10 +226,10 @@ impl Transaction {
             }
             let wanted = || node.tablet_map().get(tablet).map(|known| known.preferred_leader);
             let leader = node.leader_hint(tablet).or_else(wanted);
-            let known = node.members().iter().find(|member| Some(member.id) == leader);
-            known.map_or(Duration::MAX, |member| {
-                if member.id == node.id() { Duration::ZERO } else { member.round_trip }
-            })
+            match leader {
+                Some(leader) if leader == node.id() => Duration::ZERO,
+                leader => leader.and_then(|it| node.distance(it)).unwrap_or(Duration::MAX),
+            }
         };
         let writing = parts.iter().filter_map(|(tablet, part)| Some((*tablet, part.first_key()?)));
         let nearest = writing.min_by_key(|(tablet, _)| (near(*tablet), *tablet));

@@ -56,6 +56,11 @@ pub(crate) fn tablet_counter_key() -> Vec<u8> {
     KeyBuilder::new().table(TABLET_IDS).finish()
 }
 
+/// The key of the membership. It lies just before the directory, so that one scan reads both.
+pub(crate) fn membership_key() -> Vec<u8> {
+    KeyBuilder::new().table(TABLET_IDS).table(1).finish()
+}
+
 /// The keys whose root table is `table`.
 #[must_use]
 pub fn table_range(table: u64) -> KeyRange {

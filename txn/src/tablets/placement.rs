@@ -25,6 +25,11 @@ impl Target {
         Self { voters: descriptor.voters.clone(), read_only: descriptor.read_only.clone() }
     }
 
+    /// Whether a node has one of them.
+    pub(crate) fn has(&self, node: NodeId) -> bool {
+        self.voters.contains(&node) || self.read_only.contains(&node)
+    }
+
     /// Whether the replicas are those.
     pub(crate) fn is_met_by(&self, descriptor: &TabletDescriptor) -> bool {
         same_nodes(&self.voters, &descriptor.voters)
@@ -57,12 +62,17 @@ pub fn default_placement(
     change: PlacementChange,
     members: &[Member],
 ) -> Result<Placement, TxnError> {
-    let voters = u8::try_from(voters).unwrap_or(u8::MAX);
-    let placement = Placement { voters, ..Placement::default() }.with(change);
+    let placement = unchecked_placement(voters, change);
     let preferred_leader = members.first().map_or(NodeId::new(0), |member| member.id);
     let current = Current { voters: &[], read_only: &[], preferred_leader };
     allocate(&placement, members, current)?;
     Ok(placement)
+}
+
+/// The same, whether or not any nodes can satisfy it.
+pub(crate) fn unchecked_placement(voters: usize, change: PlacementChange) -> Placement {
+    let voters = u8::try_from(voters).unwrap_or(u8::MAX);
+    Placement { voters, ..Placement::default() }.with(change)
 }
 
 fn refused(message: impl Into<String>) -> TxnError {

@@ -203,7 +203,9 @@ impl<'a> Testbed<'a> {
             }
             _ => built_in(settings, &topology)?,
         };
-        let cluster = Cluster::start(world.clone(), options(settings, &topology, data)?).await?;
+        let policy = meridian_txn::Policy { balance: settings.balance, replace_after: None };
+        let options = options(settings, &topology, data)?;
+        let cluster = Cluster::start_with_policy(world.clone(), options, policy).await?;
         let env = client_env(&world, 0);
         Ok(Self { settings, topology, cluster, world, env, benchmark })
     }

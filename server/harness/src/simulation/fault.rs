@@ -13,6 +13,7 @@ use rand::rngs::StdRng;
 use super::plan::{Clocks, clock, one_of, up_to};
 use super::run::Simulation;
 use super::severe::Severe;
+use super::turnover::Turnover;
 
 /// Something that happens. What has a length ends after it, or with the simulation's first phase.
 ///
@@ -42,6 +43,8 @@ pub(super) enum Fault {
     Tablet { pick: u64, change: Change },
     /// One of the rare kinds.
     Severe(Severe),
+    /// The set of nodes changes, step by step.
+    Turnover(Vec<Turnover>),
 }
 
 /// How a disk fails.
@@ -151,6 +154,8 @@ pub enum Kind {
     Disks,
     /// Large rows are written over links with limited bandwidth.
     Bulk,
+    /// Nodes join, are decommissioned, or are lost for ever.
+    Nodes,
 }
 
 /// Any of these is a fault.
@@ -171,7 +176,7 @@ impl Kind {
 
     /// Whether its faults are drawn apart from the others ([`severe`](super::severe)).
     pub(super) fn is_severe(self) -> bool {
-        matches!(self, Self::Outages | Self::Disks | Self::Bulk)
+        matches!(self, Self::Outages | Self::Disks | Self::Bulk | Self::Nodes)
     }
 
     /// Those of a run: what comes up first.
@@ -274,6 +279,7 @@ impl Fault {
             Self::Pause { .. } => "a node is paused",
             Self::Disk { failure, .. } => failure.name(),
             Self::Severe(severe) => severe.name(),
+            Self::Turnover(_) => "the nodes change",
             Self::Partition { cut, .. } => match cut {
                 Cut::OneWay(..) => "a link is cut one way",
                 Cut::Two(..) => "a link is cut",
@@ -348,6 +354,11 @@ impl Fault {
             }
             Self::Tablet { pick, change } => sim.change(*pick, *change).await,
             Self::Severe(severe) => severe.happen(sim).await,
+            Self::Turnover(changes) => {
+                let done = Turnover::happen(changes, sim).await;
+                done.iter().for_each(|name| sim.count(name));
+                !done.is_empty()
+            }
         }
     }
 }
@@ -492,7 +503,9 @@ mod tests {
                         Kind::Clocks
                     }
                     Fault::Tablet { .. } => Kind::Tablets,
-                    Fault::Severe(_) => panic!("{fault:?} has a sequence of its own"),
+                    Fault::Severe(_) | Fault::Turnover(_) => {
+                        panic!("{fault:?} has a sequence of its own")
+                    }
                 };
                 assert_eq!(own, *kind, "{fault:?}");
             }

@@ -4,8 +4,8 @@
 //! A seed determines a [`Plan`]: the nodes and their regions, their clock errors, the workloads,
 //! and a schedule of faults. These are crashes that lose unsynced writes, pauses, partitions, bad
 //! links, clock changes, and splits, merges, moves and leader transfers. Some seeds add outages of
-//! minutes, damaged disks, or large rows on slow links. Half of the seeds also inject delays at
-//! [failpoints](meridian_truetime::failpoints).
+//! minutes, damaged disks, or large rows on slow links, and some add, decommission and lose nodes.
+//! Half of the seeds also inject delays at [failpoints](meridian_truetime::failpoints).
 //!
 //! ```text
 //!   load ─▶ clients and faults ─▶ heal ─▶ replicas converge ─▶ final reads ─▶ checkers
@@ -32,6 +32,7 @@ mod report;
 mod run;
 mod sessions;
 mod severe;
+mod turnover;
 
 pub use event_log::EventLog;
 pub use fault::Kind;

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use meridian_replication::net::Topology;
 use meridian_truetime::{ClockSettings, CostModel};
-use meridian_txn::{CommitProtocol, SplitOptions};
+use meridian_txn::{CommitProtocol, Policy, SplitOptions};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::fault::{Draw, Fault, Kind, Trouble};
 use super::severe::Severity;
+use super::turnover;
 
 /// What a simulation's clocks may be.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -74,6 +75,8 @@ pub struct Plan {
     pub(super) loads: Vec<Load>,
     /// What its rare faults need.
     pub(super) severity: Severity,
+    /// What the cluster does by itself about its nodes.
+    pub(super) policy: Policy,
     /// What happens, and when.
     pub(super) faults: Vec<(Duration, Fault)>,
 }
@@ -197,9 +200,10 @@ impl Plan {
         let may_change =
             clocks == Clocks::Inside && kinds.is_none_or(|it| it.contains(&Kind::Clocks));
         let (severity, severe) = Severity::draw(seed, kinds, nodes, lasts);
-        let mut kinds = kinds.map_or(Kind::draw(rng), <[Kind]>::to_vec);
-        kinds.retain(|kind| !kind.is_severe());
-        let mut faults = usual_faults(rng, &Draw { nodes, regions, epsilon, clocks, kinds }, lasts);
+        let mut usual = kinds.map_or(Kind::draw(rng), <[Kind]>::to_vec);
+        usual.retain(|kind| !kind.is_severe());
+        let mut faults =
+            usual_faults(rng, &Draw { nodes, regions, epsilon, clocks, kinds: usual }, lasts);
         faults.extend(severe);
         if may_change && epsilon_rng.random_ratio(1, 6) {
             faults.extend(epsilon_changes(epsilon_rng, nodes, lasts));
@@ -249,8 +253,28 @@ impl Plan {
             holds_up,
             lasts,
             loads,
+            policy: Policy::default(),
             faults,
         }
+        .with_turnover(kinds)
+    }
+
+    /// Adds changes of the set of nodes to some seeds. They come last, so that the other faults keep
+    /// their places.
+    fn with_turnover(mut self, kinds: Option<&[Kind]>) -> Self {
+        // A damaged node may have no copy left, and neither may Calvin's nodes that lag beyond the
+        // retention.
+        let may_lag = self.protocol == CommitProtocol::Calvin && self.retention.is_some();
+        let draw = turnover::Draw {
+            nodes: self.nodes,
+            regions: self.regions().len(),
+            may_lose: self.severity.damaged.is_none() && !may_lag,
+            lasts: self.lasts,
+        };
+        let (policy, changes) = draw.changes(self.seed, kinds);
+        self.policy = policy;
+        self.faults.extend(changes.map(|(at, changes)| (at, Fault::Turnover(changes))));
+        self
     }
 
     /// The largest uncertainty that a clock declares at any time, drift aside.

@@ -1,5 +1,6 @@
 //! Runs one plan on a cluster in virtual time, and checks the result.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -55,6 +56,10 @@ pub(super) struct Simulation {
     splits: Vec<(String, u64)>,
     regions: Vec<String>,
     wrong: Mutex<Vec<String>>,
+    /// The nodes that never start again.
+    lost: Mutex<BTreeSet<u64>>,
+    /// The parts of faults that have had an effect.
+    counted: Mutex<Vec<&'static str>>,
 }
 
 impl Simulation {
@@ -75,11 +80,33 @@ impl Simulation {
         self.env.sleep_until(until).await;
     }
 
-    /// Starts a node, if it doesn't run.
+    /// Counts a part of a fault in the report.
+    pub fn count(&self, name: &'static str) {
+        self.counted.lock().unwrap_or_else(PoisonError::into_inner).push(name);
+    }
+
+    /// Whether a node was lost for ever.
+    pub fn is_lost(&self, node: u64) -> bool {
+        self.lost.lock().unwrap_or_else(PoisonError::into_inner).contains(&node)
+    }
+
+    /// Crashes a node, which then never starts again.
+    pub async fn lose(&self, node: u64) {
+        self.lost.lock().unwrap_or_else(PoisonError::into_inner).insert(node);
+        self.expect("a node crashes", self.cluster.crash_node(node, self.env.random()).await);
+    }
+
+    /// Starts a node, unless it runs, was lost or was removed.
     pub async fn start(&self, node: u64) {
+        if self.is_lost(node) {
+            return;
+        }
         let failures = || self.cluster.disk(node).map_or(0, |disk| disk.failures());
         let before = failures();
         let started = self.cluster.start_node(node).await;
+        if self.cluster.is_removed(node) {
+            return;
+        }
         let is_damage = matches!(&started, Err(ClusterError::Storage(error)) if error.is_damage());
         if started.is_err() && (is_damage || failures() > before) {
             return self.events.log(&self.env, || format!("node {node} has no working disk"));
@@ -209,8 +236,9 @@ impl Simulation {
             (Some(node), None) => Ok(node),
             (_, trouble) => Err(format!("node {number}: {}", trouble.unwrap_or("stopped".into()))),
         };
-        let nodes =
-            || self.cluster.numbers().into_iter().map(working).collect::<Result<Vec<_>, _>>();
+        let nodes = || {
+            self.cluster.member_numbers().into_iter().map(working).collect::<Result<Vec<_>, _>>()
+        };
         convergence::wait(&nodes()?, Duration::ZERO).await?;
         // The comparison may have met damage.
         nodes().map(drop)
@@ -243,13 +271,14 @@ fn options(plan: &Plan) -> ClusterOptions {
 pub(super) fn play(plan: &Plan, events: EventLog) -> (Report, Vec<Arc<dyn Trial>>) {
     World::run_virtual(plan.seed, plan.costs, |world| async move {
         let mut report = Report::of(plan);
-        let cluster = match Cluster::start(world.clone(), options(plan)).await {
-            Ok(cluster) => cluster,
-            Err(error) => {
-                report.violations.push(format!("could not start the cluster: {error}"));
-                return (report, Vec::new());
-            }
-        };
+        let cluster =
+            match Cluster::start_with_policy(world.clone(), options(plan), plan.policy).await {
+                Ok(cluster) => cluster,
+                Err(error) => {
+                    report.violations.push(format!("could not start the cluster: {error}"));
+                    return (report, Vec::new());
+                }
+            };
         let env = |label| client_env(&world, label);
         let named =
             |(at, load): (u64, &Load)| workloads::named(load.workload, plan.seed.wrapping_add(at));
@@ -274,6 +303,8 @@ pub(super) fn play(plan: &Plan, events: EventLog) -> (Report, Vec<Arc<dyn Trial>
             splits: trials.iter().flat_map(|trial| trial.splits()).collect(),
             regions: plan.regions().to_vec(),
             wrong: Mutex::default(),
+            lost: Mutex::default(),
+            counted: Mutex::default(),
             cluster,
             events,
         };
@@ -382,7 +413,9 @@ async fn run(
         };
         running.push(happens.boxed());
     }
-    join_all(running).await.into_iter().flatten().collect()
+    let mut names: Vec<_> = join_all(running).await.into_iter().flatten().collect();
+    names.append(&mut sim.counted.lock().unwrap_or_else(PoisonError::into_inner));
+    names
 }
 
 /// Nodes have stopped by themselves only for what was done to their disks.

@@ -52,7 +52,7 @@ impl RandomGateway {
 
     fn open(&self) -> Result<Connection, ClientError> {
         let none = || ClientError::new("57P03", "no node is running");
-        let numbers = self.cluster.numbers().into_iter();
+        let numbers = self.cluster.member_numbers().into_iter();
         let running: Vec<u64> = numbers.filter(|n| self.cluster.node(*n).is_some()).collect();
         let count = u64::try_from(running.len()).ok().filter(|count| *count > 0);
         let pick = self.env.random() % count.ok_or_else(none)?;

@@ -3,6 +3,7 @@
 //! The demo, the tests and the experiments all use it, with different worlds and disks. A stopped
 //! node is unreachable, and restarts with only what is on its disk.
 
+mod membership;
 mod supervision;
 pub(crate) mod view;
 
@@ -24,8 +25,8 @@ use meridian_truetime::{
     TrueTime, World,
 };
 use meridian_txn::{
-    CalvinOptions, CommitProtocol, Member, Node, NodeOptions, PlacementChange, Sequencers,
-    SplitOptions, TxnError,
+    CalvinOptions, CommitProtocol, Member, Membership, Node, NodeOptions, PlacementChange, Policy,
+    Sequencers, SplitOptions, TxnError,
 };
 
 use crate::options::{DataPlace, NodeConfig};
@@ -154,6 +155,36 @@ struct Slot {
     running: Option<Running>,
     recovery: Recovery,
     failures: Vec<Failure>,
+    /// What the node was told when it joined.
+    joined: Option<Membership>,
+    is_removed: bool,
+}
+
+impl Slot {
+    fn new(
+        world: &World,
+        options: &ClusterOptions,
+        place: NodeConfig,
+    ) -> Result<Self, ClusterError> {
+        let memory = match &options.data {
+            DataPlace::Memory => Some(SimulatedDisk::new()),
+            DataPlace::Over(folder) => {
+                Some(SimulatedDisk::over(&folder.join(format!("node{}", place.number)))?)
+            }
+            DataPlace::Folder(_) => None,
+        };
+        Ok(Self {
+            place,
+            clock: Arc::new(SimulatedClock::new(world.clone(), options.clock)?),
+            memory: memory.map(Arc::new),
+            incarnation: 0,
+            running: None,
+            recovery: Recovery::default(),
+            failures: Vec::new(),
+            joined: None,
+            is_removed: false,
+        })
+    }
 }
 
 /// A cluster in one process.
@@ -161,6 +192,7 @@ struct Slot {
 pub struct Cluster {
     world: World,
     options: ClusterOptions,
+    policy: Policy,
     network: SimulatedNetwork,
     /// Timers of the cluster's own, beside those of its nodes.
     env: Env,
@@ -186,29 +218,29 @@ impl Cluster {
     /// # Errors
     /// [`ClusterError`].
     pub async fn start(world: World, options: ClusterOptions) -> Result<Arc<Self>, ClusterError> {
+        Self::start_with_policy(world, options, Policy::default()).await
+    }
+
+    /// The same, for a cluster that balances itself or replaces the replicas of lost nodes.
+    ///
+    /// # Errors
+    /// [`ClusterError`].
+    pub async fn start_with_policy(
+        world: World,
+        options: ClusterOptions,
+        policy: Policy,
+    ) -> Result<Arc<Self>, ClusterError> {
         let network = SimulatedNetwork::new(&world, options.topology.clone());
         let mut slots = BTreeMap::new();
         for place in &options.nodes {
-            let clock = Arc::new(SimulatedClock::new(world.clone(), options.clock)?);
-            let place = place.clone();
-            let number = place.number;
-            let memory = match &options.data {
-                DataPlace::Memory => Some(SimulatedDisk::new()),
-                DataPlace::Over(folder) => {
-                    Some(SimulatedDisk::over(&folder.join(format!("node{number}")))?)
-                }
-                DataPlace::Folder(_) => None,
-            };
-            let memory = memory.map(Arc::new);
-            let (running, recovery, failures) = Default::default();
-            let slot = Slot { place, clock, memory, incarnation: 0, running, recovery, failures };
-            slots.insert(number, slot);
+            slots.insert(place.number, Slot::new(&world, &options, place.clone())?);
         }
         let env: Env = world.node(LABEL);
         let cluster = Arc::new_cyclic(|itself| Self {
             env,
             world,
             options,
+            policy,
             network,
             slots: Mutex::new(slots),
             sequencers: OnceLock::new(),
@@ -225,6 +257,7 @@ impl Cluster {
                 match cluster.start_if(number, needs_sequencers).await {
                     // It is rebuilt once the others run.
                     Err(ClusterError::Storage(error)) if error.is_damage() => damage = Some(error),
+                    Err(_) if cluster.is_removed(number) => {}
                     started => waiting.extend((!started?).then_some(number)),
                 }
             }
@@ -234,6 +267,9 @@ impl Cluster {
         }
         let mut failure = None;
         for (number, node) in cluster.running() {
+            if cluster.is_removed(number) {
+                continue;
+            }
             let Err(error) = node.ready().await else { return Ok(cluster) };
             failure = Some(ClusterError::Start { node: number, error });
             // Another node can answer only if this one's own storage is the cause.
@@ -244,7 +280,7 @@ impl Cluster {
         damage.map(ClusterError::Storage).or(failure).map_or(Ok(cluster), Err)
     }
 
-    /// The nodes' numbers.
+    /// The nodes' numbers, including those of removed nodes.
     #[must_use]
     pub fn numbers(&self) -> Vec<u64> {
         self.lock().keys().copied().collect()
@@ -449,6 +485,7 @@ impl Cluster {
 
     /// Starts a node, unless it `needs_sequencers` and its data has none. Returns whether it runs.
     async fn start_if(&self, number: u64, needs_sequencers: bool) -> Result<bool, ClusterError> {
+        self.check_member(number)?;
         let (place, clock, incarnation, mut recovery) = {
             let mut slots = self.lock();
             let slot = Self::find(&mut slots, number)?;
@@ -466,6 +503,7 @@ impl Cluster {
             self.network.stop_node(NodeId::new(number));
             env.halt();
             match error {
+                _ if self.is_removed(number) => {}
                 ClusterError::Storage(error) if incarnation > 1 || error.is_damage() => {
                     self.note_failure(number, Failure::Storage(error.clone()));
                 }
@@ -482,6 +520,7 @@ impl Cluster {
             return Ok(false);
         };
         let (watchdog, started) = (node.watchdog().clone(), self.world.true_time());
+        self.follow_removals(&node);
         let running = Running { env, node, storage, engine, started, pauses: 0 };
         Self::find(&mut self.lock(), number)?.running = Some(running);
         self.supervise(&as_env, (number, incarnation), watchdog);
@@ -518,13 +557,13 @@ impl Cluster {
             splits: self.options.splits,
             retention: self.options.retention,
             piece: self.options.piece,
-            calvin: (self.options.protocol == CommitProtocol::Calvin).then_some(CalvinOptions {
-                epoch: self.options.epoch,
-                partitions: self.options.partitions,
-            }),
+            calvin: self.calvin(),
         };
-        let sequencers = options.calvin.map(|_| self.sequencers(&options));
-        let node = Node::start_with_sequencers(options, sequencers).await.map_err(|error| {
+        let mut membership = self.membership_options(place, &storage);
+        let is_founder = self.options.nodes.iter().any(|it| it.number == number);
+        membership.sequencers =
+            options.calvin.filter(|_| is_founder).map(|_| self.sequencers(&options));
+        let node = Node::start_with(options, membership).await.map_err(|error| {
             let cause = recovery::trouble(storage.health());
             // What has begun must not keep the disk.
             storage.release();
@@ -536,6 +575,11 @@ impl Cluster {
         let engine = Engine::new(Arc::clone(&node), view, self.options.protocol)
             .map_err(|error| ClusterError::Engine { node: number, error })?;
         Ok(Some((node, storage, engine)))
+    }
+
+    fn calvin(&self) -> Option<CalvinOptions> {
+        let ClusterOptions { protocol, epoch, partitions, .. } = self.options;
+        (protocol == CommitProtocol::Calvin).then_some(CalvinOptions { epoch, partitions })
     }
 
     /// The sequencers for a node without data: the cluster's, or the nearest if the cluster is new.
@@ -557,7 +601,7 @@ impl Cluster {
         recovery: &mut Recovery,
     ) -> Result<Storage, StorageError> {
         let (number, give_up) = (id.get(), env.moment().plus(RELEASE));
-        let others = self.numbers().into_iter().filter(|other| *other != number);
+        let others = self.member_numbers().into_iter().filter(|other| *other != number);
         let others: Vec<NodeId> = others.map(NodeId::new).collect();
         loop {
             let opened = async {
@@ -596,10 +640,12 @@ impl Cluster {
         self.lock().get(&number).is_some_and(|slot| slot.incarnation > 1)
     }
 
-    /// The members of the cluster, as the node `here` sees them.
+    /// The list of nodes that `here` is started with: the first ones, or only itself if it joined later.
     fn members(&self, here: &NodeConfig) -> Vec<Member> {
         let topology = &self.options.topology;
-        let members = self.options.nodes.iter().map(|there| Member {
+        let is_founder = self.options.nodes.iter().any(|it| it.number == here.number);
+        let listed = if is_founder { &self.options.nodes[..] } else { std::slice::from_ref(here) };
+        let members = listed.iter().map(|there| Member {
             id: NodeId::new(there.number),
             region: self.region_of(there).to_owned(),
             round_trip: topology.round_trip(here.region, there.region),

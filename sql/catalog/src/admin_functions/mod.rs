@@ -57,6 +57,8 @@ pub enum Call {
     MoveReplica,
     /// `check`
     Check,
+    /// `decommission`
+    Decommission,
 }
 
 /// What a function answers.
@@ -213,6 +215,7 @@ const B: Parameter = needed("b", Kind::Place);
 /// All of them, by name.
 pub const FUNCTIONS: &[Function] = &[
     Function { name: "check", call: Call::Check, parameters: &[TABLE], returns: Returns::Records },
+    changes("decommission", Call::Decommission, &[NODE]),
     changes("heal", Call::Heal, &[]),
     changes("heal", Call::Heal, &[A, B]),
     Function { name: "merge", call: Call::Merge, parameters: &[TABLET], returns: Returns::Tablet },

@@ -531,6 +531,10 @@ impl Tablets for ClusterTablets {
         self.node.move_replica(tablet, from, to).await
     }
 
+    async fn decommission(&self, node: NodeId) -> Result<bool, TxnError> {
+        self.node.decommission(node).await
+    }
+
     fn leader(&self, tablet: &TabletDescriptor) -> NodeId {
         self.node.leader_hint(tablet.id).unwrap_or(tablet.preferred_leader)
     }
@@ -552,8 +556,7 @@ impl Tablets for ClusterTablets {
     }
 
     fn region(&self, node: NodeId) -> Option<String> {
-        let member = self.node.members().iter().find(|member| member.id == node)?;
-        Some(member.region.clone())
+        self.node.member(node).map(|member| member.region)
     }
 }
 

@@ -140,6 +140,17 @@ impl Coordinator {
         self.open.entry(txn).or_insert_with(|| Open::new(now))
     }
 
+    /// Whether a vote or the commit of a transaction has arrived, and it is not decided yet.
+    pub(crate) fn knows(&self, txn: TxnId) -> bool {
+        self.open.contains_key(&txn)
+    }
+
+    /// Whether any undecided transaction was first heard of within `recent`. An older one may be only
+    /// a late vote for a transaction that has ended.
+    pub(crate) fn is_collecting(&self, now: Moment, recent: Duration) -> bool {
+        self.open.values().any(|open| now.since(open.since) < recent)
+    }
+
     /// What comes of a transaction as it stands, if that wasn't said yet.
     pub(crate) fn say(&mut self, txn: TxnId) -> Option<Effect> {
         self.open.get_mut(&txn)?.say(txn)

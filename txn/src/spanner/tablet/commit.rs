@@ -212,8 +212,8 @@ impl Tablet {
         ranges: Vec<KeyRange>,
     ) -> Result<TabletRead, TxnError> {
         let inner = &self.inner;
-        let leadership = self.lasting_leadership().await?;
         let TxnLock { stamp, mode, held, wait, .. } = lock;
+        let (leadership, _admitted) = self.admitting_leadership(stamp.id, stamp.age.began).await?;
         // What an earlier leader wrote last may not have passed yet, and nobody holds locks on it.
         self.wait(&leadership, |allocator| allocator.visible() >= leadership.inherited).await;
         for range in &ranges {

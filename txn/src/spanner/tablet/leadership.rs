@@ -7,6 +7,7 @@ use meridian_storage::KeyRange;
 use meridian_truetime::Timestamp;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock, oneshot, watch};
 
+use super::drain::Admission;
 use super::early_release::Lingering;
 use super::locking::Locks;
 use super::one_entry::Deliveries;
@@ -29,6 +30,8 @@ pub(super) struct Leadership {
     /// Held from assigning a timestamp until the write is in the log: the log's order is the order
     /// of timestamps.
     pub(super) log_order: tokio::sync::Mutex<()>,
+    /// Which transactions may begin to take locks.
+    pub(super) admission: Mutex<Admission>,
     /// The locks of transactions.
     pub(super) locks: Locks,
     /// Held by whatever is about to commit; the tablet is split or merged by who has it alone.
@@ -69,6 +72,7 @@ impl Leadership {
             log_order: tokio::sync::Mutex::new(()),
             locks,
             gate: Arc::default(),
+            admission: Mutex::default(),
             participant: Mutex::default(),
             open: Mutex::default(),
             coordinator: Mutex::default(),

@@ -2,6 +2,7 @@
 
 mod commit;
 mod contention;
+mod drain;
 mod early_release;
 mod follower;
 mod leader;

@@ -61,12 +61,13 @@ impl Tablet {
     ) -> Result<Committed, TxnError> {
         let inner = &self.inner;
         let began = inner.env.moment();
-        let leadership = self.lasting_leadership().await?;
-        self.meter().count(|| request.span());
+
         let Some(txn) = request.txn else {
             return Err(TxnError::Internal("a write of no transaction".to_owned()));
         };
         let WholeTxn { stamp, held, protocol, wait } = txn;
+        let (leadership, _admitted) = self.admitting_leadership(stamp.id, stamp.age.began).await?;
+        self.meter().count(|| request.span());
         let reads = &request.reads;
         let keys = reads.keys.iter().map(|(key, _)| KeyRange::point(key.clone()));
         let shared = keys.chain(reads.ranges.iter().cloned()).collect();

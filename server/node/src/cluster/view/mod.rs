@@ -17,7 +17,7 @@ use meridian_sql::cluster_view::{
 };
 use meridian_sql::{SqlError, SqlState};
 use meridian_storage::{NodeId, TabletId};
-use meridian_txn::TabletStatus;
+use meridian_txn::{NodeState, TabletStatus};
 
 use super::{Cluster, ClusterError};
 
@@ -37,7 +37,8 @@ impl View {
 
     fn statuses(&self) -> Result<BTreeMap<TabletId, Vec<TabletStatus>>, SqlError> {
         let mut found: BTreeMap<TabletId, Vec<TabletStatus>> = BTreeMap::new();
-        for (_, node) in self.cluster()?.running() {
+        let cluster = self.cluster()?;
+        for (_, node) in cluster.running().into_iter().filter(|(it, _)| !cluster.is_removed(*it)) {
             // `meridian.nodes` shows why a node cannot read its data.
             for status in node.replicas().unwrap_or_default() {
                 found.entry(status.descriptor.id).or_default().push(status);
@@ -150,14 +151,19 @@ fn link_row(link: &LinkView, back: Duration) -> LinkRow {
 impl ClusterView for View {
     async fn nodes(&self) -> Result<Vec<NodeRow>, SqlError> {
         let cluster = self.cluster()?;
+        let membership = cluster.newest_membership().unwrap_or_default();
+        let is_leaving =
+            |number| membership.state_of(NodeId::new(number)) == Some(NodeState::Decommissioning);
         let slots = cluster.lock();
-        let rows = slots.iter().map(|(number, slot)| NodeRow {
+        let members = slots.iter().filter(|(_, slot)| !slot.is_removed);
+        let rows = members.map(|(number, slot)| NodeRow {
             node: NodeId::new(*number),
             region: cluster.region_of(&slot.place).to_owned(),
             sql_address: Some(format!("127.0.0.1:{}", slot.place.port)),
             state: match (&slot.running, slot.trouble()) {
                 (Some(running), _) if running.env.is_paused() => "paused".to_owned(),
                 (_, Some(trouble)) => trouble,
+                (Some(_), None) if is_leaving(*number) => "decommissioning".to_owned(),
                 (Some(_), None) => "running".to_owned(),
                 (None, None) => "stopped".to_owned(),
             },
@@ -169,7 +175,7 @@ impl ClusterView for View {
     async fn clocks(&self) -> Result<Vec<ClockRow>, SqlError> {
         let cluster = self.cluster()?;
         let slots = cluster.lock();
-        let rows = slots.iter().map(|(number, slot)| {
+        let rows = slots.iter().filter(|(_, slot)| !slot.is_removed).map(|(number, slot)| {
             let reading = slot.clock.reading();
             #[expect(clippy::cast_precision_loss, reason = "an offset is far below 2^52 ns")]
             let offset_ms = reading.true_offset_nanos as f64 / 1e6;

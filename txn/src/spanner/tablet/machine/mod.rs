@@ -239,9 +239,10 @@ impl TabletMachine {
                 }
                 Err(refused) => Err(refused),
             },
-            Command::Place { .. } | Command::Move { .. } | Command::Prefer { .. } => {
-                change_plan(state, command, events)
-            }
+            Command::Place { .. }
+            | Command::Move { .. }
+            | Command::Prefer { .. }
+            | Command::Relocate { .. } => change_plan(state, command, events),
             Command::Freeze { .. } if self.carries(view)? => {
                 let reason = "it holds writes for other tablets".to_owned();
                 Err(TxnError::Unavailable { tablet: self.id, reason })

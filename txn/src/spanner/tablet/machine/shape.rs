@@ -213,20 +213,21 @@ pub(super) fn change_plan(state: &mut State, command: Command, events: &mut Vec<
             events.push(Event::Changed(state.descriptor.id));
             Ok(state.last_write)
         }
-        Command::Move { generation, preferred_leader, target } => {
-            if state.target.is_some() || state.joint {
-                let reason = "its replicas are being moved".to_owned();
-                Err(TxnError::Unavailable { tablet: state.descriptor.id, reason })
-            } else if generation != state.descriptor.generation {
-                Err(state.moved())
-            } else {
-                state.descriptor.preferred_leader = preferred_leader;
-                state.descriptor.generation = generation.next();
-                state.target = Some(target)
-                    .filter(|target| state.joint || !target.is_met_by(&state.descriptor));
-                events.push(Event::Changed(state.descriptor.id));
-                Ok(state.last_write)
+        Command::Move { .. } if state.target.is_some() || state.joint => {
+            let reason = "its replicas are being moved".to_owned();
+            Err(TxnError::Unavailable { tablet: state.descriptor.id, reason })
+        }
+        Command::Move { generation, preferred_leader, target }
+        | Command::Relocate { generation, preferred_leader, target } => {
+            if generation != state.descriptor.generation {
+                return Err(state.moved());
             }
+            state.descriptor.preferred_leader = preferred_leader;
+            state.descriptor.generation = generation.next();
+            state.target =
+                Some(target).filter(|target| state.joint || !target.is_met_by(&state.descriptor));
+            events.push(Event::Changed(state.descriptor.id));
+            Ok(state.last_write)
         }
         Command::Prefer { leader } => {
             if state.descriptor.preferred_leader != leader {

@@ -1,0 +1,161 @@
+//! Changes of the sequencers' members.
+//!
+//! The membership says which voters each sequencer should have. Its leader takes the Raft group
+//! there one step at a time: every node follows, a follower that has caught up becomes a voter by
+//! joint consensus, and removed nodes are dropped. Rows need no move, because a new node takes a
+//! [checkpoint](super::checkpoint) or executes the input from the beginning.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::future::join_all;
+use meridian_replication::{Generation, Placement, Replica, TabletDescriptor};
+use meridian_storage::NodeId;
+use meridian_truetime::{EnvironmentExt, Timestamp};
+
+use super::checkpoint::is_complete;
+use super::engine::CalvinEngine;
+use super::groups;
+use super::sequencer::{Sequencer, group_id};
+use crate::api::{Member, TxnError, decode};
+use crate::gateway::engine::Relocation;
+use crate::gateway::{Node, lock};
+use crate::tablets::balance::{Freedom, Group, Move};
+use crate::tablets::map::membership_key;
+use crate::tablets::membership::Membership;
+use crate::tablets::placement::{Target, same_nodes};
+
+/// How long one step may take. One that fails is taken again.
+const STEP: Duration = Duration::from_secs(1);
+
+/// A follower that lacks at most so many entries has caught up.
+const NEARLY: u64 = 200;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+#[async_trait]
+impl Relocation for CalvinEngine {
+    fn membership_changed(&self, membership: &Membership, members: &[Member]) {
+        self.0.partitions.set_members(membership, members);
+        let sequencers = self.0.sequencers.iter().zip(&membership.sequencers);
+        for (place, (sequencer, record)) in sequencers.enumerate() {
+            *lock(&sequencer.wanted) = groups::group(place, &record.voters, members);
+        }
+    }
+
+    fn epoch_and_partitions(&self) -> Option<(Duration, usize)> {
+        Some((self.0.calendar.length(), self.0.partitions.count()))
+    }
+
+    fn led_groups(&self, node: &Node) -> Vec<Group> {
+        let membership = node.membership();
+        let sequencers = self.0.sequencers.iter().zip(&membership.sequencers);
+        let groups = sequencers.filter_map(|(sequencer, record)| {
+            let (term, wanted) = (sequencer.replica.leads()?, sequencer.wanted());
+            let voters = sequencer.replica.status().voters;
+            let target = Target { voters: wanted.voters.clone(), read_only: Vec::new() };
+            let descriptor = TabletDescriptor {
+                generation: Generation::from(term),
+                placement: Placement {
+                    leader_region: Some(record.region.clone()),
+                    ..Placement::default()
+                },
+                voters,
+                read_only: Vec::new(),
+                ..wanted
+            };
+            let target = Some(target).filter(|target| !target.is_met_by(&descriptor));
+            Some(Group { descriptor, target, freedom: Freedom::Corrected })
+        });
+        groups.collect()
+    }
+
+    async fn relocate(&self, node: &Node, group: &Group, next: Move) -> Result<(), TxnError> {
+        let (before, mut voters) = (group.wanted().voters, next.target.voters);
+        voters.sort_by_key(|voter| *voter != next.preferred_leader);
+        node.change_membership(|membership| {
+            for (place, record) in membership.sequencers.iter_mut().enumerate() {
+                if group_id(place) == next.group && same_nodes(&record.voters, &before) {
+                    record.voters.clone_from(&voters);
+                }
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    async fn has_caught_up(&self, node: &Node) -> bool {
+        // The node has executed everything up to the transaction that wrote its membership.
+        let executed = || {
+            let row =
+                self.0.data.snapshot().ok()?.get(&membership_key(), Timestamp::MAX).ok()??;
+            let version = decode::<Membership>(&row.value?).ok()?.version;
+            (row.ts <= self.0.last()).then_some(version)
+        };
+        let has_rows = is_complete(*self.0.copies.borrow()) && self.0.check().is_ok();
+        has_rows && executed() >= Some(node.membership().version) && node.flush().await.is_ok()
+    }
+
+    async fn hand_over(&self, node: &Node, successors: &[NodeId]) {
+        let handovers = self.0.sequencers.iter().map(|sequencer| async move {
+            let replica = &sequencer.replica;
+
+            while replica.leads().is_some()
+                && node.can_hand_over(&replica.status().voters, successors)
+            {
+                let mut voters = replica.status().voters;
+                voters.retain(|to| successors.contains(to) && is_ready(node, replica, *to));
+                if let Some(to) = voters.into_iter().min_by_key(|to| node.distance(*to)) {
+                    replica.transfer_leader(to).await;
+                }
+                node.env().sleep(POLL_INTERVAL).await;
+            }
+        });
+        join_all(handovers).await;
+    }
+}
+
+/// Whether a follower could vote or lead at once.
+fn is_ready(node: &Node, replica: &Replica, follower: NodeId) -> bool {
+    let status = replica.status();
+    let matched = status.matched.get(&follower).copied().unwrap_or_default();
+    let is_near = matched > 0 && status.last_index.saturating_sub(matched) <= NEARLY;
+    is_near && replica.hears(follower) && node.departure(follower).is_none()
+}
+
+/// Takes a sequencer that this node leads one step towards what the membership wants.
+pub(super) async fn reconfigure(node: &Node, sequencer: &Sequencer) {
+    let (replica, wanted, here) = (&sequencer.replica, sequencer.wanted(), node.id());
+    let (status, membership) = (replica.status(), node.membership());
+    let step = async {
+        let is_missing = |it: &NodeId| *it != here && !status.matched.contains_key(it);
+        if let Some(new) = wanted.replicas().find(is_missing) {
+            return replica.add_learner(new).await;
+        }
+        // The leader stays a voter until another node leads.
+        let mut voters = wanted.voters.clone();
+        voters.extend(Some(here).filter(|here| !wanted.voters.contains(here)));
+        let is_fit = |it: &NodeId| status.voters.contains(it) || is_ready(node, replica, *it);
+        // Without a replicated membership this node may not know what is wanted.
+        let is_due = membership.version > 0 && !same_nodes(&status.voters, &voters);
+        if is_due && voters.iter().all(is_fit) {
+            return replica.replace_voters_without_lease(&voters).await;
+        }
+        let is_gone = |it: &NodeId| membership.is_removed(*it) && !status.voters.contains(it);
+        let gone: Vec<NodeId> = status.matched.keys().copied().filter(is_gone).collect();
+        if gone.is_empty() { Ok(()) } else { replica.remove_learners(&gone).await }
+    };
+    if let Ok(Err(error)) = node.env().timeout(STEP, Box::pin(step)).await {
+        tracing::debug!(group = %wanted.id, %error, "could not change the sequencer's members");
+    }
+    let voters = replica.status().voters;
+    let may_lead = |to: &&NodeId| {
+        voters.contains(to) && replica.is_steady(**to) && node.departure(**to).is_none()
+    };
+    // Any wanted voter will do if this node is none; otherwise only the preferred leader.
+    let candidates = if wanted.voters.contains(&here) { 1 } else { wanted.voters.len() };
+    let successor = wanted.voters.iter().take(candidates).filter(|to| **to != here).find(may_lead);
+    if let Some(to) = successor {
+        replica.transfer_leader(*to).await;
+    }
+}

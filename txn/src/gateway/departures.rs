@@ -1,0 +1,63 @@
+//! The nodes that have announced that they are about to stop.
+//!
+//! An announcement expires, so a node that restarts without saying so is soon used again.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use meridian_storage::NodeId;
+use meridian_truetime::Moment;
+use serde::{Deserialize, Serialize};
+
+use super::{Node, lock};
+
+/// How far a node is with stopping.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Departure {
+    /// It is handing over its leaderships, and must not be given any.
+    HandingOver,
+    /// It is about to close its connections. The outcome of a request to it might stay unknown.
+    Closing,
+}
+
+impl Departure {
+    /// How long the announcement holds.
+    fn lasts(self) -> Duration {
+        match self {
+            Self::HandingOver => Duration::from_secs(10),
+            Self::Closing => Duration::from_secs(3),
+        }
+    }
+}
+
+/// Each announcement with its expiry.
+#[derive(Debug, Default)]
+pub(super) struct Departures(Mutex<BTreeMap<NodeId, (Departure, Moment)>>);
+
+impl Node {
+    /// What a node has announced, if that still holds.
+    pub(crate) fn departure(&self, node: NodeId) -> Option<Departure> {
+        let (departure, expires) = *lock(&self.departures.0).get(&node)?;
+        (self.env().moment() < expires).then_some(departure)
+    }
+
+    /// Whether this node and those successors that are not stopping too could elect a leader.
+    pub(crate) fn can_hand_over(&self, voters: &[NodeId], successors: &[NodeId]) -> bool {
+        let stays = |it: &&NodeId| successors.contains(it) && self.departure(**it).is_none();
+        let staying = voters.iter().filter(stays).count();
+        staying > 0 && (staying + 1) * 2 > voters.len()
+    }
+
+    /// Records an announcement. `None` means that the node has started again.
+    pub(crate) fn set_departure(&self, node: NodeId, departure: Option<Departure>) {
+        let mut departures = lock(&self.departures.0);
+        match departure {
+            Some(it) => departures.insert(node, (it, self.env().moment().plus(it.lasts()))),
+            None => departures.remove(&node),
+        };
+        if departure == Some(Departure::Closing) {
+            lock(&self.leader_hints).retain(|_, leader| *leader != node);
+        }
+    }
+}

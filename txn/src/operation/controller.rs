@@ -1,0 +1,235 @@
+//! The controller: spreads the membership, notices nodes that stay away, starts the moves of
+//! replicas and leaders, and removes decommissioned nodes.
+//!
+//! Two controllers may act at once while leadership changes. That is safe, because the membership is
+//! changed in transactions, and a group refuses a move that was planned for an earlier state of it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Weak;
+use std::time::Duration;
+
+use futures::future::join_all;
+use meridian_storage::{NodeId, TabletId};
+use meridian_truetime::{EnvironmentExt, Moment};
+
+use super::service::{Report, Request};
+use crate::api::TxnError;
+use crate::gateway::Node;
+use crate::tablets::balance::{Availability, Freedom, Group, Site, plan};
+use crate::tablets::map::table_of;
+use crate::tablets::membership::{Membership, NodeRecord, NodeState};
+
+/// Between two rounds, while nothing moves and while something does.
+const INTERVAL: Duration = Duration::from_secs(2);
+const BUSY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Balancing waits until all nodes have answered for so long, so that restarts do not trigger it.
+const STEADY: Duration = Duration::from_secs(10);
+
+/// Runs for as long as the node does, and acts while the node leads the tablet map.
+pub(super) async fn run(node: Weak<Node>) {
+    let mut controller = Controller::default();
+    loop {
+        let Some(node) = node.upgrade() else { return };
+        let mut changes = node.watch_membership();
+        let is_busy = if node.is_managed() && node.engine().leads_map(&node) {
+            controller.round(&node).await.unwrap_or_else(|error| {
+                tracing::debug!(%error, "the cluster controller has to try again");
+                true
+            })
+        } else {
+            controller = Controller::default();
+            false
+        };
+        let pause = node.env().sleep(if is_busy { BUSY_INTERVAL } else { INTERVAL });
+        drop(node);
+        futures::future::select(pause, Box::pin(changes.changed())).await;
+    }
+}
+
+/// What the probes have shown of a node.
+#[derive(Clone, Copy, Debug)]
+struct Observation {
+    /// The version of its membership, if it has answered the last probe.
+    version: Option<u64>,
+    /// Since when it has answered every probe, or none.
+    since: Moment,
+}
+
+#[derive(Debug, Default)]
+struct Controller {
+    observed: BTreeMap<NodeId, Observation>,
+    /// The decommissioning nodes that had no replicas in the last round.
+    emptied: BTreeSet<NodeId>,
+}
+
+type Reports = BTreeMap<NodeId, Report>;
+
+impl Controller {
+    /// Returns whether there is work in progress.
+    async fn round(&mut self, node: &Node) -> Result<bool, TxnError> {
+        if node.membership().version == 0 {
+            node.change_membership(|_| Ok(())).await?;
+        }
+        let began = node.env().moment();
+        let reports = self.probe(node).await;
+        // After the reports: a tablet is pinned before it is moved by hand.
+        node.refresh_directory().await?;
+        self.note_absences(node, began).await?;
+        forget_pins(node).await?;
+        let membership = node.membership();
+        let groups = groups(&membership, &reports);
+        let sites = membership.nodes.iter().map(|it| (it.id, site(it, &reports))).collect();
+        let balances = node.policy().balance && self.is_steady(&membership, began);
+        let moves = plan(&sites, &groups, balances);
+        let is_moving = !moves.is_empty() || groups.iter().any(|group| group.target.is_some());
+        let started = moves.into_iter().filter_map(|next| {
+            let group = groups.iter().find(|group| group.descriptor.id == next.group)?;
+            tracing::info!(?next, "starting a move");
+            let started = node.engine().relocate(node, group, next);
+            Some(node.env().timeout(INTERVAL + node.timing().deadline(), started))
+        });
+        // A move that was not started is planned again.
+        join_all(started.collect::<Vec<_>>()).await;
+        self.remove_emptied(node, &membership, &groups, &reports).await?;
+        Ok(is_moving || membership.members().any(|it| it.state == NodeState::Decommissioning))
+    }
+
+    /// Asks all members for their reports, and sends the membership to those that may lack it.
+    async fn probe(&mut self, node: &Node) -> Reports {
+        let membership = node.membership();
+        let asked = membership.members().map(|member| {
+            let version = self.observed.get(&member.id).and_then(|seen| seen.version);
+            let newer = (version < Some(membership.version)).then(|| (*membership).clone());
+            async move {
+                let report = node.ask_member::<Report>(member.id, &Request::Probe(newer)).await;
+                (member.id, report.ok())
+            }
+        });
+        let answers = join_all(asked.collect::<Vec<_>>()).await;
+        let now = node.env().moment();
+        for (id, report) in &answers {
+            let version = report.as_ref().map(|report| report.version);
+            let same = self.observed.get(id).filter(|it| it.version.is_some() == version.is_some());
+            let since = same.map_or(now, |seen| seen.since);
+            self.observed.insert(*id, Observation { version, since });
+        }
+        answers.into_iter().filter_map(|(id, report)| Some((id, report?))).collect()
+    }
+
+    /// Records which nodes are away, and which have returned.
+    async fn note_absences(&self, node: &Node, now: Moment) -> Result<(), TxnError> {
+        for member in node.membership().members() {
+            let Some(seen) = self.observed.get(&member.id) else { continue };
+            let is_late = node.policy().replace_after.is_some_and(|it| now.since(seen.since) > it);
+            let is_away = seen.version.is_none() && (member.is_away || is_late);
+            if is_away == member.is_away {
+                continue;
+            }
+            node.change_membership(|membership| {
+                membership.node_mut(member.id).into_iter().for_each(|it| it.is_away = is_away);
+                Ok(())
+            })
+            .await?;
+            let number = member.id.get();
+            match is_away {
+                true => tracing::warn!("node {number} is away; its replicas go to other nodes"),
+                false => tracing::warn!("node {number} has returned"),
+            }
+        }
+        Ok(())
+    }
+
+    fn is_steady(&self, membership: &Membership, now: Moment) -> bool {
+        let is_steady = |it: &Observation| it.version.is_some() && now.since(it.since) >= STEADY;
+        membership
+            .members()
+            .all(|member| member.is_away || self.observed.get(&member.id).is_some_and(is_steady))
+    }
+
+    /// Removes the decommissioning nodes that were found empty in two rounds in a row. The second
+    /// round sees tablets that were split off or created during the first.
+    async fn remove_emptied(
+        &mut self,
+        node: &Node,
+        membership: &Membership,
+        groups: &[Group],
+        reports: &Reports,
+    ) -> Result<(), TxnError> {
+        let leaving = membership.members().filter(|it| it.state == NodeState::Decommissioning);
+        let emptied = leaving
+            .filter(|it| is_empty(node, it.id, groups) && is_dispensable(it, membership, reports));
+        let before = std::mem::replace(&mut self.emptied, emptied.map(|it| it.id).collect());
+        for id in before.intersection(&self.emptied) {
+            node.change_membership(|membership| {
+                membership.node_mut(*id).into_iter().for_each(|it| it.state = NodeState::Removed);
+                Ok(())
+            })
+            .await?;
+            tracing::warn!("node {} was removed from the cluster", id.get());
+            if reports.contains_key(id) {
+                // It is not probed any more. If this is lost, it finds out when it asks.
+                let notice = Request::Probe(Some(Membership::clone(&node.membership())));
+                let _ = node.ask_member::<Report>(*id, &notice).await;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Drops the pins of tables that no longer exist.
+async fn forget_pins(node: &Node) -> Result<(), TxnError> {
+    let mut unused = node.membership().pinned.clone();
+    unused.retain(|range| !node.tablet_map().touches(&table_of(range)));
+    for range in unused {
+        // A table that was just created may be missing from the tablet map.
+        if node.is_dropped(&range.start).await {
+            node.set_pinned(&range, false).await?;
+        }
+    }
+    Ok(())
+}
+
+fn site(node: &NodeRecord, reports: &Reports) -> Site {
+    let availability = match reports.get(&node.id) {
+        _ if node.state != NodeState::Active => Availability::Leaving,
+        _ if node.is_away => Availability::Away,
+        Some(report) if !report.is_stopping => Availability::Up,
+        _ => Availability::Silent,
+    };
+    Site { region: node.region.clone(), availability }
+}
+
+/// The reported groups. If two nodes claim to lead one, the later generation counts.
+fn groups(membership: &Membership, reports: &Reports) -> Vec<Group> {
+    let mut all: Vec<&Group> = reports.values().flat_map(|report| &report.groups).collect();
+    all.sort_by_key(|group| group.descriptor.generation);
+    let newest: BTreeMap<TabletId, &Group> =
+        all.into_iter().map(|group| (group.descriptor.id, group)).collect();
+    let with_pin = |group: &Group| match group.freedom {
+        Freedom::Balanced if membership.is_pinned(&group.descriptor.range) => {
+            Group { freedom: Freedom::Pinned, ..group.clone() }
+        }
+        _ => group.clone(),
+    };
+    newest.into_values().map(with_pin).collect()
+}
+
+/// Whether no group has a replica on a node. For a group without a leader, the tablet map decides.
+fn is_empty(node: &Node, id: NodeId, reported: &[Group]) -> bool {
+    let led: BTreeSet<TabletId> = reported.iter().map(|group| group.descriptor.id).collect();
+    let mut unled = node.all_groups().into_iter().filter(|group| !led.contains(&group.id));
+    !reported.iter().any(|group| group.involves(id))
+        && !unled.any(|group| group.replicas().any(|replica| replica == id))
+}
+
+/// Whether all running nodes know that a node is leaving, and those that take over its rows have them.
+fn is_dispensable(leaving: &NodeRecord, membership: &Membership, reports: &Reports) -> bool {
+    let heirs = membership
+        .members()
+        .filter(|node| node.state == NodeState::Active && node.partition == leaving.partition);
+    let heirs: Vec<&Report> = heirs.filter_map(|node| reports.get(&node.id)).collect();
+    reports.values().all(|report| report.version >= membership.version)
+        && !heirs.is_empty()
+        && heirs.iter().all(|report| report.has_caught_up)
+}

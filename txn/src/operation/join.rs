@@ -1,0 +1,155 @@
+//! How a node gets into the membership, and keeps its copy and its own record current.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use meridian_replication::net::Transport;
+use meridian_storage::NodeId;
+use meridian_truetime::EnvironmentExt;
+use serde::{Deserialize, Serialize};
+
+use super::service::{MembershipService, Request, call};
+use crate::api::TxnError;
+use crate::calvin::CalvinOptions;
+use crate::gateway::Node;
+use crate::tablets::membership::{Contact, Membership, NodeRecord};
+
+/// How long a node may take to tell its membership, and to change it.
+const ANSWER: Duration = Duration::from_secs(2);
+const ADMISSION: Duration = Duration::from_secs(20);
+
+/// Between two checks of the own record. Longer than the controller's interval.
+const INTERVAL: Duration = Duration::from_secs(4);
+
+/// A node that asks to be listed.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Applicant {
+    region: String,
+    contact: Contact,
+    /// Its partition, if it already runs.
+    partition: Option<usize>,
+    /// Its epoch length and number of partitions, if it runs Calvin.
+    calvin: Option<(Duration, usize)>,
+}
+
+/// Asks the member `seed` to add the node that owns `transport`, and returns the membership to start
+/// that node with. Repeating it changes nothing.
+///
+/// # Errors
+/// [`TxnError::Refused`] if the node's id was removed or belongs to another node, or if the
+/// cluster has another engine. After any other error, try again.
+pub async fn join(
+    transport: &dyn Transport,
+    seed: NodeId,
+    region: &str,
+    contact: Contact,
+    calvin: Option<CalvinOptions>,
+) -> Result<Membership, TxnError> {
+    let calvin = calvin.map(|options| (options.epoch, options.partitions));
+    let applicant = Applicant { region: region.to_owned(), contact, partition: None, calvin };
+    call(transport, seed, &Request::Admit(applicant), ADMISSION).await
+}
+
+/// The newest membership that any of these nodes has, with the node that has it.
+pub async fn discover(transport: &dyn Transport, peers: &[NodeId]) -> Option<(NodeId, Membership)> {
+    let asked = peers.iter().map(|peer| async move {
+        Some((*peer, call::<Membership>(transport, *peer, &Request::Get, ANSWER).await.ok()?))
+    });
+    join_all(asked).await.into_iter().flatten().max_by_key(|(_, membership)| membership.version)
+}
+
+impl Node {
+    /// Lists a node, or updates its contact.
+    pub(super) async fn admit(
+        &self,
+        id: NodeId,
+        applicant: &Applicant,
+    ) -> Result<Membership, TxnError> {
+        let Applicant { region, contact, partition, calvin } = applicant;
+        let own = self.engine().epoch_and_partitions();
+        if *calvin != own {
+            let engine = match own {
+                Some((epoch, count)) => {
+                    format!("calvin with epochs of {epoch:?} and {count} partitions")
+                }
+                None => "commit_wait or two_phase".to_owned(),
+            };
+            let hint = "Give the new node the protocol, epoch and partitions of the other nodes.";
+            return Err(TxnError::refused(format!("the cluster runs {engine}"), hint));
+        }
+        let partitions = own.map_or(1, |(_, count)| count);
+        let silent = match partition {
+            None if partitions > 1 => self.silent_peers().await,
+            _ => BTreeSet::new(),
+        };
+        self.change_membership(|membership| {
+            membership.check_identity(id, region, contact)?;
+            if let Some(known) = membership.node_mut(id) {
+                known.contact = contact.clone();
+                return Ok(());
+            }
+            let emptiest =
+                || membership.emptiest_partition(partitions, region, |it| !silent.contains(&it));
+            let partition = partition.unwrap_or_else(emptiest);
+            membership.nodes.push(NodeRecord::new(id, region.clone(), contact.clone(), partition));
+            Ok(())
+        })
+        .await?;
+        Ok(Membership::clone(&self.membership()))
+    }
+
+    async fn silent_peers(&self) -> BTreeSet<NodeId> {
+        let asked = self.peers().into_iter().map(|peer| async move {
+            self.ask_member::<Membership>(peer, &Request::Get).await.is_err().then_some(peer)
+        });
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    /// Has this node listed with its present contact. It asks other nodes to do so, because under
+    /// Calvin a node that is not listed gets no input, and so cannot commit.
+    async fn enroll(&self) -> Result<(), TxnError> {
+        let (membership, own) = (self.membership(), self.own_record());
+        let is_current = membership.node(own.id).is_some_and(|it| it.contact == own.contact);
+        if membership.version == 0 || membership.is_removed(own.id) || is_current {
+            return Ok(());
+        }
+        let NodeRecord { region, contact, partition, .. } = own.clone();
+        let (partition, calvin) = (Some(partition), self.engine().epoch_and_partitions());
+        let request = Request::Admit(Applicant { region, contact, partition, calvin });
+        let mut outcome = Ok(());
+        for member in membership.members() {
+            match call(&**self.transport(), member.id, &request, ADMISSION).await {
+                Ok(membership) => return self.adopt(membership),
+                Err(error) => outcome = Err(error),
+            }
+        }
+        outcome
+    }
+}
+
+/// Runs for as long as the node does. A node that no controller talks to may have missed that it
+/// was removed, or that the system tablet has moved, so it asks its peers.
+pub(super) async fn stay_listed(service: Arc<MembershipService>) {
+    let mut has_announced = false;
+    loop {
+        let Some(node) = service.node.upgrade() else { return };
+        let pause = node.env().sleep(INTERVAL);
+        if node.is_managed() {
+            if !std::mem::replace(&mut has_announced, true) {
+                node.announce(None).await;
+            }
+            let newest = match service.take_probed() {
+                true => None,
+                false => discover(&**node.transport(), &node.peers()).await,
+            };
+            let adopted = newest.map_or(Ok(()), |(_, membership)| node.adopt(membership));
+            if let Err(error) = adopted.and(node.enroll().await) {
+                tracing::debug!(%error, "could not update this node's membership");
+            }
+        }
+        drop(node);
+        pause.await;
+    }
+}

@@ -1,0 +1,88 @@
+//! Moves of tablets that the controller asks for, and the handover of a node that stops.
+
+use async_trait::async_trait;
+use futures::future::join_all;
+use meridian_storage::NodeId;
+use meridian_truetime::{EnvironmentExt, Timestamp};
+
+use super::Spanner;
+use super::reconfiguration::is_near;
+use super::requests::Request;
+use super::tablet::Tablet;
+use crate::api::TxnError;
+use crate::gateway::Node;
+use crate::gateway::engine::Relocation;
+use crate::gateway::routing::PAUSE;
+use crate::gateway::rpc::Effect;
+use crate::tablets::balance::{Freedom, Group, Move};
+use crate::tablets::map::SYSTEM_TABLET;
+use crate::tablets::placement::Target;
+
+/// How many tablets a stopping node hands over at once.
+const AT_ONCE: usize = 128;
+
+#[async_trait]
+impl Relocation for Spanner {
+    fn led_groups(&self, node: &Node) -> Vec<Group> {
+        let states = led_tablets(node).filter_map(|tablet| tablet.machine().state());
+        let groups = states.filter(|state| !state.retired).map(|state| Group {
+            target: state.target.or_else(|| state.joint.then(|| Target::of(&state.descriptor))),
+            freedom: match state.descriptor.id {
+                SYSTEM_TABLET => Freedom::Corrected,
+                _ => Freedom::Balanced,
+            },
+            descriptor: state.descriptor,
+        });
+        groups.collect()
+    }
+
+    async fn relocate(&self, node: &Node, group: &Group, next: Move) -> Result<(), TxnError> {
+        let Move { group: tablet, preferred_leader, target } = next;
+        let generation = group.descriptor.generation;
+        let request = Request::Relocate { tablet, generation, preferred_leader, target };
+        node.ask_leader::<Timestamp>(tablet, request, Effect::Repeatable).await.map(drop)
+    }
+
+    async fn hand_over(&self, node: &Node, successors: &[NodeId]) {
+        let has_successor =
+            |tablet: &Tablet| node.can_hand_over(&tablet.descriptor().voters, successors);
+        // A split or an election may make this node a leader again meanwhile.
+        loop {
+            let led: Vec<Tablet> = led_tablets(node).filter(has_successor).collect();
+            if led.is_empty() {
+                return;
+            }
+            for tablets in led.chunks(AT_ONCE) {
+                join_all(tablets.iter().map(|tablet| hand_over(node, tablet, successors))).await;
+            }
+            node.env().sleep(PAUSE.0).await;
+        }
+    }
+}
+
+fn led_tablets(node: &Node) -> impl Iterator<Item = Tablet> + use<> {
+    node.open_tablets().into_iter().filter(|tablet| tablet.replica().leads().is_some())
+}
+
+/// Hands one tablet to the best of the successors that has nearly all of its log.
+async fn hand_over(node: &Node, tablet: &Tablet, successors: &[NodeId]) {
+    let descriptor = tablet.descriptor();
+    let region = descriptor.placement.leader_region.as_ref();
+    let is_ready = |to: &NodeId| {
+        successors.contains(to) && node.departure(*to).is_none() && is_near(tablet, *to)
+    };
+    let rank = |to: &NodeId| {
+        let member = node.member(*to);
+        let is_elsewhere = member.as_ref().map(|member| &member.region) != region;
+        // The last term spreads the tablets over equally good successors.
+        let turn = (descriptor.id.get() + to.get()) % successors.len().max(1) as u64;
+        (*to != descriptor.preferred_leader, is_elsewhere, member.map(|it| it.round_trip), turn)
+    };
+    let Some(to) = descriptor.voters.iter().copied().filter(is_ready).min_by_key(rank) else {
+        return;
+    };
+    let _drained = tablet.drain().await;
+    if let Err(error) = tablet.transfer(to).await {
+        tracing::debug!(tablet = %descriptor.id, %error, "leadership was not handed over");
+    }
+}

@@ -1,0 +1,264 @@
+//! The membership: which nodes belong to the cluster, and where its fixed Raft groups are.
+//!
+//! It is one row of the system tablet, and each change increments its version. Every node keeps the
+//! newest version that it has seen in its data file, because it needs the membership to find the
+//! system tablet. Version 0 is not stored anywhere: it is the list of nodes that a node was started
+//! with, and it applies until the row is first written.
+//!
+//! The row is stored, so its encoding must not change.
+
+use meridian_replication::TabletDescriptor;
+use meridian_storage::{DataSnapshot, KeyRange, NodeId, WriteBatch};
+use serde::{Deserialize, Serialize};
+
+use crate::api::{Member, TxnError, decode, encode};
+
+/// The record with a node's copy.
+const RECORD: &[u8] = b"membership";
+
+/// Whether a node belongs to the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NodeState {
+    /// It can hold replicas.
+    Active,
+    /// Its replicas are being moved to other nodes.
+    Decommissioning,
+    /// It has left, and its id cannot be used again.
+    Removed,
+}
+
+/// How to reach a node that is a process. All of it is empty in a simulated cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Contact {
+    /// The host and port for other nodes.
+    pub address: String,
+    /// The host and port for clients.
+    pub sql: Option<String>,
+    /// The id of its data folder, once the node has reported it.
+    pub store: Option<String>,
+}
+
+/// One node in the [`Membership`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeRecord {
+    /// The node.
+    pub id: NodeId,
+    /// Its region.
+    pub region: String,
+    /// How to reach it.
+    pub contact: Contact,
+    /// Whether it belongs to the cluster.
+    pub state: NodeState,
+    /// It has not answered for so long that its replicas are recreated on other nodes.
+    pub is_away: bool,
+    /// Its partition under Calvin, otherwise 0.
+    pub(crate) partition: usize,
+}
+
+impl NodeRecord {
+    /// An active node.
+    pub(crate) fn new(id: NodeId, region: String, contact: Contact, partition: usize) -> Self {
+        Self { id, region, contact, state: NodeState::Active, is_away: false, partition }
+    }
+}
+
+/// One of Calvin's sequencers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SequencerRecord {
+    /// The region whose transactions it orders.
+    pub(crate) region: String,
+    /// The voters at the beginning of its log.
+    pub(crate) first_voters: Vec<NodeId>,
+    /// The voters that it should have, the preferred leader first.
+    pub(crate) voters: Vec<NodeId>,
+}
+
+/// The nodes of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Membership {
+    pub(crate) version: u64,
+    /// In the order in which they joined.
+    pub(crate) nodes: Vec<NodeRecord>,
+    /// The system tablet, if it is a Raft group.
+    pub(crate) system: Option<TabletDescriptor>,
+    pub(crate) sequencers: Vec<SequencerRecord>,
+    /// The keys of the tablets that were placed by hand, and are therefore not balanced.
+    pub(crate) pinned: Vec<KeyRange>,
+}
+
+impl Membership {
+    /// Version 0. The nodes of each region get the partitions in turn.
+    pub(crate) fn configured(
+        members: &[Member],
+        partitions: usize,
+        contact: impl Fn(NodeId) -> Contact,
+    ) -> Self {
+        let record = |(place, member): (usize, &Member)| {
+            let before = members[..place].iter().filter(|it| it.region == member.region).count();
+            let partition = before % partitions.max(1);
+            NodeRecord::new(member.id, member.region.clone(), contact(member.id), partition)
+        };
+        Self { nodes: members.iter().enumerate().map(record).collect(), ..Self::default() }
+    }
+
+    /// The copy in a node's data file, if it has one.
+    ///
+    /// # Errors
+    /// When the data cannot be read.
+    pub fn stored(view: &DataSnapshot) -> Result<Option<Self>, TxnError> {
+        view.record(RECORD)?.map(|record| decode(&record)).transpose()
+    }
+
+    pub(crate) fn store(&self, batch: &mut WriteBatch) -> Result<(), TxnError> {
+        batch.put_record(RECORD, encode(self)?);
+        Ok(())
+    }
+
+    /// The one with the highest version.
+    pub fn newest(all: impl IntoIterator<Item = Self>) -> Option<Self> {
+        all.into_iter().max_by_key(|membership| membership.version)
+    }
+
+    /// The number of changes. 0 means that this is only the configured list of nodes.
+    #[must_use]
+    pub fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// All nodes, including removed ones.
+    #[must_use]
+    pub fn nodes(&self) -> &[NodeRecord] {
+        &self.nodes
+    }
+
+    /// The nodes that were not removed.
+    pub fn members(&self) -> impl Iterator<Item = &NodeRecord> + Clone {
+        self.nodes.iter().filter(|node| node.state != NodeState::Removed)
+    }
+
+    /// A node's record.
+    #[must_use]
+    pub fn node(&self, id: NodeId) -> Option<&NodeRecord> {
+        self.nodes.iter().find(|node| node.id == id)
+    }
+
+    pub(crate) fn node_mut(&mut self, id: NodeId) -> Option<&mut NodeRecord> {
+        self.nodes.iter_mut().find(|node| node.id == id)
+    }
+
+    /// A node's state, if it is listed.
+    #[must_use]
+    pub fn state_of(&self, id: NodeId) -> Option<NodeState> {
+        self.node(id).map(|node| node.state)
+    }
+
+    /// Whether a node was removed.
+    #[must_use]
+    pub fn is_removed(&self, id: NodeId) -> bool {
+        self.state_of(id) == Some(NodeState::Removed)
+    }
+
+    pub(crate) fn is_pinned(&self, range: &KeyRange) -> bool {
+        self.pinned.iter().any(|pinned| pinned.overlaps(range))
+    }
+
+    pub(crate) fn unpin(&mut self, range: &KeyRange) {
+        self.pinned = self.pinned.iter().flat_map(|pinned| pinned.without(range)).collect();
+    }
+
+    pub(crate) fn pin(&mut self, range: &KeyRange) {
+        if !self.pinned.iter().any(|pinned| pinned.contains_range(range)) {
+            self.unpin(range);
+            self.pinned.push(range.clone());
+        }
+    }
+
+    /// Refuses a process that cannot be the node `id`.
+    pub(crate) fn check_identity(
+        &self,
+        id: NodeId,
+        region: &str,
+        contact: &Contact,
+    ) -> Result<(), TxnError> {
+        let Some(known) = self.node(id) else { return Ok(()) };
+        let (number, stores) = (id.get(), known.contact.store.as_ref().zip(contact.store.as_ref()));
+        let problem = if known.state == NodeState::Removed {
+            format!("node {number} was removed from the cluster")
+        } else if stores.is_some_and(|(known, own)| known != own) {
+            format!("node {number} belongs to the cluster with another data folder")
+        } else if known.region != region {
+            format!("node {number} belongs to the cluster in region {}, not {region}", known.region)
+        } else {
+            return Ok(());
+        };
+        Err(TxnError::refused(problem, "Join with a new id and an empty data folder."))
+    }
+
+    /// The partition for a new node: the one with the fewest working nodes in its region, and then
+    /// in the cluster.
+    pub(crate) fn emptiest_partition(
+        &self,
+        partitions: usize,
+        region: &str,
+        answers: impl Fn(NodeId) -> bool,
+    ) -> usize {
+        let works = |node: &&NodeRecord| node.state == NodeState::Active && answers(node.id);
+        let fill = |partition: &usize| {
+            let nodes = self.nodes.iter().filter(works).filter(|it| it.partition == *partition);
+            (nodes.clone().filter(|node| node.region == region).count(), nodes.count())
+        };
+        (0..partitions).min_by_key(fill).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    fn membership(regions: &[&str], partitions: usize) -> Membership {
+        let member = |(id, region): (u64, &&str)| Member {
+            id: NodeId::new(id),
+            region: (*region).to_owned(),
+            round_trip: Duration::ZERO,
+        };
+        let members: Vec<Member> = (1..).zip(regions).map(member).collect();
+        Membership::configured(&members, partitions, |_| Contact::default())
+    }
+
+    #[test]
+    fn a_new_node_takes_the_partition_of_one_that_does_not_answer() {
+        let membership = membership(&["a", "b", "a", "b"], 2);
+        let without = |dead, region| {
+            membership.emptiest_partition(2, region, |node| node != NodeId::new(dead))
+        };
+        assert_eq!([without(1, "a"), without(3, "a"), without(4, "b")], [0, 1, 1]);
+        assert_eq!(without(4, "c"), 1, "a new region helps the smallest partition");
+    }
+
+    #[test]
+    fn an_id_belongs_to_one_folder_in_one_region_until_it_is_removed() {
+        let (mut membership, id) = (membership(&["a"], 1), NodeId::new(1));
+        let folder = |name: &str| Contact { store: Some(name.to_owned()), ..Contact::default() };
+        membership.nodes[0].contact = folder("x");
+        assert!(membership.check_identity(id, "a", &folder("x")).is_ok());
+        assert!(membership.check_identity(NodeId::new(2), "b", &folder("y")).is_ok());
+        assert!(membership.check_identity(id, "a", &folder("y")).is_err());
+        assert!(membership.check_identity(id, "b", &folder("x")).is_err());
+        membership.nodes[0].state = NodeState::Removed;
+        assert!(membership.check_identity(id, "a", &folder("x")).is_err());
+    }
+
+    #[test]
+    fn pins_follow_keys() {
+        let range = |start: u8, end: u8| KeyRange::new([start], Some(vec![end]));
+        let mut membership = Membership::default();
+        membership.pin(&range(2, 8));
+        membership.pin(&range(3, 4));
+        assert_eq!(membership.pinned.len(), 1);
+        membership.unpin(&range(4, 6));
+        let pinned = [(0, 2), (2, 4), (4, 6), (6, 9)].map(|(a, b)| range(a, b));
+        assert_eq!(pinned.map(|range| membership.is_pinned(&range)), [false, true, false, true]);
+    }
+}
