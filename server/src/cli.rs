@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 
 pub use crate::address::Address;
+use crate::commands::decommission::DecommissionArgs;
 pub use crate::commands::demo::args::DemoArgs;
 use crate::commands::lab::calibrate::CalibrateArgs;
 use crate::commands::lab::check::CheckArgs;
@@ -92,6 +93,8 @@ pub enum Command {
 pub enum NodeCommand {
     /// Write the configuration and certificate of a new node
     Add(AddArgs),
+    /// Move all replicas off a node, running or lost, and remove it from the cluster
+    Decommission(DecommissionArgs),
 }
 
 /// The experiments.
@@ -140,6 +143,12 @@ pub struct StartArgs {
     /// The node's configuration, a TOML file (there are samples in the folder examples)
     #[arg(long, value_name = "FILE")]
     pub config: PathBuf,
+    /// Add this node to a running cluster, through the node with this address
+    ///
+    /// It is the `address` of any running node, not its SQL address. It is ignored once this node
+    /// has joined.
+    #[arg(long, value_name = "HOST:PORT", value_parser = crate::address::address)]
+    pub join: Option<Address>,
     /// Log filter for stderr, e.g. `info` [default: the file's, else `$RUST_LOG`, else warn]
     #[arg(long, value_name = "FILTER")]
     pub log: Option<String>,

@@ -8,6 +8,7 @@ use clap::Parser;
 use meridian_server::cli::{
     Cli, Command, DemoArgs, LabCommand, NodeCommand, StartArgs, StatusArgs,
 };
+use meridian_server::commands::decommission::{self, DecommissionArgs};
 use meridian_server::commands::demo::config::DemoConfig;
 use meridian_server::commands::lab::calibrate::{self, CalibrateArgs};
 use meridian_server::commands::lab::check::{self, CheckArgs};
@@ -37,6 +38,7 @@ fn main() -> ExitCode {
         Command::Node(NodeCommand::Add(args)) => {
             add::run(&args).map_err(|error| Failure::new(error, None::<String>))
         }
+        Command::Node(NodeCommand::Decommission(args)) => run_decommission(args),
         Command::Status(args) => run_status(args),
         Command::Sim(args) => run_sim(&args),
         Command::Lab(LabCommand::Check(args)) => run_check(*args),
@@ -77,8 +79,9 @@ impl Failure {
 
 fn run_demo(args: DemoArgs) -> Result<(), Failure> {
     log_to_stderr(args.log.as_deref())?;
+    let policy = args.policy();
     let config = DemoConfig::from_args(args).map_err(|error| Failure::new(&error, error.hint()))?;
-    serve(|computing| demo::run(config, computing))?
+    serve(|computing| demo::run_with_policy(config, policy, computing))?
         .map_err(|error| Failure::new(&error, error.hint()))
 }
 
@@ -86,7 +89,8 @@ fn run_start(args: StartArgs) -> Result<(), Failure> {
     let config = StartConfig::load(&args.config)
         .map_err(|error| Failure::new(error, Some("The folder examples has commented samples.")))?;
     log_to_stderr(args.log.as_deref().or(config.log.as_deref()))?;
-    serve(|computing| process::run(config, computing))?
+    let join = args.join.as_ref().map(ToString::to_string);
+    serve(|computing| process::run_joining(config, join, computing))?
         .map_err(|error| Failure::new(&error, error.hint()))
 }
 
@@ -94,6 +98,14 @@ fn run_status(args: StatusArgs) -> Result<(), Failure> {
     log_to_stderr(None)?;
     let runtime = runtime("status")?;
     let done = runtime.block_on(status::run(args));
+    runtime.shutdown_background();
+    done.map_err(|error| Failure::new(&error, error.hint()))
+}
+
+fn run_decommission(args: DecommissionArgs) -> Result<(), Failure> {
+    log_to_stderr(None)?;
+    let runtime = runtime("decommission")?;
+    let done = runtime.block_on(decommission::run(args));
     runtime.shutdown_background();
     done.map_err(|error| Failure::new(&error, error.hint()))
 }

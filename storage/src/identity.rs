@@ -417,6 +417,24 @@ mod tests {
     }
 
     #[test]
+    fn peers_are_remembered_until_they_are_removed() {
+        in_a_world(|env| {
+            let (disk, three) = (SimulatedDisk::new(), NodeId::new(3));
+            let first = Identity::open(&env, &disk, "demo", TWO).expect("new");
+            for (node, address) in [(ONE, "a:1"), (three, "c:1"), (three, "c:2"), (three, "c\n3")] {
+                first.set_peer(node, address).expect("written");
+            }
+            first.remove_peer(ONE).expect("written");
+            first.set_peer(ONE, "a:2").expect("ignored");
+            drop(first);
+            disk.crash(7);
+            let again = Identity::open(&env, &disk, "demo", TWO).expect("its own");
+            assert_eq!(again.peers(), BTreeMap::from([(three, "c:2".to_owned())]));
+            assert!(again.is_removed(ONE) && !again.is_removed(three));
+        });
+    }
+
+    #[test]
     fn a_crash_in_the_middle_of_a_line_loses_that_line_only() {
         in_a_world(|env| {
             let folder = tempfile::tempdir().expect("a folder");

@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt;
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -123,7 +123,7 @@ struct Shared {
     home: Home,
     peers: Peers,
     passport: Option<Arc<NodeIdentity>>,
-    latencies: BTreeMap<NodeId, Latency>,
+    latencies: RwLock<BTreeMap<NodeId, Latency>>,
     traffic: Arc<Traffic>,
 }
 
@@ -161,12 +161,18 @@ impl GrpcTransport {
         latencies: BTreeMap<NodeId, Latency>,
     ) -> Self {
         let (peers, traffic) = (Peers::new(addresses), Arc::default());
+        let latencies = RwLock::new(latencies);
         Self(Arc::new(Shared { home, peers, passport, latencies, traffic }))
     }
 
     /// Says where to find a node from now on.
     pub fn set_address(&self, node: NodeId, address: String) {
         self.0.peers.set_address(node, address);
+    }
+
+    /// Forgets a node's address, and makes no more connections to it.
+    pub fn forget(&self, node: NodeId) {
+        self.0.peers.forget(node);
     }
 
     /// The nodes whose addresses are known.
@@ -192,7 +198,13 @@ impl GrpcTransport {
     /// The latency added between this node and another.
     #[must_use]
     pub fn latency(&self, to: NodeId) -> Latency {
-        self.0.latencies.get(&to).copied().unwrap_or_default()
+        let latencies = self.0.latencies.read().unwrap_or_else(PoisonError::into_inner);
+        latencies.get(&to).copied().unwrap_or_default()
+    }
+
+    /// Changes the latency added between this node and another.
+    pub fn set_latency(&self, to: NodeId, latency: Latency) {
+        self.0.latencies.write().unwrap_or_else(PoisonError::into_inner).insert(to, latency);
     }
 
     /// Introduces this node to another, and learns what that knows of the cluster's beginning.
@@ -335,8 +347,8 @@ impl GrpcTransport {
     fn heed(&self, status: &Status) {
         if let (Some(verdict), Some(passport)) = (verdict(status), &self.0.passport) {
             passport.complain(status.message());
-            if verdict == Verdict::Impostor {
-                passport.expose(status.message());
+            if matches!(verdict, Verdict::Impostor | Verdict::Removed) {
+                passport.expose(verdict, status.message());
             }
         }
     }

@@ -1,5 +1,6 @@
 //! The subcommands, one module each.
 
+pub mod decommission;
 pub mod demo;
 pub mod lab;
 pub mod setup;

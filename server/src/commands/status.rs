@@ -91,6 +91,8 @@ struct TabletStatus {
     leader: Option<i64>,
     size_bytes: Option<i64>,
     replicas: Vec<ReplicaStatus>,
+    /// Whether any of its replicas is on a node that does not answer.
+    under_replicated: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -212,6 +214,7 @@ async fn read(client: &Client) -> Result<Status, tokio_postgres::Error> {
             range_end: row.try_get(3)?,
             leader: row.try_get(4)?,
             size_bytes: row.try_get(5)?,
+            under_replicated: replicas.iter().any(|replica| !replica.reachable),
             replicas,
         });
     }
@@ -275,6 +278,10 @@ fn show(status: &Status) -> String {
     let mut text = nodes.trim_fmt();
     let _ = write!(text, "\n{}", tablets.trim_fmt());
     text.push_str("\nreplicas: each node, with the number of log entries that it is behind");
+    let lacking = status.tablets.iter().filter(|tablet| tablet.under_replicated);
+    let lacking: Vec<String> = lacking.map(|tablet| tablet.tablet.to_string()).collect();
+    let list = if lacking.is_empty() { "none".to_owned() } else { lacking.join(", ") };
+    let _ = write!(text, "\nunder-replicated tablets: {list}");
     text
 }
 
@@ -344,6 +351,7 @@ mod tests {
             leader: Some(1),
             size_bytes: Some(1_536),
             replicas,
+            under_replicated: true,
         };
         let node = NodeStatus {
             node: 1,
@@ -354,6 +362,7 @@ mod tests {
             clock_offset_ms: Some(-1.5),
         };
         let text = show(&Status { nodes: vec![node], tablets: vec![tablet] });
+        assert!(text.ends_with("under-replicated tablets: 7"), "{text}");
         for part in
             ["us-east", "running", "-1.5 ms", "1, 2 (unreachable), 3 (-13)", "1.5 KiB", "public.t"]
         {

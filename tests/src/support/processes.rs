@@ -60,6 +60,11 @@ impl Processes {
         self.first + MOST + node
     }
 
+    /// Where a node listens for other nodes.
+    pub fn address(&self, node: u16) -> String {
+        format!("127.0.0.1:{}", self.first + node)
+    }
+
     /// A pair of ports that no node of the list has.
     fn spare(&self) -> (u16, u16) {
         (self.first + 2 * MOST + 2, self.first + 2 * MOST + 3)
@@ -75,7 +80,7 @@ impl Processes {
         self.listed = count;
     }
 
-    /// A node's configuration.
+    /// A node's configuration. That of a node beyond the list has only the node itself.
     pub fn config(&self, node: u16) -> String {
         let protocol = self.protocol;
         let mut text = format!(
@@ -83,7 +88,7 @@ impl Processes {
              protocol = \"{protocol}\"\n\n\
              [clock]\nepsilon = \"1ms\"\n"
         );
-        for id in 1..=self.listed {
+        for id in if node <= self.listed { 1..=self.listed } else { node..=node } {
             let (address, sql) = (self.first + id, self.sql_port(id));
             text.push_str(&format!(
                 "\n[[nodes]]\nid = {id}\nregion = \"r{id}\"\naddress = \"127.0.0.1:{address}\"\n\
@@ -111,12 +116,23 @@ impl Processes {
 
     /// Starts a node and doesn't wait for it.
     pub fn spawn(&mut self, node: u16) {
-        let config = self.write(&format!("node{node}.toml"), &self.config(node));
+        self.spawn_with(node, &self.config(node), &[]);
+    }
+
+    /// Starts a node that is not in the list, and waits until it has joined through `seed`.
+    pub async fn join(&mut self, node: u16, seed: u16) {
+        self.spawn_with(node, &self.config(node), &["--join", &self.address(seed)]);
+        self.up(node).await;
+    }
+
+    /// Starts a node with this configuration and further arguments.
+    pub fn spawn_with(&mut self, node: u16, config: &str, arguments: &[&str]) {
+        let config = self.write(&format!("node{node}.toml"), config);
         let file = |name: &str| {
             File::create(self.folder.path().join(format!("{name}{node}"))).expect("a file")
         };
         let mut command = Command::new(binary());
-        command.arg("start").arg("--config").arg(config);
+        command.arg("start").arg("--config").arg(config).args(arguments);
         command.stdin(Stdio::null()).stdout(file("stdout")).stderr(file("stderr"));
         self.children.insert(node, command.spawn().expect("the binary starts"));
     }
@@ -164,6 +180,11 @@ impl Processes {
         eventually("a session", async || connect(self.sql_port(node)).await).await
     }
 
+    /// What a node has printed.
+    pub fn stdout(&self, node: u16) -> String {
+        read(&self.folder.path().join(format!("stdout{node}")))
+    }
+
     /// What a node has complained about.
     pub fn stderr(&self, node: u16) -> String {
         read(&self.folder.path().join(format!("stderr{node}")))
@@ -177,7 +198,7 @@ fn read(path: &Path) -> String {
 impl Drop for Processes {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            for node in 1..=self.listed {
+            for node in 1..=MOST {
                 let stdout = read(&self.folder.path().join(format!("stdout{node}")));
                 eprintln!("--- node {node}\n{stdout}\n{}", self.stderr(node));
             }

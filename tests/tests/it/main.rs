@@ -31,6 +31,7 @@ mod processes;
 mod protocol;
 mod released_paths;
 mod roles;
+mod replacement;
 mod safety;
 mod security;
 mod sim;

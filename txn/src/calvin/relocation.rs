@@ -93,7 +93,7 @@ impl Relocation for CalvinEngine {
             (row.ts <= self.0.last()).then_some(version)
         };
         let has_rows = is_complete(*self.0.copies.borrow()) && self.0.check().is_ok();
-        has_rows && executed() >= Some(node.membership().version) && node.flush().await.is_ok()
+        has_rows && executed() >= Some(node.membership().version)
     }
 
     async fn hand_over(&self, node: &Node, successors: &[NodeId]) {

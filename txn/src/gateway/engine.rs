@@ -268,7 +268,7 @@ pub(crate) trait Relocation {
     /// Starts a move, unless the group has changed since it was reported.
     async fn relocate(&self, node: &Node, group: &Group, next: Move) -> Result<(), TxnError>;
 
-    /// Whether this node durably has the rows that no Raft group would copy to it, as of its
+    /// Whether this node has the rows that no Raft group would copy to it, as of its
     /// membership.
     async fn has_caught_up(&self, _node: &Node) -> bool {
         true

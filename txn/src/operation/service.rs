@@ -72,9 +72,14 @@ impl Node {
         newer.map(|membership| self.adopt(membership)).transpose()?;
         let membership = self.membership();
         let is_asked = membership.members().any(|it| it.state == NodeState::Decommissioning);
+        let has_caught_up = is_asked && self.engine().has_caught_up(self).await;
+        if is_asked {
+            // The rows and the membership must survive a power loss once the other node is gone.
+            self.flush().await?;
+        }
         Ok(Report {
             version: membership.version,
-            has_caught_up: is_asked && self.engine().has_caught_up(self).await,
+            has_caught_up,
             groups: self.engine().led_groups(self),
             is_stopping: self.departure(self.id()).is_some(),
         })

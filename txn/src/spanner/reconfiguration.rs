@@ -75,9 +75,14 @@ pub(crate) async fn follow_events(node: Weak<Node>, mut events: UnboundedReceive
 
 /// Sees to a tablet, if this node leads it and nobody does yet.
 pub(crate) fn reconfigure(node: &Arc<Node>, tablet: Tablet) {
-    // Nobody could find the system tablet elsewhere before there is a replicated membership.
-    if tablet.id() == SYSTEM_TABLET && node.membership().version == 0 {
-        return;
+    if tablet.id() == SYSTEM_TABLET {
+        // Nobody could find it elsewhere before there is a replicated membership.
+        if node.membership().version == 0 {
+            return;
+        }
+        // After a crash, the replica may be ahead of the stored membership.
+        let own = tablet.machine().state().map(|state| DirectoryRow::Live(state.descriptor));
+        node.tablet_map().learn(own);
     }
     if tablet.replica().leads().is_none() {
         return;

@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | another cluster | `Cluster` | the misconfigured node stops |
 //! | the request is for another node | `Address` | correct the list of nodes |
+//! | the sender was decommissioned | `Removed` | the sender stops |
 //! | the sender is known here by another store | `Impostor` | the sender stops |
 //! | the sender knows this node by another store | `Changed` | this node stops, if the sender is valid |
 //! | another protocol version | `Version` | upgrade the older node |
@@ -47,11 +48,20 @@ pub enum Verdict {
     Voters,
     /// They speak different versions of the protocol between nodes.
     Version,
+    /// The asking node was removed from the cluster.
+    Removed,
 }
 
 impl Verdict {
-    const ALL: [Self; 6] =
-        [Self::Cluster, Self::Address, Self::Impostor, Self::Changed, Self::Voters, Self::Version];
+    const ALL: [Self; 7] = [
+        Self::Cluster,
+        Self::Address,
+        Self::Impostor,
+        Self::Changed,
+        Self::Voters,
+        Self::Version,
+        Self::Removed,
+    ];
 
     pub(super) const fn name(self) -> &'static str {
         match self {
@@ -61,6 +71,7 @@ impl Verdict {
             Self::Changed => "changed",
             Self::Voters => "voters",
             Self::Version => "version",
+            Self::Removed => "removed",
         }
     }
 
@@ -130,7 +141,7 @@ pub struct NodeIdentity {
     identity: Arc<Identity>,
     /// The first voters, if the cluster has yet to begin.
     proposal: Vec<NodeId>,
-    exposed: watch::Sender<Option<String>>,
+    exposed: watch::Sender<Option<Refusal>>,
     /// What was complained about, so that it is logged once.
     complaints: Mutex<BTreeSet<String>>,
     tls: Option<NodeTls>,
@@ -169,6 +180,11 @@ impl NodeIdentity {
     /// Completes when a peer knows this node by another store, with the reason: then this is not
     /// the node that it claims to be, and it must stop.
     pub async fn exposed(&self) -> String {
+        self.rejected().await.reason
+    }
+
+    /// The same with the verdict, which is [`Verdict::Removed`] if the node was decommissioned.
+    pub async fn rejected(&self) -> Refusal {
         let mut exposed = self.exposed.subscribe();
         loop {
             let reason = exposed.borrow_and_update().clone();
@@ -181,11 +197,11 @@ impl NodeIdentity {
         }
     }
 
-    pub(super) fn expose(&self, reason: &str) {
+    pub(super) fn expose(&self, verdict: Verdict, reason: &str) {
         self.exposed.send_if_modified(|exposed| {
             let first = exposed.is_none();
             if first {
-                *exposed = Some(reason.to_owned());
+                *exposed = Some(Refusal { verdict, reason: reason.to_owned() });
             }
             first
         });
@@ -233,6 +249,9 @@ impl NodeIdentity {
             let reason = format!("node {me} is at this address, not node {}", claim.to.get());
             return refuse(Verdict::Address, reason);
         }
+        if identity.is_removed(claim.from) {
+            return refuse(Verdict::Removed, format!("node {you} was removed from the cluster"));
+        }
         let known = if claim.from == identity.node() {
             Some(identity.store())
         } else {
@@ -252,7 +271,7 @@ impl NodeIdentity {
                  the store {}",
                 identity.store()
             );
-            self.expose(&reason);
+            self.expose(Verdict::Impostor, &reason);
             return refuse(Verdict::Changed, reason);
         }
         self.remember(claim.from, claim.store)

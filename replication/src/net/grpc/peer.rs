@@ -69,6 +69,10 @@ impl Peers {
         }
     }
 
+    pub fn forget(&self, node: NodeId) {
+        self.lock().remove(&node);
+    }
+
     pub fn ids(&self) -> Vec<NodeId> {
         self.lock().keys().copied().collect()
     }

@@ -1,19 +1,19 @@
 //! The handshake with the other nodes, and cluster bootstrap.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use meridian_replication::net::GrpcTransport;
-use meridian_replication::net::grpc::{Latency, MeetError, NodeIdentity, Refusal, Verdict};
+use meridian_replication::net::grpc::{MeetError, NodeIdentity, Refusal, Verdict};
 use meridian_storage::NodeId;
 use meridian_truetime::{Env, EnvironmentExt};
 
 use super::StartError;
 use super::config::StartConfig;
+use super::peers::Peers;
 use crate::console::say;
 
 /// How long a node that is introduced to may take to answer.
-const ANSWER: Duration = Duration::from_secs(2);
+pub(super) const ANSWER: Duration = Duration::from_secs(2);
 /// Between two rounds of introductions while the cluster has yet to begin.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -41,6 +41,12 @@ pub enum Refused {
         /// The node.
         node: NodeId,
     },
+    /// A node that lists only itself is configured for a larger cluster.
+    #[error("voters = {voters} is not allowed in a new cluster of one node")]
+    Alone {
+        /// The configured number.
+        voters: usize,
+    },
 }
 
 impl Refused {
@@ -61,61 +67,54 @@ impl Refused {
                  order, and the same voters."
                     .into()
             }
+            Self::Verdict { verdict: Verdict::Removed, .. } => {
+                "A removed node cannot return. Join with a new id and an empty data folder.".into()
+            }
+            Self::Verdict { verdict: Verdict::Version, .. } => "Upgrade the older node.".into(),
             Self::Verdict { node, .. } => format!(
                 "If another process runs as node {0}, stop one of them. If node {0}'s folder \
                  was lost or replaced, it cannot rejoin as node {0}, because the other nodes \
-                 rely on its earlier votes. Give it a new id and add that to every node's list.",
+                 rely on its earlier votes. Give it a new id, start it with --join, and \
+                 decommission node {0}.",
                 node.get()
             ),
+            Self::Alone { .. } => "To add it to a running cluster, start it with --join.".into(),
             Self::Missing { .. } => "Put it back into the list at its old position.".into(),
         }
     }
 }
 
-/// The latencies that a topology adds between this node and the others.
-pub(super) fn latencies(config: &StartConfig) -> BTreeMap<NodeId, Latency> {
-    let own = config.own().and_then(|own| config.place(own));
-    let Some((topology, here)) = own else { return BTreeMap::new() };
-    let others = config.nodes.iter().filter(|entry| entry.id != config.id);
-    let latency = |(_, there): (_, usize)| Latency {
-        there: topology.one_way(here, there),
-        back: topology.one_way(there, here),
-    };
-    others.filter_map(|entry| Some((entry.id, latency(config.place(entry)?)))).collect()
-}
-
 /// Completes when another node rejects this node's identity.
 pub(super) async fn exposed(passport: &NodeIdentity) -> Refused {
-    let reason = passport.exposed().await;
+    let Refusal { verdict, reason } = passport.rejected().await;
     let identity = passport.identity();
     Refused::Verdict {
         node: identity.node(),
         cluster: identity.cluster().to_owned(),
-        verdict: Verdict::Impostor,
+        verdict,
         reason,
     }
 }
 
 /// Introduces this node to the others, and returns the cluster's first voters once they are known.
-pub(super) async fn gather(
-    config: &StartConfig,
-    passport: &NodeIdentity,
-    transport: &GrpcTransport,
-    env: &Env,
-) -> Result<Vec<NodeId>, StartError> {
+pub(super) async fn gather(peers: &Peers, env: &Env) -> Result<Vec<NodeId>, StartError> {
+    let Peers { config, passport, .. } = peers;
     let identity = passport.identity();
     let proposal = config.first_voters();
     // A node that answered an earlier process may know more by now.
     let mut met = BTreeSet::from([config.id]);
     let mut told = Vec::new();
     let voters = loop {
-        met.append(&mut introduce(config, transport).await?);
+        met.append(&mut introduce(peers).await?);
         if let Some(voters) = identity.first_voters() {
             break voters;
         }
         let missing: Vec<NodeId> =
             proposal.iter().filter(|node| !met.contains(node)).copied().collect();
-        if missing.is_empty() {
+        if missing.is_empty() && identity.peers().is_empty() {
+            if config.voters > proposal.len() {
+                return Err(Refused::Alone { voters: config.voters }.into());
+            }
             identity.begin(&proposal)?;
             continue;
         }
@@ -133,21 +132,21 @@ pub(super) async fn gather(
         );
     }
     match voters.iter().find(|voter| config.entry(**voter).is_none()) {
-        Some(&node) => Err(Refused::Missing { node }.into()),
-        None => Ok(voters),
+        Some(&node) if peers.transport.peers().is_empty() && !identity.is_removed(node) => {
+            Err(Refused::Missing { node }.into())
+        }
+        _ => Ok(voters),
     }
 }
 
 /// Shakes hands with all reachable nodes, and returns them.
-async fn introduce(
-    config: &StartConfig,
-    transport: &GrpcTransport,
-) -> Result<BTreeSet<NodeId>, Refused> {
-    let peers = config.peers();
+pub(super) async fn introduce(peers: &Peers) -> Result<BTreeSet<NodeId>, Refused> {
+    let Peers { config, passport, transport } = peers;
+    let (peers, has_joined) = (transport.peers(), !passport.identity().peers().is_empty());
     let mut reached = BTreeSet::new();
-    let meetings = peers.keys().map(|peer| transport.meet(*peer, ANSWER));
+    let meetings = peers.iter().map(|peer| transport.meet(*peer, ANSWER));
     let met = futures::future::join_all(meetings).await;
-    for (peer, met) in peers.keys().zip(met) {
+    for (peer, met) in peers.iter().zip(met) {
         match met {
             Ok(()) => {
                 reached.insert(*peer);
@@ -156,6 +155,8 @@ async fn introduce(
             Err(MeetError::Refused(Refusal { verdict: Verdict::Changed, .. })) => {}
             // It is logged. During an upgrade the other node's turn may be next.
             Err(MeetError::Refused(Refusal { verdict: Verdict::Version, .. })) => {}
+            // It is logged. A replacement may have taken over the address of a lost node.
+            Err(MeetError::Refused(Refusal { verdict: Verdict::Address, .. })) if has_joined => {}
             Err(MeetError::Refused(Refusal { verdict, reason })) => {
                 let cluster = config.cluster.clone();
                 return Err(Refused::Verdict { node: config.id, cluster, verdict, reason });

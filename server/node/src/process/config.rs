@@ -1,7 +1,7 @@
 //! The configuration of one node of a real cluster: a validated TOML file.
 //!
-//! Each error names its line and the valid values. Unknown keys are errors. All nodes of a cluster
-//! list the same nodes in the same order, so their files are mostly identical.
+//! Each error names its line and the valid values. Unknown keys are errors. The first nodes of a
+//! cluster list the same nodes in the same order. A node that joins later need only list itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,7 +13,7 @@ use meridian_lab::experiments::region_list;
 use meridian_replication::net::topology::Topology;
 use meridian_replication::text_file;
 use meridian_storage::NodeId;
-use meridian_txn::{CommitProtocol, Member, PlacementChange, SplitOptions};
+use meridian_txn::{CalvinOptions, CommitProtocol, Member, PlacementChange, Policy, SplitOptions};
 use serde::{Deserialize, Deserializer};
 use toml::Spanned;
 
@@ -33,6 +33,10 @@ const DEFAULT_VOTERS: usize = 5;
 
 /// The most that may be asked for.
 const MAX_VOTERS: usize = 9;
+
+/// After how long without an answer a node's replicas are recreated, by default and at the least.
+const REPLACE_AFTER: Duration = Duration::from_mins(5);
+const MIN_REPLACE_AFTER: Duration = Duration::from_secs(1);
 
 /// A mistake in a configuration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -98,6 +102,8 @@ pub struct StartConfig {
     pub placement: PlacementChange,
     /// When the tablets that this node leads split and merge by themselves.
     pub splits: SplitOptions,
+    /// What the cluster does by itself about its nodes, while this node is its controller.
+    pub policy: Policy,
     /// How transactions commit, where a session says nothing.
     pub protocol: CommitProtocol,
     /// How long its epochs are, if it has any.
@@ -180,6 +186,8 @@ struct TabletsPart {
     split_load: Option<Spanned<Setting>>,
     split_load_window: Option<Spanned<Setting>>,
     merge_after: Option<Spanned<Setting>>,
+    balance: Option<bool>,
+    replace_after: Option<Spanned<String>>,
 }
 
 /// A text, or a number without a unit.
@@ -280,10 +288,16 @@ impl StartConfig {
         self.nodes.iter().take(self.voters).map(|entry| entry.id).collect()
     }
 
-    /// The place of a node's region in the topology, if there is one.
-    pub(super) fn place(&self, entry: &Entry) -> Option<(&Topology, usize)> {
+    /// The topology, if there is one, with the places of this node's region and of another in it.
+    pub(super) fn route_to(&self, region: &str) -> Option<(&Topology, usize, usize)> {
         let topology = self.topology.as_ref()?;
-        Some((topology, topology.region(&entry.region).ok()?))
+        Some((topology, topology.region(&self.own()?.region).ok()?, topology.region(region).ok()?))
+    }
+
+    /// The options of Calvin, if that is the protocol.
+    pub(super) fn calvin(&self) -> Option<CalvinOptions> {
+        let options = CalvinOptions { epoch: self.epoch, partitions: self.partitions };
+        (self.protocol == CommitProtocol::Calvin).then_some(options)
     }
 
     /// The members of a cluster that began with `voters`, as this node sees them.
@@ -292,10 +306,10 @@ impl StartConfig {
         let mut entries: Vec<&Entry> = self.nodes.iter().collect();
         let place = |id| voters.iter().position(|voter| *voter == id).unwrap_or(usize::MAX);
         entries.sort_by_key(|entry| place(entry.id));
-        let here = self.own().and_then(|own| self.place(own));
-        let round_trip = |entry: &Entry| match (here, self.place(entry)) {
-            _ if entry.id == self.id => Duration::ZERO,
-            (Some((topology, here)), Some((_, there))) => topology.round_trip(here, there),
+        let round_trip = |entry: &Entry| match self.route_to(&entry.region) {
+            Some((topology, here, there)) if entry.id != self.id => {
+                topology.round_trip(here, there)
+            }
             _ => Duration::ZERO,
         };
         let members = entries.into_iter().map(|entry| Member {
@@ -388,6 +402,7 @@ fn check(file: File, folder: &Path, text: &str) -> Result<StartConfig, Problem> 
         voters_given: file.placement.voters.is_some(),
         placement,
         splits,
+        policy: check_policy(&file.tablets)?,
         protocol,
         epoch,
         partitions,
@@ -544,10 +559,25 @@ fn check_splits(part: &TabletsPart) -> Result<SplitOptions, Problem> {
     Ok(options)
 }
 
+fn check_policy(part: &TabletsPart) -> Result<Policy, Problem> {
+    let replace_after = match &part.replace_after {
+        None => Some(REPLACE_AFTER),
+        Some(text) if text.get_ref() == "off" => None,
+        Some(text) => {
+            let parsed = humantime::parse_duration(text.get_ref()).ok();
+            let problem =
+                "replace_after is a duration of at least \"1s\", such as \"5m\", or \"off\"";
+            Some(parsed.filter(|it| *it >= MIN_REPLACE_AFTER).ok_or_else(|| at(text, problem))?)
+        }
+    };
+    Ok(Policy { replace_after, balance: part.balance.unwrap_or(true) })
+}
+
 fn check_placement(part: &PlacementPart, nodes: &[Entry]) -> Result<PlacementChange, Problem> {
     let region = |name: &Spanned<String>| {
         let text = name.get_ref();
-        if nodes.iter().any(|node| node.region == *text) {
+        // A node that lists only itself may join a cluster with other regions.
+        if nodes.len() == 1 || nodes.iter().any(|node| node.region == *text) {
             return Ok(text.clone());
         }
         Err(at(name, format!("no node is in region {text:?}")))
@@ -569,7 +599,9 @@ fn check_voters(given: Option<&Spanned<usize>>, nodes: usize) -> Result<usize, P
         return Ok(if most.is_multiple_of(2) { most - 1 } else { most });
     };
     let (voters, most) = (*given.get_ref(), nodes.min(MAX_VOTERS));
-    if voters.is_multiple_of(2) || voters > most {
+    // A node that lists only itself may join a larger cluster.
+    let may_join = nodes == 1 && voters <= MAX_VOTERS;
+    if voters.is_multiple_of(2) || (voters > most && !may_join) {
         let problem = format!(
             "voters = {voters} is not allowed: it must be an odd number up to {most}, because \
              the cluster has {nodes} nodes"
@@ -678,6 +710,19 @@ address = "127.0.0.1:7003"
         ] {
             let error = parse(&with(wrong)).expect_err(wrong).to_string();
             assert!(error.contains(expected), "{wrong}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_real_cluster_balances_and_replaces_unless_it_is_told_not_to() {
+        let policy = |keys: &str| parse(&format!("{THREE}[tablets]\n{keys}")).map(|it| it.policy);
+        assert_eq!(policy(""), Ok(Policy { replace_after: Some(REPLACE_AFTER), balance: true }));
+        assert_eq!(policy("balance = false\nreplace_after = \"off\""), Ok(Policy::default()));
+        let soon = policy("replace_after = \"90s\"").expect("valid").replace_after;
+        assert_eq!(soon, Some(Duration::from_secs(90)));
+        for wrong in ["0s", "soon"] {
+            let error = policy(&format!("replace_after = \"{wrong}\"")).expect_err(wrong);
+            assert!(error.problem.contains("at least"), "{error}");
         }
     }
 

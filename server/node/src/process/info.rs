@@ -93,8 +93,7 @@ impl NodeService {
     }
 
     async fn links(&self, patience: Duration) -> Vec<Link> {
-        let others = self.config.nodes.iter().map(|entry| entry.id);
-        let links = others.filter(|to| *to != self.config.id).map(|to| async move {
+        let links = self.transport.peers().into_iter().map(|to| async move {
             let begun = self.transport.moment();
             let answer = ask::<About>(&self.transport, to, Question::About, patience).await;
             let round_trip = answer.ok().map(|_| self.transport.moment().since(begun));

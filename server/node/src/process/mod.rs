@@ -16,15 +16,20 @@
 //! it waits for all would-be initial voters, and then creates the cluster. Waiting for all, not a
 //! majority, keeps nodes that lost their disks from creating a second cluster while a node of the
 //! first is down.
+//!
+//! **Later nodes** are added by a member ([`join`]), and all nodes then follow the replicated
+//! membership ([`peers`]). A node that is told to stop first hands over its leaderships. A node that
+//! is removed from the cluster stops by itself.
 
 mod bootstrap;
 pub mod config;
 mod info;
+mod join;
+mod peers;
 mod run;
 mod security;
 mod view;
 
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,6 +55,8 @@ use crate::recovery::Recovery;
 
 /// How long sessions may take to end when the node stops.
 const DRAIN: Duration = Duration::from_secs(2);
+/// How long a node still serves after it was removed.
+const FAREWELL: Duration = Duration::from_millis(500);
 /// How long the system tablet may take to serve before the terminal is told that it doesn't.
 const QUIET: Duration = Duration::from_secs(4);
 
@@ -113,6 +120,7 @@ impl StartError {
             Self::Storage(error) => error.hint().map(str::to_owned),
             Self::Failed(_) => Some("Start the node again, and report this as a defect.".into()),
             Self::Refused(refused) => Some(refused.hint()),
+            Self::Start { error: TxnError::Refused { hint, .. }, .. } => hint.clone(),
             Self::Config(_) | Self::Start { .. } | Self::Engine { .. } | Self::Io(_) => None,
         }
     }
@@ -124,6 +132,19 @@ impl StartError {
 /// # Errors
 /// If it can't start, or must stop.
 pub async fn run(config: StartConfig, computing: Handle) -> Result<(), StartError> {
+    run_joining(config, None, computing).await
+}
+
+/// The same for a node that the member at the address `join` is to add to its cluster, unless the
+/// node belongs to one already.
+///
+/// # Errors
+/// If it can't start, or must stop.
+pub async fn run_joining(
+    config: StartConfig,
+    join: Option<String>,
+    computing: Handle,
+) -> Result<(), StartError> {
     let mut stop = StopSignals::new()?;
     let peers = listen(&config.listen, "the other nodes").await?;
     let clients = listen(&config.sql, "clients").await?;
@@ -133,7 +154,7 @@ pub async fn run(config: StartConfig, computing: Handle) -> Result<(), StartErro
     {
         eprintln!("{warning}");
     }
-    let process = open(config, peers, computing)?;
+    let process = Process { join, ..open(config, peers, computing)? };
     let (shutdown, stopping) = watch::channel(false);
     let condition = Arc::clone(&process.condition);
     let source: NodeSource = Arc::new(move || condition.engine());
@@ -147,7 +168,7 @@ pub async fn run(config: StartConfig, computing: Handle) -> Result<(), StartErro
     };
     let mut run = Run::new(&process, 0)?;
     let failure = tokio::select! {
-        Err(error) = supervise(&process, &mut run, accept) => Some(error),
+        ended = supervise(&process, &mut run, accept) => ended.err(),
         refused = bootstrap::exposed(&process.passport) => Some(refused.into()),
         _ = accepting_ended => {
             let (task, reason) = ("the listener for clients".into(), "it has ended".into());
@@ -169,6 +190,7 @@ pub async fn run(config: StartConfig, computing: Handle) -> Result<(), StartErro
     if process.env.timeout(DRAIN, front_end.drained()).await.is_err() {
         tracing::warn!("some sessions did not end in time");
     }
+    run.hand_over().await;
     run.stop(&process.env).await;
     Ok(())
 }
@@ -187,6 +209,7 @@ fn open(config: StartConfig, peers: TcpListener, computing: Handle) -> Result<Pr
         ),
         clock_monitor: ClockMonitor::new(Arc::clone(&clock), config.checks_clock),
         config: Arc::new(config),
+        join: None,
         started: clock.now().earliest,
         peers: peers.into_std()?,
         condition: Arc::default(),
@@ -198,13 +221,13 @@ fn open(config: StartConfig, peers: TcpListener, computing: Handle) -> Result<Pr
 }
 
 /// Starts the node, and starts it again whenever its storage fails. `accept` serves clients from
-/// the end of the first attempt on.
+/// the end of the first attempt on. Returns when the node was removed from the cluster.
 async fn supervise(
     process: &Process,
     run: &mut Run,
     accept: impl Future<Output = ()> + Send + 'static,
-) -> Result<Infallible, StartError> {
-    let (id, is_alone) = (process.config.id.get(), process.config.peers().is_empty());
+) -> Result<(), StartError> {
+    let id = process.config.id.get();
     let (mut recovery, mut accept) = (Recovery::default(), Some(accept));
     let (mut has_served, mut is_clock_wrong, mut runs) = (false, false, 0);
     loop {
@@ -221,7 +244,7 @@ async fn supervise(
         }
         let started = match run.start(process, &mut recovery).await {
             Ok(node) => Ok(node),
-            Err(StartError::Storage(error)) if error.is_damage() && !is_alone => Err(error),
+            Err(StartError::Storage(error)) if error.is_damage() && !run.is_alone() => Err(error),
             Err(StartError::Storage(error)) if !error.is_damage() && runs > 0 => Err(error),
             Err(error) => return Err(error),
         };
@@ -235,6 +258,12 @@ async fn supervise(
                 let clock_failed = run.clock_failed(process);
                 tokio::select! {
                     failure = run.failed(&node) => failure,
+                    () = removed(&node) => {
+                        say(&format!("\nNode {id} was removed from the cluster."))?;
+                        // The statement that removed it may be running here.
+                        process.env.sleep(FAREWELL).await;
+                        return Ok(());
+                    }
                     problem = clock_failed => {
                         report_clock(id, &problem);
                         process.condition.set_clock_problem(problem);
@@ -254,6 +283,13 @@ async fn supervise(
         std::mem::replace(run, Run::new(process, runs)?).abort().await;
         process.env.sleep(pause).await;
     }
+}
+
+/// Completes when the node learns that it was removed from the cluster.
+async fn removed(node: &Node) {
+    let mut memberships = node.watch_membership();
+    // The sender lives as long as the node.
+    let _ = memberships.wait_for(|membership| membership.is_removed(node.id())).await;
 }
 
 fn report_clock(node: u64, problem: &str) {

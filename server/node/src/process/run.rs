@@ -9,19 +9,22 @@ use meridian_replication::{Failure, Timing};
 use meridian_sql::Engine;
 use meridian_storage::{Disk, FolderDisk, Health, NodeId, Storage, StorageOptions, completion};
 use meridian_truetime::{Env, EnvironmentExt, NodeEnvironment, Timestamp, TrueTime, World};
-use meridian_txn::{CalvinOptions, CommitProtocol, Node, NodeOptions};
+use meridian_txn::{Membership, Node, NodeOptions};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
 use super::config::StartConfig;
 use super::info::{self, NodeService};
+use super::peers::{self, Peers};
 use super::view::View;
-use super::{DRAIN, StartError, bootstrap};
+use super::{DRAIN, StartError, bootstrap, join};
 use crate::recovery::{self, Recovery};
 
 /// What outlives the runs of a node.
 pub(super) struct Process {
     pub config: Arc<StartConfig>,
+    /// The address of a member that is to add this node.
+    pub join: Option<String>,
     pub world: World,
     /// Its tasks end with the process.
     pub env: Env,
@@ -95,8 +98,8 @@ impl Run {
         let (env, registry) = (process.world.node(config.id.get() | number << 32), Registry::new());
         let transport = GrpcTransport::with_passport(
             Arc::clone(&process.passport),
-            config.peers(),
-            bootstrap::latencies(config),
+            peers::addresses(config, &process.passport),
+            peers::latencies(config),
             Arc::clone(&env) as Env,
             registry.clone(),
         );
@@ -125,19 +128,31 @@ impl Run {
         recovery: &mut Recovery,
     ) -> Result<Arc<Node>, StartError> {
         let (config, env) = (&process.config, Arc::clone(&self.env) as Env);
-        let (id, others): (_, Vec<NodeId>) = (config.id, config.peers().into_keys().collect());
+        let (id, others) = (config.id, self.transport.peers());
         recovery.prepare(&env, &*process.disk, &self.transport, (id, &others)).await?;
         recovery::migrate(&*process.disk)?;
         let disk = Arc::clone(&process.disk) as Arc<dyn Disk>;
         let storage = Storage::open(Arc::clone(&env), disk, StorageOptions::default())?;
         let health = self.storage.insert(storage.clone()).health().clone();
-        let voters = bootstrap::gather(config, &process.passport, &self.transport, &env).await?;
-        let started = Node::start(self.options(process, &voters, storage)).await;
+        let peers = Peers {
+            config: Arc::clone(config),
+            passport: Arc::clone(&process.passport),
+            transport: self.transport.clone(),
+        };
+        let started = match Membership::stored(&storage.data.snapshot()?) {
+            Ok(stored) => {
+                let (voters, membership) = find_cluster(process, &peers, stored, &env).await?;
+                Node::start_with(self.options(process, &voters, storage), peers.options(membership))
+                    .await
+            }
+            Err(error) => Err(error),
+        };
         let node = started.map_err(|error| match recovery::trouble(&health) {
             Some(cause) => StartError::Storage(cause),
             None => StartError::Start { node: id, error },
         })?;
         self.node = Some(Arc::clone(&node));
+        env.spawn(peers.follow(Arc::clone(&env), node.watch_membership()));
         let view = View::new(
             Arc::clone(config),
             &node,
@@ -169,8 +184,7 @@ impl Run {
             splits: config.splits,
             retention: config.retention,
             piece: meridian_txn::PIECE,
-            calvin: (config.protocol == CommitProtocol::Calvin)
-                .then_some(CalvinOptions { epoch: config.epoch, partitions: config.partitions }),
+            calvin: config.calvin(),
         }
     }
 
@@ -189,6 +203,18 @@ impl Run {
                     return problem;
                 }
             }
+        }
+    }
+
+    /// Whether the node knows of no other.
+    pub fn is_alone(&self) -> bool {
+        self.transport.peers().is_empty()
+    }
+
+    /// Hands the node's leaderships to other nodes, unless it has not started or was removed.
+    pub async fn hand_over(&self) {
+        if let Some(node) = self.node.as_ref().filter(|it| !it.membership().is_removed(it.id())) {
+            node.hand_over().await;
         }
     }
 
@@ -229,6 +255,30 @@ impl Run {
         let _ = process.timeout(DRAIN, self.listener_ended).await;
         self.env.halt();
     }
+}
+
+/// Meets the other nodes. Returns the cluster's first voters, and its membership if it has one.
+async fn find_cluster(
+    process: &Process,
+    peers: &Peers,
+    stored: Option<Membership>,
+    env: &Env,
+) -> Result<(Vec<NodeId>, Option<Membership>), StartError> {
+    match (&stored, &process.join) {
+        (Some(stored), _) => {
+            peers.refuse_removed(stored)?;
+            peers.learn(stored)?;
+        }
+        (None, Some(address)) => join::meet_seed(peers, address, env).await?,
+        (None, None) => {}
+    }
+    let voters = bootstrap::gather(peers, env).await?;
+    let membership = match stored {
+        Some(stored) => Some(stored),
+        None => join::obtain_membership(peers, &voters, env).await?,
+    };
+    membership.as_ref().map(|membership| peers.learn(membership)).transpose()?;
+    Ok((voters, membership))
 }
 
 async fn compare_clocks(process: &Process, transport: &GrpcTransport) -> Option<String> {

@@ -13,7 +13,7 @@ use meridian_sql::cluster_view::{
 use meridian_sql::{SqlError, SqlState};
 use meridian_storage::{NodeId, TabletId};
 use meridian_truetime::{EnvironmentExt, TtInterval};
-use meridian_txn::{Node, TabletStatus};
+use meridian_txn::{Node, NodeState, TabletStatus};
 
 use super::config::StartConfig;
 use super::info::{About, Link, Question, ask};
@@ -51,8 +51,11 @@ impl View {
         PATIENCE + 3 * self.config.max_round_trip
     }
 
-    fn ids(&self) -> impl Iterator<Item = NodeId> {
-        self.config.nodes.iter().map(|entry| entry.id)
+    fn ids(&self) -> impl Iterator<Item = NodeId> + use<> {
+        let members = self.node.upgrade().map(|node| node.current_members()).unwrap_or_default();
+        let mut ids: Vec<NodeId> = members.iter().map(|member| member.id).collect();
+        ids.sort_unstable();
+        ids.into_iter()
     }
 
     /// What each node says of itself; nothing for one that doesn't answer.
@@ -87,17 +90,22 @@ fn millis(duration: Duration) -> f64 {
 #[async_trait]
 impl ClusterView for View {
     async fn nodes(&self) -> Result<Vec<NodeRow>, SqlError> {
-        let answers = self.about().await;
-        let rows = answers.into_iter().zip(&self.config.nodes).map(|((node, about), entry)| {
-            let started = about.as_ref().map(|about| about.started);
-            let state = about.as_ref().map_or("unreachable", |about| &about.state).to_owned();
-            NodeRow {
+        let (here, answers) = (self.node()?, self.about().await);
+        let membership = here.membership();
+        let rows = answers.into_iter().filter_map(|(node, about)| {
+            let record = membership.node(node);
+            let is_leaving = record.is_some_and(|it| it.state == NodeState::Decommissioning);
+            let state = match about.as_ref().map_or("unreachable", |about| &about.state) {
+                "running" if is_leaving => "decommissioning".to_owned(),
+                state => state.to_owned(),
+            };
+            Some(NodeRow {
                 node,
-                region: entry.region.clone(),
-                sql_address: about.map(|about| about.sql).or_else(|| entry.sql.clone()),
+                region: here.member(node)?.region,
+                started: about.as_ref().map(|about| about.started),
+                sql_address: about.map(|it| it.sql).or_else(|| record?.contact.sql.clone()),
                 state,
-                started,
-            }
+            })
         });
         Ok(rows.collect())
     }
@@ -142,11 +150,8 @@ impl ClusterView for View {
     }
 
     async fn tablets(&self) -> Result<Vec<TabletRow>, SqlError> {
-        let statuses = self.statuses().await?;
-        let region = |node: NodeId| {
-            let entry = self.config.nodes.iter().find(|entry| entry.id == node)?;
-            Some(entry.region.clone())
-        };
+        let (here, statuses) = (self.node()?, self.statuses().await?);
+        let region = |node: NodeId| Some(here.member(node)?.region);
         Ok(statuses.values().filter_map(|replicas| tablet_row(region, replicas)).collect())
     }
 

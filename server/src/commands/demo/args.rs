@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use meridian_server_node::options::splits::{Limit, load, size, wait, window};
 use meridian_server_node::options::{epoch, epsilon, protocol, retention};
-use meridian_txn::{CommitProtocol, PlacementChange, SplitOptions};
+use meridian_txn::{CommitProtocol, PlacementChange, Policy, SplitOptions};
 
 /// What `demo` is told.
 #[derive(Clone, Debug, Args)]
@@ -89,6 +89,9 @@ pub struct DemoArgs {
     /// When tablets split and merge by themselves.
     #[command(flatten)]
     pub splits: SplitArgs,
+    /// Spread replicas and leaders evenly over the nodes that their placements allow
+    #[arg(long)]
+    pub balance: bool,
     /// Random seed (network jitter, election timeouts, ...) [default: a new one for each start]
     #[arg(long, value_name = "N")]
     pub seed: Option<u64>,
@@ -96,6 +99,14 @@ pub struct DemoArgs {
     /// warn]
     #[arg(long, value_name = "FILTER")]
     pub log: Option<String>,
+}
+
+impl DemoArgs {
+    /// What the cluster does by itself. A stopped node keeps its replicas, however long it is away.
+    #[must_use]
+    pub fn policy(&self) -> Policy {
+        Policy { balance: self.balance, replace_after: None }
+    }
 }
 
 /// What `demo` is told.

@@ -14,6 +14,7 @@ use meridian_server_node::console::{StopSignals, say};
 use meridian_server_node::options::NodeConfig;
 use meridian_server_node::pg::{FrontEnd, Limits, NodeSource};
 use meridian_truetime::{ClockSettings, Env, EnvironmentExt, World};
+use meridian_txn::Policy;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -67,6 +68,18 @@ impl DemoError {
 /// # Errors
 /// If it can't start.
 pub async fn run(config: DemoConfig, computing: Handle) -> Result<(), DemoError> {
+    run_with_policy(config, Policy::default(), computing).await
+}
+
+/// The same, for a cluster that may balance itself.
+///
+/// # Errors
+/// If it can't start.
+pub async fn run_with_policy(
+    config: DemoConfig,
+    policy: Policy,
+    computing: Handle,
+) -> Result<(), DemoError> {
     let mut stop = StopSignals::new()?;
     let listeners = listen(&config.nodes).await?;
     let world = World::real_with_computing(config.seed, computing);
@@ -74,7 +87,7 @@ pub async fn run(config: DemoConfig, computing: Handle) -> Result<(), DemoError>
     // when they are stopped. No node has the number 0.
     let env: Env = world.node(0);
     let cluster = tokio::select! {
-        cluster = Cluster::start(world, cluster_options(&config)) => cluster?,
+        cluster = Cluster::start_with_policy(world, cluster_options(&config), policy) => cluster?,
         () = stop.next() => return Ok(()),
     };
     let (shutdown, stopping) = watch::channel(false);
