@@ -29,13 +29,12 @@ mod spanner;
 mod tablets;
 
 pub use api::{
-    Age, Changes, CommitPath, CommitProtocol, CommitReport, Computed, Hold, LeasedRead, Lock,
-    Member, Mode, Mutation, OwnWrites, Phases, Procedures, ReadAt, ReadSet, Row, SOON, Savepoint,
-    ScanRequest, ScanResult, Stamp, TabletLock, TabletRead, TabletStatus, TxnError, TxnId, TxnLock,
-    WholeTxn, WriteBuffer, WriteRequest, changes_within, row_of,
+    Age, CalvinOptions, Changes, CommitPath, CommitProtocol, CommitReport, Computed, Hold,
+    LeasedRead, Lock, Member, Mode, Mutation, OwnWrites, Phases, Procedures, ReadAt, ReadSet, Row,
+    SOON, Savepoint, ScanRequest, ScanResult, Stamp, TabletLock, TabletRead, TabletStatus,
+    TxnError, TxnId, TxnLock, WholeTxn, WriteBuffer, WriteRequest, changes_within, row_of,
 };
-pub use calvin::Sequencers;
-pub use calvin::{CalvinOptions, EPOCH};
+pub use calvin::{EPOCH, Sequencers};
 pub use compat::*;
 pub use gateway::Node;
 pub use gateway::comparison::{ReplicaCheck, Verdict};

@@ -9,8 +9,7 @@ use meridian_replication::{Host, PlacementChange, Timing};
 use meridian_storage::{NodeId, Storage, WriteBatch};
 use meridian_truetime::{Env, TrueTime};
 
-use crate::api::{Member, TxnError};
-use crate::calvin::CalvinOptions;
+use crate::api::{CalvinOptions, Member, TxnError};
 use crate::gateway::membership::{Policy, Roster};
 use crate::gateway::{Node, NodeParts};
 use crate::tablets::autosplit::SplitOptions;

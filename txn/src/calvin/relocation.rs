@@ -17,7 +17,7 @@ use super::checkpoint::is_complete;
 use super::engine::CalvinEngine;
 use super::groups;
 use super::sequencer::{Sequencer, group_id};
-use crate::api::{Member, TxnError, decode};
+use crate::api::{CalvinOptions, Member, TxnError, decode};
 use crate::gateway::engine::Relocation;
 use crate::gateway::{Node, lock};
 use crate::tablets::balance::{Freedom, Group, Move};
@@ -43,8 +43,9 @@ impl Relocation for CalvinEngine {
         }
     }
 
-    fn epoch_and_partitions(&self) -> Option<(Duration, usize)> {
-        Some((self.0.calendar.length(), self.0.partitions.count()))
+    fn calvin_options(&self) -> Option<CalvinOptions> {
+        let (epoch, partitions) = (self.0.calendar.length(), self.0.partitions.count());
+        Some(CalvinOptions { epoch, partitions })
     }
 
     fn led_groups(&self, node: &Node) -> Vec<Group> {

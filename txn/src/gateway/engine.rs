@@ -6,7 +6,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use meridian_replication::{PlacementChange, TabletDescriptor};
@@ -15,8 +14,8 @@ use meridian_truetime::{Moment, Timestamp};
 
 use super::{Node, Transaction};
 use crate::api::{
-    CommitProtocol, Committed, LeasedRead, Member, OwnWrites, Procedures, ReadAt, TabletLock,
-    TabletRead, TabletStatus, TxnError, TxnLock, WriteRequest,
+    CalvinOptions, CommitProtocol, Committed, LeasedRead, Member, OwnWrites, Procedures, ReadAt,
+    TabletLock, TabletRead, TabletStatus, TxnError, TxnLock, WriteRequest,
 };
 use crate::tablets::balance::{Group, Move};
 use crate::tablets::membership::Membership;
@@ -257,8 +256,8 @@ pub(crate) trait Relocation {
     /// Called with each newer membership, before [`Node::membership`] returns it.
     fn membership_changed(&self, _membership: &Membership, _members: &[Member]) {}
 
-    /// The epoch length and the number of partitions, if the engine has any. All nodes must agree.
-    fn epoch_and_partitions(&self) -> Option<(Duration, usize)> {
+    /// The options that all nodes must agree on, if the engine is Calvin.
+    fn calvin_options(&self) -> Option<CalvinOptions> {
         None
     }
 

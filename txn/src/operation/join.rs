@@ -11,8 +11,7 @@ use meridian_truetime::EnvironmentExt;
 use serde::{Deserialize, Serialize};
 
 use super::service::{MembershipService, Request, call};
-use crate::api::TxnError;
-use crate::calvin::CalvinOptions;
+use crate::api::{CalvinOptions, TxnError};
 use crate::gateway::Node;
 use crate::tablets::membership::{Contact, Membership, NodeRecord};
 
@@ -30,8 +29,7 @@ pub(super) struct Applicant {
     contact: Contact,
     /// Its partition, if it already runs.
     partition: Option<usize>,
-    /// Its epoch length and number of partitions, if it runs Calvin.
-    calvin: Option<(Duration, usize)>,
+    calvin: Option<CalvinOptions>,
 }
 
 /// Asks the member `seed` to add the node that owns `transport`, and returns the membership to start
@@ -47,7 +45,6 @@ pub async fn join(
     contact: Contact,
     calvin: Option<CalvinOptions>,
 ) -> Result<Membership, TxnError> {
-    let calvin = calvin.map(|options| (options.epoch, options.partitions));
     let applicant = Applicant { region: region.to_owned(), contact, partition: None, calvin };
     call(transport, seed, &Request::Admit(applicant), ADMISSION).await
 }
@@ -68,10 +65,10 @@ impl Node {
         applicant: &Applicant,
     ) -> Result<Membership, TxnError> {
         let Applicant { region, contact, partition, calvin } = applicant;
-        let own = self.engine().epoch_and_partitions();
+        let own = self.engine().calvin_options();
         if *calvin != own {
             let engine = match own {
-                Some((epoch, count)) => {
+                Some(CalvinOptions { epoch, partitions: count }) => {
                     format!("calvin with epochs of {epoch:?} and {count} partitions")
                 }
                 None => "commit_wait or two_phase".to_owned(),
@@ -79,7 +76,7 @@ impl Node {
             let hint = "Give the new node the protocol, epoch and partitions of the other nodes.";
             return Err(TxnError::refused(format!("the cluster runs {engine}"), hint));
         }
-        let partitions = own.map_or(1, |(_, count)| count);
+        let partitions = own.map_or(1, |options| options.partitions);
         let silent = match partition {
             None if partitions > 1 => self.silent_peers().await,
             _ => BTreeSet::new(),
@@ -116,7 +113,7 @@ impl Node {
             return Ok(());
         }
         let NodeRecord { region, contact, partition, .. } = own.clone();
-        let (partition, calvin) = (Some(partition), self.engine().epoch_and_partitions());
+        let (partition, calvin) = (Some(partition), self.engine().calvin_options());
         let request = Request::Admit(Applicant { region, contact, partition, calvin });
         let mut outcome = Ok(());
         for member in membership.members() {

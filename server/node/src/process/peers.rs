@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_replication::net::GrpcTransport;
 use meridian_replication::net::grpc::{Latency, NodeIdentity};
+use meridian_replication::net::{GrpcTransport, Topology};
 use meridian_storage::{NodeId, StorageError};
 use meridian_truetime::{Env, EnvironmentExt};
 use meridian_txn::{Contact, Membership, MembershipOptions, NodeState};
@@ -65,7 +65,7 @@ impl Peers {
             options.contacts.insert(entry.id, Contact { address, sql, store: None });
         }
         options.contacts.insert(self.config.id, self.own_contact());
-        for region in self.config.topology.iter().flat_map(|topology| topology.regions()) {
+        for region in self.config.topology.iter().flat_map(Topology::regions) {
             let distance = latency(&self.config, region).map(|it| it.there + it.back);
             options.distances.extend(distance.map(|distance| (region.clone(), distance)));
         }
