@@ -212,9 +212,10 @@ async fn schemas_databases_and_roles_are_listed() {
     // Those of the schema `meridian` aren't on the search path.
     assert_eq!(rows(fixture!("df")[0]).await, [""; 0]);
     let functions = rows(fixture!("df_meridian")[0]).await;
-    assert_eq!(functions.len(), 17, "{functions:?}");
+    assert_eq!(functions.len(), 18, "{functions:?}");
     assert_eq!(functions[0], "meridian|check|SETOF record|table_name text|func");
-    assert_eq!(functions[1], "meridian|heal|boolean||func");
+    assert_eq!(functions[1], "meridian|decommission|boolean|node bigint|func");
+    assert_eq!(functions[2], "meridian|heal|boolean||func");
     let split = "meridian|split|bigint|table_name text, VARIADIC key \"any\"|func";
     assert!(functions.iter().any(|function| function == split), "{functions:?}");
     assert_eq!(rows(fixture!("dT")[0]).await, [""; 0]);
