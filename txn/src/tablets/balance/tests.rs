@@ -109,8 +109,8 @@ fn replicas_leave_lost_nodes_even_if_they_are_pinned() {
 fn nothing_moves_from_or_to_a_silent_node() {
     let mut groups = groups(3, &[1, 2, 3]);
     assert_eq!(settle(&sites("abcd", &[(1, Silent)]), &mut groups, false), 0);
-    assert_eq!(settle(&sites("abcd", &[(1, Away), (4, Silent)]), &mut groups, true), 1);
-    assert_eq!(replicas(&groups), [3, 3, 3, 0], "only a leader has moved");
+    assert_eq!(settle(&sites("abcd", &[(1, Away), (4, Silent)]), &mut groups, true), 2);
+    assert_eq!((replicas(&groups), leaders(&groups)), ([3, 3, 3, 0], [1, 1, 1, 0]));
 }
 
 #[test]
