@@ -79,9 +79,9 @@ impl Failure {
 
 fn run_demo(args: DemoArgs) -> Result<(), Failure> {
     log_to_stderr(args.log.as_deref())?;
-    let policy = args.policy();
+    let (policy, checks_clocks) = (args.policy(), args.check_clocks);
     let config = DemoConfig::from_args(args).map_err(|error| Failure::new(&error, error.hint()))?;
-    serve(|computing| demo::run_with_policy(config, policy, computing))?
+    serve(|computing| demo::run_with_policy(config, policy, checks_clocks, computing))?
         .map_err(|error| Failure::new(&error, error.hint()))
 }
 

@@ -273,3 +273,27 @@ fn a_rolling_restart_fails_no_transaction_on_other_nodes() {
         });
     }
 }
+
+#[test]
+fn only_the_node_with_a_provably_wrong_clock_stops() {
+    for protocol in PROTOCOLS {
+        Setup::of(protocol).run(async |it| {
+            it.cluster.check_clocks();
+            it.ok(2, "SELECT meridian.set_clock(2, offset => '1ms')").await;
+            it.ok(2, "SELECT meridian.set_clock(1, offset => '50ms')").await;
+            it.wait(5).await;
+            let trouble = it.cluster.trouble(1).expect("node 1 has stopped");
+            assert!(
+                trouble.contains("outside its uncertainty of 1ms")
+                    && trouble.contains("ahead of node 2"),
+                "{trouble}"
+            );
+            assert_eq!([2, 3].map(|node| it.cluster.trouble(node)), [None, None]);
+            it.ok(2, "UPDATE t SET v = 1").await;
+            it.ok(2, "SELECT meridian.set_clock(1, offset => '0ms')").await;
+            it.ok(2, "SELECT meridian.start_node(1)").await;
+            it.wait(5).await;
+            assert_eq!(it.ok(1, "SELECT sum(v) FROM t").await, "30");
+        });
+    }
+}

@@ -3,6 +3,7 @@
 //! The demo, the tests and the experiments all use it, with different worlds and disks. A stopped
 //! node is unreachable, and restarts with only what is on its disk.
 
+mod clock_check;
 mod membership;
 mod supervision;
 pub(crate) mod view;
@@ -11,6 +12,7 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -193,6 +195,7 @@ pub struct Cluster {
     world: World,
     options: ClusterOptions,
     policy: Policy,
+    checks_clocks: AtomicBool,
     network: SimulatedNetwork,
     /// Timers of the cluster's own, beside those of its nodes.
     env: Env,
@@ -241,6 +244,7 @@ impl Cluster {
             world,
             options,
             policy,
+            checks_clocks: AtomicBool::new(false),
             network,
             slots: Mutex::new(slots),
             sequencers: OnceLock::new(),
@@ -521,6 +525,7 @@ impl Cluster {
         };
         let (watchdog, started) = (node.watchdog().clone(), self.world.true_time());
         self.follow_removals(&node);
+        self.watch_clock(&node);
         let running = Running { env, node, storage, engine, started, pauses: 0 };
         Self::find(&mut self.lock(), number)?.running = Some(running);
         self.supervise(&as_env, (number, incarnation), watchdog);

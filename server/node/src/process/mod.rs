@@ -30,7 +30,9 @@ mod run;
 mod security;
 mod view;
 
+use std::fs::DirBuilder;
 use std::io;
+use std::os::unix::fs::DirBuilderExt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -199,6 +201,10 @@ pub async fn run_joining(
 fn open(config: StartConfig, peers: TcpListener, computing: Handle) -> Result<Process, StartError> {
     let world = World::real_with_computing(fresh_seed(), computing);
     let env: Env = world.node(0);
+    if config.security.is_some() {
+        // The data has the verifiers. If this fails, opening the folder says why.
+        let _ = DirBuilder::new().recursive(true).mode(0o700).create(&config.data_dir);
+    }
     let disk = Arc::new(FolderDisk::open(&config.data_dir)?);
     let identity = Arc::new(Identity::open(&env, &*disk, &config.cluster, config.id)?);
     let clock: Arc<dyn TrueTime> = Arc::new(SystemClock::new(config.epsilon));

@@ -74,7 +74,11 @@ impl SecurityPart {
             )
         })?;
         let name = self.administrator.get_ref().clone();
-        if name.is_empty() || name.len() > 63 || name.starts_with("pg_") || name.contains('\0') {
+        if ["", "public", "none"].contains(&name.as_str())
+            || name.len() > 63
+            || name.starts_with("pg_")
+            || name.contains('\0')
+        {
             return Err((
                 Some(self.administrator.span().start),
                 format!("{name:?} is not a valid role name"),

@@ -92,6 +92,9 @@ pub struct DemoArgs {
     /// Spread replicas and leaders evenly over the nodes that their placements allow
     #[arg(long)]
     pub balance: bool,
+    /// Stop a node whose clock is provably outside its uncertainty, as a real cluster does
+    #[arg(long)]
+    pub check_clocks: bool,
     /// Random seed (network jitter, election timeouts, ...) [default: a new one for each start]
     #[arg(long, value_name = "N")]
     pub seed: Option<u64>,

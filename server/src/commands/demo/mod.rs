@@ -68,16 +68,17 @@ impl DemoError {
 /// # Errors
 /// If it can't start.
 pub async fn run(config: DemoConfig, computing: Handle) -> Result<(), DemoError> {
-    run_with_policy(config, Policy::default(), computing).await
+    run_with_policy(config, Policy::default(), false, computing).await
 }
 
-/// The same, for a cluster that may balance itself.
+/// The same, for a cluster that may balance itself and check its clocks.
 ///
 /// # Errors
 /// If it can't start.
 pub async fn run_with_policy(
     config: DemoConfig,
     policy: Policy,
+    checks_clocks: bool,
     computing: Handle,
 ) -> Result<(), DemoError> {
     let mut stop = StopSignals::new()?;
@@ -90,6 +91,9 @@ pub async fn run_with_policy(
         cluster = Cluster::start_with_policy(world, cluster_options(&config), policy) => cluster?,
         () = stop.next() => return Ok(()),
     };
+    if checks_clocks {
+        cluster.check_clocks();
+    }
     let (shutdown, stopping) = watch::channel(false);
     let mut front_ends = Vec::new();
     for (node, listener) in config.nodes.iter().zip(listeners) {
