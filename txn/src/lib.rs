@@ -29,12 +29,12 @@ mod spanner;
 mod tablets;
 
 pub use api::{
-    Age, CalvinOptions, Changes, CommitPath, CommitProtocol, CommitReport, Computed, Hold,
-    LeasedRead, Lock, Member, Mode, Mutation, OwnWrites, Phases, Procedures, ReadAt, ReadSet, Row,
-    SOON, Savepoint, ScanRequest, ScanResult, Stamp, TabletLock, TabletRead, TabletStatus,
-    TxnError, TxnId, TxnLock, WholeTxn, WriteBuffer, WriteRequest, changes_within, row_of,
+    Age, Changes, CommitPath, CommitProtocol, CommitReport, Computed, Hold, LeasedRead, Lock,
+    Member, Mode, Mutation, OwnWrites, Phases, Procedures, ReadAt, ReadSet, Row, SOON, Savepoint,
+    ScanRequest, ScanResult, Stamp, TabletLock, TabletRead, TabletStatus, TxnError, TxnId, TxnLock,
+    WholeTxn, WriteBuffer, WriteRequest, changes_within, row_of,
 };
-pub use calvin::{EPOCH, Sequencers};
+pub use calvin::{CalvinOptions, EPOCH, Sequencers};
 pub use compat::*;
 pub use gateway::Node;
 pub use gateway::comparison::{ReplicaCheck, Verdict};
@@ -51,6 +51,6 @@ pub use tablets::map::{
     DirectoryRow, FIRST_USER_TABLE, SYSTEM_TABLET, directory_key, directory_put, first_tablet,
     new_table, table_range,
 };
-pub use tablets::membership::{Contact, Membership, NodeRecord, NodeState};
+pub use tablets::membership::{Contact, EngineSettings, Membership, NodeRecord, NodeState};
 pub use tablets::placement::default_placement;
 pub use tablets::protected_timestamps::{DEFAULT_RETENTION, LONGEST_READ, Readers, Reading};

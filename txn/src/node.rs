@@ -9,7 +9,8 @@ use meridian_replication::{Host, PlacementChange, Timing};
 use meridian_storage::{NodeId, Storage, WriteBatch};
 use meridian_truetime::{Env, TrueTime};
 
-use crate::api::{CalvinOptions, Member, TxnError};
+use crate::api::{Member, TxnError};
+use crate::calvin::CalvinOptions;
 use crate::gateway::membership::{Policy, Roster};
 use crate::gateway::{Node, NodeParts};
 use crate::tablets::autosplit::SplitOptions;

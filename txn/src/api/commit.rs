@@ -172,12 +172,3 @@ impl Committed {
         Self { at, epsilon, lock_wait, phases, carried, answered: Timestamp::MIN }
     }
 }
-
-/// How transactions are sequenced.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CalvinOptions {
-    /// How long epochs are.
-    pub epoch: Duration,
-    /// Into how many partitions rows are divided among the nodes of a region; with one, each node has everything.
-    pub partitions: usize,
-}

@@ -15,7 +15,7 @@ mod status;
 pub use buffer::{Changes, Savepoint, WriteBuffer, changes_within, row_of};
 pub(crate) use codec::{decode, encode};
 pub(crate) use commit::Committed;
-pub use commit::{CalvinOptions, CommitPath, CommitProtocol, CommitReport, Phases};
+pub use commit::{CommitPath, CommitProtocol, CommitReport, Phases};
 pub(crate) use data::Grant;
 pub use data::LeasedRead;
 pub(crate) use data::{Leased, READ_LEASE};

@@ -89,10 +89,27 @@ use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use self::partitions::Tablets;
-use crate::api::{CalvinOptions, Mutation, ReadSet, TxnId};
+use crate::api::{Mutation, ReadSet, TxnId};
+use crate::tablets::membership::EngineSettings;
 
 /// How long epochs last where nothing else is asked for (Thomson et al., section 3.1).
 pub const EPOCH: Duration = Duration::from_millis(10);
+
+/// How transactions are sequenced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CalvinOptions {
+    /// How long epochs are.
+    pub epoch: Duration,
+    /// Into how many partitions rows are divided among the nodes of a region; with one, each node has everything.
+    pub partitions: usize,
+}
+
+impl From<CalvinOptions> for EngineSettings {
+    fn from(CalvinOptions { epoch, partitions }: CalvinOptions) -> Self {
+        let description = format!("calvin with epochs of {epoch:?} and {partitions} partitions");
+        Self { description, partitions }
+    }
+}
 
 /// What a transaction comes to.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -15,14 +15,14 @@ use meridian_truetime::{EnvironmentExt, Timestamp};
 
 use super::checkpoint::is_complete;
 use super::engine::CalvinEngine;
-use super::groups;
 use super::sequencer::{Sequencer, group_id};
-use crate::api::{CalvinOptions, Member, TxnError, decode};
+use super::{CalvinOptions, groups};
+use crate::api::{Member, TxnError, decode};
 use crate::gateway::engine::Relocation;
 use crate::gateway::{Node, lock};
 use crate::tablets::balance::{Freedom, Group, Move};
 use crate::tablets::map::membership_key;
-use crate::tablets::membership::Membership;
+use crate::tablets::membership::{EngineSettings, Membership};
 use crate::tablets::placement::{Target, same_nodes};
 
 /// How long one step may take. One that fails is taken again.
@@ -43,9 +43,9 @@ impl Relocation for CalvinEngine {
         }
     }
 
-    fn calvin_options(&self) -> Option<CalvinOptions> {
+    fn settings(&self) -> EngineSettings {
         let (epoch, partitions) = (self.0.calendar.length(), self.0.partitions.count());
-        Some(CalvinOptions { epoch, partitions })
+        CalvinOptions { epoch, partitions }.into()
     }
 
     fn led_groups(&self, node: &Node) -> Vec<Group> {

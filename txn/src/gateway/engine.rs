@@ -14,11 +14,11 @@ use meridian_truetime::{Moment, Timestamp};
 
 use super::{Node, Transaction};
 use crate::api::{
-    CalvinOptions, CommitProtocol, Committed, LeasedRead, Member, OwnWrites, Procedures, ReadAt,
-    TabletLock, TabletRead, TabletStatus, TxnError, TxnLock, WriteRequest,
+    CommitProtocol, Committed, LeasedRead, Member, OwnWrites, Procedures, ReadAt, TabletLock,
+    TabletRead, TabletStatus, TxnError, TxnLock, WriteRequest,
 };
 use crate::tablets::balance::{Group, Move};
-use crate::tablets::membership::Membership;
+use crate::tablets::membership::{EngineSettings, Membership};
 use std::any::Any;
 
 /// A transaction protocol, with the replication that it needs.
@@ -256,9 +256,9 @@ pub(crate) trait Relocation {
     /// Called with each newer membership, before [`Node::membership`] returns it.
     fn membership_changed(&self, _membership: &Membership, _members: &[Member]) {}
 
-    /// The options that all nodes must agree on, if the engine is Calvin.
-    fn calvin_options(&self) -> Option<CalvinOptions> {
-        None
+    /// What a node that joins must have in common with this one.
+    fn settings(&self) -> EngineSettings {
+        EngineSettings::default()
     }
 
     /// The groups that this node leads.

@@ -11,9 +11,9 @@ use meridian_truetime::EnvironmentExt;
 use serde::{Deserialize, Serialize};
 
 use super::service::{MembershipService, Request, call};
-use crate::api::{CalvinOptions, TxnError};
+use crate::api::TxnError;
 use crate::gateway::Node;
-use crate::tablets::membership::{Contact, Membership, NodeRecord};
+use crate::tablets::membership::{Contact, EngineSettings, Membership, NodeRecord};
 
 /// How long a node may take to tell its membership, and to change it.
 const ANSWER: Duration = Duration::from_secs(2);
@@ -29,7 +29,7 @@ pub(super) struct Applicant {
     contact: Contact,
     /// Its partition, if it already runs.
     partition: Option<usize>,
-    calvin: Option<CalvinOptions>,
+    engine: EngineSettings,
 }
 
 /// Asks the member `seed` to add the node that owns `transport`, and returns the membership to start
@@ -43,9 +43,9 @@ pub async fn join(
     seed: NodeId,
     region: &str,
     contact: Contact,
-    calvin: Option<CalvinOptions>,
+    engine: EngineSettings,
 ) -> Result<Membership, TxnError> {
-    let applicant = Applicant { region: region.to_owned(), contact, partition: None, calvin };
+    let applicant = Applicant { region: region.to_owned(), contact, partition: None, engine };
     call(transport, seed, &Request::Admit(applicant), ADMISSION).await
 }
 
@@ -64,19 +64,13 @@ impl Node {
         id: NodeId,
         applicant: &Applicant,
     ) -> Result<Membership, TxnError> {
-        let Applicant { region, contact, partition, calvin } = applicant;
-        let own = self.engine().calvin_options();
-        if *calvin != own {
-            let engine = match own {
-                Some(CalvinOptions { epoch, partitions: count }) => {
-                    format!("calvin with epochs of {epoch:?} and {count} partitions")
-                }
-                None => "commit_wait or two_phase".to_owned(),
-            };
+        let Applicant { region, contact, partition, engine } = applicant;
+        let own = self.engine().settings();
+        if *engine != own {
             let hint = "Give the new node the protocol, epoch and partitions of the other nodes.";
-            return Err(TxnError::refused(format!("the cluster runs {engine}"), hint));
+            return Err(TxnError::refused(format!("the cluster runs {}", own.description), hint));
         }
-        let partitions = own.map_or(1, |options| options.partitions);
+        let partitions = own.partitions;
         let silent = match partition {
             None if partitions > 1 => self.silent_peers().await,
             _ => BTreeSet::new(),
@@ -104,8 +98,8 @@ impl Node {
         join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// Has this node listed with its present contact. It asks other nodes to do so, because under
-    /// Calvin a node that is not listed gets no input, and so cannot commit.
+    /// Has this node listed with its present contact. It asks other nodes to do so, because with
+    /// sequencers a node that is not listed gets no input, and so cannot commit.
     async fn enroll(&self) -> Result<(), TxnError> {
         let (membership, own) = (self.membership(), self.own_record());
         let is_current = membership.node(own.id).is_some_and(|it| it.contact == own.contact);
@@ -113,8 +107,8 @@ impl Node {
             return Ok(());
         }
         let NodeRecord { region, contact, partition, .. } = own.clone();
-        let (partition, calvin) = (Some(partition), self.engine().calvin_options());
-        let request = Request::Admit(Applicant { region, contact, partition, calvin });
+        let (partition, engine) = (Some(partition), self.engine().settings());
+        let request = Request::Admit(Applicant { region, contact, partition, engine });
         let mut outcome = Ok(());
         for member in membership.members() {
             match call(&**self.transport(), member.id, &request, ADMISSION).await {

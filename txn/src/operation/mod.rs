@@ -2,7 +2,7 @@
 //! stopping without failing transactions.
 //!
 //! The [membership](crate::tablets::membership) says which nodes there are. The node that leads the
-//! system tablet, or Calvin's first sequencer, runs the [`controller`]. That asks all nodes for the
+//! system tablet, or the first sequencer, runs the [`controller`]. That asks all nodes for the
 //! groups they lead, [plans](crate::tablets::balance) moves, and has the engine carry them out. It keeps
 //! no state of its own that matters, so any node can take over at any time.
 //!

@@ -51,7 +51,7 @@ pub struct NodeRecord {
     pub state: NodeState,
     /// It has not answered for so long that its replicas are recreated on other nodes.
     pub is_away: bool,
-    /// Its partition under Calvin, otherwise 0.
+    /// Its partition, or 0 if the engine has none.
     pub(crate) partition: usize,
 }
 
@@ -62,7 +62,22 @@ impl NodeRecord {
     }
 }
 
-/// One of Calvin's sequencers.
+/// What the engines of all nodes must have in common. The default is that of tablets with leaders.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EngineSettings {
+    /// The settings in words.
+    pub(crate) description: String,
+    /// Into how many partitions the nodes divide the rows.
+    pub(crate) partitions: usize,
+}
+
+impl Default for EngineSettings {
+    fn default() -> Self {
+        Self { description: "commit_wait or two_phase".to_owned(), partitions: 1 }
+    }
+}
+
+/// A sequencer, if the engine orders transactions in logs of its own.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SequencerRecord {
     /// The region whose transactions it orders.

@@ -40,9 +40,9 @@ impl Cluster {
         let running = self.running().into_iter().filter(|(number, _)| !self.is_removed(*number));
         let seeds: Vec<NodeId> = running.map(|(_, node)| node.id()).collect();
         for seed in seeds {
+            let engine = self.calvin().map(Into::into).unwrap_or_default();
             joined =
-                meridian_txn::join(&*transport, seed, region, Contact::default(), self.calvin())
-                    .await;
+                meridian_txn::join(&*transport, seed, region, Contact::default(), engine).await;
             if matches!(joined, Ok(_) | Err(TxnError::Refused { .. })) {
                 break;
             }

@@ -107,9 +107,8 @@ pub(super) async fn obtain_membership(
         if membership.version() > 0 && is_listed {
             return Ok(Some(membership));
         }
-        match meridian_txn::join(transport, seed, region, peers.own_contact(), config.calvin())
-            .await
-        {
+        let engine = config.calvin().map(Into::into).unwrap_or_default();
+        match meridian_txn::join(transport, seed, region, peers.own_contact(), engine).await {
             Ok(membership) => return Ok(Some(membership)),
             Err(error @ TxnError::Refused { .. }) => {
                 return Err(StartError::Start { node: config.id, error });
