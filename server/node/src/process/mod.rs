@@ -17,8 +17,8 @@
 //! majority, keeps nodes that lost their disks from creating a second cluster while a node of the
 //! first is down.
 //!
-//! **Later nodes** are added by a member ([`join`]), and all nodes then follow the replicated
-//! membership ([`peers`]). A node that is told to stop first hands over its leaderships. A node that
+//! **Later nodes** are added by a member (`join`), and all nodes then follow the replicated
+//! membership (`peers`). A node that is told to stop first hands over its leaderships. A node that
 //! is removed from the cluster stops by itself.
 
 mod bootstrap;
