@@ -223,7 +223,15 @@ const SETTINGS: &[Setting] = &[
         false,
         "How stale read-only statements may be: strong, exact 10s, max 10s.",
     ),
+    setting(
+        "password_encryption",
+        "scram-sha-256",
+        Kind::Fixed,
+        false,
+        "How passwords are stored.",
+    ),
     setting("quote_all_identifiers", "off", Kind::Fixed, false, "Names are quoted if needed."),
+    setting("role", NO_ROLE, Kind::Text, false, "The current role."),
     setting("row_security", "on", Kind::Bool, false, "Accepted."),
     setting(
         "search_path",
@@ -235,14 +243,6 @@ const SETTINGS: &[Setting] = &[
     setting("server_encoding", "UTF8", Kind::ReadOnly, true, "The server's character set."),
     setting("server_version", SERVER_VERSION, Kind::ReadOnly, true, "The version."),
     setting("server_version_num", "150010", Kind::ReadOnly, false, "The version as a number."),
-    setting(
-        "password_encryption",
-        "scram-sha-256",
-        Kind::Fixed,
-        false,
-        "How passwords are stored.",
-    ),
-    setting("role", NO_ROLE, Kind::Text, false, "The current role."),
     setting("session_authorization", "", Kind::ReadOnly, true, "The user."),
     setting(
         "standard_conforming_strings",
