@@ -50,6 +50,7 @@ mod tests;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use meridian_truetime::events::StorageFile;
 use meridian_truetime::{Env, Timestamp};
 use redb::{Database, TableDefinition};
 
@@ -203,6 +204,7 @@ struct FlushSink(Arc<DataFile>);
 
 impl Sink for FlushSink {
     type Operation = ();
+    const FILE: StorageFile = StorageFile::Data;
 
     fn weight((): &()) -> usize {
         0

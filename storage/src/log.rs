@@ -255,6 +255,10 @@ impl LogStore {
         self.memory().groups()
     }
 
+    pub(crate) fn pages(&self) -> &crate::pages::PagedFile {
+        &self.shared.file.pages
+    }
+
     /// Closes the file at once; see [`Storage::release`](crate::Storage::release).
     pub fn release(&self) {
         self.shared.file.pages.release();

@@ -204,6 +204,11 @@ impl PagedFile {
         &self.0.health
     }
 
+    /// The file's length on the disk, with its checksums.
+    pub(crate) fn bytes_on_disk(&self) -> io::Result<u64> {
+        self.access(|file| file.length())
+    }
+
     /// See [`DiskFile::ends_group`].
     pub(crate) fn ends_group(&self) -> bool {
         self.access(|file| Ok(file.ends_group())).unwrap_or(false)

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_truetime::Env;
+use meridian_truetime::events::StorageFile;
 
 use crate::data::{self, DATA_FILE, DataStore, WriteBatch};
 use crate::database::{open_existing, open_file};
@@ -131,6 +132,13 @@ impl Storage {
     #[must_use]
     pub fn health(&self) -> &Health {
         self.data.pages().health()
+    }
+
+    /// The size of a file in bytes, free pages included; `None` if it cannot be read.
+    #[must_use]
+    pub fn file_size(&self, file: StorageFile) -> Option<u64> {
+        let pages = if file == StorageFile::Log { self.logs.pages() } else { self.data.pages() };
+        pages.bytes_on_disk().ok()
     }
 
     /// Closes the files at once, as a crash would, so that the disk can be opened again while

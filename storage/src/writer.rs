@@ -16,7 +16,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::thread::JoinHandle;
 
-use meridian_truetime::{Env, EnvironmentExt, Work};
+use meridian_truetime::events::{Event, StorageFile};
+use meridian_truetime::{Env, EnvironmentExt, Moment, Work};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 
@@ -62,6 +63,9 @@ impl Future for Completion {
 pub(crate) trait Sink: Send + 'static {
     /// A request.
     type Operation: Send + 'static;
+
+    /// The file that it writes.
+    const FILE: StorageFile;
 
     /// About how many bytes the request writes.
     fn weight(operation: &Self::Operation) -> usize;
@@ -151,15 +155,16 @@ impl<S: Sink> Driver<S> {
             let group = self.gather(first);
             // It is counted here, and takes its time below.
             env.charge(Work::Sync);
-            self.commit(group);
+            self.commit(group, env, env.moment());
         }
     }
 
     async fn run(&mut self, env: Env) {
         while let Some(first) = self.requests.recv().await {
             let group = self.gather(first);
+            let began = env.moment();
             env.work(Work::Sync).await;
-            self.commit(group);
+            self.commit(group, &env, began);
         }
     }
 
@@ -175,12 +180,15 @@ impl<S: Sink> Driver<S> {
         group
     }
 
-    fn commit(&mut self, group: Vec<Request<S::Operation>>) {
+    fn commit(&mut self, group: Vec<Request<S::Operation>>, env: &Env, began: Moment) {
         let (operations, dones): (Vec<_>, Vec<_>) = group.into_iter().unzip();
         let result = match &self.stopped {
             Some(stopped) => Err(stopped.clone()),
             None => self.commit_or_stop(operations),
         };
+        if result.is_ok() {
+            env.report(&Event::Sync(S::FILE, env.moment().since(began)));
+        }
         for done in dones {
             done(result.clone());
         }
@@ -223,6 +231,7 @@ mod tests {
 
     impl Sink for Reporter {
         type Operation = u64;
+        const FILE: StorageFile = StorageFile::Log;
 
         fn weight(operation: &u64) -> usize {
             if *operation == 99 { MAX_GROUP_BYTES } else { 1 }

@@ -15,6 +15,7 @@ use futures::future::{BoxFuture, Either, select};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
+use crate::events::Event;
 use crate::failpoints::Leader;
 pub use crate::moment::Moment;
 use crate::timestamp::Timestamp;
@@ -140,6 +141,11 @@ pub trait Environment: Debug + Send + Sync {
     /// A transaction had locks of a tablet for so long: for who measures contention.
     fn held(&self, time: Duration) {
         let _ = time;
+    }
+
+    /// Reports an event for monitoring.
+    fn report(&self, event: &Event) {
+        let _ = event;
     }
 
     /// `duration` in milliseconds of tokio's clock, rounded up, for a library that sets its timers

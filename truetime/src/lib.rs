@@ -4,6 +4,7 @@ pub mod clock;
 mod compat;
 pub mod entropy;
 pub mod env;
+pub mod events;
 pub mod failpoints;
 mod gate;
 pub mod interval;

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use futures::FutureExt;
@@ -25,6 +25,7 @@ use tokio::runtime::{self, Handle};
 
 use crate::entropy;
 use crate::env::{CostModel, Environment, Work};
+use crate::events::{Event, Observer};
 use crate::failpoints::{Failpoints, Leader, Passed};
 use crate::gate::Gate;
 use crate::moment::Moment;
@@ -57,6 +58,7 @@ struct Inner {
     cost: CostModel,
     failpoints: Failpoints,
     worked: Worked,
+    observer: OnceLock<Arc<dyn Observer>>,
 }
 
 /// Counts of [`Work`], as in [`Done`].
@@ -111,8 +113,8 @@ impl World {
     fn real_world(seed: u64, runtimes: Option<Runtimes>) -> Self {
         let (start, epoch, timer) = (Instant::now(), wall_clock(), Timer::start());
         let clockwork = Clockwork::Real { start, epoch, timer, runtimes };
-        let (cost, failpoints, worked) = Default::default();
-        Self(Arc::new(Inner { clockwork, seed, cost, failpoints, worked }))
+        let (cost, failpoints, worked, observer) = Default::default();
+        Self(Arc::new(Inner { clockwork, seed, cost, failpoints, worked, observer }))
     }
 
     /// Runs `scenario` to its end in a virtual world of its own, on this thread.
@@ -155,8 +157,9 @@ impl World {
             .expect("a runtime");
         runtime.block_on(async move {
             let clockwork = Clockwork::Virtual { start: tokio::time::Instant::now(), epoch };
-            let (failpoints, worked) = Default::default();
-            scenario(World(Arc::new(Inner { clockwork, seed, cost, failpoints, worked }))).await
+            let (failpoints, worked, observer) = Default::default();
+            scenario(World(Arc::new(Inner { clockwork, seed, cost, failpoints, worked, observer })))
+                .await
         })
     }
 
@@ -176,6 +179,11 @@ impl World {
             cores: Mutex::new(vec![Moment::START; self.0.cost.cores.max(1)]),
             disk: Mutex::new(vec![Moment::START]),
         })
+    }
+
+    /// Passes the events of all nodes to `observer` from now on. A world keeps its first observer.
+    pub fn set_observer(&self, observer: Arc<dyn Observer>) {
+        self.0.observer.get_or_init(|| observer);
     }
 
     /// The true time, which no node can know exactly: for simulated clocks and for judges.
@@ -449,6 +457,13 @@ impl Environment for NodeEnvironment {
         let worked = &self.world.0.worked;
         worked.holds.fetch_add(1, Ordering::Relaxed);
         worked.held_nanos.fetch_add(nanos(time), Ordering::Relaxed);
+    }
+
+    fn report(&self, event: &Event) {
+        if let Some(observer) = self.world.0.observer.get() {
+            // The upper half of a node's label counts its restarts.
+            observer.observe(self.label & u64::from(u32::MAX), event);
+        }
     }
 
     fn tokio_millis(&self, duration: Duration) -> u64 {

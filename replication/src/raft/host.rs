@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
 use meridian_storage::{NodeId, Storage, TabletId};
+use meridian_truetime::events::Event;
 use meridian_truetime::{Env, EnvironmentExt, TrueTime};
 use openraft::async_runtime::watch::WatchReceiver;
 
@@ -47,10 +48,18 @@ pub struct Host {
     watchdog: Watchdog,
 }
 
-/// Reports a replica whose Raft instance ends although it was neither closed nor absorbed.
+/// Reports the elections that a replica wins, and the end of its Raft instance unless it was closed
+/// or absorbed.
 async fn watch(replica: Replica, replicas: Weak<Replicas>, watchdog: Watchdog) {
     let mut metrics = replica.raft.server_metrics();
-    while metrics.changed().await.is_ok() {}
+    let mut last_led = None;
+    while metrics.changed().await.is_ok() {
+        let term = replica.leads();
+        if term > last_led {
+            last_led = term;
+            replica.handing.env.report(&Event::Elected);
+        }
+    }
     let is_open = |replicas: Arc<Replicas>| {
         lock(&replicas).get(&replica.group).is_some_and(|it| Arc::ptr_eq(&it.pulse, &replica.pulse))
     };

@@ -4,6 +4,7 @@ pub(crate) mod authority;
 mod database;
 pub(crate) mod deferred;
 mod last_commit;
+mod monitor;
 mod reads;
 pub(crate) mod settings;
 pub(crate) mod staleness;
@@ -35,6 +36,7 @@ use meridian_txn::{Age, OwnWrites};
 
 pub(crate) use self::last_commit::LastCommit;
 
+use self::monitor::TransactionMonitor;
 use self::settings::Settings;
 use self::transaction::Block;
 use crate::exec::cursors::Cursors;
@@ -113,6 +115,7 @@ pub(crate) struct StatementContext {
     commits: u64,
     /// How often a statement was retried since the last of them.
     retried: u32,
+    pub(crate) monitor: TransactionMonitor,
     /// DataFusion's state with this session's functions, for one snapshot and epoch.
     prepared_state: Mutex<Option<PreparedState>>,
     cursors: Cursors,
@@ -188,6 +191,7 @@ impl StatementContext {
             catalog_cache,
             temporary_schema: None,
             with_queries: None,
+            monitor: TransactionMonitor::new(Arc::clone(resources.tablets.env())),
             resources,
             role_id: role_id.map_or_else(OnceLock::new, OnceLock::from),
             unconfirmed: None,
@@ -476,6 +480,7 @@ impl StatementContext {
     /// Forgets what was measured of the previous statement.
     pub(crate) fn begin_statement(&mut self) {
         self.planning.reset();
+        self.monitor.forget_retry();
         self.watch = None;
         self.with_queries = None;
         if self.calls.are_expected() {
@@ -547,8 +552,9 @@ impl StatementContext {
         self.epoch += 1;
     }
 
-    /// Records a commit that another node has made for this session.
+    /// Records a commit of this session, which another node may have made.
     pub(crate) fn record_commit(&mut self, seen: Timestamp, commit: LastCommit) {
+        self.monitor.commit(&commit);
         self.high_water.raise(seen);
         let retries = commit.retries + std::mem::take(&mut self.retried);
         self.last_commit = Some(LastCommit { retries, ..commit });
@@ -557,6 +563,7 @@ impl StatementContext {
 
     /// The server is about to retry a statement after a conflict.
     pub(crate) fn count_retry(&mut self) {
+        self.monitor.retry();
         self.retried = self.retried.saturating_add(1);
     }
 

@@ -164,6 +164,11 @@ impl StatementContext {
     /// A message failed. What it belongs to is undone: all of a series of statements, and in a block
     /// everything, unless it has a savepoint to go back to.
     pub(crate) fn fail(&mut self, error: &SqlError) {
+        if self.block.as_ref().is_none_or(|block| block.implicit || block.savepoints.is_empty()) {
+            self.monitor.fail(error);
+        } else if error.sqlstate != SqlState::IN_FAILED_SQL_TRANSACTION {
+            self.monitor.note_error(error);
+        }
         let Some(block) = &mut self.block else { return };
         if let Work::Writes(txn) = &block.work
             && error.sqlstate == SqlState::SERIALIZATION_FAILURE
@@ -287,6 +292,7 @@ impl StatementContext {
             } else {
                 let age = self.retries.take();
                 block.again = age.is_some();
+                self.monitor.begin();
                 Work::Writes(self.resources.tablets.begin(age, self.settings.protocol(), seen))
             };
         }
@@ -420,10 +426,11 @@ impl StatementContext {
         txn: &Arc<dyn Transaction>,
     ) -> Result<(), meridian_txn::TxnError> {
         self.committing = Some(Arc::clone(txn));
+        self.monitor.send_commit();
         let committed = txn.commit().await;
         self.committing = None;
         self.high_water.raise(txn.seen());
-        let at = committed?;
+        let at = committed.inspect_err(|error| self.monitor.note_error(&txn_error(error)))?;
         let (protocol, path, report) = (self.settings.protocol(), txn.commit_path(), txn.report());
         self.record_commit(at, LastCommit { protocol, path, report, retries: 0 });
         Ok(())
@@ -439,6 +446,7 @@ impl StatementContext {
     }
 
     pub(crate) fn roll_back(&mut self) {
+        self.monitor.roll_back();
         self.cursors.go_back_to(0);
         self.give_up_work();
         if let Some(block) = self.block.take() {
@@ -465,6 +473,7 @@ impl StatementContext {
         if self.block.is_some()
             && let Err(error) = self.prepare_commit().await
         {
+            self.monitor.fail(&error);
             self.roll_back();
             return Err(error);
         }
@@ -511,6 +520,8 @@ impl StatementContext {
                 self.committing = None;
             }
         }
+        // ROLLBACK TO may have discarded the whole transaction.
+        self.monitor.roll_back();
         self.end_settings(Ok(()));
         Ok(())
     }
@@ -615,6 +626,7 @@ impl StatementContext {
                     (Work::Writes(_), None) => self.give_up_work(),
                     (Work::None | Work::Reads(..), _) => {}
                 }
+                self.monitor.resume();
                 self.cursors.go_back_to(cursors);
                 self.restore(settings);
                 "ROLLBACK"

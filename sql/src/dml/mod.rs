@@ -261,6 +261,7 @@ async fn run_alone(
     context.begin_numbers();
     loop {
         let catalog = context.catalog().version;
+        context.monitor.begin();
         let txn = context.begin_alone(age);
         age = Some(txn.age());
         let error = match attempt(context, &txn, statement, parameters, true).await {
@@ -293,10 +294,10 @@ async fn run_alone(
             Staleness::No if error.sql.sqlstate == SqlState::SERIALIZATION_FAILURE => {}
             Staleness::No => return Err(error.sql),
         }
-        context.count_retry();
         if !again.pause().await {
             return Err(error.sql);
         }
+        context.count_retry();
     }
 }
 

@@ -203,6 +203,7 @@ impl Session {
         }
         let request = self.request(&concerned, statement.sql(), parameters)?;
         let tablets = Arc::clone(self.context.tablets());
+        self.context.monitor.begin();
         let (env, began) = (tablets.env(), tablets.env().moment());
         let Ok((outgoing, incoming)) = tablets.open(leader, FORWARD).await else {
             return Ok(None);
@@ -211,6 +212,7 @@ impl Session {
         if outgoing.send(request).await.is_err() {
             return Ok(None);
         }
+        self.context.monitor.send_commit();
         // A caller that drops this future must ask for its outcome ([`Session::interrupted`]).
         let Forwarded { incoming, .. } = self.forwarded.insert(Forwarded { outgoing, incoming });
         let outcome = outcome(&*tablets, incoming).await;
@@ -377,6 +379,7 @@ async fn run(
     let parameters = SessionParameters { user, database, backend, options };
     let mut session = Session::open(Arc::clone(resources), parameters)?;
     session.is_guest = true;
+    session.context.monitor.set_guest();
     session.context.high_water().raise(seen);
     let busy = encode(&Answer::Busy).map_err(|error| txn_error(&error))?;
     let outcome = {

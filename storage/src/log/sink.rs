@@ -6,6 +6,8 @@ use super::file::LogFile;
 use super::journal::{JOURNAL_FILE, Journal};
 use super::memory::{ENTRY_OVERHEAD, LogMemory};
 use super::{Change, LogMeta, Operation, lock};
+use meridian_truetime::events::StorageFile;
+
 use crate::disk::Disk;
 use crate::error::StorageError;
 use crate::ids::TabletId;
@@ -66,6 +68,7 @@ pub(super) struct Journaled {
 
 impl Sink for LogSink {
     type Operation = Operation;
+    const FILE: StorageFile = StorageFile::Log;
 
     fn weight(operation: &Operation) -> usize {
         match &operation.change {

@@ -28,8 +28,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use meridian_replication::net::{Registry, Transport};
-use meridian_replication::{Host, Placement, TabletDescriptor, Timing, Uncertainty, Watchdog};
+use meridian_replication::{
+    Host, Placement, Replica, ReplicaStatus, TabletDescriptor, Timing, Uncertainty, Watchdog,
+};
 use meridian_storage::{NodeId, Storage, TabletId};
+use meridian_truetime::events::StorageFile;
 use meridian_truetime::{Env, EnvironmentExt, TrueTime};
 
 use self::deduplication::Deduplicator;
@@ -199,6 +202,18 @@ impl Node {
     /// When the data can't be read.
     pub fn replicas(&self) -> Result<Vec<TabletStatus>, TxnError> {
         self.engine().replicas(self)
+    }
+
+    /// The state of this node's replicas in their Raft groups, whether tablets or sequencers.
+    #[must_use]
+    pub fn raft_groups(&self) -> Vec<ReplicaStatus> {
+        self.host.replicas().iter().map(Replica::status).collect()
+    }
+
+    /// The size of one of the node's files in bytes; `None` if it cannot be read.
+    #[must_use]
+    pub fn file_size(&self, file: StorageFile) -> Option<u64> {
+        self.storage.file_size(file)
     }
 
     /// The Raft groups that sequence transactions, one for each region; none if tablets have leaders.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use meridian_storage::KeyRange;
+use meridian_truetime::events::Event;
 use meridian_truetime::{Env, Moment, Timestamp};
 use tokio::sync::oneshot;
 
@@ -87,10 +88,16 @@ impl State {
 struct Waiting<'l> {
     locks: &'l Locks,
     request: RequestId,
+    /// When it was made, if it was not granted at once.
+    blocked: Option<Moment>,
 }
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
+        if let Some(since) = self.blocked {
+            let env = &self.locks.env;
+            env.report(&Event::LockWait(env.moment().since(since)));
+        }
         let mut state = self.locks.lock();
         if state.waiting.remove(&self.request).is_some() {
             let effects = state.table.cancel(self.request);
@@ -129,7 +136,7 @@ impl Locks {
         mode: Mode,
         patience: Patience,
     ) -> Result<Hold, TxnError> {
-        let (request, hold, granted) = {
+        let (request, hold, granted, blocked) = {
             let (now, mut state) = (self.env.moment(), self.lock());
             let before = state.heard.get(&stamp.id).copied();
             let known = before.map(|heard| heard.hold);
@@ -148,9 +155,9 @@ impl Locks {
             let (grant, granted) = oneshot::channel();
             state.waiting.insert(request, (stamp.id, grant));
             state.follow(effects);
-            (request, hold, granted)
+            (request, hold, granted, state.waiting.contains_key(&request).then_some(now))
         };
-        let _waiting = Waiting { locks: self, request };
+        let _waiting = Waiting { locks: self, request, blocked };
         granted.await.map_err(|_| TxnError::Conflict)?;
         let now = self.env.moment();
         if let Some(heard) = self.lock().heard.get_mut(&stamp.id) {
