@@ -37,18 +37,22 @@ impl Verifier {
     /// The verifier of a password, with a salt that must be random.
     #[must_use]
     pub fn new(password: &str, salt: [u8; 16]) -> Self {
+        Self::derive(password, &salt, ITERATIONS)
+    }
+
+    fn derive(password: &str, salt: &[u8], iterations: NonZeroU32) -> Self {
         // As in PostgreSQL, a password that SASLprep refuses is used as it is.
         let prepared = stringprep::saslprep(password).unwrap_or(password.into());
         let mut salted = Key::default();
         pbkdf2::derive(
             pbkdf2::PBKDF2_HMAC_SHA256,
-            ITERATIONS,
-            &salt,
+            iterations,
+            salt,
             prepared.as_bytes(),
             &mut salted,
         );
         Self {
-            iterations: ITERATIONS,
+            iterations,
             salt: salt.to_vec(),
             stored_key: hash(&mac(&salted, b"Client Key")),
             server_key: mac(&salted, b"Server Key"),
@@ -100,13 +104,20 @@ impl Verifier {
     pub fn check(&self, messages: &str, proof: &[u8; 32]) -> Option<[u8; 32]> {
         let mut client_key = mac(&self.stored_key, messages.as_bytes());
         client_key.iter_mut().zip(proof).for_each(|(byte, proof)| *byte ^= proof);
-        // `verify` compares in constant time.
-        let key = hmac::Key::new(hmac::HMAC_SHA256, &self.server_key);
-        let is_right =
-            hmac::verify(&key, &hash(&client_key), &mac(&self.server_key, &self.stored_key))
-                .is_ok();
         let signature = mac(&self.server_key, messages.as_bytes());
-        is_right.then_some(signature)
+        self.is_stored_key(&hash(&client_key)).then_some(signature)
+    }
+
+    /// Checks a password that a client has sent as it is, over an encrypted connection.
+    #[must_use]
+    pub fn accepts(&self, password: &str) -> bool {
+        self.is_stored_key(&Self::derive(password, &self.salt, self.iterations).stored_key)
+    }
+
+    /// Compares in constant time.
+    fn is_stored_key(&self, candidate: &Key) -> bool {
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &self.server_key);
+        hmac::verify(&key, candidate, &mac(&self.server_key, &self.stored_key)).is_ok()
     }
 }
 
@@ -126,6 +137,14 @@ impl fmt::Debug for Verifier {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_plain_password_is_checked_and_a_decoy_accepts_none() {
+        let verifier = Verifier::new("secret", [7; 16]);
+        assert!(verifier.accepts("secret"));
+        assert!(!verifier.accepts("Secret") && !verifier.accepts(""));
+        assert!(!verifier.decoy("nobody").accepts("secret"));
+    }
 
     fn decoded<const N: usize>(text: &str) -> [u8; N] {
         STANDARD.decode(text).unwrap().try_into().unwrap()
