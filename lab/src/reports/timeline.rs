@@ -4,12 +4,13 @@
 //! interval in which the node knew the true time to be. The commit's timestamp is a vertical line; an answer under commit
 //! wait comes when the bar has left it behind.
 
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::escaped;
 
 /// All times are nanoseconds since the transaction began.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Timeline {
     /// What was done.
     pub title: String,
@@ -30,7 +31,7 @@ pub struct Timeline {
 }
 
 /// A node's line.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Lane {
     /// What it is called.
     pub name: String,
@@ -39,7 +40,7 @@ pub struct Lane {
 }
 
 /// A message.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Arrow {
     /// The sender's place among the lanes.
     pub from: usize,
@@ -58,7 +59,7 @@ pub struct Arrow {
 }
 
 /// Something that a node did.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Step {
     /// Its place among the lanes.
     pub lane: usize,

@@ -26,7 +26,8 @@ enum Ask {
 type Answer = oneshot::Sender<Result<Reply, ClientError>>;
 
 /// A client's end of a session. It holds nothing of the node's.
-pub(crate) struct InProcessSession {
+#[derive(Debug)]
+pub struct InProcessSession {
     env: Env,
     /// For so long the client waits for an answer: a paused node would keep it longer.
     patience: Duration,
@@ -36,6 +37,9 @@ pub(crate) struct InProcessSession {
 
 impl InProcessSession {
     /// Opens a session at a node. `env` is the client's own.
+    ///
+    /// # Errors
+    /// `57P03` if the node does not run.
     pub fn open(
         cluster: &Cluster,
         node: u64,

@@ -9,7 +9,7 @@ use meridian_lab::benchmarks::Terminal;
 use meridian_lab::{Client, ClientError, Reply};
 use meridian_sql::arrow::array::{Array, RecordBatch};
 use meridian_sql::types::{SessionFormat, text};
-use meridian_sql::{ColumnDescription, Outcome, Prepared, Series, Session, SqlError};
+use meridian_sql::{ColumnDescription, Notice, Outcome, Prepared, Series, Session, SqlError};
 
 use super::copied;
 
@@ -25,6 +25,11 @@ impl SessionClient {
     #[must_use]
     pub fn new(session: Session) -> Self {
         Self { session, prepared: BTreeMap::new() }
+    }
+
+    /// The notices and warnings since the last call.
+    pub fn take_notices(&mut self) -> Vec<Notice> {
+        self.session.take_notices()
     }
 
     /// What a statement has come to; an error ends its transaction.

@@ -1,12 +1,14 @@
 //! Experiments: runs of a benchmark on a configured cluster.
 
+pub mod cluster_copy;
 mod faults;
 pub mod inputs;
 mod lower_bounds;
-mod pairs;
+pub mod pairs;
 mod scripts;
 pub mod service_times;
 mod setup;
 pub mod testbed;
+pub mod trace;
 mod traffic;
 pub mod validate;

@@ -65,23 +65,16 @@ pub(super) async fn perform(testbed: &Testbed<'_>) -> Result<Outcome, TestbedErr
         pairs += 1;
         let rows = [pairs, pairs + TABLET];
         let asked = testbed.env.moment();
-        let mut timestamps = [Timestamp::MIN; 2];
-        for (region, row) in rows.iter().enumerate() {
-            // A new session carries no timestamp from one tablet to the other.
-            let mut client = terminals.open(region).await.map_err(&failed)?;
-            client
-                .execute(&format!("INSERT INTO rows VALUES ({row}, 0)"))
-                .await
-                .map_err(&failed)?;
-            let told = commit::last_commit(&mut *client).await.map_err(&failed)?;
-            let nothing = || failed(ClientError::new("XX001", "a commit without a timestamp"));
-            timestamps[region] = told.and_then(|text| text.parse().ok()).ok_or_else(nothing)?;
-        }
+        // A new session carries no timestamp from one tablet to the other.
+        let mut first = terminals.open(0).await.map_err(&failed)?;
+        let mut second = terminals.open(1).await.map_err(&failed)?;
+        let pair =
+            Pair::insert([&mut *first, &mut *second], "rows", rows).await.map_err(&failed)?;
         let took = testbed.env.moment().since(asked).as_micros();
         latencies.push(Latencies(vec![(u64::try_from(took).unwrap_or(u64::MAX), 1)]));
-        if timestamps[0] > timestamps[1] {
+        if pair.is_reversed() {
             reversed += 1;
-            let sees = sees_second_only(&mut *reader, rows, timestamps).await.map_err(&failed)?;
+            let sees = pair.shows_second_only(&mut *reader).await.map_err(&failed)?;
             seen += u64::from(sees);
         }
     }
@@ -106,15 +99,52 @@ pub(super) async fn perform(testbed: &Testbed<'_>) -> Result<Outcome, TestbedErr
     })
 }
 
-/// Whether a read at a timestamp between the two finds the second row without the first.
-async fn sees_second_only(
-    client: &mut dyn Client,
-    [first, second]: [u64; 2],
-    timestamps: [Timestamp; 2],
-) -> Result<bool, ClientError> {
-    // The first microsecond that has the second one.
-    let at = Timestamp::from_nanos(timestamps[1].as_nanos().div_ceil(1_000) * 1_000);
-    let sql = format!("SELECT k FROM rows WHERE k IN ({first}, {second}) AS OF SYSTEM TIME '{at}'");
-    let rows = client.execute(&sql).await?.numbers::<u64, 1>()?;
-    Ok(rows == [[second]])
+/// Two rows, of which the second was inserted after the first was acknowledged.
+#[derive(Clone, Copy, Debug)]
+pub struct Pair<'t> {
+    table: &'t str,
+    keys: [u64; 2],
+    /// The commit timestamps of the first and the second row.
+    pub timestamps: [Timestamp; 2],
+}
+
+impl<'t> Pair<'t> {
+    /// Inserts a row through each client, into a table of two numbers whose key is `k`.
+    ///
+    /// # Errors
+    /// When a statement fails.
+    pub async fn insert(
+        clients: [&mut dyn Client; 2],
+        table: &'t str,
+        keys: [u64; 2],
+    ) -> Result<Self, ClientError> {
+        let mut timestamps = [Timestamp::MIN; 2];
+        for ((client, key), timestamp) in clients.into_iter().zip(keys).zip(&mut timestamps) {
+            client.execute(&format!("INSERT INTO {table} VALUES ({key}, 0)")).await?;
+            let text = commit::last_commit(client).await?;
+            let missing = || ClientError::new("XX001", "a commit without a timestamp");
+            *timestamp = text.and_then(|text| text.parse().ok()).ok_or_else(missing)?;
+        }
+        Ok(Self { table, keys, timestamps })
+    }
+
+    /// Whether the second row has the earlier timestamp.
+    #[must_use]
+    pub fn is_reversed(&self) -> bool {
+        self.timestamps[0] > self.timestamps[1]
+    }
+
+    /// Whether a read at the second row's timestamp finds that row without the first.
+    ///
+    /// # Errors
+    /// When the read fails.
+    pub async fn shows_second_only(&self, reader: &mut dyn Client) -> Result<bool, ClientError> {
+        let Self { table, keys: [first, second], timestamps } = *self;
+        // The first microsecond that has the second one.
+        let at = Timestamp::from_nanos(timestamps[1].as_nanos().div_ceil(1_000) * 1_000);
+        let sql = format!(
+            "SELECT k FROM {table} WHERE k IN ({first}, {second}) AS OF SYSTEM TIME '{at}'"
+        );
+        Ok(reader.execute(&sql).await?.numbers::<u64, 1>()? == [[second]])
+    }
 }

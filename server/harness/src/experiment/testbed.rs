@@ -210,6 +210,16 @@ impl<'a> Testbed<'a> {
         Ok(Self { settings, topology, cluster, world, env, benchmark })
     }
 
+    /// Takes a running cluster for one of the built-in benchmarks.
+    pub(super) fn on_cluster(
+        cluster: Arc<Cluster>,
+        settings: &'a Settings,
+    ) -> Result<Self, TestbedError> {
+        let (topology, world) = (cluster.options().topology.clone(), cluster.world().clone());
+        let (benchmark, env) = (built_in(settings, &topology)?, client_env(&world, 0));
+        Ok(Self { settings, topology, cluster, world, env, benchmark })
+    }
+
     /// Opens sessions in each region.
     #[must_use]
     pub fn terminals(&self) -> RegionalTerminals {

@@ -1,22 +1,19 @@
 //! `meridian lab trace`: draws what all nodes do for one transaction.
-//!
-//! The virtual cluster is otherwise idle, so every message between the first statement and the
-//! answer belongs to the transaction. Periodic messages are left out.
 
 use std::path::PathBuf;
 use std::time::Duration;
 use std::{fs, io};
 
 use clap::Args;
-use meridian_lab::benchmarks::Terminals;
-use meridian_lab::commit;
-use meridian_lab::experiments::{Load, Protocol, Settings, Span};
-use meridian_lab::reports::{Arrow, Lane, Step, Timeline};
-use meridian_replication::net::{Sent, TopologyError};
-use meridian_server_harness::experiment::testbed::{Testbed, TestbedError, failed};
+use meridian_lab::experiments::{Protocol, Settings, Span};
+use meridian_lab::reports::Timeline;
+use meridian_replication::net::TopologyError;
+use meridian_server_harness::experiment::cluster_copy::ClusterCopy;
+use meridian_server_harness::experiment::testbed::{Testbed, TestbedError};
+use meridian_server_harness::experiment::trace;
 use meridian_server_node::console::say;
 use meridian_server_node::options::{DataPlace, epsilon};
-use meridian_truetime::{CostModel, EnvironmentExt, Moment, Timestamp, TrueTime, World};
+use meridian_truetime::{CostModel, World};
 
 /// The options of `meridian lab trace`.
 #[derive(Clone, Debug, Args)]
@@ -98,23 +95,22 @@ impl From<TopologyError> for TraceError {
 /// # Errors
 /// [`TraceError`].
 pub fn run(args: &TraceArgs) -> Result<(), TraceError> {
-    let workload = Load {
-        name: "rows".to_owned(),
-        participants: Some(args.participants),
-        spread: Some(true),
-        ..Load::default()
-    };
     let settings = Settings {
         topology: args.topology.clone(),
         only: args.only.clone(),
         epsilon: Span(args.epsilon),
         protocol: args.protocol,
         nodes: args.nodes,
-        workload,
+        workload: trace::workload(args.participants),
         ..Settings::default()
     };
-    let traced = World::run_virtual(1, CostModel::default(), |world| trace(world, &settings, args));
-    let timeline = traced?;
+    let mut timeline = World::run_virtual(1, CostModel::default(), |world| async {
+        let testbed = Testbed::build(world, &settings, DataPlace::Memory).await?;
+        let region = args.from.as_ref().map_or(Ok(0), |from| testbed.topology.region(from))?;
+        trace::record(&testbed, region, args.setup.as_deref(), args.sql.as_deref()).await
+    })?;
+    // The picture begins with the transaction.
+    timeline.commit = timeline.commit.filter(|at| *at >= 0);
     let write = |name: &str, text: &str| {
         let path = args.out.join(name);
         fs::write(&path, text).map_err(|error| TraceError::File { path, error })
@@ -128,106 +124,14 @@ pub fn run(args: &TraceArgs) -> Result<(), TraceError> {
     Ok(())
 }
 
-/// Keys that no other row has.
-fn inserts(participants: u64, row: u64) -> String {
-    let rows = (0..participants)
-        .map(|tablet| format!("({}, 0)", tablet * meridian_lab::benchmarks::rows::TABLET + row));
-    format!("INSERT INTO rows VALUES {}", rows.collect::<Vec<_>>().join(", "))
-}
-
-fn signed(duration: Duration) -> i64 {
-    i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX)
-}
-
-/// Nanoseconds from one timestamp to another.
-fn between(from: Timestamp, to: Timestamp) -> i64 {
-    if to >= from { signed(to.since(from)) } else { -signed(from.since(to)) }
-}
-
-async fn trace(
-    world: World,
-    settings: &Settings,
-    args: &TraceArgs,
-) -> Result<Timeline, TraceError> {
-    let testbed = Testbed::build(world.clone(), settings, DataPlace::Memory).await?;
-    testbed.load().await?;
-    let here = args.from.as_ref().map_or(Ok(0), |from| testbed.topology.region(from))?;
-    let mut client = testbed.terminals().open(here).await.map_err(failed("no session"))?;
-    if let Some(sql) = &args.setup {
-        client.execute(sql).await.map_err(failed(sql))?;
-    }
-    testbed.converge().await?;
-    if args.sql.is_none() {
-        // What a gateway learns once isn't learned again.
-        let first = inserts(args.participants, 1 << 30);
-        client.execute(&first).await.map_err(failed(&first))?;
-    }
-    testbed.env.sleep(Duration::from_secs(2)).await;
-    let sql = args.sql.clone().unwrap_or_else(|| inserts(args.participants, (1 << 30) + 1));
-    let (began, moment) = (world.true_time(), testbed.env.moment());
-    world.follow();
-    testbed.cluster.network().listen();
-    client.execute(&sql).await.map_err(failed(&sql))?;
-    let ended = signed(testbed.env.moment().since(moment));
-    // What participants learn afterwards belongs to it, too.
-    testbed.env.sleep(Duration::from_nanos(ended.unsigned_abs() / 2)).await;
-    let since = |at: Moment| signed(at.since(moment));
-    let lane = |node: u64| usize::try_from(node).unwrap_or_default();
-    let mut lanes = vec![Lane { name: "client".to_owned(), interval: (0, 0) }];
-    for node in testbed.cluster.numbers() {
-        let now = testbed.cluster.clock(node).map(|clock| clock.now());
-        let real = world.true_time();
-        let interval = now.map(|now| (between(real, now.earliest), between(real, now.latest)));
-        let region = testbed.region_of(meridian_storage::NodeId::new(node));
-        let name = format!("n{node} ({region})");
-        lanes.push(Lane { name, interval: interval.unwrap_or_default() });
-    }
-    let arrow = |sent: &Sent| Arrow {
-        from: lane(sent.from.get()),
-        to: lane(sent.to.get()),
-        sent: since(sent.sent),
-        arrived: since(sent.arrives),
-        service: sent.service.to_owned(),
-        answers: sent.answers,
-        exchange: sent.exchange,
-    };
-    let arrows = testbed.cluster.network().overheard();
-    let always = ["liveness", "safe time", "uncertainty"];
-    let arrows = arrows.iter().filter(|sent| !always.contains(&sent.service));
-    let arrows = arrows.map(arrow).collect();
-    let steps = world.followed().into_iter().filter_map(|passed| {
-        // A node's environment has its number in its label.
-        let lane = lane(passed.label & u64::from(u32::MAX));
-        let known = (1..lanes.len()).contains(&lane);
-        known.then(|| Step { lane, at: since(passed.at), what: passed.point.to_owned() })
-    });
-    let steps = steps.collect();
-    let told = client.execute(commit::ASK).await.map_err(failed("SHOW"))?;
-    let told = told.rows.first().and_then(|row| row.first().cloned().flatten()).unwrap_or_default();
-    let phase = |name: &str| {
-        let report: serde_json::Value = serde_json::from_str(&told).ok()?;
-        let millis = report.get(format!("{name}_ms"))?.as_f64()?;
-        Some((name.replace('_', " "), signed(Duration::from_secs_f64(millis / 1e3))))
-    };
-    let phases: &[&str] = match args.protocol {
-        Protocol::Calvin => &[
-            "reconnaissance",
-            "epoch_wait",
-            "replicate",
-            "schedule_wait",
-            "remote_reads",
-            "execute",
-        ],
-        _ => &["gateway", "prepare", "replicate", "commit_wait", "notify"],
-    };
-    let phases = phases.iter().filter_map(|name| phase(name)).collect();
-    let commit = commit::last_commit(&mut *client).await.map_err(failed("SHOW"))?;
-    let commit = commit.and_then(|at| at.parse::<Timestamp>().ok());
-    let commit = commit.filter(|at| *at >= began).map(|at| between(began, at));
-    testbed.cluster.shutdown().await;
-    let title = format!("{}, {}, ε = {}", sql, args.protocol.name(), settings.epsilon);
-    let began = began.as_nanos();
-    Ok(Timeline { title, lanes, arrows, steps, phases, commit, ended, began })
+/// `meridian lab trace-copy`, the console's child process: reads a [`ClusterCopy`] as JSON from
+/// stdin, and writes the trace as JSON to stdout. Call it as [`run`] is called.
+///
+/// # Errors
+/// [`TraceError`].
+pub fn run_on_copy() -> Result<(), TraceError> {
+    let copy: ClusterCopy = serde_json::from_reader(io::stdin().lock()).map_err(io::Error::from)?;
+    Ok(say(&serde_json::to_string(&copy.trace()?).map_err(io::Error::from)?)?)
 }
 
 /// The steps as text.
