@@ -30,3 +30,31 @@ pub(crate) fn address(text: &str) -> Result<Address, String> {
         _ => Err(example.to_owned()),
     }
 }
+
+/// The value of `--http`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum HttpAddress {
+    /// No console and no metrics.
+    Off,
+    /// They are served at this address.
+    At(Address),
+}
+
+impl HttpAddress {
+    /// The address, unless the console is off.
+    #[must_use]
+    pub fn address(&self) -> Option<&Address> {
+        match self {
+            Self::Off => None,
+            Self::At(address) => Some(address),
+        }
+    }
+}
+
+pub(crate) fn http(text: &str) -> Result<HttpAddress, String> {
+    if text == "off" {
+        return Ok(HttpAddress::Off);
+    }
+    let expected = |_| "expected an address such as 127.0.0.1:8080, or off".to_owned();
+    address(text).map(HttpAddress::At).map_err(expected)
+}

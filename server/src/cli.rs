@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
-pub use crate::address::Address;
+pub use crate::address::{Address, HttpAddress};
 use crate::commands::decommission::DecommissionArgs;
 pub use crate::commands::demo::args::DemoArgs;
 use crate::commands::lab::calibrate::CalibrateArgs;
@@ -118,6 +118,9 @@ pub enum LabCommand {
     /// The same in real time
     #[command(hide = true)]
     OneReal(OneArgs),
+    /// One trace for the console
+    #[command(hide = true)]
+    TraceCopy,
 }
 
 impl Cli {
@@ -149,6 +152,9 @@ pub struct StartArgs {
     /// has joined.
     #[arg(long, value_name = "HOST:PORT", value_parser = crate::address::address)]
     pub join: Option<Address>,
+    /// Address of the read-only web console and the metrics [default: the file's `http`, else off]
+    #[arg(long, value_name = "ADDRESS|off", value_parser = crate::address::http)]
+    pub http: Option<HttpAddress>,
     /// Log filter for stderr, e.g. `info` [default: the file's, else `$RUST_LOG`, else warn]
     #[arg(long, value_name = "FILTER")]
     pub log: Option<String>,

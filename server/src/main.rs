@@ -13,13 +13,13 @@ use meridian_server::commands::demo::config::DemoConfig;
 use meridian_server::commands::lab::calibrate::{self, CalibrateArgs};
 use meridian_server::commands::lab::check::{self, CheckArgs};
 use meridian_server::commands::lab::run::{self, OneArgs, SweepError};
-use meridian_server::commands::lab::trace::{self, TraceArgs};
+use meridian_server::commands::lab::trace::{self, TraceError};
 use meridian_server::commands::lab::{compare, list};
 use meridian_server::commands::setup::{add, init};
 use meridian_server::commands::sim::{self, SimArgs};
 use meridian_server::commands::workload::{self, WorkloadCommand};
-use meridian_server::commands::{demo, status};
-use meridian_server_node::process;
+use meridian_server::commands::{demo, start, status};
+
 use meridian_server_node::process::config::StartConfig;
 use tokio::runtime::{Handle, Runtime};
 use tracing_subscriber::EnvFilter;
@@ -47,7 +47,8 @@ fn main() -> ExitCode {
         }
         Command::Lab(LabCommand::Run(args)) => run_sweep(run::run(args)),
         Command::Lab(LabCommand::Compare(args)) => run_sweep(compare::run(*args)),
-        Command::Lab(LabCommand::Trace(args)) => run_trace(args),
+        Command::Lab(LabCommand::Trace(args)) => run_trace(move || trace::run(&args)),
+        Command::Lab(LabCommand::TraceCopy) => run_trace(trace::run_on_copy),
         Command::Lab(LabCommand::Calibrate(args)) => run_calibrate(args),
         Command::Lab(LabCommand::One(args)) => run_one(args),
         Command::Lab(LabCommand::OneReal(args)) => run_one_real(args),
@@ -79,18 +80,21 @@ impl Failure {
 
 fn run_demo(args: DemoArgs) -> Result<(), Failure> {
     log_to_stderr(args.log.as_deref())?;
-    let (policy, checks_clocks) = (args.policy(), args.check_clocks);
+    let options = args.run_options();
     let config = DemoConfig::from_args(args).map_err(|error| Failure::new(&error, error.hint()))?;
-    serve(|computing| demo::run_with_policy(config, policy, checks_clocks, computing))?
+    serve(|computing| demo::run_with(config, options, computing))?
         .map_err(|error| Failure::new(&error, error.hint()))
 }
 
 fn run_start(args: StartArgs) -> Result<(), Failure> {
-    let config = StartConfig::load(&args.config)
+    let mut config = StartConfig::load(&args.config)
         .map_err(|error| Failure::new(error, Some("The folder examples has commented samples.")))?;
     log_to_stderr(args.log.as_deref().or(config.log.as_deref()))?;
+    if let Some(http) = &args.http {
+        config.http = http.address().map(ToString::to_string);
+    }
     let join = args.join.as_ref().map(ToString::to_string);
-    serve(|computing| process::run_joining(config, join, computing))?
+    serve(|computing| start::run(config, join, computing))?
         .map_err(|error| Failure::new(&error, error.hint()))
 }
 
@@ -137,12 +141,14 @@ fn run_workload(command: WorkloadCommand) -> Result<(), Failure> {
     done.map_err(|error| Failure::new(&error, error.hint()))
 }
 
-fn run_trace(args: TraceArgs) -> Result<(), Failure> {
+fn run_trace(
+    trace: impl FnOnce() -> Result<(), TraceError> + Send + 'static,
+) -> Result<(), Failure> {
     log_if_asked()?;
     let tracing = std::thread::Builder::new()
         .stack_size(meridian_sql::STACK)
         // What is drawn for maps comes from the seed.
-        .spawn(move || trace::run(&args))
+        .spawn(trace)
         .map_err(|error| Failure::new(error, None::<String>))?;
     let traced = tracing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     traced.map_err(|error| Failure::new(error, None::<String>))

@@ -3,6 +3,7 @@
 
 pub mod cluster;
 pub mod console;
+pub mod monitoring;
 pub mod options;
 pub mod pg;
 pub mod process;

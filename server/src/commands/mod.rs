@@ -5,5 +5,6 @@ pub mod demo;
 pub mod lab;
 pub mod setup;
 pub mod sim;
+pub mod start;
 pub mod status;
 pub mod workload;

@@ -1,5 +1,6 @@
 //! The real binary, started, driven and stopped.
 
+mod http;
 mod processes;
 mod psql;
 mod raw;
@@ -15,6 +16,7 @@ use std::time::Duration;
 use meridian_truetime::{EnvironmentExt, Moment, NodeEnvironment, World};
 use tokio_postgres::{Client, NoTls};
 
+pub use http::{Http, Response, metric};
 pub use processes::Processes;
 pub use psql::{available as has_psql, psql};
 pub use raw::{Answer, Raw, cstr, field, frame, kinds};

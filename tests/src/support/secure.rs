@@ -28,7 +28,7 @@ impl SecureCluster {
     /// Writes the files, and starts nothing.
     pub async fn init(protocol: &str) -> Self {
         let (folder, turn) = (TempDir::new().expect("a temporary folder"), turn().await);
-        let cluster = Self { folder, first: free_ports(6), children: Vec::new(), _turn: turn };
+        let cluster = Self { folder, first: free_ports(9), children: Vec::new(), _turn: turn };
         let output = cluster.run(&[
             "init",
             ".",
@@ -45,7 +45,8 @@ impl SecureCluster {
             for port in cluster.first..cluster.first + 3 {
                 text = text.replace(&format!(":{}\"", port + 2000), &format!(":{}\"", port + 3));
             }
-            fs::write(path, text).expect("written");
+            let http = format!("http = \"127.0.0.1:{}\"\n", cluster.http_port(node));
+            fs::write(path, http + &text).expect("written");
         }
         cluster
     }
@@ -89,6 +90,12 @@ impl SecureCluster {
         self.command(arguments).output().expect("the binary runs")
     }
 
+    /// Kills a node as `kill -9` does.
+    pub fn kill(&mut self, node: usize) {
+        let child = &mut self.children[node - 1];
+        child.kill().and_then(|()| child.wait()).expect("a child can be killed");
+    }
+
     /// A file in the cluster's folder.
     pub fn file(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
@@ -97,6 +104,11 @@ impl SecureCluster {
     /// Where a node serves clients.
     pub fn sql_port(&self, node: u16) -> u16 {
         self.first + node - 1
+    }
+
+    /// Where a node serves its console.
+    pub fn http_port(&self, node: u16) -> u16 {
+        self.sql_port(node) + 6
     }
 
     /// Where a node serves other nodes.

@@ -8,7 +8,7 @@ use meridian_tests::support::workspace;
 
 /// Each crate's folder, and the folders of the crates that it may use. A folder includes the crates
 /// inside it.
-const ALLOWED: [(&str, &[&str]); 14] = [
+const ALLOWED: [(&str, &[&str]); 15] = [
     ("truetime", &[]),
     ("storage", &["truetime"]),
     ("replication", &["truetime", "storage"]),
@@ -23,6 +23,10 @@ const ALLOWED: [(&str, &[&str]); 14] = [
     // Its configuration files list regions as the lab's experiment files do.
     ("server/node", &["truetime", "storage", "replication", "txn", "sql", "lab"]),
     ("server/harness", &["truetime", "storage", "replication", "txn", "sql", "lab", "server/node"]),
+    (
+        "server/console",
+        &["truetime", "replication", "txn", "sql", "lab", "server/node", "server/harness"],
+    ),
     ("server", &["truetime", "storage", "replication", "txn", "sql", "lab", "server"]),
     ("tests", &["truetime", "storage", "replication", "txn", "sql", "lab", "server"]),
 ];

@@ -329,6 +329,12 @@ impl Cluster {
         &self.network
     }
 
+    /// The options that the cluster was started with.
+    #[must_use]
+    pub fn options(&self) -> &ClusterOptions {
+        &self.options
+    }
+
     /// The world that the cluster lives in.
     #[must_use]
     pub fn world(&self) -> &World {

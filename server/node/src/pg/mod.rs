@@ -53,6 +53,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_sql::{Backend, Engine, Session, SessionParameters, SqlState};
+use meridian_truetime::events::Event;
 use meridian_truetime::{Env, EnvironmentExt};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -273,10 +274,11 @@ impl FrontEnd {
     fn start(&self, wire: Socket, opened: Opened) {
         let Opened { env, session, registered, place } = opened;
         let longest = self.limits.message;
+        let connected = Connected::report(&env);
         env.spawn(async move {
             let cancel = Arc::clone(&registered.cancel);
             Connection::new(wire, session, cancel, longest).serve().await;
-            drop((registered, place));
+            drop((registered, place, connected));
         });
     }
 
@@ -293,4 +295,20 @@ struct Opened {
     session: Session,
     registered: cancel::Registered,
     place: OwnedSemaphorePermit,
+}
+
+/// Reports a session's end when it is dropped, which also happens when its node halts.
+struct Connected(Env);
+
+impl Connected {
+    fn report(env: &Env) -> Self {
+        env.report(&Event::Connected);
+        Self(Arc::clone(env))
+    }
+}
+
+impl Drop for Connected {
+    fn drop(&mut self) {
+        self.0.report(&Event::Disconnected);
+    }
 }

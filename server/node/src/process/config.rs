@@ -84,6 +84,8 @@ pub struct StartConfig {
     pub listen: String,
     /// Where it listens for clients.
     pub sql: String,
+    /// Where `meridian start` serves the console and the metrics, if anywhere.
+    pub http: Option<String>,
     /// All nodes, itself among them.
     pub nodes: Vec<Entry>,
     /// Latencies to be added.
@@ -126,6 +128,7 @@ struct File {
     data_dir: Spanned<PathBuf>,
     listen: Option<Spanned<String>>,
     sql: Option<Spanned<String>>,
+    http: Option<Spanned<String>>,
     topology: Option<Spanned<String>>,
     only: Option<Spanned<Only>>,
     #[serde(default, deserialize_with = "optional_duration")]
@@ -355,6 +358,7 @@ fn check(file: File, folder: &Path, text: &str) -> Result<StartConfig, Problem> 
         let problem = format!("clients and nodes cannot share the address {sql}");
         return Err((file.sql.as_ref().map(|sql| sql.span().start), problem));
     }
+    let http = check_http(file.http.as_ref(), [&listen, &sql])?;
     if file.data_dir.get_ref().as_os_str().is_empty() {
         return Err(at(&file.data_dir, "data_dir is empty; it must name a folder"));
     }
@@ -393,6 +397,7 @@ fn check(file: File, folder: &Path, text: &str) -> Result<StartConfig, Problem> 
         data_dir: folder.join(file.data_dir.into_inner()),
         listen,
         sql,
+        http,
         nodes: entries,
         topology,
         max_round_trip: file.max_round_trip.unwrap_or(added).max(added),
@@ -508,6 +513,19 @@ fn check_listen(address: &Spanned<String>) -> Result<String, Problem> {
         Ok(socket) if unspecified(socket.ip()) && socket.port() != 0 => Ok(text.clone()),
         _ => check_address(address).map(str::to_owned),
     }
+}
+
+fn check_http(
+    address: Option<&Spanned<String>>,
+    taken: [&String; 2],
+) -> Result<Option<String>, Problem> {
+    let Some(address) = address.filter(|address| address.get_ref() != "off") else {
+        return Ok(None);
+    };
+    if taken.contains(&address.get_ref()) {
+        return Err(at(address, "http needs an address that neither nodes nor SQL clients use"));
+    }
+    check_listen(address).map(Some)
 }
 
 fn check_topology(

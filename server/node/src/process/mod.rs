@@ -49,10 +49,11 @@ use tokio::sync::{oneshot, watch};
 
 use self::bootstrap::Refused;
 use self::config::{ConfigError, SecurityConfig, StartConfig};
-use self::run::{Process, Run};
+use self::run::{OwnNode, Process, Run};
 use crate::console::{StopSignals, say};
+use crate::monitoring::LocalNodes;
 use crate::options::fresh_seed;
-use crate::pg::{FrontEnd, Limits, NodeSource};
+use crate::pg::{FrontEnd, Limits, NodeSource, Security};
 use crate::recovery::Recovery;
 
 /// How long sessions may take to end when the node stops.
@@ -147,17 +148,54 @@ pub async fn run_joining(
     join: Option<String>,
     computing: Handle,
 ) -> Result<(), StartError> {
+    run_monitored(config, join, computing, |_| None).await
+}
+
+/// What a monitoring server is given before the node starts.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Monitored {
+    /// The world that the node reports its events to.
+    pub world: World,
+    /// The node.
+    pub nodes: Arc<dyn LocalNodes>,
+    /// What the node requires of its clients.
+    pub security: Option<Security>,
+    /// Becomes true when the node is told to stop.
+    pub stopping: watch::Receiver<bool>,
+}
+
+/// The same with a server at [`StartConfig::http`], which `monitor` starts. It returns the URL.
+///
+/// # Errors
+/// If it can't start, or must stop.
+pub async fn run_monitored(
+    config: StartConfig,
+    join: Option<String>,
+    computing: Handle,
+    monitor: impl FnOnce(Monitored) -> Option<String>,
+) -> Result<(), StartError> {
     let mut stop = StopSignals::new()?;
     let peers = listen(&config.listen, "the other nodes").await?;
     let clients = listen(&config.sql, "clients").await?;
     let security = config.security.as_ref().map(SecurityConfig::for_clients);
+
     if security.is_none()
-        && let Some(warning) = security::exposure_warning([&config.listen, &config.sql])
+        && let Some(warning) = security::exposure_warning(
+            [&*config.listen, &config.sql].into_iter().chain(config.http.as_deref()),
+        )
     {
         eprintln!("{warning}");
     }
     let process = Process { join, ..open(config, peers, computing)? };
     let (shutdown, stopping) = watch::channel(false);
+    let console = monitor(Monitored {
+        world: process.world.clone(),
+        nodes: Arc::new(OwnNode::of(&process)),
+        security: security.clone(),
+        stopping: stopping.clone(),
+    });
+    let banner = banner(&process.config, console.as_deref());
     let condition = Arc::clone(&process.condition);
     let source: NodeSource = Arc::new(move || condition.engine());
     let front_end = FrontEnd::new(Arc::clone(&process.env), source, Limits::default(), stopping)
@@ -170,7 +208,7 @@ pub async fn run_joining(
     };
     let mut run = Run::new(&process, 0)?;
     let failure = tokio::select! {
-        ended = supervise(&process, &mut run, accept) => ended.err(),
+        ended = supervise(&process, &mut run, &banner, accept) => ended.err(),
         refused = bootstrap::exposed(&process.passport) => Some(refused.into()),
         _ = accepting_ended => {
             let (task, reason) = ("the listener for clients".into(), "it has ended".into());
@@ -231,6 +269,7 @@ fn open(config: StartConfig, peers: TcpListener, computing: Handle) -> Result<Pr
 async fn supervise(
     process: &Process,
     run: &mut Run,
+    banner: &str,
     accept: impl Future<Output = ()> + Send + 'static,
 ) -> Result<(), StartError> {
     let id = process.config.id.get();
@@ -258,7 +297,7 @@ async fn supervise(
         let failure = match started {
             Ok(node) => {
                 if !std::mem::replace(&mut has_served, true) {
-                    say(&banner(&process.config))?;
+                    say(banner)?;
                     node.env().spawn(announce(Arc::clone(&node), Arc::clone(&process.env)));
                 }
                 let clock_failed = run.clock_failed(process);
@@ -321,7 +360,8 @@ async fn announce(node: Arc<Node>, env: Env) {
     let _ = say("The cluster is ready.");
 }
 
-fn banner(config: &StartConfig) -> String {
+fn banner(config: &StartConfig, console: Option<&str>) -> String {
+    let console = console.map(|url| format!("Web console        {url}\n")).unwrap_or_default();
     let region = config.own().map_or("", |own| own.region.as_str());
     let (host, port) = config.sql.rsplit_once(':').unwrap_or((&config.sql, "5433"));
     let host = if host == "0.0.0.0" || host == "[::]" { "127.0.0.1" } else { host };
@@ -332,6 +372,7 @@ fn banner(config: &StartConfig) -> String {
     format!(
         "Meridian {} is running: node {} of cluster {}, in {region}.\n\n\
          Connect with       psql -h {} -p {port}{user}\n\
+         {console}\
          Security           {security}\n\
          Other nodes at     {}\n\
          Clock uncertainty  {} (of the system's clock, as declared)\n\

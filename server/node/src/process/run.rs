@@ -18,6 +18,7 @@ use super::info::{self, NodeService};
 use super::peers::{self, Peers};
 use super::view::View;
 use super::{DRAIN, StartError, bootstrap, join};
+use crate::monitoring::{LocalNode, LocalNodes};
 use crate::recovery::{self, Recovery};
 
 /// What outlives the runs of a node.
@@ -46,7 +47,7 @@ struct Current {
     failure: Option<Failure>,
     /// Why the clock keeps the node from running.
     clock_problem: Option<String>,
-    serving: Option<(Arc<Engine>, Env, Health)>,
+    serving: Option<(Arc<Engine>, Arc<Node>, Health)>,
 }
 
 impl Condition {
@@ -56,7 +57,11 @@ impl Condition {
 
     /// Where new sessions run.
     pub fn engine(&self) -> Option<(Arc<Engine>, Env)> {
-        self.lock().serving.as_ref().map(|(engine, env, _)| (Arc::clone(engine), Arc::clone(env)))
+        self.serving().map(|(node, engine)| (engine, Arc::clone(node.env())))
+    }
+
+    fn serving(&self) -> Option<(Arc<Node>, Arc<Engine>)> {
+        self.lock().serving.as_ref().map(|(engine, node, _)| (Arc::clone(node), Arc::clone(engine)))
     }
 
     /// The `state` in `meridian.nodes`.
@@ -76,6 +81,40 @@ impl Condition {
 
     pub fn set_clock_problem(&self, problem: String) {
         *self.lock() = Current { clock_problem: Some(problem), ..Current::default() };
+    }
+}
+
+/// The node of a process, for monitoring.
+pub(super) struct OwnNode {
+    id: NodeId,
+    condition: Arc<Condition>,
+    clock_monitor: Arc<ClockMonitor>,
+}
+
+impl OwnNode {
+    pub fn of(process: &Process) -> Self {
+        Self {
+            id: process.config.id,
+            condition: Arc::clone(&process.condition),
+            clock_monitor: Arc::clone(&process.clock_monitor),
+        }
+    }
+}
+
+impl std::fmt::Debug for OwnNode {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("OwnNode").field("id", &self.id).finish_non_exhaustive()
+    }
+}
+
+impl LocalNodes for OwnNode {
+    fn local_nodes(&self) -> Vec<LocalNode> {
+        vec![LocalNode {
+            number: self.id.get(),
+
+            clock_offset_ms: self.clock_monitor.offsets(self.id).get(&self.id).copied(),
+            serving: self.condition.serving(),
+        }]
     }
 }
 
@@ -162,7 +201,7 @@ impl Run {
         let engine = Engine::new(Arc::clone(&node), Arc::new(view), config.protocol)
             .map_err(|error| StartError::Engine { node: id, error })?;
         *process.condition.lock() =
-            Current { serving: Some((engine, env, health)), ..Current::default() };
+            Current { serving: Some((engine, Arc::clone(&node), health)), ..Current::default() };
         recovery.started(id.get());
         node.claim_leadership().await;
         Ok(node)

@@ -8,6 +8,9 @@ use meridian_server_node::options::splits::{Limit, load, size, wait, window};
 use meridian_server_node::options::{epoch, epsilon, protocol, retention};
 use meridian_txn::{CommitProtocol, PlacementChange, Policy, SplitOptions};
 
+use super::RunOptions;
+use crate::address::HttpAddress;
+
 /// What `demo` is told.
 #[derive(Clone, Debug, Args)]
 pub struct PlacementArgs {
@@ -49,6 +52,9 @@ pub struct DemoArgs {
     #[arg(long, value_name = "PORT", default_value_t = 5433,
           value_parser = clap::value_parser!(u16).range(1..))]
     pub port: u16,
+    /// Address of the web console and the metrics [default: 127.0.0.1:8080, or a free port]
+    #[arg(long, value_name = "ADDRESS|off", value_parser = crate::address::http)]
+    pub http: Option<HttpAddress>,
     /// Regions and the round trips between them: a shipped name or a CSV file
     ///
     /// Shipped: us-eu-3, world-10, metro-3, spanner-osdi12, local (three nodes, no added latency)
@@ -105,10 +111,15 @@ pub struct DemoArgs {
 }
 
 impl DemoArgs {
-    /// What the cluster does by itself. A stopped node keeps its replicas, however long it is away.
+    /// The options that are not part of a [`DemoConfig`](super::config::DemoConfig).
     #[must_use]
-    pub fn policy(&self) -> Policy {
-        Policy { balance: self.balance, replace_after: None }
+    pub fn run_options(&self) -> RunOptions {
+        RunOptions {
+            // A stopped node keeps its replicas, however long it is away.
+            policy: Policy { balance: self.balance, replace_after: None },
+            checks_clocks: self.check_clocks,
+            http: self.http.clone(),
+        }
     }
 }
 

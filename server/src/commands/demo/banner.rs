@@ -12,6 +12,11 @@ use crate::table::{right_align, table};
 /// The nodes and how to reach them, the round trips between their regions, the clocks and the data.
 #[must_use]
 pub fn banner(config: &DemoConfig) -> String {
+    banner_with_console(config, None)
+}
+
+pub(super) fn banner_with_console(config: &DemoConfig, url: Option<&str>) -> String {
+    let console = url.map(|url| format!("Web console        {url}\n")).unwrap_or_default();
     let mut text = format!("Meridian {} is running.\n\n", env!("CARGO_PKG_VERSION"));
     text.push_str(&nodes(config).trim_fmt());
     let _ = write!(text, "\n\nRound trips, {}", config.topology.name());
@@ -27,7 +32,7 @@ pub fn banner(config: &DemoConfig) -> String {
     }
     let _ = write!(
         text,
-        "\nClock uncertainty  {}\nData               {}\n\nPress Ctrl-C to stop.",
+        "\nClock uncertainty  {}\nData               {}\n{console}\nPress Ctrl-C to stop.",
         humantime::format_duration(config.epsilon),
         data(&config.data),
     );

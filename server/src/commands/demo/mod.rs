@@ -9,6 +9,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_server_console::{Collector, Console, HttpListener};
 use meridian_server_node::cluster::{Cluster, ClusterError, ClusterOptions};
 use meridian_server_node::console::{StopSignals, say};
 use meridian_server_node::options::NodeConfig;
@@ -19,11 +20,15 @@ use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use self::banner::banner;
+use self::banner::banner_with_console;
 use self::config::{ConfigError, DemoConfig};
+use crate::address::HttpAddress;
 
 /// How long sessions may take to end when the server stops.
 const DRAIN: Duration = Duration::from_secs(2);
+
+/// The console's port, if it is free.
+const HTTP_PORT: u16 = 8080;
 
 /// Why a demo can't run.
 #[derive(Debug, thiserror::Error)]
@@ -68,22 +73,39 @@ impl DemoError {
 /// # Errors
 /// If it can't start.
 pub async fn run(config: DemoConfig, computing: Handle) -> Result<(), DemoError> {
-    run_with_policy(config, Policy::default(), false, computing).await
+    let options = RunOptions { http: Some(HttpAddress::Off), ..RunOptions::default() };
+    run_with(config, options, computing).await
 }
 
-/// The same, for a cluster that may balance itself and check its clocks.
+/// What a demo does besides serving SQL.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct RunOptions {
+    /// Whether the cluster balances itself.
+    pub policy: Policy,
+    /// Whether a node stops when its clock is provably wrong.
+    pub checks_clocks: bool,
+    /// Where the console is; by default on loopback. Its traces need the `meridian` binary.
+    pub http: Option<HttpAddress>,
+}
+
+/// The same as [`run`], with more options.
 ///
 /// # Errors
 /// If it can't start.
-pub async fn run_with_policy(
+pub async fn run_with(
     config: DemoConfig,
-    policy: Policy,
-    checks_clocks: bool,
+    options: RunOptions,
     computing: Handle,
 ) -> Result<(), DemoError> {
+    let RunOptions { policy, checks_clocks, http } = options;
     let mut stop = StopSignals::new()?;
     let listeners = listen(&config.nodes).await?;
+    let http = listen_for_http(http).await?;
     let world = World::real_with_computing(config.seed, computing);
+    let numbers: Vec<u64> = config.nodes.iter().map(|node| node.number).collect();
+    let http =
+        http.map(|listener| (listener, Collector::install(&world, &numbers, config.protocol)));
     // The front ends' environment lasts as long as the process; nodes have their own, which end
     // when they are stopped. No node has the number 0.
     let env: Env = world.node(0);
@@ -102,7 +124,10 @@ pub async fn run_with_policy(
         env.spawn(front_end.clone().serve(listener));
         front_ends.push(front_end);
     }
-    say(&banner(&config))?;
+    let console = http.map(|(listener, collector)| {
+        Console::of_demo(Arc::clone(&cluster), collector).start(listener, stopping)
+    });
+    say(&banner_with_console(&config, console.as_deref()))?;
     stop.next().await;
     // A second signal exits at once.
     env.spawn(async move {
@@ -128,6 +153,24 @@ async fn listen(nodes: &[NodeConfig]) -> Result<Vec<TcpListener>, DemoError> {
         listeners.push(listener.map_err(|error| DemoError::Port { port, error })?);
     }
     Ok(listeners)
+}
+
+async fn listen_for_http(http: Option<HttpAddress>) -> io::Result<Option<HttpListener>> {
+    let address = match http {
+        None => return HttpListener::on_loopback(HTTP_PORT).await.map(Some),
+        Some(HttpAddress::Off) => return Ok(None),
+        Some(HttpAddress::At(address)) => address.to_string(),
+    };
+    let listener = HttpListener::bind(&address).await.map_err(|error| {
+        let message = format!(
+            "the console cannot listen at {address}: {error}; choose another address with --http"
+        );
+        io::Error::new(error.kind(), message)
+    })?;
+    if !listener.is_loopback() {
+        eprintln!("WARNING: anyone who can reach {address} can watch and operate this demo.");
+    }
+    Ok(Some(listener))
 }
 
 fn cluster_options(config: &DemoConfig) -> ClusterOptions {

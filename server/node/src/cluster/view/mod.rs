@@ -17,9 +17,11 @@ use meridian_sql::cluster_view::{
 };
 use meridian_sql::{SqlError, SqlState};
 use meridian_storage::{NodeId, TabletId};
+use meridian_truetime::clock::ClockReading;
 use meridian_txn::{NodeState, TabletStatus};
 
 use super::{Cluster, ClusterError};
+use crate::monitoring::{LocalNode, LocalNodes};
 
 /// A cluster's view, for the engines of its nodes, which the cluster owns.
 #[derive(Debug)]
@@ -45,6 +47,28 @@ impl View {
             }
         }
         Ok(found)
+    }
+}
+
+#[expect(clippy::cast_precision_loss, reason = "an offset is far below 2^52 ns")]
+fn offset_ms(reading: &ClockReading) -> f64 {
+    reading.true_offset_nanos as f64 / 1e6
+}
+
+impl LocalNodes for Cluster {
+    fn local_nodes(&self) -> Vec<LocalNode> {
+        let slots = self.lock();
+        let nodes = slots.iter().filter(|(_, slot)| !slot.is_removed).map(|(number, slot)| {
+            let awake = slot.running.as_ref().filter(|running| !running.env.is_paused());
+            LocalNode {
+                number: *number,
+                clock_offset_ms: Some(offset_ms(&slot.clock.reading())),
+                serving: awake.and_then(|running| {
+                    Some((Arc::clone(&running.node), Arc::clone(&running.engine).downcast().ok()?))
+                }),
+            }
+        });
+        nodes.collect()
     }
 }
 
@@ -177,12 +201,11 @@ impl ClusterView for View {
         let slots = cluster.lock();
         let rows = slots.iter().filter(|(_, slot)| !slot.is_removed).map(|(number, slot)| {
             let reading = slot.clock.reading();
-            #[expect(clippy::cast_precision_loss, reason = "an offset is far below 2^52 ns")]
-            let offset_ms = reading.true_offset_nanos as f64 / 1e6;
+
             ClockRow {
                 node: NodeId::new(*number),
                 interval: reading.interval,
-                offset_ms: Some(offset_ms),
+                offset_ms: Some(offset_ms(&reading)),
                 drift_ppm: Some(reading.settings.drift_ppm),
             }
         });

@@ -1,0 +1,32 @@
+//! `meridian start`: one node of a real cluster, with its console if one is configured.
+
+use meridian_server_console::{Collector, Console, HttpListener};
+use meridian_server_node::process::config::StartConfig;
+use meridian_server_node::process::{self, Monitored, StartError};
+use tokio::runtime::Handle;
+
+/// Runs a node until it is told to stop. `join` is the address of a member that is to add it.
+///
+/// # Errors
+/// If it cannot start, or must stop.
+pub async fn run(
+    config: StartConfig,
+    join: Option<String>,
+    computing: Handle,
+) -> Result<(), StartError> {
+    let Some(address) = config.http.clone() else {
+        return process::run_joining(config, join, computing).await;
+    };
+    let listener = HttpListener::bind(&address).await;
+    let listener =
+        listener.map_err(|error| StartError::Listen { address, whom: "the console", error })?;
+    let own = config.own().into_iter().flat_map(|own| [Some(&own.address), own.sql.as_ref()]);
+    let listener = own.flatten().fold(listener, |listener, address| listener.also_named(address));
+    let (number, protocol) = (config.id.get(), config.protocol);
+    process::run_monitored(config, join, computing, |monitored| {
+        let Monitored { world, nodes, security, stopping, .. } = monitored;
+        let collector = Collector::install(&world, &[number], protocol);
+        Some(Console::of_node(&world, collector, nodes, security).start(listener, stopping))
+    })
+    .await
+}
