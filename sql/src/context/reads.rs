@@ -96,12 +96,13 @@ impl Survey {
         Self { read: parts.iter().map(|part| part.tablet.id).collect(), ..Self::default() }
     }
 
-    /// A lone scan of one tablet leaves the timestamp to its leader, if it has one; else all scans read at one that is
-    /// chosen here.
+    /// A lone scan of one tablet leaves the timestamp to its leader, if it has one, and a plan that scans no tablet
+    /// needs none. Otherwise all scans read at a timestamp that is chosen here.
     async fn read_at(&self, context: &StatementContext) -> Result<ReadAt, TxnError> {
         let min = context.high_water().get().max(self.since);
         let protocol = context.settings().protocol();
-        Ok(if self.read.len() <= 1 && !self.repeats && protocol.has_leaders() {
+        let is_lone = self.read.len() == 1 && protocol.has_leaders();
+        Ok(if (is_lone || self.read.is_empty()) && !self.repeats {
             let now = context.tablets().now();
             ReadAt::Strong { min, began: protocol.present(now) }
         } else {

@@ -238,3 +238,23 @@ fn a_tablet_moves_between_partitions_while_it_is_written() {
         cluster.shutdown().await;
     });
 }
+
+#[test]
+fn a_query_that_reads_no_tablet_needs_no_sequencer() {
+    World::run_virtual(1, CostModel::default(), |world| async move {
+        let cluster = start(&world, 1).await;
+        for node in [2, 3] {
+            cluster.stop_node(node).await.expect("it ran");
+        }
+        let mut client = session(&cluster, 1);
+        for (sql, expected) in [
+            ("SELECT 1", "1"),
+            ("SELECT count(*) FROM meridian.nodes WHERE state = 'stopped'", "2"),
+            ("SELECT count(*) FROM meridian.clocks", "3"),
+        ] {
+            assert_eq!(ok(&mut client, sql).await, expected);
+        }
+        client.execute("SELECT v FROM t WHERE k = 1").await.expect_err("no sequencer answers");
+        cluster.shutdown().await;
+    });
+}
