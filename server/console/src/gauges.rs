@@ -73,7 +73,8 @@ fn follower_lag(group: &ReplicaStatus) -> u64 {
 /// How far in the past a read must be for all `replicas` of the node to serve it by themselves.
 pub(crate) fn safe_time_lag(node: &Node, replicas: &[TabletStatus]) -> Option<Duration> {
     let safe_times = replicas.iter().filter_map(|replica| node.safe_time(replica.descriptor.id));
-    // A new replica has no safe time yet.
-    let oldest = safe_times.filter(|safe| *safe > Timestamp::MIN).min()?;
+    // Until a replica has its first safe time, it reports one near the start of 1970.
+    let oldest =
+        safe_times.filter(|safe| *safe > Timestamp::MIN.plus(Duration::from_hours(24))).min()?;
     Some(node.clock().now().middle().since(oldest))
 }

@@ -48,10 +48,11 @@ impl User {
     }
 }
 
-/// The engine of the first node that serves, other than `except`.
+/// The engine of the first node that serves, other than `except`. Nodes that are cut off come last.
 pub(crate) fn gateway(nodes: &dyn LocalNodes, except: Option<u64>) -> Option<Arc<Engine>> {
     let others = nodes.local_nodes().into_iter().filter(|node| Some(node.number) != except);
-    others.filter_map(|node| node.serving).map(|(_, engine)| engine).next()
+    let best = others.filter(|node| node.serving.is_some()).min_by_key(|node| node.is_cut_off);
+    best?.serving.map(|(_, engine)| engine)
 }
 
 /// The middleware of all routes but the probes. It gives the request a [`User`].

@@ -45,7 +45,7 @@ test("commit wait rises with ε, and another node takes over from a stopped lead
   const leader = page.getByRole("row", { name: "console_demo.counters" }).locator(".chip.leader");
   const first = await leader.innerText();
   await operate(page, "button", `Stop node ${first}`);
-  await shows(page, "Nodes down: 1");
+  await shows(page, "1 node is down");
   await eventually("another leader", async () => (await leader.innerText()) !== first);
   // The button has kept the focus through the refreshes.
   await page.keyboard.press("Enter");
@@ -81,6 +81,9 @@ test("Calvin has its own phases, sequencers and trace", async (t) => {
   await eventually("the epoch wait", async () => (await legend(page, "epoch wait")) > 0);
   await operate(page, "link", "Cluster");
   await page.getByRole("group", { name: "Sequencers" }).locator(".chip.leader").first().waitFor();
+  await operate(page, "button", "Stop node 2");
+  await operate(page, "button", "Stop node 3");
+  await shows(page, "2 nodes are down. 3 Raft groups are without a majority.");
   await operate(page, "link", "Transaction");
   await operate(page, "button", "Trace");
   await page.getByRole("img", { name: "Waterfall" }).getByText("replication").waitFor();
@@ -102,7 +105,7 @@ test("names of regions and tables stay text", async (t) => {
   await shows(page, `public.${table}`);
   await operate(page, "button", "Partition");
   await shows(page, `SELECT meridian.partition('<img src=x>''s', 'b');`);
-  await shows(page, "One-way links down: 2");
+  await shows(page, "2 one-way links are down");
   assert.equal(await page.locator("main img, main script, footer img").count(), 0);
   assert.deepEqual(problems, []);
 });

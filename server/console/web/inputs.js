@@ -66,7 +66,12 @@ export const workloadButton = (app, chosen) => {
       show(toggle, isStarted ? "Stop workload" : "Start workload");
       toggle.className = isStarted ? "" : "primary";
       status.hidden = !demo.workload || (isStarted && demo.is_running && !demo.error);
-      if (demo.error) show(status, note(`Retrying after an error: ${demo.error}`, "warn"));
+      if (demo.error?.endsWith("(42P01)"))
+        show(
+          status,
+          note("The table is gone. Stop and start the workload to create it again.", "warn"),
+        );
+      else if (demo.error) show(status, note(`Retrying after an error: ${demo.error}`, "warn"));
       else if (isStarted) show(status, note("Preparing the table…"));
       else show(status, note(`This replaces the running workload, ${demo.workload}.`));
     },

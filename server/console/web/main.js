@@ -53,7 +53,7 @@ function start(about) {
       log.setFailure(
         await request("control", control).then(
           () => "",
-          (error) => `Refused: ${messageOf(error)}`,
+          (error) => `The last control failed: ${messageOf(error)}`,
         ),
       );
       await poller.refresh();

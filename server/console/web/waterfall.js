@@ -8,7 +8,7 @@ import { label, millis, phaseColor } from "./format.js";
 const [MARGIN, ROW, LANE, CLOCK] = [8, 22, 48, 170];
 
 /** Beyond this number, messages are drawn faintly so that the steps stay visible. */
-const MANY_MESSAGES = 100;
+const MANY_MESSAGES = 60;
 
 /** An SVG picture whose x is time in nanoseconds. Each part is added at `top`, and moves it down. */
 class Picture {
@@ -94,7 +94,7 @@ const drawPhases = (picture, { phases, ended }) => {
 const drawMessages = (picture, { lanes, arrows, steps }) => {
   picture.heading("Messages (responses dashed) and steps");
   const shown = arrows.filter((it) => it.sent <= picture.end);
-  const opacity = shown.length > MANY_MESSAGES ? 0.15 : 1;
+  const opacity = shown.length > MANY_MESSAGES ? 0.2 : 1;
   const used = new Set([...shown.flatMap((it) => [it.from, it.to]), ...steps.map((it) => it.lane)]);
   const rows = [...used].sort((a, b) => a - b);
   /** @type {(lane: number) => number} */

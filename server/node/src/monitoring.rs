@@ -21,6 +21,8 @@ pub struct LocalNode {
 
     /// Its `offset_ms` in `meridian.clocks`.
     pub clock_offset_ms: Option<f64>,
+    /// Whether a demo's partitions keep it from most of the running nodes.
+    pub is_cut_off: bool,
     /// The node and its SQL engine, unless it is starting, paused or stopped.
     pub serving: Option<(Arc<Node>, Arc<Engine>)>,
 }

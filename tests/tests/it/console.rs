@@ -242,6 +242,23 @@ async fn the_workloads_commit_and_only_plain_two_phase_commit_reverses_pairs() {
 }
 
 #[tokio::test]
+async fn the_page_and_the_workload_leave_a_node_that_is_cut_off() {
+    let (_server, http) = demo(&[]).await;
+    control(&http, json!({ "action": "start_workload", "workload": "updates" })).await;
+    until(&http, "/api/demo", "/is_running", |it| it == true).await;
+    for other in [2, 3] {
+        control(&http, json!({ "action": "partition", "a": 1, "b": other })).await;
+    }
+    until(&http, "/api/tablets", "/tablets/rows/1/leader", |it| it.as_u64() > Some(1)).await;
+    eventually("commits at node 2", async || {
+        let commits =
+            metric(&http.get("/metrics").await.body, "meridian_commits_total", &["node=\"2\""]);
+        if commits > Some(0.0) { Ok(()) } else { Err(commits) }
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn a_trace_has_the_current_clocks_and_links() {
     let server = Server::start(&[]).await;
     let http = Http::from_banner(&server.stdout());

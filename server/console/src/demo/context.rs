@@ -132,10 +132,11 @@ impl DemoContext {
         })
     }
 
-    /// The numbers of the nodes that serve.
+    /// The numbers of the nodes that serve. Nodes that are cut off come last.
     pub fn running_nodes(&self) -> Vec<u64> {
-        let nodes = self.cluster.local_nodes().into_iter();
-        nodes.filter(|node| node.serving.is_some()).map(|node| node.number).collect()
+        let mut nodes = self.cluster.local_nodes();
+        nodes.sort_by_key(|node| node.is_cut_off);
+        nodes.into_iter().filter(|node| node.serving.is_some()).map(|node| node.number).collect()
     }
 
     /// A workload's session at a node.

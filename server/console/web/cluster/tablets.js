@@ -6,6 +6,8 @@ import { hasMajority, isUp, nodeName } from "../topology.js";
 
 /** @import { Cluster, TabletRow, Tablets } from "../types" */
 
+const SYSTEM_TABLET = 1;
+
 /** Under load, a distant replica is always a few entries behind. */
 export const LAGGING_ENTRIES = 50;
 
@@ -69,7 +71,7 @@ export const tabletTable = (cluster, views, hasLeaders) => {
         ),
       );
     return [
-      it.table_name ?? "(system)",
+      it.table_name ?? (it.tablet === SYSTEM_TABLET ? "(system)" : "(dropped table)"),
       ...(hasLeaders ? [leaderCell(cluster, votersOf(it), it.leader, "none")] : []),
       html("span", {}, ...replicas),
       html("code", {}, it.range_start),

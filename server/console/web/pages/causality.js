@@ -66,19 +66,23 @@ export const causalityPage = (app) => {
   let cluster;
   /** @type {number[]} */
   let nodes = [];
-  const skew = button(
-    "Skew the clocks",
-    () => cluster && app.control({ action: "set_clocks", clocks: skewed(cluster, nodes[0]) }),
-  );
-  const correct = button(
-    "Correct the clocks",
-    () =>
-      cluster &&
-      app.control({
-        action: "set_clocks",
-        clocks: cluster.clocks.rows.map(({ node }) => ({ node, offset_ms: 0 })),
-      }),
-  );
+  /** The uncertainties before the skew, by node. @type {Map<number, number>} */
+  const earlier = new Map();
+  const skew = button("Skew the clocks", () => {
+    if (!cluster) return;
+    if (earlier.size === 0)
+      cluster.clocks.rows.forEach((it) => earlier.set(it.node, it.epsilon_ms));
+    app.control({ action: "set_clocks", clocks: skewed(cluster, nodes[0]) });
+  });
+  const correct = button("Restore the clocks", () => {
+    const clocks = (cluster?.clocks.rows ?? []).map(({ node }) => ({
+      node,
+      epsilon_ms: earlier.get(node),
+      offset_ms: 0,
+    }));
+    earlier.clear();
+    app.control({ action: "set_clocks", clocks });
+  });
   const [where, clocks, results] = [
     html("p", { class: "muted" }),
     html("div"),
@@ -94,7 +98,9 @@ export const causalityPage = (app) => {
     card("1. Write pairs of rows", where, workload.element),
     card(
       "2. Skew the clocks",
-      note("A's clock runs ahead and the others behind. All stay within ε of true time."),
+      note(
+        "This sets ε to about a commit's time, A's clock ahead and the others behind. All stay within ε of true time.",
+      ),
       html("div", { class: "row" }, skew, correct),
     ),
     card("3. Compare", html("p", {}, why), note("The counts restart when a clock is set.")),

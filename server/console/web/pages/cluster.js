@@ -13,20 +13,25 @@ const health = (cluster, views, hasLeaders) => {
   if (cluster.nodes.error) return note(`The nodes cannot be listed: ${cluster.nodes.error}`, "bad");
   const groups = hasLeaders ? (views?.tablets.rows ?? []) : [];
   const voters = [...groups.map(votersOf), ...cluster.sequencers.map((it) => it.voters)];
-  /** @type {[string, number][]} */
+  /** @type {[string, string, number][]} */
   const counts = [
-    ["Nodes down", cluster.nodes.rows.filter((it) => !isUp(it)).length],
-    ["One-way links down", cluster.links.rows.filter((it) => it.state !== "up").length],
-    ["Raft groups without a majority", voters.filter((it) => !hasMajority(cluster, it)).length],
-    ["Tablets without a leader", groups.filter((it) => it.leader === null).length],
+    ["node", "down", cluster.nodes.rows.filter((it) => !isUp(it)).length],
+    ["one-way link", "down", cluster.links.rows.filter((it) => it.state !== "up").length],
+    ["Raft group", "without a majority", voters.filter((it) => !hasMajority(cluster, it)).length],
     [
-      "Lagging replicas",
+      "tablet",
+      "without a leader",
+      groups.filter((it) => it.leader === null && hasMajority(cluster, votersOf(it))).length,
+    ],
+    [
+      "replica",
+      "lagging",
       views?.replicas.rows.filter((it) => it.lag >= LAGGING_ENTRIES).length ?? 0,
     ],
   ];
   const problems = counts
-    .filter(([, count]) => count > 0)
-    .map(([what, count]) => `${what}: ${count}.`);
+    .filter(([, , count]) => count > 0)
+    .map(([what, state, count]) => `${count} ${what}${count > 1 ? "s are" : " is"} ${state}.`);
   return problems.length
     ? note(problems.join(" "), "bad")
     : note("All nodes and links are up.", "good");
@@ -41,6 +46,7 @@ export const clusterPage = (app) => {
     scroller("Tablets"),
     scroller("Sequencers"),
   ];
+  tablets.append(note("Reading…"));
   const controls = app.about.is_demo ? [linkControls(app)] : [];
   return {
     routes: ["cluster", "tablets"],

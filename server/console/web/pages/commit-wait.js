@@ -9,6 +9,9 @@ import { longestRoundTrip } from "../topology.js";
 
 /** @import { App, Component, Load, Page } from "../types" */
 
+/** A sample in which ε moved by more than this share of the slider is not plotted against ε. */
+const MAX_SLIDE = 0.25;
+
 /** Sets ε on all nodes while it is dragged. @type {(app: App) => Component & { input: HTMLInputElement }} */
 const epsilonSlider = (app) => {
   const input = html("input", {
@@ -74,7 +77,7 @@ const verdict = (protocol, wait, replication) => {
 /** @type {(protocol: string, wait: number, replication: number | undefined) => HTMLElement[]} */
 const comparison = (protocol, wait, replication) => {
   if (replication === undefined)
-    return [note("The measured replication time appears here once the workload runs.")];
+    return [note("The measured replication time appears here while this workload commits.")];
   const longest = Math.max(wait, replication);
   const bars = html(
     "div",
@@ -87,7 +90,7 @@ const comparison = (protocol, wait, replication) => {
   return [bars, html("p", {}, verdict(protocol, wait, replication))];
 };
 
-/** Plots the median latency at each ε that was held for a whole sample. @type {(app: App, slider: HTMLInputElement) => Component} */
+/** Plots each sample's median latency at the mean of ε before and after it. @type {(app: App, slider: HTMLInputElement) => Component} */
 const latencyByEpsilon = (app, slider) => {
   const chart = new Chart({
     title: "Median latency against ε",
@@ -115,20 +118,14 @@ const latencyByEpsilon = (app, slider) => {
     update({ load, demo }) {
       const last = load?.samples.at(-1);
       if (!load || !demo || !last) return;
-      const conditions = JSON.stringify([
-        demo.protocol,
-        demo.workload,
-        demo.is_running,
-        last.epsilon_ms,
-      ]);
+      const conditions = JSON.stringify([demo.protocol, demo.workload, demo.is_running]);
       if (conditions !== steady.conditions) steady = { conditions, since: last.time };
-      if (
-        demo.workload === "updates" &&
-        last.time > steady.since &&
-        last.latency &&
-        last.epsilon_ms !== null
-      ) {
-        points[protocols.indexOf(demo.protocol)]?.set(last.epsilon_ms, last.latency.p50_ms);
+      // The first samples may have the table's creation, or commits under the other protocol.
+      const isSteady =
+        demo.workload === "updates" && demo.is_running && last.time > steady.since + 1.5;
+      const [before, after] = [load.samples.at(-2)?.epsilon_ms ?? NaN, last.epsilon_ms ?? NaN];
+      if (isSteady && last.latency && Math.abs(after - before) <= MAX_SLIDE * Number(slider.max)) {
+        points[protocols.indexOf(demo.protocol)]?.set((before + after) / 2, last.latency.p50_ms);
         replication = replicationTime(load);
       }
       const [end, floor] = [Number(slider.max), replication];
@@ -160,7 +157,7 @@ export const commitWaitPage = (app) => {
       note("Four clients each update a row of their own."),
       workload.element,
     ),
-    card("2. Drag the clock uncertainty up", slider.element, result),
+    card("2. Slowly drag the uncertainty up", slider.element, result),
     card("3. Compare", protocol.element),
   );
   const charts = html(
@@ -184,7 +181,7 @@ export const commitWaitPage = (app) => {
         ...comparison(
           state.demo.protocol,
           2 * slider.input.valueAsNumber,
-          replicationTime(state.load),
+          state.demo.workload === "updates" ? replicationTime(state.load) : undefined,
         ),
       );
     },

@@ -14,7 +14,7 @@ const loadControls = (app) => {
   setOptions(chosen, [
     ["transfers", "transfers: two tablets, hot rows"],
     ["updates", "updates: one tablet, no conflicts"],
-    ["pairs", "pairs: causal reversals"],
+    ["pairs", "pairs: each protocol in turn"],
   ]);
   const [toggle, protocol] = [workloadButton(app, () => chosen.value), protocolChoice(app)];
   /** @type {State} */
@@ -31,6 +31,7 @@ const loadControls = (app) => {
       last = { ...state };
       toggle.update(state);
       protocol.update(state);
+      protocol.element.hidden = running === "pairs";
     },
   };
 };

@@ -5,6 +5,14 @@ import { elements } from "../format.js";
 
 /** @import { App, LockRow, Page, TransactionRow } from "../types" */
 
+/** Transaction ids, shortened to their last digits. @type {(all: string[]) => HTMLElement} */
+const ids = (all) =>
+  html(
+    "code",
+    { title: all.join(", ") },
+    all.map((id) => id.replace(/-\d+(\d{4})$/, "-…$1")).join(", "),
+  );
+
 /** @type {(lock: LockRow) => HTMLElement} */
 const keys = (lock) =>
   html(
@@ -15,7 +23,7 @@ const keys = (lock) =>
 
 /** @type {(row: TransactionRow) => (string | Node)[]} */
 const transactionCells = (row) => [
-  html("code", {}, row.transaction),
+  ids([row.transaction]),
   html("span", { class: row.state === "waiting" ? "warn" : "" }, row.state),
   `node ${row.gateway}`,
   row.began,
@@ -65,8 +73,8 @@ export const locksPage = (app) => {
             table(
               ["transaction", "waits for", "mode", "table", "keys"],
               wanted.map((it) => [
-                html("code", {}, it.transaction),
-                html("code", {}, elements(it.waits_for).join(", ")),
+                ids([it.transaction]),
+                ids(elements(it.waits_for)),
                 it.mode,
                 it.table_name ?? "",
                 keys(it),
@@ -79,12 +87,7 @@ export const locksPage = (app) => {
         ...viewContent({ ...answer.locks, rows: granted }, "No lock is held.", () =>
           table(
             ["transaction", "mode", "table", "keys"],
-            granted.map((it) => [
-              html("code", {}, it.transaction),
-              it.mode,
-              it.table_name ?? "",
-              keys(it),
-            ]),
+            granted.map((it) => [ids([it.transaction]), it.mode, it.table_name ?? "", keys(it)]),
           ),
         ),
       );

@@ -113,6 +113,7 @@ impl LocalNodes for OwnNode {
             number: self.id.get(),
 
             clock_offset_ms: self.clock_monitor.offsets(self.id).get(&self.id).copied(),
+            is_cut_off: false,
             serving: self.condition.serving(),
         }]
     }

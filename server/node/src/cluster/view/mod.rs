@@ -57,12 +57,22 @@ fn offset_ms(reading: &ClockReading) -> f64 {
 
 impl LocalNodes for Cluster {
     fn local_nodes(&self) -> Vec<LocalNode> {
+        let links = self.network().links().into_iter().filter(|link| link.settings.cut);
+        let cuts: Vec<_> = links.map(|link| (link.from.get(), link.to.get())).collect();
         let slots = self.lock();
+        let is_cut_off = |node: u64| {
+            let running = slots.iter().filter(|(_, slot)| slot.running.is_some());
+            let (cut, reached): (Vec<u64>, Vec<u64>) = running
+                .map(|(other, _)| *other)
+                .partition(|&other| cuts.contains(&(node, other)) || cuts.contains(&(other, node)));
+            cut.len() > reached.len()
+        };
         let nodes = slots.iter().filter(|(_, slot)| !slot.is_removed).map(|(number, slot)| {
             let awake = slot.running.as_ref().filter(|running| !running.env.is_paused());
             LocalNode {
                 number: *number,
                 clock_offset_ms: Some(offset_ms(&slot.clock.reading())),
+                is_cut_off: is_cut_off(*number),
                 serving: awake.and_then(|running| {
                     Some((Arc::clone(&running.node), Arc::clone(&running.engine).downcast().ok()?))
                 }),
