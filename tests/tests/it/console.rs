@@ -25,6 +25,15 @@ async fn until(http: &Http, path: &str, pointer: &str, check: impl Fn(&Value) ->
     .await
 }
 
+/// Waits until `/ready` answers with a status.
+async fn readiness(http: &Http, expected: u16) {
+    eventually("the readiness", async || {
+        let answer = http.get("/ready").await;
+        if answer.status == expected { Ok(()) } else { Err(answer) }
+    })
+    .await;
+}
+
 async fn control(http: &Http, body: Value) -> Value {
     http.post("/api/control", &body).await.json()
 }
@@ -53,11 +62,11 @@ async fn the_demo_serves_the_whole_page_and_its_probes() {
     for file in files.iter().filter(|file| *file != "/types.d.ts") {
         assert_eq!(http.get(file.trim_end_matches("index.html")).await.status, 200, "{file}");
     }
-    for (path, status) in
-        [("/health", 200), ("/ready", 200), ("/none", 404), ("/../Cargo.toml", 404)]
-    {
+    for (path, status) in [("/health", 200), ("/none", 404), ("/../Cargo.toml", 404)] {
         assert_eq!(http.get(path).await.status, status, "{path}");
     }
+
+    readiness(&http, 200).await;
 
     let connections = async |expected: f64| {
         eventually("the connections are counted", async || {
@@ -83,19 +92,13 @@ async fn the_demo_serves_the_whole_page_and_its_probes() {
 
     // Without a majority the process is healthy but not ready, and the page still shows the nodes.
     control(&http, json!({ "action": "stop_node", "node": 1 })).await;
-    eventually("not ready", async || {
-        (http.get("/ready").await.status == 503).then_some(()).ok_or("ready")
-    })
-    .await;
+    readiness(&http, 503).await;
     assert_eq!(http.get("/health").await.status, 200);
     until(&http, "/api/cluster", "/nodes/rows/0/state", |state| state == "stopped").await;
     let last = http.post("/api/control", &json!({ "action": "stop_node", "node": 3 })).await;
     assert_eq!(last.status, 409, "{last:?}");
     control(&http, json!({ "action": "start_node", "node": 1 })).await;
-    eventually("ready", async || {
-        (http.get("/ready").await.status == 200).then_some(()).ok_or("not ready")
-    })
-    .await;
+    readiness(&http, 200).await;
 }
 
 #[tokio::test]
@@ -327,7 +330,7 @@ async fn a_secure_cluster_requires_tls_and_a_password_and_applies_privileges() {
     assert_eq!(plain.as_user("admin", PASSWORD).get("/health").await.status, 0);
     let http = plain.trusting(&cluster.file("ca.crt"));
     assert_eq!(http.get("/health").await.status, 200);
-    assert_eq!(http.get("/ready").await.status, 200);
+    readiness(&http, 200).await;
     for path in [
         "/",
         "/main.js",
@@ -360,14 +363,10 @@ async fn a_secure_cluster_requires_tls_and_a_password_and_applies_privileges() {
     let (admin, watcher) = (http.as_user("admin", PASSWORD), http.as_user("watcher", "a:b"));
     until(&admin, "/api/tablets", "/tablets/rows/0/leader", Value::is_u64).await;
     until(&watcher, "/api/cluster", "/nodes/rows/2/state", |it| it == "running").await;
-    for view in [
-        &watcher.get("/api/tablets").await.json()["tablets"],
-        &watcher.get("/api/locks").await.json()["locks"],
-    ] {
-        assert!(
-            view["error"].as_str().is_some_and(|it| it.contains("permission denied")),
-            "{view}"
-        );
+    for view in ["tablets", "locks"] {
+        let is_denied =
+            |error: &Value| error.as_str().is_some_and(|it| it.contains("permission denied"));
+        until(&watcher, &format!("/api/{view}"), &format!("/{view}/error"), is_denied).await;
     }
     assert_eq!(admin.post("/api/control", &json!({ "action": "heal" })).await.status, 404);
     sql.batch_execute("DROP ROLE watcher").await.expect("dropped");
@@ -377,10 +376,7 @@ async fn a_secure_cluster_requires_tls_and_a_password_and_applies_privileges() {
     let scraper = http.as_user("scraper", "s");
     assert_eq!(scraper.get("/metrics").await.status, 200);
     [1, 3].into_iter().for_each(|node| cluster.kill(node));
-    eventually("not ready", async || {
-        (http.get("/ready").await.status == 503).then_some(()).ok_or("ready")
-    })
-    .await;
+    readiness(&http, 503).await;
     assert_eq!(scraper.get("/metrics").await.status, 200);
     for refused in [http.as_user("scraper", "wrong"), watcher] {
         assert_eq!(refused.get("/metrics").await.status, 401);

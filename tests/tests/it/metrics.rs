@@ -116,7 +116,14 @@ fn an_abort_is_counted_once_with_its_cause() {
                 ),
                 (
                     "rollback",
-                    &["BEGIN", "SAVEPOINT s", "SELECT 1 / 0", "ROLLBACK TO s", "ROLLBACK"],
+                    &[
+                        "BEGIN",
+                        "SELECT v FROM t WHERE k = 2",
+                        "SAVEPOINT s",
+                        "SELECT 1 / 0",
+                        "ROLLBACK TO s",
+                        "ROLLBACK",
+                    ],
                 ),
             ] {
                 meter.mark();
