@@ -13,7 +13,7 @@ use meridian_sql_types::row::RowCodec;
 use meridian_txn::Mutation;
 
 use super::foreign_keys::{Target, select};
-use super::{check_nulls, duplicate_key, too_large};
+use super::violations::{check_nulls, duplicate_key, too_large};
 use crate::error_mapping::sql_error;
 use crate::plan::Scope;
 use crate::plan::compiled::stored;

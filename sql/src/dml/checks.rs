@@ -8,7 +8,8 @@ use meridian_sql_catalog::TableInfo;
 use meridian_sql_parser::parse_expression;
 use meridian_sql_types::{SqlError, SqlState};
 
-use super::{Work, failing_row, reading_plan, rows, source_query};
+use super::violations::failing_row;
+use super::{Work, reading_plan, rows, source_query};
 use crate::error_mapping::QueryError;
 use crate::plan::compiled::{Inputs, RowExpressions};
 use crate::plan::user_objects::{domain_conditions, with_value};

@@ -17,7 +17,8 @@ use meridian_txn::Mode;
 
 use super::changes::{Changes, Stored, part_if_any};
 use super::foreign_keys::violation;
-use super::{LOOKUPS, Work, too_large};
+use super::violations::too_large;
+use super::{LOOKUPS, Work};
 use crate::error_mapping::QueryError;
 use crate::exec::scan::operator::{Scan, Visits, read};
 use crate::exec::scan::provider::locate;

@@ -13,7 +13,8 @@ use meridian_sql_catalog::{CatalogSnapshot, TableInfo, ViewInfo};
 use meridian_sql_parser::fold;
 use meridian_sql_types::{SqlError, SqlState};
 
-use super::{Work, failing_row, reading_plan, rows, source_query};
+use super::violations::failing_row;
+use super::{Work, reading_plan, rows, source_query};
 use crate::error_mapping::{QueryError, sql_error};
 use crate::exec::scan::TabletTable;
 use crate::plan::updatable_views::{Sight, condition, own_column};

@@ -27,7 +27,8 @@ use self::upsert::Upsert;
 use super::changes::{Changes, Stored};
 use super::target::{self, Target};
 use super::update::{self, Assigning};
-use super::{LOOKUPS, Work, check_nulls, checks, rows, source_query};
+use super::violations::check_nulls;
+use super::{LOOKUPS, Work, checks, rows, source_query};
 use crate::error_mapping::QueryError;
 use crate::plan::{Inference, Parameters, Scope};
 

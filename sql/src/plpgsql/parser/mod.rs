@@ -1,28 +1,26 @@
 //! Parses the text of a procedure into a program.
 
+mod embedded_sql;
+mod tokens;
+
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
 use datafusion::sql::planner::object_name_to_table_reference;
-use datafusion::sql::sqlparser::ast::{self, Visit, VisitMut};
+use datafusion::sql::sqlparser::ast::{self};
 use datafusion::sql::sqlparser::parser::Parser;
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use meridian_sql_catalog::{FunctionInfo, ProcedureInfo, TableInfo};
-use meridian_sql_parser::inspect::has_subquery;
-use meridian_sql_parser::parameters::parameter_count;
-use meridian_sql_parser::parse::{expression, parse_part, parse_tokens};
+use meridian_sql_parser::parse::parse_part;
 use meridian_sql_parser::statement::control::words;
 use meridian_sql_parser::tokens::tokenize;
-use meridian_sql_parser::{fold, parse_expression, parse_one};
+use meridian_sql_parser::{fold, parse_expression};
 use meridian_sql_types::{PgType, SqlError, SqlState};
 
 use super::deterministic::Operations;
-use super::names::Names;
-use super::program::{
-    Calculation, Expression, Kept, Kind, Over, Program, Raise, Sql, Step, Use, Variable, What,
-};
+use super::program::{Kind, Over, Program, Raise, Sql, Step, Variable, What};
 use super::reexecution::{SEVERITIES, is_of_the_server};
 use crate::dml::Dml;
 use crate::plan::Scope;
@@ -117,95 +115,7 @@ fn unsupported(what: &str) -> SqlError {
     SqlError::unsupported(format!("{what} in a procedure is not supported"))
 }
 
-impl<'t> Reader<'t> {
-    fn solid(&self) -> impl Iterator<Item = (usize, &'t Token)> + use<'t> {
-        let rest = self.tokens.iter().enumerate().skip(self.at);
-        rest.map(|(at, token)| (at, &token.token))
-            .filter(|(_, token)| !matches!(token, Token::Whitespace(_) | Token::EOF))
-    }
-
-    fn peek(&self) -> Option<&'t Token> {
-        self.solid().next().map(|(_, token)| token)
-    }
-
-    fn next(&mut self, what: &str) -> Result<&'t Token, SqlError> {
-        let (at, token) = self.solid().next().ok_or_else(|| missing(what))?;
-        self.at = at + 1;
-        Ok(token)
-    }
-
-    fn line(&self) -> u64 {
-        let next = self.solid().next().and_then(|(at, _)| self.tokens.get(at));
-        next.or(self.tokens.last()).map_or(1, |token| token.span.start.line)
-    }
-
-    fn takes(&mut self, token: &Token) -> bool {
-        let there = self.peek() == Some(token);
-        if there {
-            let _ = self.next("");
-        }
-        there
-    }
-
-    /// Whether the next words are these; takes them if so.
-    fn says(&mut self, words: &[&str]) -> bool {
-        let next: Vec<_> = self.solid().take(words.len()).collect();
-        let same = next.len() == words.len()
-            && next.iter().zip(words).all(|((_, token), word)| is(token, word));
-        if let (true, Some((last, _))) = (same, next.last()) {
-            self.at = last + 1;
-        }
-        same
-    }
-
-    fn expect(&mut self, word: &str) -> Result<(), SqlError> {
-        if self.says(&[word]) {
-            return Ok(());
-        }
-        Err(self.peek().map_or_else(|| missing(&word.to_uppercase()), near))
-    }
-
-    fn end(&mut self) -> Result<(), SqlError> {
-        match self.next("a semicolon")? {
-            Token::SemiColon => Ok(()),
-            other => Err(near(other)),
-        }
-    }
-
-    fn name(&mut self) -> Result<String, SqlError> {
-        match self.next("a name")? {
-            Token::Word(word) => Ok(fold(&ast::Ident {
-                quote_style: word.quote_style,
-                ..ast::Ident::new(&word.value)
-            })),
-            other => Err(near(other)),
-        }
-    }
-
-    /// What comes before a word, or a semicolon, outside of parentheses; takes that, too.
-    fn until(&mut self, end: Option<&str>) -> Result<&'t [TokenWithSpan], SqlError> {
-        let (start, mut depth) = (self.at, 0_usize);
-        for (at, token) in self.solid() {
-            match token {
-                Token::LParen | Token::LBracket => depth += 1,
-                Token::RParen | Token::RBracket => depth = depth.saturating_sub(1),
-                Token::SemiColon => match end {
-                    None => {
-                        self.at = at + 1;
-                        return Ok(&self.tokens[start..at]);
-                    }
-                    Some(_) => return Err(near(token)),
-                },
-                token if depth == 0 && end.is_some_and(|end| is(token, end)) => {
-                    self.at = at + 1;
-                    return Ok(&self.tokens[start..at]);
-                }
-                _ => {}
-            }
-        }
-        Err(missing(&end.map_or_else(|| "a semicolon".to_owned(), str::to_uppercase)))
-    }
-
+impl Reader<'_> {
     fn variable(&mut self, name: String, kind: Kind, (constant, not_null): (bool, bool)) -> usize {
         let place = self.variables.len();
         self.variables.push(Variable { name: name.clone(), kind, constant, not_null });
@@ -666,142 +576,6 @@ impl<'t> Reader<'t> {
         }
         let raise = Raise { severity, format, arguments, sqlstate, detail, hint };
         Ok(What::Raise(Box::new(raise)))
-    }
-
-    /// A statement, perhaps with INTO.
-    fn statement(&mut self, tokens: &[TokenWithSpan]) -> Result<What, SqlError> {
-        let (mut kept, mut into, mut depth) = (Vec::new(), None, 0_usize);
-        let mut before = None;
-        let mut place = 0;
-        while let Some(token) = tokens.get(place) {
-            place += 1;
-            match &token.token {
-                Token::LParen => depth += 1,
-                Token::RParen => depth = depth.saturating_sub(1),
-                word if depth == 0
-                    && into.is_none()
-                    && is(word, "into")
-                    && !before
-                        .is_some_and(|before| is(before, "insert") || is(before, "merge")) =>
-                {
-                    let (targets, next) = self.targets(tokens, place)?;
-                    into = Some(targets);
-                    place = next;
-                    continue;
-                }
-                _ => {}
-            }
-            if !matches!(token.token, Token::Whitespace(_)) {
-                before = Some(&token.token);
-            }
-            kept.push(token.clone());
-        }
-        let sql = self.sql(&kept)?;
-        let answers = match Dml::of(&sql.statement) {
-            Some(_) => false,
-            None => matches!(*sql.statement, ast::Statement::Query(_)),
-        };
-        if answers && into.is_none() {
-            return Err(SqlError::syntax("query has no destination for result data")
-                .hint("If you want to discard the results of a SELECT, use PERFORM instead."));
-        }
-        Ok(What::Sql(sql, into))
-    }
-
-    /// What stands behind INTO, and what comes after it.
-    fn targets(
-        &self,
-        tokens: &[TokenWithSpan],
-        from: usize,
-    ) -> Result<((Vec<usize>, bool), usize), SqlError> {
-        let solid = tokens.iter().enumerate().skip(from);
-        let mut solid = solid.filter(|(_, t)| !matches!(t.token, Token::Whitespace(_))).peekable();
-        let strict = solid.next_if(|(_, token)| is(&token.token, "strict")).is_some();
-        let (mut targets, mut end) = (Vec::new(), from);
-        loop {
-            let Some((place, token)) = solid.next() else { return Err(missing("a variable")) };
-            let Token::Word(word) = &token.token else { return Err(near(&token.token)) };
-            let name = ast::Ident { quote_style: word.quote_style, ..ast::Ident::new(&word.value) };
-            targets.push(self.target(&fold(&name))?);
-            end = end.max(place + 1);
-            if solid.next_if(|(_, token)| token.token == Token::Comma).is_none() {
-                return Ok(((targets, strict), end));
-            }
-        }
-    }
-
-    /// A query, or a statement that writes.
-    fn sql(&mut self, tokens: &[TokenWithSpan]) -> Result<Sql, SqlError> {
-        let statement = parse_tokens(self.text, tokens)?.ok_or_else(|| missing("a statement"))?;
-        if statement.as_of().is_some() {
-            return Err(unsupported("AS OF SYSTEM TIME"));
-        }
-        let ast = statement.ast().filter(|ast| {
-            Dml::of(ast).is_some() || matches!(ast.as_ref(), ast::Statement::Query(_))
-        });
-        let Some(ast) = ast else {
-            let word: String = statement.sql().split_whitespace().take(1).collect();
-            return Err(unsupported(&word.to_uppercase()));
-        };
-        let mut ast = ast::Statement::clone(ast);
-        if Dml::of(&ast).is_some() && self.function.is_some_and(|own| own.traits.volatility != 'v')
-        {
-            return Err(SqlError::unsupported(
-                "a statement that writes is not allowed in a non-volatile function",
-            ));
-        }
-        let uses = self.resolve(&mut ast)?;
-        Ok(Sql { statement: Arc::new(ast), uses, kept: self.keep() })
-    }
-
-    /// For the next SQL statement.
-    fn keep(&mut self) -> Kept {
-        self.numbered += 1;
-        Kept { number: self.numbered, prepared: None.into() }
-    }
-
-    fn expression(&mut self, tokens: &[TokenWithSpan]) -> Result<Expression, SqlError> {
-        if tokens.iter().all(|token| matches!(token.token, Token::Whitespace(_))) {
-            return Err(SqlError::syntax("missing expression"));
-        }
-        let expr = parse_part(self.text, tokens.to_vec(), expression)?;
-        self.expression_of(expr)
-    }
-
-    fn expression_of(&mut self, mut expr: ast::Expr) -> Result<Expression, SqlError> {
-        if has_subquery(&expr) || takes_numbers(&expr) || self.scope.has_session_calls(&expr) {
-            let statement = parse_one(&format!("SELECT {expr}"))?;
-            let statement = statement.ast().ok_or_else(|| SqlError::internal("not a query"))?;
-            let mut statement = ast::Statement::clone(statement);
-            let uses = self.resolve(&mut statement)?;
-            let of = Calculation::Query(Arc::new(statement), self.keep());
-            return Ok(Expression { of, uses });
-        }
-        let uses = self.resolve(&mut expr)?;
-        let text = expr.to_string().into();
-        Ok(Expression { of: Calculation::Alone(Box::new(expr), text), uses })
-    }
-
-    /// Puts parameters in place of variables.
-    fn resolve<T: Visit + VisitMut>(&mut self, part: &mut T) -> Result<Vec<Use>, SqlError> {
-        let _: ControlFlow<()> = ast::visit_relations(part, |name| {
-            if !self.relations.contains(name) {
-                self.relations.push(name.clone());
-            }
-            ControlFlow::Continue(())
-        });
-        self.operations.note(part);
-        let given = parameter_count(part)?;
-        if given > self.arguments {
-            let message = format!("there is no parameter ${given}");
-            return Err(SqlError::new(SqlState::UNDEFINED_PARAMETER, message));
-        }
-        let mut names = Names::new(self.scope, self.procedure, &self.variables, &self.frames);
-        names.columns_win = self.function.is_some_and(|own| own.traits.is_sql);
-        match VisitMut::visit(part, &mut names) {
-            ControlFlow::Break(error) => Err(error),
-            ControlFlow::Continue(()) => Ok(names.uses),
-        }
     }
 }
 
