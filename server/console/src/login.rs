@@ -25,7 +25,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the login of a scrape may take before its role's last verifier is used.
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Who has made a request: a role that has proved its password, or nobody if none is required.
+/// The authenticated role of a request; `None` if the cluster has no authentication.
 #[derive(Clone, Debug)]
 pub(crate) struct User(Option<String>);
 

@@ -12,13 +12,12 @@ pub trait LocalNodes: Debug + Send + Sync {
     fn local_nodes(&self) -> Vec<LocalNode>;
 }
 
-/// A node of this process. Do not keep it: a stopped node cannot restart while it is referenced.
+/// A node of this process. Do not keep it, because it holds the node's storage.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct LocalNode {
     /// The node's number.
     pub number: u64,
-
     /// Its `offset_ms` in `meridian.clocks`.
     pub clock_offset_ms: Option<f64>,
     /// Whether a demo's partitions keep it from most of the running nodes.

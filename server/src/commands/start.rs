@@ -15,11 +15,19 @@ pub async fn run(
     computing: Handle,
 ) -> Result<(), StartError> {
     let Some(address) = config.http.clone() else {
-        return process::run_joining(config, join, computing).await;
+        return process::run_monitored(config, join, computing, |_| None).await;
     };
     let listener = HttpListener::bind(&address).await;
-    let listener =
-        listener.map_err(|error| StartError::Listen { address, whom: "the console", error })?;
+    let listener = listener.map_err(|error| StartError::Listen {
+        address: address.clone(),
+        whom: "the console",
+        error,
+    })?;
+    if config.security.is_none() && !listener.is_loopback() {
+        eprintln!(
+            "WARNING: anyone who can reach {address} can see this cluster's tablets, locked keys and metrics."
+        );
+    }
     let own = config.own().into_iter().flat_map(|own| [Some(&own.address), own.sql.as_ref()]);
     let listener = own.flatten().fold(listener, |listener, address| listener.also_named(address));
     let (number, protocol) = (config.id.get(), config.protocol);

@@ -766,6 +766,7 @@ address = "127.0.0.1:7003"
                 "node = 2\nprotocol = \"none\"",
                 "line 3: expected commit_wait, two_phase or calvin",
             ),
+            ("node = 2", "node = 2\nhttp = \"8080\"", "line 3: \"8080\" is not an address"),
             ("node = 2", "nod = 2", "line 2: unknown field `nod`, expected one of `cluster`"),
             ("cluster = \"x\"\n", "", "missing field `cluster`"),
             ("\"x\"", "\"a b\"", "line 1: \"a b\" is not a valid cluster name"),

@@ -135,20 +135,7 @@ impl StartError {
 /// # Errors
 /// If it can't start, or must stop.
 pub async fn run(config: StartConfig, computing: Handle) -> Result<(), StartError> {
-    run_joining(config, None, computing).await
-}
-
-/// The same for a node that the member at the address `join` is to add to its cluster, unless the
-/// node belongs to one already.
-///
-/// # Errors
-/// If it can't start, or must stop.
-pub async fn run_joining(
-    config: StartConfig,
-    join: Option<String>,
-    computing: Handle,
-) -> Result<(), StartError> {
-    run_monitored(config, join, computing, |_| None).await
+    run_monitored(config, None, computing, |_| None).await
 }
 
 /// What a monitoring server is given before the node starts.
@@ -165,7 +152,8 @@ pub struct Monitored {
     pub stopping: watch::Receiver<bool>,
 }
 
-/// The same with a server at [`StartConfig::http`], which `monitor` starts. It returns the URL.
+/// The same as [`run`], with two additions. The member at the address `join` adds the node to its
+/// cluster, unless it belongs to one. `monitor` may start a console, and returns its URL.
 ///
 /// # Errors
 /// If it can't start, or must stop.
@@ -181,9 +169,7 @@ pub async fn run_monitored(
     let security = config.security.as_ref().map(SecurityConfig::for_clients);
 
     if security.is_none()
-        && let Some(warning) = security::exposure_warning(
-            [&*config.listen, &config.sql].into_iter().chain(config.http.as_deref()),
-        )
+        && let Some(warning) = security::exposure_warning([&config.listen, &config.sql])
     {
         eprintln!("{warning}");
     }

@@ -89,7 +89,7 @@ impl SecurityPart {
 }
 
 /// The warning for a node without `[security]`, if other machines can reach one of its addresses.
-pub(super) fn exposure_warning<'a>(addresses: impl IntoIterator<Item = &'a str>) -> Option<String> {
+pub(super) fn exposure_warning(addresses: [&str; 2]) -> Option<String> {
     let is_exposed = |address: &&str| {
         address.to_socket_addrs().is_ok_and(|mut all| all.any(|own| !own.ip().is_loopback()))
     };
