@@ -169,6 +169,16 @@ async fn each_control_runs_and_shows_its_statement() {
         );
         until(&http, "/api/cluster", pointer, |found| *found == expected).await;
     }
+    let text = http.get("/metrics").await.body;
+    let gauge = |name: &str| metric(&text, &format!("meridian_{name}"), &["node=\"1\""]);
+    assert_eq!(
+        [gauge("clock_epsilon_seconds"), gauge("clock_offset_seconds")],
+        [Some(0.0075), Some(-0.002)]
+    );
+    assert!(
+        gauge("raft_replicas") == Some(1.0) && gauge("storage_file_bytes") > Some(0.0),
+        "{text}"
+    );
     for (body, part) in [
         (json!({ "action": "partition", "a": "x', 1); SELECT ('", "b": 2 }), "no node in a region"),
         (json!({ "action": "set_clocks", "clocks": [{ "node": 1, "epsilon_ms": 1e6 }] }), "22023"),
@@ -253,6 +263,13 @@ async fn the_page_and_the_workload_leave_a_node_that_is_cut_off() {
         control(&http, json!({ "action": "partition", "a": 1, "b": other })).await;
     }
     until(&http, "/api/tablets", "/tablets/rows/1/leader", |it| it.as_u64() > Some(1)).await;
+    // Node 1 receives no entries, so its leader's follower lag grows.
+    eventually("a lagging follower", async || {
+        let lag =
+            metric(&http.get("/metrics").await.body, "meridian_raft_follower_lag_entries", &[]);
+        if lag > Some(20.0) { Ok(()) } else { Err(lag) }
+    })
+    .await;
     eventually("commits at node 2", async || {
         let commits =
             metric(&http.get("/metrics").await.body, "meridian_commits_total", &["node=\"2\""]);
