@@ -1,0 +1,433 @@
+"""The statements that the generator can write, one at a time.
+
+In a form, `<name>` is drawn from NAMES or VALUES, `<other name>` is drawn without regard to the
+history's favorite names, `<new name>` also has no schema, and `[x|y]` is one of its alternatives.
+"""
+
+from dataclasses import dataclass
+
+NAMES = {
+    "table": ("t1", "t2", "t3"),
+    "column": ("a", "a", "b", "b", "c"),
+    "view": ("v1", "v2"),
+    "index": ("i1", "i2"),
+    "constraint": ("c1", "c2", "c3"),
+    "schema": ("s1", "s1", "s2"),
+    "sequence": ("q1", "q2"),
+    "enum": ("e1", "e2"),
+    "domain": ("d1", "d2"),
+    "function": ("f1", "f2"),
+    "procedure": ("p1", "p2"),
+    # Sessions act as a user. role_g is created and dropped; role_o owns objects.
+    "user": ("role_a", "role_b"),
+    "grantee": ("role_a", "role_a", "role_b", "role_g", "PUBLIC"),
+    "key": tuple("123456"),
+    "value": tuple("123456"),
+}
+SCHEMA_MEMBERS = ("table", "view", "sequence", "enum", "index")
+CREATE_ROLES = "CREATE ROLE role_a; CREATE ROLE role_b; CREATE ROLE role_o"
+
+# Sequences start at a multiple of a million, and only that multiple is compared.
+VALUES = {
+    "n": "[1|2|3|4|5|6]",
+    "primary": "CONSTRAINT pk<unique> PRIMARY KEY",
+    "table_start": "<table> (k int[ <primary>| <primary>|], a int",
+    "alter": "ALTER TABLE [|||IF EXISTS ]<table>",
+    "if_exists": "[||IF EXISTS ]",
+    "if_not_exists": "[|||||IF NOT EXISTS ]",
+    "cascade": "[|| CASCADE]",
+    "nextval": "nextval('<sequence>')",
+    "row": "(<other key>, <value>, [<n>|<n>|<value>|NULL])",
+    "references": "REFERENCES <other table> (k)[|| ON DELETE CASCADE| ON DELETE SET NULL"
+    "| ON UPDATE CASCADE]",
+    "privilege": "[SELECT|SELECT|ALL|ALL|INSERT|UPDATE|DELETE, TRUNCATE]",
+    "owner": "OWNER TO [role_o|role_o|tester]",
+    "path": "search_path = [<schema>, public|<schema>, public|public, <schema>]",
+}
+
+
+@dataclass(frozen=True)
+class Kind:
+    """A kind of statement, which a seed can choose if it has all of its features."""
+
+    name: str
+    features: frozenset[str]
+    # "read", "write", "create" or "change". A seed has every "create" kind of its features.
+    effect: str
+    forms: tuple[str, ...]
+
+
+def kind(name: str, features: str, effect: str, *forms: str) -> Kind:
+    return Kind(name, frozenset(features.split()), effect, forms)
+
+
+KINDS = (
+    kind(
+        "select",
+        "",
+        "read",
+        "SELECT * FROM <table>[|| WHERE k = <key>| WHERE <column> = <value>]",
+        "SELECT [k, <column>|k, <column>|count(*)] FROM <table>",
+    ),
+    kind(
+        "insert",
+        "",
+        "write",
+        "INSERT INTO <table> [(k, a, b) |]VALUES <row>[||| RETURNING *]",
+        "INSERT INTO <table> (k, <column>) VALUES (<key>, <value>)",
+    ),
+    kind(
+        "update",
+        "",
+        "write",
+        "UPDATE <table> SET <column> = <n> WHERE k [=|=|>=] <key>[| RETURNING *]",
+        "UPDATE <table> SET a = a + 10 WHERE k = <key> RETURNING a",
+    ),
+    kind(
+        "delete",
+        "",
+        "write",
+        "DELETE FROM <table> WHERE [k = <key>|<column> = <value>][| RETURNING *]",
+    ),
+    kind("update_key", "dml", "write", "UPDATE <table> SET k = <n> WHERE k = <key>"),
+    kind(
+        "upsert",
+        "dml",
+        "write",
+        "INSERT INTO <table> VALUES <row> ON CONFLICT [DO NOTHING|(k) DO UPDATE SET a = <n>]",
+    ),
+    kind(
+        "insert_select",
+        "dml",
+        "write",
+        "INSERT INTO <table> (k, a) SELECT <key>, count(*) FROM <other table>",
+    ),
+    kind("lock_rows", "dml", "write", "SELECT * FROM <table> WHERE k = <key> FOR [UPDATE|SHARE]"),
+    kind(
+        "prepared_read",
+        "prepared",
+        "read",
+        "SELECT <column>::text FROM <table> WHERE k = $1",
+        "SELECT 1 FROM <table> WHERE a = $1",
+    ),
+    kind(
+        "prepared_write",
+        "prepared",
+        "write",
+        "INSERT INTO <table> (k, a) VALUES ($1, 1)",
+        "UPDATE <table> SET b = 2 WHERE k = $1",
+        "DELETE FROM <table> WHERE k = $1",
+    ),
+    kind("prepared_view", "prepared views", "read", "SELECT x::text FROM <view> WHERE k = $1"),
+    kind("prepared_function", "prepared functions", "read", "SELECT <function>($1)"),
+    kind(
+        "read_catalog",
+        "catalog",
+        "read",
+        "SELECT relname FROM pg_class WHERE relname IN ('t1', 't2', 't3', 'v1', 'q1')",
+    ),
+    kind("create_table", "", "create", "CREATE TABLE <if_not_exists><table_start>, b int)"),
+    kind(
+        "create_table_as",
+        "tables",
+        "change",
+        "CREATE TABLE <table> AS SELECT k, a, b FROM <other table>",
+    ),
+    kind("drop_table", "tables", "change", "DROP TABLE <if_exists><table><cascade>"),
+    kind("rename_table", "tables", "change", "<alter> RENAME TO <new table>"),
+    kind("truncate", "truncate", "create", "TRUNCATE <table>[| CASCADE]"),
+    kind(
+        "add_column",
+        "columns",
+        "create",
+        "<alter> ADD COLUMN <if_not_exists><column> int[|| DEFAULT <n>| NOT NULL DEFAULT <n>]",
+    ),
+    kind(
+        "add_generated",
+        "columns",
+        "change",
+        "<alter> ADD COLUMN g int GENERATED ALWAYS AS (k + <n>) STORED",
+        "<alter> DROP COLUMN g",
+    ),
+    kind("drop_column", "columns", "change", "<alter> DROP COLUMN <if_exists><column><cascade>"),
+    kind("rename_column", "columns", "change", "<alter> RENAME COLUMN <column> TO <new column>"),
+    kind(
+        "default",
+        "columns",
+        "change",
+        "<alter> ALTER <column> [SET DEFAULT <n>|SET DEFAULT <n>|DROP DEFAULT]",
+    ),
+    kind(
+        "column_type",
+        "rewrites",
+        "create",
+        "<alter> ALTER <column> TYPE [int|bigint|smallint][|| USING k + <n>]",
+    ),
+    kind(
+        "primary_key",
+        "rewrites",
+        "change",
+        "<alter> ADD <primary> (k)",
+        "<alter> DROP CONSTRAINT <pk><cascade>",
+    ),
+    kind(
+        "add_check",
+        "constraints",
+        "create",
+        "<alter> ADD CONSTRAINT <constraint> CHECK (<column> <> <value>)",
+    ),
+    kind(
+        "add_unique",
+        "constraints",
+        "change",
+        "<alter> ADD CONSTRAINT u[1|2] UNIQUE (<column>)",
+    ),
+    kind("not_null", "constraints", "change", "<alter> ALTER <column> [SET|DROP] NOT NULL"),
+    kind(
+        "drop_constraint",
+        "constraints",
+        "change",
+        "<alter> DROP CONSTRAINT <if_exists>[<constraint>|u1|u2]<cascade>",
+    ),
+    kind(
+        "rename_constraint",
+        "constraints",
+        "change",
+        "<alter> RENAME CONSTRAINT <constraint> TO <new constraint>",
+    ),
+    kind(
+        "add_foreign_key",
+        "foreign_keys",
+        "create",
+        "ALTER TABLE <other table> ADD CONSTRAINT fk[1|2] FOREIGN KEY (<column>) <references>",
+        "CREATE TABLE <table_start>, b int CONSTRAINT fk1 <references>)",
+    ),
+    kind(
+        "deferred_foreign_key",
+        "foreign_keys dml",
+        "change",
+        "<alter> ADD CONSTRAINT fk2 FOREIGN KEY (b) <references> DEFERRABLE INITIALLY DEFERRED",
+    ),
+    kind("drop_foreign_key", "foreign_keys", "change", "<alter> DROP CONSTRAINT fk[1|2]"),
+    kind(
+        "create_index",
+        "indexes",
+        "create",
+        "CREATE [|UNIQUE ]INDEX <if_not_exists><new index> ON <table> (<column>[||, k])",
+    ),
+    kind(
+        "partial_index",
+        "indexes",
+        "change",
+        "CREATE UNIQUE INDEX <new index> ON <table> [(<column>) WHERE k > <n>|((a + k))]",
+    ),
+    kind("drop_index", "indexes", "change", "DROP INDEX <if_exists><index>"),
+    kind("rename_index", "indexes", "change", "ALTER INDEX <index> RENAME TO <new index>"),
+    kind(
+        "create_view",
+        "views",
+        "create",
+        "CREATE [|OR REPLACE ]VIEW <view> AS SELECT k, <column> AS x FROM <table> WHERE k <> <n>",
+    ),
+    kind(
+        "nested_view",
+        "views",
+        "change",
+        "CREATE OR REPLACE VIEW v3 AS SELECT k, x FROM <view> WHERE k <> <n>",
+        "DROP VIEW v3",
+    ),
+    kind(
+        "constant_view",
+        "views",
+        "change",
+        "CREATE OR REPLACE VIEW v3 AS SELECT <key> AS k, 1<n> AS x",
+    ),
+    kind("read_view", "views", "read", "SELECT * FROM [<view>|<view>|v3][| WHERE k = <key>]"),
+    kind(
+        "write_view",
+        "views",
+        "write",
+        "INSERT INTO <view> VALUES (<key>, <value>)",
+        "UPDATE <view> SET x = <n> WHERE k = <key>",
+    ),
+    kind("drop_view", "views", "change", "DROP VIEW <if_exists><view><cascade>"),
+    kind("rename_view", "views", "change", "ALTER VIEW <view> RENAME TO <new view>"),
+    kind("create_schema", "schemas", "create", "CREATE SCHEMA <if_not_exists><schema>"),
+    kind("drop_schema", "schemas", "change", "DROP SCHEMA <if_exists><schema><cascade>"),
+    kind("rename_schema", "schemas", "change", "ALTER SCHEMA <schema> RENAME TO <new schema>"),
+    kind(
+        "set_schema",
+        "schemas",
+        "change",
+        "ALTER [TABLE <table>|TABLE <table>|VIEW <view>] SET SCHEMA [<schema>|public]",
+    ),
+    kind(
+        "create_sequence",
+        "sequences",
+        "create",
+        "CREATE SEQUENCE <if_not_exists><sequence> START <n>000000",
+    ),
+    kind("nextval", "sequences", "write", "SELECT <nextval> / 1000000"),
+    kind(
+        "sequence_default",
+        "sequences",
+        "change",
+        "<alter> [ADD COLUMN serial_no int|ALTER serial_no SET] DEFAULT <nextval>",
+        "CREATE TABLE <table_start>, b int, serial_no int DEFAULT <nextval>)",
+    ),
+    kind(
+        "alter_sequence",
+        "sequences",
+        "change",
+        "ALTER SEQUENCE <sequence> [RENAME TO <new sequence>|INCREMENT <n>]",
+        "ALTER SEQUENCE <sequence> OWNED BY [NONE|<table>.<column>]",
+    ),
+    kind("drop_sequence", "sequences", "change", "DROP SEQUENCE <if_exists><sequence><cascade>"),
+    kind(
+        "serial",
+        "sequences columns",
+        "change",
+        "<alter> ADD COLUMN serial_no [serial|int GENERATED BY DEFAULT AS IDENTITY]",
+        "<alter> DROP COLUMN serial_no",
+    ),
+    kind(
+        "create_type",
+        "types",
+        "create",
+        "CREATE TYPE <enum> AS ENUM ('1', '2', '[3|4|5|6]')",
+        "CREATE DOMAIN <domain> AS int CHECK (VALUE <> <value>)",
+    ),
+    kind(
+        "typed_column",
+        "types",
+        "change",
+        "<alter> ADD COLUMN e [<enum>|<domain>]",
+        "CREATE TABLE <table_start>, b int, e [<enum>|<domain>])",
+        "<alter> DROP COLUMN e",
+    ),
+    kind(
+        "cast",
+        "types",
+        "read",
+        "SELECT ['<value>'::<enum>|'<old_label>'::<enum>|<value>::<domain>]",
+    ),
+    kind(
+        "write_typed",
+        "types",
+        "write",
+        "INSERT INTO <table> (k, e) VALUES (<key>, '[<value>|<old_label>]')",
+    ),
+    kind("add_value", "types", "change", "ALTER TYPE <enum> ADD VALUE <if_not_exists>'<label>'"),
+    kind(
+        "rename_type",
+        "types",
+        "change",
+        "ALTER [TYPE <enum> RENAME TO <new enum>|DOMAIN <domain> RENAME TO <new domain>]",
+    ),
+    kind(
+        "drop_type",
+        "types",
+        "change",
+        "DROP [TYPE <if_exists><enum>|DOMAIN <if_exists><domain>]<cascade>",
+    ),
+    kind(
+        "create_function",
+        "functions",
+        "create",
+        "CREATE [|OR REPLACE ]FUNCTION public.<function>(x int) RETURNS bigint LANGUAGE sql "
+        "AS 'SELECT [x + <n>::bigint|count(*) + <n> FROM <table>]'",
+        "CREATE OR REPLACE FUNCTION public.<function>(x int) RETURNS bigint LANGUAGE plpgsql "
+        "AS 'BEGIN RETURN x * <n>; END'",
+    ),
+    kind(
+        "call_function",
+        "functions",
+        "read",
+        "SELECT <function>(<n>)",
+        "SELECT <function>(k) FROM <table>",
+    ),
+    kind(
+        "function_view",
+        "functions views",
+        "change",
+        "CREATE OR REPLACE VIEW v3 AS SELECT 0 AS k, <function>(<n>)::int AS x",
+    ),
+    kind("drop_function", "functions", "change", "DROP FUNCTION <if_exists><function><cascade>"),
+    kind(
+        "create_procedure",
+        "procedures",
+        "create",
+        "CREATE [|OR REPLACE ]PROCEDURE public.<procedure>(INOUT x int) LANGUAGE plpgsql AS 'BEGIN "
+        "[x := x + <n>|UPDATE <table> SET <column> = <n> WHERE k = x|INSERT INTO <table> (k, a) "
+        "VALUES (x, <n>)|SELECT count(*) INTO x FROM <table>]; END'",
+    ),
+    kind("call", "procedures", "write", "CALL <procedure>(<key>)"),
+    kind("drop_procedure", "procedures", "change", "DROP PROCEDURE <if_exists><procedure>"),
+    kind(
+        "comment",
+        "catalog",
+        "create",
+        "COMMENT ON [TABLE <table>|COLUMN <table>.<column>|VIEW <view>] IS ['<n>'|'<n>'|NULL]",
+    ),
+    kind("analyze", "catalog", "change", "ANALYZE <table>"),
+    kind(
+        "grant",
+        "privileges",
+        "create",
+        "GRANT <privilege> ON [<table>|<table>|<view>|ALL TABLES IN SCHEMA public] TO <grantee>",
+    ),
+    kind(
+        "revoke",
+        "privileges",
+        "change",
+        "REVOKE <privilege> ON [<table>|<table>|<view>] FROM <grantee>",
+    ),
+    kind(
+        "has_privilege",
+        "privileges",
+        "read",
+        "SELECT has_table_privilege('<user>', '<table>', '[SELECT|INSERT]')",
+    ),
+    kind(
+        "schema_privilege",
+        "privileges schemas",
+        "change",
+        "[GRANT USAGE ON SCHEMA <schema> TO|REVOKE ALL ON SCHEMA <schema> FROM] <grantee>",
+    ),
+    kind(
+        "sequence_privilege",
+        "privileges sequences",
+        "change",
+        "[GRANT USAGE ON SEQUENCE <sequence> TO|REVOKE ALL ON SEQUENCE <sequence> FROM] <grantee>",
+    ),
+    kind(
+        "routine_privilege",
+        "privileges",
+        "change",
+        "GRANT EXECUTE ON [FUNCTION <function>|PROCEDURE <procedure>] TO <grantee>",
+        "REVOKE EXECUTE ON [FUNCTION <function>|PROCEDURE <procedure>] FROM [PUBLIC|<grantee>]",
+    ),
+    kind(
+        "role",
+        "privileges",
+        "change",
+        "[CREATE ROLE |DROP ROLE <if_exists>]role_g",
+        "ALTER ROLE <user> [INHERIT|NOINHERIT]",
+    ),
+    kind(
+        "membership",
+        "privileges",
+        "change",
+        "GRANT [role_g|role_o|<other user>] TO <user>",
+        "REVOKE [role_g|role_o|<other user>] FROM <user>",
+    ),
+    kind(
+        "owner",
+        "privileges",
+        "change",
+        "<alter> <owner>",
+        "ALTER [SCHEMA <schema>|TYPE <enum>|FUNCTION <function>|PROCEDURE <procedure>] <owner>",
+    ),
+)
+
+FEATURES = sorted({feature for each in KINDS for feature in each.features})

@@ -1,0 +1,112 @@
+"""Tests of the checker on histories that are known to be right or wrong. They need PostgreSQL."""
+
+import unittest
+from dataclasses import replace
+
+from .chain import Run
+from .checker import Checker
+from .invariants import check_state
+from .model import Event, Failure, History, Result, Step, transactions
+from .reference import empty_database
+from .script import parse, render
+from .shrink import minimize
+from .state import State, read_state
+
+Line = tuple[str, str, Result]
+
+READ = "SELECT a FROM t1"
+WRITE = "UPDATE t1 SET a = 2"
+UPDATED = Result("UPDATE 1")
+
+
+def value(number: int) -> Result:
+    return Result("SELECT 1", ((str(number),),))
+
+
+def command(session: str, sql: str) -> Line:
+    return session, sql, Result(sql.split()[0])
+
+
+def events(*lines: Line) -> list[Event]:
+    return [
+        Event(Step(session, sql), result, 2 * at, 2 * at + 1)
+        for at, (session, sql, result) in enumerate(lines)
+    ]
+
+
+class CheckerTest(unittest.TestCase):
+    def setUp(self) -> None:
+        self.reference = self.enterContext(empty_database())
+        self.reference.run("CREATE TABLE t1 (a int); INSERT INTO t1 VALUES (1)")
+
+    def state_after(self, sql: str) -> State:
+        self.reference.run(f"BEGIN; {sql}")
+        state = read_state(self.reference)
+        self.reference.run("ROLLBACK")
+        return state
+
+    def accepts(self, effect: str, *lines: Line, real_time: bool = True) -> bool:
+        checker = Checker(self.reference, self.state_after(effect), real_time)
+        return checker.check(transactions(events(*lines)))
+
+    def test_serial_order_may_differ_from_commit_order(self) -> None:
+        lines = command("a1", "BEGIN"), ("b2", WRITE, UPDATED), ("a1", READ, value(1))
+        self.assertTrue(self.accepts(WRITE, *lines, command("a1", "COMMIT")))
+
+    def test_stale_read_needs_another_session_and_no_real_time(self) -> None:
+        write = "a1", WRITE, UPDATED
+        self.assertFalse(self.accepts(WRITE, write, ("b2", READ, value(1))))
+        self.assertFalse(self.accepts(WRITE, write, ("a1", READ, value(1)), real_time=False))
+        self.assertTrue(self.accepts(WRITE, write, ("b2", READ, value(1)), real_time=False))
+
+    def test_reads_of_a_subtransaction_count_if_the_transaction_commits(self) -> None:
+        lines = (
+            command("a1", "BEGIN"),
+            ("a1", READ, value(1)),
+            ("b2", WRITE, UPDATED),
+            command("a1", "SAVEPOINT s"),
+            ("a1", READ, value(2)),
+            command("a1", "ROLLBACK TO s"),
+        )
+        self.assertFalse(self.accepts(WRITE, *lines, command("a1", "COMMIT")))
+        self.assertTrue(self.accepts(WRITE, *lines, ("a1", "COMMIT", Result(error="40001"))))
+
+    def test_errors_other_than_conflicts_need_an_explanation(self) -> None:
+        self.assertFalse(self.accepts("", ("a1", READ, Result(error="42P01"))))
+        self.assertTrue(self.accepts("", ("a1", "TABLE t2", Result(error="42P01"))))
+        self.assertTrue(self.accepts("", ("a1", WRITE, Result(error="40001"))))
+
+    def test_final_state_covers_rows_and_catalog(self) -> None:
+        for effect in (
+            WRITE,
+            "GRANT SELECT ON t1 TO PUBLIC",
+            "ALTER TABLE t1 ADD CHECK (a <> 3)",
+            "ALTER TABLE t1 ALTER a SET DEFAULT 3",
+            "CREATE INDEX ON t1 (a)",
+            "CREATE FUNCTION f1() RETURNS int LANGUAGE sql AS 'SELECT 1'",
+            "CREATE ROLE role_a",
+        ):
+            with self.subTest(effect):
+                self.assertFalse(self.accepts(effect))
+
+    def test_rows_must_satisfy_constraints(self) -> None:
+        state = self.state_after("ALTER TABLE t1 ADD PRIMARY KEY (a), ADD CHECK (a <> 3)")
+        check_state(state)
+        for rows in ((("3",),), ((None,),), (("1",), ("1",))):
+            state.rows["public.t1"] = replace(state.rows["public.t1"], rows=rows)
+            self.assertRaises(Failure, check_state, state)
+
+
+class ScriptTest(unittest.TestCase):
+    SCRIPT = "a1: BEGIN\nb2& SELECT $1 \\bind 2\na1: SELECT 1\na1: SELECT 2\na1: COMMIT"
+
+    def test_printed_script_can_be_read(self) -> None:
+        histories = parse(self.SCRIPT)
+        self.assertEqual(parse(render([Run(history) for history in histories])), histories)
+
+    def test_shrinking_keeps_blocks_closed(self) -> None:
+        def fails(histories: list[History]) -> bool:
+            return any(step.sql == "SELECT 2" for history in histories for step in history.steps)
+
+        expected = parse("a1: BEGIN\na1: SELECT 2\na1: COMMIT")
+        self.assertEqual(minimize(parse(self.SCRIPT), fails), expected)
