@@ -14,35 +14,57 @@ use tempfile::TempDir;
 const FOLDERS: [&str; 4] =
     ["commit_wait-stopped", "commit_wait-killed", "calvin-stopped", "calvin-killed"];
 
-fn fixture(name: &str) -> std::path::PathBuf {
-    workspace().join("tests/data/format-7").join(name)
+/// The data folders that a release has written.
+#[derive(Clone, Copy)]
+struct Format {
+    number: u32,
+    extension: &'static str,
+}
+
+const FORMAT_7: Format = Format { number: 7, extension: "tar.gz" };
+const FORMAT_8: Format = Format { number: 8, extension: "tar.xz" };
+
+fn fixture(format: Format, name: &str) -> std::path::PathBuf {
+    workspace().join(format!("tests/data/format-{}/{name}", format.number))
 }
 
 /// A temporary folder with the named one in it, as `data`.
-fn unpack(name: &str) -> TempDir {
+fn unpack(format: Format, name: &str) -> TempDir {
     let folder = TempDir::new().expect("a temporary folder");
     let mut tar = Command::new("tar");
-    tar.arg("-xzf").arg(fixture(&format!("{name}.tar.gz"))).arg("-C").arg(folder.path());
+    let archive = fixture(format, &format!("{name}.{}", format.extension));
+    tar.arg("-xf").arg(archive).arg("-C").arg(folder.path());
     assert!(tar.status().expect("tar runs").success());
     folder
 }
 
 #[tokio::test]
 async fn format_7_folders_open_whole() {
+    check_folders(FORMAT_7, 3).await;
+}
+
+#[tokio::test]
+async fn format_8_folders_open_whole() {
+    check_folders(FORMAT_8, 0).await;
+}
+
+/// Starts the demo on each folder of a format, and compares its data with what the release stored.
+async fn check_folders(format: Format, migrated_nodes: usize) {
     if !has_psql() {
         return;
     }
     for name in FOLDERS {
         let (protocol, _) = name.split_once('-').expect("protocol-ending");
         let options = ["--topology", "local", "--protocol", protocol];
-        let server = Server::start_from(unpack(name), &options).await;
-        assert_eq!(server.stderr().matches("from format 7 to 8").count(), 3, "{name}");
+        let server = Server::start_from(unpack(format, name), &options).await;
+        let migration = format!("from format {} to 8", format.number);
+        assert_eq!(server.stderr().matches(&migration).count(), migrated_nodes, "{name}");
         let check = format!("psql -XAt -v VERBOSITY=sqlstate -h 127.0.0.1 -p {} 2>&1", server.port);
-        let script = fs::File::open(fixture("check.sql")).expect("it is there");
+        let script = fs::File::open(fixture(format, "check.sql")).expect("it is there");
         let mut shell = Command::new("sh");
         shell.args(["-c", &check]).env("PGTZ", "UTC").env("PGDATABASE", "meridian").stdin(script);
         let output = shell.output().expect("psql runs").stdout;
-        let expected = fs::read_to_string(fixture("check.out")).expect("it is there");
+        let expected = fs::read_to_string(fixture(format, "check.out")).expect("it is there");
         assert_eq!(String::from_utf8_lossy(&output), expected, "{name}");
     }
 }
@@ -75,7 +97,7 @@ fn a_migration_survives_a_power_loss_at_every_sync() {
     World::run_virtual(1, CostModel::default(), |world| async move {
         let env: Env = world.node(1);
         for name in FOLDERS {
-            let folder = unpack(name);
+            let folder = unpack(FORMAT_7, name);
             let expected = contents(&env, &over(folder.path()));
             assert!(expected.iter().map(Bytes::len).sum::<usize>() > 20_000, "{name}");
             let mut syncs = 0;
@@ -98,7 +120,7 @@ fn a_migration_survives_a_power_loss_at_every_sync() {
 
 #[test]
 fn a_migration_without_space_or_with_damage_leaves_the_old_format() {
-    let folder = unpack(FOLDERS[0]);
+    let folder = unpack(FORMAT_7, FOLDERS[0]);
     let full = over(folder.path());
     full.set_faults(DiskFaults { capacity: Some(full.used() + 600_000), ..DiskFaults::default() });
     let damaged = over(folder.path());
