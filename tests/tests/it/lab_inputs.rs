@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use meridian_tests::support::run_in;
+use meridian_tests::support::{run_in, workspace};
 
 /// Asymmetric, with a gap and with names that mean something in HTML, CSV, SQL or the lab.
 const TOPOLOGY: &str = "\
@@ -139,4 +139,18 @@ async fn a_commit_wait_longer_than_the_duration_is_still_measured() {
     let medians: Vec<f64> = medians.collect();
     assert!((4_000.0..4_005.0).contains(&medians[0]), "{results}");
     assert!((64.0..67.0).contains(&medians[1]), "{results}");
+}
+
+#[tokio::test]
+async fn the_script_example_of_the_readme_runs() {
+    let readme = read(workspace().join("README.md"));
+    let command = readme.lines().find(|line| line.contains(" --script ")).expect("an example");
+    let home = tempfile::tempdir().expect("a folder");
+    let out = home.path().join("out");
+    let mut args: Vec<&str> = command.split_whitespace().skip(1).collect();
+    args.extend(["--epsilon", "4ms", "--duration", "500ms", "--warm-up", "0s"]);
+    args.extend(["--out", out.to_str().expect("UTF-8")]);
+    succeeds(&workspace(), &args).await;
+    let results = read(out.join("results.csv"));
+    assert!(results.contains(",pay,"), "{results}");
 }
