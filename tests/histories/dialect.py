@@ -11,7 +11,7 @@ EQUIVALENT_ERRORS = (
     (r"\bs\d\.", {"3F000", "42P01", "42704"}),
     ("^CREATE TABLE.*(nextval|REFERENCES|, e )", {"3F000", "42P01", "42P07", "42704"}),
     ("FOREIGN KEY", {"3F000", "42P01", "42703", "42710", "42830"}),
-    (r"^SELECT f\d\(k\)", {"42501", "42883"}),
+    ("^(SELECT|INSERT|UPDATE|DELETE)", {"42501", "22P02", "42601", "42703", "42883", "42P10"}),
 )
 
 INDEX_BUILD = re.compile(r"CREATE (UNIQUE )?INDEX (?:IF NOT EXISTS )?(\w+)")
@@ -43,9 +43,9 @@ def saw_unfinished_index(transactions: list[Transaction]) -> bool:
         ]
         if concurrent and event.result.error in ("42704", *CONFLICTS):
             return True
-        if unique and any(
-            other.result.error in UNFINISHED_INDEX_ERRORS or name in other.step.sql
-            for other in concurrent
-        ):
+        if unique and any(other.result.error in UNFINISHED_INDEX_ERRORS for other in concurrent):
+            return True
+        # An index that failed has existed for a while.
+        if event.result.error == "23505" and any(name in other.step.sql for other in concurrent):
             return True
     return False

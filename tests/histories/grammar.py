@@ -1,7 +1,7 @@
 """The statements that the generator can write, one at a time.
 
-In a form, `<name>` is drawn from NAMES or VALUES, `<other name>` is drawn without regard to the
-history's favorite names, `<new name>` also has no schema, and `[x|y]` is one of its alternatives.
+In a form, `[x|y]` is one of its alternatives, and `<name>` is drawn from NAMES or VALUES.
+`<other name>` ignores the history's favorite names, and `<new name>` also never has a schema.
 """
 
 from dataclasses import dataclass
@@ -22,7 +22,7 @@ NAMES = {
     "user": ("role_a", "role_b"),
     "grantee": ("role_a", "role_a", "role_b", "role_g", "PUBLIC"),
     "key": tuple("123456"),
-    "value": tuple("123456"),
+    "value": tuple("123456789"),
 }
 SCHEMA_MEMBERS = ("table", "view", "sequence", "enum", "index")
 CREATE_ROLES = "CREATE ROLE role_a; CREATE ROLE role_b; CREATE ROLE role_o"
@@ -31,14 +31,15 @@ CREATE_ROLES = "CREATE ROLE role_a; CREATE ROLE role_b; CREATE ROLE role_o"
 VALUES = {
     "n": "[1|2|3|4|5|6]",
     "primary": "CONSTRAINT pk<unique> PRIMARY KEY",
-    "table_start": "<table> (k int[ <primary>| <primary>|], a int",
+    "table_start": "<other table> (k int[ <primary>| <primary>|], a int",
     "alter": "ALTER TABLE [|||IF EXISTS ]<table>",
     "if_exists": "[||IF EXISTS ]",
     "if_not_exists": "[|||||IF NOT EXISTS ]",
     "cascade": "[|| CASCADE]",
     "nextval": "nextval('<sequence>')",
     "row": "(<other key>, <value>, [<n>|<n>|<value>|NULL])",
-    "references": "REFERENCES <other table> (k)[|| ON DELETE CASCADE| ON DELETE SET NULL"
+    "rows": "(1, 1, 2), (2, 2, 3), (3, 3, 1)",
+    "references": "REFERENCES <table> (k)[|| ON DELETE CASCADE| ON DELETE SET NULL"
     "| ON UPDATE CASCADE]",
     "privilege": "[SELECT|SELECT|ALL|ALL|INSERT|UPDATE|DELETE, TRUNCATE]",
     "owner": "OWNER TO [role_o|role_o|tester]",
@@ -161,7 +162,7 @@ KINDS = (
         "column_type",
         "rewrites",
         "create",
-        "<alter> ALTER <column> TYPE [int|bigint|smallint][|| USING k + <n>]",
+        "<alter> ALTER <column> TYPE [int|bigint|smallint][| USING k| USING k + <n>]",
     ),
     kind(
         "primary_key",
@@ -174,7 +175,7 @@ KINDS = (
         "add_check",
         "constraints",
         "create",
-        "<alter> ADD CONSTRAINT <constraint> CHECK (<column> <> <value>)",
+        "<alter> ADD CONSTRAINT <constraint> CHECK ([k <> <key>|<column> <> <value>])",
     ),
     kind(
         "add_unique",
@@ -206,7 +207,8 @@ KINDS = (
         "deferred_foreign_key",
         "foreign_keys dml",
         "change",
-        "<alter> ADD CONSTRAINT fk2 FOREIGN KEY (b) <references> DEFERRABLE INITIALLY DEFERRED",
+        "ALTER TABLE <other table> ADD CONSTRAINT fk2 FOREIGN KEY (b) <references>"
+        " DEFERRABLE INITIALLY DEFERRED",
     ),
     kind("drop_foreign_key", "foreign_keys", "change", "<alter> DROP CONSTRAINT fk[1|2]"),
     kind(
@@ -384,7 +386,7 @@ KINDS = (
     ),
     kind(
         "has_privilege",
-        "privileges",
+        "privileges catalog",
         "read",
         "SELECT has_table_privilege('<user>', '<table>', '[SELECT|INSERT]')",
     ),

@@ -10,6 +10,8 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import replace
 
+from psycopg import pq
+
 from .connection import Connection
 from .dialect import agree
 from .model import CONFLICTS, IN_FAILED_TRANSACTION, Result, Transaction
@@ -17,6 +19,7 @@ from .model import CONFLICTS, IN_FAILED_TRANSACTION, Result, Transaction
 RESET = "RESET ROLE; RESET search_path"
 # Does what COMMIT would. Every deferrable constraint of the generator is initially deferred.
 CHECK_DEFERRED = "SET CONSTRAINTS ALL IMMEDIATE; SET CONSTRAINTS ALL DEFERRED"
+NO_EFFECT = "no effect"
 ROLE = re.compile(r"\brole_[a-z]\b")
 
 
@@ -26,6 +29,8 @@ class Reference(Connection):
     def __init__(self, port: int, database: str, suffix: str) -> None:
         super().__init__(port, database)
         self._suffix = suffix
+        self._skipped = False
+        self._pq.notice_handler = self._on_notice
         # Meridian resolves the names in a function's body only when it is called.
         self.run("SET check_function_bodies = off")
 
@@ -36,6 +41,25 @@ class Reference(Connection):
 
     def undo(self, savepoint: str) -> None:
         self.run(f"ROLLBACK TO {savepoint}; RELEASE {savepoint}")
+
+    def attempt(self, sql: str) -> str:
+        """Runs a statement in a subtransaction. Returns its SQLSTATE, NO_EFFECT, or ""."""
+        self._skipped = False
+        result = self.ask(f"SAVEPOINT attempt; {sql}")
+        if result.error:
+            self.undo("attempt")
+            return result.error
+        self.run("RELEASE attempt")
+        return NO_EFFECT if self._skipped or result.tag.endswith(" 0") else ""
+
+    def _on_notice(self, notice: pq.abc.PGresult) -> None:
+        self._skipped |= b"skipping" in notice.error_message
+
+    def probe(self, sql: str) -> Result:
+        """Returns the result of a statement, and undoes its effects."""
+        result = self.ask(f"SAVEPOINT probe; {sql}")
+        self.undo("probe")
+        return result
 
     def replay(self, transaction: Transaction) -> str | None:
         """Runs a transaction. Returns the first difference from its observed results, if any."""

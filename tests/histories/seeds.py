@@ -53,7 +53,8 @@ def diagnose(options: Options, chain: Chain) -> tuple[str, str]:
     """Returns the verdict on a chain's last history, which did not pass, and an explanation."""
     assert chain.failure
     if chain.failure.kind == UNDECIDED:
-        return UNDECIDED, f"concurrent CREATE INDEX; {chain.failure.detail}"
+        last = render(chain.runs[-1:])
+        return UNDECIDED, f"concurrent CREATE INDEX; {chain.failure.detail}\n{last}"
     may_be_dialect = chain.failure.kind == NO_SERIAL_ORDER and not options.serial
     if may_be_dialect and len(chain.runs) > 1 and (difference := dialect_difference(chain)):
         return "dialect difference", difference.detail
