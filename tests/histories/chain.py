@@ -9,6 +9,7 @@ from .checker import Checker
 from .cluster import Cluster, Demo, start
 from .connection import Connection
 from .dialect import saw_unfinished_index
+from .grammar import CREATE_ROLES
 from .invariants import check_indexes, check_state
 from .model import Event, Failure, History, Transaction, transactions
 from .reference import Reference, empty_database
@@ -49,6 +50,8 @@ class Chain:
         return self.failure is None
 
     def _execute(self, run: Run) -> None:
+        if any(step.sql == CREATE_ROLES for step in run.history.steps):
+            self.cluster.create_user()
         sessions = sorted({step.session for step in run.history.steps})
         self.cluster.barrier(sessions)
         Scheduler(self.cluster, run.history, run.events).run()

@@ -37,7 +37,6 @@ class Cluster:
         self._port = port
         self._sessions: dict[str, Connection] = {}
         admin = self.session("observer1")
-        admin.run(f"CREATE ROLE {USER} SUPERUSER LOGIN")
         if not demo.respects_real_time:
             admin.run("CREATE TABLE barrier (id int PRIMARY KEY, passes int)")
             admin.run("INSERT INTO barrier VALUES (1, 0)")
@@ -47,6 +46,15 @@ class Cluster:
         if name not in self._sessions:
             self._sessions[name] = Connection(self._port + int(name[-1]) - 1)
         return self._sessions[name]
+
+    def create_user(self) -> None:
+        """Makes the sessions' user a role, so that other roles can use its views.
+
+        Nodes then reload the catalog in the background, which hides stale caches. Chains without
+        roles therefore do not call this.
+        """
+        self.session("observer1").run(f"CREATE ROLE {USER} SUPERUSER LOGIN")
+        self.barrier(["observer1"])
 
     def barrier(self, sessions: Iterable[str]) -> None:
         """Orders each session after those that passed earlier, if real time does not do so."""
