@@ -29,10 +29,8 @@ pub fn user_type<'c>(
     match split(name)? {
         (Some(schema), oid) if schema == "pg_catalog" => catalog.type_by_oid(oid.parse().ok()?),
         (Some(schema), name) => catalog.user_type(&schema, &name),
-        (None, name) => path
-            .iter()
-            .find_map(|schema| catalog.user_type(schema, &name))
-            .filter(|_| PgType::from_sql(data_type).is_err()),
+        (None, _) if PgType::from_sql(data_type).is_ok() => None,
+        (None, name) => path.iter().find_map(|schema| catalog.user_type(schema, &name)),
     }
 }
 

@@ -53,6 +53,8 @@ impl Scope {
 
     /// The user function that a name stands for.
     pub(crate) fn user_function(&self, name: &ObjectName) -> Option<&FunctionInfo> {
+        // No user function can take the name of a built-in one, so that needs no lookup.
+        split(name).filter(|(_, name)| !self.is_built_in(name))?;
         function_named(&self.snapshot, &self.search_path, name)
     }
 

@@ -16,7 +16,6 @@ use super::{Session, with_writes};
 use crate::context::Series;
 use crate::dml::Dml;
 use crate::outcome::Outcome;
-use crate::plan::Parameters;
 use crate::plan::session_calls::{Call, Results};
 use crate::plpgsql;
 use crate::prepared::Prepared;
@@ -62,7 +61,7 @@ impl Session {
     pub(super) async fn run_calls(
         &mut self,
         prepared: &Prepared,
-        parameters: &Parameters,
+        parameters: &[ScalarValue],
         series: Series,
         error: SqlError,
     ) -> Result<Outcome, SqlError> {
@@ -73,17 +72,14 @@ impl Session {
             return Err(error);
         };
         let calls_users = asked.iter().any(|call| call.function().is_some());
-        // Every run must see the same rows, and the functions as they are now.
-        let is_stale = calls_users
-            && self.call_depth == 0
-            && self.context.refresh_if_older(self.context.catalog().version).await?;
+        // Every run must see the same rows.
         let opens = (calls_users || relations > 0)
             && !self.context.in_block()
             && prepared.statement().as_of().is_none();
         if opens {
             self.context.open_series();
         }
-        if is_stale || opens && relations > 0 {
+        if opens && relations > 0 {
             asked.clear();
         }
         let (mut results, writes) = (Results::default(), self.writes);
@@ -91,6 +87,7 @@ impl Session {
             let mut round = Vec::new();
             for call in asked {
                 let result = self.carry_out(&call).await?;
+                self.calls_made += 1;
                 round.push((call, result));
             }
             if relations > 0 && self.writes != writes {
@@ -101,7 +98,7 @@ impl Session {
             }
             results.add(round);
             self.context.calls().replace(results);
-            let outcome = self.dispatch(prepared, parameters, series).await;
+            let outcome = self.run_confirmed(prepared, parameters, series).await;
             asked = self.context.calls().take_asked();
             results = self.context.calls().replace(Results::default());
             if outcome.is_ok() || asked.is_empty() {
