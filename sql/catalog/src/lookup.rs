@@ -2,8 +2,9 @@
 
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast::{self, DataType, Expr, ObjectName, Visit};
+use datafusion::sql::sqlparser::ast::{DataType, Expr, ObjectName, Visit};
 use meridian_sql_parser::fold;
+use meridian_sql_parser::walk::visit_expressions;
 use meridian_sql_types::PgType;
 
 use crate::model::procedure::FunctionInfo;
@@ -38,7 +39,7 @@ pub fn user_type<'c>(
 #[must_use]
 pub fn types_in(catalog: &CatalogSnapshot, path: &[String], syntax: &impl Visit) -> Vec<u64> {
     let mut found = Vec::new();
-    let _: ControlFlow<()> = ast::visit_expressions(syntax, |expr| {
+    let _: ControlFlow<()> = visit_expressions(syntax, |expr| {
         if let Expr::Cast { data_type, .. } = expr {
             found.extend(user_type(catalog, path, data_type).map(|own| own.id));
         }
@@ -64,7 +65,7 @@ pub fn function_named<'c>(
 #[must_use]
 pub fn functions_in(catalog: &CatalogSnapshot, path: &[String], syntax: &impl Visit) -> Vec<u64> {
     let mut found = Vec::new();
-    let _: ControlFlow<()> = ast::visit_expressions(syntax, |expr| {
+    let _: ControlFlow<()> = visit_expressions(syntax, |expr| {
         if let Expr::Function(call) = expr {
             found.extend(function_named(catalog, path, &call.name).map(|own| own.routine.id));
         }

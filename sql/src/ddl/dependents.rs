@@ -14,6 +14,7 @@ use meridian_sql_catalog::{
     CatalogSnapshot, FunctionInfo, PUBLIC, ProcedureInfo, SequenceInfo, TableInfo, TypeInfo,
     ViewInfo,
 };
+use meridian_sql_parser::walk::visit_expressions;
 use meridian_sql_parser::{parse_expression, parse_query};
 use meridian_sql_types::{Notice, SqlError, SqlState};
 
@@ -261,8 +262,7 @@ fn defaults_with(scope: &Scope, sequence: &SequenceInfo) -> Vec<Thing> {
                 Some(found) if found.id == sequence.id => ControlFlow::Break(()),
                 _ => ControlFlow::Continue(()),
             };
-            parse_expression(default)
-                .is_ok_and(|expr| ast::visit_expressions(&expr, calls).is_break())
+            parse_expression(default).is_ok_and(|expr| visit_expressions(&expr, calls).is_break())
         };
         let columns = table.columns.iter();
         let columns = columns.filter(|column| column.default.as_ref().is_some_and(calls));

@@ -9,6 +9,7 @@ use datafusion::sql::sqlparser::ast;
 use meridian_sql_parser::Kind;
 use meridian_sql_parser::statement::copy::Source;
 use meridian_sql_parser::statement::cursor::CursorStatement;
+use meridian_sql_parser::walk::visit_relations;
 use meridian_sql_types::{Notice, SqlError, SqlState};
 use meridian_truetime::EnvironmentExt;
 
@@ -31,7 +32,7 @@ const MAX_DEPTH: u32 = 24;
 fn relations_read(kind: &Kind) -> Option<usize> {
     fn count(syntax: &impl ast::Visit) -> usize {
         let mut count = 0;
-        let _: ControlFlow<()> = ast::visit_relations(syntax, |_| {
+        let _: ControlFlow<()> = visit_relations(syntax, |_| {
             count += 1;
             ControlFlow::Continue(())
         });

@@ -10,6 +10,7 @@ use datafusion::logical_expr::{self as logical, EmptyRelation, LogicalPlan};
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_parser::inspect::has_subquery;
 use meridian_sql_parser::parameters::placeholder;
+use meridian_sql_parser::walk::visit_expressions;
 use meridian_sql_types::{PgType, SqlError};
 
 use super::inputs::{Inputs, with_clock_placeholders};
@@ -45,7 +46,7 @@ impl Formula {
         parameters: &Parameters,
     ) -> Result<Arc<Self>, SqlError> {
         let mut used = Vec::new();
-        let _: ControlFlow<()> = ast::visit_expressions(expr, |inner| {
+        let _: ControlFlow<()> = visit_expressions(expr, |inner| {
             used.extend(placeholder(inner));
             ControlFlow::Continue(())
         });
