@@ -48,6 +48,7 @@ impl StatementContext {
         if position == self.view.state().confirmed || self.has_only_session_lookups() {
             return Ok(());
         }
+        self.check_not_rewritten()?;
         // Otherwise a commit follows, which has the last word.
         let is_final = self.block_txn().is_none();
         self.confirm(self.statement_timestamp(), is_final).await?;

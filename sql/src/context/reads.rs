@@ -93,7 +93,7 @@ impl StatementContext {
             ReadStaleness::Exact(by) => Reads::Stale(now.minus(by)),
             ReadStaleness::Max(by) => {
                 let safe = tablets.safe_time_near(&survey.read).await?.min(now.prev());
-                let at = safe.max(now.minus(by)).max(self.high_water.get());
+                let at = safe.max(self.oldest_within(by));
                 self.high_water.raise(at);
                 Reads::Stale(at)
             }

@@ -258,39 +258,39 @@ impl StatementContext {
     pub(crate) async fn use_block(&mut self) -> Result<(), SqlError> {
         let Some(block) = &mut self.block else { return Ok(()) };
         block.stage = Stage::Used;
+        if !matches!(block.work, Work::None) {
+            return Ok(());
+        }
         // ROLLBACK TO may make it read-write again, and then what it has read must be locked.
-        let only_reads = block.read_only && block.savepoints.iter().all(|point| point.read_only);
-        let strong = match block.work {
-            Work::None if only_reads => self.strong().await.map_err(|e| txn_error(&e))?,
-            _ => Timestamp::MIN,
-        };
-        let catalog = self.base_catalog();
-        let Some(block) = &mut self.block else { return Ok(()) };
-        let seen = self.high_water.get();
-        if let Work::None = block.work {
-            block.work = if only_reads {
-                let now = self.resources.tablets.now().earliest;
-                let readers = self.resources.tablets.readers();
-                let at_leaders = |at| Reads::At(ReadAt::Exact(at));
-                match self.settings.read_staleness() {
-                    ReadStaleness::Strong => {
-                        let at = strong.max(seen).max(catalog.committed());
-                        self.view.pin(catalog, at);
-                        Work::at(at, at_leaders, readers)
-                    }
-                    ReadStaleness::Exact(by) => Work::at(now.minus(by), Reads::Stale, readers),
-                    ReadStaleness::Max(by) => {
-                        Work::at(now.minus(by).max(seen), Reads::Stale, readers)
-                    }
-                }
-            } else {
-                let age = self.retries.take();
-                block.again = age.is_some();
-                self.monitor.begin();
-                Work::Writes(self.resources.tablets.begin(age, self.settings.protocol(), seen))
-            };
+        if block.read_only && block.savepoints.iter().all(|point| point.read_only) {
+            let work = self.begin_snapshot().await?;
+            if let Some(block) = &mut self.block {
+                block.work = work;
+            }
+        } else {
+            let (age, seen) = (self.retries.take(), self.high_water.get());
+            block.again = age.is_some();
+            self.monitor.begin();
+            block.work =
+                Work::Writes(self.resources.tablets.begin(age, self.settings.protocol(), seen));
         }
         Ok(())
+    }
+
+    /// Chooses the timestamp of a read-only block.
+    async fn begin_snapshot(&self) -> Result<Work, SqlError> {
+        let strong = self.strong().await.map_err(|error| txn_error(&error))?;
+        let (now, readers) = (self.tablets().now().earliest, self.tablets().readers());
+        Ok(match self.settings.read_staleness() {
+            ReadStaleness::Strong => {
+                let catalog = self.base_catalog();
+                let at = strong.max(self.high_water.get()).max(catalog.committed());
+                self.view.pin(catalog, at);
+                Work::at(at, |at| Reads::At(ReadAt::Exact(at)), readers)
+            }
+            ReadStaleness::Exact(by) => Work::at(now.minus(by), Reads::Stale, readers),
+            ReadStaleness::Max(by) => Work::at(self.oldest_within(by), Reads::Stale, readers),
+        })
     }
 
     /// The read-write transaction that statements belong to.

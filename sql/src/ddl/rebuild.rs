@@ -10,7 +10,7 @@ use datafusion::arrow::array::{Array, ArrayRef, Int64Array};
 use datafusion::sql::sqlparser::ast;
 use futures::TryStreamExt;
 use meridian_sql_catalog::codec::{self, whole_table};
-use meridian_sql_catalog::{CatalogSnapshot, SequenceInfo, TableInfo, store};
+use meridian_sql_catalog::{CatalogSnapshot, Property, SequenceInfo, Subject, TableInfo, store};
 use meridian_sql_types::assign::assign_array;
 use meridian_sql_types::{SessionFormat, SqlError, SqlState};
 
@@ -90,6 +90,7 @@ async fn recreate(
     context.change_catalog(|changes| changes.create(new.clone()));
     properties::hand_over(context, &*txn, &old, (table.id, id))?;
     properties::follow(context, &*txn, &new)?;
+    properties::set(context, &*txn, Subject::relation(id), Property::rewritten())?;
     analyze::hand_over(context, &*txn, &old, (table.id, id))?;
 
     let (new, placement) = (Arc::new(new), place.of_indexes(context, id).await?);

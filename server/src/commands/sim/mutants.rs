@@ -74,6 +74,16 @@ const ALL: &[Mutant] = &[
         .with_workload("global"),
     mutant("leased-reads-unchecked", "a commit outlasts its read leases", CommitWait, 400)
         .with_workload("global"),
+    mutant("savepoint-forgets-reads", "ROLLBACK TO forgets what was read", CommitWait, 100)
+        .with_workload("savepoints"),
+    mutant("catalog-unconfirmed", "a gateway trusts its cached catalog", CommitWait, 100)
+        .with_workload("definitions"),
+    mutant("catalog-leases-ignored", "a schema change revokes no leases", CommitWait, 100)
+        .with_workload("definitions"),
+    mutant("own-ddl-forgets-lookups", "DDL forgets its transaction's lookups", Calvin, 100)
+        .with_workload("constraints"),
+    mutant("catalog-change-unchecked", "DDL commits without validation", CommitWait, 100)
+        .with_workload("dependencies"),
     mutant(
         "chance-executed",
         "random() is let through where all nodes run a procedure",

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_sql_types::PgType;
+use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::access::{Access, BOOTSTRAP_ROLE, DatabaseInfo};
@@ -114,7 +115,7 @@ pub enum Property {
     Role(RoleInfo),
     /// A database.
     Database(DatabaseInfo),
-    /// The settings with which the sessions of a database start, or those of a sequence.
+    /// The settings with which the sessions of a database start, or those of a relation.
     Settings(BTreeMap<String, String>),
     /// An initial password was applied, and must not replace a later one.
     InitialPassword,
@@ -123,7 +124,24 @@ pub enum Property {
 /// The setting of a sequence that holds its [generation](CatalogSnapshot::sequence_generation).
 const GENERATION: &str = "generation";
 
+/// The setting of a table that holds the timestamp of its [rewrite](CatalogSnapshot::rewrites).
+const REWRITTEN: &str = "rewritten";
+
 impl Property {
+    /// The property of a table whose rows its transaction has copied from an earlier table.
+    #[must_use]
+    pub fn rewritten() -> Self {
+        Self::Settings([(REWRITTEN.to_owned(), String::new())].into())
+    }
+
+    /// Completes a stored property with the timestamp of its row.
+    pub(crate) fn committed_at(self, at: Timestamp) -> Self {
+        if self != Self::rewritten() {
+            return self;
+        }
+        Self::Settings([(REWRITTEN.to_owned(), at.as_nanos().to_string())].into())
+    }
+
     /// The property that gives a sequence its [generation](CatalogSnapshot::sequence_generation).
     #[must_use]
     pub fn sequence_generation(generation: u64) -> Self {
@@ -257,6 +275,17 @@ impl CatalogSnapshot {
             _ => None,
         });
         stored.unwrap_or_default()
+    }
+
+    /// The tables that a rewrite has made, each with its timestamp. They have no rows before that.
+    pub fn rewrites(&self) -> impl Iterator<Item = (u64, Timestamp)> {
+        self.properties().iter().filter_map(|(key, property)| match property {
+            Property::Settings(settings) => Some((
+                key.on.relation,
+                Timestamp::from_nanos(settings.get(REWRITTEN)?.parse().ok()?),
+            )),
+            _ => None,
+        })
     }
 
     /// The databases that were created.

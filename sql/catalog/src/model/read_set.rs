@@ -139,6 +139,12 @@ impl ReadSet {
         self.log().position()
     }
 
+    /// Whether it has the definition of the object with this id.
+    #[must_use]
+    pub fn has_object(&self, id: u64) -> bool {
+        Lookup::object(id).is_some_and(|lookup| self.log().lookups.contains_key(&lookup))
+    }
+
     /// Whether it has no lookups other than these.
     #[must_use]
     pub fn is_within(&self, lookups: &Lookups) -> bool {
