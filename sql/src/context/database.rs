@@ -83,7 +83,6 @@ impl StatementContext {
             _ => Arc::clone(default),
         };
         self.catalog_cache.get_or_init(|| cache);
-        self.reset_catalog();
         Ok(())
     }
 

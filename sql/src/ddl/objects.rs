@@ -4,6 +4,7 @@ use datafusion::sql::sqlparser::ast::ObjectName;
 use meridian_sql_catalog::lookup::split;
 use meridian_sql_parser::statement::object::{ObjectKind, ObjectStatement};
 use meridian_sql_types::{Notice, SqlError, SqlState};
+use meridian_truetime::Timestamp;
 
 use super::dependents::{Dependents, Thing};
 use super::{
@@ -17,6 +18,7 @@ pub(super) async fn run(
     statement: &ObjectStatement,
 ) -> Result<(), SqlError> {
     use ObjectStatement as Of;
+    context.refresh(Timestamp::MIN).await?;
     match statement {
         Of::Unsupported(feature) => {
             Err(SqlError::unsupported(format!("{feature} is not supported")))
@@ -123,15 +125,14 @@ async fn drop_named(
             done => done?,
         }
     }
-    if things.is_empty() {
-        return Ok(());
-    }
-    let txn = transaction(context)?;
+    let (txn, version) = (transaction(context)?, context.catalog().version);
     let all = Dependents::of(&context.scope(), things);
     if !(cascade || all.is_empty()) {
         return Err(all.refuse());
     }
-    drop::lock(context, &*txn, &all).await?;
+    if !drop::lock(context, &*txn, &all, version).await? {
+        return Err(super::never_the_same());
+    }
     drop::take_all(context, &*txn, &all).await?;
     all.notice().into_iter().for_each(|notice| context.notice(notice));
     Ok(())

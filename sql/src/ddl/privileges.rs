@@ -11,6 +11,7 @@ use meridian_sql_parser::fold;
 use meridian_sql_parser::statement::definition::{Commented, Definition};
 use meridian_sql_parser::statement::object::{ObjectKind, ObjectStatement};
 use meridian_sql_types::SqlError;
+use meridian_truetime::Timestamp;
 
 use super::comment::Found;
 use super::{Task, access, reference};
@@ -28,10 +29,11 @@ pub(super) fn require_create(context: &StatementContext, schema: &str) -> Result
 }
 
 /// Checks a task against the present catalog.
-pub(super) fn check(context: &StatementContext, task: &Task<'_>) -> Result<(), SqlError> {
+pub(super) async fn check(context: &StatementContext, task: &Task<'_>) -> Result<(), SqlError> {
     if context.authority().is_none() {
         return Ok(());
     }
+    context.refresh(Timestamp::MIN).await?;
     context.check_identity()?;
     let Some(authority) = context.authority() else { return Ok(()) };
     let checker = Checker { context, authority: &authority };

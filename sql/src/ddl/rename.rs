@@ -3,15 +3,17 @@
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast::{Ident, ObjectName};
-use meridian_sql_catalog::{Property, SequenceInfo, Subject, TableInfo};
+use meridian_sql_catalog::{Property, SequenceInfo, Subject, TableInfo, store};
 use meridian_sql_parser::fold;
 use meridian_sql_types::{SqlError, SqlState};
+use meridian_txn::Mode;
 
 use super::comment::{Found, constraint_of};
 use super::{
-    change_table, check_name, lock_free_name, lock_rows, properties, sequence, transaction,
+    change_table, check_name, lock_rows, never_the_same, properties, schema, sequence, transaction,
 };
 use crate::context::StatementContext;
+use crate::error_mapping::txn_error;
 
 /// Locks a name for a relation, which must be free.
 pub(super) async fn take_name(
@@ -21,13 +23,15 @@ pub(super) async fn take_name(
 ) -> Result<(), SqlError> {
     let txn = transaction(context)?;
     check_name(name)?;
-    if !lock_free_name(context, &*txn, schema, name).await? {
+    let there =
+        txn.get(vec![store::name_row_key(schema, name)?], Mode::Update, context.lock_wait()).await;
+    if there.map_err(|error| txn_error(&error))?.pop().flatten().is_some() {
         return Err(SqlError::new(
             SqlState::DUPLICATE_TABLE,
             format!("relation \"{name}\" already exists"),
         ));
     }
-    Ok(())
+    schema::hide(context, &*txn, schema, name).await
 }
 
 /// Renames a relation of this kind. ALTER TABLE may name any kind.
@@ -41,7 +45,9 @@ pub(super) async fn relation(
     if kind != "table" {
         found.expect(kind, name)?;
     }
-    found.lock(context, &*txn).await?;
+    if !found.lock(context, &*txn).await? {
+        return Err(never_the_same());
+    }
     match found {
         Found::Table(own) | Found::Index(own) => table(context, &own, fold(to)).await,
         Found::KeyIndex(own) => primary_key(context, &own, fold(to)).await,
@@ -110,7 +116,9 @@ pub(super) async fn constraint(
     }
     if let Some(index) = snapshot.relation_by_id(subject.relation).filter(|index| index.id != of.id)
     {
-        lock_rows(context, &*txn, [index.as_ref()]).await?;
+        if !lock_rows(context, &*txn, [index.as_ref()]).await? {
+            return Err(never_the_same());
+        }
         return table(context, index, to).await;
     }
     let mut new = TableInfo::clone(of);

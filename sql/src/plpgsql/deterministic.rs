@@ -12,7 +12,6 @@ use std::ops::ControlFlow;
 use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast::{self, Visit, Visitor};
 use meridian_sql_parser::fold;
-use meridian_sql_parser::walk::Walk;
 use meridian_sql_types::PgType;
 
 use super::program::{Kind, Program};
@@ -42,7 +41,7 @@ pub(super) struct Operations {
 
 impl Operations {
     pub(super) fn note(&mut self, part: &impl Visit) {
-        let _ = part.walk(self);
+        let _ = part.visit(self);
     }
 
     fn note_type(&mut self, of: &ast::DataType) {

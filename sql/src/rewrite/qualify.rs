@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast::{Ident, ObjectName, ObjectNamePart, Query, Visitor};
+use datafusion::sql::sqlparser::ast::{
+    Ident, ObjectName, ObjectNamePart, Query, Visit, Visitor, visit_relations_mut,
+};
 use meridian_sql_parser::fold;
-use meridian_sql_parser::walk::{Walk, visit_relations_mut};
 
 use super::Resolver;
 
@@ -41,7 +42,7 @@ impl Visitor for Names {
 
 pub(super) fn qualify(resolver: &dyn Resolver, query: &mut Query) {
     let mut names = Names::default();
-    let _ = query.walk(&mut names);
+    let _ = query.visit(&mut names);
     if names.schemas.is_empty() {
         return;
     }

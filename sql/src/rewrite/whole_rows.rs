@@ -12,10 +12,9 @@ use datafusion::sql::sqlparser::ast::helpers::attached_token::AttachedToken;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, CaseWhen, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments,
     Ident, ObjectName, ObjectNamePart, Query, Select, SelectItem, SetExpr, TableAlias,
-    TableAliasColumnDef, TableFactor, Value, Visitor, VisitorMut,
+    TableAliasColumnDef, TableFactor, Value, Visit, VisitMut, Visitor, VisitorMut,
 };
 use meridian_sql_parser::column_name::name_of;
-use meridian_sql_parser::walk::{Walk, WalkMut};
 use meridian_sql_parser::{build, fold};
 use meridian_sql_types::SqlError;
 
@@ -27,7 +26,7 @@ type Columns = Vec<Ident>;
 
 /// Puts records in the place of tables' names, and completes what aliases name.
 pub(super) fn rewrite(resolver: &dyn Resolver, query: &mut Query) -> Result<(), SqlError> {
-    match query.walk_mut(&mut Records {
+    match query.visit(&mut Records {
         resolver,
         queries: BTreeMap::new(),
         outermost: true,
@@ -73,7 +72,7 @@ impl VisitorMut for Records<'_> {
                     }
                     // What `*` stands for has names now.
                     by_number(query)?;
-                    let _: ControlFlow<()> = query.order_by.walk_mut(&mut merged);
+                    let _: ControlFlow<()> = VisitMut::visit(&mut query.order_by, &mut merged);
                 }
                 Err(error) => return ControlFlow::Break(error),
             }
@@ -121,7 +120,7 @@ impl VisitorMut for Records<'_> {
             factors.iter().filter_map(|factor| Some((alias(factor)?, factor))).collect();
         let mut wanted =
             Wanted { names: named.iter().map(|(name, _)| fold(name)).collect(), found: false };
-        let _: ControlFlow<()> = select.walk(&mut wanted);
+        let _: ControlFlow<()> = Visit::visit(&*select, &mut wanted);
         if !wanted.found {
             return ControlFlow::Continue(());
         }
@@ -138,7 +137,7 @@ impl VisitorMut for Records<'_> {
                 *item = SelectItem::ExprWithAlias { expr: expr.clone(), alias: name.clone() };
             }
         }
-        let _: ControlFlow<()> = select.walk_mut(&mut Whole { tables, joined, records, inside });
+        let _: ControlFlow<()> = select.visit(&mut Whole { tables, joined, records, inside });
         ControlFlow::Continue(())
     }
 }

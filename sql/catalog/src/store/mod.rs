@@ -113,8 +113,7 @@ pub fn decode(rows: &[Row]) -> Result<Listed, SqlError> {
     for row in rows {
         match codec::root_of(&row.key) {
             Some(PROPERTIES | SHARED_PROPERTIES) => {
-                let (key, property) = property::from_row(&row.key, &row.value)?;
-                properties.insert(key, property.committed_at(row.ts));
+                properties.extend([property::from_row(&row.key, &row.value)?]);
             }
             Some(TABLES) => {
                 let values = tables_codec.decode_scalars(&row.key, &row.value)?;

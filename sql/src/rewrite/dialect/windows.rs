@@ -10,7 +10,6 @@ use datafusion::sql::sqlparser::ast::{
     Value, VisitMut, VisitorMut, WindowFrameBound, WindowSpec, WindowType,
 };
 use meridian_sql_parser::fold;
-use meridian_sql_parser::walk::WalkMut;
 use meridian_sql_types::{SqlError, SqlState};
 
 /// Writes out the named windows of a SELECT in some of its clauses.
@@ -42,7 +41,7 @@ impl Named {
     }
 
     pub(super) fn write_out(&mut self, clause: &mut impl VisitMut) -> Result<(), SqlError> {
-        clause.walk_mut(self).break_value().map_or(Ok(()), Err)
+        clause.visit(self).break_value().map_or(Ok(()), Err)
     }
 
     fn find(&self, name: &Ident) -> Result<&WindowSpec, SqlError> {
