@@ -151,6 +151,12 @@ impl<T> Story<T> {
     }
 }
 
+/// A history of operations that do not overlap, each in its own session.
+pub fn sequential<T>(operations: impl IntoIterator<Item = (Status, T)>) -> Vec<Operation<T>> {
+    let numbered = (0..).zip(operations);
+    numbered.map(|(n, (status, value))| operation(n, 2 * n, 2 * n + 1, status, value)).collect()
+}
+
 /// An operation with times in seconds.
 pub fn operation<T>(process: u64, from: u64, to: u64, status: Status, value: T) -> Operation<T> {
     let (invoked, completed) = (Duration::from_secs(from), Duration::from_secs(to));

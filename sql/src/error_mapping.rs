@@ -87,11 +87,7 @@ pub(crate) fn txn_error(error: &TxnError) -> SqlError {
         )
         .detail("They were split or moved during every attempt.")
         .hint("Nothing was changed; the statement might succeed if retried."),
-        TxnError::SchemaChanged { .. } | TxnError::NoSuchTablet { .. } => SqlError::new(
-            SqlState::SERIALIZATION_FAILURE,
-            "the schema changed while the transaction ran",
-        )
-        .hint("The transaction might succeed if retried."),
+        TxnError::SchemaChanged { .. } | TxnError::NoSuchTablet { .. } => schema_changed(),
         TxnError::Locked => {
             SqlError::new(SqlState::LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout")
         }
@@ -532,13 +528,15 @@ pub enum ReadError {
     },
 }
 
-/// Whether the error may be gone once the catalog is read again: it says that a statement doesn't
-/// fit the tables as this gateway knows them.
-pub(crate) fn catalog_may_lag(error: &SqlError) -> bool {
-    let code = error.sqlstate.code();
-    let of_the_schema = code.starts_with("22") || code.starts_with("42") || code == "3F000";
-    of_the_schema
-        || [SqlState::NOT_NULL_VIOLATION, SqlState::FOREIGN_KEY_VIOLATION].contains(&error.sqlstate)
+/// `40001` for a transaction that has used an outdated catalog.
+pub(crate) fn schema_changed() -> SqlError {
+    SqlError::new(SqlState::SERIALIZATION_FAILURE, "the schema changed while the transaction ran")
+        .hint("The transaction might succeed if retried.")
+}
+
+/// Whether an error may come from the rows that a statement has read.
+pub(crate) fn depends_on_rows(error: &SqlError) -> bool {
+    ["21", "22", "23", "XX001"].iter().any(|class| error.sqlstate.code().starts_with(class))
 }
 
 /// A panic in a library, as an error of the statement that set it off.
@@ -562,17 +560,14 @@ pub(crate) struct QueryError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Staleness {
     No,
-    /// If the catalog does lag.
-    Possible,
-    /// It does: there is a newer one as of then.
+
+    /// There is a newer catalog or tablet map as of this timestamp.
     Certain(Timestamp),
 }
 
 impl From<SqlError> for QueryError {
     fn from(sql: SqlError) -> Self {
-        let possible = catalog_may_lag(&sql);
-        let staleness = if possible { Staleness::Possible } else { Staleness::No };
-        Self { sql, staleness }
+        Self { sql, staleness: Staleness::No }
     }
 }
 

@@ -21,6 +21,28 @@ pub(crate) struct PreparedInner {
     pub(crate) columns: Option<Arc<[ColumnDescription]>>,
     /// Parameters that were constants: then a client gives none.
     pub(crate) constants: Parameters,
+    pub(crate) original: Option<Original>,
+}
+
+impl PreparedInner {
+    /// A statement without parameters or known columns.
+    pub(crate) fn of(statement: Statement) -> Self {
+        Self {
+            statement,
+            parameters: Vec::new(),
+            columns: None,
+            constants: Parameters::default(),
+            original: None,
+        }
+    }
+}
+
+/// A statement as it was written, before its constants became parameters.
+#[derive(Clone, Debug)]
+pub(crate) struct Original {
+    pub(crate) sql: Arc<str>,
+    /// The snapshot that gave the constants their types.
+    pub(crate) catalog: u64,
 }
 
 impl Prepared {

@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use futures::FutureExt;
-use futures::future::{AbortHandle, BoxFuture, abortable};
+use futures::future::{AbortHandle, BoxFuture, LocalBoxFuture, abortable};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::runtime::{self, Handle};
@@ -137,7 +137,6 @@ impl World {
     ///
     /// # Panics
     /// Likewise.
-    #[expect(clippy::disallowed_methods, reason = "the one place where virtual time comes in")]
     pub fn run_virtual_from<F, T>(
         epoch: Timestamp,
         seed: u64,
@@ -148,6 +147,25 @@ impl World {
         F: FnOnce(World) -> T,
         T: Future,
     {
+        let mut output = None;
+        let result = &mut output;
+        Self::run_erased(
+            epoch,
+            seed,
+            cost,
+            Box::new(|world| Box::pin(async move { *result = Some(scenario(world).await) })),
+        );
+        output.unwrap_or_else(|| unreachable!("the scenario has ended"))
+    }
+
+    /// Not generic, so that the runtime is compiled once and not for each scenario.
+    #[expect(clippy::disallowed_methods, reason = "the one place where virtual time comes in")]
+    fn run_erased<'s>(
+        epoch: Timestamp,
+        seed: u64,
+        cost: CostModel,
+        scenario: Box<dyn FnOnce(World) -> LocalBoxFuture<'s, ()> + 's>,
+    ) {
         entropy::set_seed(seed);
         #[expect(clippy::expect_used, reason = "documented")]
         let runtime = runtime::Builder::new_current_thread()
@@ -158,9 +176,16 @@ impl World {
         runtime.block_on(async move {
             let clockwork = Clockwork::Virtual { start: tokio::time::Instant::now(), epoch };
             let (failpoints, worked, observer) = Default::default();
-            scenario(World(Arc::new(Inner { clockwork, seed, cost, failpoints, worked, observer })))
-                .await
-        })
+            scenario(World(Arc::new(Inner {
+                clockwork,
+                seed,
+                cost,
+                failpoints,
+                worked,
+                observer,
+            })))
+            .await;
+        });
     }
 
     /// The environment of one node. `label` tells apart what the nodes draw at random; a node that

@@ -29,10 +29,11 @@ mod spanner;
 mod tablets;
 
 pub use api::{
-    Age, Changes, CommitPath, CommitProtocol, CommitReport, Computed, Hold, LeasedRead, Lock,
-    Member, Mode, Mutation, OwnWrites, Phases, Procedures, ReadAt, ReadSet, Row, SOON, Savepoint,
-    ScanRequest, ScanResult, Stamp, TabletLock, TabletRead, TabletStatus, TxnError, TxnId, TxnLock,
-    WholeTxn, WriteBuffer, WriteRequest, changes_within, row_of,
+    Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, CommitPath, CommitProtocol,
+    CommitReport, Computed, Hold, LeasedRead, Lock, Member, Mode, Mutation, OwnWrites, Phases,
+    Procedures, ReadAt, ReadSet, Row, SOON, Savepoint, ScanRequest, ScanResult, Stamp, TabletLock,
+    TabletRead, TabletStatus, TxnError, TxnId, TxnLock, WholeTxn, WriteBuffer, WriteRequest,
+    changes_within, row_of,
 };
 pub use calvin::{CalvinOptions, EPOCH, Sequencers};
 pub use compat::*;

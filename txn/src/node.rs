@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use meridian_replication::net::{Registry, Transport};
 use meridian_replication::{Host, PlacementChange, Timing};
 use meridian_storage::{NodeId, Storage, WriteBatch};
@@ -101,6 +102,21 @@ impl Node {
     /// # Errors
     /// As for [`Node::start`], and [`TxnError::Refused`] if the node was removed.
     pub async fn start_with(
+        options: NodeOptions,
+        cluster: MembershipOptions,
+    ) -> Result<Arc<Self>, TxnError> {
+        Self::start_boxed(options, cluster).await
+    }
+
+    /// Boxed, so that the crates that start a node do not compile all of this again.
+    fn start_boxed(
+        options: NodeOptions,
+        cluster: MembershipOptions,
+    ) -> BoxFuture<'static, Result<Arc<Self>, TxnError>> {
+        Box::pin(Self::start_engine(options, cluster))
+    }
+
+    async fn start_engine(
         options: NodeOptions,
         mut cluster: MembershipOptions,
     ) -> Result<Arc<Self>, TxnError> {

@@ -3,14 +3,17 @@
 
 pub mod bank;
 pub mod counters;
+mod definitions;
 pub mod families;
 pub mod global;
 pub mod index;
 pub mod inserts;
 pub mod list_append;
 pub mod mixed;
+mod races;
 pub mod recorder;
 pub mod registers;
+mod savepoints;
 pub mod sets;
 pub mod snapshots;
 pub mod tables;
@@ -22,12 +25,15 @@ use std::sync::Arc;
 
 use self::bank::Bank;
 use self::counters::Counters;
+use self::definitions::Definitions;
 use self::families::Families;
 use self::global::Global;
 use self::index::Index;
 use self::inserts::Inserts;
 use self::list_append::ListAppend;
+use self::races::Races;
 use self::registers::Registers;
+use self::savepoints::Savepoints;
 use self::sets::Sets;
 use self::snapshots::Snapshots;
 use self::tables::Tables;
@@ -38,15 +44,19 @@ use self::write_skew::WriteSkew;
 /// Makes a trial, with parameters that follow from a number.
 type Make = fn(u64) -> Arc<dyn Trial>;
 
-const ALL: [(&str, Make); 13] = [
+const ALL: [(&str, Make); 17] = [
     ("bank", |chance| trial(Bank::new(1 + chance % 3, 4 + chance / 3 % 4))),
+    ("constraints", |seed| trial(Races::constraints(seed))),
     ("counters", |chance| trial(Counters { counters: 2 + chance % 4 })),
+    ("definitions", |seed| trial(Definitions::new(seed))),
+    ("dependencies", |seed| trial(Races::dependencies(seed))),
     ("families", |chance| trial(Families::new(2 + chance % 4))),
     ("global", |_| trial(Global::default())),
     ("index", |chance| trial(Index::new(2 + chance % 5, 2 + chance / 5 % 3))),
     ("inserts", |chance| trial(Inserts::new(2 + chance % 4))),
     ("lists", |chance| trial(ListAppend::new(1 + chance % 3, 3 + chance / 3 % 4, 20))),
     ("registers", |chance| trial(Registers::new(1 + chance % 3, 2 + chance / 3 % 4, 10))),
+    ("savepoints", |seed| trial(Savepoints::new(2 + seed % 4))),
     ("sets", |chance| trial(Sets::new(2 + chance % 4))),
     ("snapshots", |chance| trial(Snapshots::new(2 + chance % 4))),
     ("tables", |chance| trial(Tables::new(1 + chance % 2))),
@@ -58,6 +68,15 @@ const ALL: [(&str, Make); 13] = [
 #[must_use]
 pub fn all() -> Vec<&'static str> {
     ALL.iter().map(|(name, _)| *name).collect()
+}
+
+/// The workloads that run on a real server unless others are requested. The rest need serializable
+/// schema changes, which PostgreSQL lacks, and leave roles, schemas and other objects behind.
+#[must_use]
+pub fn defaults() -> Vec<&'static str> {
+    let mut names = all();
+    names.retain(|name| !["constraints", "definitions", "dependencies"].contains(name));
+    names
 }
 
 /// A trial of the workload of that name. How many tables, tablets and rows it has depends on the

@@ -205,6 +205,19 @@ pub(crate) fn below(environment: &dyn Environment, end: u64) -> u64 {
     environment.random() % end
 }
 
+/// A random element of a slice that is not empty.
+pub(super) fn one_of<T: Copy>(environment: &dyn Environment, choices: &[T]) -> T {
+    choices[usize::try_from(below(environment, choices.len() as u64)).unwrap_or_default()]
+}
+
+/// Runs a query that must return exactly one number.
+pub(super) async fn query_number(client: &mut dyn Client, sql: &str) -> Result<u64, ClientError> {
+    match client.execute(sql).await?.numbers()?.as_slice() {
+        [[number]] => Ok(*number),
+        rows => Err(ClientError::new("XX001", &format!("{sql} returned {} rows", rows.len()))),
+    }
+}
+
 /// Ends a transaction block.
 ///
 /// # Errors

@@ -29,6 +29,13 @@ async fn knows_others(client: &mut dyn Client) -> Result<bool, ClientError> {
     Ok(protocol.rows.iter().flatten().flatten().any(|name| name == "commit_wait"))
 }
 
+/// Waits until every session sees the commits that have been acknowledged so far.
+pub(super) async fn wait_for_clocks(client: &mut dyn Client, environment: &dyn Environment) {
+    if !knows_others(client).await.unwrap_or_default() {
+        environment.sleep(2 * environment.largest_epsilon() + CLOCK_SLACK).await;
+    }
+}
+
 /// A statement, and what is wrong with what came of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
@@ -214,9 +221,7 @@ impl Workload for Tables {
             (!free.is_empty()).then(|| free.swap_remove(place))
         };
         let Some(mut table) = taken else { return (Step::default(), Ok(())) };
-        if !knows_others(client).await.unwrap_or_default() {
-            environment.sleep(2 * environment.largest_epsilon() + CLOCK_SLACK).await;
-        }
+        wait_for_clocks(client, environment).await;
         let deed = table.choose(environment);
         let done = table.operate(client, deed).await;
         self.lock().push(table);

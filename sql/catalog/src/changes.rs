@@ -103,9 +103,9 @@ impl CatalogChanges {
             Change::Dropped(_) => None,
         });
         let tables = base.relations().filter(stays).chain(changed).cloned().collect();
-        let others = base.sequences.iter().filter(|old| !self.sequences.contains_key(&old.id));
+        let others = base.sequences().iter().filter(|old| !self.sequences.contains_key(&old.id));
         let sequences = others.chain(self.sequences.values().flatten()).cloned().collect();
-        let others = base.views.iter().filter(|old| !self.views.contains_key(&old.id));
+        let others = base.views().iter().filter(|old| !self.views.contains_key(&old.id));
         let views = others.chain(self.views.values().flatten()).cloned().collect();
         let snapshot = CatalogSnapshot::new(version(), tables);
         let snapshot = snapshot

@@ -2,8 +2,8 @@
 //!
 //! The catalog is stored in system tables (`store::bootstrap`) in the system tablet, like any other
 //! rows, so SQL can read it. This crate only encodes and decodes those rows. Each gateway caches a
-//! [`CatalogSnapshot`]. A stale snapshot is harmless: every request carries the schema versions
-//! that it was planned with, and tablets refuse old ones.
+//! [`CatalogSnapshot`]. A transaction records its lookups in a [`ReadSet`], which is valid under a
+//! newer snapshot unless their [`Difference`] affects it.
 
 pub mod admin_functions;
 mod changes;
@@ -22,8 +22,11 @@ pub use model::access::{
 };
 pub use model::authority::{Authority, denied};
 pub use model::comment::Subject;
+pub use model::difference::{Difference, Validity};
+pub use model::guards::Guards;
 pub use model::procedure::{Argument, FunctionInfo, ProcedureInfo};
 pub use model::property::{CLUSTER, ComputedIndex, Layout, Property, PropertyKey};
+pub use model::read_set::{Lookups, ReadSet};
 pub use model::role::RoleInfo;
 pub use model::schema::{PUBLIC, PUBLIC_ID, TEMPORARY, temporary_owner, temporary_schema};
 pub use model::sequence::{OwnedBy, SequenceInfo};

@@ -2,8 +2,9 @@
 
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast::{self, DataType, Expr, ObjectName, Visit};
+use datafusion::sql::sqlparser::ast::{DataType, Expr, ObjectName, Visit};
 use meridian_sql_parser::fold;
+use meridian_sql_parser::walk::visit_expressions;
 use meridian_sql_types::PgType;
 
 use crate::model::procedure::FunctionInfo;
@@ -29,10 +30,8 @@ pub fn user_type<'c>(
     match split(name)? {
         (Some(schema), oid) if schema == "pg_catalog" => catalog.type_by_oid(oid.parse().ok()?),
         (Some(schema), name) => catalog.user_type(&schema, &name),
-        (None, name) => path
-            .iter()
-            .find_map(|schema| catalog.user_type(schema, &name))
-            .filter(|_| PgType::from_sql(data_type).is_err()),
+        (None, _) if PgType::from_sql(data_type).is_ok() => None,
+        (None, name) => path.iter().find_map(|schema| catalog.user_type(schema, &name)),
     }
 }
 
@@ -40,7 +39,7 @@ pub fn user_type<'c>(
 #[must_use]
 pub fn types_in(catalog: &CatalogSnapshot, path: &[String], syntax: &impl Visit) -> Vec<u64> {
     let mut found = Vec::new();
-    let _: ControlFlow<()> = ast::visit_expressions(syntax, |expr| {
+    let _: ControlFlow<()> = visit_expressions(syntax, |expr| {
         if let Expr::Cast { data_type, .. } = expr {
             found.extend(user_type(catalog, path, data_type).map(|own| own.id));
         }
@@ -66,7 +65,7 @@ pub fn function_named<'c>(
 #[must_use]
 pub fn functions_in(catalog: &CatalogSnapshot, path: &[String], syntax: &impl Visit) -> Vec<u64> {
     let mut found = Vec::new();
-    let _: ControlFlow<()> = ast::visit_expressions(syntax, |expr| {
+    let _: ControlFlow<()> = visit_expressions(syntax, |expr| {
         if let Expr::Function(call) = expr {
             found.extend(function_named(catalog, path, &call.name).map(|own| own.routine.id));
         }

@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::ast;
 
 use crate::fold;
+use crate::walk::Walk;
 
 /// Whether there is a subquery in it.
 pub fn has_subquery<T: ast::Visit>(part: &T) -> bool {
@@ -16,7 +17,7 @@ pub fn has_subquery<T: ast::Visit>(part: &T) -> bool {
             ControlFlow::Break(())
         }
     }
-    part.visit(&mut Subqueries).is_break()
+    part.walk(&mut Subqueries).is_break()
 }
 
 /// Visits the expressions of `part`, outermost first, except for those inside its subqueries.
@@ -45,7 +46,7 @@ pub fn visit_own_expressions<B>(
             if self.depth == 0 { (self.visit)(expr) } else { ControlFlow::Continue(()) }
         }
     }
-    part.visit(&mut Own { depth: 0, visit })
+    part.walk(&mut Own { depth: 0, visit })
 }
 
 /// Whether the statement is nothing but a select list.
@@ -109,6 +110,6 @@ pub fn names_of_with(query: &ast::Query) -> BTreeSet<String> {
         }
     }
     let mut with = With(BTreeSet::new());
-    let _: ControlFlow<()> = ast::Visit::visit(query, &mut with);
+    let _: ControlFlow<()> = query.walk(&mut with);
     with.0
 }

@@ -14,6 +14,7 @@ pub mod parse;
 pub mod search_path;
 pub mod statement;
 pub mod tokens;
+pub mod walk;
 
 pub use identifier::{fold, quote_identifier};
 pub use parse::{parse, parse_expression, parse_one, parse_query};

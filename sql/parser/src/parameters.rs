@@ -1,5 +1,7 @@
 //! Finds the parameters (`$1`, `$2`, ...) of a statement.
 
+use crate::walk::Walk;
+
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
@@ -53,7 +55,7 @@ pub fn parameter_count<V: ast::Visit>(statement: &V) -> Result<usize, SqlError> 
         }
     }
     let mut count = Count::default();
-    let _: ControlFlow<()> = ast::Visit::visit(statement, &mut count);
+    let _: ControlFlow<()> = statement.walk(&mut count);
     if let Some(name) = count.wrong {
         let message = format!("there is no parameter {name}");
         return Err(SqlError::new(SqlState::UNDEFINED_PARAMETER, message));

@@ -26,7 +26,7 @@ use self::arguments::{Arguments, Given, Matched, row};
 use self::keys::RootKey;
 use crate::cluster_view::{ClockChange, Effect, LinkChange, Place};
 use crate::context::StatementContext;
-use crate::error_mapping::{catalog_may_lag, txn_error};
+use crate::error_mapping::txn_error;
 use crate::outcome::{Outcome, result_rows};
 use crate::plan::{Inference, Parameters, Scope, scope};
 
@@ -321,8 +321,7 @@ async fn divide(
     answer.map_err(|error| txn_error(&error))
 }
 
-/// Does something with the table that a call names. One that isn't there is looked for once more:
-/// another gateway may have created it.
+/// Does something with the table that a call names.
 async fn with_table<T>(
     context: &StatementContext,
     arguments: &Arguments<'_>,
@@ -330,20 +329,12 @@ async fn with_table<T>(
 ) -> Result<T, SqlError> {
     let name = arguments.text("table_name")?;
     let name = name.ok_or_else(|| SqlError::internal("a call without a table"))?;
-    let attempt = |scope: &Scope| {
-        let table = scope::user_table(scope, &name)?;
-        work(&RootKey::of(&scope.snapshot, &table, arguments.format())?)
-    };
     let scope = context.scope();
-    match attempt(&scope) {
-        Err(error) if catalog_may_lag(&error) => {
-            if !context.refresh_if_older(scope.snapshot.version).await? {
-                return Err(error);
-            }
-            attempt(&context.scope())
-        }
-        done => done,
-    }
+    let table = scope::user_table(&scope, &name)?;
+    let found = work(&RootKey::of(&scope.snapshot, &table, arguments.format())?)?;
+    // A change of the cluster cannot be undone.
+    context.confirm_catalog().await?;
+    Ok(found)
 }
 
 fn split_key(

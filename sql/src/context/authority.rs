@@ -2,7 +2,7 @@
 //!
 //! A session is *registered* if its user has authenticated or is a created role. Other sessions exist only
 //! in clusters without authentication, and are superusers. Privileges are read from the present catalog,
-//! also by a statement that reads the past.
+//! also by a statement that reads the past. A READ ONLY transaction needs them in its snapshot too.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use meridian_sql_catalog::{
     Authority, BOOTSTRAP_ROLE, CatalogSnapshot, EVERYONE, PropertyKey, RoleInfo, Securable, denied,
 };
 use meridian_sql_types::{SqlError, SqlState};
-use meridian_truetime::{EnvironmentExt, Timestamp};
+use meridian_truetime::EnvironmentExt;
 
 use super::StatementContext;
 
@@ -71,11 +71,14 @@ impl StatementContext {
         if !self.is_registered() && self.settings.role().is_none() {
             return None;
         }
-        if self.deterministic {
-            return Some(self.catalog());
+        Some(self.present_catalog())
+    }
+
+    fn present_catalog(&self) -> Arc<CatalogSnapshot> {
+        match self.is_snapshot() {
+            true => self.view.recording(&self.catalog_cache().snapshot()),
+            false => self.catalog(),
         }
-        let cache = self.catalog_cache();
-        Some(self.catalog_changes().over(&cache.snapshot(), || cache.new_version()))
     }
 
     /// The role of the user who has connected, unless it was dropped since.
@@ -111,7 +114,7 @@ impl StatementContext {
     }
 
     /// That of the current role under a catalog from [`Self::privileges`], unless it is a superuser.
-    pub(super) fn authority_in(&self, catalog: Arc<CatalogSnapshot>) -> Option<Arc<Authority>> {
+    pub(super) fn authority_in(&self, catalog: Arc<CatalogSnapshot>) -> Option<Authority> {
         let own = self.session_authority(Arc::clone(&catalog));
         let current = match self.settings.role() {
             None => own,
@@ -119,12 +122,12 @@ impl StatementContext {
             // The membership was revoked.
             Some(_) => Authority::new(catalog, self.database_id(), RoleInfo::new(EVERYONE)),
         };
-        (!current.role().is_superuser).then(|| Arc::new(current))
+        (!current.role().is_superuser).then_some(current)
     }
 
     /// What the current role may do; `None` if it is a superuser.
     pub(crate) fn authority(&self) -> Option<Arc<Authority>> {
-        self.authority_in(self.privileges()?)
+        self.authority_in(self.privileges()?).map(Arc::new)
     }
 
     /// Requires a superuser in order to do something.
@@ -134,15 +137,21 @@ impl StatementContext {
 
     /// Makes sure that the privileges are recent enough for a statement that begins now.
     pub(crate) async fn confirm_privileges(&mut self) -> Result<(), SqlError> {
-        let cache = self.catalog_cache();
-        if self.deterministic
-            || !self.is_registered() && self.settings.role().is_none()
-            || cache.holds_lease()
-        {
+        if self.deterministic || !self.is_registered() && self.settings.role().is_none() {
             return Ok(());
         }
-        let (env, refresh) = (self.tablets().env(), Box::pin(cache.refresh(Timestamp::MIN)));
-        if self.authority().is_some() || cache.snapshot().version == 0 {
+        let (cache, env) = (self.catalog_cache(), self.tablets().env());
+        let (recent, known) = (self.tablets().recent_catalog_version(true), cache.latest());
+        if recent.is_some() && recent <= known.version {
+            return Ok(());
+        }
+        let refresh = Box::pin(async {
+            match recent {
+                Some(version) => cache.reach(version).await,
+                None => cache.present(env.moment()).await,
+            }
+        });
+        if known.version.is_none() || self.authority_in(Arc::clone(&known.snapshot)).is_some() {
             return refresh.await.map(drop);
         }
         if self.unconfirmed.is_none_or(|since| env.moment().since(since) > GRACE)
@@ -173,11 +182,11 @@ impl StatementContext {
         if role == NO_ROLE || role == self.user {
             return Ok(());
         }
-        let cache = self.catalog_cache();
-        let catalog = self
-            .catalog_changes()
-            .over(&cache.refresh(Timestamp::MIN).await?, || cache.new_version());
-        if !catalog.role_names().contains(role) {
+        // The setting changes at once, so the check cannot wait for the end of the statement.
+        self.catalog_cache().present(self.tablets().env().moment()).await?;
+        self.sync_catalog(false).await?;
+        let catalog = self.present_catalog();
+        if !catalog.has_role(role) {
             return Err(SqlError::new(
                 SqlState::INVALID_PARAMETER_VALUE,
                 format!("role \"{role}\" does not exist"),
@@ -213,14 +222,5 @@ impl StatementContext {
             error.detail = None;
         }
         error
-    }
-
-    /// The transaction takes a privilege away. Without created roles, no session can have relied on it.
-    pub(crate) fn note_revocation(&self) {
-        if self.catalog_cache().snapshot().created_roles().next().is_some()
-            && let Some(mut deferred) = self.deferred()
-        {
-            deferred.revokes = true;
-        }
     }
 }

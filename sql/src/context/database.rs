@@ -83,6 +83,7 @@ impl StatementContext {
             _ => Arc::clone(default),
         };
         self.catalog_cache.get_or_init(|| cache);
+        self.reset_catalog();
         Ok(())
     }
 

@@ -22,8 +22,6 @@ pub(crate) struct Deferred {
     pub(crate) suspects: BTreeMap<Subject, Vec<Vec<ScalarValue>>>,
     /// They run in the order of their names.
     pub(crate) steps: BTreeMap<&'static str, CommitStep>,
-    /// Whether the transaction takes privileges away, so that its commit must outwait the leases on them.
-    pub(crate) revokes: bool,
 }
 
 impl Deferred {

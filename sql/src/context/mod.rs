@@ -1,6 +1,9 @@
 //! The statement context: the part of a session that queries, DML and DDL run in.
 
 pub(crate) mod authority;
+mod catalog;
+mod catalog_proof;
+mod commit;
 mod database;
 pub(crate) mod deferred;
 mod last_commit;
@@ -25,7 +28,7 @@ use datafusion::execution::session_state::SessionState;
 use datafusion::logical_expr::ScalarUDF;
 use datafusion::logical_expr::planner::ExprPlanner;
 use meridian_sql_catalog::{
-    Authority, CatalogSnapshot, Property, PropertyKey, RoleInfo, temporary_owner,
+    Authority, CatalogSnapshot, Lookups, Property, PropertyKey, RoleInfo, temporary_owner,
 };
 use meridian_sql_functions::random;
 use meridian_sql_parser::Statement;
@@ -36,6 +39,7 @@ use meridian_txn::{Age, OwnWrites};
 
 pub(crate) use self::last_commit::LastCommit;
 
+use self::catalog::CatalogView;
 use self::monitor::TransactionMonitor;
 use self::settings::Settings;
 use self::transaction::Block;
@@ -48,7 +52,7 @@ use crate::plan::session_calls::{Results, SessionCalls};
 use crate::plan::{Relations, Resources, Scope, privileges, views};
 use crate::system::meridian;
 use crate::system::pg_catalog::{Backend, PgCatalog, SessionInfo, SessionNumbers};
-use crate::tablets::catalog_cache::CatalogCache;
+use crate::tablets::catalog_cache::{CatalogCache, Loaded};
 use crate::tablets::sequences::Numbers;
 use crate::tablets::{Tablets, Transaction};
 
@@ -126,6 +130,9 @@ pub(crate) struct StatementContext {
     calls: Arc<SessionCalls>,
     /// The catalog of the session's database, once its name is resolved.
     catalog_cache: OnceLock<Arc<CatalogCache>>,
+    view: CatalogView,
+    /// Whether the current statement is a schema change.
+    pub(crate) runs_ddl: bool,
     /// The session's schema for temporary tables, which need not exist yet.
     temporary_schema: Option<String>,
     /// What the finished parts of a statement with writes inside WITH leave for the others.
@@ -147,6 +154,10 @@ struct PreparedState {
     /// The version of the catalog that `authority` is from.
     privileges: Option<u64>,
     authority: Option<Arc<Authority>>,
+    /// Whether that is limited to the privileges in `catalog`.
+    is_limited: bool,
+    /// What the role and the search path were derived from.
+    lookups: Lookups,
     epoch: u64,
     state: Arc<SessionState>,
     relations: Arc<dyn Relations>,
@@ -189,6 +200,8 @@ impl StatementContext {
             numbers,
             calls: Arc::default(),
             catalog_cache,
+            view: CatalogView::default(),
+            runs_ddl: false,
             temporary_schema: None,
             with_queries: None,
             monitor: TransactionMonitor::new(Arc::clone(resources.tablets.env())),
@@ -225,7 +238,7 @@ impl StatementContext {
     pub(crate) fn deterministic(
         resources: &Arc<Resources>,
         parameters: SessionParameters,
-        (txn, catalog): (Arc<dyn Transaction>, Arc<CatalogSnapshot>),
+        (txn, catalog): (Arc<dyn Transaction>, Arc<Loaded>),
         began: Timestamp,
     ) -> Result<Self, SqlError> {
         let mut context = Self::new(Arc::clone(resources), parameters)?;
@@ -233,7 +246,8 @@ impl StatementContext {
         context.catalog_cache.get_or_init(|| Arc::clone(&resources.catalog));
         // No numbers, whatever the engine has of them.
         context.numbers = Arc::new(Numbers::new(&Arc::default()));
-        context.block = Some(context.block_of(txn, catalog, began));
+        context.view.pin(catalog, began);
+        context.block = Some(context.block_of(txn, began));
         Ok(context)
     }
 
@@ -275,7 +289,7 @@ impl StatementContext {
         }
     }
 
-    pub(crate) fn scope_in(&self, snapshot: Arc<CatalogSnapshot>) -> Scope {
+    fn scope_in(&self, snapshot: Arc<CatalogSnapshot>) -> Scope {
         let prepared = self.state_for(&snapshot);
         let began = self.block.as_ref().map(|block| block.began);
         Scope {
@@ -309,15 +323,26 @@ impl StatementContext {
     fn state_for(&self, snapshot: &Arc<CatalogSnapshot>) -> PreparedState {
         let privileges = self.privileges();
         let version = privileges.as_ref().map(|own| own.version);
+        let is_limited =
+            self.reads_strong_snapshot() && version.is_some_and(|it| it != snapshot.version);
         let mut cached = self.prepared_state.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(cached) = cached.as_ref()
             && cached.catalog == snapshot.version
             && cached.epoch == self.epoch
             && cached.privileges == version
+            && cached.is_limited == is_limited
         {
+            snapshot.repeat(&cached.lookups);
             return cached.clone();
         }
-        let authority = privileges.and_then(|own| self.authority_in(own));
+        let (format, mut search_path) = (self.format(), self.settings.search_path(self.user()));
+        let (authority, lookups) = snapshot.capture(|| {
+            let authority = self
+                .authority_in(privileges?)?
+                .limited_by(is_limited.then(|| Arc::clone(snapshot)));
+            search_path.retain(|schema| privileges::may_use(&authority, snapshot, schema));
+            Some(Arc::new(authority))
+        });
         let postgres =
             PgCatalog::new(Arc::clone(snapshot), meridian::views(), Arc::new(self.info()))
                 .in_cluster(self.tablets(), self.temporary_schema.clone(), authority.clone());
@@ -330,10 +355,6 @@ impl StatementContext {
                 register(&mut state, ScalarUDF::clone(&function));
             }
         }
-        let (format, mut search_path) = (self.format(), self.settings.search_path(self.user()));
-        search_path.retain(|schema| {
-            authority.as_ref().is_none_or(|own| privileges::may_use(own, snapshot, schema))
-        });
         search_path.retain(|schema| temporary_owner(schema).is_none());
         search_path.splice(..0, self.temporary_schema.clone());
         state.config_mut().options_mut().execution.time_zone = Some(format.to_string());
@@ -341,13 +362,15 @@ impl StatementContext {
         // Plans have functions in them.
         let deterministic = if self.deterministic { " determined" } else { "" };
         // A cached plan was checked for one role, under one version of its privileges.
-        let checked = authority.as_ref().map(|own| (&own.role().name, version));
+        let checked = authority.as_ref().map(|own| (&own.role().name, version, is_limited));
         let settings =
             format!("{:?} {search_path:?} {format}{deterministic} {checked:?}", self.database);
         let fresh = PreparedState {
             catalog: snapshot.version,
             privileges: version,
             authority,
+            is_limited,
+            lookups,
             epoch: self.epoch,
             state: Arc::new(state),
             relations,
@@ -383,31 +406,13 @@ impl StatementContext {
         }
     }
 
-    /// The catalog, with what the session's transaction has changed.
-    pub(crate) fn catalog(&self) -> Arc<CatalogSnapshot> {
-        let catalog = self.catalog_cache();
-        if let Some(kept) = self.kept_catalog() {
-            return kept;
-        }
-        self.catalog_changes().over(&catalog.snapshot(), || catalog.new_version())
-    }
-
-    /// Reads the catalog again, with everything that was committed at or before `min`; in a transaction
-    /// that only reads, as it was then.
-    pub(crate) async fn refresh(&self, min: Timestamp) -> Result<Arc<CatalogSnapshot>, SqlError> {
-        if self.deterministic {
-            return Ok(self.catalog());
-        }
-        match self.keeps_catalog_of() {
-            Some(at) => self.correct_catalog(self.catalog_cache().as_of(at).await?),
-            None => drop(self.catalog_cache().refresh(min).await?),
-        }
-        Ok(self.catalog())
-    }
-
-    /// Reads the catalog again; whether it is another than the one of that version.
-    pub(crate) async fn refresh_if_older(&self, version: u64) -> Result<bool, SqlError> {
-        Ok(self.refresh(Timestamp::MIN).await?.version != version)
+    /// Whether the transaction has looked up only what every statement of the session does, such as
+    /// `SELECT 1`. That was confirmed with the privileges.
+    fn has_only_session_lookups(&self) -> bool {
+        let prepared = self.prepared_state.lock().unwrap_or_else(PoisonError::into_inner);
+        prepared
+            .as_ref()
+            .map_or(self.view.reads.position() == 0, |it| self.view.reads.is_within(&it.lookups))
     }
 
     /// A statement begins that may take numbers of sequences.
@@ -419,6 +424,10 @@ impl StatementContext {
     pub(crate) async fn answer_numbers(&self) -> Result<bool, SqlError> {
         if self.deterministic {
             return if self.numbers.are_missing() { Err(not_deterministic()) } else { Ok(false) };
+        }
+        if self.numbers.are_missing() {
+            // A change of a sequence cannot be undone.
+            Box::pin(self.precheck_catalog()).await?;
         }
         let tablets = self.resources.tablets.as_ref();
         self.numbers.answer(tablets, (self.settings.protocol(), self.lock_wait())).await
@@ -480,8 +489,10 @@ impl StatementContext {
     /// Forgets what was measured of the previous statement.
     pub(crate) fn begin_statement(&mut self) {
         self.planning.reset();
+        self.numbers.forget_taken();
         self.monitor.forget_retry();
         self.watch = None;
+        self.runs_ddl = false;
         self.with_queries = None;
         if self.calls.are_expected() {
             self.calls.replace(Results::default());
@@ -490,7 +501,7 @@ impl StatementContext {
 
     /// Gives the session the settings of its role and its database, as far as this gateway knows them.
     pub(crate) fn apply_stored_settings(&mut self) {
-        let snapshot = self.catalog();
+        let snapshot = self.catalog_cache().snapshot();
         for key in
             [PropertyKey::role(&self.user), PropertyKey::database_settings(self.database_id())]
         {
@@ -559,6 +570,7 @@ impl StatementContext {
         let retries = commit.retries + std::mem::take(&mut self.retried);
         self.last_commit = Some(LastCommit { retries, ..commit });
         self.commits += 1;
+        self.reset_catalog();
     }
 
     /// The server is about to retry a statement after a conflict.

@@ -4,15 +4,18 @@ use std::sync::Arc;
 
 use datafusion::execution::runtime_env::RuntimeEnv;
 use datafusion::physical_plan::ExecutionPlan;
-use meridian_storage::TabletId;
+use meridian_sql_catalog::TableInfo;
+use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::Timestamp;
 use meridian_txn::{ReadAt, TxnError, Wait};
 
 use super::StatementContext;
 use super::staleness::ReadStaleness;
+use crate::error_mapping::QueryError;
 use crate::exec::memory;
 use crate::exec::recursion::RecursionExec;
-use crate::exec::scan::operator::Part;
+use crate::exec::scan::operator::{Batches, Part, Scan, Visits, read};
+use crate::exec::scan::provider::locate;
 use crate::exec::scan::{Modes, Reads, ScanContext, ScanExec, Under};
 
 impl StatementContext {
@@ -36,8 +39,12 @@ impl StatementContext {
                 Reads::Under(under)
             }
             (None, Some(reads)) => reads,
-            (None, None) => self.lone_reads(survey()).await?,
+            (None, None) => {
+                self.view.fences.clear();
+                self.lone_reads(survey()).await?
+            }
         };
+        self.view.state().reads = self.block_txn().is_none().then(|| reads.clone());
         Ok(self.statement(reads))
     }
 
@@ -49,7 +56,22 @@ impl StatementContext {
     /// What the scans of a statement share that reads like this.
     pub(crate) fn statement(&self, reads: Reads) -> Arc<ScanContext> {
         let readers = Arc::clone(self.resources.tablets.readers());
-        Arc::new(ScanContext::new(reads, self.high_water.clone(), readers))
+        let (high_water, fences) = (self.high_water.clone(), self.view.fences.clone());
+        Arc::new(ScanContext::new(reads, high_water, readers, fences, self.runs_ddl))
+    }
+
+    /// Some columns of a table's rows in a range, of the first ones if there is a limit.
+    pub(crate) async fn scan_table(
+        &self,
+        table: &Arc<TableInfo>,
+        (range, projection, limit): (KeyRange, Vec<usize>, Option<usize>),
+        reads: Reads,
+    ) -> Result<Batches, QueryError> {
+        let tablets = self.tablets();
+        let parts = locate(tablets.as_ref(), vec![range]).await.map_err(QueryError::from)?;
+        let (table, filters, reverse) = (Arc::clone(table), Vec::new(), false);
+        let scan = Scan { table, parts, projection, filters, partial: None, limit, reverse };
+        Ok(read(scan, Arc::clone(tablets), self.statement(reads), Visits::default()))
     }
 
     /// Whether tablets have leaders, whose locks keep what is read as it is.
@@ -71,7 +93,7 @@ impl StatementContext {
             ReadStaleness::Exact(by) => Reads::Stale(now.minus(by)),
             ReadStaleness::Max(by) => {
                 let safe = tablets.safe_time_near(&survey.read).await?.min(now.prev());
-                let at = safe.max(now.minus(by)).max(self.high_water.get());
+                let at = safe.max(self.oldest_within(by));
                 self.high_water.raise(at);
                 Reads::Stale(at)
             }
@@ -99,7 +121,8 @@ impl Survey {
     /// A lone scan of one tablet leaves the timestamp to its leader, if it has one, and a plan that scans no tablet
     /// needs none. Otherwise all scans read at a timestamp that is chosen here.
     async fn read_at(&self, context: &StatementContext) -> Result<ReadAt, TxnError> {
-        let min = context.high_water().get().max(self.since);
+        let min =
+            context.high_water().get().max(self.since).max(context.base_catalog().committed());
         let protocol = context.settings().protocol();
         let is_lone = self.read.len() == 1 && protocol.has_leaders();
         Ok(if (is_lone || self.read.is_empty()) && !self.repeats {

@@ -9,8 +9,8 @@
 //!
 //! * AS OF SYSTEM TIME uses the catalog of that time, including tables that were dropped or altered
 //!   since. If the catalog has changed, the first such read costs a trip to the system tablet.
-//! * `meridian.read_staleness` uses the gateway's current catalog. A column that did not exist yet
-//!   reads as NULL.
+//! * `meridian.read_staleness` uses the current catalog. A column that did not exist yet reads as
+//!   NULL. `max` reads after the last table rewrite, and `exact` refuses a table that was rewritten since.
 //! * A READ ONLY block with `max 10s` reads as of 10 s ago, because its tablets are not known when it
 //!   begins.
 
@@ -23,6 +23,7 @@ use meridian_truetime::Timestamp;
 use meridian_txn::SOON;
 
 use super::StatementContext;
+use crate::exec::scan::Reads;
 
 /// What `meridian.read_staleness` says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +68,34 @@ impl StatementContext {
                 }
             },
         }
+    }
+
+    /// The tables of the transaction's catalog that were rewritten after a timestamp, and when.
+    fn rewritten_after(&self, at: Timestamp) -> Vec<(u64, Timestamp)> {
+        let base = self.base_catalog();
+        if at >= base.committed() {
+            return Vec::new();
+        }
+        base.snapshot.rewrites().filter(|(_, rewritten)| *rewritten > at).collect()
+    }
+
+    /// The oldest timestamp that a read with a bounded staleness may have.
+    pub(super) fn oldest_within(&self, staleness: Duration) -> Timestamp {
+        let at = self.tablets().now().earliest.minus(staleness).max(self.high_water.get());
+        self.rewritten_after(at).into_iter().map(|(_, at)| at).fold(at, Timestamp::max)
+    }
+
+    /// Refuses a stale read of a table that would wrongly seem empty.
+    pub(super) fn check_not_rewritten(&self) -> Result<(), SqlError> {
+        let Some(Reads::Stale(at)) = self.view.state().reads else { return Ok(()) };
+        if !self.rewritten_after(at).iter().any(|(table, _)| self.view.reads.has_object(*table)) {
+            return Ok(());
+        }
+        Err(SqlError::new(
+            SqlState::SNAPSHOT_TOO_OLD,
+            "a table was rewritten after the read timestamp",
+        )
+        .hint("Use AS OF SYSTEM TIME to read it with the definition of that time."))
     }
 
     /// A point in time as AS OF SYSTEM TIME takes it: a timestamp, or an interval back from now.

@@ -18,20 +18,19 @@
 //!
 //! * A transaction that is retried after a conflict takes update locks on all that it reads. Otherwise
 //!   transactions that read and then write one row would keep aborting each other.
-//! * ROLLBACK TO undoes changes but releases no locks, and does not recover from `40001`. After
+//! * ROLLBACK TO undoes writes, but keeps locks and reads. It does not recover from `40001`. After
 //!   ROLLBACK, the next transaction keeps the failed one's priority, so that it wins eventually.
 //! * Changes to the cluster (ALTER TABLE ... SET, functions of `meridian`) cannot be undone. They are
 //!   refused in a block, and commit an implicit transaction before they run.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::LastCommit;
 use futures::future::BoxFuture;
-use meridian_sql_catalog::{CatalogChanges, CatalogSnapshot, Subject};
+use meridian_sql_catalog::{CatalogChanges, Subject};
 use meridian_sql_parser::statement::control::{Control, Modes};
 use meridian_sql_parser::{Kind, Statement};
 use meridian_sql_types::{Notice, SqlError, SqlState};
-use meridian_truetime::{EnvironmentExt, Timestamp};
+use meridian_truetime::{Timestamp, mutants};
 use meridian_txn::{Age, ReadAt, Readers, Reading, Savepoint, Wait};
 
 use super::StatementContext;
@@ -42,7 +41,6 @@ use crate::error_mapping::txn_error;
 use crate::exec::scan::Reads;
 use crate::outcome::{Outcome, TransactionStatus};
 use crate::tablets::Transaction;
-use crate::tablets::catalog_cache::PRIVILEGE_LEASE;
 
 /// A transaction of several statements.
 #[derive(Debug)]
@@ -53,21 +51,16 @@ pub(super) struct Block {
     /// It is another attempt at one that has lost a conflict.
     again: bool,
     stage: Stage,
-    work: Work,
+    pub(super) work: Work,
     /// What it has changed in the catalog.
-    catalog: CatalogChanges,
-    /// The catalog that it began to read with, if it only reads: it sees one schema.
-    kept: Kept,
+    pub(super) catalog: CatalogChanges,
     savepoints: Vec<Point>,
     deferred: Mutex<Deferred>,
     /// `now()`.
     pub(super) began: Timestamp,
     /// What ROLLBACK goes back to.
-    settings: Settings,
+    pub(super) settings: Settings,
 }
-
-/// A catalog, and whether it is certainly that of when the transaction reads.
-type Kept = Mutex<Option<(Arc<CatalogSnapshot>, bool)>>;
 
 /// How far a block has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,12 +74,12 @@ enum Stage {
 
 /// What a block reads and writes with.
 #[derive(Debug)]
-enum Work {
+pub(super) enum Work {
     /// Nothing so far.
     None,
     Writes(Arc<dyn Transaction>),
     /// How everything is read; what is there then is kept until the end.
-    Reads(Reads, Reading),
+    Reads(Reads, #[expect(dead_code, reason = "it protects the snapshot")] Reading),
 }
 
 impl Work {
@@ -99,7 +92,7 @@ impl Work {
 #[derive(Debug)]
 struct Point {
     name: String,
-    /// None: there was no transaction yet.
+    /// `None` if nothing was written before.
     at: Option<Savepoint>,
     catalog: CatalogChanges,
     read_only: bool,
@@ -227,10 +220,10 @@ impl StatementContext {
         implicit: bool,
     ) -> Result<Block, SqlError> {
         let work = Work::at(at, Reads::Stale, self.resources.tablets.readers());
-        let then = self.catalog_cache().around(at).await?;
+        self.pin_catalog(at).await?;
         let modes = Modes { read_only: Some(true), ..Modes::default() };
-        let kept = Mutex::new(Some((then, false)));
-        Ok(Block { work, kept, ..self.new_block(implicit, &modes) })
+
+        Ok(Block { work, ..self.new_block(implicit, &modes) })
     }
 
     fn new_block(&self, implicit: bool, modes: &Modes) -> Block {
@@ -242,7 +235,7 @@ impl StatementContext {
             stage: Stage::Fresh,
             work: Work::None,
             catalog: CatalogChanges::default(),
-            kept: Kept::default(),
+
             savepoints: Vec::new(),
             deferred: Mutex::default(),
             began: self.resources.tablets.now().middle(),
@@ -250,16 +243,10 @@ impl StatementContext {
         }
     }
 
-    /// A block with a transaction and a catalog that are given.
-    pub(super) fn block_of(
-        &self,
-        txn: Arc<dyn Transaction>,
-        catalog: Arc<CatalogSnapshot>,
-        began: Timestamp,
-    ) -> Block {
-        let kept = Mutex::new(Some((catalog, true)));
+    /// A block with a given transaction.
+    pub(super) fn block_of(&self, txn: Arc<dyn Transaction>, began: Timestamp) -> Block {
         let modes = Modes { read_only: Some(false), ..Modes::default() };
-        Block { work: Work::Writes(txn), kept, began, ..self.new_block(true, &modes) }
+        Block { work: Work::Writes(txn), began, ..self.new_block(true, &modes) }
     }
 
     /// When the transaction of the block began, as `now()` tells.
@@ -271,32 +258,39 @@ impl StatementContext {
     pub(crate) async fn use_block(&mut self) -> Result<(), SqlError> {
         let Some(block) = &mut self.block else { return Ok(()) };
         block.stage = Stage::Used;
-        let strong = match block.work {
-            Work::None if block.read_only => self.strong().await.map_err(|e| txn_error(&e))?,
-            _ => Timestamp::MIN,
-        };
-        let Some(block) = &mut self.block else { return Ok(()) };
-        let seen = self.high_water.get();
-        if let Work::None = block.work {
-            block.work = if block.read_only {
-                let now = self.resources.tablets.now().earliest;
-                let readers = self.resources.tablets.readers();
-                let at_leaders = |at| Reads::At(ReadAt::Exact(at));
-                match self.settings.read_staleness() {
-                    ReadStaleness::Strong => Work::at(strong.max(seen), at_leaders, readers),
-                    ReadStaleness::Exact(by) => Work::at(now.minus(by), Reads::Stale, readers),
-                    ReadStaleness::Max(by) => {
-                        Work::at(now.minus(by).max(seen), Reads::Stale, readers)
-                    }
-                }
-            } else {
-                let age = self.retries.take();
-                block.again = age.is_some();
-                self.monitor.begin();
-                Work::Writes(self.resources.tablets.begin(age, self.settings.protocol(), seen))
-            };
+        if !matches!(block.work, Work::None) {
+            return Ok(());
+        }
+        // ROLLBACK TO may make it read-write again, and then what it has read must be locked.
+        if block.read_only && block.savepoints.iter().all(|point| point.read_only) {
+            let work = self.begin_snapshot().await?;
+            if let Some(block) = &mut self.block {
+                block.work = work;
+            }
+        } else {
+            let (age, seen) = (self.retries.take(), self.high_water.get());
+            block.again = age.is_some();
+            self.monitor.begin();
+            block.work =
+                Work::Writes(self.resources.tablets.begin(age, self.settings.protocol(), seen));
         }
         Ok(())
+    }
+
+    /// Chooses the timestamp of a read-only block.
+    async fn begin_snapshot(&self) -> Result<Work, SqlError> {
+        let strong = self.strong().await.map_err(|error| txn_error(&error))?;
+        let (now, readers) = (self.tablets().now().earliest, self.tablets().readers());
+        Ok(match self.settings.read_staleness() {
+            ReadStaleness::Strong => {
+                let catalog = self.base_catalog();
+                let at = strong.max(self.high_water.get()).max(catalog.committed());
+                self.view.pin(catalog, at);
+                Work::at(at, |at| Reads::At(ReadAt::Exact(at)), readers)
+            }
+            ReadStaleness::Exact(by) => Work::at(now.minus(by), Reads::Stale, readers),
+            ReadStaleness::Max(by) => Work::at(self.oldest_within(by), Reads::Stale, readers),
+        })
     }
 
     /// The read-write transaction that statements belong to.
@@ -313,44 +307,17 @@ impl StatementContext {
         self.block.as_ref().map_or(&NONE, |block| &block.catalog)
     }
 
-    /// The catalog that a transaction has to stay with, because it only reads and has begun to.
-    pub(super) fn kept_catalog(&self) -> Option<Arc<CatalogSnapshot>> {
-        let kept = self.block.as_ref()?.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.as_ref().map(|(snapshot, _)| Arc::clone(snapshot))
+    /// Whether the block reads a snapshot of the time at which it began.
+    pub(super) fn reads_strong_snapshot(&self) -> bool {
+        matches!(self.block, Some(Block { work: Work::Reads(Reads::At(_), _), .. }))
     }
 
-    /// When the transaction reads, if it stays with a catalog: that may have been out of date, and tablets may
-    /// have learnt of new versions since.
-    pub(super) fn keeps_catalog_of(&self) -> Option<Timestamp> {
-        let Block { work: Work::Reads(_, reading), kept, .. } = self.block.as_ref()? else {
-            return None;
-        };
-        let kept = kept.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.as_ref()?;
-        Some(reading.at())
-    }
-
-    /// The catalog as it was when the transaction reads.
-    pub(super) fn correct_catalog(&self, exact: Arc<CatalogSnapshot>) {
-        if let Some(block) = &self.block {
-            let mut kept = block.kept.lock().unwrap_or_else(PoisonError::into_inner);
-            let same = |kept: &CatalogSnapshot| {
-                kept.relations().eq(exact.relations())
-                    && kept.views == exact.views
-                    && kept.schemas() == exact.schemas()
-            };
-            if !kept.as_ref().is_some_and(|(kept, known)| *known && same(kept)) {
-                *kept = Some((exact, true));
-            }
-        }
-    }
-
-    /// A transaction that only reads has read something.
-    pub(crate) fn keep_catalog(&mut self) {
-        let snapshot = self.catalog();
-        if let Some(Block { work: Work::Reads(..), kept, .. }) = &mut self.block {
-            let kept = kept.get_mut().unwrap_or_else(PoisonError::into_inner);
-            kept.get_or_insert((snapshot, false));
+    /// Undoes all writes of the block's transaction. What it has read stays in its read set.
+    pub(super) fn discard_writes(&mut self) {
+        if let Some(Block { work: Work::Writes(txn), catalog, savepoints, .. }) = &mut self.block {
+            txn.discard_writes();
+            *catalog = CatalogChanges::default();
+            savepoints.iter_mut().for_each(|point| point.at = None);
         }
     }
 
@@ -414,26 +381,11 @@ impl StatementContext {
 
     /// Begins a transaction for one statement, as old as an earlier attempt.
     pub(crate) fn begin_alone(&self, age: Option<Age>) -> Arc<dyn Transaction> {
+        self.view.fences.clear();
         let txn =
             self.resources.tablets.begin(age, self.settings.protocol(), self.high_water.get());
         txn.set_wait(self.lock_wait());
         txn
-    }
-
-    /// Commits a transaction; what it has seen, the session has seen.
-    pub(crate) async fn commit_txn(
-        &mut self,
-        txn: &Arc<dyn Transaction>,
-    ) -> Result<(), meridian_txn::TxnError> {
-        self.committing = Some(Arc::clone(txn));
-        self.monitor.send_commit();
-        let committed = txn.commit().await;
-        self.committing = None;
-        self.high_water.raise(txn.seen());
-        let at = committed.inspect_err(|error| self.monitor.note_error(&txn_error(error)))?;
-        let (protocol, path, report) = (self.settings.protocol(), txn.commit_path(), txn.report());
-        self.record_commit(at, LastCommit { protocol, path, report, retries: 0 });
-        Ok(())
     }
 
     /// Ends the block's transaction without effect; the block stays.
@@ -459,75 +411,8 @@ impl StatementContext {
         self.block.as_ref().map(Block::deferred)
     }
 
-    async fn prepare_commit(&mut self) -> Result<(), SqlError> {
-        let steps =
-            self.deferred().map(|mut own| std::mem::take(&mut own.steps)).unwrap_or_default();
-        self.cursors.hold().await?;
-        for step in steps.into_values() {
-            step(self).await.map_err(|error| self.redact(error))?;
-        }
-        Ok(())
-    }
-
-    async fn commit(&mut self) -> Result<(), SqlError> {
-        if self.block.is_some()
-            && let Err(error) = self.prepare_commit().await
-        {
-            self.monitor.fail(&error);
-            self.roll_back();
-            return Err(error);
-        }
-        let committed = self.commit_block().await;
-        match committed {
-            Ok(()) => self.cursors.outlive(),
-            Err(_) => self.cursors.go_back_to(0),
-        }
-        committed
-    }
-
-    async fn commit_block(&mut self) -> Result<(), SqlError> {
-        let revokes = self.deferred().is_some_and(|own| own.revokes);
-        let Some(Block { work, settings, catalog, .. }) = self.block.take() else { return Ok(()) };
-        if let Work::Writes(txn) = work {
-            txn.set_wait(self.lock_wait());
-            for (table, version, fenced) in catalog.new_versions() {
-                match fenced {
-                    Some(range) => txn.fences(table, version, range.clone()),
-                    None => txn.alters(table, version),
-                }
-            }
-            self.before = Some(settings.clone());
-            let committed = self.commit_txn(&txn).await;
-            self.before = None;
-            if let Err(error) = committed {
-                if error == meridian_txn::TxnError::Conflict {
-                    self.retries = Some(txn.age());
-                }
-                self.end_settings(Err(settings));
-                return Err(txn_error(&error));
-            }
-            if !catalog.is_empty()
-                && let Err(error) = self.refresh(self.high_water.get()).await
-            {
-                // The change is committed; a later statement will reload the catalog.
-                tracing::debug!(%error, "could not reload the catalog after a change");
-            }
-            if revokes {
-                // An interruption must not report that the transaction was canceled.
-                self.committing = Some(txn);
-                // The margin allows for clocks that run at different rates.
-                self.tablets().env().sleep(PRIVILEGE_LEASE + PRIVILEGE_LEASE / 20).await;
-                self.committing = None;
-            }
-        }
-        // ROLLBACK TO may have discarded the whole transaction.
-        self.monitor.roll_back();
-        self.end_settings(Ok(()));
-        Ok(())
-    }
-
     /// A block has ended: what it has set stays, but for SET LOCAL, or is as it was before.
-    fn end_settings(&mut self, committed: Result<(), Settings>) {
+    pub(super) fn end_settings(&mut self, committed: Result<(), Settings>) {
         let settings = committed.err().unwrap_or_else(|| {
             let mut settings = self.settings.clone();
             settings.end_local();
@@ -622,8 +507,10 @@ impl StatementContext {
                 let at = block.savepoints[place].at;
                 match (&block.work, at) {
                     (Work::Writes(txn), Some(at)) => txn.roll_back_to(at),
-                    // Everything came later.
-                    (Work::Writes(_), None) => self.give_up_work(),
+                    (Work::Writes(_), None) if mutants::is("savepoint-forgets-reads") => {
+                        self.give_up_work()
+                    }
+                    (Work::Writes(_), None) => self.discard_writes(),
                     (Work::None | Work::Reads(..), _) => {}
                 }
                 self.monitor.resume();
@@ -660,6 +547,9 @@ impl StatementContext {
             Some(time) => Some(self.point_in_time(time)?),
             None => None,
         };
+        if self.block.is_none() {
+            self.reset_catalog();
+        }
         if let Some(at) = at {
             self.block = Some(self.past_block(at, false).await?);
             return Ok(());
@@ -706,6 +596,7 @@ impl StatementContext {
 
     fn chain(&mut self, chain: bool, modes: &Modes) {
         if chain {
+            self.reset_catalog();
             self.block = Some(self.new_block(false, modes));
         }
     }
@@ -736,7 +627,8 @@ impl StatementContext {
             return too_late("SET TRANSACTION ISOLATION LEVEL");
         }
         if let Some(read_only) = modes.read_only {
-            if !read_only && block.read_only && block.stage != Stage::Fresh {
+            let has_begun = block.stage != Stage::Fresh || matches!(block.work, Work::Reads(..));
+            if !read_only && block.read_only && has_begun {
                 return too_late("transaction read-write mode");
             }
             // What was begun as read-write goes on under locks, and writes no more.

@@ -2,9 +2,7 @@
 
 use datafusion::sql::sqlparser::ast::{Ident, ObjectName};
 use meridian_sql_catalog::lookup::split;
-use meridian_sql_catalog::{
-    Access, DATABASE_OWNER, EVERYONE, PUBLIC, Property, PropertyKey, RoleInfo, Securable,
-};
+use meridian_sql_catalog::{Access, EVERYONE, PUBLIC, Property, PropertyKey, Securable};
 use meridian_sql_parser::fold;
 use meridian_sql_parser::statement::object::ObjectKind;
 use meridian_sql_parser::statement::privileges::Privileges;
@@ -12,6 +10,7 @@ use meridian_sql_types::{Notice, SqlError, SqlState};
 use meridian_txn::Mode;
 
 use super::comment::Found;
+use super::dependents::{self, Thing};
 use super::roles::{self, role};
 use super::{database, properties, schema, transaction, user_types};
 use crate::context::StatementContext;
@@ -80,18 +79,7 @@ pub(super) async fn give(
 ) -> Result<(), SqlError> {
     let txn = transaction(context)?;
     properties::lock(context, &*txn, &key, Mode::Update).await?;
-    let catalog = context.catalog();
-    let mut access = catalog.access(&key);
-    let loses = |role: &RoleInfo| {
-        !role.is_superuser && catalog.memberships(&role.name, true).contains(&access.owner)
-    };
-    // The users of a view read with the privileges of its owner.
-    let is_shared = access.grants.is_some() && catalog.view_by_id(key.on.relation).is_some();
-    if access.owner != to
-        && (is_shared || access.owner == DATABASE_OWNER || catalog.created_roles().any(loses))
-    {
-        context.note_revocation();
-    }
+    let mut access = context.catalog().access(&key);
     access.give(kind, to);
     properties::change(context, &*txn, key, Some(Property::Access(access)))
 }
@@ -122,36 +110,24 @@ fn in_schema(
     let (snapshot, name) =
         (context.catalog(), split(name).map(|(_, last)| last).unwrap_or_default());
     schema::refuse_system(&name)?;
-    let schema = snapshot.schema(&name).ok_or_else(|| schema::missing(&name))?;
-    let (ids, securable): (Vec<u64>, _) = match kind {
-        ObjectKind::Table => {
-            let tables = snapshot.tables.iter().filter(|own| own.schema == name).map(|own| own.id);
-            (
-                tables
-                    .chain(snapshot.views.iter().filter(|own| own.schema == name).map(|own| own.id))
-                    .collect(),
-                Securable::Table,
-            )
+    snapshot.schema(&name).ok_or_else(|| schema::missing(&name))?;
+    let is_routine = !matches!(kind, ObjectKind::Table | ObjectKind::Sequence);
+    let select = move |thing| match thing {
+        Thing::Table(it) if kind == ObjectKind::Table => Some((it.id, Securable::Table)),
+        Thing::View(it) if kind == ObjectKind::Table => Some((it.id, Securable::Table)),
+        Thing::Sequence(it) if kind == ObjectKind::Sequence => Some((it.id, Securable::Sequence)),
+        Thing::Function(it) if is_routine && kind != ObjectKind::Procedure => {
+            Some((it.routine.id, Securable::Routine))
         }
-        ObjectKind::Sequence => (
-            snapshot.sequences.iter().filter(|own| own.schema == name).map(|own| own.id).collect(),
-            Securable::Sequence,
-        ),
-        _ => {
-            let functions = snapshot
-                .functions()
-                .filter(|own| own.schema == schema && kind != ObjectKind::Procedure);
-            let procedures = snapshot
-                .procedures()
-                .values()
-                .filter(|_| name == PUBLIC && kind != ObjectKind::Function);
-            (
-                functions.map(|own| own.routine.id).chain(procedures.map(|own| own.id)).collect(),
-                Securable::Routine,
-            )
+        Thing::Procedure(it) if is_routine && kind != ObjectKind::Function => {
+            Some((it.id, Securable::Routine))
         }
+        _ => None,
     };
-    Ok(ids.into_iter().map(|id| (PropertyKey::access(id), securable)).collect())
+    let found: Vec<_> = snapshot.search(move |all| {
+        dependents::in_schema(all, &name).into_iter().filter_map(select).collect()
+    });
+    Ok(found.into_iter().map(|(id, securable)| (PropertyKey::access(id), securable)).collect())
 }
 
 /// The letters of the privileges that a statement names.
@@ -226,9 +202,7 @@ pub(super) async fn grant(
         }
         properties::change(context, &*txn, key, Some(Property::Access(access)))?;
     }
-    if !statement.grants {
-        context.note_revocation();
-    }
+
     Ok(())
 }
 

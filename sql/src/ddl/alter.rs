@@ -24,9 +24,8 @@ use super::comment::Found;
 use super::dependents::{Dependents, Thing, indexes_with};
 use super::foreign_keys::NewReference;
 use super::{
-    ATTEMPTS, altered, change_table, check_name, choose_name, column_type, constraints, drop,
-    lock_rows, never_the_same, new_id, properties, reference, refresh, rename, sequence,
-    stored_text, transaction, view,
+    altered, change_table, check_name, choose_name, column_type, constraints, drop, lock_rows,
+    new_id, properties, reference, rename, sequence, stored_text, transaction, view,
 };
 use crate::context::StatementContext;
 
@@ -43,38 +42,26 @@ pub(super) async fn alter_table(
 ) -> Result<Outcome, SqlError> {
     let done = || Ok(Outcome::Done { tag: "ALTER TABLE".to_owned() });
     let txn = transaction(context)?;
-    let mut fresh = false;
-    for _ in 0..ATTEMPTS {
-        if context.scope().table_named(&reference(&alter.name)?).is_none() {
-            refresh(context, &mut fresh).await?;
-        }
-        if context.scope().view_named(&reference(&alter.name)?).is_some() {
-            return view::alter_as_table(context, alter).await;
-        }
-        if let [AlterTableOperation::RenameTable { table_name: ast::RenameTableNameKind::To(to) }] =
-            alter.operations.as_slice()
-            && let Ok(Found::Index(_) | Found::KeyIndex(_) | Found::Sequence(_)) =
-                Found::of(&context.scope(), &alter.name)
-        {
-            let to = ast::Ident::with_quote('"', reference(to)?.table());
-            return rename::relation(context, "table", &alter.name, &to)
-                .await
-                .and_then(|()| done());
-        }
-        let Some(table) = altered(context, alter)? else { return done() };
-        if !lock_rows(context, &*txn, [table.as_ref()]).await? {
-            fresh = true;
-            continue;
-        }
-        column_type::check_order(&alter.operations)?;
-        let mut id = table.id;
-        for operation in &alter.operations {
-            let table = current(context, id)?;
-            id = apply(context, &table, operation).await?;
-        }
-        return done();
+    if context.scope().view_named(&reference(&alter.name)?).is_some() {
+        return view::alter_as_table(context, alter).await;
     }
-    Err(never_the_same())
+    if let [AlterTableOperation::RenameTable { table_name: ast::RenameTableNameKind::To(to) }] =
+        alter.operations.as_slice()
+        && let Ok(Found::Index(_) | Found::KeyIndex(_) | Found::Sequence(_)) =
+            Found::of(&context.scope(), &alter.name)
+    {
+        let to = ast::Ident::with_quote('"', reference(to)?.table());
+        return rename::relation(context, "table", &alter.name, &to).await.and_then(|()| done());
+    }
+    let Some(table) = altered(context, alter)? else { return done() };
+    lock_rows(context, &*txn, [table.as_ref()]).await?;
+    column_type::check_order(&alter.operations)?;
+    let mut id = table.id;
+    for operation in &alter.operations {
+        let table = current(context, id)?;
+        id = apply(context, &table, operation).await?;
+    }
+    done()
 }
 
 /// Does what one clause says; the table's id then.
@@ -348,9 +335,7 @@ pub(super) async fn drop_column(
         context.notice(notice);
     }
     for (other, _) in dependents.changed() {
-        if other.id != table.id && !lock_rows(context, &*txn, [other.as_ref()]).await? {
-            return Err(never_the_same());
-        }
+        lock_rows(context, &*txn, [other.as_ref()]).await?;
     }
     drop::take_all(context, &*txn, &dependents).await?;
     let snapshot = context.catalog();

@@ -3,17 +3,17 @@
 //! # Caveats
 //!
 //! * RESTART acts like `setval`: at once, even if the transaction rolls back.
-//! * Other gateways use up the values that they have reserved before they follow a change.
+//! * Until the commit, other gateways go on with the values that they have reserved.
 
 use datafusion::sql::sqlparser::ast::{Expr, Ident, ObjectName, SequenceOptions, Value};
-use meridian_sql_catalog::{OwnedBy, SequenceInfo, TableInfo};
+use meridian_sql_catalog::{OwnedBy, Property, SequenceInfo, Subject, TableInfo};
 use meridian_sql_parser::statement::object::{IdentityChange, SequenceClauses};
 use meridian_sql_types::{Notice, PgType, SqlError, SqlState};
 
 use super::alter::{first_row, position};
 use super::comment::Found;
 use super::sequence::{self, NewSequence};
-use super::{change_table, choose_name, never_the_same, new_id, reference, transaction};
+use super::{change_table, choose_name, new_id, properties, reference, transaction};
 use crate::context::StatementContext;
 
 async fn locked(
@@ -23,11 +23,8 @@ async fn locked(
 ) -> Result<Found, SqlError> {
     let found = Found::of(&context.scope(), name)?;
     found.expect(kind, name)?;
-    if found.lock(context, &*transaction(context)?).await? {
-        Ok(found)
-    } else {
-        Err(never_the_same())
-    }
+    found.lock(context, &*transaction(context)?).await?;
+    Ok(found)
 }
 
 pub(super) async fn alter(
@@ -100,9 +97,24 @@ async fn change(
     }
     sequence::replace(context, &*transaction(context)?, old, new)?;
     if let Some((value, taken)) = position {
-        first_row(context, &format!("SELECT setval('{}', {value}, {taken})", old.oid())).await?;
+        restart(context, old, value, taken).await?;
     }
     Ok(())
+}
+
+/// Sets the position of a sequence. From the commit on, no gateway uses values that it reserved before.
+pub(super) async fn restart(
+    context: &mut StatementContext,
+    sequence: &SequenceInfo,
+    value: i64,
+    taken: bool,
+) -> Result<(), SqlError> {
+    // It is random, so that a restart that was rolled back does not share it with a later one.
+    let generation = Property::sequence_generation(context.tablets().env().random());
+    properties::set(context, &*transaction(context)?, Subject::relation(sequence.id), generation)?;
+    first_row(context, &format!("SELECT setval('{}', {value}, {taken})", sequence.oid()))
+        .await
+        .map(drop)
 }
 
 /// ALTER COLUMN ... ADD, SET or DROP of its identity.

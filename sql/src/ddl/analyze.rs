@@ -15,7 +15,6 @@ use meridian_sql_catalog::{
 };
 use meridian_sql_parser::{parse_one, quote_identifier};
 use meridian_sql_types::{SqlError, SqlState};
-use meridian_truetime::Timestamp;
 use meridian_txn::ReadAt;
 
 use super::{lock_rows, no_table, reference, refuse_system, transaction};
@@ -32,7 +31,7 @@ pub(super) async fn analyze(
     names: &[ast::ObjectName],
 ) -> Result<(), SqlError> {
     let txn = transaction(context)?;
-    let tables = tables(context, names).await?;
+    let tables = tables(context, names)?;
     for table in tables {
         if context.catalog_changes().has_created(table.id) {
             continue;
@@ -43,10 +42,9 @@ pub(super) async fn analyze(
             }
             counted => counted?,
         };
-        if lock_rows(context, &*txn, [table.as_ref()]).await? {
-            enter(context, &*txn, table.id, counted)?;
-            context.resources().write_counts.take(table.id);
-        }
+        lock_rows(context, &*txn, [table.as_ref()]).await?;
+        enter(context, &*txn, table.id, counted)?;
+        context.resources().write_counts.take(table.id);
     }
     Ok(())
 }
@@ -91,15 +89,16 @@ pub(super) fn forget(
 }
 
 /// The tables that a VACUUM or ANALYZE is about.
-pub(super) async fn tables(
+pub(super) fn tables(
     context: &StatementContext,
     names: &[ast::ObjectName],
 ) -> Result<Vec<Arc<TableInfo>>, SqlError> {
-    context.refresh(Timestamp::MIN).await?;
     let scope = context.scope();
     let is_own = |table: &TableInfo| scope.require_owner(table.id, ("table", &table.name)).is_ok();
     if names.is_empty() {
-        let own = scope.snapshot.tables.iter().filter(|table| !table.is_system() && is_own(table));
+        // A table that is created meanwhile need not be included.
+        let all = scope.snapshot.unrecorded();
+        let own = all.tables().iter().filter(|table| !table.is_system() && is_own(table));
         return Ok(own.cloned().collect());
     }
     let mut tables = Vec::new();

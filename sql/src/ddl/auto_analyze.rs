@@ -57,5 +57,5 @@ async fn analyze(resources: &Arc<Resources>, database: u64, table: u64) -> Resul
     txn.put(key, row);
     txn.set_wait(at_once);
     let at = txn.commit().await.map_err(|error| txn_error(&error))?;
-    context.refresh(at).await.map(drop)
+    context.catalog_cache().including(at).await.map(drop)
 }

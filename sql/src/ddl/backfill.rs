@@ -9,14 +9,12 @@ use meridian_sql_catalog::codec::{self, whole_table};
 use meridian_sql_catalog::index_entries::not_unique;
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_storage::KeyRange;
-use meridian_txn::{Age, Mode, ReadAt, TxnError};
+use meridian_txn::{Age, Mode, ReadAt};
 
 use super::backfill_recovery::{RENEWAL, claim};
 use crate::context::StatementContext;
 use crate::dml::limit_memory;
 use crate::error_mapping::{QueryError, Staleness};
-use crate::exec::scan::operator::{Batches, Scan, Visits, read};
-use crate::exec::scan::provider::locate;
 use crate::exec::scan::{Modes, Reads, Under};
 use crate::plan::compiled::stored;
 use crate::tablets::Transaction;
@@ -37,7 +35,7 @@ pub(super) async fn add_entries(
     txn.planned_under(index.id, index.version).map_err(QueryError::from)?;
     let reads = Reads::Under(Under::new(txn, Modes::default(), context.lock_wait()));
     let all = (0..table.columns.len()).collect();
-    let mut batches = rows_of(context, table, (range, all, None), reads).await?;
+    let mut batches = context.scan_table(table, (range, all, None), reads).await?;
     let (codec, entries) =
         (codec::row_codec(table)?, stored::entries(&context.scope(), table, index)?);
     while let Some(batch) = batches.try_next().await? {
@@ -61,20 +59,6 @@ pub(super) async fn add_entries(
     Ok(())
 }
 
-/// Some columns of a table's rows in a range, of the first ones if there is a limit.
-pub(super) async fn rows_of(
-    context: &StatementContext,
-    table: &Arc<TableInfo>,
-    (range, projection, limit): (KeyRange, Vec<usize>, Option<usize>),
-    reads: Reads,
-) -> Result<Batches, QueryError> {
-    let tablets = context.tablets();
-    let parts = locate(tablets.as_ref(), vec![range]).await.map_err(QueryError::from)?;
-    let (table, filters, reverse) = (Arc::clone(table), Vec::new(), false);
-    let scan = Scan { table, parts, projection, filters, partial: None, limit, reverse };
-    Ok(read(scan, Arc::clone(tablets), context.statement(reads), Visits::default()))
-}
-
 /// Splits off the part of a range that has the next rows. It takes no locks: concurrent writers
 /// maintain the index themselves.
 async fn next_part(
@@ -85,7 +69,7 @@ async fn next_part(
     let now = context.strong().await?.max(context.high_water().get());
     let reads = Reads::At(ReadAt::Exact(now));
     let wanted = (range.clone(), table.primary_key.clone(), Some(AT_ONCE));
-    let mut batches = rows_of(context, table, wanted, reads).await?;
+    let mut batches = context.scan_table(table, wanted, reads).await?;
     let (codec, mut count, mut last) = (codec::row_codec(table)?, 0, None);
     while let Some(batch) = batches.try_next().await? {
         count += batch.num_rows();
@@ -157,7 +141,7 @@ pub(super) async fn backfill(context: &mut StatementContext, index: u64) -> Resu
                     return Err(error.sql);
                 }
                 if let Some(at) = at {
-                    context.refresh(at).await?;
+                    context.catalog_cache().refresh(at).await?;
                 }
             }
         }
@@ -170,6 +154,7 @@ async fn fill_some(
     (rest, claims): (Option<KeyRange>, bool),
     age: &mut Option<Age>,
 ) -> Result<Option<KeyRange>, QueryError> {
+    context.reset_catalog();
     let snapshot = context.catalog();
     let index = snapshot.relation_by_id(index);
     let table = index.and_then(|index| snapshot.table_by_id(index.index?.table));
@@ -181,12 +166,13 @@ async fn fill_some(
     let (part, rest) = next_part(context, table, range).await?;
     let txn = context.begin_alone(*age);
     *age = Some(txn.age());
+    txn.reserve(&part).await?;
     match add_entries(context, &txn, (table, index), part, true).await {
         Ok(()) => {
             if claims {
                 claim(context, &*txn, index.id)?;
             }
-            context.commit_txn(&txn).await.map_err(|error: TxnError| QueryError::from(error))?;
+            context.commit_txn(&txn).await??;
             Ok(rest)
         }
         Err(error) => {

@@ -97,11 +97,9 @@ async fn take_up(resources: &Arc<Resources>) -> Result<(), SqlError> {
             continue;
         }
         let mut context = context_of(resources, index).await?;
-        if !take(&mut context, index).await? {
-            continue;
-        }
+        take(&mut context, index).await?;
         tracing::info!(index, "resuming an abandoned index backfill");
-        context.refresh(Timestamp::MIN).await?;
+        context.catalog_cache().refresh(Timestamp::MIN).await?;
         let over = [SqlState::UNIQUE_VIOLATION, SqlState::UNDEFINED_OBJECT];
         let built = build(&mut context, index, |error| over.contains(&error.sqlstate)).await;
         if let Err(error) = built {
@@ -122,15 +120,23 @@ async fn take(context: &mut StatementContext, index: u64) -> Result<bool, SqlErr
         return Ok(false);
     }
     claim(context, &*txn, index)?;
-    context.commit_txn(&txn).await.map_err(|error| txn_error(&error))?;
+    context.commit_txn(&txn).await?.map_err(|error| txn_error(&error))?;
     Ok(true)
 }
 
 /// A context in the database that has an index; in the default one if none has it.
 async fn context_of(resources: &Arc<Resources>, index: u64) -> Result<StatementContext, SqlError> {
     let default = resources.catalog.refresh(Timestamp::MIN).await?;
-    for id in default.databases().map(|own| own.id).collect::<Vec<_>>() {
-        if resources.catalog.of(id).refresh(Timestamp::MIN).await?.relation_by_id(index).is_some() {
+    for id in default.snapshot.databases().map(|own| own.id).collect::<Vec<_>>() {
+        if resources
+            .catalog
+            .of(id)
+            .refresh(Timestamp::MIN)
+            .await?
+            .snapshot
+            .relation_by_id(index)
+            .is_some()
+        {
             return StatementContext::in_database(resources, id);
         }
     }

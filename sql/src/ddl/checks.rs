@@ -9,6 +9,7 @@ use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::{CheckInfo, MAX_CHECKS, TableInfo, codec};
 use meridian_sql_parser::fold;
 use meridian_sql_parser::inspect::has_subquery;
+use meridian_sql_parser::walk::visit_expressions;
 use meridian_sql_types::{PgType, SqlError, SqlState};
 
 use super::{check_name, choose_name};
@@ -137,7 +138,7 @@ pub(super) fn check_boolean(
 /// `t_a_check`, if the condition is about one column; a number makes it unique.
 fn choose(table: &TableInfo, condition: &ast::Expr, taken: &mut BTreeSet<String>) -> String {
     let mut columns = BTreeSet::new();
-    let _: ControlFlow<()> = ast::visit_expressions(condition, |expr| {
+    let _: ControlFlow<()> = visit_expressions(condition, |expr| {
         let name = match expr {
             ast::Expr::Identifier(name) => Some(name),
             ast::Expr::CompoundIdentifier(path) => path.last(),

@@ -129,9 +129,7 @@ fn is_wider(from: PgType, to: PgType) -> bool {
 
 fn check_unused(scope: &Scope, table: &TableInfo, position: usize) -> Result<(), SqlError> {
     let column = &table.columns[position];
-    if let Some(view) =
-        scope.snapshot.views.iter().find(|view| view.uses(table.id, Some(column.id)))
-    {
+    if let Some(view) = scope.snapshot.views_using(table.id, Some(column.id)).first() {
         let detail =
             format!("rule _RETURN on view {} depends on column \"{}\"", view.name, column.name);
         return Err(SqlError::unsupported("cannot alter type of a column used by a view or rule")

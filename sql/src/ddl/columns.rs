@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::{ColumnInfo, OwnedBy, TableInfo};
+use meridian_sql_parser::walk::visit_expressions_mut;
 use meridian_sql_parser::{fold, parse_expression};
 use meridian_sql_types::row::key_type;
 use meridian_sql_types::{PgType, SqlError, SqlState};
@@ -307,7 +308,7 @@ pub(super) fn table_constraint(
 
 /// A default with object ids in place of the names of sequences, so that it survives their renaming.
 fn with_sequences(scope: &Scope, mut expr: ast::Expr) -> ast::Expr {
-    let _: ControlFlow<()> = ast::visit_expressions_mut(&mut expr, |expr| {
+    let _: ControlFlow<()> = visit_expressions_mut(&mut expr, |expr| {
         if let Some(sequence) = next_of(scope, None, expr)
             && let Ok(bound) = parse_expression(&sequence::next_of(sequence.id))
         {

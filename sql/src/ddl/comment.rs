@@ -10,12 +10,9 @@ use meridian_sql_catalog::{
 use meridian_sql_parser::fold;
 use meridian_sql_parser::statement::definition::Commented;
 use meridian_sql_types::{Notice, SqlError, SqlState};
-use meridian_truetime::Timestamp;
-use meridian_txn::Mode;
 
-use super::{ATTEMPTS, lock_rows, never_the_same, reference, refuse_system, transaction, view};
+use super::{lock_rows, lock_values, reference, refuse_system, transaction, view};
 use crate::context::StatementContext;
-use crate::error_mapping::txn_error;
 use crate::outcome::Outcome;
 use crate::plan::Scope;
 use crate::plan::scope::undefined_table;
@@ -38,34 +35,28 @@ pub(super) async fn comment(
 ) -> Result<Outcome, SqlError> {
     let done = || Ok(Outcome::Done { tag: "COMMENT".to_owned() });
     let txn = transaction(context)?;
-    context.refresh(Timestamp::MIN).await?;
-    for _ in 0..ATTEMPTS {
-        let scope = context.scope();
-        if let Commented::Database(name) = on
-            && *fold(name) != *scope.database
-        {
-            let message = format!("database \"{}\" does not exist", fold(name));
-            let notice = Notice::new(SqlState::INVALID_CATALOG_NAME, message);
-            context.notice(Notice { severity: "WARNING", ..notice });
-            return done();
-        }
-        let (subject, found) = subject(&scope, on)?;
-        drop(scope);
-        if let Some(found) = found
-            && !found.lock(context, &*txn).await?
-        {
-            continue;
-        }
-        // That of a schema stays to say that there is none: some have one by themselves.
-        let comment = if matches!(on, Commented::Schema(_)) {
-            Some(comment.unwrap_or_default())
-        } else {
-            comment.filter(|comment| !comment.is_empty())
-        };
-        set(context, &*txn, subject, comment)?;
+    let scope = context.scope();
+    if let Commented::Database(name) = on
+        && *fold(name) != *scope.database
+    {
+        let message = format!("database \"{}\" does not exist", fold(name));
+        let notice = Notice::new(SqlState::INVALID_CATALOG_NAME, message);
+        context.notice(Notice { severity: "WARNING", ..notice });
         return done();
     }
-    Err(never_the_same())
+    let (subject, found) = subject(&scope, on)?;
+    drop(scope);
+    if let Some(found) = found {
+        found.lock(context, &*txn).await?;
+    }
+    // That of a schema stays to say that there is none: some have one by themselves.
+    let comment = if matches!(on, Commented::Schema(_)) {
+        Some(comment.unwrap_or_default())
+    } else {
+        comment.filter(|comment| !comment.is_empty())
+    };
+    set(context, &*txn, subject, comment)?;
+    done()
 }
 
 /// What a statement is about, and the relation that it belongs to.
@@ -152,15 +143,12 @@ impl Found {
             return Ok(found);
         }
         // The index of a primary key has no entry of its own.
-        let keyed = scope.snapshot.tables.iter().find(|table| {
-            scope.snapshot.primary_key_name(table) == name.table()
-                && table.shown() == table.columns.len()
-                && !table.is_system()
-                && name.schema().map_or_else(
-                    || scope.search_path.contains(&table.schema),
-                    |schema| schema == table.schema,
-                )
-        });
+        let in_schema = |schema: &str| {
+            scope.snapshot.table_with_key(schema, name.table()).filter(|it| !it.is_system())
+        };
+        let keyed = name
+            .schema()
+            .map_or_else(|| scope.search_path.iter().find_map(|it| in_schema(it)), in_schema);
         match keyed {
             Some(table) => Ok(Self::KeyIndex(Arc::clone(table))),
             None => {
@@ -213,26 +201,18 @@ impl Found {
         })
     }
 
-    /// Locks its catalog row against a drop. Returns whether this gateway's catalog is current.
+    /// Locks its catalog row against a drop.
     pub(super) async fn lock(
         &self,
         context: &StatementContext,
         txn: &dyn Transaction,
-    ) -> Result<bool, SqlError> {
+    ) -> Result<(), SqlError> {
         match self {
             Self::Table(table) | Self::Index(table) | Self::KeyIndex(table) => {
                 lock_rows(context, txn, [table.as_ref()]).await
             }
             Self::View(view) => view::lock_views(context, txn, std::slice::from_ref(view)).await,
-            Self::Sequence(sequence) => {
-                let keys = sequence_rows(sequence)?.into_iter().map(|(key, _)| key).collect();
-                let there = txn.get(keys, Mode::Update, context.lock_wait()).await;
-                let there = there.map_err(|error| txn_error(&error))?.iter().all(Option::is_some);
-                if !there {
-                    context.refresh(txn.seen()).await?;
-                }
-                Ok(there)
-            }
+            Self::Sequence(sequence) => lock_values(context, txn, sequence_rows(sequence)?).await,
         }
     }
 }

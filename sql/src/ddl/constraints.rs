@@ -20,10 +20,7 @@ use super::foreign_keys::{self, NewReference, is_unique_on, rests_on};
 use super::index;
 use super::new_index::NewIndex;
 use super::rebuild::{Rebuild, rebuild};
-use super::{
-    change_table, check_name, checks, drop, layout, lock_rows, never_the_same, properties,
-    transaction,
-};
+use super::{change_table, check_name, checks, drop, layout, lock_rows, properties, transaction};
 use crate::context::StatementContext;
 
 /// Adds a constraint; the table's id then.
@@ -294,9 +291,7 @@ pub(super) async fn drop_of(
 ) -> Result<(), SqlError> {
     let txn = transaction(context)?;
     let Some(table) = context.catalog().table_by_id(table).cloned() else { return Ok(()) };
-    if !lock_rows(context, &*txn, [table.as_ref()]).await? {
-        return Err(never_the_same());
-    }
+    lock_rows(context, &*txn, [table.as_ref()]).await?;
     drop(context, &table, name, false, true).await.map(|_| ())
 }
 

@@ -6,17 +6,18 @@ use meridian_sql_catalog::{
     CatalogSnapshot, Interleaved, OnDelete, OwnedBy, SequenceInfo, TableInfo, codec, store,
 };
 use meridian_sql_types::{Notice, SqlError, SqlState};
-use meridian_truetime::Timestamp;
-use meridian_txn::{Mode, Mutation, PlacementChange, directory_key, directory_put, new_table};
+use meridian_txn::{
+    Mode, Mutation, PlacementChange, TxnError, directory_key, directory_put, new_table,
+};
 
 use super::alter::current;
 use super::columns::{Contents, check_defaults, columns};
 use super::options::TableOptions;
-use super::schema::new_name;
+use super::schema::creation_schema;
 use super::sequence::{self, NewSequence};
 use super::{
-    ATTEMPTS, change_table, checks, choose_name, column_type, constraints, foreign_keys, index,
-    lock_rows, never_the_same, new_id, properties, raise, temporary, transaction,
+    change_table, checks, choose_name, column_type, constraints, foreign_keys, index,
+    lock_free_name, lock_rows, new_id, properties, temporary, transaction,
 };
 use crate::context::StatementContext;
 use crate::error_mapping::txn_error;
@@ -43,13 +44,13 @@ impl Place {
         )
     }
 
-    /// Gives a new table its id and its root. False if it has to be tried again.
+    /// Gives a new table its id and its root.
     pub(super) async fn assign(
         &self,
         context: &mut StatementContext,
         txn: &dyn Transaction,
         table: &mut TableInfo,
-    ) -> Result<bool, SqlError> {
+    ) -> Result<(), SqlError> {
         match self {
             Self::Root(placement) => create_root(context, txn, table, placement).await,
             Self::Below(parent, on_delete) => {
@@ -80,7 +81,7 @@ pub(super) async fn create_table(
     let place = place(create)?;
     let txn = transaction(context)?;
     let (schema, name) =
-        new_name(context, &*txn, &temporary::name(&create.name, create.temporary)?).await?;
+        creation_schema(context, &*txn, &temporary::name(&create.name, create.temporary)?).await?;
     let scope = context.scope();
     let Contents { mut columns, primary_key, key_name, unique, sequences } =
         columns(&scope, create)?;
@@ -103,53 +104,38 @@ pub(super) async fn create_table(
     table.checks = checks::checks(&scope, create, &table)?;
     drop(scope);
     let sequences = own_sequences(context, &mut table, &sequences).await?;
-    for _ in 0..ATTEMPTS {
-        if matches!(place, Place::Below(..)) || taken(context, &table) {
-            // What is said of the parent has to hold now, and another gateway may have dropped what
-            // has the name.
-            context.refresh(Timestamp::MIN).await?;
-        }
-        if taken(context, &table) {
-            if create.if_not_exists {
-                let message = format!("relation \"{}\" already exists, skipping", table.name);
-                context.notice(Notice::new(SqlState::DUPLICATE_TABLE, message));
-                return done();
-            }
-            return Err(duplicate_relation(&table));
-        }
-        // From here on the name is locked, and other transactions that want it wait.
-        let name = txn.get(
-            vec![store::name_row_key(&table.schema, &table.name)?],
-            Mode::Update,
-            context.lock_wait(),
-        );
-        if name.await.map_err(|error| txn_error(&error))?.into_iter().flatten().next().is_some() {
-            context.refresh(txn.seen()).await?;
-            continue;
-        }
-        if place.assign(context, &*txn, &mut table).await? {
-            refer(context, &*txn, create, &mut table).await?;
-            for (key, row) in store::rows(&table)? {
-                txn.insert(key, row).map_err(|error| txn_error(&error))?;
-            }
-            context.change_catalog(|changes| changes.create(table.clone()));
-            properties::own(context, &*txn, table.id)?;
-            constraints::name_primary_key(context, &table, key_name)?;
-            column_type::record(context, &table, &create.columns).await?;
-            temporary::on_commit(context, &table, create.on_commit)?;
-            let placement = place.of_indexes(context, table.id).await?;
-            for new in &unique {
-                index::enter(context, &*txn, &table, new, &placement, true).await?;
-            }
-            refer_to_itself(context, &*txn, create, &table).await?;
-            for mut sequence in sequences {
-                sequence.owner = sequence.owner.map(|(_, column, kind)| (table.id, column, kind));
-                sequence::enter(context, &*txn, sequence).await?;
-            }
+    if !lock_free_name(context, &*txn, &table.schema, &table.name).await? {
+        if create.if_not_exists {
+            let message = format!("relation \"{}\" already exists, skipping", table.name);
+            context.notice(Notice::new(SqlState::DUPLICATE_TABLE, message));
             return done();
         }
+        return Err(duplicate_relation(&table));
     }
-    Err(never_the_same())
+    // Waiting for a parent comes before the first write, so that the statement can be planned again.
+    for new in foreign_keys::all(create) {
+        foreign_keys::lock_parent(context, &*txn, &new, &table).await?;
+    }
+    place.assign(context, &*txn, &mut table).await?;
+    refer(context, &*txn, create, &mut table).await?;
+    for (key, row) in store::rows(&table)? {
+        txn.insert(key, row).map_err(|error| txn_error(&error))?;
+    }
+    context.change_catalog(|changes| changes.create(table.clone()));
+    properties::own(context, &*txn, table.id)?;
+    constraints::name_primary_key(context, &table, key_name)?;
+    column_type::record(context, &table, &create.columns).await?;
+    temporary::on_commit(context, &table, create.on_commit)?;
+    let placement = place.of_indexes(context, table.id).await?;
+    for new in &unique {
+        index::enter(context, &*txn, &table, new, &placement, true).await?;
+    }
+    refer_to_itself(context, &*txn, create, &table).await?;
+    for mut sequence in sequences {
+        sequence.owner = sequence.owner.map(|(_, column, kind)| (table.id, column, kind));
+        sequence::enter(context, &*txn, sequence).await?;
+    }
+    done()
 }
 
 /// The sequences of a new table's columns, whose defaults call them.
@@ -174,16 +160,16 @@ async fn own_sequences(
     Ok(all)
 }
 
-/// Adds the foreign keys that refer to other tables, which hear of it.
+/// Adds the foreign keys that refer to other tables, whose catalog rows are locked.
 async fn refer(
     context: &mut StatementContext,
     txn: &dyn Transaction,
     create: &ast::CreateTable,
     table: &mut TableInfo,
 ) -> Result<(), SqlError> {
-    table.foreign_keys.clear();
     for new in foreign_keys::all(create) {
-        if let Some(parent) = foreign_keys::lock_parent(context, txn, &new, table).await? {
+        let parent = new.parent(&context.scope(), table)?;
+        if let Some(parent) = parent {
             new.add(context, table, &parent)?;
             change_table(context, txn, &parent, TableInfo::clone(&parent)).await?;
         }
@@ -231,10 +217,6 @@ fn place(create: &ast::CreateTable) -> Result<Place, SqlError> {
     }
 }
 
-fn taken(context: &StatementContext, table: &TableInfo) -> bool {
-    context.catalog().is_taken(&table.schema, &table.name)
-}
-
 pub(super) fn duplicate_relation(table: &TableInfo) -> SqlError {
     let message = format!("relation \"{}\" already exists", table.name);
     SqlError::new(SqlState::DUPLICATE_TABLE, message)
@@ -246,7 +228,7 @@ pub(super) async fn create_root(
     txn: &dyn Transaction,
     table: &mut TableInfo,
     placement: &PlacementChange,
-) -> Result<bool, SqlError> {
+) -> Result<(), SqlError> {
     let planned = context.tablets().plan_tablet(codec::root_key(table), placement.clone());
     let tablet = planned.await.map_err(|error| txn_error(&error))?;
     if context.has_leaders() {
@@ -254,7 +236,7 @@ pub(super) async fn create_root(
         let planned = txn.get(key, Mode::Update, context.lock_wait()).await;
         if planned.map_err(|error| txn_error(&error))?.into_iter().flatten().next().is_none() {
             // It took so long that the plan was given up.
-            return Ok(false);
+            return Err(txn_error(&TxnError::Conflict));
         }
     }
     if let Mutation::Put { key, value } = directory_put(&tablet).map_err(|e| txn_error(&e))? {
@@ -262,29 +244,23 @@ pub(super) async fn create_root(
     }
     table.id = new_table(tablet.id);
     table.root = table.id;
-    Ok(true)
+    Ok(())
 }
 
-/// Places a table below another, and has all above it know that something was added below them. False if
-/// they have changed meanwhile.
+/// Places a table below another.
 async fn create_below(
     context: &mut StatementContext,
     txn: &dyn Transaction,
     table: &mut TableInfo,
     (parent, on_delete): (&TableReference, OnDelete),
-) -> Result<bool, SqlError> {
+) -> Result<(), SqlError> {
     let scope = context.scope();
     let parent = parent_table(&scope, parent)?;
     temporary::check_reference(table, &parent)?;
     let above = below(&scope.snapshot, table, &parent, on_delete)?;
-    if !lock_rows(context, txn, &above).await? {
-        return Ok(false);
-    }
+    lock_rows(context, txn, &above).await?;
     table.id = new_id(context).await?;
-    for ancestor in &above {
-        raise(context, txn, ancestor)?;
-    }
-    Ok(true)
+    Ok(())
 }
 
 /// The table to be interleaved in.

@@ -5,17 +5,16 @@ use meridian_sql_parser::parameters::parameter_count;
 use meridian_sql_parser::statement::definition::{NewTable, TableAs};
 use meridian_sql_parser::{fold, parse_one, quote_identifier};
 use meridian_sql_types::{ColumnDescription, Notice, SqlError, SqlState};
-use meridian_truetime::Timestamp;
 
 use super::create::create_table;
-use super::schema::new_name;
+use super::schema::creation_schema;
 use super::{temporary, transaction};
 use crate::admin::cluster_call;
 use crate::context::StatementContext;
 use crate::dml;
-use crate::error_mapping::catalog_may_lag;
+
 use crate::outcome::Outcome;
-use crate::plan::{Inference, Scope, describe_query};
+use crate::plan::{Inference, describe_query};
 
 pub(super) async fn create_table_as(
     context: &mut StatementContext,
@@ -24,17 +23,14 @@ pub(super) async fn create_table_as(
     let done = |tag: String| Ok(Outcome::Done { tag });
     let txn = transaction(context)?;
     let (schema, name) =
-        new_name(context, &*txn, &temporary::name(&new.name, new.temporary)?).await?;
-    if new.if_not_exists {
-        context.refresh(Timestamp::MIN).await?;
-        if context.catalog().is_taken(&schema, &name) {
-            let message = format!("relation \"{name}\" already exists, skipping");
-            context.notice(Notice::new(SqlState::DUPLICATE_TABLE, message));
-            return done("CREATE TABLE AS".to_owned());
-        }
+        creation_schema(context, &*txn, &temporary::name(&new.name, new.temporary)?).await?;
+    if new.if_not_exists && context.catalog().is_taken(&schema, &name) {
+        let message = format!("relation \"{name}\" already exists, skipping");
+        context.notice(Notice::new(SqlState::DUPLICATE_TABLE, message));
+        return done("CREATE TABLE AS".to_owned());
     }
     let table = format!("{}.{}", quote_identifier(&schema), quote_identifier(&name));
-    let columns = columns(context, new, query).await?;
+    let columns = columns(context, new, query)?;
     let create = parse_one(&format!("CREATE TABLE {table} ({})", columns.join(", ")))?;
     let Some(ast::Statement::CreateTable(create)) = create.ast().map(AsRef::as_ref) else {
         return Err(SqlError::internal("no table to create"));
@@ -52,7 +48,7 @@ pub(super) async fn create_table_as(
 }
 
 /// The columns as a statement defines them.
-async fn columns(
+fn columns(
     context: &StatementContext,
     new: &NewTable,
     query: &ast::Query,
@@ -60,22 +56,10 @@ async fn columns(
     if parameter_count(query)? > 0 {
         return Err(SqlError::new(SqlState::UNDEFINED_PARAMETER, "there is no parameter $1"));
     }
-    let describe = |scope: &Scope| {
-        let mut inference = Inference::new(Vec::new());
-        match cluster_call(query) {
-            Some(call) => call.describe(scope, &mut inference),
-            None => describe_query(scope, None, query, &mut inference),
-        }
-    };
-    let scope = context.scope();
-    let answered = match describe(&scope) {
-        Err(error)
-            if catalog_may_lag(&error)
-                && context.refresh_if_older(scope.snapshot.version).await? =>
-        {
-            describe(&context.scope())?
-        }
-        described => described?,
+    let (scope, mut inference) = (context.scope(), Inference::new(Vec::new()));
+    let answered = match cluster_call(query) {
+        Some(call) => call.describe(&scope, &mut inference)?,
+        None => describe_query(&scope, None, query, &mut inference)?,
     };
     if new.columns.len() > answered.len() {
         return Err(SqlError::syntax("too many column names were specified"));
@@ -83,7 +67,7 @@ async fn columns(
     let (mut given, snapshot) = (new.columns.iter().map(fold), context.catalog());
     let column = |column: &ColumnDescription| {
         let name = given.next().unwrap_or_else(|| column.name.clone());
-        let table = snapshot.tables.iter().find(|table| Some(table.oid()) == column.table_oid);
+        let table = column.table_oid.and_then(|oid| snapshot.relation_by_oid(oid));
         let declared = table.zip(column.column_number).and_then(|(table, number)| {
             snapshot.column_type(table.id, table.columns.get(usize::try_from(number - 1).ok()?)?.id)
         });

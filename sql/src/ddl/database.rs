@@ -27,7 +27,10 @@ fn missing(name: &str) -> SqlError {
 
 /// The id of the database with this name.
 pub(super) fn named(context: &StatementContext, name: &str) -> Result<u64, SqlError> {
-    let created = context.catalog().databases().find(|own| own.name == name).map(|own| own.id);
+    let created = match context.catalog().property(&PropertyKey::database(name)) {
+        Some(Property::Database(own)) => Some(own.id),
+        _ => None,
+    };
     created
         .or_else(|| context.is_default_database(name).then_some(DEFAULT_DATABASE))
         .ok_or_else(|| missing(name))
@@ -42,7 +45,12 @@ pub(super) async fn lock_own(
     if id == DEFAULT_DATABASE {
         return Ok(None);
     }
-    let known = context.catalog().databases().find(|own| own.id == id).map(|own| own.name.clone());
+    let known = context
+        .catalog()
+        .unrecorded()
+        .databases()
+        .find(|own| own.id == id)
+        .map(|own| own.name.clone());
     let name = known.unwrap_or_else(|| context.scope().database.to_string());
     match properties::lock(context, &*transaction(context)?, &PropertyKey::database(&name), mode)
         .await?
@@ -111,12 +119,14 @@ pub(super) async fn remove(context: &mut StatementContext, name: &str) -> Result
     if id == DEFAULT_DATABASE {
         return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, "cannot drop the default database"));
     }
+    // This confirms the lookups, which the drop is about to invalidate.
+    context.finish().await?;
     let mut within = StatementContext::in_database(context.resources(), id)?;
     within.refresh(context.high_water().get()).await?;
     Box::pin(run_alone(&mut within, &mut Task::DropDatabase)).await?;
     context.resources().catalog.forget(id);
     context.high_water().raise(within.high_water().get());
-    context.refresh(context.high_water().get()).await.map(|_| ())
+    context.catalog_cache().including(context.high_water().get()).await.map(|_| ())
 }
 
 /// Removes the context's own database, with all that is in it.
@@ -126,7 +136,7 @@ pub(super) async fn remove_own(context: &mut StatementContext) -> Result<(), Sql
     let snapshot = context.refresh(txn.seen()).await?;
     let tables: Vec<_> = snapshot.relations().filter(|table| !table.is_system()).cloned().collect();
     drop::take_away(context, &*txn, &snapshot, &tables).await?;
-    sequence::take_away(context, &*txn, &snapshot.sequences)?;
+    sequence::take_away(context, &*txn, snapshot.sequences())?;
     let at = ReadAt::Strong { min: txn.seen(), began: context.tablets().now().latest };
     let range = KeyRange::prefix(store::database::prefix(own.id));
     for row in read_rows(&**context.tablets(), range, at).await?.1 {

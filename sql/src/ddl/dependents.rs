@@ -14,6 +14,7 @@ use meridian_sql_catalog::{
     CatalogSnapshot, FunctionInfo, PUBLIC, ProcedureInfo, SequenceInfo, TableInfo, TypeInfo,
     ViewInfo,
 };
+use meridian_sql_parser::walk::visit_expressions;
 use meridian_sql_parser::{parse_expression, parse_query};
 use meridian_sql_types::{Notice, SqlError, SqlState};
 
@@ -23,7 +24,7 @@ use crate::dml::next_of;
 use crate::plan::Scope;
 
 /// Something that others may depend on.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) enum Thing {
     Schema(String),
     Table(Arc<TableInfo>),
@@ -114,37 +115,16 @@ impl Thing {
     /// What depends on it right away.
     fn dependents(&self, scope: &Scope) -> Vec<Self> {
         let snapshot = &scope.snapshot;
-        let views = |relation, column| {
-            let views = snapshot.views.iter().filter(move |view| view.uses(relation, column));
-            views.cloned().map(Self::View)
-        };
+        let views =
+            |relation, column| snapshot.views_using(relation, column).into_iter().map(Self::View);
         let keys = |table: u64| {
             let keys = snapshot.references_to(table);
             keys.map(|(other, key)| (Self::Key(Arc::clone(other), key.name.clone()), key))
         };
         match self {
             Self::Schema(name) => {
-                let tables = snapshot.tables.iter().filter(|table| table.schema == *name);
-                let views = snapshot.views.iter().filter(|view| view.schema == *name);
-                let sequences = snapshot.sequences.iter().filter(|own| own.schema == *name);
-                let tables = tables.cloned().map(Self::Table);
-                let views = views.cloned().map(Self::View);
-                let id = snapshot.schema(name);
-                let types =
-                    snapshot.types().filter(|own| Some(own.schema) == id).cloned().map(Self::Type);
-                let functions = snapshot
-                    .functions()
-                    .filter(|own| Some(own.schema) == id)
-                    .cloned()
-                    .map(Self::Function);
-                let procedures = snapshot
-                    .procedures()
-                    .values()
-                    .filter(|_| name == PUBLIC)
-                    .cloned()
-                    .map(Self::Procedure);
-                let relations = tables.chain(views).chain(sequences.cloned().map(Self::Sequence));
-                relations.chain(types).chain(functions).chain(procedures).collect()
+                let name = name.clone();
+                snapshot.search(move |all| in_schema(all, &name))
             }
             Self::Table(table) => {
                 let children = snapshot.children(table.id).cloned().map(Self::Table);
@@ -169,11 +149,31 @@ impl Thing {
             }
             Self::View(view) => views(view.id, None).collect(),
             Self::Sequence(sequence) => defaults_with(scope, sequence),
-            Self::Type(own) => users_of_type(snapshot, own.id),
-            Self::Function(own) => views_calling(snapshot, own).cloned().map(Self::View).collect(),
+            &Self::Type(TypeInfo { id, .. }) => snapshot.search(move |all| users_of_type(all, id)),
+            Self::Function(own) => {
+                let own = own.clone();
+                snapshot
+                    .search(move |all| views_calling(all, &own).cloned().map(Self::View).collect())
+            }
             Self::Key(..) | Self::Default(..) | Self::Procedure(_) => Vec::new(),
         }
     }
+}
+
+/// The objects of a schema.
+pub(super) fn in_schema(snapshot: &CatalogSnapshot, name: &str) -> Vec<Thing> {
+    let (id, (tables, sequences, views)) = (snapshot.schema(name), snapshot.relations_in(name));
+    let mut all: Vec<_> = tables.into_iter().map(Thing::Table).collect();
+    all.extend(views.into_iter().map(Thing::View));
+    all.extend(sequences.into_iter().map(Thing::Sequence));
+    all.extend(snapshot.types().filter(|it| Some(it.schema) == id).cloned().map(Thing::Type));
+    all.extend(
+        snapshot.functions().filter(|it| Some(it.schema) == id).cloned().map(Thing::Function),
+    );
+    all.extend(
+        snapshot.procedures().values().filter(|_| name == PUBLIC).cloned().map(Thing::Procedure),
+    );
+    all
 }
 
 /// The indexes of a table that have that column.
@@ -202,7 +202,7 @@ pub(super) fn views_naming_type(
     snapshot: &CatalogSnapshot,
     id: u64,
 ) -> impl Iterator<Item = &Arc<ViewInfo>> {
-    snapshot.views.iter().filter(move |view| {
+    snapshot.views().iter().filter(move |view| {
         parse_query(&view.query)
             .is_ok_and(|query| types_in(snapshot, &view.search_path, &query).contains(&id))
     })
@@ -212,7 +212,7 @@ fn views_calling<'s>(
     snapshot: &'s CatalogSnapshot,
     function: &'s FunctionInfo,
 ) -> impl Iterator<Item = &'s Arc<ViewInfo>> {
-    snapshot.views.iter().filter(|view| {
+    snapshot.views().iter().filter(|view| {
         parse_query(&view.query).is_ok_and(|query| {
             functions_in(snapshot, &view.search_path, &query).contains(&function.routine.id)
         })
@@ -225,7 +225,7 @@ fn users_of_type(snapshot: &CatalogSnapshot, id: u64) -> Vec<Thing> {
         parse_expression(text).is_ok_and(|expr| types_in(snapshot, &[], &expr).contains(&id))
     };
     let mut found: Vec<_> = views_naming_type(snapshot, id).cloned().map(Thing::View).collect();
-    for table in &snapshot.tables {
+    for table in snapshot.tables() {
         for column in &table.columns {
             let has_it = snapshot.column_type(table.id, column.id).is_some_and(|own| own.id == id);
             if has_it || snapshot.generation(table.id, column.id).is_some_and(names_it) {
@@ -240,21 +240,29 @@ fn users_of_type(snapshot: &CatalogSnapshot, id: u64) -> Vec<Thing> {
     let computes = |index: &&Arc<TableInfo>| {
         snapshot.computed(index.id).into_iter().flat_map(of_index).any(names_it)
     };
-    found.extend(snapshot.indexes.iter().filter(computes).cloned().map(Thing::Table));
+    found.extend(snapshot.indexes().iter().filter(computes).cloned().map(Thing::Table));
     found
 }
 
 /// The defaults that take numbers of a sequence.
 fn defaults_with(scope: &Scope, sequence: &SequenceInfo) -> Vec<Thing> {
     let mut found = Vec::new();
-    for table in &scope.snapshot.tables {
+    let names = [sequence.oid().to_string(), sequence.name.to_lowercase()];
+    let candidates: Vec<_> = scope.snapshot.search(move |all| {
+        let may_call = |table: &&Arc<TableInfo>| {
+            let mut defaults =
+                table.columns.iter().filter_map(|it| Some(it.default.as_ref()?.to_lowercase()));
+            defaults.any(|text| names.iter().any(|name| text.contains(name)))
+        };
+        all.tables().iter().filter(may_call).cloned().collect()
+    });
+    for table in &candidates {
         let calls = |default: &String| {
             let calls = |expr: &ast::Expr| match next_of(scope, Some(&table.schema), expr) {
                 Some(found) if found.id == sequence.id => ControlFlow::Break(()),
                 _ => ControlFlow::Continue(()),
             };
-            parse_expression(default)
-                .is_ok_and(|expr| ast::visit_expressions(&expr, calls).is_break())
+            parse_expression(default).is_ok_and(|expr| visit_expressions(&expr, calls).is_break())
         };
         let columns = table.columns.iter();
         let columns = columns.filter(|column| column.default.as_ref().is_some_and(calls));

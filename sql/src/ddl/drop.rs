@@ -11,9 +11,8 @@ use meridian_txn::{directory_key, first_tablet, table_range};
 use super::dependents::{Dependents, Thing};
 use super::index::drop_index;
 use super::{
-    ATTEMPTS, alter, analyze, backfill_recovery, change_table, function, is_missing, lock_rows,
-    never_the_same, procedure, properties, reference, refresh, refuse_system, schema, sequence,
-    transaction, user_types, view,
+    alter, analyze, backfill_recovery, change_table, function, is_missing, lock_rows, procedure,
+    properties, reference, refuse_system, schema, sequence, transaction, user_types, view,
 };
 use crate::context::StatementContext;
 use crate::error_mapping::{own_writes_error, txn_error};
@@ -39,42 +38,17 @@ pub(super) async fn drop(
         _ => return Err(SqlError::unsupported(format!("DROP {object_type} is not supported"))),
     };
     let txn = transaction(context)?;
-    let mut fresh = false;
-    for _ in 0..ATTEMPTS {
-        let found = named(&context.scope(), kind, names, *if_exists);
-        let (named, missing) = match found {
-            // Another gateway may have made it.
-            Err(_) if !fresh => {
-                refresh(context, &mut fresh).await?;
-                continue;
-            }
-            found => found?,
-        };
-        if !(missing.is_empty() || fresh) {
-            refresh(context, &mut fresh).await?;
-            continue;
-        }
-        let version = context.catalog().version;
-        let all = Dependents::of(&context.scope(), named);
-        if !(*cascade || all.is_empty()) {
-            if !fresh {
-                // Another gateway may have dropped them.
-                refresh(context, &mut fresh).await?;
-                continue;
-            }
-            return Err(all.refuse());
-        }
-        if !lock(context, &*txn, &all, version).await? {
-            fresh = true;
-            continue;
-        }
-        take_all(context, &*txn, &all).await?;
-        for notice in missing.into_iter().chain(all.notice()) {
-            context.notice(notice);
-        }
-        return Ok(Outcome::Done { tag: format!("DROP {}", kind.to_uppercase()) });
+    let (named, missing) = named(&context.scope(), kind, names, *if_exists)?;
+    let all = Dependents::of(&context.scope(), named);
+    if !(*cascade || all.is_empty()) {
+        return Err(all.refuse());
     }
-    Err(never_the_same())
+    lock(context, &*txn, &all).await?;
+    take_all(context, &*txn, &all).await?;
+    for notice in missing.into_iter().chain(all.notice()) {
+        context.notice(notice);
+    }
+    Ok(Outcome::Done { tag: format!("DROP {}", kind.to_uppercase()) })
 }
 
 /// What the names stand for, all of which exists; what needn't is left out, with a notice.
@@ -150,14 +124,12 @@ fn tables_of(snapshot: &CatalogSnapshot, all: &Dependents) -> Vec<Arc<TableInfo>
     tables
 }
 
-/// Locks what is to go, so that nothing more will depend on it; whether it is all as the catalog of that version
-/// has it.
+/// Locks the catalog rows of all that is dropped or changed.
 pub(super) async fn lock(
     context: &mut StatementContext,
     txn: &dyn Transaction,
     all: &Dependents,
-    version: u64,
-) -> Result<bool, SqlError> {
+) -> Result<(), SqlError> {
     let schemas: Vec<String> = all
         .all()
         .filter_map(|thing| match thing {
@@ -166,18 +138,15 @@ pub(super) async fn lock(
         })
         .collect();
     let views: Vec<_> = all.views().cloned().collect();
-    let mut tables = tables_of(&context.catalog(), all);
-    tables.extend(view::tables_of(context, &views, &tables));
+    let tables = tables_of(&context.catalog(), all);
+
     let changed = all.changed();
     let changed = changed.iter().map(|(table, _)| table.as_ref());
     let changed = changed.filter(|table| !tables.iter().any(|other| other.id == table.id));
     let rows = tables.iter().map(AsRef::as_ref).chain(changed);
-    if !(schema::lock(context, txn, &schemas, meridian_txn::Mode::Update).await?
-        && lock_rows(context, txn, rows).await?
-        && view::lock_views(context, txn, &views).await?)
-    {
-        return Ok(false);
-    }
+    schema::lock(context, txn, &schemas, meridian_txn::Mode::Update).await?;
+    lock_rows(context, txn, rows).await?;
+    view::lock_views(context, txn, &views).await?;
     let keys: Vec<_> = all
         .all()
         .filter_map(|thing| match thing {
@@ -189,12 +158,7 @@ pub(super) async fn lock(
     for key in &keys {
         properties::lock(context, txn, key, meridian_txn::Mode::Update).await?;
     }
-    // Tables say by their versions that something depends on them.
-    let silent = !keys.is_empty()
-        || !schemas.is_empty()
-        || !views.is_empty()
-        || all.sequences().next().is_some();
-    Ok(!silent || context.refresh(txn.seen()).await?.version == version)
+    Ok(())
 }
 
 /// Takes away what is locked.
@@ -208,7 +172,7 @@ pub(super) async fn take_all(
     for (old, new) in all.changed() {
         change_table(context, txn, &old, new).await?;
     }
-    view::take_away(context, txn, &all.views().cloned().collect::<Vec<_>>(), &tables).await?;
+    view::take_away(context, txn, &all.views().cloned().collect::<Vec<_>>()).await?;
     take_away(context, txn, &snapshot, &tables).await?;
     let sequences: Vec<_> = all.sequences().cloned().collect();
     sequence::take_away(context, txn, &sequences)?;
@@ -216,9 +180,7 @@ pub(super) async fn take_all(
         // It may have gone with another column.
         let table = alter::current(context, table)?;
         let Some(at) = table.positions_of(&[column]).next() else { continue };
-        if !lock_rows(context, txn, [table.as_ref()]).await? {
-            return Err(never_the_same());
-        }
+        lock_rows(context, txn, [table.as_ref()]).await?;
         let name = ast::Ident::with_quote('"', &table.columns[at].name);
         Box::pin(alter::drop_column(context, table.id, &name, false, true)).await?;
     }

@@ -14,10 +14,7 @@ use meridian_sql_types::row::key_type;
 use meridian_sql_types::{PgType, SqlError, SqlState};
 
 use super::columns::deferral;
-use super::{
-    ATTEMPTS, check_name, choose_name, lock_rows, never_the_same, properties, reference, refresh,
-    temporary, transaction,
-};
+use super::{check_name, choose_name, lock_rows, properties, reference, temporary, transaction};
 use crate::context::StatementContext;
 use crate::plan::Scope;
 use crate::tablets::Transaction;
@@ -244,21 +241,9 @@ pub(super) async fn lock_parent(
     new: &NewReference<'_>,
     own: &TableInfo,
 ) -> Result<Option<Arc<TableInfo>>, SqlError> {
-    let mut fresh = false;
-    for _ in 0..ATTEMPTS {
-        let parent = match new.parent(&context.scope(), own) {
-            Err(_) if !fresh => {
-                refresh(context, &mut fresh).await?;
-                continue;
-            }
-            parent => parent?,
-        };
-        let Some(parent) = parent else { return Ok(None) };
-        if lock_rows(context, txn, [parent.as_ref()]).await? {
-            return Ok(Some(parent));
-        }
-    }
-    Err(never_the_same())
+    let parent = new.parent(&context.scope(), own)?;
+    lock_rows(context, txn, parent.as_deref()).await?;
+    Ok(parent)
 }
 
 fn same(key: &[u32], columns: &[u32]) -> bool {

@@ -8,7 +8,7 @@ use meridian_txn::Mode;
 
 use super::procedure::describe;
 use super::schema::creation_schema;
-use super::{never_the_same, new_id, properties, transaction};
+use super::{new_id, properties, transaction};
 use crate::context::StatementContext;
 use crate::plan::Scope;
 use crate::plpgsql::read_function;
@@ -38,7 +38,7 @@ pub(super) async fn create(
     }
     let mut function = FunctionInfo {
         routine: describe(&scope, name, &new.arguments, &new.body)?,
-        schema: scope.snapshot.schema(&schema).ok_or_else(never_the_same)?,
+        schema: scope.snapshot.schema(&schema).ok_or_else(|| super::schema::missing(&schema))?,
         returns: scope.routine_type(&new.returns)?.without_modifier(),
         traits: new.traits,
     };

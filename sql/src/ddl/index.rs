@@ -30,14 +30,14 @@ use meridian_sql_catalog::{
 };
 
 use meridian_sql_types::{Notice, SqlError, SqlState};
-use meridian_txn::{Mode, PlacementChange, table_range};
+use meridian_txn::{PlacementChange, table_range};
 
 use super::backfill::add_entries;
 use super::foreign_keys::rests_on;
 use super::new_index::NewIndex;
 use super::{
-    ATTEMPTS, Task, backfill_recovery, change_table, create, drop, layout, lock_rows,
-    never_the_same, new_id, properties, reference, refresh, refuse_system, run_alone, transaction,
+    Task, backfill_recovery, change_table, create, drop, layout, lock_free_name, lock_rows, new_id,
+    properties, reference, refuse_system, run_alone, transaction,
 };
 use crate::context::StatementContext;
 use crate::plan::compiled::stored;
@@ -75,51 +75,39 @@ pub(super) async fn create_index(
         context.check_outside("CREATE INDEX CONCURRENTLY")?;
     }
     let txn = transaction(context)?;
-    let mut fresh = false;
-    for _ in 0..ATTEMPTS {
-        let name = reference(&create.table_name)?;
-        let Some(table) = context.scope().table_named(&name) else {
-            if fresh {
-                context.scope().resolve(&name)?;
-                let message = format!("cannot create index on relation \"{}\"", name.table());
-                return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
-                    .detail("This operation is not supported for views."));
-            }
-            refresh(context, &mut fresh).await?;
-            continue;
-        };
-        refuse_system(&table)?;
-        if !lock_rows(context, &*txn, [table.as_ref()]).await? {
-            fresh = true;
-            continue;
-        }
-        let new = NewIndex::read(&context.scope(), create, &table)?;
-        if let Some(name) = new.name.as_ref().filter(|_| create.if_not_exists)
-            && context.catalog().is_taken(&table.schema, name)
-        {
-            let message = format!("relation \"{name}\" already exists, skipping");
-            context.notice(Notice::new(SqlState::DUPLICATE_TABLE, message));
-            return done();
-        }
-        // From here on, tablets refuse writes that were planned without the index.
-        change_table(context, &*txn, &table, TableInfo::clone(&table)).await?;
-        let placement = placement(context, &table).await?;
-        let index =
-            Arc::new(enter(context, &*txn, &table, &new, &placement, made.is_none()).await?);
-        match &mut made {
-            Some(made) => {
-                backfill_recovery::claim(context, &*txn, index.id)?;
-                **made = Some(index.id);
-            }
-            None => {
-                let added =
-                    add_entries(context, &txn, (&table, &index), whole_table(&table), false).await;
-                added.map_err(|error| error.sql)?;
-            }
-        }
+    let name = reference(&create.table_name)?;
+    let Some(table) = context.scope().table_named(&name) else {
+        context.scope().resolve(&name)?;
+        let message = format!("cannot create index on relation \"{}\"", name.table());
+        return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
+            .detail("This operation is not supported for views."));
+    };
+    refuse_system(&table)?;
+    lock_rows(context, &*txn, [table.as_ref()]).await?;
+    let new = NewIndex::read(&context.scope(), create, &table)?;
+    if let Some(name) = new.name.as_ref().filter(|_| create.if_not_exists)
+        && context.catalog().is_taken(&table.schema, name)
+    {
+        let message = format!("relation \"{name}\" already exists, skipping");
+        context.notice(Notice::new(SqlState::DUPLICATE_TABLE, message));
         return done();
     }
-    Err(never_the_same())
+    // From here on, tablets refuse writes that were planned without the index.
+    change_table(context, &*txn, &table, TableInfo::clone(&table)).await?;
+    let placement = placement(context, &table).await?;
+    let index = Arc::new(enter(context, &*txn, &table, &new, &placement, made.is_none()).await?);
+    match &mut made {
+        Some(made) => {
+            backfill_recovery::claim(context, &*txn, index.id)?;
+            **made = Some(index.id);
+        }
+        None => {
+            let added =
+                add_entries(context, &txn, (&table, &index), whole_table(&table), false).await;
+            added.map_err(|error| error.sql)?;
+        }
+    }
+    done()
 }
 
 /// An index lies where its table does, unless it is told otherwise.
@@ -148,82 +136,63 @@ pub(super) async fn enter(
     placement: &PlacementChange,
     ready: bool,
 ) -> Result<TableInfo, SqlError> {
-    let mut fresh = false;
-    for _ in 0..ATTEMPTS {
-        let snapshot = context.catalog();
-        let name = new.name.clone().unwrap_or_else(|| new.choose_name(&snapshot, table));
-        let mut index = new.describe(table, name, ready)?;
-        if snapshot.is_taken(&index.schema, &index.name) {
-            if fresh {
-                return Err(create::duplicate_relation(&index));
-            }
-            refresh(context, &mut fresh).await?;
-            continue;
-        }
-        let name = txn.get(
-            vec![store::name_row_key(&index.schema, &index.name)?],
-            Mode::Update,
-            context.lock_wait(),
-        );
-        if name.await.map_err(|error| txn_error(&error))?.into_iter().flatten().next().is_some() {
-            context.refresh(txn.seen()).await?;
-            continue;
-        }
-        let restored = layout::take_parent(context, table, &index.name)?;
-        match new.parent.as_ref().or(restored.as_ref()) {
-            None => {
-                if !create::create_root(context, txn, &mut index, placement).await? {
-                    continue;
-                }
-            }
-            Some(parent) => {
-                let scope = context.scope();
-                let parent = create::parent_table(&scope, parent)?;
-                let mut above = snapshot.ancestors(table).map(AsRef::as_ref).chain([table]);
-                if !above.any(|other| other.id == parent.id) {
-                    let message = format!(
-                        "index \"{}\" cannot be interleaved in \"{}\"",
-                        index.name, parent.name
-                    );
-                    return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message)
-                        .detail(format!("\"{}\" isn't interleaved in that.", table.name)));
-                }
-                let key = &parent.primary_key;
-                let own = table.primary_key.iter().zip(&new.columns).take(key.len());
-                let begins = new.columns.len() >= key.len()
-                    && own.clone().all(|(own, (at, descending))| own == at && !descending);
-                if !begins {
-                    let message = format!(
-                        "index \"{}\" must begin with the key of \"{}\"",
-                        index.name, parent.name
-                    );
-                    return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message)
-                        .detail("Its entries are stored with the rows of that table."));
-                }
-                create::below(&snapshot, &mut index, &parent, OnDelete::NoAction)?;
-                index.id = new_id(context).await?;
-            }
-        }
-        for (key, row) in store::rows(&index)? {
-            txn.insert(key, row).map_err(|error| txn_error(&error))?;
-        }
-        context.change_catalog(|changes| changes.create(index.clone()));
-        if let Some(deferred) = new.deferral {
-            properties::set(context, txn, Subject::key(index.id), Property::Deferrable(deferred))?;
-        }
-        if new.computed != ComputedIndex::default() {
-            properties::set(
-                context,
-                txn,
-                Subject::relation(index.id),
-                Property::Computed(new.computed.clone()),
-            )?;
-            // A write must not be the first to find that the expressions cannot be compiled.
-            stored::entries(&context.scope(), &Arc::new(table.clone()), &Arc::new(index.clone()))?;
-        }
-        return Ok(index);
+    let snapshot = context.catalog();
+    let name = new.name.clone().unwrap_or_else(|| new.choose_name(&snapshot, table));
+    let mut index = new.describe(table, name, ready)?;
+    if !lock_free_name(context, txn, &index.schema, &index.name).await? {
+        return Err(create::duplicate_relation(&index));
     }
-    Err(never_the_same())
+    let restored = layout::take_parent(context, table, &index.name)?;
+    match new.parent.as_ref().or(restored.as_ref()) {
+        None => {
+            create::create_root(context, txn, &mut index, placement).await?;
+        }
+        Some(parent) => {
+            let scope = context.scope();
+            let parent = create::parent_table(&scope, parent)?;
+            let mut above = snapshot.ancestors(table).map(AsRef::as_ref).chain([table]);
+            if !above.any(|other| other.id == parent.id) {
+                let message = format!(
+                    "index \"{}\" cannot be interleaved in \"{}\"",
+                    index.name, parent.name
+                );
+                return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message)
+                    .detail(format!("\"{}\" isn't interleaved in that.", table.name)));
+            }
+            let key = &parent.primary_key;
+            let own = table.primary_key.iter().zip(&new.columns).take(key.len());
+            let begins = new.columns.len() >= key.len()
+                && own.clone().all(|(own, (at, descending))| own == at && !descending);
+            if !begins {
+                let message = format!(
+                    "index \"{}\" must begin with the key of \"{}\"",
+                    index.name, parent.name
+                );
+                return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message)
+                    .detail("Its entries are stored with the rows of that table."));
+            }
+            create::below(&snapshot, &mut index, &parent, OnDelete::NoAction)?;
+            index.id = new_id(context).await?;
+        }
+    }
+    for (key, row) in store::rows(&index)? {
+        txn.insert(key, row).map_err(|error| txn_error(&error))?;
+    }
+    context.change_catalog(|changes| changes.create(index.clone()));
+    if let Some(deferred) = new.deferral {
+        properties::set(context, txn, Subject::key(index.id), Property::Deferrable(deferred))?;
+    }
+    if new.computed != ComputedIndex::default() {
+        properties::set(
+            context,
+            txn,
+            Subject::relation(index.id),
+            Property::Computed(new.computed.clone()),
+        )?;
+        // A write must not be the first to find that the expressions cannot be compiled.
+        stored::entries(&context.scope(), &Arc::new(table.clone()), &Arc::new(index.clone()))?;
+    }
+    Ok(index)
 }
 
 /// An index that was filled: queries may use it.
@@ -232,24 +201,19 @@ pub(super) async fn finish(
     index: u64,
 ) -> Result<Outcome, SqlError> {
     let txn = transaction(context)?;
-    for _ in 0..ATTEMPTS {
-        let Some(found) = context.catalog().relation_by_id(index).cloned() else {
-            let message = "the index was dropped during its backfill";
-            return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
-        };
-        let Some(table) = owner(&context.catalog(), &found) else { continue };
-        if !lock_rows(context, &*txn, [table.as_ref(), found.as_ref()]).await? {
-            continue;
-        }
-        let mut ready = TableInfo::clone(&found);
-        ready.index = found.index.map(|index| IndexInfo { ready: true, ..index });
-        change_table(context, &*txn, &found, ready).await?;
-        backfill_recovery::release(&*txn, index)?;
-        // So every gateway hears of it.
-        change_table(context, &*txn, &table, TableInfo::clone(&table)).await?;
-        return Ok(Outcome::Done { tag: "CREATE INDEX".to_owned() });
-    }
-    Err(never_the_same())
+    let Some(found) = context.catalog().relation_by_id(index).cloned() else {
+        let message = "the index was dropped during its backfill";
+        return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+    };
+    let table = owner(&context.catalog(), &found)
+        .ok_or_else(|| SqlError::internal("an index without its table"))?;
+    lock_rows(context, &*txn, [table.as_ref(), found.as_ref()]).await?;
+    let mut ready = TableInfo::clone(&found);
+    ready.index = found.index.map(|index| IndexInfo { ready: true, ..index });
+    change_table(context, &*txn, &found, ready).await?;
+    backfill_recovery::release(&*txn, index)?;
+
+    Ok(Outcome::Done { tag: "CREATE INDEX".to_owned() })
 }
 
 /// An index that can't be made goes away.
@@ -258,18 +222,13 @@ pub(super) async fn give_up(
     index: u64,
 ) -> Result<Outcome, SqlError> {
     let txn = transaction(context)?;
-    for _ in 0..ATTEMPTS {
-        let snapshot = context.catalog();
-        backfill_recovery::release(&*txn, index)?;
-        if let Some(index) = snapshot.relation_by_id(index) {
-            if !lock_rows(context, &*txn, [index.as_ref()]).await? {
-                continue;
-            }
-            drop::take_away(context, &*txn, &snapshot, std::slice::from_ref(index)).await?;
-        }
-        return Ok(Outcome::Done { tag: "CREATE INDEX".to_owned() });
+    let snapshot = context.catalog();
+    backfill_recovery::release(&*txn, index)?;
+    if let Some(index) = snapshot.relation_by_id(index) {
+        lock_rows(context, &*txn, [index.as_ref()]).await?;
+        drop::take_away(context, &*txn, &snapshot, std::slice::from_ref(index)).await?;
     }
-    Err(never_the_same())
+    Ok(Outcome::Done { tag: "CREATE INDEX".to_owned() })
 }
 
 /// The table that an index is of.
@@ -284,62 +243,50 @@ pub(super) async fn drop_index(
     if_exists: bool,
 ) -> Result<Outcome, SqlError> {
     let txn = transaction(context)?;
-    let mut fresh = false;
-    'again: for _ in 0..ATTEMPTS {
-        let (scope, mut notices) = (context.scope(), Vec::new());
-        let mut indexes: Vec<Arc<TableInfo>> = Vec::new();
-        for name in names {
-            let reference = reference(name)?;
-            match scope.index_named(&reference) {
-                Some(index) => indexes.push(index),
-                None if !fresh => {
-                    refresh(context, &mut fresh).await?;
-                    continue 'again;
-                }
-                None if scope.table_named(&reference).is_some() => {
-                    let message = format!("\"{}\" is not an index", reference.table());
-                    return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
-                        .hint("Use DROP TABLE to remove a table."));
-                }
-                None if if_exists => {
-                    let message =
-                        format!("index \"{}\" does not exist, skipping", reference.table());
-                    notices.push(Notice::new(SqlState::SUCCESSFUL_COMPLETION, message));
-                }
-                None => {
-                    let message = format!("index \"{}\" does not exist", reference.table());
-                    return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
-                }
+    let (scope, mut notices) = (context.scope(), Vec::new());
+    let mut indexes: Vec<Arc<TableInfo>> = Vec::new();
+    for name in names {
+        let reference = reference(name)?;
+        match scope.index_named(&reference) {
+            Some(index) => indexes.push(index),
+            None if scope.table_named(&reference).is_some() => {
+                let message = format!("\"{}\" is not an index", reference.table());
+                return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
+                    .hint("Use DROP TABLE to remove a table."));
+            }
+            None if if_exists => {
+                let message = format!("index \"{}\" does not exist, skipping", reference.table());
+                notices.push(Notice::new(SqlState::SUCCESSFUL_COMPLETION, message));
+            }
+            None => {
+                let message = format!("index \"{}\" does not exist", reference.table());
+                return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
             }
         }
-        if let Some(index) = indexes.iter().find(|i| i.index.is_some_and(|i| i.constraint)) {
-            return Err(needed(&scope.snapshot, index));
-        }
-        if let Some(error) = referred(&scope.snapshot, &indexes) {
-            return Err(error);
-        }
-        indexes.sort_by_key(|index| index.id);
-        indexes.dedup_by_key(|index| index.id);
-        let mut tables: Vec<_> =
-            indexes.iter().filter_map(|index| owner(&scope.snapshot, index)).collect();
-        tables.sort_by_key(|table| table.id);
-        tables.dedup_by_key(|table| table.id);
-        let all = tables.iter().chain(&indexes).map(AsRef::as_ref);
-        if !lock_rows(context, &*txn, all).await? {
-            fresh = true;
-            continue;
-        }
-        for table in &tables {
-            // A later foreign key to the table must see that the index is gone.
-            change_table(context, &*txn, table, TableInfo::clone(table)).await?;
-        }
-        drop::take_away(context, &*txn, &scope.snapshot, &indexes).await?;
-        for notice in notices {
-            context.notice(notice);
-        }
-        return Ok(Outcome::Done { tag: "DROP INDEX".to_owned() });
     }
-    Err(never_the_same())
+    if let Some(index) = indexes.iter().find(|i| i.index.is_some_and(|i| i.constraint)) {
+        return Err(needed(&scope.snapshot, index));
+    }
+    if let Some(error) = referred(&scope.snapshot, &indexes) {
+        return Err(error);
+    }
+    indexes.sort_by_key(|index| index.id);
+    indexes.dedup_by_key(|index| index.id);
+    let mut tables: Vec<_> =
+        indexes.iter().filter_map(|index| owner(&scope.snapshot, index)).collect();
+    tables.sort_by_key(|table| table.id);
+    tables.dedup_by_key(|table| table.id);
+    let all = tables.iter().chain(&indexes).map(AsRef::as_ref);
+    lock_rows(context, &*txn, all).await?;
+    for table in &tables {
+        // Writers lock the table before its indexes, and so does this.
+        change_table(context, &*txn, table, TableInfo::clone(table)).await?;
+    }
+    drop::take_away(context, &*txn, &scope.snapshot, &indexes).await?;
+    for notice in notices {
+        context.notice(notice);
+    }
+    Ok(Outcome::Done { tag: "DROP INDEX".to_owned() })
 }
 
 /// `2BP01` for an index that makes the columns unique which a foreign key refers to.

@@ -18,7 +18,7 @@ use super::comment::Found;
 use super::create::Place;
 use super::options::TableOptions;
 use super::rebuild::{Rebuild, rebuild};
-use super::{never_the_same, properties, transaction};
+use super::{properties, transaction};
 use crate::context::StatementContext;
 
 /// SECURITY LABEL ON TABLE.
@@ -45,9 +45,7 @@ pub(super) async fn label(
     )?;
     let (txn, found) = (transaction(context)?, Found::of(&context.scope(), name)?);
     found.expect("table", name)?;
-    if !found.lock(context, &*txn).await? {
-        return Err(never_the_same());
-    }
+    found.lock(context, &*txn).await?;
     let Found::Table(table) = found else { return Ok(()) };
     keep(context, table.id, layout)?;
     if options.placed.is_empty() {

@@ -5,20 +5,10 @@
 //! rows of the system tablet, read and written under locks like all rows, so two transactions that
 //! create the same name or drop the same table wait for each other.
 //!
-//! # Schema versions
-//!
-//! A gateway's cached catalog may be stale. Spanner (OSDI 2012, section 4.2.3) schedules a change
-//! at a future timestamp, and F1 leases the schema. Here the tablets enforce it: every request
-//! names the tables that it was planned with and their versions, and a tablet refuses versions
-//! older than the one it knows. A transaction that drops a table locks all its rows, and its
-//! tablets take part in the commit, so each learns of the drop at the commit timestamp. A statement
-//! and a change of its table therefore have the same order in all tablets. A later statement with a
-//! stale plan is refused, reloads the catalog as of that timestamp, and continues. This does not
-//! depend on clocks, waits for no gateway, and lets reads and writes continue while the system
-//! tablet is unreachable.
-//!
-//! Two cases need care. A gateway that does not find a name reloads the catalog. And a change that
-//! alters the meaning of statements about *other* tables must raise those tables' versions.
+//! A statement only looks things up and stores its result. It does not ask whether its catalog is
+//! current, or which other statements its change affects: the commit validates the lookups, and
+//! [`raise_fences`] follows from the difference that the transaction has made.
+//! `docs/internals/schema-changes.md` has the protocol.
 //!
 //! # New tables
 //!
@@ -29,27 +19,9 @@
 //! # Interleaved tables
 //!
 //! Source: Spanner (OSDI 2012), section 2.3. An interleaved table has no tablets of its own. Its
-//! rows are stored in its root's tablets, each after its parent row. Creating one changes only the
-//! catalog, but two invariants must hold: no row lacks its parent row, even with stale catalogs,
-//! and no table lacks its parent table.
-//!
-//! Locks ensure the second. CREATE locks the catalog row of every ancestor and raises its version.
-//! DROP locks the rows of the tables that it drops, and looks for their children in a catalog with
-//! those versions.
-//!
-//! For the first, let C be interleaved in P. A statement that inserts into C names C and all its
-//! ancestors with their versions, and has read the parent row under a lock. A statement that
-//! deletes from P names P, and has read the child rows under a lock, in all children that its
-//! catalog knows. Let c be inserted under p while p is deleted.
-//!
-//! - If p is deleted first, the insert finds no p.
-//! - If c is inserted first and the deletion's catalog knows C, the deletion finds c.
-//! - If c is inserted first and the deletion's catalog does not know C, that catalog is older than C
-//!   and has an older version of P. The insert named the newer version, so the tablet refuses the
-//!   deletion, which reloads its catalog and then knows C.
-//!
-//! Creating an interleaved table therefore needs no request to the tablets. A split must give both
-//! halves the known versions, and a merge must keep the higher ones.
+//! rows are stored in its root's tablets, each after its parent row. Its existence is part of its
+//! parent's definition, so creating it raises the parent's fence, and no later deletion of a parent row
+//! can overlook the children.
 //!
 //! # Caveats
 //!
@@ -79,6 +51,7 @@ mod foreign_keys;
 mod function;
 mod index;
 mod layout;
+mod locks;
 mod new_index;
 mod objects;
 mod options;
@@ -101,28 +74,27 @@ mod view;
 
 pub(crate) use placement::place_table;
 
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use datafusion::common::TableReference;
 use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast;
+use futures::future::BoxFuture;
 use meridian_sql_catalog::{TableInfo, Verifier, store};
 use meridian_sql_parser::statement::definition::Definition;
-use meridian_sql_types::{Notice, PgType, SqlError, SqlState};
-use meridian_truetime::Timestamp;
-use meridian_txn::{Mode, TxnError, new_table, table_range};
+use meridian_sql_types::{Notice, SqlError, SqlState};
+use meridian_truetime::mutants;
+use meridian_txn::{Mode, new_table, table_range};
 
+use self::locks::{lock_expected, lock_free_name, lock_rows, lock_values};
 use crate::context::StatementContext;
-use crate::error_mapping::{sql_error, txn_error};
+use crate::error_mapping::{depends_on_rows, sql_error, txn_error};
 use crate::outcome::Outcome;
 use crate::plan::Scope;
 use crate::tablets::Transaction;
 use crate::tablets::backoff::Backoff;
 use crate::tablets::catalog_keys::in_database;
 
-/// How often a change is looked at again because this gateway's catalog had lagged.
-const ATTEMPTS: u32 = 20;
 /// Names are cut to this length by PostgreSQL, in bytes; here longer ones are refused.
 const MAX_NAME: usize = 63;
 
@@ -140,6 +112,24 @@ enum Task<'a> {
     DropDatabase,
     /// Creates the first administrator, with this name and password.
     Administrator(&'a str, &'a Verifier),
+}
+
+impl Task<'_> {
+    /// Whether it is likely to change the catalog version. A wrong answer only costs time.
+    fn changes_shared_catalog(&self) -> bool {
+        match self {
+            Self::Statement(statement) => !temporary::is_created_by(statement),
+            Self::Definition(Definition::TableAs(new)) => {
+                !temporary::is_meant(&new.table.name, new.table.temporary)
+            }
+            Self::Definition(
+                Definition::Lock { .. }
+                | Definition::SetConstraints { .. }
+                | Definition::Maintenance { .. },
+            ) => false,
+            _ => true,
+        }
+    }
 }
 
 /// Runs a statement that changes the catalog, or takes all rows of tables away: in the session's
@@ -203,6 +193,7 @@ async fn run_alone(
 ) -> Result<Outcome, SqlError> {
     let mut again = Backoff::new(context.tablets().as_ref());
     loop {
+        context.reset_catalog();
         let done = match attempt(context, task).await {
             Ok(outcome) => context.finish().await.map(|()| outcome),
             Err(error) => Err(error),
@@ -228,6 +219,31 @@ async fn run_alone(
 async fn attempt(context: &mut StatementContext, task: &mut Task<'_>) -> Result<Outcome, SqlError> {
     context.open_series();
     context.use_block().await?;
+    if mutants::is("own-ddl-forgets-lookups") {
+        context.catalog_reads().truncate(0);
+    }
+    // TRUNCATE writes only rows, so it works while the system tablet is unreachable.
+    if !matches!(task, Task::Statement(ast::Statement::Truncate(_))) {
+        context.sync_catalog(task.changes_shared_catalog()).await?;
+    }
+    if let Some(mut deferred) = context.deferred() {
+        deferred.steps.insert("raise fences", raise_fences);
+    }
+    context.runs_ddl = true;
+    let outcome = Box::pin(dispatch(context, task)).await;
+    context.runs_ddl = false;
+    if let (Err(error), Some(txn)) = (&outcome, context.block_txn())
+        && depends_on_rows(error)
+    {
+        txn.check_locks().await.map_err(|error| txn_error(&error))?;
+    }
+    outcome
+}
+
+async fn dispatch(
+    context: &mut StatementContext,
+    task: &mut Task<'_>,
+) -> Result<Outcome, SqlError> {
     let done = |tag: &str| Outcome::Done { tag: tag.to_owned() };
     if !matches!(
         task,
@@ -236,7 +252,7 @@ async fn attempt(context: &mut StatementContext, task: &mut Task<'_>) -> Result<
     ) {
         database::lock_own(context, Mode::Shared).await?;
     }
-    Box::pin(privileges::check(context, task)).await?;
+    privileges::check(context, task)?;
     let statement = match task {
         Task::Statement(statement) => *statement,
         Task::Definition(Definition::AlterView { name, if_exists, change }) => {
@@ -287,7 +303,7 @@ async fn attempt(context: &mut StatementContext, task: &mut Task<'_>) -> Result<
             if *analyzes {
                 analyze::analyze(context, tables).await?;
             } else {
-                analyze::tables(context, tables).await?;
+                analyze::tables(context, tables)?;
             }
             let tag = if *vacuums { "VACUUM" } else { "ANALYZE" };
             return Ok(Outcome::Done { tag: tag.to_owned() });
@@ -296,10 +312,7 @@ async fn attempt(context: &mut StatementContext, task: &mut Task<'_>) -> Result<
         Task::Finish(index) => return index::finish(context, *index).await,
         Task::GiveUp(index) => return index::give_up(context, *index).await,
     };
-    if may_name_user_types(statement) {
-        context.refresh(Timestamp::MIN).await?;
-        user_types::lock_named(context, statement).await?;
-    }
+
     match statement {
         ast::Statement::CreateTable(create) => create::create_table(context, create).await,
         ast::Statement::CreateView(create) => view::create_view(context, create).await,
@@ -312,36 +325,6 @@ async fn attempt(context: &mut StatementContext, task: &mut Task<'_>) -> Result<
         ast::Statement::Truncate(truncate) => truncate::truncate(context, truncate).await,
         _ => Err(SqlError::internal("no change of tables")),
     }
-}
-
-/// Whether a statement has a column or a cast of a type that is not built in.
-fn may_name_user_types(statement: &ast::Statement) -> bool {
-    use ast::{AlterColumnOperation::SetDataType, AlterTableOperation as Operation};
-    let is_foreign = |own: &ast::DataType| {
-        matches!(own, ast::DataType::Custom(..))
-            && columns::serial(own).is_none()
-            && PgType::from_sql(own).is_err()
-    };
-    let in_columns = match statement {
-        ast::Statement::CreateTable(create) => {
-            create.columns.iter().any(|column| is_foreign(&column.data_type))
-        }
-        ast::Statement::AlterTable(alter) => {
-            alter.operations.iter().any(|operation| match operation {
-                Operation::AddColumn { column_def, .. } => is_foreign(&column_def.data_type),
-                Operation::AlterColumn { op: SetDataType { data_type, .. }, .. } => {
-                    is_foreign(data_type)
-                }
-                _ => false,
-            })
-        }
-        _ => false,
-    };
-    let in_cast = |expr: &ast::Expr| match expr {
-        ast::Expr::Cast { data_type, .. } if is_foreign(data_type) => ControlFlow::Break(()),
-        _ => ControlFlow::Continue(()),
-    };
-    in_columns || ast::visit_expressions(statement, in_cast).is_break()
 }
 
 /// The transaction that a change belongs to.
@@ -444,33 +427,6 @@ fn reference(name: &ast::ObjectName) -> Result<TableReference, SqlError> {
     object_name_to_table_reference(name.clone(), true).map_err(|e| sql_error(&e))
 }
 
-/// Locks the catalog rows of tables. Returns whether this gateway's catalog was current for them,
-/// and reloads it if not.
-async fn lock_rows<'t>(
-    context: &StatementContext,
-    txn: &dyn Transaction,
-    tables: impl IntoIterator<Item = &'t TableInfo>,
-) -> Result<bool, SqlError> {
-    let mut keys = Vec::new();
-    let mut versions = Vec::new();
-    for table in tables {
-        keys.push(store::table_row_key(table)?);
-        versions.push(context.catalog_changes().version_of(table));
-    }
-    let rows = txn.get(keys, Mode::Update, context.lock_wait()).await;
-    for (row, version) in rows.map_err(|error| txn_error(&error))?.into_iter().zip(versions) {
-        let same = match row {
-            Some(row) => store::stored_version(&row.key, &row.value)? == version,
-            None => false,
-        };
-        if !same {
-            context.refresh(txn.seen()).await?;
-            return Ok(false);
-        }
-    }
-    Ok(true)
-}
-
 /// Changes the definition of a table whose catalog row the transaction has locked. From the commit
 /// on, tablets refuse plans with the old definition.
 async fn change_table(
@@ -493,66 +449,43 @@ async fn change_table(
     for (key, row) in rows {
         txn.put(key, row);
     }
-    // An index-only scan names only the index.
+
     properties::follow(context, txn, &new)?;
     let seen = old.index.is_none() && (new.name != old.name || new.columns != old.columns);
     context.change_catalog(|changes| changes.alter(new, version));
     if seen { change_indexes(context, txn, old.id).await } else { Ok(()) }
 }
 
-/// From the commit on, tablets refuse old plans that read the table's indexes.
+/// Raises the fences of a table's indexes, so that the change waits for index-only readers too.
 async fn change_indexes(
     context: &mut StatementContext,
     txn: &dyn Transaction,
     table: u64,
 ) -> Result<(), SqlError> {
     let indexes: Vec<_> = context.catalog().indexes_of(table).cloned().collect();
-    if !lock_rows(context, txn, indexes.iter().map(AsRef::as_ref)).await? {
-        return Err(never_the_same());
-    }
+    lock_rows(context, txn, indexes.iter().map(AsRef::as_ref)).await?;
     for index in indexes {
         Box::pin(change_table(context, txn, &index, TableInfo::clone(&index))).await?;
     }
     Ok(())
 }
 
-/// From the commit on, tablets refuse all earlier plans for these tables. Their catalog rows must
-/// be locked.
-async fn retire_plans(
-    context: &mut StatementContext,
-    txn: &dyn Transaction,
-    tables: &[Arc<TableInfo>],
-) -> Result<(), SqlError> {
-    for table in tables.iter().filter(|table| !table.is_system()) {
-        change_table(context, txn, table, TableInfo::clone(table)).await?;
-        change_indexes(context, txn, table.id).await?;
-    }
-    Ok(())
-}
-
-/// Raises a table's version, so that later changes of it need a current catalog. Its catalog row
-/// must be locked.
-fn raise(
-    context: &mut StatementContext,
-    txn: &dyn Transaction,
-    table: &TableInfo,
-) -> Result<(), SqlError> {
-    let version = context.catalog_changes().version_of(table) + 1;
-    let (key, row) = store::with_version(table, version)?;
-    txn.put(key, row);
-    context.change_catalog(|changes| changes.raise(table, version));
-    Ok(())
-}
-
-/// It changes and changes again.
-fn never_the_same() -> SqlError {
-    txn_error(&TxnError::Conflict)
-}
-
-/// Reads the catalog again, unless the transaction has done so.
-async fn refresh(context: &StatementContext, fresh: &mut bool) -> Result<(), SqlError> {
-    if !std::mem::replace(fresh, true) {
-        context.refresh(Timestamp::MIN).await?;
-    }
-    Ok(())
+/// A step of the commit: raises the fences of all tables that guard what the transaction has changed.
+fn raise_fences(context: &mut StatementContext) -> BoxFuture<'_, Result<(), SqlError>> {
+    Box::pin(async move {
+        if context.catalog_changes().is_empty() {
+            return Ok(());
+        }
+        let (txn, catalog) = (transaction(context)?, context.catalog());
+        let tables: Vec<&TableInfo> = context
+            .unfenced_guards()
+            .into_iter()
+            .filter_map(|id| Some(&**catalog.table_by_id(id)?))
+            .collect();
+        lock_rows(context, &*txn, tables.clone()).await?;
+        for table in tables {
+            change_table(context, &*txn, table, table.clone()).await?;
+        }
+        Ok(())
+    })
 }

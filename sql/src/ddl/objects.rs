@@ -4,7 +4,6 @@ use datafusion::sql::sqlparser::ast::ObjectName;
 use meridian_sql_catalog::lookup::split;
 use meridian_sql_parser::statement::object::{ObjectKind, ObjectStatement};
 use meridian_sql_types::{Notice, SqlError, SqlState};
-use meridian_truetime::Timestamp;
 
 use super::dependents::{Dependents, Thing};
 use super::{
@@ -18,7 +17,6 @@ pub(super) async fn run(
     statement: &ObjectStatement,
 ) -> Result<(), SqlError> {
     use ObjectStatement as Of;
-    context.refresh(Timestamp::MIN).await?;
     match statement {
         Of::Unsupported(feature) => {
             Err(SqlError::unsupported(format!("{feature} is not supported")))
@@ -125,14 +123,15 @@ async fn drop_named(
             done => done?,
         }
     }
-    let (txn, version) = (transaction(context)?, context.catalog().version);
+    if things.is_empty() {
+        return Ok(());
+    }
+    let txn = transaction(context)?;
     let all = Dependents::of(&context.scope(), things);
     if !(cascade || all.is_empty()) {
         return Err(all.refuse());
     }
-    if !drop::lock(context, &*txn, &all, version).await? {
-        return Err(super::never_the_same());
-    }
+    drop::lock(context, &*txn, &all).await?;
     drop::take_all(context, &*txn, &all).await?;
     all.notice().into_iter().for_each(|notice| context.notice(notice));
     Ok(())

@@ -6,7 +6,6 @@ use datafusion::sql::sqlparser::ast::{self, AlterTableOperation};
 use meridian_sql_catalog::{TableInfo, codec};
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_storage::TabletId;
-use meridian_truetime::Timestamp;
 use meridian_txn::{PlacementChange, table_range};
 
 use super::altered;
@@ -36,8 +35,7 @@ pub(crate) async fn place_table(
         return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message)
             .hint("Create another table and copy the rows."));
     }
-    // The name may mean another table by now.
-    context.refresh(Timestamp::MIN).await?;
+    context.sync_catalog(false).await?;
     let Some(table) = altered(context, alter)? else { return done() };
     let scope = context.scope();
     let Some(option) = options.placed.first() else {
@@ -57,14 +55,18 @@ pub(crate) async fn place_table(
     let locality = PlacementChange { read_only: change.read_only.clone(), ..Default::default() };
     let mut changes = vec![(table.id, change)];
     if options.placed.contains(&LOCALITY) || (was_global && locality.read_only.is_some()) {
+        let catalog = scope.snapshot.unrecorded();
         // A read through an index is local only if the index is global too.
         let is_ours = |index: &&Arc<TableInfo>| {
-            let of = index.index.and_then(|it| scope.snapshot.table_by_id(it.table));
+            let of = index.index.and_then(|it| catalog.table_by_id(it.table));
             index.root == index.id && of.is_some_and(|of| of.root == table.id)
         };
-        let indexes = scope.snapshot.relations().filter(is_ours);
+
+        let indexes = catalog.relations().filter(is_ours);
         changes.extend(indexes.map(|index| (index.id, locality.clone())));
     }
+    // A change of placement cannot be undone.
+    context.confirm_catalog().await?;
     for (root, change) in changes {
         let placed = context.tablets().place(&table_range(root), change).await;
         placed.map_err(|error| txn_error(&error))?;

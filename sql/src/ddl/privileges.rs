@@ -11,7 +11,6 @@ use meridian_sql_parser::fold;
 use meridian_sql_parser::statement::definition::{Commented, Definition};
 use meridian_sql_parser::statement::object::{ObjectKind, ObjectStatement};
 use meridian_sql_types::SqlError;
-use meridian_truetime::Timestamp;
 
 use super::comment::Found;
 use super::{Task, access, reference};
@@ -29,11 +28,10 @@ pub(super) fn require_create(context: &StatementContext, schema: &str) -> Result
 }
 
 /// Checks a task against the present catalog.
-pub(super) async fn check(context: &StatementContext, task: &Task<'_>) -> Result<(), SqlError> {
+pub(super) fn check(context: &StatementContext, task: &Task<'_>) -> Result<(), SqlError> {
     if context.authority().is_none() {
         return Ok(());
     }
-    context.refresh(Timestamp::MIN).await?;
     context.check_identity()?;
     let Some(authority) = context.authority() else { return Ok(()) };
     let checker = Checker { context, authority: &authority };

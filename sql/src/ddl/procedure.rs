@@ -1,22 +1,16 @@
 //! CREATE and DROP PROCEDURE.
 
-use std::sync::Arc;
-
-use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::store::procedure::{row_key, to_row};
-use meridian_sql_catalog::{Argument, ProcedureInfo, TableInfo};
+use meridian_sql_catalog::{Argument, ProcedureInfo};
 use meridian_sql_parser::fold;
 use meridian_sql_parser::statement::definition::{Mode, NewArgument, NewProcedure};
 use meridian_sql_types::{Notice, SqlError, SqlState};
-use meridian_truetime::Timestamp;
 use meridian_txn::Mode as Lock;
 
-use super::{
-    ATTEMPTS, check_name, lock_rows, never_the_same, new_id, properties, retire_plans, transaction,
-};
+use super::{check_name, lock_expected, new_id, properties, transaction};
 use crate::context::StatementContext;
-use crate::error_mapping::{catalog_may_lag, txn_error};
+
 use crate::outcome::Outcome;
 use crate::plan::Scope;
 use crate::plpgsql::{named, read};
@@ -35,16 +29,10 @@ pub(super) async fn create(
             .hint("Write it in plpgsql."));
     }
     let mut procedure = describe(&context.scope(), named(&new.name)?, &new.arguments, &new.body)?;
-    if context.settings().is_on("check_function_bodies")
-        && let Err(error) = read(&context.scope(), &procedure)
-    {
-        if !catalog_may_lag(&error) {
-            return Err(error);
-        }
-        context.refresh(Timestamp::MIN).await?;
+    if context.settings().is_on("check_function_bodies") {
         read(&context.scope(), &procedure)?;
     }
-    let replaced = take_away(context, &*txn, &procedure.name, new.or_replace).await?;
+    let replaced = lock(context, &*txn, &procedure.name).await?;
     if replaced && !new.or_replace {
         let message =
             format!("function \"{}\" already exists with same argument types", procedure.name);
@@ -93,8 +81,8 @@ pub(super) async fn remove(
     txn: &dyn Transaction,
     name: &str,
 ) -> Result<bool, SqlError> {
-    let exists = take_away(context, txn, name, true).await?;
-    if let Some(old) = context.catalog().procedure(name).filter(|_| exists) {
+    let exists = lock(context, txn, name).await?;
+    if let Some(old) = context.catalog().procedure(name) {
         properties::forget(context, txn, old.id)?;
         txn.delete(row_key(name)?);
         context.change_catalog(|changes| changes.change_procedure(name, None));
@@ -134,54 +122,15 @@ pub(super) fn describe(
     Ok(ProcedureInfo { id: 0, name, arguments, body: body.to_owned() })
 }
 
-/// Locks the row of a procedure, and returns whether it exists. If it `goes`, the tables that it
-/// names refuse older plans.
-async fn take_away(
-    context: &mut StatementContext,
+/// Locks the row of a procedure, and returns whether it exists.
+async fn lock(
+    context: &StatementContext,
     txn: &dyn Transaction,
     name: &str,
-    goes: bool,
 ) -> Result<bool, SqlError> {
-    for _ in 0..ATTEMPTS {
-        let rows = txn.get(vec![row_key(name)?], Lock::Update, context.lock_wait()).await;
-        let row = rows.map_err(|error| txn_error(&error))?.into_iter().next().flatten();
-        let known = context.catalog().procedure(name).cloned();
-        let same = match (&known, row) {
-            (Some(known), Some(row)) => to_row(known)? == (row.key, row.value),
-            (None, None) => return Ok(false),
-            _ => false,
-        };
-        let Some(known) = known.filter(|_| same) else {
-            context.refresh(txn.seen()).await?;
-            continue;
-        };
-        if !goes {
-            return Ok(true);
-        }
-        let tables = tables_of(context, &known);
-        if lock_rows(context, txn, tables.iter().map(AsRef::as_ref)).await? {
-            retire_plans(context, txn, &tables).await?;
-            return Ok(true);
-        }
-    }
-    Err(never_the_same())
-}
-
-/// The tables that a procedure names, also through views.
-fn tables_of(context: &StatementContext, procedure: &ProcedureInfo) -> Vec<Arc<TableInfo>> {
-    let (scope, snapshot) = (context.scope(), context.catalog());
-    // One that can't be read any more can't be run either.
-    let Ok(program) = read(&scope, procedure) else { return Vec::new() };
-    let mut tables: Vec<Arc<TableInfo>> = Vec::new();
-    for name in program.relations() {
-        let Ok(name) = object_name_to_table_reference(name.clone(), true) else { continue };
-        let view = scope.view_named(&name).map(|view| snapshot.read_by(&view)).unwrap_or_default();
-        let through = view.into_iter().filter_map(|id| snapshot.table_by_id(id).cloned());
-        for table in scope.table_named(&name).into_iter().chain(through) {
-            if !table.is_system() && !tables.iter().any(|own| own.id == table.id) {
-                tables.push(table);
-            }
-        }
-    }
-    tables
+    let known = context.catalog().procedure(name).map(|it| to_row(it)).transpose()?;
+    let key = (vec![row_key(name)?], Lock::Update);
+    lock_expected(context, txn, key, |_, row| Ok(row.map(|row| (row.key, row.value)) == known))
+        .await?;
+    Ok(known.is_some())
 }

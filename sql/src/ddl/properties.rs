@@ -8,8 +8,8 @@ use meridian_sql_types::SqlError;
 use meridian_txn::Mode;
 
 use super::comment;
+use super::locks::lock_expected;
 use crate::context::StatementContext;
-use crate::error_mapping::txn_error;
 use crate::tablets::Transaction;
 
 /// Sets or removes the property under a key.
@@ -51,20 +51,19 @@ pub(super) fn remove(
     gone.try_for_each(|(key, _)| change(context, txn, key.clone(), None))
 }
 
-/// Locks a property's row and returns the property. Reloads the catalog if that has another.
+/// Locks a property's row and returns the property.
 pub(super) async fn lock(
     context: &StatementContext,
     txn: &dyn Transaction,
     key: &PropertyKey,
     mode: Mode,
 ) -> Result<Option<Property>, SqlError> {
-    let rows = txn.get(vec![row_key(key)?], mode, context.lock_wait()).await;
-    let row = rows.map_err(|error| txn_error(&error))?.pop().flatten();
-    let stored = row.map(|row| from_row(&row.key, &row.value)).transpose()?.map(|(_, own)| own);
-    if context.catalog().properties().get(key) != stored.as_ref() {
-        context.refresh(txn.seen()).await?;
-    }
-    Ok(stored)
+    let known = context.catalog().property(key).cloned();
+    lock_expected(context, txn, (vec![row_key(key)?], mode), |_, row| {
+        Ok(row.map(|row| from_row(&row.key, &row.value)).transpose()?.map(|(_, it)| it) == known)
+    })
+    .await?;
+    Ok(known)
 }
 
 /// Records the session's user as the owner of a new object.
@@ -86,8 +85,6 @@ pub(super) fn forget(
     txn: &dyn Transaction,
     object: u64,
 ) -> Result<(), SqlError> {
-    // Another gateway may have granted privileges that this one has not seen.
-    txn.delete(row_key(&PropertyKey::access(object))?);
     remove(context, txn, object, |_, _| true)?;
     let gone: Vec<_> = context.catalog().comments_on(object).map(|(on, _)| on.clone()).collect();
     gone.into_iter().try_for_each(|on| comment::set(context, txn, on, None))

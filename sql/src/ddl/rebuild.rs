@@ -10,17 +10,16 @@ use datafusion::arrow::array::{Array, ArrayRef, Int64Array};
 use datafusion::sql::sqlparser::ast;
 use futures::TryStreamExt;
 use meridian_sql_catalog::codec::{self, whole_table};
-use meridian_sql_catalog::{CatalogSnapshot, SequenceInfo, TableInfo, store};
+use meridian_sql_catalog::{CatalogSnapshot, Property, SequenceInfo, Subject, TableInfo, store};
 use meridian_sql_types::assign::assign_array;
 use meridian_sql_types::{SessionFormat, SqlError, SqlState};
 
-use super::backfill::{add_entries, rows_of};
+use super::backfill::add_entries;
 use super::create::Place;
 use super::index;
 use super::new_index::NewIndex;
 use super::{
-    analyze, change_table, constraints, drop, lock_rows, never_the_same, properties, sequence,
-    transaction, view,
+    analyze, change_table, constraints, drop, lock_rows, properties, sequence, transaction, view,
 };
 use crate::context::StatementContext;
 use crate::dml::{evaluate_rows, limit_memory};
@@ -64,9 +63,7 @@ async fn recreate(
 ) -> Result<u64, SqlError> {
     let (txn, Rebuild { mut new, place, converted }) = (transaction(context)?, how);
     let indexes: Vec<_> = before.indexes_of(table.id).cloned().collect();
-    if !lock_rows(context, &*txn, [table].into_iter().chain(&indexes).map(AsRef::as_ref)).await? {
-        return Err(never_the_same());
-    }
+    lock_rows(context, &*txn, [table].into_iter().chain(&indexes).map(AsRef::as_ref)).await?;
     // From here on no other transaction changes the rows.
     change_table(context, &*txn, table, TableInfo::clone(table)).await?;
     // The ids of added columns follow from the version, so that goes on.
@@ -76,9 +73,7 @@ async fn recreate(
         (None, Some((parent, how))) => Place::below(parent, how.on_delete),
         (None, None) => Place::Root(index::placement(context, table).await?),
     };
-    if !place.assign(context, &*txn, &mut new).await? {
-        return Err(never_the_same());
-    }
+    place.assign(context, &*txn, &mut new).await?;
     let id = new.id;
     new.foreign_keys
         .iter_mut()
@@ -95,6 +90,7 @@ async fn recreate(
     context.change_catalog(|changes| changes.create(new.clone()));
     properties::hand_over(context, &*txn, &old, (table.id, id))?;
     properties::follow(context, &*txn, &new)?;
+    properties::set(context, &*txn, Subject::relation(id), Property::rewritten())?;
     analyze::hand_over(context, &*txn, &old, (table.id, id))?;
 
     let (new, placement) = (Arc::new(new), place.of_indexes(context, id).await?);
@@ -111,7 +107,11 @@ async fn recreate(
     }
     for child in before.children(table.id) {
         // Its foreign keys may have been repointed meanwhile.
-        let child = context.catalog().table_by_id(child.id).cloned().ok_or_else(never_the_same)?;
+        let child = context
+            .catalog()
+            .table_by_id(child.id)
+            .cloned()
+            .ok_or_else(|| SqlError::internal("the table is gone"))?;
         Box::pin(recreate(context, before, &child, Rebuild::of(&child))).await?;
     }
     Ok(id)
@@ -134,13 +134,11 @@ async fn repoint(
             SequenceInfo { owner, ..SequenceInfo::clone(sequence) },
         )?;
     }
-    let refers = |other: &&Arc<TableInfo>| {
-        other.id != from && other.foreign_keys.iter().any(|key| key.parent == from)
-    };
-    for other in snapshot.tables.iter().filter(refers) {
-        if !lock_rows(context, txn, [other.as_ref()]).await? {
-            return Err(never_the_same());
-        }
+    let mut referring: Vec<_> = snapshot.references_to(from).map(|(other, _)| other).collect();
+    referring.dedup_by_key(|other| other.id);
+    referring.retain(|other| other.id != from);
+    for other in referring {
+        lock_rows(context, txn, [other.as_ref()]).await?;
         let mut changed = TableInfo::clone(other);
         changed
             .foreign_keys
@@ -160,7 +158,7 @@ async fn copy_rows(
 ) -> Result<(), SqlError> {
     let reads = Reads::Under(Under::new(txn, Modes::default(), context.lock_wait()));
     let wanted = (whole_table(from), (0..from.columns.len()).collect(), None);
-    let mut batches = rows_of(context, from, wanted, reads).await.map_err(|error| error.sql)?;
+    let mut batches = context.scan_table(from, wanted, reads).await.map_err(|error| error.sql)?;
     let codec = codec::row_codec(to)?;
     while let Some(batch) = batches.try_next().await.map_err(|error| sql_error(&error))? {
         let mut columns: Vec<ArrayRef> =

@@ -3,17 +3,15 @@
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast::{Ident, ObjectName};
-use meridian_sql_catalog::{Property, SequenceInfo, Subject, TableInfo, store};
+use meridian_sql_catalog::{Property, SequenceInfo, Subject, TableInfo};
 use meridian_sql_parser::fold;
 use meridian_sql_types::{SqlError, SqlState};
-use meridian_txn::Mode;
 
 use super::comment::{Found, constraint_of};
 use super::{
-    change_table, check_name, lock_rows, never_the_same, properties, schema, sequence, transaction,
+    change_table, check_name, lock_free_name, lock_rows, properties, sequence, transaction,
 };
 use crate::context::StatementContext;
-use crate::error_mapping::txn_error;
 
 /// Locks a name for a relation, which must be free.
 pub(super) async fn take_name(
@@ -23,15 +21,13 @@ pub(super) async fn take_name(
 ) -> Result<(), SqlError> {
     let txn = transaction(context)?;
     check_name(name)?;
-    let there =
-        txn.get(vec![store::name_row_key(schema, name)?], Mode::Update, context.lock_wait()).await;
-    if there.map_err(|error| txn_error(&error))?.pop().flatten().is_some() {
+    if !lock_free_name(context, &*txn, schema, name).await? {
         return Err(SqlError::new(
             SqlState::DUPLICATE_TABLE,
             format!("relation \"{name}\" already exists"),
         ));
     }
-    schema::hide(context, &*txn, schema, name).await
+    Ok(())
 }
 
 /// Renames a relation of this kind. ALTER TABLE may name any kind.
@@ -45,9 +41,7 @@ pub(super) async fn relation(
     if kind != "table" {
         found.expect(kind, name)?;
     }
-    if !found.lock(context, &*txn).await? {
-        return Err(never_the_same());
-    }
+    found.lock(context, &*txn).await?;
     match found {
         Found::Table(own) | Found::Index(own) => table(context, &own, fold(to)).await,
         Found::KeyIndex(own) => primary_key(context, &own, fold(to)).await,
@@ -116,9 +110,7 @@ pub(super) async fn constraint(
     }
     if let Some(index) = snapshot.relation_by_id(subject.relation).filter(|index| index.id != of.id)
     {
-        if !lock_rows(context, &*txn, [index.as_ref()]).await? {
-            return Err(never_the_same());
-        }
+        lock_rows(context, &*txn, [index.as_ref()]).await?;
         return table(context, index, to).await;
     }
     let mut new = TableInfo::clone(of);

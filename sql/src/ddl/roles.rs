@@ -26,16 +26,16 @@ fn missing(role: &str) -> SqlError {
     SqlError::new(SqlState::UNDEFINED_OBJECT, format!("role \"{role}\" does not exist"))
 }
 
-/// The name itself, if such a role exists. The catalog must be current.
+/// The name itself, if such a role exists.
 fn existing(context: &StatementContext, name: &str) -> Result<String, SqlError> {
     let is_open_session = name == context.user() && context.authority().is_none();
-    match is_open_session || name == POSTGRES || context.catalog().role_names().contains(name) {
+    match is_open_session || name == POSTGRES || context.catalog().has_role(name) {
         true => Ok(name.to_owned()),
         false => Err(missing(name)),
     }
 }
 
-/// The role that a statement names. The catalog must be current.
+/// The role that a statement names.
 pub(super) fn role(context: &StatementContext, name: &Ident) -> Result<String, SqlError> {
     match (fold(name).as_str(), name.quote_style) {
         ("current_user" | "current_role", None) => existing(context, context.user()),
@@ -197,9 +197,7 @@ pub(super) async fn alter(
     if own.name == BOOTSTRAP_ROLE && options.superuser == Some(false) {
         return Err(denied("the bootstrap role must remain a superuser"));
     }
-    if attributes.contains(&Some(false)) {
-        context.note_revocation();
-    }
+
     apply(context, &mut own, options)?;
     store(context, own)
 }
@@ -256,9 +254,7 @@ pub(super) async fn change_members(
             .await?;
         }
     }
-    if !grants {
-        context.note_revocation();
-    }
+
     Ok(())
 }
 
@@ -307,16 +303,24 @@ pub(super) async fn set_default(
 
 /// Whether a role owns something or has a privilege, in any database.
 async fn is_referenced(context: &StatementContext, name: &str) -> Result<bool, SqlError> {
-    let names_it = |own: &Property| matches!(own, Property::Access(access) if access.roles().any(|role| role == name));
+    let name = name.to_owned();
+    let names_it = move |own: &Property| matches!(own, Property::Access(access) if access.roles().any(|role| role == name));
     let catalog = context.catalog();
-    let all: Vec<u64> = catalog.databases().map(|own| own.id).chain([DEFAULT_DATABASE]).collect();
+    let all: Vec<u64> =
+        catalog.search(|all| all.databases().map(|own| own.id).chain([DEFAULT_DATABASE]).collect());
     for database in all.into_iter().filter(|id| *id != context.database_id()) {
         let other = context.resources().catalog.of(database).refresh(Timestamp::MIN).await?;
-        if other.properties().iter().any(|(key, own)| key.on.relation != CLUSTER && names_it(own)) {
+        context.catalog_reads().depend_on_cluster();
+        if other
+            .snapshot
+            .properties()
+            .iter()
+            .any(|(key, own)| key.on.relation != CLUSTER && names_it(own))
+        {
             return Ok(true);
         }
     }
-    Ok(catalog.properties().values().any(names_it))
+    Ok(catalog.search(move |all| all.properties().values().any(&names_it)))
 }
 
 /// DROP ROLE.
@@ -336,17 +340,17 @@ pub(super) async fn remove(context: &mut StatementContext, name: &str) -> Result
         return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message));
     }
     own.ok_or_else(|| missing(name))?;
-    // With the lock held, no grant of this role can commit any more.
-    let catalog = context.refresh(transaction(context)?.seen()).await?;
-    let members: Vec<_> =
-        catalog.created_roles().filter(|own| own.member_of.contains_key(name)).collect();
+    let role = name.to_owned();
+    let members: Vec<_> = context.catalog().search(move |all| {
+        all.created_roles().filter(|own| own.member_of.contains_key(&role)).cloned().collect()
+    });
     for member in members {
         if let Some(mut member) = lock(context, &member.name).await? {
             member.member_of.remove(name);
             store(context, member)?;
         }
     }
-    context.note_revocation();
+
     properties::change(context, &*transaction(context)?, PropertyKey::role(name), None)
 }
 

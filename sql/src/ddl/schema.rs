@@ -1,42 +1,27 @@
 //! CREATE and ALTER SCHEMA, ALTER ... SET SCHEMA, and the choice of schema for a new relation.
 //!
-//! A schema is a row of the catalog. Creating a relation takes a shared lock on that row; dropping
-//! or renaming the schema takes an exclusive one, and so sees all its relations. Relations store
-//! the name of their schema, so a rename rewrites them all.
-//!
-//! # Names that hide others
-//!
-//! An unqualified name means the first match in the search path, so a new relation can hide another
-//! from a gateway that has not heard of it. If the hidden relation is in `public`, which is last in
-//! most search paths, the creator makes its tablets refuse old plans ([`hide`]). Any number of
-//! other schemas may have that name. A statement that finds a relation there, after the first
-//! schema of its path, reloads the catalog
-//! ([`Scope::may_be_hidden`](crate::plan::Scope::may_be_hidden)).
-//!
-//! # Caveats
-//!
-//! * A sequence hides another only after each gateway has reloaded its catalog.
+//! A schema is a row of the catalog. Creating a relation takes a shared lock on that row, for which
+//! a drop or rename of the schema waits. Relations store the name of their schema, so a rename
+//! rewrites them all.
 
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::{
-    Access, PUBLIC, Property, SYSTEM_SCHEMA, SequenceInfo, Subject, TEMPORARY, TableInfo, ViewInfo,
-    schema_row, schema_row_key, store, stored_schema, temporary_owner,
+    Access, Property, SYSTEM_SCHEMA, SequenceInfo, Subject, TEMPORARY, TableInfo, ViewInfo,
+    schema_row, schema_row_key, stored_schema, temporary_owner,
 };
 use meridian_sql_parser::fold;
 use meridian_sql_parser::statement::definition::{Move, NewSchema};
 use meridian_sql_types::{Notice, SqlError, SqlState};
-use meridian_truetime::Timestamp;
 use meridian_txn::Mode;
 
 use super::{
-    ATTEMPTS, change_table, check_name, comment, is_missing, lock_rows, never_the_same, new_id,
-    no_table, privileges, properties, reference, refuse_system as refuse_system_table,
-    retire_plans, roles, sequence, transaction, view,
+    change_table, check_name, comment, is_missing, lock_expected, lock_free_name, lock_rows,
+    new_id, no_table, privileges, properties, reference, refuse_system as refuse_system_table,
+    roles, sequence, transaction, view,
 };
 use crate::context::StatementContext;
-use crate::error_mapping::txn_error;
 use crate::outcome::Outcome;
 
 use crate::tablets::Transaction;
@@ -60,27 +45,18 @@ pub(super) fn missing(schema: &str) -> SqlError {
     SqlError::new(SqlState::INVALID_SCHEMA_NAME, message)
 }
 
-/// Locks the rows of schemas, whether they exist or not; whether that is as this gateway knows it. If it isn't, it
-/// knows it now.
+/// Locks the rows of schemas, whether they exist or not.
 pub(super) async fn lock(
     context: &StatementContext,
     txn: &dyn Transaction,
     names: &[String],
     mode: Mode,
-) -> Result<bool, SqlError> {
-    if names.is_empty() {
-        return Ok(true);
-    }
+) -> Result<(), SqlError> {
     let keys = names.iter().map(|name| schema_row_key(name)).collect::<Result<Vec<_>, _>>()?;
-    let rows = txn.get(keys, mode, context.lock_wait()).await.map_err(|e| txn_error(&e))?;
-    let snapshot = context.catalog();
-    for (name, row) in names.iter().zip(rows) {
-        if stored_schema(name, row.as_ref())? != snapshot.schema(name) {
-            context.refresh(txn.seen()).await?;
-            return Ok(false);
-        }
-    }
-    Ok(true)
+    lock_expected(context, txn, (keys, mode), |at, row| {
+        Ok(stored_schema(&names[at], row.as_ref())? == context.catalog().schema(&names[at]))
+    })
+    .await
 }
 
 /// Has a name stand for a schema from the commit on, or for none.
@@ -100,17 +76,6 @@ pub(super) fn change(
     }
     context.change_catalog(|changes| changes.change_schema(name, id));
     Ok(())
-}
-
-/// The schema and name of a new relation.
-pub(super) async fn new_name(
-    context: &mut StatementContext,
-    txn: &dyn Transaction,
-    name: &ast::ObjectName,
-) -> Result<(String, String), SqlError> {
-    let (schema, name) = creation_schema(context, txn, name).await?;
-    hide(context, txn, &schema, &name).await?;
-    Ok((schema, name))
 }
 
 /// The session's schema for temporary objects, which is created with the first of them.
@@ -151,68 +116,30 @@ pub(super) async fn creation_schema(
         }
         return Ok((temporary(context, txn).await?, name.table().to_owned()));
     }
-    for _ in 0..ATTEMPTS {
-        let (place, mut asked) = {
-            let scope = context.scope();
-            match name.schema() {
-                Some(schema) => (Some(schema.to_owned()), vec![schema.to_owned()]),
-                None => {
-                    let path =
-                        &scope.search_path[usize::from(scope.temporary_schema().is_some())..];
-                    let place = path.iter().position(|own| scope.relations.has_schema(own));
-                    let asked = path.iter().take(place.map_or(path.len(), |place| place + 1));
-                    (place.map(|place| path[place].clone()), asked.cloned().collect())
-                }
+    let (place, mut asked) = {
+        let scope = context.scope();
+        match name.schema() {
+            Some(schema) => (Some(schema.to_owned()), vec![schema.to_owned()]),
+            None => {
+                let path = &scope.search_path[usize::from(scope.temporary_schema().is_some())..];
+                let place = path.iter().position(|own| scope.relations.has_schema(own));
+                let asked = path.iter().take(place.map_or(path.len(), |place| place + 1));
+                (place.map(|place| path[place].clone()), asked.cloned().collect())
             }
-        };
-        asked.retain(|schema| !is_system(schema));
-        if !lock(context, txn, &asked, Mode::Shared).await? {
-            continue;
         }
-        let Some(schema) = place else {
-            let message = "no schema has been selected to create in";
-            return Err(SqlError::new(SqlState::INVALID_SCHEMA_NAME, message));
-        };
-        refuse_system(&schema)?;
-        if context.catalog().schema(&schema).is_none() {
-            return Err(missing(&schema));
-        }
-        privileges::require_create(context, &schema)?;
-        return Ok((schema, name.table().to_owned()));
-    }
-    Err(never_the_same())
-}
-
-/// A relation takes this name. From the commit on, tablets refuse plans that resolved the bare name
-/// to `public`.
-pub(super) async fn hide(
-    context: &mut StatementContext,
-    txn: &dyn Transaction,
-    schema: &str,
-    name: &str,
-) -> Result<(), SqlError> {
-    if schema == PUBLIC
-        || temporary_owner(schema).is_some()
-        || context.catalog().is_taken(schema, name)
-    {
-        return Ok(());
-    }
-    let key = store::name_row_key(PUBLIC, name)?;
-    let there = txn.get(vec![key], Mode::Shared, context.lock_wait()).await;
-    let there = there.map_err(|error| txn_error(&error))?.into_iter().flatten().next().is_some();
-    if there != context.catalog().is_taken(PUBLIC, name) {
-        context.refresh(txn.seen()).await?;
-    }
-    let snapshot = context.catalog();
-    let tables = match (snapshot.table(PUBLIC, name), snapshot.view(PUBLIC, name)) {
-        (Some(table), _) => vec![Arc::clone(table)],
-        (_, Some(view)) => view::tables_of(context, std::slice::from_ref(view), &[]),
-        _ => return Ok(()),
     };
-    if !lock_rows(context, txn, tables.iter().map(AsRef::as_ref)).await? {
-        return Err(never_the_same());
+    asked.retain(|schema| !is_system(schema));
+    lock(context, txn, &asked, Mode::Shared).await?;
+    let Some(schema) = place else {
+        let message = "no schema has been selected to create in";
+        return Err(SqlError::new(SqlState::INVALID_SCHEMA_NAME, message));
+    };
+    refuse_system(&schema)?;
+    if context.catalog().schema(&schema).is_none() {
+        return Err(missing(&schema));
     }
-    retire_plans(context, txn, &tables).await
+    privileges::require_create(context, &schema)?;
+    Ok((schema, name.table().to_owned()))
 }
 
 /// Refuses a name that no schema of users can have.
@@ -236,40 +163,33 @@ pub(super) async fn create(
 ) -> Result<Outcome, SqlError> {
     let done = || Ok(Outcome::Done { tag: "CREATE SCHEMA".to_owned() });
     let txn = transaction(context)?;
-    if new.owner.is_some() {
-        context.refresh(Timestamp::MIN).await?;
-    }
+
     let owner = new.owner.as_ref().map(|owner| roles::role(context, owner)).transpose()?;
     owner.iter().try_for_each(|owner| roles::require_member(context, owner))?;
     let name = new.name.as_ref().map(fold).or_else(|| owner.clone()).unwrap_or_default();
     check_new(&name)?;
-    for _ in 0..ATTEMPTS {
-        if !lock(context, &*txn, std::slice::from_ref(&name), Mode::Update).await? {
-            continue;
+    lock(context, &*txn, std::slice::from_ref(&name), Mode::Update).await?;
+    if is_system(&name) || context.catalog().schema(&name).is_some() {
+        let error = duplicate(&name);
+        if !new.if_not_exists {
+            return Err(error);
         }
-        if is_system(&name) || context.catalog().schema(&name).is_some() {
-            let error = duplicate(&name);
-            if !new.if_not_exists {
-                return Err(error);
-            }
-            let message = format!("{}, skipping", error.message);
-            context.notice(Notice::new(SqlState::DUPLICATE_SCHEMA, message));
-            return done();
-        }
-        let id = new_id(context).await?;
-        change(context, &*txn, &name, Some(id))?;
-        match &owner {
-            Some(owner) => properties::set(
-                context,
-                &*txn,
-                Subject::relation(id),
-                Property::Access(Access::of(owner)),
-            )?,
-            None => properties::own(context, &*txn, id)?,
-        }
+        let message = format!("{}, skipping", error.message);
+        context.notice(Notice::new(SqlState::DUPLICATE_SCHEMA, message));
         return done();
     }
-    Err(never_the_same())
+    let id = new_id(context).await?;
+    change(context, &*txn, &name, Some(id))?;
+    match &owner {
+        Some(owner) => properties::set(
+            context,
+            &*txn,
+            Subject::relation(id),
+            Property::Access(Access::of(owner)),
+        )?,
+        None => properties::own(context, &*txn, id)?,
+    }
+    done()
 }
 
 pub(super) async fn rename(
@@ -279,44 +199,35 @@ pub(super) async fn rename(
 ) -> Result<Outcome, SqlError> {
     let txn = transaction(context)?;
     let names = [fold(from), fold(to)];
-    for _ in 0..ATTEMPTS {
-        if !lock(context, &*txn, &names, Mode::Update).await? {
-            continue;
-        }
-        // No other transaction can add to the schema now.
-        context.refresh(txn.seen()).await?;
-        let [from, to] = &names;
-        let snapshot = context.catalog();
-        let Some(id) = snapshot.schema(from) else {
-            refuse_system(from)?;
-            return Err(missing(from));
-        };
-        if is_system(to) || snapshot.schema(to).is_some() {
-            return Err(duplicate(to));
-        }
-        check_new(to)?;
-        let said = snapshot.comment(&Subject::schema(from)).map(str::to_owned);
-        change(context, &*txn, to, Some(id))?;
-        let tables = snapshot.tables.iter().filter(|table| table.schema == *from);
-        let sequences = snapshot.sequences.iter();
-        let sequences = sequences.filter(|own| own.schema == *from && own.owner.is_none());
-        let views = snapshot.views.iter().filter(|view| view.schema == *from);
-        for table in tables {
-            move_table(context, &*txn, table, to).await?;
-        }
-        for sequence in sequences {
-            move_sequence(context, &*txn, sequence, to).await?;
-        }
-        for view in views {
-            move_view(context, &*txn, view, to).await?;
-        }
-        change(context, &*txn, from, None)?;
-        if let Some(said) = said {
-            comment::set(context, &*txn, Subject::schema(to), Some(&said))?;
-        }
-        return Ok(Outcome::Done { tag: "ALTER SCHEMA".to_owned() });
+    lock(context, &*txn, &names, Mode::Update).await?;
+    let [from, to] = &names;
+    let snapshot = context.catalog();
+    let Some(id) = snapshot.schema(from) else {
+        refuse_system(from)?;
+        return Err(missing(from));
+    };
+    if is_system(to) || snapshot.schema(to).is_some() {
+        return Err(duplicate(to));
     }
-    Err(never_the_same())
+    check_new(to)?;
+    let said = snapshot.comment(&Subject::schema(from)).map(str::to_owned);
+    change(context, &*txn, to, Some(id))?;
+    let (tables, mut sequences, views) = snapshot.relations_in(from);
+    sequences.retain(|own| own.owner.is_none());
+    for table in &tables {
+        move_table(context, &*txn, table, to).await?;
+    }
+    for sequence in &sequences {
+        move_sequence(context, &*txn, sequence, to).await?;
+    }
+    for view in &views {
+        move_view(context, &*txn, view, to).await?;
+    }
+    change(context, &*txn, from, None)?;
+    if let Some(said) = said {
+        comment::set(context, &*txn, Subject::schema(to), Some(&said))?;
+    }
+    Ok(Outcome::Done { tag: "ALTER SCHEMA".to_owned() })
 }
 
 /// ALTER ... SET SCHEMA.
@@ -324,68 +235,60 @@ pub(super) async fn set(context: &mut StatementContext, how: &Move) -> Result<Ou
     let done = || Ok(Outcome::Done { tag: how.tag().to_owned() });
     let txn = transaction(context)?;
     let (name, to) = (reference(&how.name)?, fold(&how.to));
-    context.refresh(Timestamp::MIN).await?;
-    for _ in 0..ATTEMPTS {
-        let (table, view, sequence) = {
-            let scope = context.scope();
-            let sequence = scope.sequence_named(name.schema(), name.table());
-            let found = (scope.table_named(&name), scope.view_named(&name), sequence);
-            if matches!(found, (None, None, None)) {
-                let error = no_table(&scope, &name);
-                if !(how.if_exists && is_missing(&error)) {
-                    return Err(error);
-                }
-                let message = format!("relation \"{}\" does not exist, skipping", name.table());
-                context.notice(Notice::new(SqlState::SUCCESSFUL_COMPLETION, message));
-                return done();
+    let (table, view, sequence) = {
+        let scope = context.scope();
+        let sequence = scope.sequence_named(name.schema(), name.table());
+        let found = (scope.table_named(&name), scope.view_named(&name), sequence);
+        if matches!(found, (None, None, None)) {
+            let error = no_table(&scope, &name);
+            if !(how.if_exists && is_missing(&error)) {
+                return Err(error);
             }
-            found
-        };
-        let kind = if table.is_some() {
-            "table"
-        } else if view.is_some() {
-            "view"
-        } else {
-            "sequence"
-        };
-        // ALTER TABLE takes all of them.
-        if kind != how.kind && how.kind != "table" {
-            let message = format!("\"{}\" is not a {}", name.table(), how.kind);
-            return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
+            let message = format!("relation \"{}\" does not exist, skipping", name.table());
+            context.notice(Notice::new(SqlState::SUCCESSFUL_COMPLETION, message));
+            return done();
         }
-        if let Some(table) = &table {
-            refuse_system_table(table)?;
-        }
-        if !lock(context, &*txn, std::slice::from_ref(&to), Mode::Shared).await? {
-            continue;
-        }
-        if temporary_owner(&to).is_some() {
-            return Err(SqlError::unsupported("cannot move objects into temporary schemas"));
-        }
-        if context.catalog().schema(&to).is_none() {
-            refuse_system(&to)?;
-            return Err(missing(&to));
-        }
-        if let Some(table) = &table {
-            if !lock_rows(context, &*txn, [table.as_ref()]).await? {
-                continue;
-            }
-            move_table(context, &*txn, table, &to).await?;
-        } else if let Some(view) = &view {
-            move_view(context, &*txn, view, &to).await?;
-        } else if let Some(sequence) = &sequence {
-            if let Some((owner, ..)) = sequence.owner {
-                let owner = context.catalog().table_by_id(owner).map(|own| own.name.clone());
-                let (name, owner) = (&sequence.name, owner.unwrap_or_default());
-                let message = "cannot move an owned sequence into another schema";
-                return Err(SqlError::unsupported(message)
-                    .detail(format!("Sequence \"{name}\" is linked to table \"{owner}\".")));
-            }
-            move_sequence(context, &*txn, sequence, &to).await?;
-        }
-        return done();
+        found
+    };
+    let kind = if table.is_some() {
+        "table"
+    } else if view.is_some() {
+        "view"
+    } else {
+        "sequence"
+    };
+    // ALTER TABLE takes all of them.
+    if kind != how.kind && how.kind != "table" {
+        let message = format!("\"{}\" is not a {}", name.table(), how.kind);
+        return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
     }
-    Err(never_the_same())
+    if let Some(table) = &table {
+        refuse_system_table(table)?;
+    }
+    lock(context, &*txn, std::slice::from_ref(&to), Mode::Shared).await?;
+    if temporary_owner(&to).is_some() {
+        return Err(SqlError::unsupported("cannot move objects into temporary schemas"));
+    }
+    if context.catalog().schema(&to).is_none() {
+        refuse_system(&to)?;
+        return Err(missing(&to));
+    }
+    if let Some(table) = &table {
+        lock_rows(context, &*txn, [table.as_ref()]).await?;
+        move_table(context, &*txn, table, &to).await?;
+    } else if let Some(view) = &view {
+        move_view(context, &*txn, view, &to).await?;
+    } else if let Some(sequence) = &sequence {
+        if let Some((owner, ..)) = sequence.owner {
+            let owner = context.catalog().table_by_id(owner).map(|own| own.name.clone());
+            let (name, owner) = (&sequence.name, owner.unwrap_or_default());
+            let message = "cannot move an owned sequence into another schema";
+            return Err(SqlError::unsupported(message)
+                .detail(format!("Sequence \"{name}\" is linked to table \"{owner}\".")));
+        }
+        move_sequence(context, &*txn, sequence, &to).await?;
+    }
+    done()
 }
 
 /// Takes a name in a schema for something that was in another.
@@ -395,13 +298,11 @@ async fn take(
     schema: &str,
     name: &str,
 ) -> Result<(), SqlError> {
-    let key = store::name_row_key(schema, name)?;
-    let there = txn.get(vec![key], Mode::Update, context.lock_wait()).await;
-    if there.map_err(|error| txn_error(&error))?.into_iter().flatten().next().is_some() {
+    if !lock_free_name(context, txn, schema, name).await? {
         let message = format!("relation \"{name}\" already exists in schema \"{schema}\"");
         return Err(SqlError::new(SqlState::DUPLICATE_TABLE, message));
     }
-    hide(context, txn, schema, name).await
+    Ok(())
 }
 
 /// Moves a table with its indexes and sequences.
@@ -417,12 +318,10 @@ async fn move_table(
     let snapshot = context.catalog();
     let indexes: Vec<_> = snapshot.indexes_of(table.id).cloned().collect();
     let all = || std::iter::once(table).chain(indexes.iter().map(AsRef::as_ref));
-    if !lock_rows(context, txn, all()).await? {
-        return Err(never_the_same());
-    }
+    lock_rows(context, txn, all()).await?;
     for relation in all() {
         take(context, txn, to, &relation.name).await?;
-        // Its plans may have been retired meanwhile.
+
         let old = context.catalog().relation_by_id(relation.id).cloned();
         let old = old.ok_or_else(|| SqlError::internal("the table is gone"))?;
         let new = TableInfo { schema: to.to_owned(), ..TableInfo::clone(&old) };
@@ -458,14 +357,7 @@ async fn move_view(
         return Ok(());
     }
     take(context, txn, to, &view.name).await?;
-    let views = std::slice::from_ref(view);
-    let tables = view::tables_of(context, views, &[]);
-    if !(lock_rows(context, txn, tables.iter().map(AsRef::as_ref)).await?
-        && view::lock_views(context, txn, views).await?)
-    {
-        return Err(never_the_same());
-    }
-    retire_plans(context, txn, &tables).await?;
+    view::lock_views(context, txn, std::slice::from_ref(view)).await?;
     let new = ViewInfo { schema: to.to_owned(), ..ViewInfo::clone(view) };
     view::enter(context, txn, Some(view), new)
 }

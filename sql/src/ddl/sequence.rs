@@ -6,15 +6,13 @@ use datafusion::common::TableReference;
 use datafusion::sql::sqlparser::ast::{self, SequenceOptions};
 use meridian_sql_catalog::{
     Access, OwnedBy, Property, PropertyKey, SequenceInfo, Subject, position_key, relation_oid,
-    sequence_rows, store,
+    sequence_rows,
 };
 use meridian_sql_parser::fold;
 use meridian_sql_types::{Notice, PgType, SqlError, SqlState};
-use meridian_truetime::Timestamp;
-use meridian_txn::Mode;
 
-use super::schema::new_name;
-use super::{ATTEMPTS, never_the_same, new_id, no_table, properties, temporary, transaction};
+use super::schema::creation_schema;
+use super::{lock_free_name, new_id, no_table, properties, temporary, transaction};
 use crate::context::StatementContext;
 use crate::error_mapping::txn_error;
 use crate::outcome::Outcome;
@@ -126,16 +124,15 @@ pub(super) async fn create_sequence(
     };
     let done = || Ok(Outcome::Done { tag: "CREATE SEQUENCE".to_owned() });
     let txn = transaction(context)?;
-    let (schema, name) = new_name(context, &*txn, &temporary::name(name, *temporary)?).await?;
+    let (schema, name) =
+        creation_schema(context, &*txn, &temporary::name(name, *temporary)?).await?;
     let pg_type = data_type.as_ref().map_or(Ok(PgType::Int8), PgType::column_from_sql)?;
     let new = NewSequence { pg_type, options: sequence_options };
     let mut sequence = new.describe(&schema, &name)?;
     if let Some(owner) = owned_by {
         sequence.owner = owning(context, owner)?;
     }
-    if context.catalog().is_taken(&schema, &name) {
-        context.refresh(Timestamp::MIN).await?;
-    }
+
     if context.catalog().is_taken(&schema, &name) && *if_not_exists {
         let message = format!("relation \"{name}\" already exists, skipping");
         context.notice(Notice::new(SqlState::DUPLICATE_TABLE, message));
@@ -184,38 +181,28 @@ pub(super) async fn enter(
     txn: &dyn Transaction,
     sequence: SequenceInfo,
 ) -> Result<(), SqlError> {
-    for _ in 0..ATTEMPTS {
-        let SequenceInfo { schema, name, .. } = &sequence;
-        if context.catalog().is_taken(schema, name) {
-            let message = format!("relation \"{name}\" already exists");
-            return Err(SqlError::new(SqlState::DUPLICATE_TABLE, message));
-        }
-        let key = store::name_row_key(schema, name)?;
-        let there = txn.get(vec![key], Mode::Update, context.lock_wait()).await;
-        if there.map_err(|error| txn_error(&error))?.into_iter().flatten().next().is_some() {
-            context.refresh(txn.seen()).await?;
-            continue;
-        }
-        for (key, row) in sequence_rows(&sequence)? {
-            txn.insert(key, row).map_err(|error| txn_error(&error))?;
-        }
-        match sequence.owner.filter(|(table, ..)| context.catalog().table_by_id(*table).is_some()) {
-            Some((table, ..)) => {
-                let access =
-                    Access::of(&context.catalog().access(&PropertyKey::access(table)).owner);
-                properties::set(
-                    context,
-                    txn,
-                    Subject::relation(sequence.id),
-                    Property::Access(access),
-                )?;
-            }
-            None => properties::own(context, txn, sequence.id)?,
-        }
-        context.change_catalog(|changes| changes.change_sequence(sequence.id, Some(sequence)));
-        return Ok(());
+    let SequenceInfo { schema, name, .. } = &sequence;
+    if !lock_free_name(context, txn, schema, name).await? {
+        let message = format!("relation \"{name}\" already exists");
+        return Err(SqlError::new(SqlState::DUPLICATE_TABLE, message));
     }
-    Err(never_the_same())
+    for (key, row) in sequence_rows(&sequence)? {
+        txn.insert(key, row).map_err(|error| txn_error(&error))?;
+    }
+    match sequence.owner.filter(|(table, ..)| context.catalog().table_by_id(*table).is_some()) {
+        Some((table, ..)) => {
+            let access = Access::of(&context.catalog().access(&PropertyKey::access(table)).owner);
+            properties::set(
+                context,
+                txn,
+                Subject::relation(sequence.id),
+                Property::Access(access),
+            )?;
+        }
+        None => properties::own(context, txn, sequence.id)?,
+    }
+    context.change_catalog(|changes| changes.change_sequence(sequence.id, Some(sequence)));
+    Ok(())
 }
 
 /// The default that calls a sequence, by its object id: whatever it will be called, and wherever it will be.

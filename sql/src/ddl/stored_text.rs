@@ -4,12 +4,13 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::ComputedIndex;
+use meridian_sql_parser::walk::visit_expressions_mut;
 use meridian_sql_parser::{fold, parse_expression, quote_identifier};
 
 /// The text with another name for a column, if it has that column.
 fn renamed(text: &str, from: &str, to: &str) -> Option<String> {
     let (mut expr, mut found) = (parse_expression(text).ok()?, false);
-    let _: ControlFlow<()> = ast::visit_expressions_mut(&mut expr, |expr| {
+    let _: ControlFlow<()> = visit_expressions_mut(&mut expr, |expr| {
         let name = match expr {
             ast::Expr::Identifier(name) => Some(name),
             ast::Expr::CompoundIdentifier(path) => path.last_mut(),

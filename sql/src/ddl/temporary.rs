@@ -86,12 +86,13 @@ pub(super) fn on_commit(
 
 fn drop_at_commit(context: &mut StatementContext) -> BoxFuture<'_, Result<(), SqlError>> {
     Box::pin(async move {
-        let snapshot = context.catalog();
+        // Only tables of this transaction can have the property.
+        let snapshot = context.catalog().unrecorded();
         let goes = |table: &TableInfo| {
             snapshot.properties_of(table.id).any(|(_, own)| *own == Property::DropOnCommit)
         };
         let names: Vec<_> = snapshot
-            .tables
+            .tables()
             .iter()
             .filter(|table| goes(table))
             .map(|table| full_name(table))

@@ -8,7 +8,6 @@ use meridian_sql_catalog::codec::whole_table;
 use meridian_sql_catalog::lookup::split;
 use meridian_sql_catalog::{TableInfo, store};
 use meridian_sql_types::{SqlError, SqlState};
-use meridian_truetime::Timestamp;
 use meridian_txn::{Mode, Wait};
 
 use super::comment::constraint_of;
@@ -28,17 +27,16 @@ pub(super) async fn lock(
     if excludes_writers {
         context.check_may_write("LOCK TABLE")?;
     }
-    context.refresh(Timestamp::MIN).await?;
     let (scope, mut tables) = (context.scope(), Vec::<Arc<TableInfo>>::new());
     for name in names {
         let name = reference(name)?;
         match (scope.table_named(&name), scope.view_named(&name)) {
             (Some(table), _) => tables.push(table),
-            (_, Some(own)) => tables.extend(view::tables_of(context, &[own], &[])),
+            (_, Some(own)) => tables.extend(view::tables_of(context, &own)),
             _ => return Err(no_table(&scope, &name)),
         }
     }
-    context.keep_catalog();
+
     if context.block_txn().is_none() {
         return Ok(());
     }
@@ -54,6 +52,8 @@ pub(super) async fn lock(
             txn.lock(&whole_table(table), wait).await.map_err(|error| txn_error(&error))?;
         }
     }
+    // The locks may have waited for a change of the tables.
+    context.sync_catalog(false).await?;
     Ok(())
 }
 
@@ -66,18 +66,15 @@ pub(super) async fn set_constraints(
     let mut modes = Vec::new();
     if names.is_empty() {
         modes.push((None, deferred));
-    } else {
-        context.refresh(Timestamp::MIN).await?;
     }
     let scope = context.scope();
     for (schema, name) in names.iter().filter_map(split) {
         let in_schema = |schema: &String| {
-            let tables = scope.snapshot.tables.iter().filter(|table| table.schema == *schema);
-            Some(
-                tables
-                    .filter_map(|table| constraint_of(&scope.snapshot, table, &name))
-                    .collect::<Vec<_>>(),
-            )
+            let (schema, name) = (schema.clone(), name.clone());
+            Some(scope.snapshot.search(move |all| {
+                let tables = all.tables().iter().filter(|table| table.schema == schema);
+                tables.filter_map(|table| constraint_of(all, table, &name)).collect::<Vec<_>>()
+            }))
             .filter(|found| !found.is_empty())
         };
         let found =

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::{CatalogSnapshot, TableInfo};
-use meridian_sql_parser::quote_identifier;
 use meridian_sql_types::{Notice, SqlError, SqlState};
 
-use super::alter::{first_row, full_name};
-use super::{no_table, reference, refresh, refuse_system};
+use super::alter::full_name;
+use super::alter_sequence::restart;
+use super::{no_table, reference, refuse_system};
 use crate::context::StatementContext;
 use crate::dml;
 use crate::outcome::Outcome;
@@ -26,17 +26,8 @@ pub(super) async fn truncate(
         return Err(SqlError::unsupported(format!("TRUNCATE with {feature} is not supported")));
     }
     let cascade = matches!(truncate.cascade, Some(ast::CascadeOption::Cascade));
-    let mut fresh = false;
-    let tables = loop {
-        let named = named_tables(context, truncate, &mut fresh).await?;
-        let snapshot = context.catalog();
-        match with_those_below(&snapshot, &named, cascade) {
-            // Another gateway may have dropped it.
-            Err(_) if !fresh => refresh(context, &mut fresh).await?,
-            tables => break tables?,
-        }
-    };
-    let (tables, notices) = tables;
+    let (tables, notices) =
+        with_those_below(&context.catalog(), &named_tables(context, truncate)?, cascade)?;
     for table in &tables {
         dml::truncate(context, &full_name(table)).await?;
     }
@@ -44,10 +35,7 @@ pub(super) async fn truncate(
         for table in &tables {
             let owned: Vec<_> = context.catalog().owned_sequences(table.id).cloned().collect();
             for sequence in owned {
-                let name = [&sequence.schema, &sequence.name].map(|name| quote_identifier(name));
-                let name = name.join(".").replace('\'', "''");
-                let sql = format!("SELECT setval('{name}', {}, false)", sequence.start);
-                first_row(context, &sql).await?;
+                restart(context, &sequence, sequence.start, false).await?;
             }
         }
     }
@@ -57,17 +45,13 @@ pub(super) async fn truncate(
     Ok(Outcome::Done { tag: "TRUNCATE TABLE".to_owned() })
 }
 
-async fn named_tables(
+fn named_tables(
     context: &StatementContext,
     truncate: &ast::Truncate,
-    fresh: &mut bool,
 ) -> Result<Vec<Arc<TableInfo>>, SqlError> {
     let mut tables: Vec<Arc<TableInfo>> = Vec::new();
     for target in &truncate.table_names {
         let name = reference(&target.name)?;
-        if context.scope().table_named(&name).is_none() {
-            refresh(context, fresh).await?;
-        }
         let scope = context.scope();
         match scope.table_named(&name) {
             Some(table) if tables.iter().any(|other| other.id == table.id) => {}

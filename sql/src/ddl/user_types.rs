@@ -1,13 +1,9 @@
 //! Enum types and domains.
 //!
-//! A table that uses a type takes a shared lock on the type's row. Changing or dropping the type takes
-//! an exclusive one, and so sees all those tables.
-
-use std::sync::Arc;
+//! A new column takes a shared lock on its type's row, for which a change or drop of the type waits.
 
 use datafusion::common::DFSchema;
-use datafusion::sql::sqlparser::ast::{self, DataType, Ident, ObjectName};
-use meridian_sql_catalog::lookup::types_in;
+use datafusion::sql::sqlparser::ast::{DataType, Ident, ObjectName};
 use meridian_sql_catalog::{
     CheckInfo, ColumnInfo, Domain, Property, PropertyKey, TypeInfo, TypeValues,
 };
@@ -19,10 +15,7 @@ use meridian_txn::Mode;
 use super::columns::check_defaults;
 use super::dependents::views_naming_type;
 use super::schema::creation_schema;
-use super::{
-    MAX_NAME, check_name, checks, choose_name, lock_rows, never_the_same, new_id, properties,
-    retire_plans, transaction, view,
-};
+use super::{MAX_NAME, check_name, checks, choose_name, new_id, properties, transaction};
 use crate::context::StatementContext;
 use crate::plan::Scope;
 use crate::plan::user_objects::with_value;
@@ -38,31 +31,14 @@ pub(super) fn named(scope: &Scope, name: &ObjectName) -> Result<TypeInfo, SqlErr
     found.cloned().ok_or_else(|| SqlError::undefined_type(&name.to_string()))
 }
 
-/// Locks the row of a type, which must be as this gateway knows it.
+/// Locks the row of a type.
 pub(super) async fn lock(
     context: &StatementContext,
     txn: &dyn Transaction,
     of: &TypeInfo,
     mode: Mode,
 ) -> Result<(), SqlError> {
-    match properties::lock(context, txn, &key(of), mode).await? {
-        Some(Property::Type(stored)) if stored == *of => Ok(()),
-        _ => Err(never_the_same()),
-    }
-}
-
-/// Locks the types that the casts of a statement name.
-pub(super) async fn lock_named(
-    context: &StatementContext,
-    statement: &ast::Statement,
-) -> Result<(), SqlError> {
-    let (scope, txn) = (context.scope(), transaction(context)?);
-    for id in types_in(&scope.snapshot, &scope.search_path, statement) {
-        if let Some(of) = scope.snapshot.type_by_id(id) {
-            lock(context, &*txn, of, Mode::Shared).await?;
-        }
-    }
-    Ok(())
+    properties::lock(context, txn, &key(of), mode).await.map(drop)
 }
 
 /// Locks a name for a type, which must be free.
@@ -93,7 +69,8 @@ async fn create(
 ) -> Result<(), SqlError> {
     let txn = transaction(context)?;
     let (schema, name) = creation_schema(context, &*txn, name).await?;
-    let schema = context.catalog().schema(&schema).ok_or_else(never_the_same)?;
+    let schema =
+        context.catalog().schema(&schema).ok_or_else(|| super::schema::missing(&schema))?;
     take_name(context, &*txn, schema, &name).await?;
     let values = values(&context.scope(), &name)?;
     let new = TypeInfo { id: new_id(context).await?, schema, name, values };
@@ -167,7 +144,7 @@ fn domain(scope: &Scope, name: &str, new: &NewDomain) -> Result<Domain, SqlError
     Ok(Domain { base, not_null: new.not_null, default, checks: all })
 }
 
-/// Stores a changed type. From the commit on, tablets refuse plans that know the old one.
+/// Stores a changed type.
 async fn replace(
     context: &mut StatementContext,
     old: &TypeInfo,
@@ -175,16 +152,6 @@ async fn replace(
 ) -> Result<(), SqlError> {
     let txn = transaction(context)?;
     lock(context, &*txn, old, Mode::Update).await?;
-    let snapshot = context.refresh(txn.seen()).await?;
-    let has_it = |relation: u64| snapshot.column_types(relation).any(|(_, of)| of.id == old.id);
-    let mut tables: Vec<Arc<_>> =
-        snapshot.tables.iter().filter(|table| has_it(table.id)).cloned().collect();
-    let views: Vec<_> = snapshot.views.iter().filter(|view| has_it(view.id)).cloned().collect();
-    tables.extend(view::tables_of(context, &views, &tables));
-    if !lock_rows(context, &*txn, tables.iter().map(AsRef::as_ref)).await? {
-        return Err(never_the_same());
-    }
-    retire_plans(context, &*txn, &tables).await?;
     properties::change(context, &*txn, key(old), None)?;
     properties::change(context, &*txn, key(&new), Some(Property::Type(new)))
 }
@@ -232,7 +199,10 @@ pub(super) async fn rename(
     to: &Ident,
 ) -> Result<(), SqlError> {
     let (old, name) = (named(&context.scope(), name)?, fold(to));
-    if let Some(view) = views_naming_type(&context.catalog(), old.id).next() {
+    let id = old.id;
+    if let Some(view) =
+        context.catalog().search(move |all| views_naming_type(all, id).next().cloned())
+    {
         return Err(SqlError::unsupported("renaming a type that a view names is not supported")
             .detail(format!("View {} has a cast to it.", view.name)));
     }

@@ -1,32 +1,25 @@
 //! CREATE and ALTER VIEW.
-//!
-//! Creating a view raises the versions of all tables that it reads, also through other views, so
-//! that a gateway cannot drop or alter them without knowing the view. Dropping or replacing it
-//! invalidates the plans that used it ([`super::retire_plans`]).
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::updatable::simple;
 use meridian_sql_catalog::{
-    CheckOption, ColumnInfo, Property, Subject, TableInfo, ViewInfo, store, view_row_key, view_rows,
+    CheckOption, ColumnInfo, Property, Subject, TableInfo, ViewInfo, view_rows,
 };
 use meridian_sql_parser::parameters::parameter_count;
 use meridian_sql_parser::statement::definition::ViewChange;
 use meridian_sql_parser::{fold, parse_query};
 use meridian_sql_types::{Notice, PgType, SqlError, SqlState};
-use meridian_truetime::Timestamp;
-use meridian_txn::Mode;
 
-use super::schema::{hide, new_name};
+use super::schema::creation_schema;
 use super::sources::sources;
 use super::{
-    ATTEMPTS, check_name, lock_rows, never_the_same, new_id, no_table, properties, raise,
-    reference, retire_plans, temporary, transaction,
+    check_name, lock_free_name, lock_rows, lock_values, new_id, no_table, properties, reference,
+    temporary, transaction,
 };
 use crate::context::StatementContext;
-use crate::error_mapping::{catalog_may_lag, txn_error};
+
 use crate::outcome::Outcome;
 use crate::plan::views;
 use crate::rewrite::output_names::shown;
@@ -41,72 +34,51 @@ pub(super) async fn create_view(
 ) -> Result<Outcome, SqlError> {
     refuse(create)?;
     let txn = transaction(context)?;
-    let name = new_name(
+    let name = creation_schema(
         context,
         &*txn,
         &temporary::name(&create.name, create.temporary || reads_temporary(context, create))?,
     )
     .await?;
-    for attempt in 0..ATTEMPTS {
-        let mut view = match describe(context, create, name.clone()) {
-            // Another gateway may have changed what it reads.
-            Err(error) if attempt == 0 && catalog_may_lag(&error) => {
-                context.refresh(Timestamp::MIN).await?;
-                continue;
-            }
-            view => view?,
-        };
-        let snapshot = context.catalog();
-        let read = snapshot.read_by(&view);
-        let old = snapshot.view(&view.schema, &view.name).cloned();
-        let before = old.as_ref().map(|old| snapshot.read_by(old)).unwrap_or_default();
-        let tables = |ids: &BTreeSet<u64>| -> Vec<Arc<TableInfo>> {
-            ids.iter().filter_map(|id| snapshot.table_by_id(*id)).cloned().collect()
-        };
-        let (tables, before) = (tables(&(&read - &before)), tables(&before));
-        let views = read.iter().filter_map(|id| snapshot.view_by_id(*id));
-        let views: Vec<_> = views.chain(&old).cloned().collect();
-        if snapshot.is_taken(&view.schema, &view.name) {
-            if attempt == 0 {
-                context.refresh(Timestamp::MIN).await?;
-                continue;
-            }
-            check_replaced(&view, old.as_deref(), create.or_replace)?;
-        }
-        if !(lock_rows(context, &*txn, tables.iter().chain(&before).map(AsRef::as_ref)).await?
-            && lock_views(context, &*txn, &views).await?
-            && (old.is_some() || lock_name(context, &*txn, &view).await?))
-        {
-            continue;
-        }
-        if let Some(old) = &old {
-            if read.contains(&old.id) {
-                return Err(infinite(old));
-            }
-            context.scope().require_owner(old.id, ("view", &old.name))?;
-            view.id = old.id;
-            retire_plans(context, &*txn, &before).await?;
-        } else {
-            view.id = new_id(context).await?;
-            properties::own(context, &*txn, view.id)?;
-        }
-        for table in &tables {
-            raise(context, &*txn, table)?;
-        }
-        for column in &view.columns {
-            if let Some(own) = snapshot.type_by_oid(column.pg_type.oid()) {
-                properties::set(
-                    context,
-                    &*txn,
-                    Subject::column(view.id, column.id),
-                    Property::ColumnType(column.id, own.id),
-                )?;
-            }
-        }
-        enter(context, &*txn, old.as_deref(), view)?;
-        return Ok(Outcome::Done { tag: "CREATE VIEW".to_owned() });
+    let mut view = describe(context, create, name)?;
+    let snapshot = context.catalog();
+    let read = snapshot.read_by(&view);
+    let old = snapshot.view(&view.schema, &view.name).cloned();
+    let tables: Vec<_> = read
+        .iter()
+        .filter_map(|id| Some(&**snapshot.table_by_id(*id)?))
+        .filter(|it| !it.is_system())
+        .collect();
+    let views = read.iter().filter_map(|id| snapshot.view_by_id(*id));
+    let views: Vec<_> = views.chain(&old).cloned().collect();
+    if !lock_free_name(context, &*txn, &view.schema, &view.name).await? {
+        check_replaced(&view, old.as_deref(), create.or_replace)?;
     }
-    Err(never_the_same())
+    lock_rows(context, &*txn, tables).await?;
+    lock_views(context, &*txn, &views).await?;
+    if let Some(old) = &old {
+        if read.contains(&old.id) {
+            return Err(infinite(old));
+        }
+        context.scope().require_owner(old.id, ("view", &old.name))?;
+        view.id = old.id;
+    } else {
+        view.id = new_id(context).await?;
+        properties::own(context, &*txn, view.id)?;
+    }
+
+    for column in &view.columns {
+        if let Some(own) = snapshot.type_by_oid(column.pg_type.oid()) {
+            properties::set(
+                context,
+                &*txn,
+                Subject::column(view.id, column.id),
+                Property::ColumnType(column.id, own.id),
+            )?;
+        }
+    }
+    enter(context, &*txn, old.as_deref(), view)?;
+    Ok(Outcome::Done { tag: "CREATE VIEW".to_owned() })
 }
 
 /// A view of a temporary relation is temporary itself.
@@ -260,38 +232,15 @@ fn infinite(view: &ViewInfo) -> SqlError {
     SqlError::new(SqlState::INVALID_OBJECT_DEFINITION, message)
 }
 
-/// Locks the rows of views in the catalog; whether they are as this gateway knows them. If they aren't, it knows
-/// them now.
+/// Locks the catalog rows of views.
 pub(super) async fn lock_views(
     context: &StatementContext,
     txn: &dyn Transaction,
     views: &[Arc<ViewInfo>],
-) -> Result<bool, SqlError> {
-    let keys = views.iter().map(|view| view_row_key(view)).collect::<Result<Vec<_>, _>>()?;
-    let rows = txn.get(keys, Mode::Update, context.lock_wait()).await;
-    for (row, view) in rows.map_err(|error| txn_error(&error))?.into_iter().zip(views) {
-        let known = view_rows(view)?.swap_remove(0);
-        if row.is_none_or(|row| (row.key, row.value) != known) {
-            context.refresh(txn.seen()).await?;
-            return Ok(false);
-        }
-    }
-    Ok(true)
-}
-
-/// Locks a name that is to be taken; whether it is free.
-async fn lock_name(
-    context: &StatementContext,
-    txn: &dyn Transaction,
-    view: &ViewInfo,
-) -> Result<bool, SqlError> {
-    let key = store::name_row_key(&view.schema, &view.name)?;
-    let there = txn.get(vec![key], Mode::Update, context.lock_wait()).await;
-    let free = there.map_err(|error| txn_error(&error))?.into_iter().flatten().next().is_none();
-    if !free {
-        context.refresh(txn.seen()).await?;
-    }
-    Ok(free)
+) -> Result<(), SqlError> {
+    let rows: Result<_, SqlError> =
+        views.iter().map(|view| Ok(view_rows(view)?.swap_remove(0))).collect();
+    lock_values(context, txn, rows?).await
 }
 
 /// Writes a view's rows, in place of those that it had.
@@ -321,8 +270,7 @@ pub(super) fn hand_over(
     from: u64,
     to: u64,
 ) -> Result<(), SqlError> {
-    let snapshot = context.catalog();
-    for old in snapshot.views.iter().filter(|view| view.uses(from, None)) {
+    for old in &context.catalog().views_using(from, None) {
         let mut view = ViewInfo::clone(old);
         let sources = view.sources.iter_mut().filter(|source| source.relation == from);
         sources.for_each(|source| source.relation = to);
@@ -331,32 +279,19 @@ pub(super) fn hand_over(
     Ok(())
 }
 
-/// The tables that views read, but for some.
-pub(super) fn tables_of(
-    context: &StatementContext,
-    views: &[Arc<ViewInfo>],
-    but: &[Arc<TableInfo>],
-) -> Vec<Arc<TableInfo>> {
+/// The tables that a view reads.
+pub(super) fn tables_of(context: &StatementContext, view: &ViewInfo) -> Vec<Arc<TableInfo>> {
     let snapshot = context.catalog();
-    let read: BTreeSet<u64> = views.iter().flat_map(|view| snapshot.read_by(view)).collect();
-    let read = read.into_iter().filter(|id| !but.iter().any(|table| table.id == *id));
-    read.filter_map(|id| snapshot.table_by_id(id)).cloned().collect()
+    snapshot.read_by(view).into_iter().filter_map(|id| snapshot.table_by_id(id)).cloned().collect()
 }
 
-/// Takes views away, where `gone` are tables that go with them.
+/// Drops views.
 pub(super) async fn take_away(
     context: &mut StatementContext,
     txn: &dyn Transaction,
     views: &[Arc<ViewInfo>],
-    gone: &[Arc<TableInfo>],
 ) -> Result<(), SqlError> {
-    let tables = tables_of(context, views, gone);
-    if !(lock_rows(context, txn, tables.iter().map(AsRef::as_ref)).await?
-        && lock_views(context, txn, views).await?)
-    {
-        return Err(never_the_same());
-    }
-    retire_plans(context, txn, &tables).await?;
+    lock_views(context, txn, views).await?;
     for view in views {
         for (key, _) in view_rows(view)? {
             txn.delete(key);
@@ -406,55 +341,38 @@ pub(super) async fn alter_view(
     let done = || Ok(Outcome::Done { tag: tag.to_owned() });
     let txn = transaction(context)?;
     let name = reference(name)?;
-    context.refresh(Timestamp::MIN).await?;
-    for _ in 0..ATTEMPTS {
-        let scope = context.scope();
-        let Some(view) = scope.view_named(&name) else {
-            if scope.table_named(&name).is_some() {
-                let message = format!("\"{}\" is not a view", name.table());
-                return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
-            }
-            if !if_exists {
-                return Err(no_table(&scope, &name));
-            }
-            let message = format!("relation \"{}\" does not exist, skipping", name.table());
-            context.notice(Notice::new(SqlState::SUCCESSFUL_COMPLETION, message));
-            return done();
-        };
-        drop(scope);
-        let mut new = ViewInfo::clone(&view);
-        match change {
-            ViewChange::RenameTo(name) => {
-                new.name = fold(name);
-                check_name(&new.name)?;
-                if context.catalog().is_taken(&new.schema, &new.name) {
-                    let message = format!("relation \"{}\" already exists", new.name);
-                    return Err(SqlError::new(SqlState::DUPLICATE_TABLE, message));
-                }
-            }
-            ViewChange::RenameColumn(from, to) => rename_column(&mut new, &fold(from), fold(to))?,
-            ViewChange::Other(what) => {
-                return Err(SqlError::unsupported(format!(
-                    "ALTER VIEW ... {what} is not supported"
-                )));
-            }
+    let scope = context.scope();
+    let Some(view) = scope.view_named(&name) else {
+        if scope.table_named(&name).is_some() {
+            let message = format!("\"{}\" is not a view", name.table());
+            return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
         }
-        let views = [view];
-        let tables = tables_of(context, &views, &[]);
-        if !(lock_rows(context, &*txn, tables.iter().map(AsRef::as_ref)).await?
-            && lock_views(context, &*txn, &views).await?
-            && (new.name == views[0].name || lock_name(context, &*txn, &new).await?))
-        {
-            continue;
+        if !if_exists {
+            return Err(no_table(&scope, &name));
         }
-        if new.name != views[0].name {
-            hide(context, &*txn, &new.schema, &new.name).await?;
-        }
-        retire_plans(context, &*txn, &tables).await?;
-        enter(context, &*txn, Some(&views[0]), new)?;
+        let message = format!("relation \"{}\" does not exist, skipping", name.table());
+        context.notice(Notice::new(SqlState::SUCCESSFUL_COMPLETION, message));
         return done();
+    };
+    drop(scope);
+    let mut new = ViewInfo::clone(&view);
+    match change {
+        ViewChange::RenameTo(name) => {
+            new.name = fold(name);
+            check_name(&new.name)?;
+            if !lock_free_name(context, &*txn, &new.schema, &new.name).await? {
+                let message = format!("relation \"{}\" already exists", new.name);
+                return Err(SqlError::new(SqlState::DUPLICATE_TABLE, message));
+            }
+        }
+        ViewChange::RenameColumn(from, to) => rename_column(&mut new, &fold(from), fold(to))?,
+        ViewChange::Other(what) => {
+            return Err(SqlError::unsupported(format!("ALTER VIEW ... {what} is not supported")));
+        }
     }
-    Err(never_the_same())
+    lock_views(context, &*txn, std::slice::from_ref(&view)).await?;
+    enter(context, &*txn, Some(&view), new)?;
+    done()
 }
 
 fn rename_column(view: &mut ViewInfo, from: &str, to: String) -> Result<(), SqlError> {

@@ -124,7 +124,17 @@ pub(crate) async fn copy(
             Err(error) => Err(first_wrong(context, &txn, copied, error).await),
         };
     }
-    match run_alone(context, &copy, &none).await {
+    let written = loop {
+        let attempt = context.begin_attempt();
+        let written = match run_alone(context, &copy, &none).await {
+            Err(error) => Err(context.confirm_error(error).await),
+            written => written,
+        };
+        if written.is_ok() || !context.replan(attempt) {
+            break written;
+        }
+    };
+    match written {
         Ok(written) => Ok(written.count),
         Err(error) => {
             let txn = context.begin_alone(None);

@@ -59,26 +59,18 @@ fn at_commit(context: &mut StatementContext) -> BoxFuture<'_, Result<(), SqlErro
 pub(crate) async fn check_deferred(context: &StatementContext, all: bool) -> Result<(), SqlError> {
     let suspects = context.deferred().map(|own| own.suspects.clone()).unwrap_or_default();
     let Some(txn) = context.block_txn().filter(|_| !suspects.is_empty()) else { return Ok(()) };
-    let planned = txn.planned_tables();
-    loop {
-        let scope = context.scope();
-        let work = Work { context, scope: &scope, txn, text: None };
-        let due = suspects.iter().filter(|(constraint, _)| all || !work.defers(constraint));
-        let due: Suspects =
-            due.map(|(constraint, values)| (constraint.clone(), values.clone())).collect();
-        let Err(error) = check(&work, &due).await else { return Ok(()) };
-        match error.staleness {
-            Staleness::Certain(at)
-                if context.refresh(at).await?.version != scope.snapshot.version =>
-            {
-                txn.forget_plans_after(planned);
-            }
-            _ => {
-                txn.check_locks().await.map_err(|stale| QueryError::from(stale).sql)?;
-                return Err(error.sql);
-            }
-        }
+
+    let scope = context.scope();
+    let work = Work { context, scope: &scope, txn, text: None };
+    let due = suspects.iter().filter(|(constraint, _)| all || !work.defers(constraint));
+    let due: Suspects =
+        due.map(|(constraint, values)| (constraint.clone(), values.clone())).collect();
+    let Err(error) = check(&work, &due).await else { return Ok(()) };
+    match error.staleness {
+        Staleness::Certain(at) => context.revalidate(at).await?,
+        Staleness::No => txn.check_locks().await.map_err(|stale| QueryError::from(stale).sql)?,
     }
+    Err(error.sql)
 }
 
 /// Checks or defers the deferrable UNIQUE constraints, once a statement's changes are in its transaction.

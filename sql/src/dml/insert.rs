@@ -13,6 +13,7 @@ use meridian_sql_catalog::{OwnedBy, TableInfo};
 use meridian_sql_parser::grammar::overriding::Overriding;
 use meridian_sql_parser::inspect::has_subquery;
 use meridian_sql_parser::parameters;
+use meridian_sql_parser::walk::visit_expressions;
 use meridian_sql_types::assign::assign_array;
 use meridian_sql_types::{PgType, SqlError};
 
@@ -412,7 +413,7 @@ fn has_placeholder(expr: &ast::Expr) -> bool {
     if parameters::placeholder(expr).is_some() || is_default(expr) {
         return false;
     }
-    let found: ControlFlow<()> = ast::visit_expressions(expr, |inner| {
+    let found: ControlFlow<()> = visit_expressions(expr, |inner| {
         if parameters::placeholder(inner).is_some() {
             ControlFlow::Break(())
         } else {

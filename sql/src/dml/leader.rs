@@ -7,9 +7,10 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use datafusion::physical_plan::ExecutionPlan;
-use datafusion::sql::sqlparser::ast::{self, Visit};
+use datafusion::sql::sqlparser::ast::{self};
 use meridian_sql_catalog::codec::whole_table;
 use meridian_sql_catalog::{CatalogSnapshot, TableInfo};
+use meridian_sql_parser::walk::Walk;
 use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_txn::TabletDescriptor;
 
@@ -80,13 +81,13 @@ fn concerns_only(scope: &Scope, statement: &Dml<'_>, target: &Target) -> bool {
         && match statement.write {
             Verb::Update(update) => {
                 update.from.is_none()
-                    && update.visit(&mut others).is_continue()
+                    && update.walk(&mut others).is_continue()
                     && update::assigned(target, update)
                         .is_ok_and(|assigned| entries_stay(snapshot, table, &assigned))
             }
             Verb::Delete(delete) => {
                 delete.using.is_none()
-                    && delete.visit(&mut others).is_continue()
+                    && delete.walk(&mut others).is_continue()
                     && has_nobody(snapshot, table)
             }
             Verb::Insert(_) | Verb::Copy(..) | Verb::Truncate(_) => false,

@@ -52,7 +52,7 @@ use self::target::Target;
 use self::violations::{duplicate, too_large};
 use crate::context::StatementContext;
 use crate::copy::{Copied, Record};
-use crate::error_mapping::{QueryError, Staleness, sql_error, txn_error};
+use crate::error_mapping::{QueryError, Staleness, depends_on_rows, sql_error, txn_error};
 use crate::exec::scan::{Modes, Under};
 use crate::outcome::Outcome;
 use crate::plan::analyze::coerce_expression;
@@ -63,7 +63,7 @@ use crate::rewrite;
 use crate::tablets::Transaction;
 use crate::tablets::backoff::Backoff;
 
-/// How often a statement of a block is planned again because the catalog had moved on.
+/// How often a statement of a block is planned again because its tablets had gone.
 const PLANS: u32 = 4;
 /// How many keys are looked up with one request.
 const LOOKUPS: usize = 1_000;
@@ -223,10 +223,9 @@ async fn run_in(
     statement: &Dml<'_>,
     parameters: &Parameters,
 ) -> Result<Written, SqlError> {
-    let (mut plans, planned) = (1, txn.planned_tables());
+    let mut plans = 1;
     context.begin_numbers();
     loop {
-        let catalog = context.catalog().version;
         let error = match attempt(context, txn, statement, parameters, false).await {
             Ok(written) => return Ok(watched(context, txn, written)),
             Err(error) => error,
@@ -238,16 +237,8 @@ async fn run_in(
         match error.staleness {
             _ if plans > PLANS => return Err(error.sql),
             Staleness::No => return Err(error.sql),
-            Staleness::Possible => {
-                if !context.refresh_if_older(catalog).await? {
-                    return Err(error.sql);
-                }
-            }
-            Staleness::Certain(at) => {
-                context.refresh(at).await?;
-            }
+            Staleness::Certain(at) => context.revalidate(at).await?,
         }
-        txn.forget_plans_after(planned);
     }
 }
 
@@ -261,15 +252,19 @@ async fn run_alone(
     let mut age = None;
     context.begin_numbers();
     loop {
-        let catalog = context.catalog().version;
         context.monitor.begin();
         let txn = context.begin_alone(age);
         age = Some(txn.age());
         let error = match attempt(context, &txn, statement, parameters, true).await {
-            Ok(written) => match context.commit_txn(&txn).await {
+            Ok(written) => match context.commit_txn(&txn).await? {
                 Ok(()) => return Ok(watched(context, &txn, written)),
                 Err(TxnError::DuplicateKey { key }) => {
-                    return Err(context.redact(duplicate(&context.catalog(), &key)));
+                    let error = context.redact(duplicate(&context.catalog(), &key));
+                    if !context.has_leaders() {
+                        // Calvin has validated the lookups before it found the key.
+                        context.reset_catalog();
+                    }
+                    return Err(error);
                 }
                 Err(error) => QueryError::from(error),
             },
@@ -282,16 +277,7 @@ async fn run_alone(
             }
         };
         match error.staleness {
-            Staleness::Possible => {
-                // Only a newer catalog could make a difference.
-                if !context.refresh_if_older(catalog).await? {
-                    return Err(error.sql);
-                }
-                continue;
-            }
-            Staleness::Certain(at) => {
-                context.refresh(at).await?;
-            }
+            Staleness::Certain(at) => context.revalidate(at).await?,
             Staleness::No if error.sql.sqlstate == SqlState::SERIALIZATION_FAILURE => {}
             Staleness::No => return Err(error.sql),
         }
@@ -399,9 +385,7 @@ async fn attempt(
 ) -> Result<Written, QueryError> {
     let written = compute(context, txn, statement, parameters, alone).await;
     if let Err(error) = &written
-        && ["21", "22", "23", "XX001"]
-            .iter()
-            .any(|class| error.sql.sqlstate.code().starts_with(class))
+        && depends_on_rows(&error.sql)
     {
         txn.check_locks().await.map_err(QueryError::from)?;
     }
@@ -461,6 +445,10 @@ async fn compute(
         }
         None => None,
     };
+    if !alone {
+        // Once the statement has written, it cannot be planned again.
+        context.confirm_catalog().await?;
+    }
     let unchecked = std::mem::take(&mut changes.unchecked);
     let savepoint = (!unchecked.is_empty()).then(|| txn.savepoint());
     for mutation in changes.finish() {

@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::ast::{
     self, Expr, OnConflictAction, OnInsert, SelectItem, TableFactor,
 };
+use meridian_sql_parser::walk::{visit_expressions, visit_relations};
 
 use meridian_sql_catalog::lookup::split;
 use meridian_sql_catalog::{PropertyKey, Securable, denied};
@@ -83,18 +84,18 @@ impl<'a> Dml<'a> {
             mentions += usize::from(split(name).is_some_and(|(_, last)| last == own));
             ControlFlow::<()>::Continue(())
         };
-        let _ = self.with.map(|with| ast::visit_relations(with, &mut count));
+        let _ = self.with.map(|with| visit_relations(with, &mut count));
         let in_statement = match self.write {
             Verb::Insert(insert) => {
-                let _ = ast::visit_relations(insert, &mut count);
+                let _ = visit_relations(insert, &mut count);
                 false
             }
             Verb::Update(update) => {
-                let _ = ast::visit_relations(update, &mut count);
+                let _ = visit_relations(update, &mut count);
                 names(update, &is_column)
             }
             Verb::Delete(delete) => {
-                let _ = ast::visit_relations(delete, &mut count);
+                let _ = visit_relations(delete, &mut count);
                 names(delete, &is_column)
             }
             Verb::Copy(..) | Verb::Truncate(_) => false,
@@ -152,7 +153,7 @@ impl<'a> Dml<'a> {
 
 /// Whether a piece of syntax has an expression that `is_column` accepts, or a wildcard like `t.*`.
 fn names(syntax: &(impl ast::Visit + ToString), is_column: &impl Fn(&Expr) -> bool) -> bool {
-    let found = ast::visit_expressions(syntax, |expr| {
+    let found = visit_expressions(syntax, |expr| {
         if is_column(expr) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     });
     found.is_break() || syntax.to_string().contains(".*")

@@ -15,8 +15,9 @@ use datafusion::arrow::record_batch::{RecordBatch, RecordBatchOptions};
 use datafusion::common::TableReference;
 use datafusion::datasource::MemTable;
 use datafusion::sql::planner::ContextProvider;
-use datafusion::sql::sqlparser::ast::{self, VisitMut};
+use datafusion::sql::sqlparser::ast::{self};
 use meridian_sql_parser::inspect::visit_own_expressions;
+use meridian_sql_parser::walk::WalkMut;
 use meridian_sql_parser::{fold, parse_query};
 use meridian_sql_types::{ColumnDescription, SqlError, SqlState};
 
@@ -239,7 +240,7 @@ impl Returning<'_> {
         }
         let mut items: Vec<_> =
             self.items.iter().flat_map(|item| expanded(item.clone(), &all)).collect();
-        let _: ControlFlow<()> = VisitMut::visit(&mut items, &mut Bare);
+        let _: ControlFlow<()> = items.walk_mut(&mut Bare);
         let mut query = parse_query(&format!("SELECT 1 FROM {from}"))?;
         if let ast::SetExpr::Select(select) = query.body.as_mut() {
             select.projection = items;

@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::ViewInfo;
+use meridian_sql_parser::walk::visit_expressions_mut;
 use meridian_sql_parser::{fold, parse_query};
 use meridian_sql_types::SqlError;
 
@@ -115,7 +116,7 @@ fn read_as_stored(query: &mut ast::Query, view: &ViewInfo) {
             .to_vec()
             .into();
     }
-    let _: ControlFlow<()> = ast::visit_expressions_mut(query, |expr| {
+    let _: ControlFlow<()> = visit_expressions_mut(query, |expr| {
         if let ast::Expr::CompoundIdentifier(path) = expr
             && matches!(path.as_slice(), [.., schema, name, _] if fold(schema) == view.schema && fold(name) == view.name)
         {

@@ -269,7 +269,7 @@ impl<'e> Defaults<'e> {
                 {
                     scope.require(sequence.id, "Uw")?;
                 }
-                let numbers = scope.numbers.next(sequence, rows as u64)?;
+                let numbers = scope.numbers.next(&scope.snapshot, sequence, rows as u64)?;
                 let (numbers, format) = (Int64Array::from(numbers), &self.evaluator.scope.format);
                 let (from, to) = (PgType::Int8, column.pg_type);
                 return assign_array(&(Arc::new(numbers) as _), from, to, &column.name, format);

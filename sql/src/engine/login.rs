@@ -28,7 +28,7 @@ impl Engine {
     /// The present roles, which include the administrator.
     async fn roles(&self, administrator: &Administrator) -> Result<Arc<CatalogSnapshot>, SqlError> {
         let Administrator { name, password } = administrator;
-        let catalog = self.resources.catalog.refresh(Timestamp::MIN).await?;
+        let catalog = Arc::clone(&self.resources.catalog.refresh(Timestamp::MIN).await?.snapshot);
         if catalog.properties().contains_key(&PropertyKey::initial_password(&password.salt())) {
             return Ok(catalog);
         }

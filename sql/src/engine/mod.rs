@@ -18,6 +18,7 @@ use crate::ddl;
 use crate::plan::Resources;
 use crate::session::{self, ForwardService, Session};
 use crate::tablets::Tablets;
+use crate::tablets::catalog_cache::CatalogCache;
 use crate::tablets::cluster::{ClusterTablets, FragmentService, SERVICE};
 
 /// The SQL engine of one node.
@@ -45,6 +46,10 @@ impl Engine {
         let forwarded = ForwardService::new(weak.clone(), resources.clone());
         node.registry().register(session::FORWARD, Arc::new(forwarded));
         node.set_procedures(Arc::new(Reexecutor::new(weak.clone(), resources.clone())));
+        node.env().spawn(CatalogCache::maintain(
+            Arc::downgrade(&engine.resources.catalog),
+            Arc::clone(node.env()),
+        ));
         node.env().spawn(ddl::auto_analyze::run(resources.clone(), Arc::clone(node.env())));
         node.env().spawn(ddl::backfill_recovery::resume_abandoned(resources, weak));
         Ok(engine)

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use datafusion::arrow::datatypes::DataType;
 use datafusion::logical_expr::LogicalPlan;
 use lru::LruCache;
+use meridian_sql_catalog::Lookups;
 
 use super::Scope;
 
@@ -67,9 +68,9 @@ const LONGEST: usize = 16 << 10;
 /// The logical plans of a node. A parameter's type is Arrow's, and the name of PostgreSQL's.
 pub(crate) type PlanCache = Cache<Option<(DataType, Option<String>)>, CachedPlan>;
 
-/// The most recently used values of all sessions of a node.
+/// The most recently used values of all sessions of a node, each with the lookups that it was made from.
 #[derive(Debug)]
-pub(crate) struct Cache<P: Hash + Eq, V>(Mutex<LruCache<PlanKey<P>, V>>);
+pub(crate) struct Cache<P: Hash + Eq, V>(Mutex<LruCache<PlanKey<P>, (V, Lookups)>>);
 
 impl<P: Hash + Eq, V> Default for Cache<P, V> {
     fn default() -> Self {
@@ -78,13 +79,24 @@ impl<P: Hash + Eq, V> Default for Cache<P, V> {
 }
 
 impl<P: Hash + Eq, V: Clone> Cache<P, V> {
-    pub(crate) fn get(&self, key: &PlanKey<P>) -> Option<V> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(key).cloned()
-    }
-
-    pub(crate) fn put(&self, key: PlanKey<P>, value: V) {
-        if key.sql.len() <= LONGEST {
-            self.0.lock().unwrap_or_else(PoisonError::into_inner).put(key, value);
+    /// Returns a cached value and repeats its lookups. Otherwise `make` gives the value, and whether
+    /// other statements may use it.
+    pub(crate) fn get_or_make<E>(
+        &self,
+        scope: &Scope,
+        key: Option<PlanKey<P>>,
+        make: impl FnOnce() -> Result<(V, bool), E>,
+    ) -> Result<V, E> {
+        let entries = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((value, lookups)) = key.as_ref().and_then(|key| entries().get(key).cloned()) {
+            scope.snapshot.repeat(&lookups);
+            return Ok(value);
         }
+        let (made, lookups) = scope.snapshot.capture(make);
+        let (value, is_sharable) = made?;
+        if let Some(key) = key.filter(|key| is_sharable && key.sql.len() <= LONGEST) {
+            entries().put(key, (value.clone(), lookups));
+        }
+        Ok(value)
     }
 }

@@ -25,6 +25,7 @@ use datafusion::sql::planner::{NullOrdering, ParserOptions, PlannerContext, SqlT
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_functions as functions;
 use meridian_sql_parser::limits;
+use meridian_sql_parser::walk::Walk;
 use meridian_sql_types::error::external;
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_truetime::Moment;
@@ -77,7 +78,7 @@ fn refuse_locks(query: &ast::Query) -> Result<(), SqlError> {
             }
         }
     }
-    match ast::Visit::visit(query, &mut Locks) {
+    match query.walk(&mut Locks) {
         ControlFlow::Break(lock) => Err(SqlError::unsupported(format!("{lock} is not supported"))
             .detail("Row locks in a subquery are not supported.")
             .hint("Put the clause at the end of the whole SELECT.")),

@@ -74,7 +74,7 @@ impl Scope {
             (Some(table), _) => ("table", table.name.as_str()),
             (_, Some(view)) => ("view", view.name.as_str()),
             _ => {
-                let sequence = self.snapshot.sequences.iter().find(|own| own.id == relation);
+                let sequence = self.snapshot.sequence_by_id(relation);
                 let sequence =
                     sequence.ok_or_else(|| SqlError::internal("a privilege on no relation"))?;
                 return authority.require_on_sequence(sequence, letters);

@@ -84,7 +84,7 @@ impl Resources {
             .map_err(|e| sql_error(&e))?;
         let base = base_state(Arc::clone(&runtime), tablets.env());
         let functions = base.task_ctx();
-        let catalog = Arc::new(CatalogCache::new(Arc::clone(&tablets)));
+        let catalog = Arc::new(CatalogCache::new(Arc::clone(&tablets), !protocol.has_leaders()));
         let plans = PlanCache::default();
         let row_ids = Arc::new(RowIds::new(tablets.env().random()));
         Ok(Arc::new(Self {

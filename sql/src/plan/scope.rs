@@ -1,7 +1,6 @@
 //! The scope that a statement is planned in: a catalog snapshot, settings, and name resolution.
 
 use std::borrow::Cow;
-use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -12,16 +11,14 @@ use datafusion::common::{Result, TableReference};
 use datafusion::execution::session_state::SessionState;
 use datafusion::logical_expr::Volatility;
 use datafusion::logical_expr::planner::{ContextProvider, ExprPlanner};
-use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog as catalog;
 use meridian_sql_catalog::admin_functions::check;
 use meridian_sql_catalog::{
-    Authority, CatalogSnapshot, PUBLIC, SequenceInfo, TEMPORARY, TableInfo, ViewInfo,
-    temporary_owner,
+    Authority, CatalogSnapshot, SequenceInfo, TEMPORARY, TableInfo, ViewInfo, temporary_owner,
 };
 use meridian_sql_parser::identifier::identifiers;
+use meridian_sql_parser::quote_identifier;
 use meridian_sql_parser::search_path::with_system;
-use meridian_sql_parser::{fold, quote_identifier};
 use meridian_sql_types::{DateOrder, SessionFormat, SqlError, SqlState};
 use meridian_truetime::Timestamp;
 
@@ -327,26 +324,6 @@ impl Scope {
             return own;
         }
         format!("{}.{own}", quote_identifier(schema))
-    }
-
-    /// Whether a name in the statement may be hidden by a relation that this gateway does not know,
-    /// in an earlier schema of the search path, without any tablet noticing. For relations in
-    /// `public`, the tablets would notice (`crate::ddl`).
-    pub(crate) fn may_be_hidden<V: ast::Visit>(&self, statement: &V) -> bool {
-        if self.search_path.iter().skip(1).all(|schema| schema == PUBLIC) {
-            return false;
-        }
-        let found = ast::visit_relations(statement, |name| {
-            let [ast::ObjectNamePart::Identifier(name)] = name.0.as_slice() else {
-                return ControlFlow::Continue(());
-            };
-            let schema = self.schema_with(None, &fold(name));
-            if schema.is_some_and(|schema| schema != PUBLIC && schema != self.search_path[0]) {
-                return ControlFlow::Break(());
-            }
-            ControlFlow::Continue(())
-        });
-        found.is_break()
     }
 
     /// The index that a name stands for.

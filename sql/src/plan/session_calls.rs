@@ -105,6 +105,16 @@ impl SessionCalls {
         self.expected.load(Ordering::Relaxed)
     }
 
+    /// Whether the statement has ended for calls.
+    pub(crate) fn are_asked(&self) -> bool {
+        !locked(&self.asked).is_empty()
+    }
+
+    /// Whether calls were carried out for the statement.
+    pub(crate) fn has_results(&self) -> bool {
+        locked(&self.results).by_call.values().any(|(known, _)| !known.is_empty())
+    }
+
     /// The calls for which the statement has ended.
     pub(crate) fn take_asked(&self) -> Vec<Call> {
         std::mem::take(&mut locked(&self.asked))
@@ -125,7 +135,7 @@ impl SessionCalls {
     ) -> Option<Arc<ScalarUDF>> {
         let (returns, volatile) = match name.strip_prefix(USER_FUNCTION) {
             Some(id) => {
-                let function = catalog.functions().find(|own| id.parse() == Ok(own.routine.id))?;
+                let function = catalog.function_by_id(id.parse().ok()?)?;
                 (function.returns, function.traits.volatility == 'v')
             }
             None => (built_in(name)?.1, true),

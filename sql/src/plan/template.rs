@@ -52,21 +52,15 @@ pub(crate) fn template(
     let plans = &scope.resources.plans;
     let types = fields.iter().map(|field| field.as_deref().map(typed)).collect();
     let key = sql.and_then(|sql| PlanKey::new(scope, sql, types));
-    if let Some(cached) = key.as_ref().and_then(|key| plans.get(key)) {
-        return Ok(cached);
-    }
-    let plan = scope.plan_query(rewritten(query)?, fields)?;
-    let plan = object_names::in_result(scope, plan).map_err(|e| sql_error(&e))?;
-    // What the optimizer would replace by its value must be optimized at each execution.
-    let optimized = !calls_stable(&plan)?;
-    let plan = Arc::new(if optimized { scope.optimize(&plan)? } else { plan });
-    let made = CachedPlan { plan, optimized };
-    if let Some(key) = key
-        && sharable(scope, &made.plan)?
-    {
-        plans.put(key, made.clone());
-    }
-    Ok(made)
+    plans.get_or_make(scope, key, || {
+        let plan = scope.plan_query(rewritten(query)?, fields)?;
+        let plan = object_names::in_result(scope, plan).map_err(|e| sql_error(&e))?;
+        // What the optimizer would replace by its value must be optimized at each execution.
+        let optimized = !calls_stable(&plan)?;
+        let plan = Arc::new(if optimized { scope.optimize(&plan)? } else { plan });
+        let is_sharable = sharable(scope, &plan)?;
+        Ok((CachedPlan { plan, optimized }, is_sharable))
+    })
 }
 
 fn typed(field: &Field) -> (DataType, Option<String>) {

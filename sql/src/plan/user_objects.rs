@@ -10,6 +10,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 use meridian_sql_catalog::lookup::{function_named, split, user_type};
 use meridian_sql_catalog::{CatalogSnapshot, Domain, FunctionInfo, TypeInfo};
+use meridian_sql_parser::walk::{visit_expressions, visit_expressions_mut};
 use meridian_sql_parser::{build, fold, parse_expression};
 use meridian_sql_types::{PgType, SqlError, SqlState};
 
@@ -53,12 +54,14 @@ impl Scope {
 
     /// The user function that a name stands for.
     pub(crate) fn user_function(&self, name: &ObjectName) -> Option<&FunctionInfo> {
+        // No user function can take the name of a built-in one, so that needs no lookup.
+        split(name).filter(|(_, name)| !self.is_built_in(name))?;
         function_named(&self.snapshot, &self.search_path, name)
     }
 
     /// Whether a piece of syntax calls a function that [the session carries out](super::session_calls).
     pub(crate) fn has_session_calls(&self, syntax: &impl Visit) -> bool {
-        let found = ast::visit_expressions(syntax, |expr| match expr {
+        let found = visit_expressions(syntax, |expr| match expr {
             Expr::Function(call)
                 if self.user_function(&call.name).is_some()
                     || split(&call.name).is_some_and(|(_, name)| built_in(&name).is_some()) =>
@@ -78,7 +81,7 @@ impl Scope {
             ));
         }
         let mut expr = expr.clone();
-        let _: ControlFlow<()> = ast::visit_expressions_mut(&mut expr, |expr| {
+        let _: ControlFlow<()> = visit_expressions_mut(&mut expr, |expr| {
             match expr {
                 Expr::CompoundIdentifier(path) => {
                     *expr = Expr::Identifier(path[path.len() - 1].clone());
@@ -124,7 +127,7 @@ pub(crate) fn domain_conditions(
 
 /// Puts an expression in place of a domain's `VALUE`.
 pub(crate) fn with_value(mut condition: Expr, value: &Expr) -> Expr {
-    let _: ControlFlow<()> = ast::visit_expressions_mut(&mut condition, |expr| {
+    let _: ControlFlow<()> = visit_expressions_mut(&mut condition, |expr| {
         if matches!(expr, Expr::Identifier(name) if fold(name) == "value") {
             *expr = value.clone();
         }
@@ -136,7 +139,7 @@ pub(crate) fn with_value(mut condition: Expr, value: &Expr) -> Expr {
 /// Adds the checks of casts to domains, and gives the calls that the session carries out all their
 /// arguments, with the declared types. The syntax is in DataFusion's dialect already.
 pub(super) fn resolve(scope: &Scope, syntax: &mut impl VisitMut) -> Result<(), SqlError> {
-    let resolved = ast::visit_expressions_mut(syntax, |expr| {
+    let resolved = visit_expressions_mut(syntax, |expr| {
         let done = match expr {
             Expr::Cast { .. } => check_domain(scope, expr),
             Expr::Function(_) => complete_call(scope, expr),

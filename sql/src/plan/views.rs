@@ -2,25 +2,14 @@
 //!
 //! A view is planned in the scope of the outer query, so it reads the same snapshot and the same
 //! uncommitted changes. It uses the names and settings that it was created with ([`ViewInfo`]).
-//!
-//! # When a view changes
-//!
-//! A gateway may have a stale definition. Replacing, renaming or dropping a view therefore raises
-//! the versions of all tables that it read, and their tablets refuse the old plan ([`crate::ddl`]).
-//! If a plan reads no such table (`CREATE VIEW one AS SELECT 1`), the catalog is reloaded first
-//! ([`may_have_changed`]).
 
-use std::collections::BTreeSet;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use datafusion::catalog::TableProvider;
-use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{Column, TableReference};
 use datafusion::datasource::{ViewTable, provider_as_source};
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder};
-use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::{CatalogSnapshot, ColumnInfo, ViewInfo, ViewSource, denied};
 use meridian_sql_parser::limits::syntax;
@@ -30,7 +19,6 @@ use meridian_sql_types::{SessionFormat, SqlError, SqlState};
 use super::resources::expr_planners;
 use super::scope::{Relations, Scope};
 use crate::error_mapping::sql_error;
-use crate::exec::scan::tablet_provider;
 use crate::rewrite::rewritten;
 
 /// The deepest nesting of views.
@@ -191,50 +179,4 @@ pub(super) fn expand(scope: &Scope, view: &ViewInfo) -> Result<Arc<dyn TableProv
     let plan = LogicalPlanBuilder::from(plan).project(columns).and_then(LogicalPlanBuilder::build);
     let plan = plan.map_err(|e| sql_error(&e))?;
     Ok(Arc::new(ViewTable::new(plan, None)))
-}
-
-/// What is read by each of the views that a statement names, and by those that these read.
-fn read_by_views<V: ast::Visit>(scope: &Scope, statement: &V) -> Vec<BTreeSet<u64>> {
-    let (snapshot, mut all) = (&scope.snapshot, Vec::new());
-    if snapshot.views.is_empty() {
-        return all;
-    }
-    let _: ControlFlow<()> = ast::visit_relations(statement, |name| {
-        let reference = object_name_to_table_reference(name.clone(), true).ok();
-        if let Some(view) = reference.and_then(|name| scope.view_named(&name)) {
-            let read = snapshot.read_by(&view);
-            let below = read.iter().filter_map(|id| snapshot.view_by_id(*id));
-            all.extend(below.map(|view| snapshot.read_by(view)));
-            all.push(read);
-        }
-        ControlFlow::Continue(())
-    });
-    all
-}
-
-/// Whether a plan rests on a view of which no tablet that it reads would say that it has changed.
-pub(crate) fn may_have_changed(
-    scope: &Scope,
-    query: &ast::Query,
-    plan: &LogicalPlan,
-) -> Result<bool, SqlError> {
-    let views = read_by_views(scope, query);
-    if views.is_empty() {
-        return Ok(false);
-    }
-    let mut scanned = BTreeSet::new();
-    plan.apply_with_subqueries(|node| {
-        if let LogicalPlan::TableScan(scan) = node {
-            scanned.extend(tablet_provider(&scan.source).map(|table| table.table().id));
-        }
-        Ok(TreeNodeRecursion::Continue)
-    })
-    .map_err(|e| sql_error(&e))?;
-    Ok(views.iter().any(|read| read.is_disjoint(&scanned)))
-}
-
-/// Whether a statement names a view that reads no table.
-pub(crate) fn names_constant<V: ast::Visit>(scope: &Scope, statement: &V) -> bool {
-    let is_table = |id: &u64| scope.snapshot.table_by_id(*id).is_some();
-    read_by_views(scope, statement).iter().any(|read| !read.iter().any(is_table))
 }

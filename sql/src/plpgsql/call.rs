@@ -13,8 +13,6 @@ use meridian_sql_parser::parameters::{parameter_count, placeholder};
 use meridian_sql_parser::statement::definition::Mode;
 use meridian_sql_parser::{fold, parse_expression};
 use meridian_sql_types::{ColumnDescription, PgType, SqlError, SqlState};
-use meridian_truetime::Timestamp;
-use meridian_txn::TxnError;
 
 use super::reexecution::{Answer, SequencedCall, is_of_the_server, pack};
 use super::{Executor, WANDERS, compiled, interpreter, named};
@@ -164,6 +162,7 @@ pub(crate) async fn call(
         if error.sqlstate != SqlState::SERIALIZATION_FAILURE || !again.pause().await {
             return Err(error);
         }
+        executor.context().begin_catalog().await?;
         executor.context_mut().count_retry();
         executor.context_mut().take_notices();
     }
@@ -198,12 +197,6 @@ async fn attempt(
     repeats: bool,
 ) -> Result<(Arc<ProcedureInfo>, Vec<ScalarValue>), SqlError> {
     let name = named(&call.name)?;
-    let known = executor.context().catalog().procedure(&name).cloned();
-    if known.is_none_or(|own| {
-        executor.context().authority().is_some() && compiled(&*executor, &own).is_err()
-    }) {
-        executor.context().refresh(Timestamp::MIN).await?;
-    }
     let procedure =
         executor.context().catalog().procedure(&name).cloned().ok_or_else(|| missing(&name))?;
     let program = compiled(&*executor, &procedure)?;
@@ -227,10 +220,6 @@ async fn attempt(
         && !program.wanders();
     let arguments = repeats.then(|| pack(&procedure, &values)).transpose()?;
     let done = interpreter::Run::new(&procedure, &program, values, None)?.all(executor).await;
-    if executor.context().catalog().procedure(&name).is_none_or(|now| now.id != procedure.id) {
-        // It was replaced meanwhile, whatever the old one has come to.
-        return Err(txn_error(&TxnError::Conflict));
-    }
     let (values, trail) = done?;
     if let (Some(arguments), Some(txn), Some(began)) =
         (arguments, executor.context().block_txn(), executor.context().began())

@@ -12,6 +12,7 @@ use std::ops::ControlFlow;
 use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast::{self, Visit, Visitor};
 use meridian_sql_parser::fold;
+use meridian_sql_parser::walk::Walk;
 use meridian_sql_types::PgType;
 
 use super::program::{Kind, Program};
@@ -41,7 +42,7 @@ pub(super) struct Operations {
 
 impl Operations {
     pub(super) fn note(&mut self, part: &impl Visit) {
-        let _ = part.visit(self);
+        let _ = part.walk(self);
     }
 
     fn note_type(&mut self, of: &ast::DataType) {

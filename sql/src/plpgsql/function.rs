@@ -21,7 +21,7 @@ pub(crate) async fn call_function(
     executor.context_mut().open_series();
     executor.context_mut().use_block().await?;
     let scope = executor.context().scope();
-    let function = scope.snapshot.functions().find(|own| own.routine.id == id).cloned();
+    let function = scope.snapshot.function_by_id(id).cloned();
     let function = function.ok_or_else(|| {
         SqlError::new(SqlState::UNDEFINED_FUNCTION, "the function was dropped during the statement")
     })?;

@@ -682,7 +682,7 @@ async fn prepare(
     }
     let statement = Statement::of(Arc::clone(statement));
     let given: Vec<_> = types.iter().copied().map(Some).collect();
-    let prepared = executor.prepare(&statement, &given).await?.untold();
+    let prepared = executor.prepare(&statement, &given).await?;
     *lock() = Some((types, prepared.clone()));
     Ok(prepared)
 }

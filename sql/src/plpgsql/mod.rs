@@ -49,7 +49,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use datafusion::common::ScalarValue;
 use datafusion::sql::sqlparser::ast;
 use futures::future::BoxFuture;
-use meridian_sql_catalog::{FunctionInfo, PUBLIC, ProcedureInfo};
+use meridian_sql_catalog::{FunctionInfo, Lookups, PUBLIC, ProcedureInfo};
 use meridian_sql_parser::{Statement, fold};
 use meridian_sql_types::{PgType, SqlError};
 
@@ -61,7 +61,7 @@ use crate::prepared::Prepared;
 
 /// The programs that were run, by their procedures' ids, each as of a catalog and a session's settings.
 #[derive(Debug, Default)]
-pub(crate) struct Programs(BTreeMap<u64, (u64, Arc<str>, Arc<Program>)>);
+pub(crate) struct Programs(BTreeMap<u64, (u64, Arc<str>, Arc<Program>, Lookups)>);
 
 impl Programs {
     fn get(
@@ -71,17 +71,19 @@ impl Programs {
         read: impl FnOnce() -> Result<Program, SqlError>,
     ) -> Result<Arc<Program>, SqlError> {
         let version = scope.snapshot.version;
-        if let Some((known, settings, program)) = self.0.get(&id)
+        if let Some((known, settings, program, lookups)) = self.0.get(&id)
             && (*known, settings) == (version, &scope.settings)
         {
+            scope.snapshot.repeat(lookups);
             return Ok(Arc::clone(program));
         }
-        let program = Arc::new(read()?);
+        let (program, lookups) = scope.snapshot.capture(read);
+        let (program, catalog) = (Arc::new(program?), scope.snapshot.unrecorded());
         self.0.retain(|id, _| {
-            scope.snapshot.procedures().values().any(|own| own.id == *id)
-                || scope.snapshot.functions().any(|own| own.routine.id == *id)
+            catalog.procedures().values().any(|own| own.id == *id)
+                || catalog.function_by_id(*id).is_some()
         });
-        self.0.insert(id, (version, Arc::clone(&scope.settings), Arc::clone(&program)));
+        self.0.insert(id, (version, Arc::clone(&scope.settings), Arc::clone(&program), lookups));
         Ok(program)
     }
 }
@@ -113,11 +115,6 @@ impl Program {
     fn wanders(&self) -> bool {
         let one_less = |left: u32| left.checked_sub(1);
         self.wanders.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less).is_ok()
-    }
-
-    /// The relations that its statements name.
-    pub(crate) fn relations(&self) -> &[ast::ObjectName] {
-        &self.relations
     }
 }
 

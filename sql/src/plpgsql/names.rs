@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use datafusion::sql::planner::object_name_to_table_reference;
-use datafusion::sql::sqlparser::ast::{self, VisitMut, VisitorMut};
+use datafusion::sql::sqlparser::ast::{self, VisitorMut};
 use meridian_sql_parser::fold;
 use meridian_sql_parser::parameters::placeholder;
+use meridian_sql_parser::walk::WalkMut;
 use meridian_sql_types::{PgType, SqlError, SqlState};
 
 use super::program::{Kind, Part, Use, Variable};
@@ -254,7 +255,7 @@ impl VisitorMut for Names<'_> {
             ast::Statement::Insert(insert) => {
                 let mut source = insert.source.take();
                 if let Some(source) = &mut source {
-                    VisitMut::visit(source, self)?;
+                    source.walk_mut(self)?;
                 }
                 self.sources.push(source);
                 match &insert.table {

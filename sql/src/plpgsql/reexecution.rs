@@ -139,7 +139,8 @@ async fn run_once(
 ) -> Result<Vec<u8>, SqlError> {
     let catalog =
         resources.catalog.of(StatementContext::database_in(&call.database)).as_of(at).await?;
-    let Some(procedure) = catalog.procedure(&call.name).filter(|own| own.id == call.id).cloned()
+    let Some(procedure) =
+        catalog.snapshot.procedure(&call.name).filter(|own| own.id == call.id).cloned()
     else {
         return Err(not_deterministic());
     };

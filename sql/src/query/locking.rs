@@ -9,6 +9,7 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::ViewInfo;
+use meridian_sql_parser::walk::visit_expressions;
 use meridian_sql_parser::{fold, parse_query};
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_truetime::Timestamp;
@@ -239,7 +240,7 @@ fn computed(scope: &Scope, select: &ast::Select) -> Option<&'static str> {
     });
     columns.find_map(|column| {
         let mut what = None;
-        let looked = ast::visit_expressions(column, |expr| match expr {
+        let looked = visit_expressions(column, |expr| match expr {
             // It has rows of its own.
             ast::Expr::Subquery(_) => ControlFlow::Break(()),
             ast::Expr::Function(call) => {

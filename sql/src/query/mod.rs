@@ -35,10 +35,10 @@ use crate::exec::{compute_task, memory};
 use crate::outcome::Outcome;
 use crate::plan::compiled::{CompiledQuery, Inputs, Located};
 use crate::plan::template::plan;
-use crate::plan::{Parameters, Scope, result_columns, views};
+use crate::plan::{Parameters, Scope, result_columns};
 use crate::system::meridian;
 
-/// How often a query is planned again because the catalog or the directory had moved on.
+/// How often a query is planned again because its tablets or its snapshot had gone.
 const ATTEMPTS: usize = 4;
 
 /// Runs a query. With its text, its plan is kept for the next time.
@@ -49,10 +49,8 @@ pub(crate) async fn select(
     parameters: &Parameters,
 ) -> Result<Outcome, SqlError> {
     let mut attempt = 1;
-    let planned = context.block_txn().map(|txn| (txn, txn.planned_tables()));
     context.begin_numbers();
     loop {
-        let catalog = context.catalog().version;
         let error = match try_select(context, sql.clone(), query, parameters).await {
             Ok(outcome) => return Ok(outcome),
             Err(error) => error,
@@ -69,17 +67,7 @@ pub(crate) async fn select(
             Staleness::No
                 if error.sql.sqlstate == SqlState::SNAPSHOT_TOO_OLD && !context.in_block() => {}
             Staleness::No => return Err(error.sql),
-            Staleness::Possible => {
-                if !context.refresh_if_older(catalog).await? {
-                    return Err(error.sql);
-                }
-            }
-            Staleness::Certain(at) => {
-                context.refresh(at).await?;
-            }
-        }
-        if let Some((txn, planned)) = planned {
-            txn.forget_plans_after(planned);
+            Staleness::Certain(at) => context.revalidate(at).await?,
         }
     }
 }
@@ -116,11 +104,8 @@ async fn try_select(
     scope = locking.scope(scope);
     let query = locking.query.as_ref();
     let mut planned = plan(&scope, sql.clone(), query, parameters)?;
-    if shows_catalog(&planned)?
-        || views::may_have_changed(&scope, query, &planned)?
-        || scope.may_be_hidden(query)
-    {
-        // What is shown has to be there for every gateway, also what another has just created.
+    if shows_catalog(&planned)? {
+        // The catalog version does not cover statistics and temporary tables.
         let fresh = context.refresh(Timestamp::MIN).await?;
         if fresh.version != scope.snapshot.version {
             scope = locking.scope(context.scope());

@@ -40,8 +40,7 @@ impl SingleTable {
             && partitions.is_empty()
             && index_hints.is_empty()
             && alias.is_none_or(|alias| alias.columns.is_empty())
-            && !name.starts_with("pg_")
-            && !scope.may_be_hidden(from);
+            && !name.starts_with("pg_");
         let table = scope.table_named(&name.as_str().into()).filter(|_| plain)?;
         Some(Self { table, called: alias.map_or(name, |alias| fold(&alias.name)) })
     }

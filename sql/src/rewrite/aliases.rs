@@ -9,9 +9,9 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     Distinct, Expr, OrderByKind, Query, Select, SelectItem, SetExpr, TableFactor, Visit,
-    visit_expressions,
 };
 use meridian_sql_parser::fold;
+use meridian_sql_parser::walk::visit_expressions;
 
 use super::output_names::beside;
 

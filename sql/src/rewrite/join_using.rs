@@ -19,8 +19,9 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident,
     JoinConstraint, JoinOperator, ObjectNamePart, Select, SelectItem, TableFactor, TableWithJoins,
-    Value, VisitMut, VisitorMut,
+    Value, VisitorMut,
 };
+use meridian_sql_parser::walk::WalkMut;
 use meridian_sql_parser::{build, fold, limits};
 use meridian_sql_types::{SqlError, SqlState};
 
@@ -246,13 +247,13 @@ pub(super) fn write_out<'r, 's>(
         })
         .collect();
     let mut merged = Merged { records, values, inside: Vec::new() };
-    let _: ControlFlow<()> = select.from.visit(&mut merged);
-    let _: ControlFlow<()> = select.distinct.visit(&mut merged);
-    let _: ControlFlow<()> = select.projection.visit(&mut merged);
-    let _: ControlFlow<()> = select.selection.visit(&mut merged);
-    let _: ControlFlow<()> = select.group_by.visit(&mut merged);
-    let _: ControlFlow<()> = select.having.visit(&mut merged);
-    let _: ControlFlow<()> = select.named_window.visit(&mut merged);
+    let _: ControlFlow<()> = select.from.walk_mut(&mut merged);
+    let _: ControlFlow<()> = select.distinct.walk_mut(&mut merged);
+    let _: ControlFlow<()> = select.projection.walk_mut(&mut merged);
+    let _: ControlFlow<()> = select.selection.walk_mut(&mut merged);
+    let _: ControlFlow<()> = select.group_by.walk_mut(&mut merged);
+    let _: ControlFlow<()> = select.having.walk_mut(&mut merged);
+    let _: ControlFlow<()> = select.named_window.walk_mut(&mut merged);
     Ok(Some(merged))
 }
 

@@ -6,10 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast::{
-    Ident, ObjectName, ObjectNamePart, Query, Visit, Visitor, visit_relations_mut,
-};
+use datafusion::sql::sqlparser::ast::{Ident, ObjectName, ObjectNamePart, Query, Visitor};
 use meridian_sql_parser::fold;
+use meridian_sql_parser::walk::{Walk, visit_relations_mut};
 
 use super::Resolver;
 
@@ -42,7 +41,7 @@ impl Visitor for Names {
 
 pub(super) fn qualify(resolver: &dyn Resolver, query: &mut Query) {
     let mut names = Names::default();
-    let _ = query.visit(&mut names);
+    let _ = query.walk(&mut names);
     if names.schemas.is_empty() {
         return;
     }

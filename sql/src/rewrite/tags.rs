@@ -12,10 +12,11 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause,
     FunctionArguments, GroupByExpr, Ident, OrderBy, Query, Select, SelectItem, SetExpr, Value,
-    Visit, VisitMut, VisitorMut, WindowType, visit_expressions,
+    Visit, VisitorMut, WindowType,
 };
 use meridian_sql_parser::column_name::name_of;
 use meridian_sql_parser::inspect::visit_own_expressions;
+use meridian_sql_parser::walk::{WalkMut, visit_expressions};
 use meridian_sql_parser::{build, fold};
 
 use super::Resolver;
@@ -23,7 +24,7 @@ use super::output_names::beside;
 
 /// Tags the expressions that DataFusion would confuse, in every SELECT of a query.
 pub(super) fn add(resolver: &dyn Resolver, query: &mut Query) {
-    let _: ControlFlow<()> = VisitMut::visit(query, &mut Queries { resolver, volatile: 0 });
+    let _: ControlFlow<()> = query.walk_mut(&mut Queries { resolver, volatile: 0 });
 }
 
 struct Queries<'s> {
@@ -57,11 +58,11 @@ impl Queries<'_> {
             depth: 0,
         };
         for _ in 0..2 {
-            let _ = VisitMut::visit(&mut select.distinct, &mut calls);
-            let _ = VisitMut::visit(&mut select.projection, &mut calls);
-            let _ = VisitMut::visit(&mut select.group_by, &mut calls);
-            let _ = VisitMut::visit(&mut select.having, &mut calls);
-            let _ = VisitMut::visit(order, &mut calls);
+            let _ = select.distinct.walk_mut(&mut calls);
+            let _ = select.projection.walk_mut(&mut calls);
+            let _ = select.group_by.walk_mut(&mut calls);
+            let _ = select.having.walk_mut(&mut calls);
+            let _ = order.walk_mut(&mut calls);
             calls.seen.retain(|_, tags| tags.len() > 1);
             if calls.seen.is_empty() {
                 return;

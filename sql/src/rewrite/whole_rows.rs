@@ -12,9 +12,10 @@ use datafusion::sql::sqlparser::ast::helpers::attached_token::AttachedToken;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, CaseWhen, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments,
     Ident, ObjectName, ObjectNamePart, Query, Select, SelectItem, SetExpr, TableAlias,
-    TableAliasColumnDef, TableFactor, Value, Visit, VisitMut, Visitor, VisitorMut,
+    TableAliasColumnDef, TableFactor, Value, Visitor, VisitorMut,
 };
 use meridian_sql_parser::column_name::name_of;
+use meridian_sql_parser::walk::{Walk, WalkMut};
 use meridian_sql_parser::{build, fold};
 use meridian_sql_types::SqlError;
 
@@ -26,7 +27,7 @@ type Columns = Vec<Ident>;
 
 /// Puts records in the place of tables' names, and completes what aliases name.
 pub(super) fn rewrite(resolver: &dyn Resolver, query: &mut Query) -> Result<(), SqlError> {
-    match query.visit(&mut Records {
+    match query.walk_mut(&mut Records {
         resolver,
         queries: BTreeMap::new(),
         outermost: true,
@@ -72,7 +73,7 @@ impl VisitorMut for Records<'_> {
                     }
                     // What `*` stands for has names now.
                     by_number(query)?;
-                    let _: ControlFlow<()> = VisitMut::visit(&mut query.order_by, &mut merged);
+                    let _: ControlFlow<()> = query.order_by.walk_mut(&mut merged);
                 }
                 Err(error) => return ControlFlow::Break(error),
             }
@@ -120,7 +121,7 @@ impl VisitorMut for Records<'_> {
             factors.iter().filter_map(|factor| Some((alias(factor)?, factor))).collect();
         let mut wanted =
             Wanted { names: named.iter().map(|(name, _)| fold(name)).collect(), found: false };
-        let _: ControlFlow<()> = Visit::visit(&*select, &mut wanted);
+        let _: ControlFlow<()> = select.walk(&mut wanted);
         if !wanted.found {
             return ControlFlow::Continue(());
         }
@@ -137,7 +138,7 @@ impl VisitorMut for Records<'_> {
                 *item = SelectItem::ExprWithAlias { expr: expr.clone(), alias: name.clone() };
             }
         }
-        let _: ControlFlow<()> = select.visit(&mut Whole { tables, joined, records, inside });
+        let _: ControlFlow<()> = select.walk_mut(&mut Whole { tables, joined, records, inside });
         ControlFlow::Continue(())
     }
 }

@@ -9,6 +9,7 @@ use datafusion::sql::sqlparser::ast;
 use meridian_sql_parser::Kind;
 use meridian_sql_parser::statement::copy::Source;
 use meridian_sql_parser::statement::cursor::CursorStatement;
+use meridian_sql_parser::walk::visit_relations;
 use meridian_sql_types::{Notice, SqlError, SqlState};
 use meridian_truetime::EnvironmentExt;
 
@@ -16,7 +17,6 @@ use super::{Session, with_writes};
 use crate::context::Series;
 use crate::dml::Dml;
 use crate::outcome::Outcome;
-use crate::plan::Parameters;
 use crate::plan::session_calls::{Call, Results};
 use crate::plpgsql;
 use crate::prepared::Prepared;
@@ -32,7 +32,7 @@ const MAX_DEPTH: u32 = 24;
 fn relations_read(kind: &Kind) -> Option<usize> {
     fn count(syntax: &impl ast::Visit) -> usize {
         let mut count = 0;
-        let _: ControlFlow<()> = ast::visit_relations(syntax, |_| {
+        let _: ControlFlow<()> = visit_relations(syntax, |_| {
             count += 1;
             ControlFlow::Continue(())
         });
@@ -62,7 +62,7 @@ impl Session {
     pub(super) async fn run_calls(
         &mut self,
         prepared: &Prepared,
-        parameters: &Parameters,
+        parameters: &[ScalarValue],
         series: Series,
         error: SqlError,
     ) -> Result<Outcome, SqlError> {
@@ -73,17 +73,14 @@ impl Session {
             return Err(error);
         };
         let calls_users = asked.iter().any(|call| call.function().is_some());
-        // Every run must see the same rows, and the functions as they are now.
-        let is_stale = calls_users
-            && self.call_depth == 0
-            && self.context.refresh_if_older(self.context.catalog().version).await?;
+        // Every run must see the same rows.
         let opens = (calls_users || relations > 0)
             && !self.context.in_block()
             && prepared.statement().as_of().is_none();
         if opens {
             self.context.open_series();
         }
-        if is_stale || opens && relations > 0 {
+        if opens && relations > 0 {
             asked.clear();
         }
         let (mut results, writes) = (Results::default(), self.writes);
@@ -91,6 +88,7 @@ impl Session {
             let mut round = Vec::new();
             for call in asked {
                 let result = self.carry_out(&call).await?;
+                self.calls_made += 1;
                 round.push((call, result));
             }
             if relations > 0 && self.writes != writes {
@@ -101,7 +99,7 @@ impl Session {
             }
             results.add(round);
             self.context.calls().replace(results);
-            let outcome = self.dispatch(prepared, parameters, series).await;
+            let outcome = self.run_confirmed(prepared, parameters, series).await;
             asked = self.context.calls().take_asked();
             results = self.context.calls().replace(Results::default());
             if outcome.is_ok() || asked.is_empty() {

@@ -136,7 +136,7 @@ impl Session {
         let Outcome::Rows { columns, batches, .. } = outcome else {
             return Err(SqlError::internal("a query without rows"));
         };
-        self.context.keep_catalog();
+        self.context.confirm_catalog().await?;
         let created = self.context.tablets().now().middle();
         self.context.cursors().open(declare, statement, created, columns, batches);
         if alone {

@@ -48,7 +48,7 @@ use meridian_sql_parser::parse_one;
 use meridian_sql_types::{ColumnDescription, PgType, SqlError, SqlState};
 use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_truetime::{EnvironmentExt, Timestamp};
-use meridian_txn::{Node, TxnError};
+use meridian_txn::{CatalogVersion, Node, TxnError};
 use serde::{Deserialize, Serialize};
 
 use super::Session;
@@ -57,7 +57,7 @@ use crate::dml::{self, Dml};
 use crate::error_mapping::{sql_error, txn_error};
 use crate::outcome::Outcome;
 use crate::plan::{Parameters, Resources};
-use crate::prepared::{Prepared, PreparedInner};
+use crate::prepared::{Original, Prepared, PreparedInner};
 use crate::system::pg_catalog::Backend;
 use crate::tablets::Tablets;
 use crate::tablets::serialization::{self, decode, encode, read_batch, write_batch};
@@ -77,6 +77,8 @@ struct Request {
     /// A node that does not lead these tablets, with these keys, refuses.
     tablets: Vec<(TabletId, KeyRange)>,
     sql: String,
+    /// Its text with the constants that became parameters, and the catalog that gave their types.
+    original: Option<(String, Option<CatalogVersion>)>,
     types: Vec<PgType>,
     /// Its parameters as a row, if it has any.
     values: Option<Vec<u8>>,
@@ -201,7 +203,7 @@ impl Session {
         if calls_session || !again.is_ok_and(|again| again.ast() == statement.ast()) {
             return Ok(None);
         }
-        let request = self.request(&concerned, statement.sql(), parameters)?;
+        let request = self.request(&concerned, prepared, parameters)?;
         let tablets = Arc::clone(self.context.tablets());
         self.context.monitor.begin();
         let (env, began) = (tablets.env(), tablets.env().moment());
@@ -241,7 +243,7 @@ impl Session {
     fn request(
         &self,
         tablets: &[(TabletId, KeyRange)],
-        sql: &str,
+        prepared: &Prepared,
         parameters: &Parameters,
     ) -> Result<Bytes, SqlError> {
         let all = self
@@ -254,7 +256,12 @@ impl Session {
         settings.remove("statement_timeout");
         let request = Request {
             tablets: tablets.to_vec(),
-            sql: sql.to_owned(),
+            sql: prepared.statement().sql().to_owned(),
+            original: prepared
+                .inner
+                .original
+                .as_ref()
+                .map(|it| (it.sql.to_string(), self.context.catalog_version())),
             types: parameters.types.clone(),
             values: row_of(&parameters.values)?,
             user: self.context.resolved_user(),
@@ -365,22 +372,25 @@ async fn run(
 ) -> Result<Vec<Answer>, SqlError> {
     let env = resources.tablets.env();
     let began = env.moment();
-    let Request { sql, types, values, user, database, settings: options, seen, .. } = request;
+    let Request { sql, original, types, values, user, database, settings: options, seen, .. } =
+        request;
     let values = values_of(values.as_deref())?;
     let statement = parse_one(&sql)?;
-    let inner = PreparedInner {
-        statement,
-        parameters: types,
-        columns: None,
-        constants: Parameters::default(),
-    };
-    let prepared = Prepared { inner: Arc::new(inner) };
     let backend = Backend::default();
     let parameters = SessionParameters { user, database, backend, options };
     let mut session = Session::open(Arc::clone(resources), parameters)?;
     session.is_guest = true;
     session.context.monitor.set_guest();
     session.context.high_water().raise(seen);
+    let original = original.map(|(sql, version)| {
+        let is_same = version == session.context.catalog_version();
+        Original {
+            sql: sql.into(),
+            catalog: if is_same { session.context.catalog().version } else { u64::MAX },
+        }
+    });
+    let inner = PreparedInner { parameters: types, original, ..PreparedInner::of(statement) };
+    let prepared = Prepared { inner: Arc::new(inner) };
     let busy = encode(&Answer::Busy).map_err(|error| txn_error(&error))?;
     let outcome = {
         let beats = async {

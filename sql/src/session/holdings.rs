@@ -121,7 +121,7 @@ impl Session {
         let shared = Arc::clone(&self.holdings().await?.shared);
         let mut own =
             StatementContext::in_database(self.context.resources(), self.context.database_id())?;
-        for schema in own.refresh(Timestamp::MIN).await?.schemas().keys() {
+        for schema in own.refresh(Timestamp::MIN).await?.unrecorded().schemas().keys() {
             if let Some(session) = temporary_owner(schema)
                 && shared.lease.has_ended(session).await?
             {

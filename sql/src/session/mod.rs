@@ -13,6 +13,7 @@ mod holdings;
 mod lost_snapshot;
 mod named_statements;
 mod prepare;
+mod replan;
 mod state;
 mod utility;
 mod with_writes;
@@ -32,7 +33,7 @@ use meridian_sql_parser as parser;
 use meridian_sql_parser::statement::copy::{Copying, Source};
 use meridian_sql_parser::statement::definition::Definition;
 use meridian_sql_parser::{Kind, Statement};
-use meridian_sql_types::{Notice, PgType, SqlError, SqlState};
+use meridian_sql_types::{Notice, SqlError, SqlState};
 use meridian_truetime::{EnvironmentExt, Moment, Timestamp};
 
 use self::copy::{Copy, CopyIn};
@@ -42,9 +43,9 @@ use self::prepare::same_columns;
 use crate::admin::cluster_call;
 use crate::context::{Series, SessionParameters, StatementContext};
 use crate::dml::{self, Dml};
-use crate::error_mapping::{catalog_may_lag, panicked, sql_error};
+use crate::error_mapping::{panicked, sql_error};
 use crate::outcome::Outcome;
-use crate::plan::{Parameters, Resources, views};
+use crate::plan::{Parameters, Resources};
 use crate::plpgsql::{self, Programs};
 use crate::prepared::Prepared;
 use crate::{ddl, explain, query};
@@ -65,6 +66,8 @@ pub struct Session {
     holdings: Option<Holdings>,
     /// How many user functions are running.
     call_depth: u32,
+    /// Counts the calls that the session has carried out for statements.
+    calls_made: u64,
     /// Counts the statements that have written rows.
     writes: u64,
     /// Whether the settings of its role and database are in effect.
@@ -91,6 +94,7 @@ impl Session {
             programs,
             holdings: None,
             call_depth: 0,
+            calls_made: 0,
             writes: 0,
             has_started: false,
         }
@@ -152,6 +156,7 @@ impl Session {
         }
         if !matches!(prepared.statement().kind(), Kind::Control(_)) {
             self.context.confirm_privileges().await?;
+            self.context.begin_catalog().await?;
         }
         self.context.begin_statement();
         let types = prepared.parameters();
@@ -163,14 +168,10 @@ impl Session {
             );
             return Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, message));
         }
-        let mut parameters = prepared.bind(parameters);
-        for own in parameters.types.iter_mut().filter(|own| matches!(own, PgType::Enum(_))) {
-            *own = self.context.catalog().current_type(*own);
-        }
         let env = Arc::clone(self.context.tablets().env());
         let timeout = self.context.settings().statement_timeout();
         let run = async {
-            match self.dispatch(prepared, &parameters, series).await {
+            match self.run_confirmed(prepared, &parameters, series).await {
                 Err(error) => Box::pin(self.run_calls(prepared, &parameters, series, error)).await,
                 outcome => outcome,
             }
@@ -193,8 +194,10 @@ impl Session {
         self.context.connect().await?;
         if !(self.is_guest || self.context.is_deterministic()) {
             self.context.confirm_privileges().await?;
+            self.context.reset_catalog();
             if self.context.check_login().is_err() {
-                // The role or its privilege may be newer than the lease.
+                // Under Calvin, this node may not have executed a recent grant yet.
+                self.context.reset_catalog();
                 self.context.refresh(Timestamp::MIN).await?;
                 self.context.check_login()?;
             }
@@ -261,7 +264,6 @@ impl Session {
     async fn run_write(
         &mut self,
         prepared: &Prepared,
-        ast: &ast::Statement,
         write: &Dml<'_>,
         parameters: &Parameters,
         series: Series,
@@ -273,12 +275,6 @@ impl Session {
         self.context.use_block().await?;
         if let Some(outcome) = Box::pin(self.forward(prepared, write, parameters)).await? {
             return Ok(outcome);
-        }
-        if self.context.scope().may_be_hidden(ast)
-            || !self.context.catalog().views.is_empty()
-                && views::names_constant(&self.context.scope(), ast)
-        {
-            self.context.refresh(Timestamp::MIN).await?;
         }
         dml::run(&mut self.context, write, parameters).await.inspect(|_| self.writes += 1)
     }
@@ -298,7 +294,7 @@ impl Session {
         if let Some(write) = Dml::of(ast) {
             let text = prepared.statement().shared_sql();
             let write = write.with_text(&text);
-            let outcome = self.run_write(prepared, ast, &write, parameters, series).await?;
+            let outcome = self.run_write(prepared, &write, parameters, series).await?;
             same_columns(prepared, &outcome)?;
             return Ok(outcome);
         }
@@ -320,7 +316,7 @@ impl Session {
                 }
                 let outcome = outcome?;
                 same_columns(prepared, &outcome)?;
-                self.context.keep_catalog();
+
                 Ok(outcome)
             }
             ast::Statement::AlterTable(alter)
@@ -409,13 +405,7 @@ impl Session {
                 self.context.open_series();
                 self.context.use_block().await?;
             }
-            return match copy.begin_in(self) {
-                Err(error) if catalog_may_lag(&error) => {
-                    self.context.refresh(Timestamp::MIN).await?;
-                    Copy::of(copying)?.begin_in(self)
-                }
-                begun => begun,
-            };
+            return copy.begin_in(self);
         }
         if series == Series::Part {
             self.context.open_series();

@@ -121,6 +121,7 @@ impl Session {
                 let types = types.collect::<Result<Vec<_>, _>>()?;
                 let statement = Statement::of(Arc::new(ast::Statement::clone(statement)));
                 let prepared = self.prepare(&statement, &types).await?;
+                self.context.confirm_catalog().await?;
                 self.keep(fold(name), prepared)?;
                 done("PREPARE")
             }

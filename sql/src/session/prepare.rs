@@ -12,11 +12,11 @@ use meridian_sql_types::{ColumnDescription, PgType, SqlError};
 
 use super::auto_parameters::Parameterized;
 use super::{Session, describe, utility};
-use crate::error_mapping::{catalog_may_lag, panicked};
+use crate::error_mapping::panicked;
 use crate::outcome::Outcome;
-use crate::plan::{Parameters, Scope};
+use crate::plan::Scope;
 use crate::plpgsql;
-use crate::prepared::{Prepared, PreparedInner};
+use crate::prepared::{Original, Prepared, PreparedInner};
 
 impl Session {
     /// Finds out the types of a statement's parameters and result.
@@ -29,56 +29,94 @@ impl Session {
         parameter_types: &'a [Option<PgType>],
     ) -> BoxFuture<'a, Result<Prepared, SqlError>> {
         Box::pin(async move {
-            let prepared = self.prepare_anywhere(statement, parameter_types).await;
+            let prepared = self.prepare_confirmed(statement, parameter_types, true).await;
             prepared.map_err(|error| statement.locate(error))
         })
     }
 
-    async fn prepare_anywhere(
+    /// The same for a client that is not told the result's columns in advance ([`Prepared::untold`]).
+    /// It does not need to confirm the catalog, because the execution does.
+    ///
+    /// # Errors
+    /// Whatever planning finds wrong.
+    pub fn prepare_untold<'a>(
+        &'a self,
+        statement: &'a Statement,
+        parameter_types: &'a [Option<PgType>],
+    ) -> BoxFuture<'a, Result<Prepared, SqlError>> {
+        Box::pin(async move {
+            let prepared = self.prepare_confirmed(statement, parameter_types, false).await;
+            prepared.map(Prepared::untold).map_err(|error| statement.locate(error))
+        })
+    }
+
+    async fn prepare_confirmed(
         &self,
         statement: &Statement,
-        parameter_types: &[Option<PgType>],
+        given: &[Option<PgType>],
+        is_told: bool,
     ) -> Result<Prepared, SqlError> {
+        let context = &self.context;
         if !statement.is_empty() {
-            self.context.check_may_run(statement)?;
-            self.context.connect().await?;
+            context.check_may_run(statement)?;
+            context.connect().await?;
         }
-        let past = self.context.as_of(statement)?;
-        let scope = match past {
-            Some(at) => self.context.scope_in(self.context.catalog_cache().around(at).await?),
-            None => self.context.scope(),
-        };
-        if past.is_none()
-            && parameter_types.is_empty()
-            && let Some(Parameterized { statement, constants }) =
-                Parameterized::of(&scope, statement)
-        {
-            let types: Vec<_> = constants.types.iter().copied().map(Some).collect();
-            if let Ok((_, columns)) = self.describe(&scope, &statement, &types) {
-                let inner = PreparedInner { statement, parameters: vec![], columns, constants };
-                return Ok(Prepared { inner: Arc::new(inner) });
+        if !matches!(statement.kind(), Kind::Empty | Kind::Control(_)) {
+            context.begin_catalog().await?;
+        }
+        if let Some(at) = context.as_of(statement)? {
+            context.pin_catalog(at).await?;
+        }
+        loop {
+            let attempt = context.begin_attempt();
+            let prepared = match self.prepare_once(statement, given) {
+                Ok(it) if is_told && (it.columns().is_some() || !it.parameters().is_empty()) => {
+                    Box::pin(context.precheck_catalog()).await.map(|()| it)
+                }
+                Ok(it) => Ok(it),
+                Err(error) => Err(Box::pin(context.confirm_error(error)).await),
+            };
+            if prepared.is_ok() {
+                // Each execution makes its own lookups.
+                context.forget_lookups(attempt);
+            }
+            if prepared.is_ok() || !context.replan_lookups(attempt) {
+                return prepared;
             }
         }
-        let described = match self.describe(&scope, statement, parameter_types) {
-            Err(error) if catalog_may_lag(&error) => {
-                // Another gateway may have changed it.
-                let fresh = match past {
-                    Some(at) => {
-                        self.context.scope_in(self.context.catalog_cache().as_of(at).await?)
-                    }
-                    None if self.context.refresh_if_older(scope.snapshot.version).await? => {
-                        self.context.scope()
-                    }
-                    None => return Err(error),
-                };
-                self.describe(&fresh, statement, parameter_types)
+    }
+
+    fn prepare_once(
+        &self,
+        statement: &Statement,
+        given: &[Option<PgType>],
+    ) -> Result<Prepared, SqlError> {
+        let scope = self.context.scope();
+        let inner = match given.is_empty().then(|| self.parameterize(&scope, statement)).flatten() {
+            Some(inner) => inner,
+            None => {
+                let (parameters, columns) = self.describe(&scope, statement, given)?;
+                PreparedInner { parameters, columns, ..PreparedInner::of(statement.clone()) }
             }
-            described => described,
         };
-        let (parameters, columns) = described?;
-        let (statement, constants) = (statement.clone(), Parameters::default());
-        let inner = PreparedInner { statement, parameters, columns, constants };
         Ok(Prepared { inner: Arc::new(inner) })
+    }
+
+    /// The statement with [parameters for its constants](super::auto_parameters), if it can have some.
+    fn parameterize(&self, scope: &Scope, written: &Statement) -> Option<PreparedInner> {
+        let Parameterized { statement, constants } = Parameterized::of(scope, written)?;
+        let types: Vec<_> = constants.types.iter().copied().map(Some).collect();
+        let (_, columns) = self.describe(scope, &statement, &types).ok()?;
+        let original =
+            Some(Original { sql: written.shared_sql(), catalog: scope.snapshot.version });
+        Some(PreparedInner { columns, constants, original, ..PreparedInner::of(statement) })
+    }
+
+    /// Repeats that under the current catalog. The client still expects the columns of `old`.
+    pub(super) fn parameterize_again(&self, old: &Prepared, written: Statement) -> Prepared {
+        let inner = self.parameterize(&self.context.scope(), &written);
+        let inner = inner.unwrap_or_else(|| PreparedInner::of(written));
+        Prepared { inner: Arc::new(PreparedInner { columns: old.columns().cloned(), ..inner }) }
     }
 
     /// A defect of a library must cost a statement, not the connection.

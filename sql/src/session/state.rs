@@ -159,7 +159,7 @@ impl Executor for Session {
         statement: &'a Statement,
         types: &'a [Option<PgType>],
     ) -> BoxFuture<'a, Result<Prepared, SqlError>> {
-        Self::prepare(self, statement, types)
+        Self::prepare_untold(self, statement, types)
     }
 
     fn execute<'a>(

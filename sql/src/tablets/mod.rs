@@ -28,11 +28,11 @@ use futures::stream::BoxStream;
 use meridian_replication::Uncertainty;
 use meridian_replication::net::{Incoming, NetError, Outgoing, ServiceName};
 use meridian_storage::{KeyRange, KeyType, NodeId, Order, TabletId};
-use meridian_truetime::{Env, Timestamp, TtInterval};
+use meridian_truetime::{Env, Moment, Timestamp, TtInterval};
 use meridian_txn::{
-    Age, Changes, CommitPath, CommitProtocol, CommitReport, Hold, Mode, OwnWrites, PlacementChange,
-    ReadAt, Readers, ReplicaCheck, Row, Savepoint, ScanRequest, ScanResult, TabletDescriptor,
-    TxnError, Visits, Wait,
+    Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, CommitPath, CommitProtocol,
+    CommitReport, Hold, Mode, OwnWrites, PlacementChange, ReadAt, Readers, ReplicaCheck, Row,
+    Savepoint, ScanRequest, ScanResult, TabletDescriptor, TxnError, Visits, Wait,
 };
 
 use self::fragment::Fragment;
@@ -130,6 +130,38 @@ pub trait Transaction: Debug + Send + Sync {
     /// Takes back all changes since; its locks stay.
     fn roll_back_to(&self, savepoint: Savepoint);
 
+    /// Undoes all its changes and invalidates its savepoints. Its locks and its read set stay.
+    fn discard_writes(&self) {
+        self.changes().keys().for_each(|key| self.discard(key.clone()));
+    }
+
+    /// A number that grows with each change, and is 0 before the first.
+    fn write_count(&self) -> u64 {
+        self.size() as u64
+    }
+
+    /// Whether its commit checks the schema version of a table.
+    fn is_planned(&self, _table: u64) -> bool {
+        false
+    }
+
+    /// Makes it commit above a timestamp.
+    fn commit_after(&self, _at: Timestamp) {}
+
+    /// Makes it commit only under this catalog version, or under a later one that the check accepts.
+    fn depend_on_catalog(
+        &self,
+        _version: CatalogVersion,
+        _access: CatalogAccess,
+        _check: Arc<dyn CatalogCheck>,
+    ) {
+    }
+
+    /// Announces a long read of a range; see [`meridian_txn::Transaction::reserve`].
+    async fn reserve(&self, _range: &KeyRange) -> Result<(), TxnError> {
+        Ok(())
+    }
+
     /// Rows by their keys, its own changes included.
     async fn get(
         &self,
@@ -216,6 +248,34 @@ pub trait Tablets: Debug + Send + Sync {
     /// The timestamp of a strong read of several tablets that begins now: it sees all that was acknowledged before.
     async fn present(&self, protocol: CommitProtocol) -> Result<Timestamp, TxnError> {
         Ok(protocol.present(self.now()))
+    }
+
+    /// See [`meridian_txn::Node::catalog_version_at`].
+    fn catalog_version_at(&self, _at: Timestamp) -> Option<CatalogVersion> {
+        None
+    }
+
+    /// See [`meridian_txn::Node::recent_catalog_version`].
+    fn recent_catalog_version(&self, _privileges: bool) -> Option<CatalogVersion> {
+        None
+    }
+
+    /// See [`meridian_txn::Node::catalog_version`].
+    async fn catalog_version(&self, _since: Moment) -> Result<CatalogVersion, TxnError> {
+        self.renew_catalog_version().await
+    }
+
+    /// See [`meridian_txn::Node::renew_catalog_version`].
+    async fn renew_catalog_version(&self) -> Result<CatalogVersion, TxnError> {
+        let (_, rows) = self
+            .get(SYSTEM_TABLET, vec![CatalogVersion::key()], ReadAt::strong(self.now()))
+            .await?;
+        Ok(CatalogVersion::of(rows.iter().flatten().next()))
+    }
+
+    /// See [`meridian_txn::Node::prepare_catalog_change`].
+    async fn prepare_catalog_change(&self) -> Result<CatalogVersion, TxnError> {
+        self.renew_catalog_version().await
     }
 
     /// The timestamps at which this gateway reads.

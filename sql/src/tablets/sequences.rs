@@ -12,12 +12,15 @@
 //!
 //! * The values of one engine ascend; those of two engines interleave.
 //! * `setval` affects this engine at once. Others continue with their blocks, as with CACHE in
-//!   PostgreSQL.
+//!   PostgreSQL. ALTER SEQUENCE and RESTART IDENTITY give the sequence a new generation, which
+//!   voids all blocks.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use meridian_sql_catalog::{Position, SequenceInfo, position, position_key, position_row};
+use meridian_sql_catalog::{
+    CatalogSnapshot, Position, SequenceInfo, position, position_key, position_row,
+};
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_truetime::Timestamp;
 use meridian_txn::{CommitProtocol, Mode, TxnError, Wait};
@@ -43,6 +46,7 @@ struct Block {
     increment: i64,
     /// How large the next one will be.
     size: u64,
+    generation: u64,
 }
 
 impl Sequences {
@@ -71,9 +75,11 @@ impl Sequences {
     }
 
     /// So many numbers, or as many as are there.
-    fn take(&self, sequence: u64, count: u64) -> Vec<i64> {
+    fn take(&self, sequence: u64, generation: u64, count: u64) -> Vec<i64> {
         let mut blocks = self.lock();
-        let Some(block) = blocks.get_mut(&sequence) else { return Vec::new() };
+        let Some(block) = blocks.get_mut(&sequence).filter(|it| it.generation == generation) else {
+            return Vec::new();
+        };
         let numbers = (0..count.min(block.left)).map(|_| {
             let number = block.next;
             // Behind the last there may be no other.
@@ -89,7 +95,7 @@ impl Sequences {
         &self,
         tablets: &dyn Tablets,
         how: (CommitProtocol, Wait),
-        sequence: &SequenceInfo,
+        (sequence, generation): (&SequenceInfo, u64),
         count: u64,
     ) -> Result<(), SqlError> {
         let size = self.lock().get(&sequence.id).map_or(BLOCK.0, |block| block.size);
@@ -101,7 +107,8 @@ impl Sequences {
             // The last one fits, however it is come by.
             let last = next.wrapping_add(steps.wrapping_mul(sequence.increment));
             let increment = sequence.increment;
-            block = Some(Block { next, left, increment, size: (wanted * 2).min(BLOCK.1) });
+            block =
+                Some(Block { next, left, increment, size: (wanted * 2).min(BLOCK.1), generation });
             Ok(Position { last, taken: true })
         })
         .await?;
@@ -109,7 +116,7 @@ impl Sequences {
         let mut blocks = self.lock();
         // What is left of the one before goes first, unless another engine has come in between.
         if let Some(before) = blocks.get(&sequence.id)
-            && before.increment == block.increment
+            && (before.increment, before.generation) == (block.increment, generation)
             && i64::try_from(before.left)
                 .ok()
                 .and_then(|left| left.checked_mul(block.increment)?.checked_add(before.next))
@@ -184,7 +191,7 @@ async fn change(
 /// What a session needs before its statement can go on.
 #[derive(Clone, Debug)]
 enum Ask {
-    Numbers(Arc<SequenceInfo>, u64),
+    Numbers { sequence: Arc<SequenceInfo>, generation: u64, count: u64 },
     Set(Arc<SequenceInfo>, Position),
 }
 
@@ -201,6 +208,8 @@ struct State {
     last: BTreeMap<u64, i64>,
     latest: Option<u64>,
     asked: Option<Ask>,
+    /// The next statement is another attempt at the last one.
+    is_replanned: bool,
     /// What the statement has got of each sequence, in order, and how much of it it has used since it has begun
     /// again.
     got: BTreeMap<u64, (Vec<Got>, usize)>,
@@ -209,7 +218,8 @@ struct State {
 /// What a call came to.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Got {
-    Number(i64),
+    /// A value, and the generation of its block.
+    Number(i64, u64),
     Set(Position),
 }
 
@@ -225,8 +235,22 @@ impl Numbers {
     /// A statement begins that knows nothing of those before.
     pub(crate) fn begin(&self) {
         let mut state = self.state();
-        state.got.clear();
+        let is_replanned = std::mem::take(&mut state.is_replanned);
+        state.got.retain(|_, (got, used)| {
+            *used = 0;
+            is_replanned && got.iter().all(|it| matches!(it, Got::Number(..)))
+        });
         state.asked = None;
+    }
+
+    /// Lets a statement that is planned again use the values that its first attempt has got.
+    pub(crate) fn keep_for_next_attempt(&self) {
+        self.state().is_replanned = true;
+    }
+
+    /// Forgets the values of earlier statements, so that no attempt can use them again.
+    pub(crate) fn forget_taken(&self) {
+        self.state().got.clear();
     }
 
     /// Whether the statement has ended for want of them.
@@ -243,9 +267,11 @@ impl Numbers {
     /// [`Numbers::answer`].
     pub(crate) fn next(
         &self,
+        catalog: &CatalogSnapshot,
         sequence: &Arc<SequenceInfo>,
         count: u64,
     ) -> Result<Vec<i64>, SqlError> {
+        let generation = catalog.sequence_generation(sequence.id);
         let mut guard = self.state();
         let state = &mut *guard;
         let (got, used) = state.got.entry(sequence.id).or_default();
@@ -255,20 +281,26 @@ impl Numbers {
             if left == 0 {
                 break;
             }
-            if let Some(Got::Number(number)) = got.get(*used) {
+            if let Some(Got::Number(number, of)) = got.get(*used)
+                && *of == generation
+            {
                 numbers.push(*number);
                 *used += 1;
                 continue;
             }
             got.truncate(*used);
-            let more = self.shared.take(sequence.id, left);
+            let more = self.shared.take(sequence.id, generation, left);
             if more.is_empty() {
                 // As many again, so that a statement that asks one by one doesn't begin too often.
                 let wanted = left.max(got.len() as u64);
-                state.asked = Some(Ask::Numbers(Arc::clone(sequence), wanted));
+                state.asked = Some(Ask::Numbers {
+                    sequence: Arc::clone(sequence),
+                    generation,
+                    count: wanted,
+                });
                 return Err(begin_again());
             }
-            got.extend(more.into_iter().map(Got::Number));
+            got.extend(more.into_iter().map(|number| Got::Number(number, generation)));
         }
         if let Some(last) = numbers.last() {
             state.last.insert(sequence.id, *last);
@@ -343,8 +375,8 @@ impl Numbers {
         };
         match asked {
             None => return Ok(false),
-            Some(Ask::Numbers(sequence, count)) => {
-                self.shared.fetch(tablets, how, &sequence, count).await?;
+            Some(Ask::Numbers { sequence, generation, count }) => {
+                self.shared.fetch(tablets, how, (&sequence, generation), count).await?;
             }
             Some(Ask::Set(sequence, position)) => {
                 change(tablets, how, sequence.id, |_| Ok(position)).await?;

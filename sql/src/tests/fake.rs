@@ -16,10 +16,10 @@ use meridian_sql_types::{Notice, SqlError};
 use meridian_storage::{KeyRange, KeyType, NodeId, Order, TabletId};
 use meridian_truetime::{CostModel, Env, Timestamp, TtInterval, World};
 use meridian_txn::{
-    Age, Changes, CommitProtocol, CommitReport, DirectoryRow, Generation, Mode, Mutation,
-    Placement, PlacementChange, ReadAt, ReadSet, Readers, Row, SYSTEM_TABLET, Savepoint,
-    ScanRequest, ScanResult, TabletDescriptor, TxnError, TxnId, Visits, Wait, WriteBuffer,
-    WriteRequest, directory_put, new_table, row_of, table_range,
+    Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, CommitProtocol, CommitReport,
+    DirectoryRow, Generation, Mode, Mutation, Placement, PlacementChange, ReadAt, ReadSet, Readers,
+    Row, SYSTEM_TABLET, Savepoint, ScanRequest, ScanResult, TabletDescriptor, TxnError, TxnId,
+    Visits, Wait, WriteBuffer, WriteRequest, directory_put, new_table, row_of, table_range,
 };
 
 use crate::cluster_view::{
@@ -407,6 +407,17 @@ impl Transaction for FakeTransaction {
 
     fn discard(&self, key: Vec<u8>) {
         self.buffer().discard(key);
+    }
+
+    fn depend_on_catalog(
+        &self,
+        _: CatalogVersion,
+        access: CatalogAccess,
+        _: Arc<dyn CatalogCheck>,
+    ) {
+        if access != CatalogAccess::Read {
+            self.put(CatalogVersion::key(), Vec::new());
+        }
     }
 
     async fn commit(&self) -> Result<Timestamp, TxnError> {

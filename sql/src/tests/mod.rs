@@ -106,8 +106,8 @@ pub(crate) async fn run(session: &mut Session, sql: &str) -> String {
     let series = if statements.len() == 1 { Series::Alone } else { Series::Part };
     let last = statements.len();
     for (place, statement) in statements.iter().enumerate() {
-        let result = match session.prepare(statement, &[]).await {
-            Ok(prepared) => session.execute(&prepared.untold(), Vec::new(), series).await,
+        let result = match session.prepare_untold(statement, &[]).await {
+            Ok(prepared) => session.execute(&prepared, Vec::new(), series).await,
             Err(error) => Err(error),
         };
         let mut error = collect(result, &mut lines).await;

@@ -30,6 +30,20 @@ async fn promises_are_kept_whatever_happens() {
     assert!(out.contains("0 of 9 runs have violations"), "{out}");
 }
 
+#[tokio::test]
+async fn savepoints_and_schema_changes_are_serializable() {
+    for (workload, protocol, number) in [
+        ("savepoints", "two_phase", "0"),
+        ("definitions", "calvin", "3"),
+        ("constraints", "commit_wait", "9"),
+        ("dependencies", "commit_wait", "9"),
+    ] {
+        let options = ["--seed", number, "--protocol", protocol, "--workloads", workload];
+        let summary = seed(&options).await;
+        assert!(summary.contains(workload), "{summary}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_in_real_time_keeps_its_promises_too() {
     let server = Server::start(&["--topology", "local", "--epsilon", "5ms"]).await;

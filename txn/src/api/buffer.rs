@@ -32,6 +32,8 @@ pub struct WriteBuffer {
     gap: Option<KeyRange>,
     /// The scratch file has failed. The changes are incomplete, and cannot be read or committed.
     failure: Option<TxnError>,
+    /// Counts the changes, including those that were undone.
+    count: u64,
 }
 
 /// The row that a change leaves.
@@ -154,6 +156,7 @@ impl WriteBuffer {
     }
 
     fn change(&mut self, key: Vec<u8>, new: Option<Mutation>) {
+        self.count += 1;
         let spilled = self.undo.is_some().then(|| self.spilled_change(&key)).flatten();
         if let (None, Some(spilled)) = (&new, &mut self.spilled) {
             let discarded = spilled.write([(&key[..], None)].into_iter());
@@ -171,6 +174,10 @@ impl WriteBuffer {
             self.undo_size += undo_size(&before);
             undo.push(before);
         }
+    }
+
+    pub(crate) fn count(&self) -> u64 {
+        self.count
     }
 
     /// Where the transaction stands.

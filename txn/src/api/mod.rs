@@ -3,6 +3,7 @@
 //! This module holds data only, and uses no other module of the crate.
 
 mod buffer;
+mod catalog;
 mod codec;
 mod commit;
 mod data;
@@ -13,6 +14,8 @@ mod spill;
 mod status;
 
 pub use buffer::{Changes, Savepoint, WriteBuffer, changes_within, row_of};
+pub(crate) use catalog::{CATALOG_VERSION, CatalogDependency};
+pub use catalog::{CatalogAccess, CatalogCheck, CatalogVersion};
 pub(crate) use codec::{decode, encode};
 pub(crate) use commit::Committed;
 pub use commit::{CommitPath, CommitProtocol, CommitReport, Phases};

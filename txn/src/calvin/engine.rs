@@ -136,7 +136,7 @@ impl Commits for CalvinEngine {
     async fn write(&self, node: &Node, request: WriteRequest) -> Result<Timestamp, TxnError> {
         let WriteRequest { schema, reads, mutations, .. } = request;
         let change = Change { reads, schema, fences: Vec::new(), mutations, call: None };
-        Ok(node.sequence_change(change).await?.at)
+        Ok(node.sequence_change(&change).await?.at)
     }
 
     async fn try_write(&self, node: &Node, request: WriteRequest) -> Result<Timestamp, TxnError> {
@@ -161,7 +161,13 @@ impl Commits for CalvinEngine {
         txn.state().asked.is_none()
     }
 
-    fn release(&self, _: &Transaction) {}
+    async fn reserve(&self, txn: &Transaction, range: &KeyRange) -> Result<(), TxnError> {
+        txn.reserve_range(range).await
+    }
+
+    fn release(&self, txn: &Transaction) {
+        txn.state().read.reserved = None;
+    }
 
     fn set_procedures(&self, procedures: Arc<dyn Procedures>) {
         self.0.procedures.send_replace(Some(procedures));

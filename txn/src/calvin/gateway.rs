@@ -105,7 +105,7 @@ pub(super) fn unavailable(reason: &str) -> TxnError {
 
 impl Calvin {
     /// Waits until everything up to a timestamp is executed; how far that is by then.
-    async fn reached(&self, at: Timestamp) -> Result<Timestamp, TxnError> {
+    pub(super) async fn reached(&self, at: Timestamp) -> Result<Timestamp, TxnError> {
         let mut visible = self.visible.subscribe();
         loop {
             self.check()?;
@@ -229,12 +229,12 @@ impl Node {
     /// A timestamp at which this node sees everything that was acknowledged before the call, anywhere.
     pub(super) async fn sequenced_present(&self) -> Result<Timestamp, TxnError> {
         let calvin = self.calvin_or_else()?;
-        let places = 0..calvin.sequencers.len();
+        let (places, began) = (0..calvin.sequencers.len(), self.env().moment());
         let last = places.map(|place| self.ask_sequencer(place, Ask::Last, Effect::Repeatable));
         let last: Vec<Timestamp> = try_join_all(last).await?;
         let last = last.into_iter().max().unwrap_or_default();
         // Whoever has no input in that epoch closes it without being asked.
-        calvin.reached(last).await
+        calvin.reached(last).await.inspect(|_| calvin.confirmations.record(began))
     }
 
     /// Has something sequenced, and executed.
@@ -387,14 +387,26 @@ impl Node {
         for planned in &change.schema {
             self.calvin_or_else()?.check_schema(*planned, now)?;
         }
+        self.is_unchanged_between(&change.reads.ranges, change.reads.at, now).await
+    }
+
+    /// Whether no row of these ranges was written after `since` and up to `now`.
+    pub(super) async fn is_unchanged_between(
+        &self,
+        ranges: &[KeyRange],
+        since: Timestamp,
+        now: Timestamp,
+    ) -> Result<bool, TxnError> {
         let calvin = self.calvin_or_else()?;
-        let since = change.reads.at;
+        if ranges.is_empty() {
+            return Ok(true);
+        }
         if calvin.partitions.is_whole() {
-            return calvin.is_unchanged(&change.reads.ranges, since, now).await;
+            return calvin.is_unchanged(ranges, since, now).await;
         }
         let mut parts: BTreeMap<Vec<NodeId>, Vec<KeyRange>> = BTreeMap::new();
         let tablets = calvin.tablets();
-        for (tablet, range) in change.reads.ranges.iter().flat_map(|range| tablets.parts(range)) {
+        for (tablet, range) in ranges.iter().flat_map(|range| tablets.parts(range)) {
             parts.entry(calvin.partitions.holders(tablet)).or_default().push(range);
         }
         let asked = parts.into_iter().map(async |(holders, ranges)| {

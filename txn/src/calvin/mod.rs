@@ -47,12 +47,13 @@
 //! * A tablet that is split, merged or moved may come to lie in another partition. All transactions wait while its rows are moved:
 //!   split tables before they are large.
 //! * Nobody waits for a lock that another session holds: FOR UPDATE is a read that is validated, and NOWAIT and SKIP LOCKED
-//!   find nothing locked.
+//!   find nothing locked. Only a schema change that scans a table delays its writers ([`reservations`]).
 //! * All transactions wait while a very large one is written ([`large`]).
 //! * The number of sequencers is fixed when the cluster is created. A region that is added later uses the nearest one.
 //! * A node keeps its partition. When a node is lost, no other takes over its partition until one is added.
 
 mod calendar;
+mod catalog;
 mod checkpoint;
 mod engine;
 mod epochs;
@@ -71,6 +72,7 @@ mod reads;
 mod reexecution;
 mod relocation;
 mod requests;
+mod reservations;
 mod schedule;
 mod sequencer;
 mod transaction;

@@ -11,12 +11,14 @@ use meridian_truetime::{Env, EnvironmentExt, Timestamp};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::calendar::Calendar;
+use super::catalog::Confirmations;
 use super::checkpoint::CalvinService;
 use super::execute::Executed;
 use super::executor::{EXECUTOR, Event, Executor};
 use super::groups::Sequencers;
 use super::partitions::{Maps, Partitions, Tablets};
 use super::progress::{DONE, Done, Progress, RULES};
+use super::reservations::Reservations;
 use super::sequencer::{Driver, Log, Sequencer};
 use super::validate::Rules;
 use super::votes::Votes;
@@ -52,6 +54,8 @@ pub(crate) struct Calvin {
     /// Where tablets are, as far as this node has executed, and were.
     maps: Mutex<Arc<Maps>>,
     pub(super) votes: Votes,
+    pub(super) confirmations: Confirmations,
+    pub(super) reservations: watch::Sender<Reservations>,
     pub(super) calendar: Calendar,
     pub(super) sequencers: Vec<Arc<Sequencer>>,
     /// The place of the sequencer of this node's region.
@@ -182,6 +186,8 @@ impl Calvin {
             partitions,
             maps: Mutex::new(Arc::new(maps)),
             votes: Votes::default(),
+            confirmations: Confirmations::default(),
+            reservations: watch::Sender::default(),
             calendar,
             sequencers,
             home: groups::home(&roster.own().region, &records, &members),

@@ -14,8 +14,8 @@ use meridian_truetime::{Moment, Timestamp};
 
 use super::{Node, Transaction};
 use crate::api::{
-    CommitProtocol, Committed, LeasedRead, Member, OwnWrites, Procedures, ReadAt, TabletLock,
-    TabletRead, TabletStatus, TxnError, TxnLock, WriteRequest,
+    CatalogVersion, CommitProtocol, Committed, LeasedRead, Member, OwnWrites, Procedures, ReadAt,
+    TabletLock, TabletRead, TabletStatus, TxnError, TxnLock, WriteRequest,
 };
 use crate::tablets::balance::{Group, Move};
 use crate::tablets::membership::{EngineSettings, Membership};
@@ -23,7 +23,7 @@ use std::any::Any;
 
 /// A transaction protocol, with the replication that it needs.
 pub(crate) trait Engine:
-    Reads + Commits + Layout + Maintenance + Relocation + Any + Send + Sync
+    Reads + Commits + CatalogVersions + Layout + Maintenance + Relocation + Any + Send + Sync
 {
 }
 
@@ -123,6 +123,11 @@ pub(crate) trait Commits {
     /// Fails with [`TxnError::Conflict`] if something that a transaction has read may have changed.
     async fn check_reads(&self, txn: &Transaction) -> Result<(), TxnError>;
 
+    /// See [`Transaction::reserve`]. An engine with locks has nothing to do.
+    async fn reserve(&self, _txn: &Transaction, _range: &KeyRange) -> Result<(), TxnError> {
+        Ok(())
+    }
+
     /// Whether a commit needs only a few of its writes in memory at a time.
     fn streams_writes(&self) -> bool {
         false
@@ -149,6 +154,21 @@ pub(crate) trait Commits {
     fn before_reexecution(&self, _node: &Node) -> Result<(), TxnError> {
         Ok(())
     }
+}
+
+/// Tracks the catalog version. The methods of [`Node`] that have the same names state the guarantees.
+#[async_trait]
+pub(crate) trait CatalogVersions {
+    fn catalog_version_at(&self, at: Timestamp) -> Option<CatalogVersion>;
+
+    fn recent_catalog_version(&self, node: &Node, privileges: bool) -> Option<CatalogVersion>;
+
+    async fn catalog_version(&self, node: &Node, since: Moment)
+    -> Result<CatalogVersion, TxnError>;
+
+    async fn renew_catalog_version(&self, node: &Node) -> Result<CatalogVersion, TxnError>;
+
+    async fn prepare_catalog_change(&self, node: &Node) -> Result<CatalogVersion, TxnError>;
 }
 
 /// Changes tablets. [`Node`] has looked them up in the tablet map, except for `move_replica`, where

@@ -27,11 +27,11 @@ const AVOIDED: Duration = Duration::from_secs(10);
 pub(crate) struct Silent(Mutex<BTreeMap<NodeId, Moment>>);
 
 impl Silent {
-    fn note(&self, node: NodeId, until: Moment) {
+    pub(crate) fn note(&self, node: NodeId, until: Moment) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(node, until);
     }
 
-    fn is_silent(&self, node: NodeId, now: Moment) -> bool {
+    pub(crate) fn is_silent(&self, node: NodeId, now: Moment) -> bool {
         let silent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         silent.get(&node).is_some_and(|until| *until > now)
     }

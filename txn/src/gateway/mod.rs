@@ -4,6 +4,7 @@
 //! reads. Wherever protocols differ, it asks its [`Engine`].
 
 pub(crate) mod admin;
+mod catalog;
 pub(crate) mod comparison;
 mod deduplication;
 pub(crate) mod departures;

@@ -10,6 +10,7 @@
 //! [`safe_time`].
 
 mod autosplit;
+mod catalog;
 mod command;
 pub(crate) mod commit;
 mod engine;
@@ -55,6 +56,7 @@ pub(crate) struct Spanner {
     opening: tokio::sync::Mutex<()>,
     ownership: Arc<Ownership>,
     safe_time: SafeTime,
+    catalog: catalog::LeaseHolder,
     /// Where the replicas' state machines report splits and other changes.
     events: UnboundedSender<Event>,
     /// The tablets that are being reconfigured.
@@ -91,6 +93,7 @@ pub(crate) async fn start(
         opening: tokio::sync::Mutex::default(),
         ownership: Arc::default(),
         safe_time: SafeTime::default(),
+        catalog: catalog::LeaseHolder::new(parts.id, parts.clock.now().latest),
         events,
         reconfiguring: Mutex::default(),
         handing_over: tokio::sync::Mutex::default(),

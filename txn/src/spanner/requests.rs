@@ -1,10 +1,11 @@
 //! The requests to a tablet's leader: commits, and changes of the tablet.
 
 use meridian_replication::{Generation, Placement, TabletDescriptor};
-use meridian_storage::{NodeId, TabletId};
+use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use super::catalog::HolderId;
 use super::command::{Absorb, Content, Versions};
 use super::commit::carried::CommittedWrites;
 use super::commit::coordinator::Contention;
@@ -167,6 +168,26 @@ pub(crate) enum Request {
         tablet: TabletId,
         txns: Vec<TxnId>,
     },
+    /// Lock ranges without reading them.
+    Lock {
+        tablet: TabletId,
+        lock: TxnLock,
+        ranges: Vec<KeyRange>,
+    },
+    Catalog(CatalogRequest),
+}
+
+/// A request about [catalog leases](super::catalog). All but `Ping` go to the system tablet's leader.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum CatalogRequest {
+    /// Return the version, and grant a lease if possible.
+    Renew { holder: HolderId, waits: bool },
+    /// Return the version when no silent gateway holds a lease.
+    AwaitSilent { from: HolderId },
+    /// Lock `writes` and the version row, and return the version.
+    Lock { lock: TxnLock, writes: Vec<KeyRange>, wounds: bool },
+    /// To a holder: answer, and with `revokes` give the lease up.
+    Ping { holder: HolderId, revokes: bool },
 }
 
 /// A part of what a transaction may write in a tablet, sent ahead (`crate::spanner::commit::staging`).

@@ -8,11 +8,12 @@ use tokio::sync::oneshot;
 
 use super::command::{Command, Outcome};
 use super::commit::{Commit, Prepare};
-use super::requests::Request;
+use super::requests::{CatalogRequest, Request};
 use super::tablet::Decision;
 use crate::api::{Committed, TxnError};
 use crate::gateway::Node;
 use crate::gateway::rpc::{Rpc, answer};
+use crate::tablets::map::SYSTEM_TABLET;
 
 impl Rpc for Request {
     const SERVICE: &'static str = "spanner";
@@ -87,7 +88,26 @@ impl Node {
             }),
             Request::Prepare(prepare) => answer(self.serve_prepare(prepare).await),
             Request::Commit(commit) => answer(self.answered(self.serve_commit(commit).await)),
+            Request::Catalog(request) => Box::pin(self.serve_catalog(request)).await,
             other => self.serve_transaction(other).await,
+        }
+    }
+
+    async fn serve_catalog(&self, request: CatalogRequest) -> Bytes {
+        match (request, self.tablet(SYSTEM_TABLET)) {
+            (CatalogRequest::Ping { holder, revokes }, _) => {
+                answer(self.spanner().catalog.answer(self, holder, revokes).await)
+            }
+            (_, Err(error)) => answer(Err::<(), _>(error)),
+            (CatalogRequest::Renew { holder, waits }, Ok(tablet)) => {
+                answer(tablet.renew_catalog_lease(holder, waits).await)
+            }
+            (CatalogRequest::AwaitSilent { from }, Ok(tablet)) => {
+                answer(tablet.await_silent_holders(self, from).await)
+            }
+            (CatalogRequest::Lock { lock, writes, wounds }, Ok(tablet)) => {
+                answer(tablet.lock_catalog_version(self, lock, writes, wounds).await)
+            }
         }
     }
 
@@ -122,6 +142,10 @@ impl Node {
             }),
             Request::Relock { tablet, lock, leased, schema } => {
                 answer(self.serve_relock(tablet, lock, leased, &schema).await)
+            }
+            Request::Lock { tablet, lock, ranges } => {
+                let read = self.open_locked(tablet, lock, ranges).await;
+                answer(read.map(|read| ((read.at, read.hold, read.lock_wait), ())))
             }
             Request::Press { tablet, txn } => answer(match self.tablet(tablet) {
                 Ok(tablet) => tablet.press(txn).await,

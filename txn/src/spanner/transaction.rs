@@ -9,13 +9,14 @@ use futures::future::join_all;
 use meridian_storage::TabletId;
 use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
 
+use super::catalog::Pin;
 use super::commit::coordinator::REMEMBERED;
 use super::commit::{Anchor, Commit, Fate, Part, Prepare, carried};
 use super::requests::Request;
 use super::staging::{PartOf, Share};
 use crate::api::{
-    CommitPath, Committed, Hold, Mutation, OwnWrites, Phases, ReadSet, TxnError, TxnLock, WholeTxn,
-    WriteRequest,
+    CatalogAccess, CommitPath, Committed, Hold, Mutation, OwnWrites, Phases, ReadSet, TxnError,
+    TxnLock, WholeTxn, WriteRequest,
 };
 use crate::failpoints;
 use crate::gateway::routing::PAUSE;
@@ -28,6 +29,10 @@ const CANCEL: Duration = Duration::from_secs(2);
 
 /// A coordinator decides nothing later than so long after the commit was asked for.
 const EXPIRES: Duration = Duration::from_secs(10);
+
+/// How long a commit waits for locks before it lets go of the catalog lease and asks again. The holder
+/// of the locks may be a schema change that waits for the lease.
+const LEASED_WAIT: Duration = Duration::from_millis(200);
 
 impl Transaction {
     pub(super) async fn commit_writes(
@@ -46,15 +51,15 @@ impl Transaction {
             Err(error) => Err(error),
         };
         let ready = match sent {
-            Ok(parts) => self.with_global_tables(parts).await,
+            Ok(parts) => self.secure_leases(parts).await,
             Err(error) => Err(error),
         };
         let mut concerned = BTreeSet::new();
         let outcome = match ready {
-            Ok((parts, latest)) => {
+            Ok((parts, latest, pin)) => {
                 self.state().report.participants = parts.len();
                 concerned.extend(parts.keys().copied());
-                self.commit_parts(parts, latest).await
+                self.commit_parts(parts, latest, pin).await
             }
             Err(error) => Err(error),
         };
@@ -74,28 +79,33 @@ impl Transaction {
     }
 
     /// Waits for the read leases of written tablets, and adds the tablets in which leased reads had to be
-    /// locked. Also returns the highest timestamp that the commit may get.
-    async fn with_global_tables(
+    /// locked. Also returns the highest timestamp that the commit may get by read leases, and the
+    /// catalog lease that it relies on.
+    async fn secure_leases(
         &self,
         mut parts: BTreeMap<TabletId, PartOf>,
-    ) -> Result<(BTreeMap<TabletId, PartOf>, Timestamp), TxnError> {
+    ) -> Result<(BTreeMap<TabletId, PartOf>, Timestamp, Option<Pin<'_>>), TxnError> {
         let alters = !self.state().fences.is_empty();
         let writes =
             |(mutations, ahead): &PartOf| alters || !mutations.is_empty() || ahead.is_some();
         let written = parts.iter().filter(|(_, part)| writes(part)).map(|(tablet, _)| *tablet);
         self.outwait_read_leases(written.collect()).await?;
+        let changes_catalog =
+            self.catalog_dependency().is_some_and(|(_, access)| access != CatalogAccess::Read);
         let is_large = parts.values().any(|(_, ahead)| ahead.is_some());
-        let latest = self.secure_leased_reads(is_large).await?;
+        let latest = self.secure_leased_reads(is_large || changes_catalog).await?;
+        let pin = Box::pin(self.secure_catalog(&parts)).await?;
         for tablet in self.held.granted().into_keys() {
             parts.entry(tablet).or_default();
         }
-        Ok((parts, latest))
+        Ok((parts, latest, pin))
     }
 
     async fn commit_parts(
         &self,
         parts: BTreeMap<TabletId, PartOf>,
         latest: Timestamp,
+        pin: Option<Pin<'_>>,
     ) -> Result<Committed, TxnError> {
         let held = self.held.granted();
         let sent: Vec<TabletId> =
@@ -114,9 +124,9 @@ impl Transaction {
             && let Some((_, part)) = parts.pop_first()
         {
             self.state().path = CommitPath::OneTablet;
-            return self.commit_in_one(part, latest).await;
+            return self.commit_in_one(part, latest, pin).await;
         }
-        let committed = self.commit_in_many(parts, latest).await?;
+        let committed = within(pin, latest, |latest| self.commit_in_many(parts, latest)).await?;
         if large {
             self.written(sent, committed.at).await;
         }
@@ -184,7 +194,12 @@ impl Transaction {
         Ok(committed)
     }
 
-    async fn commit_in_one(&self, part: Part, latest: Timestamp) -> Result<Committed, TxnError> {
+    async fn commit_in_one<'t>(
+        &'t self,
+        part: Part,
+        latest: Timestamp,
+        mut pin: Option<Pin<'t>>,
+    ) -> Result<Committed, TxnError> {
         let Part { tablet, schema, mutations, .. } = part;
         let (after, wait) = {
             let state = self.state();
@@ -193,13 +208,21 @@ impl Transaction {
         let mut request =
             WriteRequest { tablet, schema, reads: ReadSet::default(), mutations, after, txn: None };
         self.state().asked = Some(tablet);
-        let locking = self.last_locks(tablet, wait);
+        let (locking, is_leased) = (self.last_locks(tablet, wait), pin.is_some());
         loop {
             let TxnLock { stamp, held, wait, .. } = locking.lock();
+            let wait = if is_leased { wait.min(LEASED_WAIT) } else { wait };
             request.txn = Some(WholeTxn { stamp, held, protocol: self.protocol, wait });
             let waited = locking.waited();
-            match self.ask_to_commit(tablet, Request::Write(request.clone(), latest)).await {
-                Err(error) if locking.goes_on(&error) => {}
+            let write =
+                |latest| self.ask_to_commit(tablet, Request::Write(request.clone(), latest));
+            match within(pin.take(), latest, write).await {
+                Err(error) if locking.goes_on(&error) => {
+                    if is_leased {
+                        pin = Some(Box::pin(self.pin_catalog()).await?.ok_or(TxnError::Conflict)?);
+                        request.after = self.seen();
+                    }
+                }
                 Err(error) => return Err(error),
                 Ok(mut committed) => {
                     self.waited(waited);
@@ -366,4 +389,17 @@ impl Transaction {
             });
         }
     }
+}
+
+/// Runs a commit with the lower of two limits on its timestamp, and reports its outcome to the lease.
+async fn within<F: Future<Output = Result<Committed, TxnError>>>(
+    pin: Option<Pin<'_>>,
+    latest: Timestamp,
+    commit: impl FnOnce(Timestamp) -> F,
+) -> Result<Committed, TxnError> {
+    let outcome = commit(pin.as_ref().map_or(latest, |pin| pin.until().min(latest))).await;
+    if let Some(pin) = pin {
+        pin.end(&outcome);
+    }
+    outcome
 }

@@ -53,6 +53,12 @@ impl Fences {
         fences.take_while(|fence| fence.since <= at).last().map_or(0, |fence| fence.version)
     }
 
+    /// When a table's fence was last raised, as of `at`.
+    pub(crate) fn raised_at(&self, table: u64, at: Timestamp) -> Timestamp {
+        let fences = self.0.get(&table).into_iter().flatten();
+        fences.map(|fence| fence.since).rfind(|since| *since <= at).unwrap_or_default()
+    }
+
     /// Since when a table is dropped.
     pub(crate) fn dropped(&self, table: u64) -> Option<Timestamp> {
         let last = self.0.get(&table)?.last()?;

@@ -104,7 +104,7 @@ impl<'h> Versions<'h> {
                     let known = now.insert(*key, *value);
                     let writer = self.writes.get(&(*key, *value)).map(|write| write.transaction);
                     if known.map_or(writer == Some(reader), |known| known != *value) {
-                        let text = format!("T1 does not read its own write of {key}");
+                        let text = format!("T1 contradicts its own read or write of {key}");
                         return self.report(Kind::Internal, &[reader], &text);
                     }
                     if known.is_none() {

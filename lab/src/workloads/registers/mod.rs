@@ -185,9 +185,14 @@ impl Workload for Registers {
     }
 
     fn judge(&self, history: &[Operation<Vec<Step>>], level: Level) -> Vec<String> {
-        match checkers::registers(history, level) {
-            Ok(anomalies) => anomalies.iter().map(ToString::to_string).collect(),
-            Err(ambiguous) => vec![ambiguous.to_string()],
-        }
+        violations(history, level)
+    }
+}
+
+/// Describes each anomaly in a history of registers.
+pub(super) fn violations(history: &[Operation<Vec<Step>>], level: Level) -> Vec<String> {
+    match checkers::registers(history, level) {
+        Ok(anomalies) => anomalies.iter().map(ToString::to_string).collect(),
+        Err(ambiguous) => vec![ambiguous.to_string()],
     }
 }

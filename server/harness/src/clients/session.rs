@@ -46,7 +46,7 @@ impl SessionClient {
         let statements = self.session.parse(sql)?;
         let series = if statements.len() == 1 { Series::Alone } else { Series::Part };
         for statement in statements {
-            let prepared = self.session.prepare(&statement, &[]).await?;
+            let prepared = self.session.prepare_untold(&statement, &[]).await?;
             let outcome = self.session.execute(&prepared, Vec::new(), series).await?;
             reply = answered(outcome).await?;
         }

@@ -293,6 +293,12 @@ impl Plan {
         &regions[..count.min(regions.len())]
     }
 
+    /// Whether the plan runs the named workload.
+    #[must_use]
+    pub fn has_workload(&self, name: &str) -> bool {
+        self.loads.iter().any(|load| load.workload == name)
+    }
+
     /// Leaves all but these workloads out, and all but these faults, by their places in the plan.
     pub fn keep(&mut self, workloads: Option<&[String]>, faults: Option<&[usize]>) {
         if let Some(workloads) = workloads {

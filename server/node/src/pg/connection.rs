@@ -175,7 +175,7 @@ where
         }
         let series = if statements.len() == 1 { Series::Alone } else { Series::Part };
         for (place, statement) in statements.iter().enumerate() {
-            let prepared = self.session.prepare(statement, &[]);
+            let prepared = self.session.prepare_untold(statement, &[]);
             let prepared = self.wire.run(&self.cancel, prepared).await;
             let prepared = self.uninterrupted(prepared).await??;
             if !prepared.parameters().is_empty() {
@@ -184,7 +184,7 @@ where
                 return Err(error.into());
             }
             let last = place + 1 == statements.len();
-            let prepared = prepared.untold();
+
             self.drop_unnamed_portal();
             let outcome = self.simple_statement(&prepared, series, last).await;
             outcome.inspect_err(|_| self.keep_failed("", &prepared))?;

@@ -62,7 +62,7 @@ pub struct CheckArgs {
     /// Database name
     #[arg(long, value_name = "NAME", default_value = "meridian")]
     pub database: String,
-    /// Workloads to run concurrently [default: all]
+    /// Workloads to run concurrently [default: all but constraints, definitions and dependencies]
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     pub workloads: Option<Vec<String>>,
     /// Number of clients of each workload
@@ -146,7 +146,8 @@ pub async fn run(args: CheckArgs) -> Result<(), CheckError> {
         WireDatabase::new(env, servers.collect()).with_connector(Connector::from_environment()?);
     let time = ClientTime { time, largest_epsilon: largest_epsilon(&database).await };
     let names = args.workloads.clone();
-    let names = names.unwrap_or_else(|| workloads::all().iter().map(ToString::to_string).collect());
+    let names =
+        names.unwrap_or_else(|| workloads::defaults().iter().map(ToString::to_string).collect());
     let trial = |name: &String| {
         workloads::named(name, seed).ok_or_else(|| CheckError::Workload(name.clone()))
     };

@@ -46,7 +46,8 @@ pub struct SimArgs {
     /// Inject only these kinds of faults [default: chosen by the seed]
     #[arg(long, value_name = "KIND,...", value_enum, value_delimiter = ',')]
     pub kinds: Option<Vec<Kind>>,
-    /// Run only these of the seed's workloads
+    /// Run only these of the seed's workloads; a seed that has none of them runs one of them
+    /// instead
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     pub workloads: Option<Vec<String>>,
     /// Inject only these faults, numbered as in the `--replay` output, or `none`
@@ -125,8 +126,17 @@ pub fn run(args: &SimArgs) -> Result<(), SimError> {
 /// One seed, here.
 fn one(args: &SimArgs, seed: u64) -> Result<(), SimError> {
     let protocol = args.protocol.first().copied().unwrap_or_default();
-    let mut plan =
-        Plan::draw(seed, protocol, args.clocks, args.kinds.as_deref(), &workloads::all());
+    let draw = |names: &[_]| Plan::draw(seed, protocol, args.clocks, args.kinds.as_deref(), names);
+    let mut names = workloads::all();
+    let mut plan = draw(&names);
+    if let Some(wanted) = &args.workloads
+        && !wanted.iter().any(|name| plan.has_workload(name))
+    {
+        // Only one, so that `--minimize` has no workload to remove, which would change the plan.
+        let chosen = usize::try_from(seed).unwrap_or_default() % wanted.len().max(1);
+        names.retain(|name| wanted.get(chosen).is_some_and(|chosen| chosen == name));
+        plan = draw(&names);
+    }
     plan.keep(args.workloads.as_deref(), args.faults.as_ref().map(|faults| &*faults.0));
     let report = play(plan, EventLog { enabled: args.replay }, args.histories.as_deref())?;
     if args.json {

@@ -17,6 +17,8 @@ struct Mutant {
     within: u64,
     /// With faults of that kind alone.
     kind: Option<Kind>,
+    /// The only workload to run, if the others cannot find it.
+    workload: Option<&'static str>,
 }
 
 const fn mutant(
@@ -25,12 +27,16 @@ const fn mutant(
     protocol: CommitProtocol,
     within: u64,
 ) -> Mutant {
-    Mutant { name, what, protocol, within, kind: None }
+    Mutant { name, what, protocol, within, kind: None, workload: None }
 }
 
 impl Mutant {
     const fn under(self, kind: Kind) -> Self {
         Self { kind: Some(kind), ..self }
+    }
+
+    const fn with_workload(self, workload: &'static str) -> Self {
+        Self { workload: Some(workload), ..self }
     }
 }
 
@@ -62,9 +68,22 @@ const ALL: &[Mutant] = &[
     mutant("doubt-ignored", "readers don't wait for transactions in doubt", TwoPhase, 100),
     mutant("released-writes-hidden", "a commit is unlocked before it is shown", CommitWait, 100),
     mutant("links-not-recalled", "a new leader doesn't fetch its carried writes", CommitWait, 200),
-    mutant("read-leases-ignored", "writes don't wait for read leases", CommitWait, 200),
-    mutant("read-lease-expired", "a replica reads after its lease has ended", CommitWait, 200),
-    mutant("leased-reads-unchecked", "a commit outlasts its read leases", CommitWait, 400),
+    mutant("read-leases-ignored", "writes don't wait for read leases", CommitWait, 200)
+        .with_workload("global"),
+    mutant("read-lease-expired", "a replica reads after its lease has ended", CommitWait, 200)
+        .with_workload("global"),
+    mutant("leased-reads-unchecked", "a commit outlasts its read leases", CommitWait, 400)
+        .with_workload("global"),
+    mutant("savepoint-forgets-reads", "ROLLBACK TO forgets what was read", CommitWait, 100)
+        .with_workload("savepoints"),
+    mutant("catalog-unconfirmed", "a gateway trusts its cached catalog", CommitWait, 100)
+        .with_workload("definitions"),
+    mutant("catalog-leases-ignored", "a schema change revokes no leases", CommitWait, 100)
+        .with_workload("definitions"),
+    mutant("own-ddl-forgets-lookups", "DDL forgets its transaction's lookups", Calvin, 100)
+        .with_workload("constraints"),
+    mutant("catalog-change-unchecked", "DDL commits without validation", CommitWait, 100)
+        .with_workload("dependencies"),
     mutant(
         "chance-executed",
         "random() is let through where all nodes run a procedure",
@@ -94,13 +113,16 @@ const ALL: &[Mutant] = &[
 /// Runs seeds with each until one has violations.
 pub(super) fn hunt(args: &SimArgs, wanted: &str) -> Result<(), SimError> {
     let mut survivors = Vec::new();
-    for Mutant { name, what, protocol, within, kind } in ALL {
+    for Mutant { name, what, protocol, within, kind, workload } in ALL {
         if wanted != "all" && wanted != *name {
             continue;
         }
         let task = |seed| Task {
             protocol: *protocol,
             kinds: kind.map(|kind| vec![kind]),
+            workloads: workload
+                .map(|name| vec![name.to_owned()])
+                .or_else(|| args.workloads.clone()),
             faults: None,
             mutant: Some(name),
             ..Task::of(args, seed)

@@ -7,6 +7,7 @@ use meridian_sql_types::{SqlError, SqlState};
 
 use super::access::{BOOTSTRAP_ROLE, DATABASE_OWNER, EVERYONE, Grant, Securable};
 use super::property::{Property, PropertyKey};
+use super::read_set::{Lookup, hash, hash_key};
 use super::role::RoleInfo;
 use super::sequence::SequenceInfo;
 use super::snapshot::CatalogSnapshot;
@@ -21,7 +22,8 @@ impl CatalogSnapshot {
     /// The role of this name, if it was created.
     #[must_use]
     pub fn created_role(&self, name: &str) -> Option<&RoleInfo> {
-        match self.properties().get(&PropertyKey::role(name))? {
+        self.record([Lookup::Role(hash(name))]);
+        match self.properties.get(&PropertyKey::role(name))? {
             Property::Role(role) => Some(role),
             _ => None,
         }
@@ -35,6 +37,11 @@ impl CatalogSnapshot {
             None if name == DATABASE_OWNER => RoleInfo::new(name),
             None => RoleInfo::superuser(name),
         }
+    }
+
+    fn owner(&self, object: &PropertyKey) -> String {
+        self.record([Lookup::Owner(hash_key(object))]);
+        self.stored_access(object).owner
     }
 
     /// All roles that were created.
@@ -68,33 +75,56 @@ pub struct Authority {
     role: RoleInfo,
     /// The roles whose privileges it has, with itself.
     inherited: BTreeSet<String>,
+    /// The same role under an earlier catalog, in which it needs each privilege too.
+    earlier: Option<Box<Self>>,
 }
 
 impl Authority {
     /// That of a role in a database.
     #[must_use]
     pub fn new(catalog: Arc<CatalogSnapshot>, database: u64, role: RoleInfo) -> Self {
-        let mut inherited = catalog.memberships(&role.name, true);
-        if inherited.contains(&catalog.access(&PropertyKey::database_access(database)).owner) {
+        // The memberships of a superuser make no difference, so they stay out of the read set.
+        let mut inherited = match role.is_superuser {
+            true => BTreeSet::from([role.name.clone()]),
+            false => catalog.memberships(&role.name, true),
+        };
+        if !role.is_superuser
+            && inherited.contains(&catalog.owner(&PropertyKey::database_access(database)))
+        {
             inherited.insert(DATABASE_OWNER.to_owned());
         }
-        Self { catalog, database, role, inherited }
+        Self { catalog, database, role, inherited, earlier: None }
+    }
+
+    /// Limits it to the privileges that the role also has under an earlier catalog.
+    #[must_use]
+    pub fn limited_by(self, earlier: Option<Arc<CatalogSnapshot>>) -> Self {
+        let earlier = earlier.map(|catalog| {
+            let role = catalog.created_role(&self.role.name).unwrap_or(&self.role).clone();
+            Box::new(Self::new(catalog, self.database, role))
+        });
+        Self { earlier, ..self }
+    }
+
+    fn with_role(&self, role: RoleInfo) -> Self {
+        let earlier = self.earlier.as_ref().map(|it| Arc::clone(&it.catalog));
+        Self::new(Arc::clone(&self.catalog), self.database, role).limited_by(earlier)
     }
 
     /// That of another role under the same catalog.
     #[must_use]
     pub fn of(&self, role: &str) -> Self {
-        Self::new(Arc::clone(&self.catalog), self.database, self.catalog.role(role))
+        self.with_role(self.catalog.role(role))
     }
 
     /// That of a view's owner. A name that is no role has only the privileges that are recorded for it.
     #[must_use]
     pub fn of_view_owner(&self, view: u64) -> Self {
-        let owner = self.catalog.access(&PropertyKey::access(view)).owner;
+        let owner = self.catalog.owner(&PropertyKey::access(view));
         if owner == BOOTSTRAP_ROLE || self.catalog.created_role(&owner).is_some() {
             return self.of(&owner);
         }
-        Self::new(Arc::clone(&self.catalog), self.database, RoleInfo::new(&owner))
+        self.with_role(RoleInfo::new(&owner))
     }
 
     /// The role.
@@ -134,12 +164,14 @@ impl Authority {
     /// Whether it has the rights of an object's owner.
     #[must_use]
     pub fn owns(&self, object: &PropertyKey) -> bool {
-        self.inherits(&self.catalog.access(object).owner)
+        self.inherits(&self.catalog.owner(object))
     }
 
     /// The grants on an object that apply to the role.
     fn grants(&self, object: &PropertyKey, kind: Securable) -> Vec<Grant> {
-        let access = self.catalog.access(object);
+        let grantees = self.inherited.iter().map(String::as_str).chain([EVERYONE]);
+        self.catalog.record(grantees.map(|grantee| Lookup::grants(object, kind, grantee)));
+        let access = self.catalog.stored_access(object);
         let mut grants = access.grants.unwrap_or_else(|| kind.default_grants(&access.owner));
         grants.retain(|grant| grant.grantee == EVERYONE || self.inherited.contains(&grant.grantee));
         grants
@@ -148,6 +180,9 @@ impl Authority {
     /// Whether it has any of these privileges on an object.
     #[must_use]
     pub fn has_any(&self, object: &PropertyKey, kind: Securable, letters: &str) -> bool {
+        if self.earlier.as_ref().is_some_and(|it| !it.has_any(object, kind, letters)) {
+            return false;
+        }
         self.role.is_superuser
             || self
                 .grants(object, kind)

@@ -4,8 +4,11 @@
 pub(crate) mod access;
 pub(crate) mod authority;
 pub(crate) mod comment;
+pub(crate) mod difference;
+pub(crate) mod guards;
 pub(crate) mod procedure;
 pub(crate) mod property;
+pub(crate) mod read_set;
 pub(crate) mod role;
 pub(crate) mod schema;
 pub(crate) mod sequence;

@@ -7,15 +7,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_sql_types::PgType;
+use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::access::{Access, BOOTSTRAP_ROLE, DatabaseInfo};
 use super::comment::Subject;
 use super::procedure::FunctionInfo;
+use super::read_set::{Lookup, hash_key};
 use super::role::RoleInfo;
 use super::schema::PUBLIC_ID;
 use super::snapshot::CatalogSnapshot;
-use super::table::TableInfo;
+use super::table::{TableInfo, relation_oid};
 use super::user_type::{Domain, TypeInfo};
 
 /// The object that has the properties which all databases share.
@@ -113,13 +115,39 @@ pub enum Property {
     Role(RoleInfo),
     /// A database.
     Database(DatabaseInfo),
-    /// The settings with which the sessions of a database start.
+    /// The settings with which the sessions of a database start, or those of a relation.
     Settings(BTreeMap<String, String>),
     /// An initial password was applied, and must not replace a later one.
     InitialPassword,
 }
 
+/// The setting of a sequence that holds its [generation](CatalogSnapshot::sequence_generation).
+const GENERATION: &str = "generation";
+
+/// The setting of a table that holds the timestamp of its [rewrite](CatalogSnapshot::rewrites).
+const REWRITTEN: &str = "rewritten";
+
 impl Property {
+    /// The property of a table whose rows its transaction has copied from an earlier table.
+    #[must_use]
+    pub fn rewritten() -> Self {
+        Self::Settings([(REWRITTEN.to_owned(), String::new())].into())
+    }
+
+    /// Completes a stored property with the timestamp of its row.
+    pub(crate) fn committed_at(self, at: Timestamp) -> Self {
+        if self != Self::rewritten() {
+            return self;
+        }
+        Self::Settings([(REWRITTEN.to_owned(), at.as_nanos().to_string())].into())
+    }
+
+    /// The property that gives a sequence its [generation](CatalogSnapshot::sequence_generation).
+    #[must_use]
+    pub fn sequence_generation(generation: u64) -> Self {
+        Self::Settings([(GENERATION.to_owned(), generation.to_string())].into())
+    }
+
     /// Its key on a subject.
     #[must_use]
     pub fn key(&self, on: Subject) -> PropertyKey {
@@ -170,14 +198,44 @@ pub struct Layout {
 impl CatalogSnapshot {
     /// The properties of an object and its parts.
     pub fn properties_of(&self, object: u64) -> impl Iterator<Item = (&PropertyKey, &Property)> {
+        self.record([Lookup::Properties(object)]);
+        self.stored_properties(object)
+    }
+
+    /// The same for a caller that looks only at those that define the object.
+    fn definition_of(&self, object: u64) -> impl Iterator<Item = (&PropertyKey, &Property)> {
+        self.record(Lookup::object(object));
+        self.stored_properties(object)
+    }
+
+    /// The property under a key.
+    #[must_use]
+    pub fn property(&self, key: &PropertyKey) -> Option<&Property> {
+        self.record([Lookup::Property(hash_key(key))]);
+        self.properties.get(key)
+    }
+
+    /// The types, functions and other properties of all schemas. The caller records its lookup.
+    fn in_schemas(&self) -> impl Iterator<Item = &Property> {
+        self.schemas.values().flat_map(|id| self.stored_properties(*id)).map(|(_, it)| it)
+    }
+
+    /// The caller records its lookup.
+    fn stored_properties(&self, object: u64) -> impl Iterator<Item = (&PropertyKey, &Property)> {
         let first = PropertyKey { on: Subject::relation(object), kind: "" };
-        self.properties().range(first..).take_while(move |(key, _)| key.on.relation == object)
+        self.properties.range(first..).take_while(move |(key, _)| key.on.relation == object)
     }
 
     /// The owner and privileges under a key.
     #[must_use]
     pub fn access(&self, key: &PropertyKey) -> Access {
-        match self.properties().get(key) {
+        self.record([Lookup::Property(hash_key(key))]);
+        self.stored_access(key)
+    }
+
+    /// The caller records its lookup.
+    pub(super) fn stored_access(&self, key: &PropertyKey) -> Access {
+        match self.properties.get(key) {
             Some(Property::Access(access)) => access.clone(),
             _ if *key == PropertyKey::access(PUBLIC_ID) => Access::of_public(),
             _ => Access::of(BOOTSTRAP_ROLE),
@@ -200,6 +258,36 @@ impl CatalogSnapshot {
         names
     }
 
+    /// Whether a name is among [`Self::role_names`].
+    #[must_use]
+    pub fn has_role(&self, name: &str) -> bool {
+        let owned = name.to_owned();
+        self.created_role(name).is_some()
+            || self.search(move |all| all.role_names().contains(owned.as_str()))
+    }
+
+    /// How often a sequence was restarted or given other options. Values that a gateway has reserved
+    /// before are void.
+    #[must_use]
+    pub fn sequence_generation(&self, sequence: u64) -> u64 {
+        let stored = self.definition_of(sequence).find_map(|(_, property)| match property {
+            Property::Settings(settings) => settings.get(GENERATION)?.parse().ok(),
+            _ => None,
+        });
+        stored.unwrap_or_default()
+    }
+
+    /// The tables that a rewrite has made, each with its timestamp. They have no rows before that.
+    pub fn rewrites(&self) -> impl Iterator<Item = (u64, Timestamp)> {
+        self.properties().iter().filter_map(|(key, property)| match property {
+            Property::Settings(settings) => Some((
+                key.on.relation,
+                Timestamp::from_nanos(settings.get(REWRITTEN)?.parse().ok()?),
+            )),
+            _ => None,
+        })
+    }
+
     /// The databases that were created.
     pub fn databases(&self) -> impl Iterator<Item = &DatabaseInfo> {
         self.properties_of(CLUSTER).filter_map(|(_, property)| match property {
@@ -210,30 +298,43 @@ impl CatalogSnapshot {
 
     /// All enum types and domains.
     pub fn types(&self) -> impl Iterator<Item = &TypeInfo> {
-        self.schemas().values().flat_map(|id| self.properties_of(*id)).filter_map(
-            |(_, property)| match property {
-                Property::Type(own) => Some(own),
-                _ => None,
-            },
-        )
+        self.record([Lookup::Everything]);
+        self.in_schemas().filter_map(|property| match property {
+            Property::Type(own) => Some(own),
+            _ => None,
+        })
     }
 
     /// The type with this id.
     #[must_use]
     pub fn type_by_id(&self, id: u64) -> Option<&TypeInfo> {
-        self.types().find(|own| own.id == id)
+        self.type_by_oid(relation_oid(id))
     }
 
     /// The type with this object id.
     #[must_use]
     pub fn type_by_oid(&self, oid: u32) -> Option<&TypeInfo> {
-        self.types().find(|own| own.oid() == oid)
+        self.record(Lookup::oid(oid));
+        self.in_schemas().find_map(|property| match property {
+            Property::Type(own) if own.oid() == oid => Some(own),
+            _ => None,
+        })
+    }
+
+    /// The function with this id.
+    #[must_use]
+    pub fn function_by_id(&self, id: u64) -> Option<&FunctionInfo> {
+        self.record(Lookup::object(id));
+        self.in_schemas().find_map(|property| match property {
+            Property::Function(own) if own.routine.id == id => Some(own),
+            _ => None,
+        })
     }
 
     /// The type of this schema and name.
     #[must_use]
     pub fn user_type(&self, schema: &str, name: &str) -> Option<&TypeInfo> {
-        match self.properties().get(&PropertyKey::of_type(self.schema(schema)?, name))? {
+        match self.property(&PropertyKey::of_type(self.schema(schema)?, name))? {
             Property::Type(own) => Some(own),
             _ => None,
         }
@@ -241,18 +342,17 @@ impl CatalogSnapshot {
 
     /// All functions.
     pub fn functions(&self) -> impl Iterator<Item = &FunctionInfo> {
-        self.schemas().values().flat_map(|id| self.properties_of(*id)).filter_map(
-            |(_, property)| match property {
-                Property::Function(own) => Some(own),
-                _ => None,
-            },
-        )
+        self.record([Lookup::Everything]);
+        self.in_schemas().filter_map(|property| match property {
+            Property::Function(own) => Some(own),
+            _ => None,
+        })
     }
 
     /// The function of this schema and name.
     #[must_use]
     pub fn function(&self, schema: &str, name: &str) -> Option<&FunctionInfo> {
-        match self.properties().get(&PropertyKey::function(self.schema(schema)?, name))? {
+        match self.property(&PropertyKey::function(self.schema(schema)?, name))? {
             Property::Function(own) => Some(own),
             _ => None,
         }
@@ -261,13 +361,20 @@ impl CatalogSnapshot {
     /// The name of the schema with this id.
     #[must_use]
     pub fn schema_name(&self, id: u64) -> &str {
-        self.schemas().iter().find(|(_, own)| **own == id).map_or("", |(name, _)| name)
+        self.record(Lookup::object(id));
+        self.schemas.iter().find(|(_, own)| **own == id).map_or("", |(name, _)| name)
     }
 
     /// The name of a table's primary key constraint and its index.
     #[must_use]
     pub fn primary_key_name(&self, table: &TableInfo) -> String {
-        let given = self.properties_of(table.id).find_map(|(_, property)| match property {
+        self.record(Lookup::object(table.id));
+        self.key_name(table)
+    }
+
+    /// The caller records its lookup.
+    pub(super) fn key_name(&self, table: &TableInfo) -> String {
+        let given = self.stored_properties(table.id).find_map(|(_, property)| match property {
             Property::KeyName(name) => Some(name.clone()),
             _ => None,
         });
@@ -277,7 +384,7 @@ impl CatalogSnapshot {
     /// Whether a constraint is initially deferred; `None` if it is not deferrable.
     #[must_use]
     pub fn deferral(&self, constraint: &Subject) -> Option<bool> {
-        self.properties_of(constraint.relation).find_map(|(key, property)| match property {
+        self.definition_of(constraint.relation).find_map(|(key, property)| match property {
             Property::Deferrable(deferred) if key.on == *constraint => Some(*deferred),
             _ => None,
         })
@@ -285,7 +392,7 @@ impl CatalogSnapshot {
 
     /// The ids and expressions of a table's generated columns.
     pub fn generated(&self, table: u64) -> impl Iterator<Item = (u32, &str)> {
-        self.properties_of(table).filter_map(|(_, property)| match property {
+        self.definition_of(table).filter_map(|(_, property)| match property {
             Property::Generated(column, expression) => Some((*column, expression.as_str())),
             _ => None,
         })
@@ -299,7 +406,7 @@ impl CatalogSnapshot {
 
     /// The ids of the columns of a table or view that have an enum type or a domain, with that.
     pub fn column_types(&self, relation: u64) -> impl Iterator<Item = (u32, &TypeInfo)> {
-        self.properties_of(relation).filter_map(|(_, property)| match property {
+        self.definition_of(relation).filter_map(|(_, property)| match property {
             Property::ColumnType(column, id) => Some((*column, self.type_by_id(*id)?)),
             _ => None,
         })
@@ -329,7 +436,7 @@ impl CatalogSnapshot {
     /// The expressions and predicate of an index, if it has any.
     #[must_use]
     pub fn computed(&self, index: u64) -> Option<&ComputedIndex> {
-        self.properties_of(index).find_map(|(_, property)| match property {
+        self.definition_of(index).find_map(|(_, property)| match property {
             Property::Computed(computed) => Some(computed),
             _ => None,
         })
@@ -338,7 +445,7 @@ impl CatalogSnapshot {
     /// The interleaving that a table is yet to get.
     #[must_use]
     pub fn pending_layout(&self, table: u64) -> Option<&Layout> {
-        self.properties_of(table).find_map(|(_, property)| match property {
+        self.definition_of(table).find_map(|(_, property)| match property {
             Property::Layout(layout) => Some(layout),
             _ => None,
         })

@@ -180,7 +180,7 @@ const FIRST_CHECK_OID: u32 = 1 << 31;
 /// The object id of the relation with that id.
 #[must_use]
 pub fn relation_oid(id: u64) -> u32 {
-    u32::try_from(FIRST_USER_OID + id * 2).unwrap_or(u32::MAX)
+    u32::try_from(id.saturating_mul(2).saturating_add(FIRST_USER_OID)).unwrap_or(u32::MAX)
 }
 
 /// The object id of a constraint of the table or domain with that id, by its place among them.
@@ -201,6 +201,11 @@ impl TableInfo {
     #[must_use]
     pub fn primary_key_oid(&self) -> u32 {
         self.oid().saturating_add(1)
+    }
+
+    /// Whether it has a primary key that is not the hidden row id.
+    pub(crate) fn has_declared_key(&self) -> bool {
+        !self.primary_key.is_empty() && self.shown() == self.columns.len()
     }
 
     /// The name of the primary key's constraint and index.

@@ -113,7 +113,8 @@ pub fn decode(rows: &[Row]) -> Result<Listed, SqlError> {
     for row in rows {
         match codec::root_of(&row.key) {
             Some(PROPERTIES | SHARED_PROPERTIES) => {
-                properties.extend([property::from_row(&row.key, &row.value)?]);
+                let (key, property) = property::from_row(&row.key, &row.value)?;
+                properties.insert(key, property.committed_at(row.ts));
             }
             Some(TABLES) => {
                 let values = tables_codec.decode_scalars(&row.key, &row.value)?;

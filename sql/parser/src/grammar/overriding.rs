@@ -3,11 +3,11 @@
 //! The clause is removed from the tokens, and kept in the parsed INSERT as another dialect's priority, which
 //! PostgreSQL's grammar never sets.
 
+use crate::walk::visit_statements_mut;
+
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast::{
-    Insert, MysqlInsertPriority, Statement, visit_statements_mut,
-};
+use datafusion::sql::sqlparser::ast::{Insert, MysqlInsertPriority, Statement};
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Whitespace};
 
 /// Whose value of an identity column is overridden.

@@ -92,9 +92,8 @@ pub(super) fn is_test(
 
 #[cfg(test)]
 mod tests {
+    use crate::walk::visit_expressions_mut;
     use std::ops::ControlFlow;
-
-    use datafusion::sql::sqlparser::ast::visit_expressions_mut;
 
     use super::*;
     use crate::grammar::Grammar;

@@ -16,6 +16,7 @@ use meridian_sql_types::SqlError;
 
 use super::{check_growth, too_complex};
 use crate::identifier::fold;
+use crate::walk::Walk;
 
 /// The deepest expression, counted through subqueries.
 const MAX_EXPRESSION_DEPTH: usize = 500;
@@ -63,7 +64,7 @@ impl Size {
 /// `54001` if it exceeds a limit.
 pub fn check<T: Visit>(tree: &T) -> Result<Size, SqlError> {
     let mut measure = Measure::default();
-    if let ControlFlow::Break(error) = tree.visit(&mut measure) {
+    if let ControlFlow::Break(error) = tree.walk(&mut measure) {
         return Err(error);
     }
     check_growth(measure.written_nodes, measure.largest.max(measure.query.size.nodes))?;

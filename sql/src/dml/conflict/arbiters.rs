@@ -7,6 +7,7 @@ use std::sync::Arc;
 use datafusion::sql::sqlparser::ast::{self, BinaryOperator, Expr};
 use meridian_sql_catalog::{CatalogSnapshot, ColumnInfo, IndexInfo, TableInfo};
 use meridian_sql_parser::conflict_target;
+use meridian_sql_parser::walk::visit_expressions_mut;
 use meridian_sql_parser::{build, fold, parse_expression, quote_identifier};
 use meridian_sql_types::{SqlError, SqlState};
 
@@ -16,7 +17,7 @@ use crate::dml::target;
 /// A text that is the same for expressions which differ only in parentheses, quotes, the case of names,
 /// or the casts that a dump adds to literals and columns.
 fn canonical(mut expr: Expr) -> String {
-    let _: ControlFlow<()> = ast::visit_expressions_mut(&mut expr, |expr| {
+    let _: ControlFlow<()> = visit_expressions_mut(&mut expr, |expr| {
         match expr {
             Expr::Nested(inner) => *expr = build::take(inner),
             Expr::Cast { expr: inner, data_type, .. }

@@ -19,6 +19,7 @@ use meridian_sql_catalog::index_entries::Entries;
 use meridian_sql_catalog::{CatalogSnapshot, TableInfo, codec};
 use meridian_sql_parser::fold;
 use meridian_sql_parser::inspect::has_subquery;
+use meridian_sql_parser::walk::visit_expressions_mut;
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_txn::Mode;
 
@@ -101,14 +102,11 @@ impl<'a> Conflicts<'a> {
             return Err(SqlError::unsupported("a subquery in DO UPDATE is not supported"));
         }
         let qualifier = update::qualifier(&from.relation)?;
-        let renamed = ast::visit_expressions_mut(&mut update.assignments, |expr| {
-            self.rename(&qualifier, expr)
-        });
+        let renamed =
+            visit_expressions_mut(&mut update.assignments, |expr| self.rename(&qualifier, expr));
         let renamed = match renamed {
             ControlFlow::Continue(()) => {
-                ast::visit_expressions_mut(&mut update.selection, |expr| {
-                    self.rename(&qualifier, expr)
-                })
+                visit_expressions_mut(&mut update.selection, |expr| self.rename(&qualifier, expr))
             }
             wrong @ ControlFlow::Break(_) => wrong,
         };

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use meridian_sql_catalog::TableInfo;
 use meridian_truetime::Timestamp;
@@ -22,6 +22,32 @@ impl HighWater {
 
     pub(crate) fn raise(&self, to: Timestamp) {
         self.0.fetch_max(to.as_nanos(), Ordering::AcqRel);
+    }
+}
+
+/// The tables whose tablets have accepted a transaction's plans, each with whether it read under locks.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PassedFences(Arc<Mutex<BTreeSet<(u64, bool)>>>);
+
+impl PassedFences {
+    fn lock(&self) -> MutexGuard<'_, BTreeSet<(u64, bool)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn passed_under_locks(&self, table: u64) -> bool {
+        self.lock().contains(&(table, true))
+    }
+
+    pub(crate) fn passed_at_snapshot(&self, table: u64) -> bool {
+        self.lock().contains(&(table, false))
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.lock().is_empty()
+    }
+
+    pub(crate) fn clear(&self) {
+        self.lock().clear();
     }
 }
 
@@ -123,12 +149,21 @@ pub(crate) struct ScanContext {
     readers: Arc<Readers>,
     /// Keeps what is there at its timestamp, as soon as that is known.
     reading: OnceLock<Reading>,
+    fences: PassedFences,
+    /// Whether each table is [reserved](Transaction::reserve) before it is scanned.
+    pub(super) reserves: bool,
 }
 
 impl ScanContext {
-    pub(crate) fn new(reads: Reads, high_water: HighWater, readers: Arc<Readers>) -> Self {
+    pub(crate) fn new(
+        reads: Reads,
+        high_water: HighWater,
+        readers: Arc<Readers>,
+        fences: PassedFences,
+        reserves: bool,
+    ) -> Self {
         let reading = reads.at().map(|at| readers.read_at(at).into()).unwrap_or_default();
-        Self { reads, high_water, readers, reading }
+        Self { reads, high_water, readers, reading, fences, reserves }
     }
 
     pub(crate) fn reads(&self) -> &Reads {
@@ -137,7 +172,11 @@ impl ScanContext {
 
     /// A scan's leader answered. What is read under locks the session has seen when the transaction
     /// ends.
-    pub(crate) fn saw(&self, at: Timestamp) {
+    pub(crate) fn saw(&self, table: u64, at: Timestamp) {
+        // A scan of no keys has asked no tablet.
+        if at > Timestamp::MIN {
+            self.fences.lock().insert((table, matches!(self.reads, Reads::Under(_))));
+        }
         if let Reads::At(_) = self.reads {
             self.high_water.raise(at);
             self.reading.get_or_init(|| self.readers.read_at(at));

@@ -35,6 +35,7 @@ use datafusion::physical_plan::{
 };
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{BoxStream, StreamExt, TryStreamExt};
+use meridian_sql_catalog::codec::whole_table;
 use meridian_sql_catalog::{TableInfo, codec};
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_storage::{KeyRange, Order, TabletId};
@@ -345,6 +346,10 @@ impl Opening {
     /// `lost` counts the readers that failed before sending anything.
     fn open(self, part: Part, mut reads: Reads, lost: u32) -> BoxFuture<'static, Result<Batches>> {
         let opened = async move {
+            if let (Reads::Under(under), true) = (&reads, self.statement.reserves) {
+                let reserved = under.txn.reserve(&whole_table(&self.scan.table)).await;
+                reserved.map_err(|error| external(ReadError::Txn(error)))?;
+            }
             let mut waiting = VecDeque::from([part]);
             let mut opened: Vec<Batches> = Vec::new();
             let mut attempts = 0;
@@ -374,7 +379,7 @@ impl Opening {
                     }
                     Err(error) => return Err(external(error)),
                 };
-                self.statement.saw(read.at);
+                self.statement.saw(self.scan.table.id, read.at);
                 let visit = (part.tablet.id, read.visit);
                 self.visits.lock().unwrap_or_else(PoisonError::into_inner).push(visit);
                 opened.push(self.clone().followed(part, &reads, read, lost));

@@ -10,6 +10,7 @@ use datafusion::logical_expr::{self as logical, EmptyRelation, LogicalPlan};
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_parser::inspect::has_subquery;
 use meridian_sql_parser::parameters::placeholder;
+use meridian_sql_parser::walk::visit_expressions;
 use meridian_sql_types::{PgType, SqlError};
 
 use super::inputs::{Inputs, with_clock_placeholders};
@@ -45,27 +46,27 @@ impl Formula {
         parameters: &Parameters,
     ) -> Result<Arc<Self>, SqlError> {
         let mut used = Vec::new();
-        let _: ControlFlow<()> = ast::visit_expressions(expr, |inner| {
+        let _: ControlFlow<()> = visit_expressions(expr, |inner| {
             used.extend(placeholder(inner));
             ControlFlow::Continue(())
         });
         let (cache, key) =
             (&scope.resources.compiled.formulas, key(scope, text, parameters, used.into_iter()));
-        if let Some(found) = key.as_ref().and_then(|key| cache.get(key)) {
-            return Ok(found);
-        }
-        let plan = plan(scope, expr, parameters)?;
-        if let Some(key) = key
-            && calls_only_shared_functions(scope, &plan)?
-            && let Ok(general) = with_clock_placeholders(plan.clone())
-            && let Ok(Some(formula)) = Self::compile(scope, &general)
-        {
-            cache.put(key, Arc::clone(&formula));
-            return Ok(formula);
-        }
-        // For this execution only.
-        let formula = Self::compile(scope, &bind(plan, &parameters.values)?)?;
-        formula.ok_or_else(|| SqlError::internal("a constant expression could not be compiled"))
+        let has_key = key.is_some();
+        cache.get_or_make(scope, key, || {
+            let plan = plan(scope, expr, parameters)?;
+            if has_key
+                && calls_only_shared_functions(scope, &plan)?
+                && let Ok(general) = with_clock_placeholders(plan.clone())
+                && let Ok(Some(formula)) = Self::compile(scope, &general)
+            {
+                return Ok((formula, true));
+            }
+            // For this execution only.
+            let formula = Self::compile(scope, &bind(plan, &parameters.values)?)?;
+            let failed = || SqlError::internal("a constant expression could not be compiled");
+            Ok((formula.ok_or_else(failed)?, false))
+        })
     }
 
     fn compile(scope: &Scope, plan: &LogicalPlan) -> Result<Option<Arc<Self>>, SqlError> {

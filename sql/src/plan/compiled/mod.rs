@@ -69,12 +69,11 @@ fn cached<T>(
         return None;
     }
     let key = key(scope, text, parameters, 0..parameters.values.len())?;
-    if let Some(found) = cache.get(&key) {
-        return found;
-    }
-    let began = scope.resources.tablets.env().moment();
-    let compiled = compile().ok()?.map(Arc::new);
-    scope.spent_since(began);
-    cache.put(key, compiled.clone());
-    compiled
+    let make = || {
+        let began = scope.resources.tablets.env().moment();
+        let compiled = compile()?.map(Arc::new);
+        scope.spent_since(began);
+        Ok::<_, SqlError>((compiled, true))
+    };
+    cache.get_or_make(scope, Some(key), make).ok()?
 }

@@ -20,7 +20,7 @@ use crate::exec::scan::ScanContext;
 use crate::exec::scan::operator::{Batches, limited};
 use crate::plan::cache::CachedPlan;
 use crate::plan::template::{calls_only_shared_functions, template};
-use crate::plan::{Parameters, Scope, result_columns, views};
+use crate::plan::{Parameters, Scope, result_columns};
 
 /// A query of one table that runs without planning.
 #[derive(Debug)]
@@ -43,10 +43,6 @@ impl CompiledQuery {
             let Some(plan) = simple_plan(scope, Some(text), &query, parameters)? else {
                 return Ok(None);
             };
-            // These need a fresh catalog for every execution.
-            if scope.may_be_hidden(&query) || views::may_have_changed(scope, &query, &plan)? {
-                return Ok(None);
-            }
             Ok(Self::compile(scope, &plan).unwrap_or_default())
         })
     }

@@ -30,9 +30,10 @@ use datafusion::physical_plan::{
     DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, execute_stream,
 };
 use datafusion::physical_planner::{ExtensionPlanner, PhysicalPlanner};
-use datafusion::sql::sqlparser::ast::{self, VisitMut};
+use datafusion::sql::sqlparser::ast::{self};
 use futures::future::{BoxFuture, FutureExt};
 use futures::{StreamExt, TryStreamExt, stream};
+use meridian_sql_parser::walk::{WalkMut, visit_expressions, visit_relations};
 use meridian_sql_parser::{fold, parse_query};
 
 use super::recursive;
@@ -51,7 +52,7 @@ const CHANGING: [&str; 2] = ["nextval", "setval"];
 /// plan. Returns whether [`share_marked`] may have work.
 pub(crate) fn mark(scope: &Scope, query: &mut ast::Query) -> bool {
     let mut marker = Marker { scope, marked: 0 };
-    let _: ControlFlow<()> = query.visit(&mut marker);
+    let _: ControlFlow<()> = query.walk_mut(&mut marker);
     marker.marked > 0
 }
 
@@ -64,12 +65,12 @@ impl Marker<'_> {
     /// Whether a query calls a volatile function, or reads a view, which may call one.
     fn may_be_volatile(&self, query: &ast::Query) -> bool {
         let stop = |found| if found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) };
-        let calls = ast::visit_expressions(query, |expr| {
+        let calls = visit_expressions(query, |expr| {
             let ast::Expr::Function(call) = expr else { return stop(false) };
             let function = self.scope.get_function_meta(&dotted(&call.name));
             stop(function.is_some_and(|it| it.signature().volatility == Volatility::Volatile))
         });
-        let views = ast::visit_relations(query, |name| {
+        let views = visit_relations(query, |name| {
             let name = TableReference::parse_str(&name.to_string());
             stop(self.scope.view_named(&name).is_some())
         });

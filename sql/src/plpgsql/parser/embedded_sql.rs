@@ -8,6 +8,7 @@ use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use meridian_sql_parser::inspect::has_subquery;
 use meridian_sql_parser::parameters::parameter_count;
 use meridian_sql_parser::parse::{expression, parse_part, parse_tokens};
+use meridian_sql_parser::walk::{WalkMut, visit_relations};
 use meridian_sql_parser::{fold, parse_one};
 use meridian_sql_types::{SqlError, SqlState};
 
@@ -137,7 +138,7 @@ impl Reader<'_> {
         &mut self,
         part: &mut T,
     ) -> Result<Vec<Use>, SqlError> {
-        let _: ControlFlow<()> = ast::visit_relations(part, |name| {
+        let _: ControlFlow<()> = visit_relations(part, |name| {
             if !self.relations.contains(name) {
                 self.relations.push(name.clone());
             }
@@ -151,7 +152,7 @@ impl Reader<'_> {
         }
         let mut names = Names::new(self.scope, self.procedure, &self.variables, &self.frames);
         names.columns_win = self.function.is_some_and(|own| own.traits.is_sql);
-        match VisitMut::visit(part, &mut names) {
+        match part.walk_mut(&mut names) {
             ControlFlow::Break(error) => Err(error),
             ControlFlow::Continue(()) => Ok(names.uses),
         }

@@ -16,6 +16,7 @@ use meridian_sql_catalog::{FunctionInfo, ProcedureInfo, TableInfo};
 use meridian_sql_parser::parse::parse_part;
 use meridian_sql_parser::statement::control::words;
 use meridian_sql_parser::tokens::tokenize;
+use meridian_sql_parser::walk::visit_expressions;
 use meridian_sql_parser::{fold, parse_expression};
 use meridian_sql_types::{PgType, SqlError, SqlState};
 
@@ -581,7 +582,7 @@ impl Reader<'_> {
 
 /// Whether it takes numbers of sequences, which have to be asked for.
 fn takes_numbers(expr: &ast::Expr) -> bool {
-    let found = ast::visit_expressions(expr, |expr| match expr {
+    let found = visit_expressions(expr, |expr| match expr {
         ast::Expr::Function(call) if call.name.to_string().to_lowercase().ends_with("val") => {
             ControlFlow::Break(())
         }

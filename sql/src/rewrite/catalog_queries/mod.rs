@@ -26,8 +26,9 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     self, BinaryOperator, Expr, FunctionArguments, Ident, ObjectName, Query, Select, SelectItem,
-    SetExpr, SetOperator, TableFactor, Value, VisitMut, VisitorMut,
+    SetExpr, SetOperator, TableFactor, Value, VisitorMut,
 };
+use meridian_sql_parser::walk::WalkMut;
 use meridian_sql_parser::{build, fold};
 use meridian_sql_types::SqlError;
 
@@ -38,7 +39,7 @@ use crate::system::pg_catalog::definition;
 /// # Errors
 /// None yet: what can't be rewritten is left as it is, for the planner to refuse.
 pub fn rewrite_query(query: &mut Query) -> Result<(), SqlError> {
-    let _ = query.visit(&mut Dialect);
+    let _ = query.walk_mut(&mut Dialect);
     Ok(())
 }
 

@@ -27,9 +27,9 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::ast::helpers::attached_token::AttachedToken;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, CaseWhen, CastKind, DataType, Expr, FunctionArguments, GroupByExpr, Ident,
-    ObjectNamePart, Query, Select, SelectItem, SetExpr, TableFactor, Visit, VisitMut, Visitor,
-    VisitorMut,
+    ObjectNamePart, Query, Select, SelectItem, SetExpr, TableFactor, Visitor, VisitorMut,
 };
+use meridian_sql_parser::walk::{Walk, WalkMut};
 use meridian_sql_parser::{build, fold};
 
 use super::scope::{Scope, qualifier, yields_nothing};
@@ -57,7 +57,7 @@ pub(super) fn drop_what_never_runs(select: &mut Select) {
     if yields_nothing(&select.from) {
         let mut dropper = Dropper(Scope::of(&select.from));
         for item in &mut select.projection {
-            let _ = item.visit(&mut dropper);
+            let _ = item.walk_mut(&mut dropper);
         }
     }
 }
@@ -85,7 +85,7 @@ fn looks_at(query: &Query, outer: &Scope) -> bool {
         }
     }
     let mut inside = Inside::default();
-    let _ = query.visit(&mut inside);
+    let _ = query.walk(&mut inside);
     let Inside { scope, columns } = inside;
     columns
         .iter()
@@ -209,7 +209,7 @@ fn substitute(expr: &mut Expr, known: &[(Expr, Expr)]) {
             ControlFlow::Continue(())
         }
     }
-    let _ = expr.visit(&mut Substitution(known));
+    let _ = expr.walk_mut(&mut Substitution(known));
 }
 
 /// Whether a condition is about outer columns only.
@@ -233,7 +233,7 @@ fn belongs_outside(condition: &Expr, scope: &Scope) -> bool {
         }
     }
     let mut columns = Columns { scope, outer: false };
-    condition.visit(&mut columns).is_continue() && columns.outer
+    condition.walk(&mut columns).is_continue() && columns.outer
 }
 
 /// Whether the value is made of aggregates.
@@ -263,7 +263,7 @@ pub(super) fn aggregates(value: &Expr) -> bool {
             ControlFlow::Continue(())
         }
     }
-    value.visit(&mut Finder).is_break()
+    value.walk(&mut Finder).is_break()
 }
 
 /// In a select list, `EXISTS (SELECT ...)` over catalogs as `(SELECT count(*) ...) > 0`: DataFusion
@@ -290,7 +290,7 @@ pub(super) fn count_what_exists(select: &mut Select) {
         }
     }
     for item in &mut select.projection {
-        let _ = item.visit(&mut Counter);
+        let _ = item.walk_mut(&mut Counter);
     }
 }
 
@@ -336,6 +336,6 @@ pub(super) fn name_the_tables(select: &mut Select) {
                 };
             }
         }
-        let _ = select.visit(&mut Namer(scope));
+        let _ = select.walk_mut(&mut Namer(scope));
     }
 }

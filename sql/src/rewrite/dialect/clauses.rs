@@ -6,10 +6,10 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Cte, DataType, Distinct, Expr, GroupByExpr, ObjectName, OrderByExpr,
     OrderByKind, OrderByOptions, Query, Select, SelectItem, SetExpr, SetOperator, Value,
-    visit_relations,
 };
 use meridian_sql_parser::build::{self, typed};
 use meridian_sql_parser::fold;
+use meridian_sql_parser::walk::visit_relations;
 use meridian_sql_types::{SqlError, SqlState};
 
 use super::{cast_to, order};

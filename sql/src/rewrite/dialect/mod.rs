@@ -19,11 +19,12 @@ use datafusion::sql::sqlparser::ast::{
     AccessExpr, Array, BinaryOperator, CastKind, DataType, Expr, Fetch, FunctionArg,
     FunctionArgExpr, FunctionArguments, GroupByExpr, Ident, Interval, LimitClause, ObjectName,
     Query, Select, SelectItem, SetExpr, Subscript, TableFactor, TypedString, UnaryOperator,
-    VisitMut, VisitorMut, visit_expressions,
+    VisitorMut,
 };
 use meridian_sql_parser::build::{self, typed};
 use meridian_sql_parser::column_name::name_of;
 use meridian_sql_parser::fold;
+use meridian_sql_parser::walk::{WalkMut, visit_expressions};
 use meridian_sql_types::SqlError;
 
 use super::output_names::{
@@ -35,7 +36,7 @@ use super::output_names::{
 /// # Errors
 /// `42702` if ORDER BY names two columns.
 pub(crate) fn rewrite(query: &mut Query) -> Result<(), SqlError> {
-    match query.visit(&mut Expressions) {
+    match query.walk_mut(&mut Expressions) {
         ControlFlow::Break(error) => Err(error),
         ControlFlow::Continue(()) => Ok(()),
     }
@@ -43,12 +44,12 @@ pub(crate) fn rewrite(query: &mut Query) -> Result<(), SqlError> {
 
 /// Rewrites what stands in FROM, when the catalogs' rules have seen it.
 pub(crate) fn rewrite_tables(query: &mut Query) {
-    let _: ControlFlow<()> = query.visit(&mut table_functions::Tables);
+    let _: ControlFlow<()> = query.walk_mut(&mut table_functions::Tables);
 }
 
 /// The same for an expression that stands alone.
 pub(crate) fn rewrite_expression(expression: &mut Expr) {
-    let _: ControlFlow<SqlError> = expression.visit(&mut Expressions);
+    let _: ControlFlow<SqlError> = expression.walk_mut(&mut Expressions);
     numbers::typed(expression);
 }
 
@@ -113,10 +114,10 @@ fn tell_casts_apart(query: &mut Query) {
     if by.is_empty() {
         return;
     }
-    let _ = by.visit(&mut Casts);
-    let _ = select.projection.visit(&mut Casts);
-    let _ = select.having.visit(&mut Casts);
-    let _ = query.order_by.visit(&mut Casts);
+    let _ = by.walk_mut(&mut Casts);
+    let _ = select.projection.walk_mut(&mut Casts);
+    let _ = select.having.walk_mut(&mut Casts);
+    let _ = query.order_by.walk_mut(&mut Casts);
 }
 
 /// A selected subquery has the name of its column, which ORDER BY may also bring in from FROM.

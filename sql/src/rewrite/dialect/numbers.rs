@@ -13,11 +13,12 @@ use datafusion::sql::sqlparser::ast::{
     WindowFrameBound, WindowSpec, WindowType,
 };
 use meridian_sql_parser::build;
+use meridian_sql_parser::walk::WalkMut;
 use meridian_sql_types::PgType;
 
 /// Gives the numbers of a statement, or of a part of one, their types.
 pub(super) fn typed<V: VisitMut>(part: &mut V) {
-    let _: ControlFlow<()> = part.visit(&mut Numbers);
+    let _: ControlFlow<()> = part.walk_mut(&mut Numbers);
 }
 
 struct Numbers;

@@ -12,13 +12,14 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::ast::{
     CastKind, DataType, ExceptSelectItem, Expr, Function, FunctionArg, FunctionArgExpr,
     FunctionArguments, Ident, ObjectName, OrderByKind, Query, Select, SelectItem, SetExpr,
-    TableAlias, TableAliasColumnDef, TableFactor, TableWithJoins, UnaryOperator, Value, Visit,
-    VisitMut, Visitor, VisitorMut,
+    TableAlias, TableAliasColumnDef, TableFactor, TableWithJoins, UnaryOperator, Value, Visitor,
+    VisitorMut,
 };
 use meridian_sql_catalog::SYSTEM_SCHEMA;
 use meridian_sql_catalog::admin_functions::check;
 use meridian_sql_functions::rows_of;
 use meridian_sql_parser::inspect::visit_own_expressions;
+use meridian_sql_parser::walk::{Walk, WalkMut};
 use meridian_sql_parser::{build, fold, parse_query};
 use meridian_sql_types::PgType;
 
@@ -100,7 +101,7 @@ impl VisitorMut for Tables {
         });
         let aliases: Vec<Ident> = joined.filter_map(alias_of_value).collect();
         if !aliases.is_empty() {
-            let _: ControlFlow<()> = select.visit(&mut Named(aliases));
+            let _: ControlFlow<()> = select.walk_mut(&mut Named(aliases));
         }
         ControlFlow::Continue(())
     }
@@ -478,5 +479,5 @@ fn names_columns(expr: &Expr) -> bool {
             }
         }
     }
-    expr.visit(&mut Columns).is_break()
+    expr.walk(&mut Columns).is_break()
 }

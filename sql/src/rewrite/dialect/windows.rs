@@ -10,6 +10,7 @@ use datafusion::sql::sqlparser::ast::{
     Value, VisitMut, VisitorMut, WindowFrameBound, WindowSpec, WindowType,
 };
 use meridian_sql_parser::fold;
+use meridian_sql_parser::walk::WalkMut;
 use meridian_sql_types::{SqlError, SqlState};
 
 /// Writes out the named windows of a SELECT in some of its clauses.
@@ -41,7 +42,7 @@ impl Named {
     }
 
     pub(super) fn write_out(&mut self, clause: &mut impl VisitMut) -> Result<(), SqlError> {
-        clause.visit(self).break_value().map_or(Ok(()), Err)
+        clause.walk_mut(self).break_value().map_or(Ok(()), Err)
     }
 
     fn find(&self, name: &Ident) -> Result<&WindowSpec, SqlError> {

@@ -60,7 +60,8 @@ pub(crate) fn table(
     let fields: Vec<_> =
         columns(view).iter().map(|(name, pg_type)| pg_type.field(name, true)).collect();
     let schema = Arc::new(Schema::new(fields));
-    let (snapshot, cluster) = (Arc::clone(snapshot), Arc::clone(cluster));
+    // These views show the cluster as this node knows it, also while the catalog is unavailable.
+    let (snapshot, cluster) = (Arc::new(snapshot.unrecorded()), Arc::clone(cluster));
     Some(Arc::new(ViewTable { view, schema, snapshot, cluster }))
 }
 

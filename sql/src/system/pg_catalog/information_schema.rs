@@ -250,7 +250,7 @@ fn sequences(world: &CatalogState, definition: &Definition) -> Vec<Row> {
     let is_own = |sequence: &&std::sync::Arc<SequenceInfo>| {
         matches!(sequence.owner, Some((_, _, OwnedBy::Always | OwnedBy::ByDefault)))
     };
-    world.snapshot.sequences.iter().filter(|sequence| !is_own(sequence)).map(row).collect()
+    world.snapshot.sequences().iter().filter(|sequence| !is_own(sequence)).map(row).collect()
 }
 
 /// What the SQL standard wants to know of a type.

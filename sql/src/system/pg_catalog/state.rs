@@ -7,8 +7,8 @@ use std::sync::{Arc, OnceLock};
 
 use meridian_sql_catalog::updatable::Updatable;
 use meridian_sql_catalog::{
-    Authority, CatalogSnapshot, ForeignKey, IndexInfo, PUBLIC_ID, SequenceInfo, Subject, TEMPORARY,
-    TableInfo, ViewInfo, relation_oid,
+    Authority, CatalogSnapshot, ForeignKey, IndexInfo, Lookups, PUBLIC_ID, SequenceInfo, Subject,
+    TEMPORARY, TableInfo, ViewInfo, relation_oid,
 };
 use meridian_sql_parser::quote_identifier;
 use meridian_sql_parser::search_path::{schemas_of, with_system};
@@ -40,6 +40,11 @@ pub(super) const PUBLIC: u32 = 2200;
 const INFORMATION_SCHEMA: u32 = 13_207;
 /// Below 16384, where PostgreSQL's tools expect what users created.
 pub(super) const MERIDIAN: u32 = 16_382;
+const SYSTEM_SCHEMAS: [(u32, &str); 3] = [
+    (PG_CATALOG, "pg_catalog"),
+    (INFORMATION_SCHEMA, "information_schema"),
+    (MERIDIAN, "meridian"),
+];
 /// The functions of the schema `meridian` follow from here.
 pub(super) const FUNCTIONS: u32 = 15_500;
 
@@ -135,7 +140,7 @@ pub(crate) struct CatalogState {
     /// The current role, unless it is a superuser.
     pub(super) authority: Option<Arc<Authority>>,
     namespaces: OnceLock<Vec<(u32, String)>>,
-    search_path: OnceLock<Vec<String>>,
+    search_path: OnceLock<(Vec<String>, Lookups)>,
 }
 
 /// Something with a row in `pg_class`.
@@ -188,24 +193,7 @@ impl CatalogState {
         session: Arc<SessionInfo>,
         views: Arc<[SystemView]>,
     ) -> Self {
-        let hides = |table: &Arc<TableInfo>| table.shown() < table.columns.len();
-        let snapshot = if snapshot.tables.iter().any(hides) {
-            let tables = snapshot.tables.iter().map(|table| Arc::new(table.as_shown()));
-            let relations = tables.chain(snapshot.indexes.iter().cloned()).collect();
-            let (sequences, views) = (snapshot.sequences.clone(), snapshot.views.clone());
-            let shown = CatalogSnapshot::new(snapshot.version, relations);
-            let (comments, schemas) = (snapshot.comments().clone(), snapshot.schemas().clone());
-            let shown = shown.with_sequences(sequences).with_views(views).with_comments(comments);
-            let shown = shown.with_procedures(snapshot.procedures().clone());
-            Arc::new(
-                shown
-                    .with_counted(snapshot.counted().clone())
-                    .with_schemas(schemas)
-                    .with_properties(snapshot.properties().clone()),
-            )
-        } else {
-            snapshot
-        };
+        let snapshot = snapshot.as_shown();
         let (namespaces, search_path) = (OnceLock::new(), OnceLock::new());
         Self {
             snapshot,
@@ -232,39 +220,36 @@ impl CatalogState {
 
     /// Every relation: tables and their indexes, views, then the system's own.
     pub(super) fn relations(&self) -> impl Iterator<Item = Relation<'_>> {
-        let tables = self.snapshot.tables.iter();
+        let tables = self.snapshot.tables().iter();
         let tables = tables.flat_map(|table| {
             let key = (!table.primary_key.is_empty()).then_some(Relation::PrimaryKey(table));
             std::iter::once(Relation::Table(table)).chain(key)
         });
         let system = self.views.iter().enumerate();
         let system = system.map(|(position, view)| Relation::SystemView(view, position));
-        let views = self.snapshot.views.iter().map(Relation::View).chain(system);
-        let indexes = self.snapshot.indexes.iter().map(|index| Relation::Index(index));
-        let indexes = indexes.chain(self.snapshot.sequences.iter().map(Relation::Sequence));
+        let views = self.snapshot.views().iter().map(Relation::View).chain(system);
+        let indexes = self.snapshot.indexes().iter().map(|index| Relation::Index(index));
+        let indexes = indexes.chain(self.snapshot.sequences().iter().map(Relation::Sequence));
         tables.chain(indexes).chain(views).chain(definition::all().map(Relation::System))
     }
 
     pub(super) fn relation(&self, oid: u32) -> Option<Relation<'_>> {
-        let tables = &self.snapshot.tables;
-        // They are in order of their ids, and so of what follows from those.
-        if let Ok(position) = tables.binary_search_by_key(&oid, |table| table.oid()) {
-            return Some(Relation::Table(&tables[position]));
+        // The index of a primary key has the odd number after that of its table.
+        match self.snapshot.relation_by_oid(oid & !1) {
+            Some(index) if index.index.is_some() => {
+                return (index.oid() == oid).then_some(Relation::Index(index));
+            }
+            Some(table) if table.oid() == oid => return Some(Relation::Table(table)),
+            Some(table) => {
+                return (!table.primary_key.is_empty()).then_some(Relation::PrimaryKey(table));
+            }
+            None => {}
         }
-        if let Ok(position) = tables.binary_search_by_key(&oid, |table| table.primary_key_oid()) {
-            let table = &tables[position];
-            return (!table.primary_key.is_empty()).then_some(Relation::PrimaryKey(table));
+        if let Some(sequence) = self.snapshot.sequence_by_oid(oid) {
+            return Some(Relation::Sequence(sequence));
         }
-        let indexes = &self.snapshot.indexes;
-        if let Ok(position) = indexes.binary_search_by_key(&oid, |index| index.oid()) {
-            return Some(Relation::Index(&indexes[position]));
-        }
-        let sequences = &self.snapshot.sequences;
-        if let Ok(position) = sequences.binary_search_by_key(&oid, |sequence| sequence.oid()) {
-            return Some(Relation::Sequence(&sequences[position]));
-        }
-        if let Ok(position) = self.snapshot.views.binary_search_by_key(&oid, |view| view.oid()) {
-            return Some(Relation::View(&self.snapshot.views[position]));
+        if let Some(view) = self.snapshot.view_by_oid(oid) {
+            return Some(Relation::View(view));
         }
         let views = self.views.iter().enumerate();
         let views = views.map(|(position, view)| Relation::SystemView(view, position));
@@ -301,14 +286,12 @@ impl CatalogState {
         if let Some((at, view)) = views.find(|(_, v)| v.schema == schema && v.name == name) {
             return Some(Relation::SystemView(view, at));
         }
-        self.keyed_tables()
-            .find(|table| table.schema == schema && self.snapshot.primary_key_name(table) == name)
-            .map(Relation::PrimaryKey)
+        self.snapshot.table_with_key(schema, name).map(|table| Relation::PrimaryKey(table))
     }
 
     /// The indexes that aren't a primary key's, each with its table.
     pub(super) fn indexes(&self) -> impl Iterator<Item = (&TableInfo, &TableInfo, IndexInfo)> {
-        self.snapshot.indexes.iter().filter_map(|index| {
+        self.snapshot.indexes().iter().filter_map(|index| {
             let info = index.index?;
             Some((index.as_ref(), self.snapshot.table_by_id(info.table)?.as_ref(), info))
         })
@@ -324,15 +307,12 @@ impl CatalogState {
 
     /// Every schema with its object id.
     pub(super) fn namespaces(&self) -> &[(u32, String)] {
+        // Every use is a lookup, also when the list is cached.
+        let schemas = self.snapshot.schemas();
         self.namespaces.get_or_init(|| {
-            let system = [
-                (PG_CATALOG, "pg_catalog"),
-                (INFORMATION_SCHEMA, "information_schema"),
-                (MERIDIAN, "meridian"),
-            ];
-            let system = system.map(|(oid, name)| (oid, name.to_owned()));
+            let system = SYSTEM_SCHEMAS.map(|(oid, name)| (oid, name.to_owned()));
             let oid = |id| if id == PUBLIC_ID { PUBLIC } else { relation_oid(id) };
-            let users = self.snapshot.schemas().iter().map(|(name, id)| (oid(*id), name.clone()));
+            let users = schemas.iter().map(|(name, id)| (oid(*id), name.clone()));
             let mut all: Vec<_> = system.into_iter().chain(users).collect();
             all.sort_by(|(_, one), (_, other)| one.cmp(other));
             all
@@ -349,13 +329,19 @@ impl CatalogState {
 
     /// The schemas in which unqualified names are looked for, without the system's.
     pub(super) fn search_path(&self) -> &[String] {
-        self.search_path.get_or_init(|| {
+        let existing = || {
             let setting = self.session.settings.get("search_path");
             let path = setting.map_or("\"$user\", public", String::as_str);
             let mut schemas = schemas_of(path, &self.session.user);
-            schemas.retain(|name| self.namespace_oid(name).is_some());
+            schemas.retain(|name| {
+                SYSTEM_SCHEMAS.iter().any(|(_, it)| it == name)
+                    || self.snapshot.schema(name).is_some()
+            });
             schemas
-        })
+        };
+        let (schemas, lookups) = self.search_path.get_or_init(|| self.snapshot.capture(existing));
+        self.snapshot.repeat(lookups);
+        schemas
     }
 
     /// Whether a relation is found by its name alone.
@@ -376,13 +362,13 @@ impl CatalogState {
 
     /// The tables that have a primary key.
     pub(super) fn keyed_tables(&self) -> impl Iterator<Item = &TableInfo> {
-        let tables = self.snapshot.tables.iter().map(AsRef::as_ref);
+        let tables = self.snapshot.tables().iter().map(AsRef::as_ref);
         tables.filter(|table| !table.primary_key.is_empty())
     }
 
     /// The tables that are interleaved in another, each with that.
     pub(super) fn interleaved(&self) -> impl Iterator<Item = (&TableInfo, &TableInfo)> {
-        let tables = self.snapshot.tables.iter();
+        let tables = self.snapshot.tables().iter();
         tables.filter_map(|table| Some((table.as_ref(), self.snapshot.parent(table)?.as_ref())))
     }
 
@@ -390,7 +376,7 @@ impl CatalogState {
     pub(super) fn foreign_keys(
         &self,
     ) -> impl Iterator<Item = (&TableInfo, &TableInfo, &ForeignKey, u32)> {
-        self.snapshot.tables.iter().flat_map(|table| {
+        self.snapshot.tables().iter().flat_map(|table| {
             let keys = table.foreign_keys.iter().enumerate();
             keys.filter_map(|(place, key)| {
                 let parent = self.snapshot.table_by_id(key.parent)?;

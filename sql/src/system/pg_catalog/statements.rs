@@ -125,7 +125,7 @@ impl CatalogState {
 
     fn check(&self, oid: u32) -> Option<&CheckInfo> {
         self.snapshot
-            .tables
+            .tables()
             .iter()
             .find_map(|table| {
                 let place = (0..table.checks.len()).find(|place| table.check_oid(*place) == oid)?;

@@ -29,10 +29,11 @@ use meridian_replication::Uncertainty;
 use meridian_replication::net::{Incoming, NetError, Outgoing, Service, ServiceError, ServiceName};
 use meridian_sql_types::SqlError;
 use meridian_storage::{DataSnapshot, Direction, KeyRange, KeyType, NodeId, Order, TabletId};
-use meridian_truetime::{Env, Timestamp, TtInterval};
+use meridian_truetime::{Env, Moment, Timestamp, TtInterval};
 use meridian_txn::{
-    Age, CommitProtocol, Hold, LeasedRead, Node, PlacementChange, ReadAt, ReadRanges, Readers,
-    ReplicaCheck, Row, ScanRequest, ScanResult, TabletDescriptor, TabletRead, TxnError,
+    Age, CatalogVersion, CommitProtocol, Hold, LeasedRead, Node, PlacementChange, ReadAt,
+    ReadRanges, Readers, ReplicaCheck, Row, ScanRequest, ScanResult, TabletDescriptor, TabletRead,
+    TxnError,
 };
 use serde::{Deserialize, Serialize};
 
@@ -273,9 +274,13 @@ impl Noting {
 
 /// Batches without their places, which are noted.
 fn noted(placed: Placed, noting: Option<Noting>) -> Batches {
-    let Some(noting) = noting else { return placed.map_ok(|(batch, _)| batch).boxed() };
+    let Some(noting) = noting.filter(|it| it.most.is_some()) else {
+        return placed.map_ok(|(batch, _)| batch).boxed();
+    };
     let noted = stream::try_unfold((placed, noting), |(mut placed, mut noting)| async move {
-        let Some((batch, place)) = placed.try_next().await? else {
+        // An error may come from any row, and the client can go on from a savepoint.
+        let next = placed.try_next().await.inspect_err(|_| noting.read.add(noting.ranges.clone()));
+        let Some((batch, place)) = next? else {
             noting.ended();
             return Ok(None);
         };
@@ -419,6 +424,26 @@ impl Tablets for ClusterTablets {
 
     async fn present(&self, protocol: CommitProtocol) -> Result<Timestamp, TxnError> {
         self.node.present(protocol).await
+    }
+
+    fn catalog_version_at(&self, at: Timestamp) -> Option<CatalogVersion> {
+        self.node.catalog_version_at(at)
+    }
+
+    fn recent_catalog_version(&self, privileges: bool) -> Option<CatalogVersion> {
+        self.node.recent_catalog_version(privileges)
+    }
+
+    async fn catalog_version(&self, since: Moment) -> Result<CatalogVersion, TxnError> {
+        self.node.catalog_version(since).await
+    }
+
+    async fn renew_catalog_version(&self) -> Result<CatalogVersion, TxnError> {
+        self.node.renew_catalog_version().await
+    }
+
+    async fn prepare_catalog_change(&self) -> Result<CatalogVersion, TxnError> {
+        self.node.prepare_catalog_change().await
     }
 
     fn readers(&self) -> &Arc<Readers> {

@@ -7,7 +7,8 @@ use futures::future::BoxFuture;
 use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::Timestamp;
 use meridian_txn::{
-    Age, Changes, CommitPath, CommitReport, Mode, OwnWrites, Row, Savepoint, TxnError, Visits, Wait,
+    Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, CommitPath, CommitReport, Mode,
+    OwnWrites, Row, Savepoint, TxnError, Visits, Wait,
 };
 
 use super::ClusterTablets;
@@ -130,6 +131,35 @@ impl Transaction for ClusterTransaction {
 
     fn size(&self) -> usize {
         self.inner.size()
+    }
+
+    fn discard_writes(&self) {
+        self.inner.discard_writes();
+    }
+
+    fn write_count(&self) -> u64 {
+        self.inner.write_count()
+    }
+
+    fn is_planned(&self, table: u64) -> bool {
+        self.inner.is_planned(table)
+    }
+
+    fn commit_after(&self, at: Timestamp) {
+        self.inner.commit_after(at);
+    }
+
+    fn depend_on_catalog(
+        &self,
+        version: CatalogVersion,
+        access: CatalogAccess,
+        check: Arc<dyn CatalogCheck>,
+    ) {
+        self.inner.depend_on_catalog(version, access, check);
+    }
+
+    async fn reserve(&self, range: &KeyRange) -> Result<(), TxnError> {
+        self.inner.reserve(range).await
     }
 
     fn savepoint(&self) -> Savepoint {

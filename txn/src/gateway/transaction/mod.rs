@@ -31,9 +31,9 @@ use super::Node;
 use super::reads::Request;
 use super::rpc::{Effect, Rpc};
 use crate::api::{
-    Age, Changes, CommitPath, CommitProtocol, CommitReport, Grant, Hold, Leased, Mode, OwnWrites,
-    ReadAt, Row, Savepoint, ScanRequest, ScanResult, Stamp, TxnError, TxnId, TxnLock, WriteBuffer,
-    changes_within, row_of,
+    Age, CatalogDependency, Changes, CommitPath, CommitProtocol, CommitReport, Grant, Hold, Leased,
+    Mode, OwnWrites, ReadAt, Row, Savepoint, ScanRequest, ScanResult, Stamp, TxnError, TxnId,
+    TxnLock, WriteBuffer, changes_within, row_of,
 };
 
 /// How often a read looks for the tablets that cover it, after they were split or merged.
@@ -56,7 +56,7 @@ pub enum Wait {
 }
 
 impl Wait {
-    fn until(self, env: &Env) -> Option<Moment> {
+    pub(crate) fn until(self, env: &Env) -> Option<Moment> {
         match self {
             Self::Forever => None,
             Self::For(wait) => Some(env.moment().plus(wait)),
@@ -96,6 +96,8 @@ pub struct Transaction {
     pub(crate) begun: Moment,
     state: Mutex<State>,
     pub(crate) held: Arc<Held>,
+    /// The ranges that were passed to [`Transaction::reserve`]. Locked while one is reserved.
+    pub(crate) announced: tokio::sync::Mutex<Vec<KeyRange>>,
 }
 
 #[derive(Debug)]
@@ -107,6 +109,7 @@ pub(crate) struct State {
     planned: Vec<u64>,
     /// Tables whose older versions no tablet serves any more that holds these keys.
     pub(crate) fences: BTreeMap<u64, (u64, KeyRange)>,
+    pub(crate) catalog: Option<CatalogDependency>,
     pub(crate) writes: WriteBuffer,
     /// What it has read, where there are no locks.
     pub(crate) read: Read,
@@ -184,6 +187,7 @@ impl Node {
             schema: BTreeMap::new(),
             planned: Vec::new(),
             fences: BTreeMap::new(),
+            catalog: None,
             writes: WriteBuffer::default(),
             read: Read::default(),
             leased: BTreeMap::new(),
@@ -203,6 +207,7 @@ impl Node {
             begun: self.env().moment(),
             state: Mutex::new(state),
             held: Arc::default(),
+            announced: tokio::sync::Mutex::default(),
         }
     }
 }
@@ -332,6 +337,23 @@ impl Transaction {
     /// Takes back all changes since; its locks stay.
     pub fn roll_back_to(&self, savepoint: Savepoint) {
         self.state().writes.roll_back(savepoint);
+    }
+
+    /// Undoes all changes and invalidates all savepoints. Its locks and its read set stay.
+    pub fn discard_writes(&self) {
+        self.state().writes = WriteBuffer::default();
+    }
+
+    /// How often it has changed a row since it began or discarded its writes.
+    #[must_use]
+    pub fn write_count(&self) -> u64 {
+        self.state().writes.count()
+    }
+
+    /// Whether it has recorded a schema version for a table, which its commit will check.
+    #[must_use]
+    pub fn is_planned(&self, table: u64) -> bool {
+        self.state().schema.contains_key(&table)
     }
 
     /// Prepares to ask for locks in a tablet; from here on it is one that this transaction concerns.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::{Moment, Timestamp};
+use tokio::sync::watch;
 
 use crate::api::{CommitProtocol, Computed, Procedures, TxnError};
 use crate::gateway::{Node, Transaction};
@@ -45,6 +46,8 @@ pub(crate) struct Read {
     pub(crate) call: Option<Vec<u8>>,
     /// The result of `call`, if the procedure was re-executed.
     pub(crate) answer: Option<Vec<u8>>,
+    /// The ranges that it has reserved. Dropping this releases them.
+    pub(crate) reserved: Option<watch::Sender<Vec<KeyRange>>>,
 }
 
 impl Transaction {
@@ -54,6 +57,17 @@ impl Transaction {
         let mut state = self.state();
         let at = visible.max(state.after);
         Some(state.read.at.get_or_insert_with(|| self.node.readers().read_at(at)).at())
+    }
+
+    /// Reads at `at` from now on. The caller has found the `checked` ranges of the read set unchanged.
+    /// Nothing happens if there are more by now, or if an open scan may add some from the old snapshot.
+    pub(crate) fn advance_snapshot(&self, at: Timestamp, checked: usize) {
+        let read = &mut self.state().read;
+        let is_complete =
+            Arc::strong_count(&read.ranges.0) == 1 && read.ranges.lock().len() == checked;
+        if is_complete && read.at.as_ref().is_some_and(|old| old.at() < at) {
+            read.at = Some(self.node.readers().read_at(at));
+        }
     }
 
     /// It is about to read all of these ranges: where there are no locks, they must be the same when it commits.

@@ -48,6 +48,15 @@ pub(super) fn patience(wait: Duration) -> Patience {
     if wait.is_zero() { Patience::None } else { Patience::Wait }
 }
 
+/// The ranges that a transaction locks to apply these mutations.
+pub(crate) fn write_locks(mutations: &[Mutation]) -> Vec<KeyRange> {
+    let keys: BTreeSet<&[u8]> = mutations.iter().map(Mutation::key).collect();
+    if let (Some(first), Some(last), true) = (keys.first(), keys.last(), keys.len() > MANY) {
+        return vec![KeyRange::new(*first, KeyRange::point(*last).end)];
+    }
+    keys.into_iter().map(KeyRange::point).collect()
+}
+
 /// What others are told of a vote that was refused.
 fn refusal(error: TxnError) -> TxnError {
     match error {
@@ -194,14 +203,7 @@ impl Tablet {
     ) -> Result<Hold, TxnError> {
         let mut wanted: Vec<(KeyRange, Mode)> =
             shared.into_iter().map(|range| (range, Mode::Shared)).collect();
-        let keys: BTreeSet<&[u8]> = mutations.iter().map(Mutation::key).collect();
-        if let (Some(first), Some(last), true) = (keys.first(), keys.last(), keys.len() > MANY) {
-            let hull = KeyRange { start: first.to_vec(), end: Some([last, &[0][..]].concat()) };
-            wanted.push((hull, Mode::Exclusive));
-        } else {
-            let points = keys.into_iter().map(|key| KeyRange::point(key.to_vec()));
-            wanted.extend(points.map(|point| (point, Mode::Exclusive)));
-        }
+        wanted.extend(write_locks(mutations).into_iter().map(|range| (range, Mode::Exclusive)));
         self.lock(leadership, (stamp, held), wanted, patience).await
     }
 

@@ -23,6 +23,7 @@ use super::read_leases::ReadLeases;
 use crate::api::{CommitProtocol, Phases, ReadAt, TabletRead, TxnError, decode, encode};
 use crate::failpoints;
 use crate::gateway::Node;
+use crate::spanner::catalog::grants::Grants;
 use crate::spanner::command::{Absorb, Command, Outcome};
 use crate::spanner::timestamps::TabletTimestamps;
 use crate::tablets::autosplit::Standing;
@@ -228,6 +229,7 @@ impl Tablet {
             allocator.promise(above.max(inner.inherited));
             let locks = Locks::new(Env::clone(&inner.env), inner.env.random());
             let leadership = Arc::new(Leadership::new(term, allocator, last_write, locks));
+            guard(&leadership.catalog_leases).grants = Grants::inherited(above);
             if inner.machine.is_global() {
                 *guard(&leadership.read_leases) = ReadLeases::inherited(above);
             }

@@ -7,6 +7,7 @@ use meridian_storage::KeyRange;
 use meridian_truetime::Timestamp;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock, oneshot, watch};
 
+use super::catalog::CatalogLeases;
 use super::drain::Admission;
 use super::early_release::Lingering;
 use super::locking::Locks;
@@ -47,6 +48,8 @@ pub(super) struct Leadership {
     /// The state of the writes that this tablet holds for others.
     pub(super) deliveries: Mutex<Deliveries>,
     pub(super) read_leases: Mutex<ReadLeases>,
+    /// Used only in the system tablet. Locked before the lock table.
+    pub(super) catalog_leases: Mutex<CatalogLeases>,
     /// What is being written here, by timestamp, until it is visible.
     assigned: Mutex<BTreeMap<Timestamp, (TxnId, Writes)>>,
     /// Who waits for what comes of their votes; `None` when the leadership is over.
@@ -79,6 +82,7 @@ impl Leadership {
             lingering: Mutex::default(),
             deliveries: Mutex::default(),
             read_leases: Mutex::default(),
+            catalog_leases: Mutex::default(),
             assigned: Mutex::default(),
             verdicts: Mutex::new(Some(BTreeMap::new())),
         }

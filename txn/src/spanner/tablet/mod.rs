@@ -1,5 +1,6 @@
 //! A node's replica of a tablet: the replicated state machine and, on the leader, what serves it.
 
+mod catalog;
 mod commit;
 mod contention;
 mod drain;
@@ -16,7 +17,7 @@ mod staging;
 mod state;
 mod writing;
 
-pub(crate) use commit::Decision;
+pub(crate) use commit::{Decision, write_locks};
 pub(crate) use leader::{Tablet, TabletParts};
 pub(crate) use machine::TabletMachine;
 pub(crate) use state::{

@@ -204,7 +204,7 @@ async fn check(checker: Checker, named: Arc<TableInfo>) -> Result<Vec<Finding>, 
     let at = tablets.present(checker.protocol).await.map_err(|error| txn_error(&error))?;
     let _reading = tablets.readers().read_at(at);
     // The definitions must be those of the timestamp: an index may become ready at any moment.
-    let catalog = checker.catalog.as_of(at).await?;
+    let catalog = Arc::clone(&checker.catalog.as_of(at).await?.snapshot);
     let Some(table) = catalog.table_by_id(named.id) else {
         let message = format!("relation \"{}\" does not exist", named.name);
         return Err(SqlError::new(SqlState::UNDEFINED_TABLE, message)

@@ -218,7 +218,10 @@ fn sequence<'w>(
 
 fn next_value(world: &CatalogState, args: &[Value]) -> Outcome {
     let (sequence, numbers) = sequence(world, args, "Uw")?;
-    Ok(numbers.next(sequence, 1)?.first().map_or(Value::Null, |number| Value::Int(*number)))
+    Ok(numbers
+        .next(&world.snapshot, sequence, 1)?
+        .first()
+        .map_or(Value::Null, |number| Value::Int(*number)))
 }
 
 fn set_value(world: &CatalogState, args: &[Value]) -> Outcome {

@@ -2,10 +2,10 @@
 
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast::visit_expressions;
 use meridian_sql_catalog::{
     CheckInfo, ForeignKey, IndexInfo, OnDelete, ReferentialAction, Subject, TableInfo,
 };
+use meridian_sql_parser::walk::visit_expressions;
 use meridian_sql_parser::{build, parse_expression};
 use meridian_sql_types::Value;
 

@@ -51,7 +51,7 @@ pub(super) fn rules(world: &CatalogState, definition: &Definition) -> Vec<Row> {
             ("is_instead", true.into()),
         ])
     };
-    world.snapshot.views.iter().map(|view| row(view)).collect()
+    world.snapshot.views().iter().map(|view| row(view)).collect()
 }
 
 /// An index belongs to its constraint, and that to its table; a foreign key needs the other table.
@@ -96,7 +96,7 @@ fn of_keys(world: &CatalogState, all: &mut Vec<Dependency>) {
 
 /// A sequence belongs to its column, and a default needs the sequences that it calls.
 fn of_sequences(world: &CatalogState, all: &mut Vec<Dependency>) {
-    for sequence in &world.snapshot.sequences {
+    for sequence in world.snapshot.sequences() {
         if let Some((table, column, kind)) = sequence.owner
             && let Some(table) = world.snapshot.table_by_id(table)
         {
@@ -125,7 +125,7 @@ fn of_sequences(world: &CatalogState, all: &mut Vec<Dependency>) {
 /// A view needs what it reads. If it groups by a table's key, it may select the other columns, and so
 /// needs that key.
 fn of_views(world: &CatalogState, all: &mut Vec<Dependency>) {
-    for view in &world.snapshot.views {
+    for view in world.snapshot.views() {
         let own = ("pg_rewrite", rule_oid(view));
         all.push((own, class(view.oid()), None, 'i'));
         for source in &view.sources {

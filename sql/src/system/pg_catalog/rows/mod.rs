@@ -73,7 +73,7 @@ fn catalog_oid(name: &str) -> u32 {
 }
 
 fn user_tables(world: &CatalogState) -> impl Iterator<Item = &TableInfo> {
-    world.snapshot.tables.iter().map(AsRef::as_ref)
+    world.snapshot.tables().iter().map(AsRef::as_ref)
 }
 
 /// The number of a column as the catalogs count: from 1.
@@ -400,7 +400,7 @@ fn sequences(world: &CatalogState, definition: &Definition) -> Vec<Row> {
             ("seqcycle", sequence.cycles.into()),
         ])
     };
-    world.snapshot.sequences.iter().map(row).collect()
+    world.snapshot.sequences().iter().map(row).collect()
 }
 
 /// Without the last value: that is a row that others write to.
@@ -419,7 +419,7 @@ fn sequence_list(world: &CatalogState, definition: &Definition) -> Vec<Row> {
             ("cache_size", Value::Int(sequence.cache)),
         ])
     };
-    world.snapshot.sequences.iter().map(row).collect()
+    world.snapshot.sequences().iter().map(row).collect()
 }
 
 fn tables(world: &CatalogState, definition: &Definition) -> Vec<Row> {

@@ -19,6 +19,7 @@ use meridian_sql_catalog::ViewInfo;
 use meridian_sql_catalog::lookup::{function_named, functions_in, split, types_in, user_type};
 use meridian_sql_parser::identifier::identifiers;
 use meridian_sql_parser::inspect::names_of_with;
+use meridian_sql_parser::walk::{visit_expressions_mut, visit_relations_mut};
 use meridian_sql_parser::{parse_query, quote_identifier};
 use meridian_sql_types::SessionFormat;
 
@@ -112,7 +113,7 @@ fn qualified(world: &CatalogState, view: &ViewInfo, hidden: &[(&str, String)]) -
         })
     };
     let of_with = names_of_with(&query);
-    let _: ControlFlow<()> = ast::visit_relations_mut(&mut query, |name| {
+    let _: ControlFlow<()> = visit_relations_mut(&mut query, |name| {
         if let Some((None, own)) = split(name)
             && !of_with.contains(&own)
             && let Some(full) =
@@ -122,7 +123,7 @@ fn qualified(world: &CatalogState, view: &ViewInfo, hidden: &[(&str, String)]) -
         }
         ControlFlow::Continue(())
     });
-    let _: ControlFlow<()> = ast::visit_expressions_mut(&mut query, |expr| {
+    let _: ControlFlow<()> = visit_expressions_mut(&mut query, |expr| {
         match expr {
             ast::Expr::Cast { data_type, .. } => {
                 if let Some(name) = user_type(&world.snapshot, path, data_type)

@@ -1,0 +1,75 @@
+//! Runs a statement under a catalog that is confirmed, and plans it again if that was outdated.
+//!
+//! Every statement passes through here, so a new kind of statement is confirmed without doing
+//! anything itself.
+
+use datafusion::common::ScalarValue;
+use meridian_sql_parser::{Kind, parse_one};
+use meridian_sql_types::{PgType, SqlError};
+
+use super::Session;
+use crate::context::Series;
+use crate::outcome::Outcome;
+use crate::plan::session_calls::Results;
+use crate::prepared::Prepared;
+use crate::tablets::backoff::Backoff;
+
+impl Session {
+    pub(super) async fn run_confirmed(
+        &mut self,
+        prepared: &Prepared,
+        values: &[ScalarValue],
+        series: Series,
+    ) -> Result<Outcome, SqlError> {
+        if let Kind::Control(control) = prepared.statement().kind() {
+            return self.context.control(control, series).await;
+        }
+        let mut again: Option<Backoff> = None;
+        loop {
+            let (attempt, calls) = (self.context.begin_attempt(), self.calls_made);
+            let error = match self.attempt(prepared, values, series).await {
+                Ok(outcome) => match self.context.confirm_catalog().await {
+                    Ok(()) => return Ok(outcome),
+                    Err(error) => error,
+                },
+                // The statement has only stopped to have functions called.
+                Err(error) if self.context.calls().are_asked() => {
+                    match self.context.precheck_catalog().await {
+                        Ok(()) => return Err(error),
+                        Err(error) => error,
+                    }
+                }
+                Err(error) => Box::pin(self.context.confirm_error(error)).await,
+            };
+            self.context.calls().take_asked();
+            let is_repeatable = self.calls_made == calls && !self.context.calls().has_results();
+            if !is_repeatable || !self.context.replan(attempt) {
+                return Err(error);
+            }
+            self.context.calls().replace(Results::default());
+            match &mut again {
+                None => again = Some(Backoff::new(self.context.tablets().as_ref())),
+                Some(again) => again.pause().await.then_some(()).ok_or(error)?,
+            }
+        }
+    }
+
+    async fn attempt(
+        &mut self,
+        prepared: &Prepared,
+        values: &[ScalarValue],
+        series: Series,
+    ) -> Result<Outcome, SqlError> {
+        // Automatic parameters have the types that the columns had when the statement was prepared.
+        let original = prepared.inner.original.as_ref();
+        let outdated = original.filter(|it| it.catalog != self.context.catalog().version);
+        let as_written = outdated.map(|it| parse_one(&it.sql)).transpose()?;
+        let as_written = as_written.map(|it| self.parameterize_again(prepared, it));
+        let (prepared, values) = as_written.as_ref().map_or((prepared, values), |it| (it, &[]));
+        let mut parameters = prepared.bind(values.to_vec());
+        for own in parameters.types.iter_mut().filter(|own| matches!(own, PgType::Enum(_))) {
+            *own = self.context.catalog().current_type(*own);
+        }
+        self.dispatch(prepared, &parameters, series).await
+    }
+}

@@ -1,0 +1,147 @@
+//! Runs the scripts of `tests/interleavings` on three regions, in virtual time.
+//!
+//! A blank line separates two cases, each of which gets a new cluster under each protocol.
+//!
+//! | line | meaning |
+//! |---|---|
+//! | `2: SQL` | the session `2` (or `2b`, `2c`), on node 2, runs statements that must succeed |
+//! | `2: SQL => 1,a;2,b` | they return these rows, or this SQLSTATE |
+//! | `2: SQL => 1 calvin 2` | the same, with another result under Calvin |
+//! | `2: SQL <= 64` | they take at most 64 ms |
+//! | `2& SQL` | the same in the background; the next line starts 2 s later |
+//! | `2* SQL` | the session repeats a statement until `wait`, and it never fails |
+//! | `wait`, `sleep 5`, `crash 3` | wait for all sessions; for 5 s; kill node 3 |
+//! | `only calvin` | the protocols of the case |
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use futures::future::select;
+use futures::{FutureExt, StreamExt};
+use meridian_tests::virtual_cluster::start_with;
+use meridian_txn::CommitProtocol;
+use tokio::sync::Mutex;
+
+use super::*;
+
+/// Runs one line. Returns what was wrong.
+async fn check(
+    client: &mut SessionClient,
+    env: &Env,
+    line: &str,
+    is_calvin: bool,
+) -> Option<String> {
+    let (rest, limit) = line.rsplit_once(" <= ").unwrap_or((line, "60000"));
+    let (sql, expected) = rest.split_once(" =>").unwrap_or((rest, "ok"));
+    let (others, calvin) = expected.split_once(" calvin").unwrap_or((expected, expected));
+    let expected = if is_calvin { calvin } else { others }.trim();
+    let began = env.moment();
+    let found = match env.timeout(Duration::from_mins(1), client.execute(sql)).await {
+        Ok(Ok(_)) if expected == "ok" => "ok".to_owned(),
+        Ok(Ok(reply)) => {
+            let row = |row: Vec<Option<String>>| {
+                row.into_iter().map(Option::unwrap_or_default).collect::<Vec<_>>().join(",")
+            };
+            reply.rows.into_iter().map(row).collect::<Vec<_>>().join(";")
+        }
+        Ok(Err(error)) if error.sqlstate == expected => error.sqlstate,
+        Ok(Err(error)) => format!("{error:?}"),
+        Err(_) => "no answer".to_owned(),
+    };
+    let took = env.moment().since(began).as_millis();
+    (found != expected || took > limit.parse().unwrap())
+        .then(|| format!("{line}: got {found} after {took} ms"))
+}
+
+async fn run_case(world: World, case: &str, protocol: CommitProtocol) -> Vec<String> {
+    let env: Env = world.node(u64::MAX);
+    let cluster = start_with(world, "us-eu-3", Duration::from_millis(4), protocol).await;
+    let (mut sessions, mut wrong) = (BTreeMap::new(), Vec::new());
+    let (stops, mut running) = (AtomicBool::new(false), futures::stream::FuturesUnordered::new());
+    for line in case.lines().filter(|it| !it.starts_with(['#', 'o'])).chain(["wait"]) {
+        let (word, rest) = line.split_once(' ').unwrap_or((line, ""));
+        let pause = |seconds| env.sleep(Duration::from_secs(seconds)).map(|()| None).boxed_local();
+        let step = match word {
+            "sleep" => pause(rest.parse().unwrap()),
+            "crash" => cluster
+                .crash_node(rest.parse().unwrap(), 1)
+                .map(|it| it.err().map(|it| it.to_string()))
+                .boxed_local(),
+            "wait" => {
+                stops.store(true, Ordering::Relaxed);
+                while let Some(result) = running.next().await {
+                    wrong.extend(result);
+                }
+                stops.store(false, Ordering::Relaxed);
+                continue;
+            }
+            _ => {
+                let (name, mode) = word.split_at(word.len() - 1);
+                let open = || Arc::new(Mutex::new(session(&cluster, name[..1].parse().unwrap())));
+                let (client, env, stops) =
+                    (Arc::clone(sessions.entry(name).or_insert_with(open)), &env, &stops);
+                let run = async move {
+                    let mut client = client.lock().await;
+                    loop {
+                        let result = check(&mut client, env, rest, !protocol.has_leaders()).await;
+                        if mode != "*" || result.is_some() || stops.load(Ordering::Relaxed) {
+                            return result;
+                        }
+                        env.sleep(Duration::from_millis(20)).await;
+                    }
+                };
+                if mode == ":" {
+                    run.boxed_local()
+                } else {
+                    running.push(run.boxed_local());
+                    pause(if mode == "&" { 2 } else { 0 })
+                }
+            }
+        };
+        let others = async {
+            while let Some(result) = running.next().await {
+                wrong.extend(result);
+            }
+            std::future::pending().await
+        };
+        let result = select(step, others.boxed_local()).await.factor_first().0;
+        wrong.extend(result);
+    }
+    cluster.shutdown().await;
+    wrong
+}
+
+fn run_file(name: &str) {
+    let path = format!("{}/interleavings/{name}.txt", env!("CARGO_MANIFEST_DIR"));
+    let mut report = String::new();
+    for case in std::fs::read_to_string(path).unwrap().split("\n\n") {
+        let only = case.lines().find_map(|line| line.strip_prefix("only "));
+        for protocol in only.unwrap_or("commit_wait calvin").split(' ') {
+            let run = |world| run_case(world, case, CommitProtocol::named(protocol).unwrap());
+            for line in World::run_virtual(1, CostModel::default(), run) {
+                report += &format!("\n{} ({protocol})\n  {line}", case.lines().next().unwrap());
+            }
+        }
+    }
+    assert!(report.is_empty(), "{report}");
+}
+
+#[test]
+fn reads_survive_savepoints() {
+    run_file("savepoints");
+}
+
+#[test]
+fn every_node_sees_an_acknowledged_schema_change() {
+    run_file("stale_nodes");
+}
+
+#[test]
+fn concurrent_schema_changes_are_serializable() {
+    run_file("races");
+}
+
+#[test]
+fn unrelated_work_continues_beside_schema_changes_and_outages() {
+    run_file("progress");
+}

@@ -1,0 +1,75 @@
+//! The catalog version, which makes a cached catalog part of a transaction's read set.
+//!
+//! This crate does not know what a catalog contains. It knows one row of the system tablet, which
+//! every change of the catalog writes, and commits a transaction only at a timestamp at which that
+//! row has a version that the layer above has accepted.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use meridian_storage::KeyBuilder;
+use meridian_truetime::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::{Row, TxnError};
+
+/// The table id of the version row. It follows the catalog's tables, so one scan reads both.
+pub(crate) const CATALOG_VERSION: u64 = 34;
+
+/// Identifies a state of the catalog by the commit timestamp of the change that produced it. The
+/// default is that of a cluster without a version row.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct CatalogVersion(pub(crate) Timestamp);
+
+impl CatalogVersion {
+    /// The key of the version row. Its value is empty.
+    #[must_use]
+    pub fn key() -> Vec<u8> {
+        KeyBuilder::new().table(CATALOG_VERSION).finish()
+    }
+
+    /// The version that a read of the row has found.
+    #[must_use]
+    pub fn of(row: Option<&Row>) -> Self {
+        row.map_or_else(Self::default, |row| Self(row.ts))
+    }
+
+    /// The timestamp from which the catalog has this version.
+    #[must_use]
+    pub fn since(self) -> Timestamp {
+        self.0
+    }
+}
+
+/// Compares what a transaction has looked up with a newer catalog.
+pub trait CatalogCheck: Debug + Send + Sync {
+    /// Returns `version` or a later one, under which every lookup has the same result. Fails with
+    /// [`TxnError::SchemaChanged`] if a result differs.
+    fn revalidate(
+        &self,
+        version: CatalogVersion,
+    ) -> BoxFuture<'_, Result<CatalogVersion, TxnError>>;
+}
+
+/// What a transaction does with the catalog.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CatalogAccess {
+    /// It leaves the version as it is.
+    Read,
+    /// It writes a new version.
+    Change,
+    /// It writes a new version that may take privileges away, so that even a gateway that is cut
+    /// off must stop using the old one before the commit returns.
+    ChangePrivileges,
+}
+
+/// A transaction's dependency on the catalog version.
+#[derive(Clone, Debug)]
+pub(crate) struct CatalogDependency {
+    /// The latest version that `check` has accepted.
+    pub(crate) version: CatalogVersion,
+    pub(crate) access: CatalogAccess,
+    pub(crate) check: Arc<dyn CatalogCheck>,
+}

@@ -1,0 +1,108 @@
+//! The [catalog version](CatalogVersion) under Calvin, which needs no lease.
+//!
+//! The version is validated like the schema version of a table, by a fence that every node has.
+//! Validating the row as a key would make every partition take part in every transaction. An input
+//! names the timestamp of its version, and a change raises the fence above that number. The gateway
+//! of a refused input revalidates its lookups, and submits it again.
+//!
+//! An open transaction reads what its node has executed, and is validated only at its commit. So that
+//! the next statement anywhere sees a change, the change returns when all reachable nodes have it.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use meridian_truetime::{EnvironmentExt, Moment, Timestamp};
+
+use super::engine::CalvinEngine;
+use super::node::Calvin;
+use super::requests::Request;
+use crate::api::{CATALOG_VERSION, CatalogAccess, CatalogVersion, TxnError};
+use crate::gateway::engine::CatalogVersions;
+use crate::gateway::{Node, lock};
+
+/// How long a node relies on its privileges after it has heard from the sequencers. This limits only
+/// what a node that is cut off still shows; no commit depends on it.
+const PRIVILEGES_LAST: Duration = Duration::from_secs(1);
+
+/// When a node last made sure that it has executed everything that was acknowledged.
+#[derive(Debug, Default)]
+pub(super) struct Confirmations {
+    /// When the latest successful confirmation began.
+    succeeded: Mutex<Option<Moment>>,
+    /// When one was last started in the background.
+    started: Mutex<Option<Moment>>,
+}
+
+impl Confirmations {
+    pub(super) fn record(&self, began: Moment) {
+        let mut succeeded = lock(&self.succeeded);
+        *succeeded = (*succeeded).max(Some(began));
+    }
+}
+
+impl Calvin {
+    /// The version of the last change that this node has executed.
+    pub(super) fn catalog_version(&self) -> CatalogVersion {
+        CatalogVersion(self.progress().rules.fences.raised_at(CATALOG_VERSION, Timestamp::MAX))
+    }
+}
+
+impl Node {
+    /// Waits until the other nodes have executed a change, or no longer rely on what it has revoked.
+    pub(super) async fn announce_catalog_change(&self, at: Timestamp, access: CatalogAccess) {
+        // The margin allows for timers that run at different rates.
+        let expired = self.env().moment().plus(PRIVILEGES_LAST + PRIVILEGES_LAST / 20);
+        let answers = self.broadcast::<Timestamp>(Request::Reach(at)).await;
+        if access == CatalogAccess::ChangePrivileges && answers.contains(&None) {
+            self.env().sleep_until(expired).await;
+        }
+    }
+}
+
+#[async_trait]
+impl CatalogVersions for CalvinEngine {
+    fn catalog_version_at(&self, at: Timestamp) -> Option<CatalogVersion> {
+        let visible = self.0.visible();
+        let rules = &self.0.progress().rules;
+        let is_known = (rules.horizon..=visible).contains(&at);
+        is_known.then(|| CatalogVersion(rules.fences.raised_at(CATALOG_VERSION, at)))
+    }
+
+    fn recent_catalog_version(&self, node: &Node, privileges: bool) -> Option<CatalogVersion> {
+        if privileges {
+            let (now, confirmations) = (node.env().moment(), &self.0.confirmations);
+            let succeeded = *lock(&confirmations.succeeded);
+            let succeeded = succeeded.filter(|began| now.since(*began) < PRIVILEGES_LAST)?;
+            let mut started = lock(&confirmations.started);
+            let last = started.map_or(succeeded, |started| started.max(succeeded));
+            if now.since(last) > PRIVILEGES_LAST / 2 {
+                // A busy gateway confirms in the background, so that no statement waits.
+                *started = Some(now);
+                let own = node.this().ok()?;
+                node.env().spawn(async move { drop(own.sequenced_present().await) });
+            }
+        }
+        Some(self.0.catalog_version())
+    }
+
+    async fn catalog_version(
+        &self,
+        node: &Node,
+        since: Moment,
+    ) -> Result<CatalogVersion, TxnError> {
+        let succeeded = *lock(&self.0.confirmations.succeeded);
+        if succeeded < Some(since) {
+            node.sequenced_present().await?;
+        }
+        Ok(self.0.catalog_version())
+    }
+
+    async fn renew_catalog_version(&self, _: &Node) -> Result<CatalogVersion, TxnError> {
+        Ok(self.0.catalog_version())
+    }
+
+    async fn prepare_catalog_change(&self, _: &Node) -> Result<CatalogVersion, TxnError> {
+        Ok(self.0.catalog_version())
+    }
+}

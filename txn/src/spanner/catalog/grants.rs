@@ -1,0 +1,106 @@
+//! The catalog leases that a leader of the system tablet has granted: a pure state machine.
+
+use std::collections::BTreeMap;
+
+use meridian_truetime::Timestamp;
+
+use super::{HolderId, TERM};
+
+#[derive(Debug, Default)]
+pub(crate) struct Grants {
+    leases: BTreeMap<HolderId, Granted>,
+    /// The holders that did not answer, each with the time until which it gets no lease. A gateway
+    /// that can send but not receive would otherwise block changes forever.
+    silent: BTreeMap<HolderId, Timestamp>,
+    /// The end of the leases that earlier leaders may have granted, until it has passed.
+    inherited: Option<Timestamp>,
+    /// No lease that has ended was used above this timestamp.
+    highest: Timestamp,
+    count: u64,
+}
+
+/// One grant. A renewal replaces it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Granted {
+    pub(crate) holder: HolderId,
+    until: Timestamp,
+    number: u64,
+}
+
+/// A holder's reaction to a message.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Reply {
+    Silent,
+    /// It keeps its lease, or still has commits in flight.
+    Alive,
+    /// It has given the lease up, and has used it up to this timestamp.
+    Returned(Timestamp),
+}
+
+/// What a change of the catalog has to do next.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// Wait for leases to expire, unless these holders answer again.
+    Wait(Vec<Granted>),
+    Revoke(Vec<Granted>),
+    /// Commit above this timestamp.
+    Commit(Timestamp),
+}
+
+impl Grants {
+    /// Those of a new leader, whose predecessors have taken timestamps up to `above`.
+    pub(crate) fn inherited(above: Timestamp) -> Self {
+        Self { inherited: Some(above.plus(TERM)), ..Self::default() }
+    }
+
+    /// Grants or renews a lease, and returns its end. `is_changing` says that a transaction has
+    /// locked the version row to write it.
+    pub(crate) fn grant(
+        &mut self,
+        holder: HolderId,
+        now: Timestamp,
+        is_changing: bool,
+    ) -> Option<Timestamp> {
+        let waits = matches!(self.step(now), Step::Wait(_));
+        if is_changing && !waits || self.silent.contains_key(&holder) {
+            return None;
+        }
+        let before = self.leases.get(&holder).map_or(Timestamp::MIN, |lease| lease.until);
+        let until = now.plus(TERM).max(before);
+        self.count += 1;
+        self.leases.insert(holder, Granted { holder, until, number: self.count });
+        Some(until)
+    }
+
+    pub(crate) fn step(&mut self, now: Timestamp) -> Step {
+        let expired = self.leases.extract_if(.., |_, lease| lease.until < now);
+        let expired = expired.map(|(_, lease)| lease.until);
+        let inherited = self.inherited.take_if(|until| *until < now);
+        self.highest = expired.chain(inherited).fold(self.highest, Timestamp::max);
+        self.silent.retain(|_, until| *until >= now);
+
+        let (silent, live): (Vec<_>, Vec<_>) =
+            self.leases.values().partition(|lease| self.silent.contains_key(&lease.holder));
+        if self.inherited.is_some() || !silent.is_empty() {
+            Step::Wait(silent)
+        } else if live.is_empty() {
+            Step::Commit(self.highest)
+        } else {
+            Step::Revoke(live)
+        }
+    }
+
+    pub(crate) fn replied(&mut self, lease: Granted, reply: Reply) {
+        let holder = lease.holder;
+        match reply {
+            Reply::Silent => drop(self.silent.insert(holder, lease.until.plus(TERM))),
+            Reply::Alive => drop(self.silent.remove(&holder)),
+            // The reply says nothing about a later grant.
+            Reply::Returned(_) if self.leases.get(&holder) != Some(&lease) => {}
+            Reply::Returned(highest) => {
+                self.leases.remove(&holder);
+                self.highest = self.highest.max(highest);
+            }
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! Drives a gateway's [`Lease`]: renews it, lends it to commits, and gives it up.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use meridian_storage::NodeId;
+use meridian_truetime::{EnvironmentExt, Moment, Timestamp};
+use tokio::sync::watch;
+
+use super::HolderId;
+use super::lease::{Lease, Ticket};
+use crate::api::{CatalogVersion, Committed, TxnError};
+use crate::gateway::Node;
+use crate::gateway::engine::CatalogVersions;
+use crate::gateway::rpc::Effect;
+use crate::spanner::Spanner;
+use crate::spanner::requests::{CatalogRequest, Request};
+use crate::tablets::map::SYSTEM_TABLET;
+
+/// How long a holder waits for its commits in flight before it answers that it still has some.
+const DRAIN: Duration = Duration::from_millis(200);
+
+#[derive(Debug)]
+pub(crate) struct LeaseHolder {
+    id: HolderId,
+    /// Notifies when a commit ends.
+    lease: watch::Sender<Lease>,
+}
+
+/// A commit that relies on the lease. If it is dropped without an outcome, the lease cannot be
+/// given up before it ends.
+#[derive(Debug)]
+pub(crate) struct Pin<'h> {
+    holder: &'h LeaseHolder,
+    ticket: Ticket,
+}
+
+impl Pin<'_> {
+    /// The highest timestamp that the commit may get.
+    pub(crate) fn until(&self) -> Timestamp {
+        self.ticket.until
+    }
+
+    pub(crate) fn end(self, outcome: &Result<Committed, TxnError>) {
+        if !matches!(outcome, Err(TxnError::Unknown { .. })) {
+            let at = outcome.as_ref().ok().map(|committed| committed.at);
+            self.holder.lease.send_modify(|lease| lease.end_commit(self.ticket, at));
+        }
+    }
+}
+
+impl LeaseHolder {
+    pub(crate) fn new(node: NodeId, started: Timestamp) -> Self {
+        Self { id: HolderId { node, started }, lease: watch::Sender::default() }
+    }
+
+    fn update<T>(&self, update: impl FnOnce(&mut Lease) -> Option<T>) -> Option<T> {
+        let mut result = None;
+        self.lease.send_if_modified(|lease| {
+            result = update(lease);
+            false
+        });
+        result
+    }
+
+    /// The leased version, if the lease lasts until `needed`.
+    pub(super) fn held(&self, needed: Timestamp) -> Option<CatalogVersion> {
+        self.lease.borrow().held(needed).map(|(version, _)| version)
+    }
+
+    /// Begins a commit, if the lease is on `version` and lasts until `needed`.
+    pub(super) fn pin(&self, version: CatalogVersion, needed: Timestamp) -> Option<Pin<'_>> {
+        let ticket = self.update(|lease| lease.begin_commit(version, needed))?;
+        Some(Pin { holder: self, ticket })
+    }
+
+    /// Asks the leader for the present version and a lease. With `waits`, the leader first lets a
+    /// change finish that is being committed.
+    pub(super) async fn renew(&self, node: &Node, waits: bool) -> Result<CatalogVersion, TxnError> {
+        let epoch = self.lease.borrow().epoch();
+        let request = Request::Catalog(CatalogRequest::Renew { holder: self.id, waits });
+        let (version, until): (_, Option<Timestamp>) =
+            node.ask_leader(SYSTEM_TABLET, request, Effect::Repeatable).await?;
+        self.lease.send_modify(|lease| {
+            lease.expire(node.clock().now().earliest);
+            if let Some(until) = until {
+                lease.granted(epoch, version, until);
+            }
+        });
+        Ok(version)
+    }
+
+    /// Answers the leader. Returns the highest timestamp used, if the lease has been given up.
+    pub(crate) async fn answer(
+        &self,
+        node: &Node,
+        holder: HolderId,
+        revokes: bool,
+    ) -> Result<Option<Timestamp>, TxnError> {
+        if holder != self.id {
+            let reason = "the holder of the catalog lease has restarted".to_owned();
+            return Err(TxnError::Unavailable { tablet: SYSTEM_TABLET, reason });
+        }
+        if !revokes {
+            return Ok(None);
+        }
+        let now = node.clock().now();
+        self.lease.send_modify(|lease| {
+            lease.revoke(now);
+            lease.expire(now.earliest);
+        });
+        let mut lease = self.lease.subscribe();
+        let drained = async { lease.wait_for(|it| it.returned().is_some()).await.ok()?.returned() };
+        Ok(node.env().timeout(DRAIN, Box::pin(drained)).await.ok().flatten())
+    }
+}
+
+#[async_trait]
+impl CatalogVersions for Spanner {
+    fn catalog_version_at(&self, at: Timestamp) -> Option<CatalogVersion> {
+        self.catalog.update(|lease| lease.version_at(at))
+    }
+
+    fn recent_catalog_version(&self, node: &Node, _: bool) -> Option<CatalogVersion> {
+        self.catalog.held(node.clock().now().latest)
+    }
+
+    async fn catalog_version(&self, node: &Node, _: Moment) -> Result<CatalogVersion, TxnError> {
+        match self.recent_catalog_version(node, true) {
+            Some(version) => Ok(version),
+            None => self.catalog.renew(node, false).await,
+        }
+    }
+
+    async fn renew_catalog_version(&self, node: &Node) -> Result<CatalogVersion, TxnError> {
+        self.catalog.renew(node, false).await
+    }
+
+    async fn prepare_catalog_change(&self, node: &Node) -> Result<CatalogVersion, TxnError> {
+        loop {
+            let request = Request::Catalog(CatalogRequest::AwaitSilent { from: self.catalog.id });
+            match node.ask_leader(SYSTEM_TABLET, request, Effect::Repeatable).await {
+                Err(TxnError::Locked) => {}
+                outcome => return outcome,
+            }
+        }
+    }
+}

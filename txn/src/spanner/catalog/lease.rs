@@ -1,0 +1,92 @@
+//! A gateway's lease on the catalog version: a pure state machine.
+
+use std::collections::BTreeMap;
+
+use meridian_truetime::{Timestamp, TtInterval};
+
+use crate::api::CatalogVersion;
+
+#[derive(Debug, Default)]
+pub(super) struct Lease {
+    /// A version, and the timestamp up to which it does not change.
+    known: Option<(CatalogVersion, Timestamp)>,
+    is_revoked: bool,
+    /// Counts revocations, so that a grant that one of them has overtaken is ignored.
+    epoch: u64,
+    /// The highest timestamp at which a read or a commit has relied on a lease.
+    highest: Timestamp,
+    /// The upper limits of the commits whose outcome is not known.
+    in_flight: BTreeMap<u64, Timestamp>,
+    commits: u64,
+}
+
+/// A commit under the lease.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Ticket {
+    number: u64,
+    pub(super) until: Timestamp,
+}
+
+impl Lease {
+    pub(super) fn epoch(&self) -> u64 {
+        self.epoch
+    }
+
+    /// Takes a grant that was requested in `epoch`.
+    pub(super) fn granted(&mut self, epoch: u64, version: CatalogVersion, until: Timestamp) {
+        if epoch == self.epoch && self.known < Some((version, until)) {
+            (self.known, self.is_revoked) = (Some((version, until)), false);
+        }
+    }
+
+    /// The version at a timestamp. The next change commits above that timestamp.
+    pub(super) fn version_at(&mut self, at: Timestamp) -> Option<CatalogVersion> {
+        let (version, _) = self.known.filter(|(of, until)| (of.since()..=*until).contains(&at))?;
+        self.highest = self.highest.max(at);
+        Some(version)
+    }
+
+    /// The version and the end of the lease, if it is held and lasts until `needed`.
+    pub(super) fn held(&self, needed: Timestamp) -> Option<(CatalogVersion, Timestamp)> {
+        self.known.filter(|(_, until)| !self.is_revoked && needed <= *until)
+    }
+
+    pub(super) fn begin_commit(
+        &mut self,
+        version: CatalogVersion,
+        needed: Timestamp,
+    ) -> Option<Ticket> {
+        let (_, until) = self.held(needed).filter(|(held, _)| *held == version)?;
+        self.commits += 1;
+        self.in_flight.insert(self.commits, until);
+        Some(Ticket { number: self.commits, until })
+    }
+
+    /// Records the outcome of a commit: its timestamp, or `None` for an abort.
+    pub(super) fn end_commit(&mut self, ticket: Ticket, at: Option<Timestamp>) {
+        self.in_flight.remove(&ticket.number);
+        self.highest = self.highest.max(at.unwrap_or_default());
+    }
+
+    /// Stops using the lease. Reads in the past stay covered.
+    pub(super) fn revoke(&mut self, now: TtInterval) {
+        self.epoch += 1;
+        self.is_revoked = true;
+        if let Some((_, until)) = &mut self.known {
+            *until = (*until).min(self.highest.max(now.earliest));
+            self.highest = self.highest.max(*until);
+        }
+    }
+
+    /// Assumes the highest possible timestamp for the undecided commits whose limit has passed.
+    pub(super) fn expire(&mut self, now: Timestamp) {
+        for (_, until) in self.in_flight.extract_if(.., |_, until| *until < now) {
+            self.highest = self.highest.max(until);
+        }
+    }
+
+    /// The timestamp that a change must commit above, once no commit is in flight.
+    pub(super) fn returned(&self) -> Option<Timestamp> {
+        self.in_flight.is_empty().then_some(self.highest)
+    }
+}

@@ -1,0 +1,53 @@
+//! Revocable leases on the catalog version.
+//!
+//! A transaction could prove its catalog by locking the version row, but that would add the system
+//! tablet to every commit. Instead, the leader of that tablet promises each gateway that the row
+//! will not change up to a timestamp. A commit under the lease carries that timestamp as its upper
+//! limit, and needs no further message.
+//!
+//! ```text
+//!   gateway   ├── lease on v1 ── commit at 70 ──┤ returns 70        ├── lease on v2 ──▶
+//!   leader                          revoke ─────┘                   │
+//!   DDL               lock the row ─┘            commit v2 at 71 ───┘
+//! ```
+//!
+//! # Guarantees
+//!
+//! * A change commits above every timestamp at which a lease was used. The holder reports the
+//!   highest one when its commits in flight are decided ([`lease`]). If it does not answer, the
+//!   change commits above the end of its lease ([`grants`]).
+//! * A leader grants only at a time that it has taken within its own leader lease. Its successor
+//!   assumes a catalog lease up to [`TERM`] after the highest such time.
+//! * While a change waits for a silent holder, the others keep and renew their leases.
+//! * A transaction locks the version row last ([`commit`]). It therefore waits for that lock
+//!   without wounding the holder, and unrelated changes do not abort each other.
+//!
+//! # Caveats
+//!
+//! * A change waits up to [`TERM`] after a gateway has died or the system tablet has a new leader.
+//! * A two-phase commit that waits for locks until its lease has ended is aborted.
+
+mod commit;
+pub(super) mod grants;
+mod holder;
+mod lease;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use meridian_storage::NodeId;
+use meridian_truetime::Timestamp;
+use serde::{Deserialize, Serialize};
+
+pub(super) use holder::{LeaseHolder, Pin};
+
+/// How far ahead a lease ends.
+pub(super) const TERM: Duration = Duration::from_secs(3);
+
+/// One run of a gateway. After a restart, a node cannot answer for the commits that it had in flight.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct HolderId {
+    pub(super) node: NodeId,
+    started: Timestamp,
+}
