@@ -10,7 +10,7 @@ from .cluster import Cluster, Demo, start
 from .connection import Connection
 from .dialect import saw_unfinished_index
 from .grammar import CREATE_ROLES
-from .invariants import check_indexes, check_state
+from .invariants import check_conflicts, check_indexes, check_state
 from .model import Event, Failure, History, Transaction, transactions
 from .reference import Reference, empty_database
 from .scheduler import Scheduler
@@ -45,6 +45,9 @@ class Chain:
         try:
             self._execute(self.runs[-1])
             self._observe(self.runs[-1], is_last)
+            # The other protocols may start a transaction from a snapshot that is already old.
+            if self.cluster.demo.protocol == "commit_wait":
+                check_conflicts(transactions(self.runs[-1].events))
         except Failure as failure:
             self.failure = failure
         return self.failure is None

@@ -126,6 +126,9 @@ KINDS = (
         "catalog",
         "read",
         "SELECT relname FROM pg_class WHERE relname IN ('t1', 't2', 't3', 'v1', 'q1')",
+        "SELECT schemaname FROM pg_tables WHERE tablename = '<new table>'",
+        "SELECT indexname FROM pg_indexes WHERE tablename = '<new table>'",
+        "SELECT obj_description('<table>'::regclass, 'pg_class')",
     ),
     kind("create_table", "", "create", "CREATE TABLE <if_not_exists><table_start>, b int)"),
     kind(
@@ -347,6 +350,7 @@ KINDS = (
         "read",
         "SELECT <function>(<n>)",
         "SELECT <function>(k) FROM <table>",
+        "WITH <new table> AS (SELECT k FROM <table>) SELECT <function>(k) FROM <table>",
     ),
     kind(
         "function_view",

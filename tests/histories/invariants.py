@@ -1,9 +1,9 @@
-"""Checks of Meridian's final state that need no reference."""
+"""Checks of a history and its final state that need no reference."""
 
 import re
 
 from .connection import Connection
-from .model import Failure, Result, Row
+from .model import Failure, Result, Row, Transaction
 from .state import MISSING, State
 
 
@@ -46,3 +46,12 @@ def check_indexes(connection: Connection, state: State, before: State) -> None:
         result = connection.run(f"SELECT * FROM meridian.check('{table}')")
         if {("differs",), ("error",)} & set(keys(result, "status")):
             raise Failure("damaged index", f"{table}: {result}")
+
+
+def check_conflicts(observed: list[Transaction]) -> None:
+    """Checks that every aborted transaction has overlapped with another transaction."""
+    for aborted in (transaction for transaction in observed if transaction.aborted):
+        others = (other for other in observed if other is not aborted)
+        if not any(other.start < aborted.end and aborted.start < other.end for other in others):
+            script = "; ".join(event.step.text for event in aborted.events)
+            raise Failure("needless conflict", f"{aborted.session}: {script}")

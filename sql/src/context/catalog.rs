@@ -253,6 +253,16 @@ impl StatementContext {
         Ok(())
     }
 
+    /// Confirms the lookups so far, and continues with the catalog that has confirmed them. A function
+    /// that is called next then starts from current definitions.
+    pub(crate) async fn catch_up_catalog(&self) -> Result<(), SqlError> {
+        self.precheck_catalog().await?;
+        match self.deterministic || self.is_snapshot() {
+            true => Ok(()),
+            false => self.advance_between_statements(self.catalog_cache().latest()),
+        }
+    }
+
     pub(crate) fn begin_attempt(&self) -> Attempt {
         {
             let mut state = self.view.state();

@@ -59,8 +59,7 @@ impl StatementContext {
     /// Confirms the lookups of a statement that is about to act outside of its transaction, or to
     /// describe its result. It is confirmed again at its end.
     pub(crate) async fn precheck_catalog(&self) -> Result<(), SqlError> {
-        let pinned = self.view.state().pinned;
-        self.confirm(pinned, false).await
+        self.confirm(self.block_timestamp(), false).await
     }
 
     /// Returns the error of a statement, or `40001` if it came from an outdated catalog.
@@ -68,8 +67,7 @@ impl StatementContext {
         if is_independent_of_catalog(&error) {
             return error;
         }
-        let pinned = self.view.state().pinned;
-        if let Err(outdated) = self.confirm(pinned, true).await {
+        if let Err(outdated) = self.confirm(self.block_timestamp(), true).await {
             return outdated;
         }
         if error.sqlstate == SqlState::INSUFFICIENT_PRIVILEGE && self.reads_strong_snapshot() {
@@ -79,6 +77,16 @@ impl StatementContext {
             self.view.state().is_doomed |= difference.affects_privileges(&self.view.reads);
         }
         error
+    }
+
+    /// The timestamp whose catalog a read-only block uses. One that reads stale rows keeps the
+    /// definitions of its first statement.
+    fn block_timestamp(&self) -> Option<Timestamp> {
+        let (since, state) = (self.base_catalog().committed(), self.view.state());
+        state.pinned.or_else(|| match self.block_reads() {
+            Some(Reads::Stale(at)) if state.confirmed > 0 => Some(at.max(since)),
+            _ => None,
+        })
     }
 
     /// The timestamp at which the statement has read, unless that is the present.

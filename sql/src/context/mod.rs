@@ -131,8 +131,8 @@ pub(crate) struct StatementContext {
     /// The catalog of the session's database, once its name is resolved.
     catalog_cache: OnceLock<Arc<CatalogCache>>,
     view: CatalogView,
-    /// Whether the current statement is a schema change.
-    pub(crate) runs_ddl: bool,
+    /// Whether the current statement reserves the tables that it scans, as a schema change does.
+    pub(crate) reserves_tables: bool,
     /// The session's schema for temporary tables, which need not exist yet.
     temporary_schema: Option<String>,
     /// What the finished parts of a statement with writes inside WITH leave for the others.
@@ -201,7 +201,7 @@ impl StatementContext {
             calls: Arc::default(),
             catalog_cache,
             view: CatalogView::default(),
-            runs_ddl: false,
+            reserves_tables: false,
             temporary_schema: None,
             with_queries: None,
             monitor: TransactionMonitor::new(Arc::clone(resources.tablets.env())),
@@ -307,6 +307,7 @@ impl StatementContext {
             format: prepared.format,
             constants: None,
             within: views::Within::default(),
+            with_names: Vec::new(),
             planners: prepared.planners,
             numbers: Arc::clone(&self.numbers),
             calls: Arc::clone(&self.calls),
@@ -345,7 +346,8 @@ impl StatementContext {
         });
         let postgres =
             PgCatalog::new(Arc::clone(snapshot), meridian::views(), Arc::new(self.info()))
-                .in_cluster(self.tablets(), self.temporary_schema.clone(), authority.clone());
+                .in_cluster(self.tablets(), self.temporary_schema.clone(), authority.clone())
+                .committed(self.catalog_changes().is_empty());
         let mut state = self.resources.base.clone();
         for function in postgres.functions() {
             register(&mut state, function);
@@ -492,7 +494,7 @@ impl StatementContext {
         self.numbers.forget_taken();
         self.monitor.forget_retry();
         self.watch = None;
-        self.runs_ddl = false;
+        self.reserves_tables = false;
         self.with_queries = None;
         if self.calls.are_expected() {
             self.calls.replace(Results::default());

@@ -57,7 +57,7 @@ impl StatementContext {
     pub(crate) fn statement(&self, reads: Reads) -> Arc<ScanContext> {
         let readers = Arc::clone(self.resources.tablets.readers());
         let (high_water, fences) = (self.high_water.clone(), self.view.fences.clone());
-        Arc::new(ScanContext::new(reads, high_water, readers, fences, self.runs_ddl))
+        Arc::new(ScanContext::new(reads, high_water, readers, fences, self.reserves_tables))
     }
 
     /// Some columns of a table's rows in a range, of the first ones if there is a limit.

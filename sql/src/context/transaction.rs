@@ -329,7 +329,7 @@ impl StatementContext {
     }
 
     /// Whether the block's transaction is another attempt at one that has lost a conflict.
-    pub(super) fn tries_again(&self) -> bool {
+    pub(crate) fn tries_again(&self) -> bool {
         self.block.as_ref().is_some_and(|block| block.again)
     }
 
@@ -508,7 +508,7 @@ impl StatementContext {
                 match (&block.work, at) {
                     (Work::Writes(txn), Some(at)) => txn.roll_back_to(at),
                     (Work::Writes(_), None) if mutants::is("savepoint-forgets-reads") => {
-                        self.give_up_work()
+                        self.give_up_work();
                     }
                     (Work::Writes(_), None) => self.discard_writes(),
                     (Work::None | Work::Reads(..), _) => {}

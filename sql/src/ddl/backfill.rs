@@ -128,7 +128,7 @@ pub(super) async fn backfill(context: &mut StatementContext, index: u64) -> Resu
             Err(error) => {
                 let at = match error.staleness {
                     Staleness::Certain(at) => Some(at),
-                    _ => None,
+                    Staleness::No => None,
                 };
                 // Added twice, an entry is the same.
                 let passes = [

@@ -229,9 +229,12 @@ async fn attempt(context: &mut StatementContext, task: &mut Task<'_>) -> Result<
     if let Some(mut deferred) = context.deferred() {
         deferred.steps.insert("raise fences", raise_fences);
     }
-    context.runs_ddl = true;
+    // A statement that only reads a table delays its writers only after it has lost to them.
+    let only_reads =
+        matches!(task, Task::Definition(Definition::TableAs(_) | Definition::Maintenance { .. }));
+    context.reserves_tables = !only_reads || context.tries_again();
     let outcome = Box::pin(dispatch(context, task)).await;
-    context.runs_ddl = false;
+    context.reserves_tables = false;
     if let (Err(error), Some(txn)) = (&outcome, context.block_txn())
         && depends_on_rows(error)
     {

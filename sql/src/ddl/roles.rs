@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use datafusion::common::ScalarValue;
 use datafusion::sql::sqlparser::ast::Ident;
+use futures::future::BoxFuture;
 use meridian_sql_catalog::{
     BOOTSTRAP_ROLE, CLUSTER, DATABASE_OWNER, DEFAULT_DATABASE, PUBLIC, Property, PropertyKey,
     RoleInfo, Verifier, denied,
@@ -323,6 +324,11 @@ async fn is_referenced(context: &StatementContext, name: &str) -> Result<bool, S
     Ok(catalog.search(move |all| all.properties().values().any(&names_it)))
 }
 
+/// A role may own a temporary table of another node, of which the catalog version says nothing.
+fn load_temporary_tables(context: &mut StatementContext) -> BoxFuture<'_, Result<(), SqlError>> {
+    Box::pin(async move { context.refresh(Timestamp::MIN).await.map(drop) })
+}
+
 /// DROP ROLE.
 pub(super) async fn remove(context: &mut StatementContext, name: &str) -> Result<(), SqlError> {
     require_manager(context, false, "drop")?;
@@ -334,6 +340,10 @@ pub(super) async fn remove(context: &mut StatementContext, name: &str) -> Result
     }
     let own = lock(context, name).await?;
     require_manager(context, own.as_ref().is_some_and(|own| own.is_superuser), "drop")?;
+    load_temporary_tables(context).await?;
+    if let Some(mut deferred) = context.deferred() {
+        deferred.steps.insert("load temporary tables", load_temporary_tables);
+    }
     if is_referenced(context, name).await? {
         let message =
             format!("role \"{name}\" cannot be dropped because some objects depend on it");

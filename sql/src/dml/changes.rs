@@ -247,7 +247,7 @@ impl Stored {
         let indexes = indexes.collect::<Result<_, _>>()?;
         let targets = table.foreign_keys.iter().map(|key| Target::new(snapshot, key).map(Arc::new));
         let targets = targets.collect::<Result<_, _>>()?;
-        let is_referenced = snapshot.references_to(table.id).next().is_some();
+        let is_referenced = snapshot.keys_to(table.id).next().is_some();
         let (codec, table) = (codec::row_codec(table)?, Arc::clone(table));
         Ok(Self { snapshot: Arc::clone(snapshot), table, codec, indexes, targets, is_referenced })
     }

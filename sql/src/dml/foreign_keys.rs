@@ -132,7 +132,15 @@ pub(super) async fn enforce(work: &Work<'_>, changes: &mut Changes) -> Result<()
     let snapshot = &work.scope.snapshot;
     let mut forbidden = Vec::new();
     while let Some(lost) = changes.next_lost() {
-        for (child, key) in snapshot.references_to(lost.table.id) {
+        for (child, key) in snapshot.keys_to(lost.table.id) {
+            // An update that keeps the referenced columns does not depend on the referencing table.
+            let referenced = |rows: &[ArrayRef]| select(&lost.table, rows, &key.parent_columns);
+            if lost.new.as_ref().is_some_and(|new| referenced(new) == referenced(&lost.old)) {
+                continue;
+            }
+            let child = snapshot
+                .table_by_id(child)
+                .ok_or_else(|| SqlError::internal("a foreign key has no table"))?;
             let action = if lost.new.is_some() { key.on_update } else { key.on_delete };
             let mut follow = Follow::new(work, child, key, &lost)?;
             let constraint = Subject::constraint(child.id, &key.name);

@@ -136,6 +136,6 @@ fn entries_stay(snapshot: &CatalogSnapshot, table: &TableInfo, assigned: &[usize
 /// Whether rows can go without anything elsewhere going, or being in the way.
 fn has_nobody(snapshot: &CatalogSnapshot, table: &TableInfo) -> bool {
     snapshot.indexes_of(table.id).next().is_none()
-        && snapshot.references_to(table.id).next().is_none()
+        && snapshot.keys_to(table.id).next().is_none()
         && snapshot.children(table.id).next().is_none()
 }

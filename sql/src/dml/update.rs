@@ -373,7 +373,7 @@ fn delete_parts(
 fn whole_rows(scope: &Scope, delete: &ast::Delete, table: &TableInfo) -> bool {
     delete.returning.is_some()
         || scope.snapshot.indexes_of(table.id).next().is_some()
-        || scope.snapshot.references_to(table.id).next().is_some()
+        || scope.snapshot.keys_to(table.id).next().is_some()
 }
 
 fn deleted_from(delete: &ast::Delete) -> Result<&ast::TableWithJoins, SqlError> {

@@ -32,9 +32,10 @@ use meridian_truetime::Moment;
 
 use super::analyze::coerce;
 use super::analyze::literals::PgTypePlanner;
-use super::cte::{materialized, recursive};
+use super::cte::{self, materialized, recursive};
 use super::normalize::{functional_dependencies, normalize, unions};
 use super::scope::Scope;
+use super::scope::undefined_table;
 use super::{decorrelate, object_names, user_objects};
 use crate::error_mapping::sql_error;
 use crate::plan;
@@ -98,11 +99,8 @@ impl Scope {
         resolve_names(self, &mut query)?;
         let shares = materialized::mark(self, &mut query);
         let formats = (self.constants.as_ref().unwrap_or(&self.format), &self.format);
-        let planner = SqlToRel::new_with_options(self, parser_options());
-        let mut context = PlannerContext::new().with_prepare_param_data_types(parameters.to_vec());
-        let statement = ast::Statement::Query(Box::new(query));
-        let plan = planner
-            .sql_statement_to_plan_with_context(statement, &mut context)
+        let plan = self
+            .translate(query, parameters)
             .and_then(|plan| plan::limits::check_shape(&plan).map(|_| plan))
             .and_then(normalize)
             .and_then(functional_dependencies::forgotten)
@@ -117,6 +115,31 @@ impl Scope {
             })
             .map_err(|e| sql_error(&e))?;
         Ok(plan)
+    }
+
+    /// Runs DataFusion's planner. That looks up a table even for the name of a WITH query, which would
+    /// make the statement depend on the absence of such a table.
+    fn translate(&self, query: ast::Query, parameters: &[Option<FieldRef>]) -> Result<LogicalPlan> {
+        let plan = |scope: &Self, query| {
+            let mut context =
+                PlannerContext::new().with_prepare_param_data_types(parameters.to_vec());
+            SqlToRel::new_with_options(scope, parser_options()).sql_statement_to_plan_with_context(
+                ast::Statement::Query(Box::new(query)),
+                &mut context,
+            )
+        };
+        let with_names = cte::names_in(&query);
+        if !with_names.is_empty() {
+            match plan(&Self { with_names, ..self.clone() }, query.clone()) {
+                // Outside of its WITH clause, the name may be that of a table.
+                Err(error) if sql_error(&error).sqlstate == SqlState::UNDEFINED_TABLE => {}
+                planned => return planned,
+            }
+        }
+        match self.with_names.is_empty() {
+            true => plan(self, query),
+            false => plan(&Self { with_names: Vec::new(), ..self.clone() }, query),
+        }
     }
 
     /// An expression over the columns of `schema`.
@@ -173,6 +196,9 @@ impl Scope {
 
 impl ContextProvider for Scope {
     fn get_table_source(&self, name: TableReference) -> Result<Arc<dyn TableSource>> {
+        if name.schema().is_none() && self.with_names.iter().any(|it| it == name.table()) {
+            return Err(external(undefined_table(&name)));
+        }
         self.readable(&name).map(provider_as_source).map_err(external)
     }
 

@@ -70,6 +70,8 @@ pub(crate) struct Scope {
     pub(crate) constants: Option<SessionFormat>,
     /// The views that it is in.
     pub(crate) within: views::Within,
+    /// The names of WITH queries, which the planner does not look up in the catalog.
+    pub(crate) with_names: Vec<String>,
     pub(crate) planners: Arc<[Arc<dyn ExprPlanner>]>,
     /// The session's, of sequences.
     pub(crate) numbers: Arc<Numbers>,

@@ -110,11 +110,6 @@ impl SessionCalls {
         !locked(&self.asked).is_empty()
     }
 
-    /// Whether calls were carried out for the statement.
-    pub(crate) fn has_results(&self) -> bool {
-        locked(&self.results).by_call.values().any(|(known, _)| !known.is_empty())
-    }
-
     /// The calls for which the statement has ended.
     pub(crate) fn take_asked(&self) -> Vec<Call> {
         std::mem::take(&mut locked(&self.asked))

@@ -88,7 +88,7 @@ impl Session {
             let mut round = Vec::new();
             for call in asked {
                 let result = self.carry_out(&call).await?;
-                self.calls_made += 1;
+                self.irreversible_calls += u64::from(call.function().is_none());
                 round.push((call, result));
             }
             if relations > 0 && self.writes != writes {
@@ -99,6 +99,8 @@ impl Session {
             }
             results.add(round);
             self.context.calls().replace(results);
+            // The statements of the functions have left their own state behind.
+            self.context.begin_attempt();
             let outcome = self.run_confirmed(prepared, parameters, series).await;
             asked = self.context.calls().take_asked();
             results = self.context.calls().replace(Results::default());

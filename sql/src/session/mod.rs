@@ -66,8 +66,8 @@ pub struct Session {
     holdings: Option<Holdings>,
     /// How many user functions are running.
     call_depth: u32,
-    /// Counts the calls that the session has carried out for statements.
-    calls_made: u64,
+    /// Counts the calls whose effect a rollback does not undo, such as `pg_advisory_lock`.
+    irreversible_calls: u64,
     /// Counts the statements that have written rows.
     writes: u64,
     /// Whether the settings of its role and database are in effect.
@@ -94,7 +94,7 @@ impl Session {
             programs,
             holdings: None,
             call_depth: 0,
-            calls_made: 0,
+            irreversible_calls: 0,
             writes: 0,
             has_started: false,
         }
@@ -170,12 +170,7 @@ impl Session {
         }
         let env = Arc::clone(self.context.tablets().env());
         let timeout = self.context.settings().statement_timeout();
-        let run = async {
-            match self.run_confirmed(prepared, &parameters, series).await {
-                Err(error) => Box::pin(self.run_calls(prepared, &parameters, series, error)).await,
-                outcome => outcome,
-            }
-        };
+        let run = self.run_statement(prepared, &parameters, series);
         let run = AssertUnwindSafe(run).catch_unwind();
         let run = run.map(|outcome| outcome.unwrap_or_else(|panic| Err(panicked(&*panic))));
         let run = run.map_err(|error| prepared.inner.statement.locate(error));

@@ -15,7 +15,8 @@ use crate::prepared::Prepared;
 use crate::tablets::backoff::Backoff;
 
 impl Session {
-    pub(super) async fn run_confirmed(
+    /// Runs a statement with the functions that it calls.
+    pub(super) async fn run_statement(
         &mut self,
         prepared: &Prepared,
         values: &[ScalarValue],
@@ -26,24 +27,13 @@ impl Session {
         }
         let mut again: Option<Backoff> = None;
         loop {
-            let (attempt, calls) = (self.context.begin_attempt(), self.calls_made);
-            let error = match self.attempt(prepared, values, series).await {
-                Ok(outcome) => match self.context.confirm_catalog().await {
-                    Ok(()) => return Ok(outcome),
-                    Err(error) => error,
-                },
-                // The statement has only stopped to have functions called.
-                Err(error) if self.context.calls().are_asked() => {
-                    match self.context.precheck_catalog().await {
-                        Ok(()) => return Err(error),
-                        Err(error) => error,
-                    }
-                }
-                Err(error) => Box::pin(self.context.confirm_error(error)).await,
+            let (attempt, calls) = (self.context.begin_attempt(), self.irreversible_calls);
+            let outcome = match self.run_confirmed(prepared, values, series).await {
+                Err(error) => Box::pin(self.run_calls(prepared, values, series, error)).await,
+                outcome => outcome,
             };
-            self.context.calls().take_asked();
-            let is_repeatable = self.calls_made == calls && !self.context.calls().has_results();
-            if !is_repeatable || !self.context.replan(attempt) {
+            let Err(error) = outcome else { return outcome };
+            if self.irreversible_calls != calls || !self.context.replan(attempt) {
                 return Err(error);
             }
             self.context.calls().replace(Results::default());
@@ -52,6 +42,30 @@ impl Session {
                 Some(again) => again.pause().await.then_some(()).ok_or(error)?,
             }
         }
+    }
+
+    /// Runs a statement until it ends or asks for calls, and confirms its lookups.
+    pub(super) async fn run_confirmed(
+        &mut self,
+        prepared: &Prepared,
+        values: &[ScalarValue],
+        series: Series,
+    ) -> Result<Outcome, SqlError> {
+        let error = match self.attempt(prepared, values, series).await {
+            Ok(outcome) => match self.context.confirm_catalog().await {
+                Ok(()) => return Ok(outcome),
+                Err(error) => error,
+            },
+            Err(error) if self.context.calls().are_asked() => {
+                match Box::pin(self.context.catch_up_catalog()).await {
+                    Ok(()) => return Err(error),
+                    Err(error) => error,
+                }
+            }
+            Err(error) => Box::pin(self.context.confirm_error(error)).await,
+        };
+        self.context.calls().take_asked();
+        Err(error)
     }
 
     async fn attempt(

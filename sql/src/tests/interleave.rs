@@ -233,7 +233,7 @@ fn one_child_costs_one_read() {
         assert_eq!(gets[0].len(), 2, "each row above once");
         assert!(b.tablets.take_fragments().is_empty());
         let writes = b.tablets.take_writes();
-        let (warehouse, district, customer) = ((102, 5), (103, 3), (104, 2));
+        let (warehouse, district, customer) = ((102, 1), (103, 1), (104, 1));
         assert_eq!(writes[0].schema, [warehouse, district, customer]);
         b.ok("update customer set c_id = c_id; update district set name = 'x'").await;
         b.ok("delete from orders").await;
@@ -330,7 +330,8 @@ fn parents_and_children_are_created_and_dropped_in_order() {
         fences.retain(|call| call.starts_with("fence"));
         let range = table_range(102);
         let fence = |table: u64| format!("fence {range:?} {table} {}", u64::MAX);
-        assert_eq!(fences, [fence(104), fence(105)]);
+        // A parent's definition includes which tables are interleaved in it.
+        assert_eq!(fences, [format!("fence {range:?} 103 2"), fence(104), fence(105)]);
         // The rows that are left are nobody's.
         b.ok("create table customer (a int, b int, c text, primary key (a, b, c))
               interleave in parent district")
@@ -585,6 +586,7 @@ fn tables_say_where_they_are_placed() {
             "ALTER TABLE\nNOTICE 00000: relation \"u\" does not exist, skipping"
         );
         b.ok("create table c (a int, b int, primary key (a, b)) interleave in parent t").await;
+        assert_eq!(b.tablets.take_calls(), [format!("fence {:?} 102 2", table_range(102))]);
         for (sql, expected) in [
             (
                 "alter table t set (colour = 'red')",

@@ -6,11 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::access::{Access, Grant, Securable};
+use super::guards::words;
 use super::property::{CLUSTER, Property, PropertyKey};
-use super::read_set::{Lookup, ReadSet, hash, hash_key};
+use super::read_set::{Lookup, ReadSet, Search, hash, hash_key};
 use super::schema::temporary_owner;
 use super::snapshot::CatalogSnapshot;
-use super::table::{ColumnInfo, TableInfo};
+use super::table::{TableInfo, relation_oid};
 
 /// What a newer catalog means for a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,7 +21,7 @@ pub enum Validity {
     Valid,
     /// Only roles, owners or privileges differ.
     PrivilegesChanged,
-    /// A listing of the whole catalog differs, but no single definition or name that was looked up.
+    /// A listing of the catalog differs, but no single definition or name that was looked up.
     ListingChanged,
     /// A definition or a name differs.
     Invalid,
@@ -203,16 +204,18 @@ impl<'c> Difference<'c> {
         let log = reads.log();
         let failed: Vec<_> =
             self.changed.iter().filter(|it| log.lookups.contains_key(it)).collect();
-        if !log.searches.iter().all(|(is_same, _)| is_same(self.old, self.new)) {
+        let hold =
+            |all: &[(Search, usize)]| all.iter().all(|(is_same, _)| is_same(self.old, self.new));
+        let is_definition = |it: &&Lookup| !it.is_privilege() && **it != Lookup::Everything;
+        if failed.iter().any(is_definition) || !hold(&log.searches) {
             Validity::Invalid
+        } else if failed.contains(&&Lookup::Everything) || self.is_shared() && !hold(&log.listings)
+        {
+            Validity::ListingChanged
         } else if failed.is_empty() {
             Validity::Valid
-        } else if failed.iter().all(|it| it.is_privilege()) {
-            Validity::PrivilegesChanged
-        } else if failed.iter().all(|it| it.is_privilege() || **it == Lookup::Everything) {
-            Validity::ListingChanged
         } else {
-            Validity::Invalid
+            Validity::PrivilegesChanged
         }
     }
 
@@ -240,7 +243,7 @@ fn names_of(catalog: &CatalogSnapshot, id: u64) -> BTreeSet<Lookup> {
 fn is_private(catalog: &CatalogSnapshot, id: u64) -> Option<bool> {
     let is_temporary = |schema: &str| temporary_owner(schema).is_some();
     if let Some(table) = catalog.relation_by_id(id) {
-        return Some(is_temporary(&table.schema) && has_no_expressions(catalog, table));
+        return Some(is_temporary(&table.schema) && is_self_contained(catalog, table));
     }
     if let Some(sequence) = catalog.sequence_by_id(id) {
         return Some(is_temporary(&sequence.schema));
@@ -255,11 +258,20 @@ fn is_private(catalog: &CatalogSnapshot, id: u64) -> Option<bool> {
     exists.then_some(false)
 }
 
-fn has_no_expressions(catalog: &CatalogSnapshot, table: &TableInfo) -> bool {
+/// Whether a temporary table certainly uses no permanent sequence, type or function.
+fn is_self_contained(catalog: &CatalogSnapshot, table: &TableInfo) -> bool {
     use Property::{Access, Deferrable, DropOnCommit, KeyName};
-    let is_plain = |column: &ColumnInfo| column.default.is_none() || column.is_hidden();
+    let defaults = table.columns.iter().filter_map(|column| column.default.as_deref());
+    let expressions = defaults.chain(table.checks.iter().map(|check| check.expression.as_str()));
+    let used: BTreeSet<String> = expressions.flat_map(words).map(str::to_lowercase).collect();
+    let may_use = |id: u64, name: &str| {
+        used.contains(&relation_oid(id).to_string())
+            || words(name).all(|word| used.contains(&word.to_lowercase()))
+    };
+    let mut sequences = catalog.sequences().iter().filter(|it| it.schema != table.schema);
     let mut properties = catalog.properties_of(table.id).map(|(_, property)| property);
-    table.checks.is_empty()
-        && table.columns.iter().all(is_plain)
-        && properties.all(|it| matches!(it, Access(_) | KeyName(_) | Deferrable(_) | DropOnCommit))
+    properties.all(|it| matches!(it, Access(_) | KeyName(_) | Deferrable(_) | DropOnCommit))
+        && !sequences.any(|it| may_use(it.id, &it.name))
+        && !catalog.types().any(|it| may_use(it.id, &it.name))
+        && !catalog.functions().any(|it| may_use(it.routine.id, &it.routine.name))
 }

@@ -20,7 +20,7 @@ use super::table::TableInfo;
 #[derive(Debug, Default)]
 pub struct Guards(BTreeMap<Lookup, BTreeSet<u64>>);
 
-fn words(text: &str) -> impl Iterator<Item = &str> {
+pub(super) fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| !word.is_empty())
 }
 
@@ -108,6 +108,6 @@ impl Guards {
                 missing.insert(self.of_lookup(*lookup).next()?);
             }
         }
-        log.searches.is_empty().then_some(missing)
+        log.has_only_lookups().then_some(missing)
     }
 }

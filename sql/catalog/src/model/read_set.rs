@@ -93,6 +93,7 @@ pub struct ReadSet(Mutex<Log>);
 pub(crate) struct Log {
     pub(crate) lookups: BTreeMap<Lookup, usize>,
     pub(crate) searches: Vec<(Search, usize)>,
+    pub(crate) listings: Vec<(Search, usize)>,
     /// One set for each [`CatalogSnapshot::capture`] that is running.
     captures: Vec<BTreeSet<Lookup>>,
 }
@@ -109,7 +110,11 @@ impl fmt::Debug for ReadSet {
 
 impl Log {
     fn position(&self) -> usize {
-        self.lookups.len() + self.searches.len()
+        self.lookups.len() + self.searches.len() + self.listings.len()
+    }
+
+    pub(crate) fn has_only_lookups(&self) -> bool {
+        self.position() == self.lookups.len()
     }
 
     fn capture(&mut self, lookup: Lookup) {
@@ -149,7 +154,7 @@ impl ReadSet {
     #[must_use]
     pub fn is_within(&self, lookups: &Lookups) -> bool {
         let log = self.log();
-        log.searches.is_empty() && log.lookups.keys().all(|it| lookups.0.contains(it))
+        log.has_only_lookups() && log.lookups.keys().all(|it| lookups.0.contains(it))
     }
 
     /// Forgets the lookups after a position. No client may have seen anything that depends on them.
@@ -157,6 +162,7 @@ impl ReadSet {
         let mut log = self.log();
         log.lookups.retain(|_, first| *first < position);
         log.searches.retain(|(_, first)| *first < position);
+        log.listings.retain(|(_, first)| *first < position);
         // A panic may have left some behind.
         log.captures.clear();
     }
@@ -211,6 +217,20 @@ impl CatalogSnapshot {
         let found = search(&self.unrecorded());
         if let Some(reads) = &self.recorder.0 {
             reads.add_search(Arc::new(move |old, new| search(old) == search(new)));
+        }
+        found
+    }
+
+    /// A [search](Self::search) whose result goes to the client, in a catalog without uncommitted
+    /// changes. Changes of statistics and of private temporary tables alone do not invalidate it.
+    pub fn listing<T: PartialEq>(&self, list: impl Fn(&Self) -> T + Send + Sync + 'static) -> T {
+        let used = Arc::default();
+        let found = list(&self.recorded_in(&used));
+        if let Some(reads) = self.recorder.0.as_ref().filter(|_| used.position() > 0) {
+            let mut log = reads.log();
+            let position = log.position();
+            log.listings.push((Arc::new(move |old, new| list(old) == list(new)), position));
+            log.capture(Lookup::Everything);
         }
         found
     }

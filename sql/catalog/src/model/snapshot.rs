@@ -450,6 +450,15 @@ impl CatalogSnapshot {
         })
     }
 
+    /// The same foreign keys with the ids of their tables, on whose definitions this does not depend.
+    pub fn keys_to(&self, table: u64) -> impl Iterator<Item = (u64, &ForeignKey)> {
+        self.record(Lookup::object(table));
+        self.links.referring.get(&table).into_iter().flatten().map(|&(position, place)| {
+            let table = &self.tables[position];
+            (table.id, &table.foreign_keys[place])
+        })
+    }
+
     fn table_at(&self, position: usize) -> &Arc<TableInfo> {
         self.record(Lookup::object(self.tables[position].id));
         &self.tables[position]

@@ -70,9 +70,12 @@ impl Marker<'_> {
             let function = self.scope.get_function_meta(&dotted(&call.name));
             stop(function.is_some_and(|it| it.signature().volatility == Volatility::Volatile))
         });
+        // The planner records those of the names that are not WITH queries.
+        let scope =
+            Scope { snapshot: Arc::new(self.scope.snapshot.unrecorded()), ..self.scope.clone() };
         let views = visit_relations(query, |name| {
             let name = TableReference::parse_str(&name.to_string());
-            stop(self.scope.view_named(&name).is_some())
+            stop(scope.view_named(&name).is_some())
         });
         calls.is_break() || views.is_break()
     }

@@ -14,6 +14,7 @@
 pub(crate) mod definition;
 mod functions;
 pub(crate) mod information_schema;
+mod listing;
 mod owners;
 mod provider;
 pub(crate) mod rows;
@@ -67,6 +68,14 @@ impl PgCatalog {
         if let Some(world) = Arc::get_mut(&mut self.world) {
             (world.tablets, world.temporary_schema) = (Some(Arc::clone(tablets)), temporary_schema);
             world.authority = authority;
+        }
+        self
+    }
+
+    /// The same, knowing whether the snapshot is free of uncommitted changes.
+    pub(crate) fn committed(mut self, is_committed: bool) -> Self {
+        if let Some(world) = Arc::get_mut(&mut self.world) {
+            world.is_committed = is_committed;
         }
         self
     }

@@ -3,20 +3,17 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use datafusion::arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::catalog::{SchemaProvider, Session, TableProvider};
 use datafusion::common::Result;
 use datafusion::datasource::TableType;
 use datafusion::datasource::memory::MemorySourceConfig;
-use datafusion::logical_expr::Expr;
+use datafusion::logical_expr::{Expr, TableProviderFilterPushDown};
 use datafusion::physical_plan::ExecutionPlan;
-use meridian_sql_types::error::external;
-use meridian_sql_types::value;
 
 use super::definition::{self, Definition};
+use super::listing::{Listing, equality};
 use super::state::CatalogState;
-use super::{information_schema, rows};
 
 /// A schema of system catalogs.
 #[derive(Debug)]
@@ -59,31 +56,6 @@ struct Relation {
     world: Arc<CatalogState>,
 }
 
-impl Relation {
-    async fn batch(&self) -> Result<RecordBatch> {
-        let definition = self.definition;
-        let make = match definition.schema {
-            "information_schema" => information_schema::of(definition.name),
-            _ => rows::of(definition.name),
-        };
-        let rows = match make {
-            Some(make) => make(&self.world, definition),
-            None if definition.name == rows::labels::RELATION => {
-                rows::labels::rows(&self.world, definition).await.map_err(external)?
-            }
-            None => Vec::new(),
-        };
-        let fields = definition.arrow.fields().iter().enumerate();
-        let arrays: Vec<ArrayRef> = fields
-            .map(|(position, field)| {
-                value::array(field.data_type(), rows.iter().map(|row| &row[position]))
-            })
-            .collect();
-        let options = RecordBatchOptions::new().with_row_count(Some(rows.len()));
-        Ok(RecordBatch::try_new_with_options(Arc::clone(&definition.arrow), arrays, &options)?)
-    }
-}
-
 #[async_trait]
 impl TableProvider for Relation {
     fn schema(&self) -> SchemaRef {
@@ -94,14 +66,26 @@ impl TableProvider for Relation {
         TableType::View
     }
 
+    fn supports_filters_pushdown(
+        &self,
+        filters: &[&Expr],
+    ) -> Result<Vec<TableProviderFilterPushDown>> {
+        let support = |filter: &&Expr| match equality(self.definition, filter) {
+            Some(_) => TableProviderFilterPushDown::Inexact,
+            None => TableProviderFilterPushDown::Unsupported,
+        };
+        Ok(filters.iter().map(support).collect())
+    }
+
     async fn scan(
         &self,
         _: &dyn Session,
         projection: Option<&Vec<usize>>,
-        _: &[Expr],
+        filters: &[Expr],
         _: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let batches = [vec![self.batch().await?]];
-        Ok(MemorySourceConfig::try_new_exec(&batches, self.schema(), projection.cloned())?)
+        let batch = Listing::new(self.definition, filters, projection).read(&self.world).await?;
+        let schema = batch.schema();
+        Ok(MemorySourceConfig::try_new_exec(&[vec![batch]], schema, None)?)
     }
 }

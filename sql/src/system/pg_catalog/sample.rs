@@ -45,7 +45,7 @@ pub(super) fn snapshot() -> Arc<CatalogSnapshot> {
 
 /// The same, and a table that is interleaved in `accounts`.
 pub(super) fn interleaved() -> CatalogState {
-    let mut tables = snapshot().tables.clone();
+    let mut tables = snapshot().tables().to_vec();
     let columns = vec![column("account", PgType::Int8, None), column("n", PgType::Int4, None)];
     let mut entries = TableInfo::clone(&table(103, "public", "entries", columns, vec![0, 1]));
     entries.root = 100;

@@ -139,6 +139,8 @@ pub(crate) struct CatalogState {
     pub(super) temporary_schema: Option<String>,
     /// The current role, unless it is a superuser.
     pub(super) authority: Option<Arc<Authority>>,
+    /// Whether the snapshot is known to be free of uncommitted changes.
+    pub(super) is_committed: bool,
     namespaces: OnceLock<Vec<(u32, String)>>,
     search_path: OnceLock<(Vec<String>, Lookups)>,
 }
@@ -202,6 +204,7 @@ impl CatalogState {
             tablets: None,
             temporary_schema: None,
             authority: None,
+            is_committed: false,
             namespaces,
             search_path,
         }
@@ -406,6 +409,13 @@ impl CatalogState {
             comments.push(("pg_namespace", PUBLIC, 0, "standard public schema"));
         }
         comments
+    }
+
+    /// The comment on a relation that users have created, or on one of its columns.
+    pub(super) fn relation_comment(&self, id: u64, column: usize) -> Option<&str> {
+        let wanted = Some(("pg_class", relation_oid(id), column));
+        let found = self.snapshot.comments_on(id).find(|(on, _)| self.subject(on) == wanted);
+        found.map(|(_, comment)| comment).filter(|comment| !comment.is_empty())
     }
 
     fn subject(&self, on: &Subject) -> Option<(&'static str, u32, usize)> {

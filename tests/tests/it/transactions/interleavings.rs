@@ -112,7 +112,7 @@ async fn run_case(world: World, case: &str, protocol: CommitProtocol) -> Vec<Str
 }
 
 fn run_file(name: &str) {
-    let path = format!("{}/interleavings/{name}.txt", env!("CARGO_MANIFEST_DIR"));
+    let path = meridian_tests::support::workspace().join(format!("tests/interleavings/{name}.txt"));
     let mut report = String::new();
     for case in std::fs::read_to_string(path).unwrap().split("\n\n") {
         let only = case.lines().find_map(|line| line.strip_prefix("only "));

@@ -417,6 +417,12 @@ fn description(
     column: usize,
     catalog: Option<&str>,
 ) -> Value {
+    let table = oid.and_then(|oid| world.snapshot.relation_by_oid(oid));
+    if let Some(table) =
+        table.filter(|it| catalog.map_or(it.index.is_none(), |of| of == "pg_class"))
+    {
+        return world.relation_comment(table.id, column).map(str::to_owned).into();
+    }
     let comments = world.comments();
     let mut found = comments.into_iter().filter(|(of, own, place, _)| {
         Some(*own) == oid && *place == column && catalog.is_none_or(|catalog| catalog == *of)

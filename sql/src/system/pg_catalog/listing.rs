@@ -1,0 +1,107 @@
+//! A scan of a system catalog. The transaction depends only on the rows and columns that the scan
+//! returns, so that a test whether one table exists does not conflict with the creation of another.
+
+use std::sync::Arc;
+
+use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
+use datafusion::arrow::compute::filter_record_batch;
+use datafusion::arrow::compute::kernels::cmp::eq;
+use datafusion::common::{DataFusionError, Result, ScalarValue};
+use datafusion::logical_expr::{BinaryExpr, Expr, Operator};
+use meridian_sql_types::error::external;
+use meridian_sql_types::value;
+
+use super::definition::Definition;
+use super::rows::Row;
+use super::state::{CatalogState, SessionInfo};
+use super::{information_schema, rows};
+
+/// The part of a system catalog that a query needs.
+pub(super) struct Listing {
+    definition: &'static Definition,
+    /// Positions of columns, and the values that they must have.
+    conditions: Vec<(usize, ScalarValue)>,
+    projection: Option<Vec<usize>>,
+}
+
+/// The position of the column and the other operand, if a filter is `column = constant`.
+pub(super) fn equality<'e>(definition: &Definition, filter: &'e Expr) -> Option<(usize, &'e Expr)> {
+    let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) = filter else {
+        return None;
+    };
+    let (position, field) = definition.arrow.column_with_name(&left.try_as_col()?.name)?;
+    let is_constant = matches!(**right, Expr::Literal(..) | Expr::Placeholder(_));
+    (is_constant && !field.data_type().is_nested()).then_some((position, right))
+}
+
+impl Listing {
+    pub(super) fn new(
+        definition: &'static Definition,
+        filters: &[Expr],
+        projection: Option<&Vec<usize>>,
+    ) -> Self {
+        let conditions = filters.iter().filter_map(|filter| {
+            let (position, operand) = equality(definition, filter)?;
+            let value = operand.as_literal()?;
+            let has_same_type = value.data_type() == *definition.arrow.field(position).data_type();
+            has_same_type.then(|| (position, value.clone()))
+        });
+        Self { definition, conditions: conditions.collect(), projection: projection.cloned() }
+    }
+
+    pub(super) async fn read(self, state: &CatalogState) -> Result<RecordBatch> {
+        let definition = self.definition;
+        let make = match definition.schema {
+            "information_schema" => information_schema::of(definition.name),
+            _ => rows::of(definition.name),
+        };
+        let rows = match make {
+            Some(make) if state.is_committed && definition.name != "pg_cursors" => {
+                return self.read_repeatably(state, make);
+            }
+            Some(make) => make(state, definition),
+            None if definition.name == rows::labels::RELATION => {
+                rows::labels::rows(state, definition).await.map_err(external)?
+            }
+            None => Vec::new(),
+        };
+        self.select(&rows)
+    }
+
+    /// Leaves the listing in the read set, which repeats it when the catalog changes.
+    fn read_repeatably(self, state: &CatalogState, make: rows::Rows) -> Result<RecordBatch> {
+        // Cursors refer to the read set, which would then never be freed.
+        let (cursors, numbers) = Default::default();
+        let session =
+            Arc::new(SessionInfo { numbers, cursors, ..SessionInfo::clone(&state.session) });
+        let (views, temporary_schema) = (Arc::clone(&state.views), state.temporary_schema.clone());
+        let batch = state.snapshot.listing(move |snapshot| {
+            let mut state = CatalogState::new(
+                Arc::new(snapshot.clone()),
+                Arc::clone(&session),
+                Arc::clone(&views),
+            );
+            state.temporary_schema.clone_from(&temporary_schema);
+            self.select(&make(&state, self.definition)).map_err(|error| error.to_string())
+        });
+        batch.map_err(DataFusionError::Internal)
+    }
+
+    fn select(&self, rows: &[Row]) -> Result<RecordBatch> {
+        let schema = Arc::clone(&self.definition.arrow);
+        let arrays = schema.fields().iter().enumerate().map(|(position, field)| {
+            value::array(field.data_type(), rows.iter().map(|row| &row[position]))
+        });
+        let (arrays, options) =
+            (arrays.collect(), RecordBatchOptions::new().with_row_count(Some(rows.len())));
+        let mut batch = RecordBatch::try_new_with_options(schema, arrays, &options)?;
+        for (position, value) in &self.conditions {
+            batch =
+                filter_record_batch(&batch, &eq(batch.column(*position), &value.to_scalar()?)?)?;
+        }
+        match &self.projection {
+            Some(columns) => Ok(batch.project(columns)?),
+            None => Ok(batch),
+        }
+    }
+}
