@@ -15,11 +15,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::join_all;
 use meridian_storage::NodeId;
 use meridian_truetime::{Timestamp, TrueTime, TtInterval};
+use meridian_truetime_macros::async_impl;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{decode, encode};
@@ -179,7 +179,7 @@ impl ClockMonitor {
     }
 }
 
-#[async_trait]
+#[async_impl]
 impl Service for ClockMonitor {
     async fn call(&self, _: NodeId, _: Bytes) -> Result<Bytes, ServiceError> {
         let TtInterval { earliest, latest } = self.clock.now();

@@ -19,7 +19,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::join_all;
 use meridian_replication::net::{Service, ServiceError, Transport};
@@ -27,6 +26,7 @@ use meridian_replication::raft::RaftSummary;
 use meridian_replication::{Failure, Position};
 use meridian_storage::{Disk, Health, NodeId, Storage, StorageError, TabletId};
 use meridian_truetime::{Env, EnvironmentExt, Moment};
+use meridian_truetime_macros::async_impl;
 use serde::{Deserialize, Serialize};
 
 use crate::api::{TxnError, decode, encode};
@@ -304,7 +304,7 @@ async fn assigned(node: &Node, other: NodeId) -> Option<BTreeSet<TabletId>> {
     Some(groups.map(|group| group.id).collect())
 }
 
-#[async_trait]
+#[async_impl]
 impl Service for RebuildService {
     async fn call(&self, from: NodeId, request: Bytes) -> Result<Bytes, ServiceError> {
         let report = self.report(from, decode(&request).map_err(ServiceError::new)?).await;

@@ -12,12 +12,12 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::{Either, select};
 use meridian_storage::{NodeId, TabletId};
 use meridian_truetime::failpoints::Leader;
 use meridian_truetime::{Env, EnvironmentExt, Timestamp, TrueTime, wait_until_after};
+use meridian_truetime_macros::async_impl;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
@@ -615,7 +615,7 @@ struct Follower {
 #[derive(Debug)]
 pub(crate) struct HeartbeatService(pub(crate) Arc<Heartbeats>);
 
-#[async_trait]
+#[async_impl]
 impl Service for HeartbeatService {
     async fn call(&self, from: NodeId, request: Bytes) -> Result<Bytes, ServiceError> {
         let Beat { epoch, until } = decode(&request).map_err(ServiceError::new)?;

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::ready;
 use futures::stream::{poll_fn, unfold};
 use futures::{Stream, StreamExt, TryStreamExt};
 use meridian_storage::{NodeId, TabletId};
 use meridian_truetime::{Env, EnvironmentExt};
+use meridian_truetime_macros::async_impl;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult, TransferLeaderResponse,
@@ -58,7 +58,7 @@ impl RaftService {
     }
 }
 
-#[async_trait]
+#[async_impl]
 impl Service for RaftService {
     async fn call(&self, from: NodeId, request: Bytes) -> Result<Bytes, ServiceError> {
         let (group, call): (TabletId, Call) = decode(&request).map_err(malformed)?;

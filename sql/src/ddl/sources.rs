@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use async_trait::async_trait;
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
@@ -19,6 +18,7 @@ use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::{CatalogSnapshot, ColumnInfo, SourceColumn, ViewInfo, ViewSource};
 use meridian_sql_parser::inspect::names_of_with;
 use meridian_sql_types::SqlError;
+use meridian_truetime_macros::async_impl;
 
 use crate::error_mapping::sql_error;
 use crate::plan::{Relations, Scope};
@@ -32,7 +32,7 @@ struct Named {
     constraints: Option<Constraints>,
 }
 
-#[async_trait]
+#[async_impl]
 impl TableProvider for Named {
     fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use datafusion::arrow::array::{BooleanArray, RecordBatch};
 use datafusion::arrow::compute::filter_record_batch;
 use datafusion::arrow::datatypes::SchemaRef;
@@ -31,6 +30,7 @@ use datafusion::physical_plan::{
 use futures::{TryStreamExt, stream};
 use meridian_sql_types::error::external;
 use meridian_sql_types::order::{holds_jsonb, keys};
+use meridian_truetime_macros::async_impl;
 
 use super::memory::size_of_rows;
 use super::single_partition;
@@ -42,7 +42,7 @@ pub(crate) struct WorkTable {
     pub(crate) schema: SchemaRef,
 }
 
-#[async_trait]
+#[async_impl]
 impl TableProvider for WorkTable {
     fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)

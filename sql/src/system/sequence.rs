@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use datafusion::arrow::array::{ArrayRef, BooleanArray, Int64Array, RecordBatch};
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use datafusion::catalog::{Session, TableProvider};
@@ -14,6 +13,7 @@ use datafusion::physical_plan::ExecutionPlan;
 use meridian_sql_catalog::SequenceInfo;
 use meridian_sql_types::PgType;
 use meridian_sql_types::error::external;
+use meridian_truetime_macros::async_impl;
 
 use crate::tablets::Tablets;
 use crate::tablets::sequences::Sequences;
@@ -40,7 +40,7 @@ struct Relation {
     tablets: Arc<dyn Tablets>,
 }
 
-#[async_trait]
+#[async_impl]
 impl TableProvider for Relation {
     fn schema(&self) -> SchemaRef {
         Arc::new(Schema::new(COLUMNS.map(|(name, pg_type)| pg_type.field(name, false)).to_vec()))

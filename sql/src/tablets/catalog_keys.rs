@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use meridian_sql_catalog::DEFAULT_DATABASE;
 use meridian_sql_catalog::store::database::stored_key;
 use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::Timestamp;
+use meridian_truetime_macros::async_impl;
 use meridian_txn::{
     Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, CommitPath, CommitReport, Mode,
     OwnWrites, Row, Savepoint, TxnError, Visits, Wait,
@@ -27,7 +27,7 @@ struct InDatabase {
     database: u64,
 }
 
-#[async_trait]
+#[async_impl]
 impl Transaction for InDatabase {
     async fn get(
         &self,

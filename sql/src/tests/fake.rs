@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::execution::TaskContext;
 use futures::future::BoxFuture;
@@ -15,6 +14,7 @@ use meridian_replication::net::{Incoming, NetError, Outgoing, ServiceName};
 use meridian_sql_types::{Notice, SqlError};
 use meridian_storage::{KeyRange, KeyType, NodeId, Order, TabletId};
 use meridian_truetime::{CostModel, Env, Timestamp, TtInterval, World};
+use meridian_truetime_macros::async_impl;
 use meridian_txn::{
     Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, CommitProtocol, CommitReport,
     DirectoryRow, Generation, Mode, Mutation, Placement, PlacementChange, ReadAt, ReadSet, Readers,
@@ -309,7 +309,7 @@ impl FakeTransaction {
     }
 }
 
-#[async_trait]
+#[async_impl]
 impl Transaction for FakeTransaction {
     fn age(&self) -> Age {
         self.age
@@ -495,7 +495,7 @@ impl FakeTablets {
     }
 }
 
-#[async_trait]
+#[async_impl]
 impl Tablets for FakeTablets {
     fn env(&self) -> &Env {
         &self.env
@@ -681,7 +681,7 @@ pub(crate) struct FakeCluster {
     pub(crate) calls: Mutex<Vec<String>>,
 }
 
-#[async_trait]
+#[async_impl]
 impl ClusterView for FakeCluster {
     async fn nodes(&self) -> Result<Vec<NodeRow>, SqlError> {
         Ok(vec![NodeRow {

@@ -8,8 +8,9 @@ use meridian_tests::support::workspace;
 
 /// Each crate's folder, and the folders of the crates that it may use. A folder includes the crates
 /// inside it.
-const ALLOWED: [(&str, &[&str]); 15] = [
+const ALLOWED: [(&str, &[&str]); 16] = [
     ("truetime", &[]),
+    ("truetime/macros", &[]),
     ("storage", &["truetime"]),
     ("replication", &["truetime", "storage"]),
     // Its tests use the lab's checkers.

@@ -11,8 +11,8 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use meridian_truetime::{EnvironmentExt, Moment, Timestamp};
+use meridian_truetime_macros::async_impl;
 
 use super::engine::CalvinEngine;
 use super::node::Calvin;
@@ -60,7 +60,7 @@ impl Node {
     }
 }
 
-#[async_trait]
+#[async_impl]
 impl CatalogVersions for CalvinEngine {
     fn catalog_version_at(&self, at: Timestamp) -> Option<CatalogVersion> {
         let visible = self.0.visible();

@@ -12,12 +12,12 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use meridian_replication::net::{Incoming, Outgoing, Service, ServiceError, ServiceName};
 use meridian_replication::{Intake, rows_in_chunks};
 use meridian_storage::{KeyRange, NodeId, WriteBatch};
 use meridian_truetime::{EnvironmentExt, Timestamp};
+use meridian_truetime_macros::async_impl;
 use serde::{Deserialize, Serialize};
 
 use super::node::{CLEARED, Calvin};
@@ -63,7 +63,7 @@ impl CalvinService {
     }
 }
 
-#[async_trait]
+#[async_impl]
 impl Service for CalvinService {
     async fn call(&self, _: NodeId, question: Bytes) -> Result<Bytes, ServiceError> {
         self.calvin()?.answer(&question).await.map(Bytes::from).map_err(ServiceError::new)

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use meridian_replication::TabletDescriptor;
 use meridian_storage::{DataSnapshot, KeyRange, NodeId, TabletId};
 use meridian_truetime::Timestamp;
+use meridian_truetime_macros::async_impl;
 
 use super::node::Calvin;
 use super::requests::Request;
@@ -45,7 +45,7 @@ pub(crate) async fn start(
 
 impl Engine for CalvinEngine {}
 
-#[async_trait]
+#[async_impl]
 impl Reads for CalvinEngine {
     fn route(&self, tablet: TabletId) -> Route {
         match self.0.descriptor(tablet) {
@@ -123,7 +123,7 @@ impl Reads for CalvinEngine {
     }
 }
 
-#[async_trait]
+#[async_impl]
 impl Commits for CalvinEngine {
     fn snapshot(&self) -> Option<Timestamp> {
         Some(self.0.visible())
@@ -178,7 +178,7 @@ impl Commits for CalvinEngine {
     }
 }
 
-#[async_trait]
+#[async_impl]
 impl Maintenance for CalvinEngine {
     async fn claim_leadership(&self, _: &Node) {
         self.0.claim_leadership().await;

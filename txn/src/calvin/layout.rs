@@ -3,10 +3,10 @@
 //! A tablet is only a row of the tablet map here, and its id decides its partition. So each change is a
 //! transaction on that map.
 
-use async_trait::async_trait;
 use meridian_replication::{Placement, PlacementChange, TabletDescriptor};
 use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_truetime::{Moment, Timestamp};
+use meridian_truetime_macros::async_impl;
 
 use super::engine::CalvinEngine;
 use super::node::Calvin;
@@ -19,7 +19,7 @@ use crate::tablets::map::{
 };
 use crate::tablets::split::divide;
 
-#[async_trait]
+#[async_impl]
 impl Layout for CalvinEngine {
     fn locate(&self, descriptor: &mut TabletDescriptor) {
         // Partitions decide, whatever placement was asked for.

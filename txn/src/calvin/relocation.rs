@@ -7,11 +7,11 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures::future::join_all;
 use meridian_replication::{Generation, Placement, Replica, TabletDescriptor};
 use meridian_storage::NodeId;
 use meridian_truetime::{EnvironmentExt, Timestamp};
+use meridian_truetime_macros::async_impl;
 
 use super::checkpoint::is_complete;
 use super::engine::CalvinEngine;
@@ -33,7 +33,7 @@ const NEARLY: u64 = 200;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-#[async_trait]
+#[async_impl]
 impl Relocation for CalvinEngine {
     fn membership_changed(&self, membership: &Membership, members: &[Member]) {
         self.0.partitions.set_members(membership, members);

@@ -6,13 +6,13 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_replication::Uncertainty;
 use meridian_replication::net::{Service, ServiceError};
 use meridian_storage::{NodeId, TabletId};
 use meridian_truetime::Work;
+use meridian_truetime_macros::async_impl;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -69,7 +69,7 @@ pub(crate) fn register<R: Rpc>(node: &Arc<Node>) {
 #[derive(Debug)]
 struct RpcService<R>(Weak<Node>, PhantomData<R>);
 
-#[async_trait]
+#[async_impl]
 impl<R: Rpc> Service for RpcService<R> {
     async fn call(&self, _: NodeId, request: Bytes) -> Result<Bytes, ServiceError> {
         let Some(node) = self.0.upgrade() else {

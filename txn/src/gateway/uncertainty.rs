@@ -4,13 +4,13 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use meridian_replication::Uncertainty;
 use meridian_replication::net::{Service, ServiceError};
 use meridian_replication::uncertainty::Announcement;
 use meridian_storage::NodeId;
 use meridian_truetime::{EnvironmentExt, Moment};
+use meridian_truetime_macros::async_impl;
 
 use super::Node;
 use crate::api::{decode, encode};
@@ -66,7 +66,7 @@ fn broadcast(node: &Node, announcement: Announcement) {
 #[derive(Debug)]
 struct UncertaintyService(Arc<Uncertainty>);
 
-#[async_trait]
+#[async_impl]
 impl Service for UncertaintyService {
     async fn call(&self, from: NodeId, request: Bytes) -> Result<Bytes, ServiceError> {
         self.0.hear(from, decode(&request).map_err(ServiceError::new)?);

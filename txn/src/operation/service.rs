@@ -4,10 +4,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use meridian_replication::net::{Service, ServiceError, ServiceName, Transport};
 use meridian_storage::NodeId;
+use meridian_truetime_macros::async_impl;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -103,7 +103,7 @@ impl MembershipService {
     }
 }
 
-#[async_trait]
+#[async_impl]
 impl Service for MembershipService {
     async fn call(&self, from: NodeId, request: Bytes) -> Result<Bytes, ServiceError> {
         let node = self.node.upgrade().ok_or_else(|| ServiceError::new("the node has stopped"))?;

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures::future::join_all;
 use meridian_replication::{ReplicaStatus, TabletDescriptor};
 use meridian_storage::{DataSnapshot, KeyRange, NodeId, TabletId};
 use meridian_truetime::{EnvironmentExt, Timestamp};
+use meridian_truetime_macros::async_impl;
 
 use super::reconfiguration::reconfigure;
 use super::requests::Request;
@@ -29,7 +29,7 @@ const MOST_LOCKS: usize = 10_000;
 
 impl Engine for Spanner {}
 
-#[async_trait]
+#[async_impl]
 impl Reads for Spanner {
     fn route(&self, _: TabletId) -> Route {
         Route::Leader
@@ -129,7 +129,7 @@ impl Reads for Spanner {
     }
 }
 
-#[async_trait]
+#[async_impl]
 impl Commits for Spanner {
     fn snapshot(&self) -> Option<Timestamp> {
         None
@@ -200,7 +200,7 @@ impl Commits for Spanner {
     }
 }
 
-#[async_trait]
+#[async_impl]
 impl Maintenance for Spanner {
     async fn claim_leadership(&self, node: &Node) {
         for tablet in node.open_tablets() {

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use async_trait::async_trait;
 use meridian_replication::{PlacementChange, TabletDescriptor};
 use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_truetime::{Moment, Timestamp};
+use meridian_truetime_macros::async_impl;
 
 use super::Spanner;
 use super::command::{Absorb, Content, Versions};
@@ -26,7 +26,7 @@ use crate::tablets::placement::Target;
 /// How large a part of a tablet is that is staged in another's log.
 const PART: usize = 256 << 10;
 
-#[async_trait]
+#[async_impl]
 impl Layout for Spanner {
     fn plans_tablets(&self) -> bool {
         true

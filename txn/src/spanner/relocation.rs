@@ -1,9 +1,9 @@
 //! Moves of tablets that the controller asks for, and the handover of a node that stops.
 
-use async_trait::async_trait;
 use futures::future::join_all;
 use meridian_storage::NodeId;
 use meridian_truetime::{EnvironmentExt, Timestamp};
+use meridian_truetime_macros::async_impl;
 
 use super::Spanner;
 use super::reconfiguration::is_near;
@@ -21,7 +21,7 @@ use crate::tablets::placement::Target;
 /// How many tablets a stopping node hands over at once.
 const AT_ONCE: usize = 128;
 
-#[async_trait]
+#[async_impl]
 impl Relocation for Spanner {
     fn led_groups(&self, node: &Node) -> Vec<Group> {
         let states = led_tablets(node).filter_map(|tablet| tablet.machine().state());

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures::future::{Either, select};
 use meridian_lab::benchmarks::{Terminal, Terminals};
 use meridian_lab::{Client, ClientError, Database, Reply, commit};
@@ -12,6 +11,7 @@ use meridian_server_node::cluster::Cluster;
 use meridian_sql::SessionParameters;
 use meridian_truetime::env::Work;
 use meridian_truetime::{Env, EnvironmentExt};
+use meridian_truetime_macros::async_impl;
 use tokio::sync::{mpsc, oneshot};
 
 use super::copied;
@@ -76,14 +76,14 @@ impl InProcessSession {
     }
 }
 
-#[async_trait]
+#[async_impl]
 impl Client for InProcessSession {
     async fn execute(&mut self, sql: &str) -> Result<Reply, ClientError> {
         self.ask(Ask::Text(sql.to_owned())).await
     }
 }
 
-#[async_trait]
+#[async_impl]
 impl Terminal for InProcessSession {
     async fn run(&mut self, sql: &str, values: &[String]) -> Result<Reply, ClientError> {
         self.ask(Ask::Prepared(sql.to_owned(), values.to_vec())).await
@@ -143,7 +143,7 @@ pub struct RegionalTerminals {
 }
 
 /// In all regions in turn.
-#[async_trait]
+#[async_impl]
 impl Database for RegionalTerminals {
     async fn connect(&self) -> Result<Box<dyn Client>, ClientError> {
         let numbers = self.cluster.numbers();
@@ -158,7 +158,7 @@ impl Database for RegionalTerminals {
     }
 }
 
-#[async_trait]
+#[async_impl]
 impl Terminals for RegionalTerminals {
     async fn open(&self, region: usize) -> Result<Box<dyn Terminal>, ClientError> {
         let nodes = self.cluster.numbers().into_iter();

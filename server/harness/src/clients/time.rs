@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use meridian_lab::Environment;
 use meridian_truetime::{Env, EnvironmentExt, Moment};
+use meridian_truetime_macros::async_impl;
 
 /// A node's time and chance, for a workload.
 #[derive(Clone, Debug)]
 pub struct NodeTime(pub Env);
 
-#[async_trait]
+#[async_impl]
 impl Environment for NodeTime {
     fn now(&self) -> Duration {
         self.0.moment().since(Moment::START)
@@ -35,7 +35,7 @@ pub struct ClientTime {
     pub largest_epsilon: Duration,
 }
 
-#[async_trait]
+#[async_impl]
 impl Environment for ClientTime {
     fn now(&self) -> Duration {
         self.time.now()

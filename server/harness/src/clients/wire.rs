@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use futures::{SinkExt, TryStreamExt};
 use meridian_lab::benchmarks::{Terminal, Terminals};
@@ -12,6 +11,7 @@ use meridian_lab::{Client, ClientError, Database, Reply};
 use meridian_sql::PgType;
 use meridian_sql::types::{SessionFormat, binary, text};
 use meridian_truetime::Env;
+use meridian_truetime_macros::async_impl;
 use postgres_types::{Format, FromSql, IsNull, ToSql, Type};
 use tokio_postgres::{Config, Row, SimpleQueryMessage, Statement};
 
@@ -108,7 +108,7 @@ impl WireDatabase {
     }
 }
 
-#[async_trait]
+#[async_impl]
 impl Database for WireDatabase {
     async fn connect(&self) -> Result<Box<dyn Client>, ClientError> {
         Ok(Box::new(self.session(self.next.fetch_add(1, Ordering::Relaxed)).await?))
@@ -116,14 +116,14 @@ impl Database for WireDatabase {
 }
 
 /// The servers stand for regions.
-#[async_trait]
+#[async_impl]
 impl Terminals for WireDatabase {
     async fn open(&self, region: usize) -> Result<Box<dyn Terminal>, ClientError> {
         Ok(Box::new(self.session(region).await?))
     }
 }
 
-#[async_trait]
+#[async_impl]
 impl Terminal for WireClient {
     async fn run(&mut self, sql: &str, values: &[String]) -> Result<Reply, ClientError> {
         let run = async {
@@ -159,7 +159,7 @@ impl Terminal for WireClient {
     }
 }
 
-#[async_trait]
+#[async_impl]
 impl Client for WireClient {
     async fn execute(&mut self, sql: &str) -> Result<Reply, ClientError> {
         let messages =

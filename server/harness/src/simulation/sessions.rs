@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use meridian_lab::{Client, ClientError, Database, Reply};
 use meridian_server_node::cluster::Cluster;
 use meridian_truetime::{Env, EnvironmentExt};
+use meridian_truetime_macros::async_impl;
 
 use super::event_log::EventLog;
 use crate::clients::in_process::InProcessSession;
@@ -76,14 +76,14 @@ impl RandomGateway {
     }
 }
 
-#[async_trait]
+#[async_impl]
 impl Database for RandomGateway {
     async fn connect(&self) -> Result<Box<dyn Client>, ClientError> {
         Ok(Box::new(self.open()?))
     }
 }
 
-#[async_trait]
+#[async_impl]
 impl Client for Connection {
     async fn execute(&mut self, sql: &str) -> Result<Reply, ClientError> {
         if self.pauses && self.env.random().is_multiple_of(6) {

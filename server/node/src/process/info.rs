@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use meridian_replication::net::{GrpcTransport, Service, ServiceError, ServiceName, Transport};
 use meridian_storage::NodeId;
 use meridian_truetime::{Timestamp, TrueTime};
+use meridian_truetime_macros::async_impl;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -104,7 +104,7 @@ impl NodeService {
     }
 }
 
-#[async_trait]
+#[async_impl]
 impl Service for NodeService {
     async fn call(&self, _from: NodeId, request: Bytes) -> Result<Bytes, ServiceError> {
         let answer = match postcard::from_bytes(&request).map_err(ServiceError::new)? {

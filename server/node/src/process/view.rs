@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use meridian_replication::clock_monitor::ClockMonitor;
 use meridian_replication::net::GrpcTransport;
 use meridian_sql::cluster_view::{
@@ -13,6 +12,7 @@ use meridian_sql::cluster_view::{
 use meridian_sql::{SqlError, SqlState};
 use meridian_storage::{NodeId, TabletId};
 use meridian_truetime::{EnvironmentExt, TtInterval};
+use meridian_truetime_macros::async_impl;
 use meridian_txn::{Node, NodeState, TabletStatus};
 
 use super::config::StartConfig;
@@ -87,7 +87,7 @@ fn millis(duration: Duration) -> f64 {
 }
 
 /// A function that only a cluster in one process has.
-#[async_trait]
+#[async_impl]
 impl ClusterView for View {
     async fn nodes(&self) -> Result<Vec<NodeRow>, SqlError> {
         let (here, answers) = (self.node()?, self.about().await);

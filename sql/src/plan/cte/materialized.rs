@@ -11,7 +11,6 @@ use std::hash::{Hash, Hasher};
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use async_trait::async_trait;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::catalog::Session;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
@@ -35,6 +34,7 @@ use futures::future::{BoxFuture, FutureExt};
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_sql_parser::walk::{WalkMut, visit_expressions, visit_relations};
 use meridian_sql_parser::{fold, parse_query};
+use meridian_truetime_macros::async_impl;
 
 use super::recursive;
 use crate::exec::memory::size_of_rows;
@@ -272,7 +272,7 @@ impl UserDefinedLogicalNodeCore for Shared {
 #[derive(Default)]
 pub(crate) struct SharedPlanner(Mutex<Vec<(Identity, Arc<Buffer>)>>);
 
-#[async_trait]
+#[async_impl]
 impl ExtensionPlanner for SharedPlanner {
     async fn plan_extension(
         &self,

@@ -5,7 +5,6 @@ mod locks;
 
 use std::sync::{Arc, LazyLock};
 
-use async_trait::async_trait;
 use datafusion::arrow::array::{
     ArrayRef, BooleanArray, Float64Array, Int64Array, StringArray, TimestampMicrosecondArray,
 };
@@ -24,6 +23,7 @@ use meridian_sql_types::error::external;
 use meridian_sql_types::{PgType, SqlError, normalize_json};
 use meridian_storage::NodeId;
 use meridian_truetime::Timestamp;
+use meridian_truetime_macros::async_impl;
 use meridian_txn::Placement;
 
 use super::pg_catalog::SystemView;
@@ -155,7 +155,7 @@ struct ViewTable {
     cluster: Arc<dyn ClusterView>,
 }
 
-#[async_trait]
+#[async_impl]
 impl TableProvider for ViewTable {
     fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::catalog::{SchemaProvider, Session, TableProvider};
 use datafusion::common::Result;
@@ -10,6 +9,7 @@ use datafusion::datasource::TableType;
 use datafusion::datasource::memory::MemorySourceConfig;
 use datafusion::logical_expr::{Expr, TableProviderFilterPushDown};
 use datafusion::physical_plan::ExecutionPlan;
+use meridian_truetime_macros::async_impl;
 
 use super::definition::{self, Definition};
 use super::listing::{Listing, equality};
@@ -32,7 +32,7 @@ impl Schema {
     }
 }
 
-#[async_trait]
+#[async_impl]
 impl SchemaProvider for Schema {
     fn table_names(&self) -> Vec<String> {
         let relations = definition::relations(self.name).into_iter().flatten();
@@ -56,7 +56,7 @@ struct Relation {
     world: Arc<CatalogState>,
 }
 
-#[async_trait]
+#[async_impl]
 impl TableProvider for Relation {
     fn schema(&self) -> SchemaRef {
         Arc::clone(&self.definition.arrow)

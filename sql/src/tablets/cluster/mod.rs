@@ -19,7 +19,6 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::execution::TaskContext;
@@ -30,6 +29,7 @@ use meridian_replication::net::{Incoming, NetError, Outgoing, Service, ServiceEr
 use meridian_sql_types::SqlError;
 use meridian_storage::{DataSnapshot, Direction, KeyRange, KeyType, NodeId, Order, TabletId};
 use meridian_truetime::{Env, Moment, Timestamp, TtInterval};
+use meridian_truetime_macros::async_impl;
 use meridian_txn::{
     Age, CatalogVersion, CommitProtocol, Hold, LeasedRead, Node, PlacementChange, ReadAt,
     ReadRanges, Readers, ReplicaCheck, Row, ScanRequest, ScanResult, TabletDescriptor, TabletRead,
@@ -404,7 +404,7 @@ impl ClusterTablets {
     }
 }
 
-#[async_trait]
+#[async_impl]
 impl Tablets for ClusterTablets {
     fn env(&self) -> &Env {
         self.node.env()

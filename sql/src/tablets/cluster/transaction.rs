@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use futures::future::BoxFuture;
 use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::Timestamp;
+use meridian_truetime_macros::async_impl;
 use meridian_txn::{
     Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, CommitPath, CommitReport, Mode,
     OwnWrites, Row, Savepoint, TxnError, Visits, Wait,
@@ -75,7 +75,7 @@ impl ClusterTransaction {
     }
 }
 
-#[async_trait]
+#[async_impl]
 impl Transaction for ClusterTransaction {
     fn age(&self) -> Age {
         self.inner.age()

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use meridian_storage::NodeId;
 use meridian_truetime::{EnvironmentExt, Moment, Timestamp};
+use meridian_truetime_macros::async_impl;
 use tokio::sync::watch;
 
 use super::HolderId;
@@ -115,7 +115,7 @@ impl LeaseHolder {
     }
 }
 
-#[async_trait]
+#[async_impl]
 impl CatalogVersions for Spanner {
     fn catalog_version_at(&self, at: Timestamp) -> Option<CatalogVersion> {
         self.catalog.update(|lease| lease.version_at(at))

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use meridian_replication::Generation;
 use meridian_replication::net::{Service, ServiceError};
 use meridian_storage::{NodeId, TabletId};
 use meridian_truetime::{EnvironmentExt, Timestamp};
+use meridian_truetime_macros::async_impl;
 
 use super::{Closed, Closing, INTERVAL, Receiver, Sender};
 use crate::api::{decode, encode};
@@ -135,7 +135,7 @@ impl Node {
 #[derive(Debug)]
 pub(crate) struct ClosedService(pub(crate) Weak<Node>);
 
-#[async_trait]
+#[async_impl]
 impl Service for ClosedService {
     async fn call(&self, from: NodeId, request: Bytes) -> Result<Bytes, ServiceError> {
         let Some(node) = self.0.upgrade() else {

@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use meridian_replication::net::LinkView;
 use meridian_sql::cluster_view::{
     ClockChange, ClockRow, ClusterView, Effect, LinkChange, LinkRow, LockRow, NodeRow, Place,
@@ -18,6 +17,7 @@ use meridian_sql::cluster_view::{
 use meridian_sql::{SqlError, SqlState};
 use meridian_storage::{NodeId, TabletId};
 use meridian_truetime::clock::ClockReading;
+use meridian_truetime_macros::async_impl;
 use meridian_txn::{NodeState, TabletStatus};
 
 use super::{Cluster, ClusterError};
@@ -181,7 +181,7 @@ fn link_row(link: &LinkView, back: Duration) -> LinkRow {
     }
 }
 
-#[async_trait]
+#[async_impl]
 impl ClusterView for View {
     async fn nodes(&self) -> Result<Vec<NodeRow>, SqlError> {
         let cluster = self.cluster()?;
