@@ -138,6 +138,7 @@ pub(super) fn with_stack(test: impl FnOnce() + Send + 'static) {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn the_deepest_statements_neither_crash_nor_take_for_ever() {
     with_stack(|| {
         with_bench(|mut b| async move {

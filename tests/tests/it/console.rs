@@ -255,6 +255,7 @@ async fn the_workloads_commit_and_only_plain_two_phase_commit_reverses_pairs() {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn the_page_and_the_workload_leave_a_node_that_is_cut_off() {
     let (_server, http) = demo(&[]).await;
     control(&http, json!({ "action": "start_workload", "workload": "updates" })).await;

@@ -173,6 +173,7 @@ async fn links_and_clocks_are_what_psql_sets_them_to() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: .ci/full runs it"]
 async fn the_others_go_on_without_a_paused_leader_and_it_catches_up() {
     let server = Server::local().await;
     let (first, second) = (server.connect(1).await, server.connect(2).await);

@@ -101,11 +101,13 @@ async fn serves(cluster: &Processes, through: u16) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: .ci/full runs it"]
 async fn transfers_survive_kill_9_of_each_process_in_turn() {
     kill_in_turn("commit_wait").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: .ci/full runs it"]
 async fn sequenced_transfers_survive_kill_9_of_each_process_in_turn() {
     kill_in_turn("calvin").await;
 }

@@ -126,6 +126,7 @@ async fn clocks_are_set_apart_in_real_time_too() {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn clocks_beyond_their_bound_are_caught() {
     let home = tempfile::tempdir().expect("a folder");
     let text = r#"
@@ -224,6 +225,7 @@ async fn mistakes_are_told_before_anything_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: .ci/full runs it"]
 async fn tpcc_runs_on_a_server_and_its_conditions_can_be_violated() {
     tpcc_on(&["--epsilon", "0ms"]).await;
 }
@@ -278,6 +280,7 @@ fn seconds(folder: &Path) -> Vec<Vec<u64>> {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn participants_cost_little_and_replicas_nothing() {
     let home = tempfile::tempdir().expect("a folder");
     let changes = [("participants", "[1, 20]"), ("duration", "\"300ms\"")];
@@ -368,6 +371,7 @@ async fn two_phase_commit_blocks_without_replicas() {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn a_row_that_everybody_wants_is_had_by_one_at_a_time() {
     let home = tempfile::tempdir().expect("a folder");
     let changes = [("hot", "[100, 1]"), ("duration", "\"4s\""), ("protocol", "\"two_phase\"")];
@@ -384,6 +388,7 @@ async fn a_row_that_everybody_wants_is_had_by_one_at_a_time() {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn every_workload_runs_and_keeps_its_promises() {
     let home = tempfile::tempdir().expect("a folder");
     let loads: [(&str, &[&str]); 6] = [
@@ -494,6 +499,7 @@ async fn a_transaction_is_traced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: .ci/full runs it"]
 async fn other_benchmarks_run_on_a_server_and_their_tables_can_be_spoilt() {
     let server = Server::start(&["--topology", "local", "--epsilon", "0ms"]).await;
     let url = format!("postgres://tester@127.0.0.1:{}/meridian", server.port);

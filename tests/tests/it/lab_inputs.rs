@@ -108,6 +108,7 @@ async fn region_names_are_quoted_in_sql() {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn shipped_experiments_run_in_any_folder() {
     let home = tempfile::tempdir().expect("a folder");
     let list = succeeds(home.path(), &["lab", "list"]).await;

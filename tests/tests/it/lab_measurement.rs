@@ -43,6 +43,7 @@ fn total<'r>(rows: &'r [Row], transaction: &str) -> impl Iterator<Item = &'r Row
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn scripts_run_at_a_rate_with_intervals_and_the_same_bytes_twice() {
     let home = tempfile::tempdir().unwrap();
     let options =
@@ -118,6 +119,7 @@ async fn jitter_loss_and_bandwidth_slow_commits_down_and_fail_none() {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn the_order_of_regions_does_not_matter_and_calvin_honours_replicas() {
     let home = tempfile::tempdir().unwrap();
     let text = r#"
@@ -152,6 +154,7 @@ from = "madrid"
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn a_new_order_at_home_takes_one_round_of_replication_in_every_region() {
     let home = tempfile::tempdir().unwrap();
     let text = r#"

@@ -226,6 +226,7 @@ fn an_added_node_takes_load_but_manual_placement_wins() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_rolling_restart_fails_no_transaction_on_other_nodes() {
     for protocol in PROTOCOLS {
         Setup { nodes: 4, ..Setup::of(protocol) }.run(async |it| {

@@ -145,6 +145,7 @@ async fn status_shows_it(cluster: &Processes) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: .ci/full runs it"]
 async fn five_processes_go_on_without_any_two() {
     let mut cluster = Processes::start(5).await;
     let mut rows = Rows::default();

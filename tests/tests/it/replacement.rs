@@ -140,6 +140,7 @@ async fn members(client: &Client) -> Vec<i64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; .ci/full replacement runs it"]
 async fn a_node_joins_and_others_leave_for_good() {
     let mut cluster = Processes::start(3).await;
     let transfers = Transfers::prepare(&cluster).await;

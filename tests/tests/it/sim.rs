@@ -24,6 +24,7 @@ async fn a_seed_is_the_same_run_each_time() {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn promises_are_kept_whatever_happens() {
     let (code, out, err) = run_to_end(&["sim", "--count", "3", "--jobs", "1"]).await;
     assert_eq!(code, Some(0), "{out}{err}");
@@ -45,6 +46,7 @@ async fn savepoints_and_schema_changes_are_serializable() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: .ci/full runs it"]
 async fn a_cluster_in_real_time_keeps_its_promises_too() {
     let server = Server::start(&["--topology", "local", "--epsilon", "5ms"]).await;
     let nodes: Vec<_> = (1..=3).map(|node| format!("127.0.0.1:{}", server.port_of(node))).collect();

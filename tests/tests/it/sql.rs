@@ -108,6 +108,7 @@ async fn statements_answer_as_in_postgresql() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: .ci/full runs it"]
 async fn statements_answer_the_same_under_calvin() {
     let options = ["--topology", "local", "--protocol", "calvin", "--epoch", "5ms"];
     run_scripts(&Server::start(&options).await).await;

@@ -120,6 +120,7 @@ fn a_node_that_was_away_executes_what_it_has_missed() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_node_that_was_away_for_long_or_has_lost_its_disk_begins_with_a_copy() {
     let (retention, log_keep) = (Duration::from_secs(20), Some(50));
     // Three vote; the fourth has a copy only.
@@ -290,6 +291,7 @@ fn partitions_agree_on_each_transaction() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_partition_that_was_away_asks_how_others_have_voted() {
     let (retention, log_keep) = (Duration::from_secs(20), Some(50));
     run_setup(Setup { log_keep, retention, ..halves() }, |cluster| async move {

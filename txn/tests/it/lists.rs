@@ -178,6 +178,7 @@ fn transactions_without_sql_have_an_order() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn sequenced_transactions_have_an_order() {
     seeds::run("lists::sequenced_transactions_have_an_order", 0..2, |seed| {
         let epoch =

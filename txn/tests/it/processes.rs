@@ -147,6 +147,7 @@ impl Drop for Process {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn three_processes_serve_and_survive_the_death_of_each() {
     let folder = tempfile::tempdir().expect("a folder");
     let place = |id: u64| folder.path().join(format!("node{id}"));
