@@ -177,7 +177,7 @@ pub(crate) enum Request {
     Catalog(CatalogRequest),
 }
 
-/// A request about [catalog leases](super::catalog). All but `Ping` go to the system tablet's leader.
+/// A request about [catalog leases](super::catalog). The first three go to the system tablet's leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum CatalogRequest {
     /// Return the version, and grant a lease if possible.
@@ -188,6 +188,8 @@ pub(crate) enum CatalogRequest {
     Lock { lock: TxnLock, writes: Vec<KeyRange>, wounds: bool },
     /// To a holder: answer, and with `revokes` give the lease up.
     Ping { holder: HolderId, revokes: bool },
+    /// To a holder: let a transaction commit above a timestamp, if its lookups still hold.
+    Extend { txn: TxnId, above: Timestamp },
 }
 
 /// A part of what a transaction may write in a tablet, sent ahead (`crate::spanner::commit::staging`).

@@ -98,6 +98,9 @@ impl Node {
             (CatalogRequest::Ping { holder, revokes }, _) => {
                 answer(self.spanner().catalog.answer(self, holder, revokes).await)
             }
+            (CatalogRequest::Extend { txn, above }, _) => {
+                answer(self.spanner().catalog.extend(txn, above).await)
+            }
             (_, Err(error)) => answer(Err::<(), _>(error)),
             (CatalogRequest::Renew { holder, waits }, Ok(tablet)) => {
                 answer(tablet.renew_catalog_lease(holder, waits).await)
@@ -225,7 +228,7 @@ impl Node {
         let coordinator = tablet.clone();
         self.env().spawn(async move {
             node.env().work(Work::Write(commit.part.mutations.len() as u64)).await;
-            let _ = done.send(coordinator.coordinate(commit, tell).await);
+            let _ = done.send(coordinator.coordinate(&node, commit, tell).await);
             drop(admitted);
         });
         let node = self.this()?;

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use meridian_storage::TabletId;
 use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
 
-use super::catalog::Pin;
+use super::catalog::{Pin, Window};
 use super::commit::coordinator::REMEMBERED;
 use super::commit::{Anchor, Commit, Fate, Part, Prepare, carried};
 use super::requests::Request;
@@ -126,7 +126,9 @@ impl Transaction {
             self.state().path = CommitPath::OneTablet;
             return self.commit_in_one(part, latest, pin).await;
         }
-        let committed = within(pin, latest, |latest| self.commit_in_many(parts, latest)).await?;
+        let committed = self
+            .commit_in_windows(pin, |window| self.commit_in_many(parts, latest, window))
+            .await?;
         if large {
             self.written(sent, committed.at).await;
         }
@@ -237,6 +239,7 @@ impl Transaction {
         &self,
         mut parts: BTreeMap<TabletId, Part>,
         latest: Timestamp,
+        window: Option<Window>,
     ) -> Result<Committed, TxnError> {
         let node = &self.node;
         node.env().reach(failpoints::COMMITS).await;
@@ -285,6 +288,7 @@ impl Transaction {
             protocol: self.protocol,
             after,
             latest,
+            window,
             expires,
         };
         self.state().asked = Some(coordinator);

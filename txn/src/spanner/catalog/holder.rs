@@ -1,15 +1,18 @@
 //! Drives a gateway's [`Lease`]: renews it, lends it to commits, and gives it up.
 
+use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use meridian_storage::NodeId;
 use meridian_truetime::{EnvironmentExt, Moment, Timestamp};
 use meridian_truetime_macros::async_impl;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 use super::HolderId;
+use super::extension::Extension;
 use super::lease::{Lease, Ticket};
-use crate::api::{CatalogVersion, Committed, TxnError};
+use crate::api::{CatalogVersion, Committed, TxnError, TxnId};
 use crate::gateway::Node;
 use crate::gateway::engine::CatalogVersions;
 use crate::gateway::rpc::Effect;
@@ -25,6 +28,8 @@ pub(crate) struct LeaseHolder {
     id: HolderId,
     /// Notifies when a commit ends.
     lease: watch::Sender<Lease>,
+    /// The two-phase commits that can ask for a later window.
+    pub(super) commits: Mutex<BTreeMap<TxnId, mpsc::UnboundedSender<Extension>>>,
 }
 
 /// A commit that relies on the lease. If it is dropped without an outcome, the lease cannot be
@@ -41,6 +46,10 @@ impl Pin<'_> {
         self.ticket.until
     }
 
+    pub(super) fn shorten(&mut self, until: Timestamp) {
+        self.holder.lease.send_modify(|lease| lease.shorten(&mut self.ticket, until));
+    }
+
     pub(crate) fn end(self, outcome: &Result<Committed, TxnError>) {
         if !matches!(outcome, Err(TxnError::Unknown { .. })) {
             let at = outcome.as_ref().ok().map(|committed| committed.at);
@@ -51,7 +60,11 @@ impl Pin<'_> {
 
 impl LeaseHolder {
     pub(crate) fn new(node: NodeId, started: Timestamp) -> Self {
-        Self { id: HolderId { node, started }, lease: watch::Sender::default() }
+        Self {
+            id: HolderId { node, started },
+            lease: watch::Sender::default(),
+            commits: Mutex::default(),
+        }
     }
 
     fn update<T>(&self, update: impl FnOnce(&mut Lease) -> Option<T>) -> Option<T> {

@@ -62,6 +62,12 @@ impl Lease {
         Some(Ticket { number: self.commits, until })
     }
 
+    /// Lowers the limit of a commit that has not been sent yet.
+    pub(super) fn shorten(&mut self, ticket: &mut Ticket, until: Timestamp) {
+        ticket.until = ticket.until.min(until);
+        self.in_flight.entry(ticket.number).and_modify(|limit| *limit = ticket.until);
+    }
+
     /// Records the outcome of a commit: its timestamp, or `None` for an abort.
     pub(super) fn end_commit(&mut self, ticket: Ticket, at: Option<Timestamp>) {
         self.in_flight.remove(&ticket.number);

@@ -25,9 +25,10 @@
 //! # Caveats
 //!
 //! * A change waits up to [`TERM`] after a gateway has died or the system tablet has a new leader.
-//! * A two-phase commit that waits for locks until its lease has ended is aborted.
+//! * A commit that waits for locks delays a change by a few round trips and 200 ms ([`extension`]).
 
 mod commit;
+mod extension;
 pub(super) mod grants;
 mod holder;
 mod lease;
@@ -40,6 +41,7 @@ use meridian_storage::NodeId;
 use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
+pub(super) use extension::Window;
 pub(super) use holder::{LeaseHolder, Pin};
 
 /// How far ahead a lease ends.

@@ -51,6 +51,7 @@ use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use self::staging::Ahead;
+use super::catalog::Window;
 use crate::api::{CommitProtocol, Hold, Mode, Mutation, Stamp, TxnError, TxnId};
 
 /// A transaction's part in one tablet.
@@ -106,6 +107,8 @@ pub(crate) struct Commit {
     pub(crate) after: Timestamp,
     /// And at or below this.
     pub(crate) latest: Timestamp,
+    /// And in this window or a later one, if the commit relies on the catalog lease.
+    pub(crate) window: Option<Window>,
     /// Nothing is decided later.
     pub(crate) expires: Timestamp,
 }

@@ -1,18 +1,21 @@
-//! Grants and revokes [catalog leases](crate::spanner::catalog), at the leader of the system tablet.
+//! Grants and revokes [catalog leases](crate::spanner::catalog), at the leader of the system tablet,
+//! and keeps a coordinator's timestamps within them.
 
 use std::time::Duration;
 
 use futures::future::join_all;
 use meridian_storage::KeyRange;
 use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
+use tokio::sync::MutexGuard;
 
 use super::leader::Tablet;
 use super::leadership::{Leadership, guard};
 use crate::api::{CatalogVersion, Grant, Hold, Mode, ReadAt, TabletRead, TxnError, TxnId, TxnLock};
 use crate::gateway::Node;
 use crate::gateway::rpc::Effect;
-use crate::spanner::catalog::HolderId;
 use crate::spanner::catalog::grants::{Granted, Grants, Reply, Step};
+use crate::spanner::catalog::{HolderId, Window};
+use crate::spanner::commit::participant::Writes;
 use crate::spanner::requests::{CatalogRequest, Request};
 
 /// A holder is silent if it has not answered in this time plus two round trips.
@@ -23,6 +26,8 @@ const RENEWAL_WAIT: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(2);
 /// The pause between messages to silent holders.
 const PING: Duration = Duration::from_millis(50);
+/// How many windows a coordinator tries before it aborts.
+const WINDOWS: u32 = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct CatalogLeases {
@@ -38,6 +43,29 @@ fn version_row() -> KeyRange {
 fn version_in(read: &TabletRead) -> Result<CatalogVersion, TxnError> {
     let row = read.snapshot.get(&CatalogVersion::key(), read.at)?;
     Ok(row.map(|row| CatalogVersion(row.ts)).unwrap_or_default())
+}
+
+impl Leadership {
+    /// Assigns a commit timestamp within the transaction's window, or within a later one from its
+    /// gateway. Also returns the lock that keeps the log in timestamp order.
+    pub(super) async fn assign_within(
+        &self,
+        node: &Node,
+        (mut lowest, mut window): (Timestamp, Option<Window>),
+        txn: TxnId,
+        writes: impl Fn() -> Writes,
+    ) -> Result<(Timestamp, MutexGuard<'_, ()>), TxnError> {
+        for _ in 0..WINDOWS {
+            let in_order = self.log_order.lock().await;
+            let at = self.assign(lowest, txn, writes());
+            let Some(missed) = window.filter(|it| at > it.until) else { return Ok((at, in_order)) };
+            self.release(at);
+            drop(in_order);
+            let later = Box::pin(missed.extend(node, txn, at)).await?;
+            (lowest, window) = (lowest.max(later.after.next()), Some(later));
+        }
+        Err(TxnError::Conflict)
+    }
 }
 
 impl Tablet {

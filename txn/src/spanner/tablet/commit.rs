@@ -19,6 +19,7 @@ use crate::api::{
     Committed, Hold, Lock, Mode, Mutation, Phases, Stamp, TabletRead, TxnError, TxnId, TxnLock,
 };
 use crate::failpoints;
+use crate::gateway::Node;
 use crate::spanner::command::Command;
 use crate::spanner::commit::carried::Carried;
 use crate::spanner::commit::coordinator::Effect;
@@ -425,6 +426,7 @@ impl Tablet {
     /// participants are to be told, but for an unknown outcome: they will ask.
     pub(crate) async fn coordinate(
         &self,
+        node: &Node,
         commit: Commit,
         decided: oneshot::Sender<Decision>,
     ) -> Result<Committed, TxnError> {
@@ -453,7 +455,7 @@ impl Tablet {
         let comes = guard(&leadership.coordinator).say(txn);
         leadership.say(comes);
         let mut tell = Some(decided);
-        let mut outcome = self.decide(&leadership, commit, asked, verdict, &mut tell).await;
+        let mut outcome = self.decide(node, &leadership, commit, asked, verdict, &mut tell).await;
         if let Ok(committed) = &mut outcome {
             committed.phases.replicate += now.since(began);
         }
@@ -472,6 +474,7 @@ impl Tablet {
 
     async fn decide(
         &self,
+        node: &Node,
         leadership: &Leadership,
         commit: Commit,
         asked: TtInterval,
@@ -485,9 +488,9 @@ impl Tablet {
             let now = inner.env.moment();
             now.since(std::mem::replace(&mut last, now))
         };
-        let Commit { part, anchor, mut participants, protocol, after, latest, expires } = commit;
+        let Commit { part, anchor, mut participants, protocol, after, latest, window, expires } =
+            commit;
         let Part { txn, held, schema, mutations, ahead, alters, .. } = part;
-        let writes = Writes::of(&mutations, ahead.as_ref(), alters);
         let hold = {
             let (shared, wait) = (Vec::new(), Patience::Wait);
             let locks = self.lock_all(leadership, txn, held, shared, &mutations, wait);
@@ -513,10 +516,13 @@ impl Tablet {
         let carried = guard(&leadership.coordinator).take_carried(txn.id);
         let carried_for: Vec<TabletId> = carried.iter().map(|it| it.tablet).collect();
         let (at, memory, submitted) = {
-            let _in_order = leadership.log_order.lock().await;
             let lowest =
                 timestamp_policy::lowest(protocol, asked).max(after.next()).max(agreed.min);
-            let at = leadership.assign(lowest, txn.id, writes);
+            let writes = || Writes::of(&mutations, ahead.as_ref(), alters);
+            let (at, _in_order) = leadership
+                .assign_within(node, (lowest, window), txn.id, writes)
+                .await
+                .map_err(refusal)?;
             let late = at >= agreed.until || at > latest || inner.clock.now().latest > expires;
             if late || self.take(leadership, at).await.is_err() {
                 inner.env.note(failpoints::LATE);
