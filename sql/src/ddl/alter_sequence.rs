@@ -78,15 +78,13 @@ async fn change(
     clauses: &SequenceClauses,
 ) -> Result<(), SqlError> {
     let position = if clauses.restarts {
-        Some((clauses.restart_with.as_deref().map_or(Ok(new.start), sequence::number)?, false))
+        Some(clauses.restart_with.as_deref().map_or(Ok(new.start), sequence::number)?)
     } else if clauses.options.is_empty() && old.pg_type == new.pg_type {
         None
     } else {
-        // Setting the position gives back the values that were reserved under the old options.
-        let now = context.resources().sequences.position(&**context.tablets(), old).await?;
-        Some((now.last, now.taken))
+        Some(context.resources().sequences.position(&**context.tablets(), old).await?.last)
     };
-    if let Some((value, _)) = position.filter(|(value, _)| !(new.min..=new.max).contains(value)) {
+    if let Some(value) = position.filter(|value| !(new.min..=new.max).contains(value)) {
         let message = match value < new.min {
             true => format!("RESTART value ({value}) cannot be less than MINVALUE ({})", new.min),
             false => {
@@ -96,23 +94,37 @@ async fn change(
         return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
     }
     sequence::replace(context, &*transaction(context)?, old, new)?;
-    if let Some((value, taken)) = position {
-        restart(context, old, value, taken).await?;
+    match position {
+        Some(value) if clauses.restarts => restart(context, old, value).await,
+        Some(_) => {
+            let how = (context.settings().protocol(), context.lock_wait());
+            let sequence = (old, context.catalog().sequence_generation(old.id));
+            context
+                .resources()
+                .sequences
+                .release_block(&**context.tablets(), how, sequence)
+                .await?;
+            void_blocks(context, old)
+        }
+        None => Ok(()),
     }
-    Ok(())
 }
 
-/// Sets the position of a sequence. From the commit on, no gateway uses values that it reserved before.
+/// From the commit on, no gateway uses values that it reserved before.
+fn void_blocks(context: &mut StatementContext, sequence: &SequenceInfo) -> Result<(), SqlError> {
+    // It is random, so that a change that was rolled back does not share it with a later one.
+    let generation = Property::sequence_generation(context.tablets().env().random());
+    properties::set(context, &*transaction(context)?, Subject::relation(sequence.id), generation)
+}
+
+/// Makes a value the next one of a sequence.
 pub(super) async fn restart(
     context: &mut StatementContext,
     sequence: &SequenceInfo,
     value: i64,
-    taken: bool,
 ) -> Result<(), SqlError> {
-    // It is random, so that a restart that was rolled back does not share it with a later one.
-    let generation = Property::sequence_generation(context.tablets().env().random());
-    properties::set(context, &*transaction(context)?, Subject::relation(sequence.id), generation)?;
-    first_row(context, &format!("SELECT setval('{}', {value}, {taken})", sequence.oid()))
+    void_blocks(context, sequence)?;
+    first_row(context, &format!("SELECT setval('{}', {value}, false)", sequence.oid()))
         .await
         .map(drop)
 }

@@ -35,7 +35,7 @@ pub(super) async fn truncate(
         for table in &tables {
             let owned: Vec<_> = context.catalog().owned_sequences(table.id).cloned().collect();
             for sequence in owned {
-                restart(context, &sequence, sequence.start, false).await?;
+                restart(context, &sequence, sequence.start).await?;
             }
         }
     }

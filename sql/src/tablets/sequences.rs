@@ -49,6 +49,16 @@ struct Block {
     generation: u64,
 }
 
+impl Block {
+    /// The last value that was handed out, if no block was reserved after this one.
+    fn last_used(&self, sequence: &SequenceInfo, stored: Position) -> Option<i64> {
+        let used = self.next.checked_sub(self.increment)?;
+        let end = i64::try_from(self.left).ok()?.checked_mul(self.increment)?.checked_add(used)?;
+        (stored.taken && end == stored.last && (sequence.min..=sequence.max).contains(&used))
+            .then_some(used)
+    }
+}
+
 impl Sequences {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Block>> {
         self.blocks.lock().unwrap_or_else(PoisonError::into_inner)
@@ -64,14 +74,26 @@ impl Sequences {
             return Ok(Position { last: sequence.start, taken: false });
         };
         let stored = position(&row.key, &row.value)?;
-        let used = self.lock().get(&sequence.id).and_then(|block| {
-            let used = block.next.checked_sub(block.increment)?;
-            let end =
-                i64::try_from(block.left).ok()?.checked_mul(block.increment)?.checked_add(used)?;
-            (stored.taken && end == stored.last && (sequence.min..=sequence.max).contains(&used))
-                .then_some(used)
-        });
+        let used =
+            self.lock().get(&sequence.id).and_then(|block| block.last_used(sequence, stored));
         Ok(Position { last: used.unwrap_or(stored.last), ..stored })
+    }
+
+    /// Gives up this engine's block, and returns its unused values if no later block exists.
+    pub(crate) async fn release_block(
+        &self,
+        tablets: &dyn Tablets,
+        how: (CommitProtocol, Wait),
+        (sequence, generation): (&SequenceInfo, u64),
+    ) -> Result<(), SqlError> {
+        let mut block = self.lock().remove(&sequence.id).filter(|it| it.generation == generation);
+        change(tablets, how, sequence.id, |stored| {
+            let stored = stored.unwrap_or(Position { last: sequence.start, taken: false });
+            // Only the first attempt returns values: after an unknown outcome, they may be in use again.
+            let used = block.take().and_then(|block| block.last_used(sequence, stored));
+            Ok(Position { last: used.unwrap_or(stored.last), ..stored })
+        })
+        .await
     }
 
     /// So many numbers, or as many as are there.
