@@ -347,7 +347,7 @@ impl StatementContext {
         let postgres =
             PgCatalog::new(Arc::clone(snapshot), meridian::views(), Arc::new(self.info()))
                 .in_cluster(self.tablets(), self.temporary_schema.clone(), authority.clone())
-                .committed(self.catalog_changes().is_empty());
+                .with_changes(self.catalog_changes());
         let mut state = self.resources.base.clone();
         for function in postgres.functions() {
             register(&mut state, function);

@@ -16,7 +16,7 @@ use crate::exec::memory;
 use crate::exec::recursion::RecursionExec;
 use crate::exec::scan::operator::{Batches, Part, Scan, Visits, read};
 use crate::exec::scan::provider::locate;
-use crate::exec::scan::{Modes, Reads, ScanContext, ScanExec, Under};
+use crate::exec::scan::{Modes, Reads, Reserves, ScanContext, ScanExec, Under};
 
 impl StatementContext {
     /// How the scans of a query read: in a transaction, or at a timestamp.
@@ -57,7 +57,12 @@ impl StatementContext {
     pub(crate) fn statement(&self, reads: Reads) -> Arc<ScanContext> {
         let readers = Arc::clone(self.resources.tablets.readers());
         let (high_water, fences) = (self.high_water.clone(), self.view.fences.clone());
-        Arc::new(ScanContext::new(reads, high_water, readers, fences, self.reserves_tables))
+        // A migration often fills a column that it has added.
+        let altered =
+            self.catalog_changes().new_versions().filter_map(|(id, _, fenced)| fenced.map(|_| id));
+        let reserves =
+            if self.reserves_tables { Reserves::All } else { Reserves::Only(altered.collect()) };
+        Arc::new(ScanContext::new(reads, high_water, readers, fences, reserves))
     }
 
     /// Some columns of a table's rows in a range, of the first ones if there is a limit.

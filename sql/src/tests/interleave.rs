@@ -339,6 +339,7 @@ fn parents_and_children_are_created_and_dropped_in_order() {
         assert_eq!(b.ok("select * from customer").await, "[a|b|c]");
         assert_eq!(b.ok("select count(*) from district").await, "[count]\n4");
         b.ok("delete from district where d_w_id = 3").await;
+        assert_eq!(b.tablets.take_calls(), [format!("fence {range:?} 103 3")]);
         assert_eq!(
             b.run("drop table if exists nothing, warehouse cascade").await,
             "DROP TABLE\n\

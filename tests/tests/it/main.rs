@@ -27,6 +27,7 @@ mod membership;
 mod metrics;
 mod migration;
 mod nodes;
+mod online_changes;
 mod parameters;
 mod procedures;
 mod processes;

@@ -221,8 +221,8 @@ impl CatalogSnapshot {
         found
     }
 
-    /// A [search](Self::search) whose result goes to the client, in a catalog without uncommitted
-    /// changes. Changes of statistics and of private temporary tables alone do not invalidate it.
+    /// A [search](Self::search) whose result goes to the client. Changes of statistics and of private
+    /// temporary tables alone do not invalidate it.
     pub fn listing<T: PartialEq>(&self, list: impl Fn(&Self) -> T + Send + Sync + 'static) -> T {
         let used = Arc::default();
         let found = list(&self.recorded_in(&used));

@@ -150,8 +150,23 @@ pub(crate) struct ScanContext {
     /// Keeps what is there at its timestamp, as soon as that is known.
     reading: OnceLock<Reading>,
     fences: PassedFences,
-    /// Whether each table is [reserved](Transaction::reserve) before it is scanned.
-    pub(super) reserves: bool,
+    pub(super) reserves: Reserves,
+}
+
+/// The tables that are [reserved](Transaction::reserve) before they are scanned.
+#[derive(Debug)]
+pub(crate) enum Reserves {
+    All,
+    Only(Vec<u64>),
+}
+
+impl Reserves {
+    pub(super) fn contains(&self, table: u64) -> bool {
+        match self {
+            Self::All => true,
+            Self::Only(tables) => tables.contains(&table),
+        }
+    }
 }
 
 impl ScanContext {
@@ -160,7 +175,7 @@ impl ScanContext {
         high_water: HighWater,
         readers: Arc<Readers>,
         fences: PassedFences,
-        reserves: bool,
+        reserves: Reserves,
     ) -> Self {
         let reading = reads.at().map(|at| readers.read_at(at).into()).unwrap_or_default();
         Self { reads, high_water, readers, reading, fences, reserves }

@@ -13,7 +13,9 @@ mod read_your_writes;
 
 pub(crate) use access_path::{ReadsAsOf, Ways};
 pub(crate) use aggregate_pushdown::DividedAggregates;
-pub(crate) use context::{HighWater, Keys, Modes, PassedFences, Reads, ScanContext, Under};
+pub(crate) use context::{
+    HighWater, Keys, Modes, PassedFences, Reads, Reserves, ScanContext, Under,
+};
 pub(crate) use index_order::FirstByIndex;
 pub(crate) use operator::ScanExec;
 pub(crate) use provider::{TabletTable, tablet_provider};

@@ -346,7 +346,9 @@ impl Opening {
     /// `lost` counts the readers that failed before sending anything.
     fn open(self, part: Part, mut reads: Reads, lost: u32) -> BoxFuture<'static, Result<Batches>> {
         let opened = async move {
-            if let (Reads::Under(under), true) = (&reads, self.statement.reserves) {
+            if let Reads::Under(under) = &reads
+                && self.statement.reserves.contains(self.scan.table.id)
+            {
                 let reserved = under.txn.reserve(&whole_table(&self.scan.table)).await;
                 reserved.map_err(|error| external(ReadError::Txn(error)))?;
             }

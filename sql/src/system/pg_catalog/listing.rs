@@ -56,7 +56,7 @@ impl Listing {
             _ => rows::of(definition.name),
         };
         let rows = match make {
-            Some(make) if state.is_committed && definition.name != "pg_cursors" => {
+            Some(make) if definition.name != "pg_cursors" => {
                 return self.read_repeatably(state, make);
             }
             Some(make) => make(state, definition),
@@ -75,12 +75,13 @@ impl Listing {
         let session =
             Arc::new(SessionInfo { numbers, cursors, ..SessionInfo::clone(&state.session) });
         let (views, temporary_schema) = (Arc::clone(&state.views), state.temporary_schema.clone());
+        let (version, changes) = (state.snapshot.version, Arc::clone(&state.changes));
         let batch = state.snapshot.listing(move |snapshot| {
-            let mut state = CatalogState::new(
-                Arc::new(snapshot.clone()),
-                Arc::clone(&session),
-                Arc::clone(&views),
-            );
+            let mut snapshot = Arc::new(snapshot.clone());
+            if snapshot.version != version {
+                snapshot = changes.over(&snapshot, || version);
+            }
+            let mut state = CatalogState::new(snapshot, Arc::clone(&session), Arc::clone(&views));
             state.temporary_schema.clone_from(&temporary_schema);
             self.select(&make(&state, self.definition)).map_err(|error| error.to_string())
         });

@@ -36,7 +36,7 @@ use std::sync::Arc;
 
 use datafusion::catalog::SchemaProvider;
 use datafusion::logical_expr::ScalarUDF;
-use meridian_sql_catalog::{Authority, CatalogSnapshot};
+use meridian_sql_catalog::{Authority, CatalogChanges, CatalogSnapshot};
 
 use self::state::CatalogState;
 use crate::tablets::Tablets;
@@ -72,10 +72,10 @@ impl PgCatalog {
         self
     }
 
-    /// The same, knowing whether the snapshot is free of uncommitted changes.
-    pub(crate) fn committed(mut self, is_committed: bool) -> Self {
+    /// The same, for a snapshot that includes these uncommitted changes.
+    pub(crate) fn with_changes(mut self, changes: &CatalogChanges) -> Self {
         if let Some(world) = Arc::get_mut(&mut self.world) {
-            world.is_committed = is_committed;
+            world.changes = Arc::new(changes.clone());
         }
         self
     }

@@ -7,8 +7,8 @@ use std::sync::{Arc, OnceLock};
 
 use meridian_sql_catalog::updatable::Updatable;
 use meridian_sql_catalog::{
-    Authority, CatalogSnapshot, ForeignKey, IndexInfo, Lookups, PUBLIC_ID, SequenceInfo, Subject,
-    TEMPORARY, TableInfo, ViewInfo, relation_oid,
+    Authority, CatalogChanges, CatalogSnapshot, ForeignKey, IndexInfo, Lookups, PUBLIC_ID,
+    SequenceInfo, Subject, TEMPORARY, TableInfo, ViewInfo, relation_oid,
 };
 use meridian_sql_parser::quote_identifier;
 use meridian_sql_parser::search_path::{schemas_of, with_system};
@@ -139,8 +139,8 @@ pub(crate) struct CatalogState {
     pub(super) temporary_schema: Option<String>,
     /// The current role, unless it is a superuser.
     pub(super) authority: Option<Arc<Authority>>,
-    /// Whether the snapshot is known to be free of uncommitted changes.
-    pub(super) is_committed: bool,
+    /// The uncommitted changes that the snapshot includes.
+    pub(super) changes: Arc<CatalogChanges>,
     namespaces: OnceLock<Vec<(u32, String)>>,
     search_path: OnceLock<(Vec<String>, Lookups)>,
 }
@@ -204,7 +204,7 @@ impl CatalogState {
             tablets: None,
             temporary_schema: None,
             authority: None,
-            is_committed: false,
+            changes: Arc::default(),
             namespaces,
             search_path,
         }
