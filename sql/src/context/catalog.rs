@@ -142,6 +142,9 @@ impl StatementContext {
         if !self.in_block() {
             self.reset_catalog();
         } else if self.block_reads().is_none() {
+            if mutants::is("lookups-forgotten") {
+                self.view.reads.truncate(0);
+            }
             self.advance_between_statements(cache.latest())?;
         }
         let mut state = self.view.state();

@@ -21,7 +21,7 @@ use meridian_sql_types::{Notice, PgType, SqlError, SqlState};
 
 use super::columns::{check_defaults, column, own_sequence};
 use super::comment::Found;
-use super::dependents::{Dependents, Thing, indexes_with};
+use super::dependents::{Dependents, Thing, indexes_with, sequences_of};
 use super::foreign_keys::NewReference;
 use super::{
     altered, change_table, check_name, choose_name, column_type, constraints, drop, lock_rows,
@@ -342,8 +342,8 @@ pub(super) async fn drop_column(
     let indexes: Vec<_> = indexes_with(&snapshot, table, column.id).cloned().collect();
     lock_rows(context, &*txn, indexes.iter().map(AsRef::as_ref)).await?;
     drop::take_away(context, &*txn, &snapshot, &indexes).await?;
-    let owned = snapshot.sequence_of(table.id, column.id).map(|(sequence, _)| Arc::clone(sequence));
-    sequence::take_away(context, &*txn, &owned.into_iter().collect::<Vec<_>>())?;
+    let owned: Vec<_> = sequences_of(&snapshot, table.id, column.id).cloned().collect();
+    sequence::take_away(context, &*txn, &owned)?;
     let table = current(context, table.id)?;
     let position = self::position(&table, name)?;
     let mut changed = TableInfo::clone(&table);

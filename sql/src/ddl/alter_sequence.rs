@@ -5,6 +5,8 @@
 //! * RESTART acts like `setval`: at once, even if the transaction rolls back.
 //! * Until the commit, other gateways go on with the values that they have reserved.
 
+use std::sync::Arc;
+
 use datafusion::sql::sqlparser::ast::{Expr, Ident, ObjectName, SequenceOptions, Value};
 use meridian_sql_catalog::{OwnedBy, Property, SequenceInfo, Subject, TableInfo};
 use meridian_sql_parser::statement::object::{IdentityChange, SequenceClauses};
@@ -12,6 +14,7 @@ use meridian_sql_types::{Notice, PgType, SqlError, SqlState};
 
 use super::alter::{first_row, position};
 use super::comment::Found;
+use super::dependents::{Dependents, Thing};
 use super::sequence::{self, NewSequence};
 use super::{change_table, choose_name, new_id, properties, reference, transaction};
 use crate::context::StatementContext;
@@ -188,6 +191,14 @@ pub(super) async fn identity(
             change(context, old, own, clauses).await?;
         }
         (IdentityChange::Drop(_), Some((old, _))) => {
+            let gone = vec![
+                Thing::Sequence(Arc::clone(old)),
+                Thing::Default(Arc::clone(&table), column.id),
+            ];
+            let dependents = Dependents::of(&context.scope(), gone);
+            if !dependents.is_empty() {
+                return Err(dependents.refuse());
+            }
             new.columns[at].default = None;
             sequence::take_away(context, &*txn, std::slice::from_ref(old))?;
         }

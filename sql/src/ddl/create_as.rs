@@ -8,7 +8,7 @@ use meridian_sql_types::{ColumnDescription, Notice, SqlError, SqlState};
 
 use super::create::create_table;
 use super::schema::creation_schema;
-use super::{temporary, transaction};
+use super::{rename, temporary, transaction};
 use crate::admin::cluster_call;
 use crate::context::StatementContext;
 use crate::dml;
@@ -29,7 +29,15 @@ pub(super) async fn create_table_as(
         context.notice(Notice::new(SqlState::DUPLICATE_TABLE, message));
         return done("CREATE TABLE AS".to_owned());
     }
-    let table = format!("{}.{}", quote_identifier(&schema), quote_identifier(&name));
+    // The query may read a relation that the new table will hide, so the table gets its name last.
+    let hides = *with_data
+        && context.scope().schema_with(None, &name).is_some()
+        && !context.catalog().is_taken(&schema, &name);
+    let first_name = match hides {
+        true => format!("meridian_new_{:x}", context.tablets().env().random()),
+        false => name.clone(),
+    };
+    let table = format!("{}.{}", quote_identifier(&schema), quote_identifier(&first_name));
     let columns = columns(context, new, query)?;
     let create = parse_one(&format!("CREATE TABLE {table} ({})", columns.join(", ")))?;
     let Some(ast::Statement::CreateTable(create)) = create.ast().map(AsRef::as_ref) else {
@@ -44,7 +52,11 @@ pub(super) async fn create_table_as(
     if !with_data {
         return done("CREATE TABLE AS".to_owned());
     }
-    done(format!("SELECT {}", dml::fill(context, &create.name, query).await?))
+    let count = dml::fill(context, &create.name, query).await?;
+    if let Some(filled) = context.catalog().table(&schema, &first_name).filter(|_| hides) {
+        rename::table(context, filled, name).await?;
+    }
+    done(format!("SELECT {count}"))
 }
 
 /// The columns as a statement defines them.

@@ -142,7 +142,11 @@ impl Thing {
                     .generated(table.id)
                     .filter(|(_, text)| mentions_column(text, table, *id));
                 let generated = generated.map(|(id, _)| Self::Column(Arc::clone(table), id));
+                let own_default = Self::Default(Arc::clone(table), *id).id();
+                let defaults =
+                    sequences_of(snapshot, table.id, *id).flat_map(|own| defaults_with(scope, own));
                 keys.map(|(key, _)| key)
+                    .chain(defaults.filter(|default| default.id() != own_default))
                     .chain(views(table.id, Some(*id)))
                     .chain(generated)
                     .collect()
@@ -174,6 +178,17 @@ pub(super) fn in_schema(snapshot: &CatalogSnapshot, name: &str) -> Vec<Thing> {
         snapshot.procedures().values().filter(|_| name == PUBLIC).cloned().map(Thing::Procedure),
     );
     all
+}
+
+/// The sequences that a column owns.
+pub(super) fn sequences_of(
+    snapshot: &CatalogSnapshot,
+    table: u64,
+    column: u32,
+) -> impl Iterator<Item = &Arc<SequenceInfo>> {
+    snapshot
+        .owned_sequences(table)
+        .filter(move |it| it.owner.is_some_and(|(_, owner, _)| owner == column))
 }
 
 /// The indexes of a table that have that column.

@@ -58,6 +58,17 @@ impl NewReference<'_> {
     ) -> Result<Option<Arc<TableInfo>>, SqlError> {
         let name = reference(&self.key.foreign_table)?;
         let same_schema = name.schema().is_none_or(|schema| schema == own.schema);
+        // A new table is not in the catalog yet, but hides those later in the search path.
+        let has_name =
+            |schema: &&String| **schema == own.schema || scope.snapshot.is_taken(schema, &own.name);
+        let is_new = scope.snapshot.table(&own.schema, &own.name).is_none();
+        if is_new
+            && name.schema().is_none()
+            && name.table() == own.name
+            && scope.search_path.iter().find(has_name) == Some(&own.schema)
+        {
+            return Ok(None);
+        }
         if let Some(parent) = scope.table_named(&name) {
             if parent.is_system() {
                 let message = format!("referenced relation \"{}\" is not a table", parent.name);

@@ -83,7 +83,6 @@ use futures::future::BoxFuture;
 use meridian_sql_catalog::{TableInfo, Verifier, store};
 use meridian_sql_parser::statement::definition::Definition;
 use meridian_sql_types::{Notice, SqlError, SqlState};
-use meridian_truetime::mutants;
 use meridian_txn::{Mode, new_table, table_range};
 
 use self::locks::{lock_expected, lock_free_name, lock_rows, lock_values};
@@ -219,9 +218,6 @@ async fn run_alone(
 async fn attempt(context: &mut StatementContext, task: &mut Task<'_>) -> Result<Outcome, SqlError> {
     context.open_series();
     context.use_block().await?;
-    if mutants::is("own-ddl-forgets-lookups") {
-        context.catalog_reads().truncate(0);
-    }
     // TRUNCATE writes only rows, so it works while the system tablet is unreachable.
     if !matches!(task, Task::Statement(ast::Statement::Truncate(_))) {
         context.sync_catalog(task.changes_shared_catalog()).await?;

@@ -24,6 +24,7 @@ use datafusion::physical_planner::{DefaultPhysicalPlanner, PhysicalPlanner};
 use datafusion::sql::planner::{NullOrdering, ParserOptions, PlannerContext, SqlToRel};
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_functions as functions;
+use meridian_sql_parser::inspect::names_of_with;
 use meridian_sql_parser::limits;
 use meridian_sql_parser::walk::Walk;
 use meridian_sql_types::error::external;
@@ -32,7 +33,7 @@ use meridian_truetime::Moment;
 
 use super::analyze::coerce;
 use super::analyze::literals::PgTypePlanner;
-use super::cte::{self, materialized, recursive};
+use super::cte::{materialized, recursive};
 use super::normalize::{functional_dependencies, normalize, unions};
 use super::scope::Scope;
 use super::scope::undefined_table;
@@ -128,7 +129,7 @@ impl Scope {
                 &mut context,
             )
         };
-        let with_names = cte::names_in(&query);
+        let with_names = Vec::from_iter(names_of_with(&query));
         if !with_names.is_empty() {
             match plan(&Self { with_names, ..self.clone() }, query.clone()) {
                 // Outside of its WITH clause, the name may be that of a table.

@@ -308,7 +308,7 @@ impl Scope {
     }
 
     /// Where users have created what a name stands for.
-    pub(super) fn schema_with<'n>(
+    pub(crate) fn schema_with<'n>(
         &'n self,
         schema: Option<&'n str>,
         name: &str,

@@ -80,7 +80,7 @@ const ALL: &[Mutant] = &[
         .with_workload("definitions"),
     mutant("catalog-leases-ignored", "a schema change revokes no leases", CommitWait, 100)
         .with_workload("definitions"),
-    mutant("own-ddl-forgets-lookups", "DDL forgets its transaction's lookups", Calvin, 100)
+    mutant("lookups-forgotten", "a statement forgets its transaction's lookups", Calvin, 100)
         .with_workload("constraints"),
     mutant("catalog-change-unchecked", "DDL commits without validation", CommitWait, 100)
         .with_workload("dependencies"),
