@@ -5,6 +5,8 @@
 //! anywhere each sequencer closes every epoch by itself when it is over, so that nobody has to be told.
 //!
 //! The clock proposes an epoch's name. It is always later than the last one in the log, however wrong the clock is.
+//! Sequencers whose clocks differ can thus each open a new epoch within one epoch's time. They slow down when that has
+//! taken the epochs ahead of their clocks, because all inputs would otherwise expire.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -16,6 +18,8 @@ use super::calendar::Calendar;
 /// For so long after the last input anywhere epochs are closed as they pass.
 const LINGER: Duration = Duration::from_millis(500);
 
+/// If the last epoch is this far ahead of the clock, the next one lasts a whole epoch length.
+const MAX_LEAD: Duration = Duration::from_millis(500);
 /// An entry has about so many bytes at most, unless a single input is larger.
 const ENTRY: usize = 1 << 20;
 
@@ -25,6 +29,8 @@ pub(super) struct Epochs<I> {
     calendar: Calendar,
     /// The last epoch that is in the log, or on the way there.
     closed: Timestamp,
+    /// What the clock showed when that was closed.
+    closed_at: Timestamp,
     /// Each with its size.
     waiting: VecDeque<(I, usize)>,
     /// Others wait for this one to be closed.
@@ -37,7 +43,7 @@ impl<I> Epochs<I> {
     /// For a log in which `closed` is the last epoch.
     pub(super) fn new(calendar: Calendar, closed: Timestamp) -> Self {
         let (waiting, wanted, ticks_until) = (VecDeque::new(), closed, Timestamp::MIN);
-        Self { calendar, closed, waiting, wanted, ticks_until }
+        Self { calendar, closed, closed_at: Timestamp::MIN, waiting, wanted, ticks_until }
     }
 
     /// Takes an input in. True if others may have to be told of the present epoch.
@@ -64,7 +70,12 @@ impl<I> Epochs<I> {
             return Some(now);
         }
         let ticks = !self.waiting.is_empty() || now < self.ticks_until;
-        ticks.then(|| self.calendar.next(self.calendar.epoch_of(now)))
+        let mut due = self.calendar.next(self.calendar.epoch_of(now));
+        // If the clock has been set back, `closed_at` says nothing.
+        if self.closed > now.plus(MAX_LEAD) && self.closed_at <= due {
+            due = due.max(self.closed_at.plus(self.calendar.length()));
+        }
+        ticks.then_some(due)
     }
 
     /// Closes an epoch, and with it all before; what is in it. To be called when it is due.
@@ -84,7 +95,7 @@ impl<I> Epochs<I> {
         if epoch <= self.closed {
             return None;
         }
-        self.closed = epoch;
+        (self.closed, self.closed_at) = (epoch, now);
         Some((epoch, inputs))
     }
 
@@ -122,6 +133,26 @@ mod tests {
         assert!(!epochs.add("c", 1, ms(1_021)), "the others close each epoch, too");
         assert_eq!(epochs.close(ms(1_030)), Some((ms(1_020), vec!["c"])));
         assert_eq!(epochs.due(ms(1_600)), None);
+    }
+
+    #[test]
+    fn busy_sequencers_with_different_clocks_stay_near_the_time() {
+        let mut all = [0, 3, 6].map(|offset| (offset, epochs(0), None));
+        let (mut newest, mut logged) = (Timestamp::MIN, 0);
+        for time in 1_000..6_000 {
+            for (offset, epochs, timer) in &mut all {
+                let now = ms(time + *offset);
+                epochs.add("a", 1, now);
+                epochs.saw_input(newest);
+                if [*timer, epochs.due(now)].into_iter().flatten().any(|due| due <= now) {
+                    let (epoch, inputs) = epochs.close(now).unwrap();
+                    (newest, logged) = (newest.max(epoch), logged + inputs.len());
+                }
+                *timer = epochs.due(now);
+            }
+            assert!(newest < ms(time + 50).plus(MAX_LEAD), "{newest} at {time} ms");
+        }
+        assert!(logged > 14_900, "{logged}");
     }
 
     #[test]
