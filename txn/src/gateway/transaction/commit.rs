@@ -26,7 +26,14 @@ impl Node {
         reads: ReadSet,
         mutations: Vec<Mutation>,
     ) -> Result<Timestamp, TxnError> {
-        self.write(of_the_system(reads, mutations)).await
+        self.write(of_the_system(reads, mutations)).await.map_err(|error| match error {
+            // No caller has set a lock timeout, and the write can be repeated.
+            TxnError::Locked => TxnError::Unavailable {
+                tablet: SYSTEM_TABLET,
+                reason: "other changes of the cluster keep it locked".to_owned(),
+            },
+            error => error,
+        })
     }
 
     /// The same, unless a transaction has locked any of it.
