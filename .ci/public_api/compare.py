@@ -176,7 +176,7 @@ class Api:
         item = self.workspace.item(ref)
         kind, inner = tagged(item["inner"])
         match kind:
-            case "module" | "macro":
+            case "module" | "macro" | "proc_macro":
                 pass
             case "function":
                 qualifiers = [word for word in ("async", "unsafe") if inner["header"][f"is_{word}"]]
