@@ -17,19 +17,26 @@ pub const MAX_EPSILON: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct SystemClock {
     epsilon: Duration,
+    offset: Duration,
 }
 
 impl SystemClock {
     /// A clock that claims to be within `epsilon` of the true time.
     #[must_use]
     pub fn new(epsilon: Duration) -> Self {
-        Self { epsilon }
+        Self { epsilon, offset: Duration::ZERO }
+    }
+
+    /// The same clock, ahead by `offset`.
+    #[must_use]
+    pub fn ahead_by(self, offset: Duration) -> Self {
+        Self { offset, ..self }
     }
 }
 
 impl TrueTime for SystemClock {
     fn now(&self) -> TtInterval {
-        TtInterval::around(wall_clock(), self.epsilon)
+        TtInterval::around(wall_clock().plus(self.offset), self.epsilon)
     }
 }
 

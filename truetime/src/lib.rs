@@ -7,6 +7,7 @@ pub mod env;
 pub mod events;
 pub mod failpoints;
 mod gate;
+mod guarded_clock;
 pub mod interval;
 mod moment;
 pub mod mutants;
@@ -20,6 +21,7 @@ pub use clock::{ClockError, ClockSettings, MAX_EPSILON, SimulatedClock, SystemCl
 #[doc(hidden)]
 pub use compat::*;
 pub use env::{CostModel, Elapsed, Env, Environment, EnvironmentExt, Work};
+pub use guarded_clock::GuardedClock;
 pub use interval::{TrueTime, TtInterval};
 pub use moment::Moment;
 pub use timestamp::Timestamp;
