@@ -44,6 +44,7 @@ mod merge;
 mod rowkey;
 mod scan;
 mod scratch;
+mod spool;
 #[cfg(test)]
 mod tests;
 
@@ -62,8 +63,11 @@ use self::rowkey::{RowKey, encode, split};
 pub use self::scan::{Direction, Records, Scan, Versions};
 pub use self::scratch::Scratch;
 use self::scratch::ScratchSpace;
+pub use self::spool::Spool;
+use self::spool::SpoolSpace;
+use crate::compaction::count_removed;
 use crate::database::OpenFile;
-use crate::disk::Disk;
+use crate::disk::{Disk, Stall};
 use crate::error::StorageError;
 use crate::pages::{PagedFile, reading};
 use crate::range::KeyRange;
@@ -110,6 +114,7 @@ struct Shared {
     file: Arc<DataFile>,
     sizes: Arc<Sizes>,
     scratch: Arc<ScratchSpace>,
+    spools: Arc<SpoolSpace>,
 }
 
 fn failed(error: impl Into<redb::Error>) -> StorageError {
@@ -121,6 +126,7 @@ pub(crate) fn create_tables(database: &Database, batch: WriteBatch) -> Result<()
     let transaction = database.begin_write()?;
     transaction.open_table(ROWS)?;
     transaction.open_table(RECORDS)?;
+    count_removed(&transaction, 0)?;
     batch.apply(&transaction)?;
     transaction.commit()?;
     Ok(())
@@ -132,11 +138,18 @@ impl DataStore {
         file: OpenFile,
         disk: Arc<dyn Disk>,
     ) -> Result<Self, StorageError> {
+        let spools = SpoolSpace::open(Arc::clone(&disk))?;
         let scratch = ScratchSpace::open(disk)?;
         let file = Arc::new(DataFile::new(file)?);
         let writer = Writer::start(env, "data writer", FlushSink(Arc::clone(&file)))?;
         Ok(Self {
-            shared: Arc::new(Shared { writer, file, sizes: Arc::new(Sizes::new()), scratch }),
+            shared: Arc::new(Shared {
+                writer,
+                file,
+                sizes: Arc::new(Sizes::new()),
+                scratch,
+                spools,
+            }),
         })
     }
 
@@ -162,6 +175,32 @@ impl DataStore {
             self.flush(Box::new(|_| {}));
         }
         Ok(())
+    }
+
+    /// Applies `first` and then `rest` atomically, with only one of them in memory at a time. The rows of
+    /// `rest` must lie in ranges that `first` clears.
+    ///
+    /// # Errors
+    /// As for [`DataStore::commit`].
+    pub fn replace(
+        &self,
+        first: WriteBatch,
+        rest: &mut dyn Iterator<Item = WriteBatch>,
+    ) -> Result<(), StorageError> {
+        let counted = first.counted();
+        let wants_flush =
+            self.shared.file.write_through(&mut std::iter::once(first).chain(rest))?;
+        counted.tell(&self.shared.sizes);
+        if wants_flush {
+            self.flush(Box::new(|_| {}));
+        }
+        Ok(())
+    }
+
+    /// An empty spool on the same disk.
+    #[must_use]
+    pub fn spool(&self) -> Spool {
+        Spool::new(&self.shared.spools)
     }
 
     /// Makes everything that was committed so far durable, then calls `done`.
@@ -193,6 +232,7 @@ impl DataStore {
     pub(crate) fn release(&self) {
         self.pages().release();
         self.shared.scratch.release();
+        self.shared.spools.release();
     }
 
     pub(crate) fn pages(&self) -> &PagedFile {
@@ -208,6 +248,10 @@ impl Sink for FlushSink {
 
     fn weight((): &()) -> usize {
         0
+    }
+
+    fn stall(&self) -> Option<Stall> {
+        self.0.pages.stall()
     }
 
     fn commit_batch(&mut self, _: Vec<()>) -> Result<(), StorageError> {

@@ -1,16 +1,22 @@
 //! A node's disk: a folder of the operating system, or a simulated one with faults.
 
+mod cached_file;
 mod content;
 mod folder;
 mod simulated;
+pub(crate) mod watched;
 
 use std::fmt::Debug;
 use std::io;
+use std::pin::Pin;
 
 pub use folder::FolderDisk;
 pub use simulated::{DiskFaults, SimulatedDisk};
 
 use crate::error::StorageError;
+
+/// Completes when a simulated disk has stopped stalling.
+pub type Stall = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// A place for a few named files that one node uses at a time.
 pub trait Disk: Debug + Send + Sync {
@@ -85,6 +91,20 @@ pub trait DiskFile: Debug + Send + Sync {
     /// Then it is unknown what is durable, and stays so: after a failed sync the operating system
     /// may forget what it couldn't write.
     fn sync(&self) -> io::Result<()>;
+
+    /// Drops the clean pages that the operating system has cached. After a failed sync, Linux marks the
+    /// unwritten pages as clean, and reads would show contents that no later sync makes durable.
+    ///
+    /// # Errors
+    /// What the operating system says.
+    fn drop_cache(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// What a writer must wait for before it syncs in virtual time, where nothing can block.
+    fn stall(&self) -> Option<Stall> {
+        None
+    }
 
     /// Whether a group commit should take no further request. A simulated disk says so at random,
     /// because on a real one a group may end between any two requests.

@@ -119,7 +119,7 @@ impl StorageError {
             Self::NotOurs { .. } => Some("Choose an empty or new folder with --data-dir."),
             Self::Damaged { .. } => Some(
                 "A node rebuilds its files when other running nodes have intact copies of all its \
-                 data. Otherwise restore the folder from a backup.",
+                 data. Otherwise see docs/recovery.md.",
             ),
             Self::Full { .. } => Some("Free some space, then start the node again."),
             Self::Stopped { .. } => Some("Start the node again; it recovers what was durable."),

@@ -59,7 +59,9 @@ fn failed(error: std::io::Error) -> StorageError {
 
 impl<'d> FormatFile<'d> {
     pub(crate) fn open(disk: &'d dyn Disk) -> Result<Self, StorageError> {
-        Ok(Self { disk, file: disk.open(FORMAT_FILE)? })
+        let file = disk.open(FORMAT_FILE)?;
+        file.drop_cache().map_err(failed)?;
+        Ok(Self { disk, file })
     }
 
     /// The version and the state; `None` if nothing was ever written. Refuses a version that is not

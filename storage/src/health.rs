@@ -1,9 +1,11 @@
 //! Whether a node's storage works, for the code that restarts or repairs the node.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::watch;
 
+use crate::disk::watched::PendingIo;
 use crate::error::StorageError;
 
 /// The condition of one open [`Storage`](crate::Storage). Clones share it.
@@ -14,9 +16,25 @@ pub struct Health(Arc<Reports>);
 struct Reports {
     failure: FirstError,
     damage: FirstError,
+    pending: Option<Arc<PendingIo>>,
 }
 
 impl Health {
+    pub(crate) fn watching(pending: Arc<PendingIo>) -> Self {
+        Self(Arc::new(Reports { pending: Some(pending), ..Reports::default() }))
+    }
+
+    /// If the disk is stalled, or just was, how long a read, write or sync has taken.
+    #[must_use]
+    pub fn stall(&self) -> Option<Duration> {
+        self.0.pending.as_ref()?.stall()
+    }
+
+    /// Reports files that are readable but must not be used, for example because they are outdated.
+    pub fn report_unusable(&self, file: &str, detail: &str) {
+        self.report_failure(&StorageError::damaged(file, detail));
+    }
+
     /// The error after which the storage must be opened again, if there was one.
     #[must_use]
     pub fn failure(&self) -> Option<StorageError> {

@@ -124,7 +124,7 @@ impl Identity {
             return Err(not_ours(place));
         }
         let mut bytes = vec![0; usize::try_from(length).unwrap_or(0)];
-        file.read(0, &mut bytes).map_err(failed)?;
+        file.drop_cache().and_then(|()| file.read(0, &mut bytes)).map_err(failed)?;
         let (lines, end) = whole_lines(&bytes).map_err(|problem| match problem {
             Problem::NotOurs => not_ours(place.clone()),
             Problem::Damaged => StorageError::damaged(IDENTITY_FILE, "a line is damaged"),
@@ -211,6 +211,25 @@ impl Identity {
         memory.add(&format!("met node={} store={store}", node.get()))?;
         memory.met.insert(node, store);
         Ok(store)
+    }
+
+    /// Records a node's store as the replicated membership has it, which overrides an earlier meeting.
+    ///
+    /// # Errors
+    /// When it cannot be written.
+    pub fn confirm(&self, node: NodeId, store: StoreId) -> Result<(), StorageError> {
+        let mut memory = self.lock();
+        if memory.met.get(&node) != Some(&store) {
+            memory.add(&format!("met node={} store={store}", node.get()))?;
+            memory.met.insert(node, store);
+        }
+        Ok(())
+    }
+
+    /// Whether the membership has [confirmed](Self::confirm) that this store is the node's.
+    #[must_use]
+    pub fn is_confirmed(&self) -> bool {
+        self.lock().met.get(&self.node) == Some(&self.store)
     }
 
     /// The replicas of the system tablet when the cluster began, in their order; none before it

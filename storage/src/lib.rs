@@ -28,7 +28,7 @@
 //! 2. A write is whole or absent: an append, a [`WriteBatch`].
 //! 3. A store whose disk failed once serves nothing more until it is opened again. After a failed
 //!    sync nobody knows what the medium holds (Rebello et al., *Can Applications Recover from
-//!    fsync Failures?*, USENIX ATC 2020).
+//!    fsync Failures?*, USENIX ATC 2020), so opening it again drops the cached pages.
 //! 4. A folder in use, of a newer format, or of another node is refused and left as it is. One of
 //!    an older released format is migrated.
 //! 5. Every page that is read from disk is verified against its checksum. A read of a damaged page
@@ -46,6 +46,7 @@
 //!
 //! Sources: redb's `docs/design.md`; Spanner, OSDI 2012, section 2; toyDB's `storage/mvcc.rs`.
 
+mod compaction;
 mod data;
 mod database;
 mod disk;
@@ -63,9 +64,10 @@ mod store;
 mod writer;
 
 pub use data::{
-    DataSnapshot, DataStore, Direction, Records, Row, Scan, Scratch, Version, Versions, WriteBatch,
+    DataSnapshot, DataStore, Direction, Records, Row, Scan, Scratch, Spool, Version, Versions,
+    WriteBatch,
 };
-pub use disk::{Disk, DiskFaults, DiskFile, FolderDisk, SimulatedDisk};
+pub use disk::{Disk, DiskFaults, DiskFile, FolderDisk, SimulatedDisk, Stall};
 pub use error::{FORMAT_VERSION, StorageError};
 pub use health::Health;
 pub use identity::{Identity, NoStoreId, StoreId};

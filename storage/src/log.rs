@@ -36,6 +36,7 @@ mod sink;
 mod tests;
 
 use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -66,7 +67,7 @@ pub enum LogMeta {
     Membership = 4,
     /// What Raft wants to know of the last snapshot.
     Snapshot = 5,
-    /// The last entry that the replica may have acknowledged before its node was rebuilt.
+    /// The last entry that the replica may have acknowledged before it was removed or rebuilt.
     Floor = 6,
 }
 
@@ -83,6 +84,9 @@ impl LogMeta {
         Self::ALL.into_iter().find(|meta| *meta as u8 == number)
     }
 }
+
+/// Where the node's own record is stored. No Raft group has this id.
+pub(crate) const NODE_RECORD: (TabletId, LogMeta) = (TabletId::new(u64::MAX), LogMeta::Membership);
 
 /// A change of one group's log. The journal stores it, so its encoding must not change.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -117,6 +121,7 @@ struct Shared {
     memory: Arc<Mutex<LogMemory>>,
     file: Arc<LogFile>,
     journal: SharedJournal,
+    changes: AtomicU64,
 }
 
 impl LogStore {
@@ -138,7 +143,15 @@ impl LogStore {
             journaled: Journaled::default(),
         };
         let writer = Writer::start(env, "log writer", sink)?;
-        Ok(Self { shared: Arc::new(Shared { writer, memory, file, journal }) })
+        Ok(Self {
+            shared: Arc::new(Shared {
+                writer,
+                memory,
+                file,
+                journal,
+                changes: AtomicU64::default(),
+            }),
+        })
     }
 
     /// Appends entries, which must continue the group's log without a hole. Creates the group if
@@ -252,7 +265,26 @@ impl LogStore {
     /// The groups, in order.
     #[must_use]
     pub fn groups(&self) -> Vec<TabletId> {
-        self.memory().groups()
+        let mut groups = self.memory().groups();
+        groups.retain(|group| *group != NODE_RECORD.0);
+        groups
+    }
+
+    /// A record that belongs to no group. It is always as old as the votes and entries beside it.
+    #[must_use]
+    pub fn node_record(&self) -> Option<Bytes> {
+        self.meta(NODE_RECORD.0, NODE_RECORD.1)
+    }
+
+    /// Replaces the [node's record](Self::node_record).
+    pub fn put_node_record(&self, value: Bytes, done: Done) {
+        self.put_meta(NODE_RECORD.0, NODE_RECORD.1, value, done);
+    }
+
+    /// How many changes of groups were submitted since the store was opened.
+    #[must_use]
+    pub fn change_count(&self) -> u64 {
+        self.shared.changes.load(Ordering::Relaxed)
     }
 
     pub(crate) fn pages(&self) -> &crate::pages::PagedFile {
@@ -266,6 +298,7 @@ impl LogStore {
     }
 
     fn submit(&self, group: TabletId, change: Change, done: Done) {
+        self.shared.changes.fetch_add(u64::from(group != NODE_RECORD.0), Ordering::Relaxed);
         let submitted = {
             let mut memory = self.memory();
             match memory.apply(group, &change) {

@@ -32,7 +32,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use meridian_truetime::mutants;
 
-use crate::disk::DiskFile;
+use crate::disk::{DiskFile, Stall};
 use crate::error::StorageError;
 use crate::health::Health;
 
@@ -172,6 +172,10 @@ impl PagedFile {
         if pages > 0 {
             let mut sector = [0; SECTOR];
             file.read(0, &mut sector).map_err(failed)?;
+            // Without the seal, the last sync may have failed.
+            if sector[HEADER] == 0 {
+                file.drop_cache().and_then(|()| file.read(0, &mut sector)).map_err(failed)?;
+            }
             header.copy_from_slice(&sector[..HEADER]);
             is_sealed = sector[HEADER] != 0;
             if header_sector(&header, is_sealed) != sector {
@@ -207,6 +211,11 @@ impl PagedFile {
     /// The file's length on the disk, with its checksums.
     pub(crate) fn bytes_on_disk(&self) -> io::Result<u64> {
         self.access(|file| file.length())
+    }
+
+    /// See [`DiskFile::stall`].
+    pub(crate) fn stall(&self) -> Option<Stall> {
+        self.access(|file| Ok(file.stall())).ok()?
     }
 
     /// See [`DiskFile::ends_group`].

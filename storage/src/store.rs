@@ -6,9 +6,11 @@ use bytes::Bytes;
 use meridian_truetime::Env;
 use meridian_truetime::events::StorageFile;
 
+use crate::compaction::open_compacted;
 use crate::data::{self, DATA_FILE, DataStore, WriteBatch};
 use crate::database::{open_existing, open_file};
 use crate::disk::Disk;
+use crate::disk::watched::{PendingIo, Watched};
 use crate::error::{FORMAT_VERSION, StorageError};
 use crate::format::{FILES, FormatFile, State, replacement};
 use crate::health::Health;
@@ -56,6 +58,14 @@ pub struct InitialContents {
     pub records: WriteBatch,
 }
 
+impl InitialContents {
+    /// Sets the [node's record](LogStore::node_record).
+    pub fn set_node_record(&mut self, value: Bytes) {
+        let (group, meta) = log::NODE_RECORD;
+        self.metadata.push((group, meta, value));
+    }
+}
+
 impl Storage {
     /// Opens what the disk holds, after migrating it if it has an older format, or creates the
     /// files on an empty disk.
@@ -67,7 +77,10 @@ impl Storage {
         disk: Arc<dyn Disk>,
         options: StorageOptions,
     ) -> Result<Self, StorageError> {
-        let (shared, disk, health) = (Arc::clone(&disk), &*disk, Health::default());
+        let pending = PendingIo::new(Env::clone(&env));
+        let health = Health::watching(Arc::clone(&pending));
+        let disk: Arc<dyn Disk> = Arc::new(Watched { inner: disk, pending });
+        let (shared, disk) = (Arc::clone(&disk), &*disk);
         let format = FormatFile::open(disk)?;
         if !migrate(disk, &format, &mut |_| {})? {
             format.write(FORMAT_VERSION, State::Incomplete)?;
@@ -75,8 +88,8 @@ impl Storage {
             create_files(disk, str::to_owned, InitialContents::default())?;
             format.write(FORMAT_VERSION, State::Complete)?;
         }
-        let log = open_existing(disk, LOG_FILE, options.log_cache, &health)?;
-        let data = open_existing(disk, DATA_FILE, options.data_cache, &health)?;
+        let log = open_compacted(disk, LOG_FILE, options.log_cache, &health)?;
+        let data = open_compacted(disk, DATA_FILE, options.data_cache, &health)?;
         Ok(Self {
             logs: LogStore::open(&env, disk, log, options.log_tail)?,
             data: DataStore::open(&env, data, shared)?,

@@ -21,6 +21,7 @@ use meridian_truetime::{Env, EnvironmentExt, Moment, Work};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 
+use crate::disk::Stall;
 use crate::error::StorageError;
 
 /// Called once when a request is durable or has failed. It may run on the writer's thread, so it
@@ -73,6 +74,11 @@ pub(crate) trait Sink: Send + 'static {
     /// Whether the group that is being gathered should take no further request.
     fn ends_group(&self) -> bool {
         false
+    }
+
+    /// See [`DiskFile::stall`](crate::DiskFile::stall).
+    fn stall(&self) -> Option<Stall> {
+        None
     }
 
     /// Makes a group durable, all or nothing. After an error it is never called again.
@@ -164,6 +170,9 @@ impl<S: Sink> Driver<S> {
             let group = self.gather(first);
             let began = env.moment();
             env.work(Work::Sync).await;
+            if let Some(stall) = self.sink.stall() {
+                stall.await;
+            }
             self.commit(group, &env, began);
         }
     }

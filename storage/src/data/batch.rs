@@ -9,6 +9,7 @@ use super::memtable::{ENTRY_OVERHEAD, Memtable};
 use super::rowkey::{encode, encode_into, split};
 use super::scan::bounds;
 use super::{RECORDS, ROWS};
+use crate::compaction::count_removed;
 use crate::error::StorageError;
 use crate::range::KeyRange;
 
@@ -146,16 +147,16 @@ impl WriteBatch {
 
     pub(super) fn apply(self, transaction: &WriteTransaction) -> Result<(), redb::Error> {
         let mut rows = transaction.open_table(ROWS)?;
-        let mut records = None;
+        let (mut records, mut removed) = (None, 0);
         let is_put = |change: &Change| matches!(change, Change::Put { .. });
         for run in self.changes.chunk_by(|one, next| is_put(one) && is_put(next)) {
             match &run[0] {
                 Change::Put { .. } => {
                     insert_all(&mut rows, run.iter().filter_map(Change::version))?;
                 }
-                Change::ClearRange(range) => retain(&mut rows, range, |_, _, _| false)?,
+                Change::ClearRange(range) => removed += retain(&mut rows, range, |_, _, _| false)?,
                 Change::CollectGarbage { range, horizon } => {
-                    collect_garbage(&mut rows, range, *horizon)?;
+                    removed += collect_garbage(&mut rows, range, *horizon)?;
                 }
                 Change::PutRecord { name, value } => {
                     let records = open_once(&mut records, || transaction.open_table(RECORDS))?;
@@ -163,9 +164,13 @@ impl WriteBatch {
                 }
                 Change::DeleteRecord { name } => {
                     let records = open_once(&mut records, || transaction.open_table(RECORDS))?;
-                    records.remove(name.as_slice())?;
+                    removed +=
+                        records.remove(name.as_slice())?.map_or(0, |old| old.value().len() as u64);
                 }
             }
+        }
+        if removed > 0 {
+            count_removed(transaction, removed)?;
         }
         Ok(())
     }
@@ -200,7 +205,7 @@ fn collect_garbage(
     rows: &mut Rows<'_>,
     range: &KeyRange,
     horizon: Timestamp,
-) -> Result<(), redb::Error> {
+) -> Result<u64, redb::Error> {
     // The key whose newest version at or below the horizon has passed by: the rest is garbage.
     let mut settled: Option<Vec<u8>> = None;
     retain(rows, range, move |key, ts, is_tombstone| {
@@ -218,16 +223,20 @@ fn collect_garbage(
 }
 
 /// Removes the versions of a range that `keep` refuses; it sees them by key, the newest first.
+/// Returns their size.
 fn retain(
     rows: &mut Rows<'_>,
     range: &KeyRange,
     mut keep: impl FnMut(&[u8], Timestamp, bool) -> bool,
-) -> Result<(), redb::Error> {
+) -> Result<u64, redb::Error> {
+    let mut removed = 0;
     let (start, end) = bounds(range);
     let range = (start.as_ref().map(Vec::as_slice), end.as_ref().map(Vec::as_slice));
     rows.retain_in::<&[u8], _>(range, |position, value| {
         let (key, ts) = split(position);
-        keep(key, ts, value.is_none())
+        let is_kept = keep(key, ts, value.is_none());
+        removed += if is_kept { 0 } else { weight(key, value) };
+        is_kept
     })?;
-    Ok(())
+    Ok(removed)
 }

@@ -29,6 +29,8 @@ const MAX_MEMTABLE: usize = 32 << 20;
 /// reuse the pages that they have freed, and looks through all of those at each commit.
 const FLUSH_WRITTEN: (usize, usize) = (32 << 20, 400);
 
+type Batches<'b> = &'b mut dyn Iterator<Item = WriteBatch>;
+
 /// Everything that a read looks at.
 #[derive(Clone, Debug)]
 pub(super) struct Layers {
@@ -121,10 +123,16 @@ impl DataFile {
                 return Ok(before < FLUSH_MEMTABLE && active.bytes() >= FLUSH_MEMTABLE);
             }
         }
+        self.write_through(&mut std::iter::once(batch))
+    }
+
+    /// Writes batches to the file in one transaction. Returns whether a flush should be requested.
+    pub(super) fn write_through(&self, batches: Batches<'_>) -> Result<bool, StorageError> {
         let mut volatile = lock(&self.volatile);
         let frozen = self.freeze();
-        self.write(&frozen, Some(batch))?;
-        volatile.bytes += bytes + frozen.bytes();
+        let mut batches = batches.inspect(|batch| volatile.bytes += batch.bytes());
+        self.write(&frozen, Some(&mut batches))?;
+        volatile.bytes += frozen.bytes();
         volatile.batches += 1;
         Ok(volatile.bytes >= FLUSH_WRITTEN.0 || volatile.batches >= FLUSH_WRITTEN.1)
     }
@@ -149,15 +157,16 @@ impl DataFile {
         layers.frozen.clone()
     }
 
-    /// Writes the frozen memtable, and then a batch that is written through. Without such a batch,
+    /// Writes the frozen memtable, and then the batches that are written through. Without those,
     /// the file is made durable. A failure stops the store.
     pub(super) fn write(
         &self,
         frozen: &Memtable,
-        batch: Option<WriteBatch>,
+        batches: Option<Batches<'_>>,
     ) -> Result<(), StorageError> {
         self.check()?;
-        let written = catching_panics(DATA_FILE, || self.try_write(frozen, batch).map_err(failed));
+        let written =
+            catching_panics(DATA_FILE, || self.try_write(frozen, batches).map_err(failed));
         let stored = written.inspect_err(|error| self.stop(error))?;
         let mut layers = lock(&self.layers);
         let old =
@@ -170,13 +179,18 @@ impl DataFile {
     fn try_write(
         &self,
         frozen: &Memtable,
-        batch: Option<WriteBatch>,
+        batches: Option<Batches<'_>>,
     ) -> Result<Arc<Stored>, redb::Error> {
         let mut transaction = self.database.begin_write()?;
         frozen.write_to(&transaction)?;
-        match batch {
-            Some(batch) => {
-                batch.apply(&transaction)?;
+        match batches {
+            Some(batches) => {
+                for batch in batches {
+                    if let Some(error) = batch.failure() {
+                        return Err(std::io::Error::other(error.clone()).into());
+                    }
+                    batch.apply(&transaction)?;
+                }
                 transaction.set_durability(Durability::None)?;
             }
             // Saves the free lists, so that the file need not be walked after a crash.

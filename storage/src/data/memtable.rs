@@ -12,6 +12,7 @@ use redb::{Key, WriteTransaction};
 use super::insertion::insert_all;
 use super::rowkey::RowKey;
 use super::{RECORDS, ROWS};
+use crate::compaction::count_removed;
 
 /// About how much memory an entry takes beside its key and value.
 pub(super) const ENTRY_OVERHEAD: usize = 96;
@@ -86,11 +87,17 @@ impl Memtable {
         let versions = self.rows.iter().map(|(position, value)| (&*position.0, value.as_deref()));
         insert_all(&mut transaction.open_table(ROWS)?, versions)?;
         let mut records = transaction.open_table(RECORDS)?;
+        let mut removed = 0;
         for (name, value) in &self.records {
             match value {
-                Some(value) => records.insert(&**name, &**value)?,
-                None => records.remove(&**name)?,
-            };
+                Some(value) => drop(records.insert(&**name, &**value)?),
+                None => {
+                    removed += records.remove(&**name)?.map_or(0, |old| old.value().len() as u64);
+                }
+            }
+        }
+        if removed > 0 {
+            count_removed(transaction, removed)?;
         }
         Ok(())
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -30,6 +31,17 @@ struct Folder {
 }
 
 impl FolderDisk {
+    /// As [`FolderDisk::open`], but only the owner can access a folder that it creates.
+    ///
+    /// # Errors
+    /// As for [`FolderDisk::open`].
+    pub fn open_private(path: impl Into<PathBuf>) -> Result<Self, StorageError> {
+        let path = path.into();
+        create_folder(&path, 0o700, &mut sync_folder)
+            .map_err(|error| StorageError::io(&path.display().to_string(), error))?;
+        Self::open(path)
+    }
+
     /// Takes a folder, creating it if there is none.
     ///
     /// # Errors
@@ -38,7 +50,7 @@ impl FolderDisk {
         let path = path.into();
         let place = path.display().to_string();
         let failed = |error| StorageError::io(&place, error);
-        create_folder(&path).map_err(failed)?;
+        create_folder(&path, 0o777, &mut sync_folder).map_err(failed)?;
         let mut lock = OpenOptions::new()
             .read(true)
             .write(true)
@@ -61,16 +73,21 @@ impl FolderDisk {
     }
 }
 
-/// Creates a folder such that a crash doesn't lose it.
-fn create_folder(path: &Path) -> io::Result<()> {
+/// Creates a folder and its missing ancestors, and syncs the parent of each.
+fn create_folder(
+    path: &Path,
+    mode: u32,
+    sync: &mut dyn FnMut(&Path) -> io::Result<()>,
+) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
-    fs::create_dir_all(path)?;
-    match path.parent() {
-        Some(parent) if parent != Path::new("") => sync_folder(parent),
-        _ => sync_folder(Path::new(".")),
+    let parent = path.parent().filter(|parent| *parent != Path::new(""));
+    if let Some(parent) = parent {
+        create_folder(parent, mode, sync)?;
     }
+    fs::DirBuilder::new().recursive(true).mode(mode).create(path)?;
+    sync(parent.unwrap_or(Path::new(".")))
 }
 
 /// Makes the names in a folder durable.
@@ -104,7 +121,7 @@ impl Disk for FolderDisk {
             sync_folder(&self.folder.path).map_err(failed)?;
         }
         let file = FileBackend::new(handle).map_err(|error| StorageError::engine(&place, error))?;
-        Ok(Box::new(FolderFile { file, _name: name }))
+        Ok(Box::new(FolderFile { file, name }))
     }
 
     fn exists(&self, file: &str) -> Result<bool, StorageError> {
@@ -155,7 +172,7 @@ impl Drop for OpenName {
 #[derive(Debug)]
 struct FolderFile {
     file: FileBackend,
-    _name: OpenName,
+    name: OpenName,
 }
 
 impl DiskFile for FolderFile {
@@ -178,11 +195,41 @@ impl DiskFile for FolderFile {
     fn sync(&self) -> io::Result<()> {
         self.file.sync_data()
     }
+
+    fn drop_cache(&self) -> io::Result<()> {
+        drop_cached_pages(&self.name.folder.path.join(&self.name.name))
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn drop_cached_pages(path: &Path) -> io::Result<()> {
+    Ok(rustix::fs::fadvise(File::open(path)?, 0, None, rustix::fs::Advice::DontNeed)?)
+}
+
+/// Other systems keep the pages of a failed sync dirty, or discard them.
+#[cfg(not(target_os = "linux"))]
+fn drop_cached_pages(_: &Path) -> io::Result<()> {
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
+
+    #[test]
+    fn the_parent_of_every_new_folder_is_synced() {
+        let root = tempfile::tempdir().unwrap();
+        let (path, mut synced) = (root.path().join("a/b"), Vec::new());
+        create_folder(&path, 0o700, &mut |parent| {
+            synced.push(parent.to_owned());
+            Ok(())
+        })
+        .unwrap();
+        assert_eq!(synced, [root.path().to_owned(), root.path().join("a")]);
+        assert_eq!(fs::metadata(path).unwrap().permissions().mode() & 0o777, 0o700);
+    }
 
     #[test]
     fn a_folder_has_one_owner() {

@@ -1,11 +1,7 @@
-//! A disk in memory that loses at a crash what was not synced, and fails on demand.
-//!
-//! What a crash may do follows what real disks and file systems do. Of the writes since the last
-//! sync any subset may have reached the medium, in any order, and one of them in part (a *torn*
-//! write, to a multiple of a sector). Changes of the file's length are metadata, which journals
-//! keep in order: a prefix of them survives, and what was written behind the surviving end is
-//! gone. Nothing that was synced is lost. Which of it happens is drawn from the seed of the crash
-//! alone, so that a run can be repeated.
+//! A disk in memory that fails or stalls on demand. Its files are [cached](super::cached_file).
+
+use meridian_truetime::mutants;
+use tokio::sync::watch;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -13,12 +9,10 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use super::cached_file::{Draw, FileState};
 use super::content::Content;
-use super::{Disk, DiskFile};
+use super::{Disk, DiskFile, Stall};
 use crate::error::StorageError;
-
-/// The unit that a disk writes whole.
-const SECTOR: usize = 512;
 
 /// What fails from now on, until it is set again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -56,6 +50,9 @@ struct State {
     syncs_left: Option<u64>,
     /// Decides where group commits end, if they end at random.
     group_ends: Option<Draw>,
+    /// The value of `syncs` at which one sync fails.
+    failing_sync: Option<u64>,
+    is_stalled: watch::Sender<bool>,
 }
 
 impl std::fmt::Debug for State {
@@ -66,20 +63,6 @@ impl std::fmt::Debug for State {
             .field("faults", &self.faults)
             .finish_non_exhaustive()
     }
-}
-
-#[derive(Default)]
-struct FileState {
-    /// What a reader sees.
-    bytes: Content,
-    /// What happened since the last sync, with what is needed to take it back.
-    unsynced: Vec<Change>,
-    open: bool,
-}
-
-enum Change {
-    Write { offset: usize, data: Vec<u8>, before: Vec<u8> },
-    Length { length: usize, before: usize, cut: Vec<u8> },
 }
 
 impl SimulatedDisk {
@@ -105,7 +88,7 @@ impl SimulatedDisk {
         for entry in fs::read_dir(folder)? {
             let entry = entry?;
             let bytes = Content::over(File::open(entry.path())?)?;
-            let file = FileState { bytes, ..FileState::default() };
+            let file = FileState::new(bytes);
             files.insert(entry.file_name().to_string_lossy().into_owned(), file);
         }
         Ok(files)
@@ -142,7 +125,35 @@ impl SimulatedDisk {
     /// Sets what fails from now on; `DiskFaults::default()` heals the disk.
     pub fn set_faults(&self, faults: DiskFaults) {
         let mut state = self.lock();
-        (state.faults, state.syncs_left) = (faults, None);
+        (state.faults, state.syncs_left, state.failing_sync) = (faults, None, None);
+    }
+
+    /// Lets so many more syncs succeed, and fails only the next one.
+    pub fn fail_one_sync(&self, after: u64) {
+        let mut state = self.lock();
+        state.failing_sync = Some(state.syncs + after);
+    }
+
+    /// Makes syncs hang, or lets them continue. It has an effect only in virtual time.
+    pub fn set_stalled(&self, is_stalled: bool) {
+        self.lock().is_stalled.send_replace(is_stalled);
+    }
+
+    /// Replaces all files by copies of another disk's. No file of this one may be in use.
+    ///
+    /// # Errors
+    /// When the folder below the other disk cannot be read.
+    pub fn copy_from(&self, other: &Self) -> io::Result<()> {
+        let mut files = BTreeMap::new();
+        for (name, file) in &other.lock().files {
+            let mut bytes = Content::default();
+            bytes.resize(file.bytes.len());
+            bytes.write(0, &file.bytes.all()?)?;
+            files.insert(name.clone(), FileState::new(bytes));
+        }
+        let mut state = self.lock();
+        (state.files, state.incarnation) = (files, state.incarnation + 1);
+        Ok(())
     }
 
     /// Lets so many more syncs succeed; the next one fails, and every change after it, until
@@ -179,7 +190,7 @@ impl SimulatedDisk {
     pub fn damage(&self, file: &str, change: impl FnOnce(&mut Vec<u8>)) {
         let mut state = self.lock();
         let file = state.files.entry(file.to_owned()).or_default();
-        file.unsynced.clear();
+        file.make_durable();
         let mut bytes = file.bytes.all().unwrap_or_default();
         change(&mut bytes);
         file.bytes = Content::default();
@@ -258,7 +269,7 @@ impl State {
             None => {}
         }
         self.count_change()?;
-        if self.faults.fail_syncs {
+        if self.faults.fail_syncs || self.failing_sync.take_if(|at| *at == self.syncs).is_some() {
             return Err(self.fail(io::Error::other("simulated sync error")));
         }
         self.syncs += 1;
@@ -274,131 +285,6 @@ impl State {
             }
             None => Ok(()),
         }
-    }
-}
-
-impl FileState {
-    fn write(&mut self, offset: usize, data: &[u8]) -> io::Result<()> {
-        let end = offset + data.len();
-        if end > self.bytes.len() {
-            self.set_length(end)?;
-        }
-        let mut before = vec![0; data.len()];
-        self.bytes.read(offset, &mut before)?;
-        self.bytes.write(offset, data)?;
-        self.unsynced.push(Change::Write { offset, data: data.to_vec(), before });
-        Ok(())
-    }
-
-    fn set_length(&mut self, length: usize) -> io::Result<()> {
-        let before = self.bytes.len();
-        let mut cut = vec![0; before.saturating_sub(length)];
-        if !cut.is_empty() {
-            self.bytes.read(length, &mut cut)?;
-        }
-        self.bytes.resize(length);
-        self.unsynced.push(Change::Length { length, before, cut });
-        Ok(())
-    }
-
-    /// Back to what was synced, then forward by what the crash lets survive.
-    fn crash(&mut self, draw: &mut Draw) -> io::Result<()> {
-        let changes = std::mem::take(&mut self.unsynced);
-        for change in changes.iter().rev() {
-            match change {
-                Change::Write { offset, before, .. } => {
-                    self.bytes.write(*offset, before)?;
-                }
-                Change::Length { length, before, cut } => {
-                    self.bytes.resize(*before);
-                    self.bytes.write(*length, cut)?;
-                }
-            }
-        }
-        let survival = Survival::draw(draw, changes.len());
-        let lengths_kept = draw.below(changes.len() + 1);
-        for (i, change) in changes.into_iter().enumerate() {
-            match change {
-                Change::Length { length, .. } if survival.keeps_length(i, lengths_kept) => {
-                    self.bytes.resize(length);
-                }
-                Change::Length { .. } => {}
-                Change::Write { offset, data, .. } => {
-                    let kept = survival.keeps(draw, i, data.len());
-                    let end = (offset + kept).min(self.bytes.len());
-                    if offset < end {
-                        self.bytes.write(offset, &data[..end - offset])?;
-                    }
-                }
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Which of the unsynced changes survive a crash.
-enum Survival {
-    None,
-    All,
-    /// The first few, the last of them torn: a disk that writes in order.
-    Prefix(usize),
-    /// Each by the toss of a coin, some torn: a disk that writes in any order.
-    Any,
-}
-
-impl Survival {
-    fn draw(draw: &mut Draw, changes: usize) -> Self {
-        match draw.below(6) {
-            0 => Self::None,
-            1 => Self::All,
-            2 | 3 => Self::Prefix(draw.below(changes + 1)),
-            _ => Self::Any,
-        }
-    }
-
-    fn keeps_length(&self, i: usize, kept: usize) -> bool {
-        match self {
-            Self::None => false,
-            Self::All => true,
-            Self::Prefix(n) => i < *n,
-            Self::Any => i < kept,
-        }
-    }
-
-    /// How many of a write's bytes survive.
-    fn keeps(&self, draw: &mut Draw, i: usize, length: usize) -> usize {
-        let torn = |draw: &mut Draw| (draw.below(length / SECTOR + 1) * SECTOR).min(length);
-        match self {
-            Self::None => 0,
-            Self::All => length,
-            Self::Prefix(n) if i + 1 == *n => torn(draw),
-            Self::Prefix(n) => {
-                if i < *n {
-                    length
-                } else {
-                    0
-                }
-            }
-            Self::Any => match draw.below(8) {
-                0..4 => length,
-                4 => torn(draw),
-                _ => 0,
-            },
-        }
-    }
-}
-
-/// A seeded sequence of numbers (splitmix64).
-struct Draw(u64);
-
-impl Draw {
-    /// A number below `bound`.
-    fn below(&mut self, bound: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        let z = z ^ (z >> 31);
-        usize::try_from(z % bound.max(1) as u64).unwrap_or(0)
     }
 }
 
@@ -476,12 +362,29 @@ impl DiskFile for SimulatedFile {
 
     fn sync(&self) -> io::Result<()> {
         self.with(|state| {
-            state.count_sync()?;
-            if let Some(file) = state.files.get_mut(&self.name) {
-                file.unsynced.clear();
+            let synced = state.count_sync();
+            // After a power loss, the crash decides what has reached the medium.
+            let has_power = state.faults.changes_left != Some(0);
+            match state.files.get_mut(&self.name) {
+                Some(file) if synced.is_ok() => file.sync(),
+                Some(file) if has_power => file.fail_sync()?,
+                _ => {}
             }
-            Ok(())
+            synced
         })
+    }
+
+    fn drop_cache(&self) -> io::Result<()> {
+        if mutants::is("page-cache-trusted") {
+            return Ok(());
+        }
+        self.with(|state| state.files.get_mut(&self.name).map_or(Ok(()), FileState::drop_cache))
+    }
+
+    fn stall(&self) -> Option<Stall> {
+        let mut stalled = self.disk.lock().is_stalled.subscribe();
+        let is_stalled = *stalled.borrow();
+        is_stalled.then(|| Box::pin(async move { drop(stalled.wait_for(|it| !it).await) }) as Stall)
     }
 
     fn ends_group(&self) -> bool {

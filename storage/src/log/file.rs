@@ -11,6 +11,7 @@ use redb::{
 
 use super::memory::Group;
 use super::{Change, LogMeta};
+use crate::compaction::count_removed;
 use crate::database::OpenFile;
 use crate::error::StorageError;
 use crate::ids::TabletId;
@@ -53,6 +54,7 @@ pub(crate) fn create_tables(
         tables.apply(group.get(), &Change::PutMeta(*meta, value.clone()))?;
     }
     drop(tables);
+    count_removed(&transaction, 0)?;
     transaction.commit()?;
     Ok(())
 }
@@ -122,6 +124,9 @@ impl LogFile {
             for (group, change) in changes {
                 tables.apply(group.get(), change)?;
             }
+            if tables.removed > 0 {
+                count_removed(&transaction, tables.removed)?;
+            }
             drop(tables);
             Ok(transaction.commit()?)
         };
@@ -133,6 +138,8 @@ struct Tables<'a> {
     entries: Table<'a, (u64, u64), &'static [u8]>,
     meta: Table<'a, (u64, u8), &'static [u8]>,
     purged: Table<'a, u64, u64>,
+    /// The bytes of the entries that were removed.
+    removed: u64,
 }
 
 impl<'a> Tables<'a> {
@@ -141,6 +148,7 @@ impl<'a> Tables<'a> {
             entries: transaction.open_table(ENTRIES)?,
             meta: transaction.open_table(META)?,
             purged: transaction.open_table(PURGED)?,
+            removed: 0,
         })
     }
 
@@ -187,7 +195,10 @@ impl<'a> Tables<'a> {
     }
 
     fn remove(&mut self, start: Bound<(u64, u64)>, last: (u64, u64)) -> Result<(), redb::Error> {
-        self.entries.retain_in((start, Bound::Included(last)), |_, _| false)?;
+        self.entries.retain_in((start, Bound::Included(last)), |_, entry| {
+            self.removed += entry.len() as u64;
+            false
+        })?;
         Ok(())
     }
 }

@@ -80,7 +80,7 @@ impl Journal {
             return Err(StorageError::damaged(JOURNAL_FILE, "it is missing or truncated"));
         }
         let mut bytes = vec![0; LENGTH];
-        file.read(0, &mut bytes).map_err(failed)?;
+        file.drop_cache().and_then(|()| file.read(0, &mut bytes)).map_err(failed)?;
         let seal = record_at(&bytes, 0).and_then(|(of, end)| Some((of, end.try_into().ok()?)));
         let Some((sealed_epoch, sealed_end)) = seal else {
             return Err(StorageError::damaged(JOURNAL_FILE, "its seal has a wrong checksum"));

@@ -6,9 +6,9 @@ use super::file::LogFile;
 use super::journal::{JOURNAL_FILE, Journal};
 use super::memory::{ENTRY_OVERHEAD, LogMemory};
 use super::{Change, LogMeta, Operation, lock};
+use crate::disk::{Disk, Stall};
 use meridian_truetime::events::StorageFile;
 
-use crate::disk::Disk;
 use crate::error::StorageError;
 use crate::ids::TabletId;
 use crate::writer::Sink;
@@ -84,6 +84,10 @@ impl Sink for LogSink {
         self.file.pages.ends_group()
     }
 
+    fn stall(&self) -> Option<Stall> {
+        self.file.pages.stall()
+    }
+
     fn commit_batch(&mut self, group: Vec<Operation>) -> Result<(), StorageError> {
         let Some(last) = group.last().map(|operation| operation.sequence) else { return Ok(()) };
         let mut journal = lock(&self.journal);
@@ -96,7 +100,10 @@ impl Sink for LogSink {
         let first = changes.len();
         changes.extend(group.into_iter().map(|operation| (operation.group, operation.change)));
         *bytes += weight;
-        let may_fit = !has_vote && *bytes <= self.tail_bytes && journal.has_room(weight);
+        // A purge frees its pages only in the log file.
+        let frees =
+            changes[first..].iter().any(|(_, it)| matches!(it, Change::Purge(..) | Change::Remove));
+        let may_fit = !has_vote && !frees && *bytes <= self.tail_bytes && journal.has_room(weight);
         let record = may_fit.then(|| postcard::to_stdvec(&changes[first..]).ok()).flatten();
         match record.filter(|record| journal.has_room(record.len())) {
             Some(record) => journal.append(&record)?,

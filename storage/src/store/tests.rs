@@ -474,3 +474,78 @@ fn entries_survive_a_crash_after_any_number_of_turns_of_the_journal() {
         assert!(storage.logs.entries(G, 0..u64::MAX).expect("readable") == entries);
     });
 }
+
+#[test]
+fn a_failed_sync_during_a_start_loses_nothing_at_the_next_crash() {
+    for syncs in 0..8 {
+        in_virtual_time(|env, disk| async move {
+            let storage = open_on(&env, &disk).expect("new");
+            let (done, durable) = completion();
+            storage.logs.append(
+                G,
+                (1..=40).map(|index| (index, vec![7; 500].into())).collect(),
+                done,
+            );
+            durable.await.expect("no fault");
+            disk.crash(0);
+            disk.fail_one_sync(syncs);
+            open_on(&env, &disk).iter().for_each(Storage::release);
+            disk.set_faults(DiskFaults::default());
+            let _reopened = open_on(&env, &disk).expect("no fault");
+            disk.crash(0);
+            let storage = open_on(&env, &disk).expect("intact");
+            assert_eq!(storage.logs.entries(G, 1..41).expect("intact").len(), 40);
+        });
+    }
+}
+
+#[test]
+fn removed_rows_return_their_space_at_the_next_start_even_if_that_is_interrupted() {
+    in_virtual_time(|env, disk| async move {
+        let storage = open_on(&env, &disk).expect("new");
+        for keys in [0..60, 60..61] {
+            let mut batch = WriteBatch::new();
+            keys.for_each(|key| {
+                batch.put([key], Timestamp::from_nanos(1), Some(vec![key; 200_000]));
+            });
+            storage.data.commit(batch).expect("no fault");
+        }
+        let mut batch = WriteBatch::new();
+        batch.clear_range(KeyRange::new([0], Some(vec![59])));
+        storage.data.commit(batch).expect("no fault");
+        use_it(&storage).await;
+        assert!(disk.used() > 12 << 20);
+        for syncs in (0..40).step_by(3) {
+            let copy = SimulatedDisk::new();
+            copy.copy_from(&disk).expect("readable");
+            copy.fail_after_syncs(syncs);
+            let _interrupted = open_on(&env, &copy);
+            copy.crash(syncs);
+            copy.set_faults(DiskFaults::default());
+            let storage = open_on(&env, &copy).expect("intact");
+            assert_used(&storage);
+            assert_eq!(storage.verify().expect("intact").flatten().count(), 3);
+            assert!(copy.used() < 9 << 20, "{} bytes after {syncs} syncs", copy.used());
+        }
+
+        // A damaged page prevents the compaction, but not the start.
+        disk.crash(0);
+        disk.damage("data.redb", |bytes| {
+            bytes.chunks_mut(4_096).filter(|it| it.starts_with(&[59; 8])).for_each(|it| it[0] = 0);
+        });
+        assert_used(&open_on(&env, &disk).expect("the other pages are intact"));
+    });
+}
+
+#[test]
+fn a_spool_keeps_large_transfers_on_disk_until_it_is_dropped() {
+    in_virtual_time(|env, disk| async move {
+        let storage = open_on(&env, &disk).expect("new");
+        let (mut spool, before) = (storage.data.spool(), disk.used());
+        let chunks = || (0..10).map(|byte| Bytes::from(vec![byte; 256 << 10]));
+        chunks().for_each(|chunk| spool.push(chunk).expect("no fault"));
+        assert_eq!(disk.used() - before, 2 << 20);
+        assert!(spool.into_chunks().flatten().eq(chunks()));
+        assert_eq!(disk.used(), before);
+    });
+}
