@@ -235,6 +235,7 @@ impl Applier {
     /// # Errors
     /// When the image is incomplete, the data file fails, or another replica owns the rows.
     pub(crate) async fn install(&self, progress: Progress, image: Image) -> io::Result<()> {
+        image.verify()?;
         {
             let _guards = Guards::take(&self.applying, true);
             if self.machine.is_over() {
@@ -246,10 +247,13 @@ impl Applier {
             let ranges = self.machine.own(&old)?.into_iter().chain([incoming]);
             let mut batch = WriteBatch::default();
             self.machine.take_over(&records, &old, &mut batch)?;
-            image.add_to(&mut batch, &old, ranges, &self.machine.records())?;
+            ranges.for_each(|range| batch.clear_range(range));
+            for record in old.records(&self.machine.records()).map_err(to_io)? {
+                batch.delete_record(record.map_err(to_io)?.0);
+            }
             drop(old);
             progress.record(self.group, &mut batch)?;
-            self.data.commit(batch).map_err(to_io)?;
+            self.data.replace(batch, &mut image.into_batches()).map_err(to_io)?;
             tracing::info!(tablet = %self.group, at = ?progress.at, "installs an image");
             self.machine.restored(&self.data.snapshot().map_err(to_io)?)?;
             self.set_progress(progress);

@@ -1,6 +1,7 @@
 //! Replicated logs over key ranges, and the network between nodes.
 //!
 //! * [`net`]: byte-level services between nodes, over gRPC or a simulated network.
+//! * [`admission`]: with which peers a node may work.
 //! * [`raft`]: Raft groups on openraft, one of the feeds of a [`StateMachine`].
 //! * [`feed`]: what applies the entries of an ordered source to a [`StateMachine`].
 //! * [`tablet`]: descriptors, which say what a tablet covers and where its replicas are.
@@ -8,6 +9,7 @@
 //! * [`text_file`]: reads topologies and other files that users write.
 //! * [`points`]: steps of all this that simulations count.
 
+pub mod admission;
 pub mod applier;
 mod backlog;
 pub mod clock_monitor;

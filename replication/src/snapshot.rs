@@ -8,7 +8,7 @@ use std::io;
 use std::iter::Peekable;
 
 use bytes::Bytes;
-use meridian_storage::{DataSnapshot, KeyRange, Records, WriteBatch};
+use meridian_storage::{DataSnapshot, KeyRange, Records, Spool, StorageError, WriteBatch};
 use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +16,9 @@ use crate::codec::{decode, encode, to_io};
 
 /// The size that a chunk aims at.
 const CHUNK: usize = 256 << 10;
+
+/// The last chunk is no longer than this, so larger ones need not be decoded to find it.
+const END_LENGTH: usize = 16;
 
 type Versions = Vec<(Vec<u8>, Timestamp, Option<Vec<u8>>)>;
 
@@ -30,7 +33,7 @@ enum Chunk {
 #[derive(Clone, Debug)]
 pub(crate) enum Image {
     Local { view: DataSnapshot, range: KeyRange, records: Vec<u8> },
-    Received(Vec<Bytes>),
+    Received(Spool),
 }
 
 impl Image {
@@ -41,7 +44,9 @@ impl Image {
     /// The image's chunks in order, made as they are asked for.
     pub(crate) fn chunks(self) -> Box<dyn Iterator<Item = io::Result<Bytes>> + Send> {
         match self {
-            Self::Received(chunks) => Box::new(chunks.into_iter().map(Ok)),
+            Self::Received(chunks) => {
+                Box::new(chunks.into_chunks().map(|chunk| chunk.map_err(to_io)))
+            }
             Self::Local { view, range, records } => match Chunks::new(&view, &range, &records) {
                 Ok(chunks) => Box::new(chunks),
                 Err(error) => Box::new(std::iter::once(Err(error))),
@@ -67,14 +72,14 @@ impl Image {
 
     /// Whether a chunk is an image's last.
     pub(crate) fn ends_with(chunk: &[u8]) -> bool {
-        matches!(decode(chunk), Ok(Chunk::End { .. }))
+        chunk.len() <= END_LENGTH && matches!(decode(chunk), Ok(Chunk::End { .. }))
     }
 
     /// The first records of this image, if it was received.
     pub(crate) fn records(&self) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
         match self {
-            Self::Received(chunks) => match chunks.first() {
-                Some(first) => Self::records_of(first),
+            Self::Received(_) => match self.clone().chunks().next() {
+                Some(first) => Self::records_of(&first?),
                 None => Err(invalid("an empty snapshot")),
             },
             Self::Local { view, records, .. } => {
@@ -83,26 +88,29 @@ impl Image {
         }
     }
 
-    /// Adds to a batch what replaces a replica's state, the rows of `ranges` and the records, by this
-    /// image.
-    pub(crate) fn add_to(
-        self,
-        batch: &mut WriteBatch,
-        old: &DataSnapshot,
-        ranges: impl IntoIterator<Item = KeyRange>,
-        records: &[u8],
-    ) -> io::Result<()> {
-        for range in ranges {
-            batch.clear_range(range);
-        }
-        for record in old.records(records).map_err(to_io)? {
-            batch.delete_record(record.map_err(to_io)?.0);
-        }
+    /// Refuses an image that is truncated, reordered or changed.
+    pub(crate) fn verify(&self) -> io::Result<()> {
         let mut intake = Intake::default();
-        for chunk in self.chunks() {
-            intake.add(&chunk?, batch)?;
+        for chunk in self.clone().chunks() {
+            let chunk = chunk?;
+            match Self::ends_with(&chunk) || intake.complete {
+                true => intake.add(&chunk, &mut WriteBatch::new())?,
+                false => intake.hasher.update(&chunk),
+            }
         }
         intake.finish()
+    }
+
+    /// The contents of a [verified](Self::verify) image, one batch for each chunk.
+    pub(crate) fn into_batches(self) -> impl Iterator<Item = WriteBatch> {
+        let mut intake = Intake::default();
+        self.chunks().map(move |chunk| {
+            let mut batch = WriteBatch::new();
+            if let Err(error) = chunk.and_then(|chunk| intake.add(&chunk, &mut batch)) {
+                batch.fail(StorageError::Io { file: "a snapshot".to_owned(), error: error.into() });
+            }
+            batch
+        })
     }
 }
 
@@ -168,11 +176,8 @@ fn invalid(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
-type VersionIter = Box<
-    dyn Iterator<
-            Item = Result<(Vec<u8>, Timestamp, Option<Vec<u8>>), meridian_storage::StorageError>,
-        > + Send,
->;
+type VersionIter =
+    Box<dyn Iterator<Item = Result<(Vec<u8>, Timestamp, Option<Vec<u8>>), StorageError>> + Send>;
 
 struct Chunks {
     /// None when all are sent.

@@ -63,6 +63,12 @@ pub trait StateMachine: Debug + Send + Sync + 'static {
         false
     }
 
+    /// A number that grows with every change of the members. A blank machine has the one as of which it
+    /// was added.
+    fn configuration(&self) -> u64 {
+        0
+    }
+
     /// The group has other members from here on.
     fn members_changed(&self, members: &Members, batch: &mut WriteBatch);
 

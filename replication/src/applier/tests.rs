@@ -149,8 +149,12 @@ fn replicas_of_one_feed_are_equal_whatever_happens_to_them() {
                     2 if crashes % 3 == 2 => {
                         // Elsewhere, by an image; it goes on where the image ends.
                         let (progress, image) = shaken.applier.image().await.expect("an image");
-                        let chunks = image.chunks().collect::<io::Result<_>>().expect("readable");
+
                         let moved = Replica::open(&env, SimulatedDisk::new());
+                        let mut chunks = moved.data.spool();
+                        image
+                            .chunks()
+                            .for_each(|it| chunks.push(it.expect("readable")).expect("spooled"));
                         let image = Image::Received(chunks);
                         moved.applier.install(progress, image).await.expect("complete");
                         shaken = moved;

@@ -347,7 +347,9 @@ impl GrpcTransport {
     fn heed(&self, status: &Status) {
         if let (Some(verdict), Some(passport)) = (verdict(status), &self.0.passport) {
             passport.complain(status.message());
-            if matches!(verdict, Verdict::Impostor | Verdict::Removed) {
+            // A peer that has met an impostor first must not stop the confirmed member.
+            let is_impostor = verdict == Verdict::Impostor && !passport.identity().is_confirmed();
+            if is_impostor || verdict == Verdict::Removed {
                 passport.expose(verdict, status.message());
             }
         }
@@ -416,6 +418,13 @@ impl fmt::Debug for GrpcTransport {
 
 #[async_trait]
 impl Transport for GrpcTransport {
+    async fn is_down(&self, node: NodeId) -> bool {
+        let Some(address) = self.0.peers.address(node) else { return false };
+        let connected =
+            self.0.home.env.timeout(MEETING, tokio::net::TcpStream::connect(address)).await;
+        matches!(connected, Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused)
+    }
+
     async fn call(
         &self,
         to: NodeId,

@@ -22,9 +22,12 @@ pub(super) struct Home {
 }
 
 impl Home {
-    /// The node's service of that name.
-    pub fn service(&self, name: &str) -> Result<Arc<dyn Service>, NetError> {
-        self.registry.get(name).ok_or_else(|| NetError::no_such_service(self.id, name))
+    /// The node's service of that name, if it is offered to the caller.
+    pub fn service(&self, name: &str, caller: NodeId) -> Result<Arc<dyn Service>, NetError> {
+        self.registry
+            .get(name)
+            .filter(|it| it.is_offered_to(caller))
+            .ok_or_else(|| NetError::no_such_service(self.id, name))
     }
 
     /// A call to the node itself.
@@ -35,7 +38,7 @@ impl Home {
         deadline: Duration,
     ) -> Result<Bytes, NetError> {
         check_size(&request)?;
-        let service = self.service(service)?;
+        let service = self.service(service, self.id)?;
         let (done, answer) = oneshot::channel();
         let id = self.id;
         self.env.spawn(async move {
@@ -46,7 +49,7 @@ impl Home {
 
     /// A stream to the node itself.
     pub fn open(&self, service: &str) -> Result<(Outgoing, Incoming), NetError> {
-        let service = self.service(service)?;
+        let service = self.service(service, self.id)?;
         let (outgoing, theirs_in, _) = stream::pipe(self.id);
         let (theirs_out, incoming, last_word) = stream::pipe(self.id);
         self.env.spawn(serve(service, self.id, self.id, theirs_in, theirs_out, last_word));

@@ -224,11 +224,18 @@ pub trait Service: Send + Sync {
         drop((incoming, outgoing));
         Err(ServiceError::new(format_args!("this service takes no streams (from node {from})")))
     }
+
+    /// If false, a peer's requests fail with [`NetError::NoSuchService`] and are not executed.
+    fn is_offered_to(&self, _peer: NodeId) -> bool {
+        true
+    }
 }
 
 /// The services of one node, shared by all its parts; a clone is the same registry.
 #[derive(Clone, Default)]
-pub struct Registry(Arc<RwLock<Services>>);
+pub struct Registry(Arc<RwLock<Services>>, Option<Wrapper>);
+
+type Wrapper = Arc<dyn Fn(ServiceName, Arc<dyn Service>) -> Arc<dyn Service> + Send + Sync>;
 
 type Services = BTreeMap<ServiceName, Arc<dyn Service>>;
 
@@ -239,8 +246,14 @@ impl Registry {
         Self::default()
     }
 
+    /// The same registry, but services that are registered through the result are wrapped.
+    pub(crate) fn wrapping(&self, wrapper: Wrapper) -> Self {
+        Self(Arc::clone(&self.0), Some(wrapper))
+    }
+
     /// Offers `service` under `name`, in place of what was offered there.
     pub fn register(&self, name: ServiceName, service: Arc<dyn Service>) {
+        let service = self.1.iter().fold(service, |service, wrap| wrap(name, service));
         let replaced = self.0.write().unwrap_or_else(PoisonError::into_inner).insert(name, service);
         drop(replaced);
     }
@@ -291,4 +304,9 @@ pub trait Transport: fmt::Debug + Send + Sync {
         to: NodeId,
         service: ServiceName,
     ) -> Result<(Outgoing, Incoming), NetError>;
+
+    /// Whether a node's machine answers that the node is not running. Silence is no such answer.
+    async fn is_down(&self, _node: NodeId) -> bool {
+        false
+    }
 }

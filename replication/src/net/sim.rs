@@ -444,6 +444,12 @@ impl fmt::Debug for SimulatedTransport {
 
 #[async_trait]
 impl Transport for SimulatedTransport {
+    async fn is_down(&self, node: NodeId) -> bool {
+        // No node has this service, so one that runs answers `NoSuchService`.
+        let answer = self.call(node, "", Bytes::new(), Duration::from_secs(1)).await;
+        answer == Err(NetError::unreachable(node, wire::DOWN))
+    }
+
     async fn call(
         &self,
         to: NodeId,

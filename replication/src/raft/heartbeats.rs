@@ -31,6 +31,7 @@ use super::host::{Replicas, lock};
 use super::lease::{Help, Parting, Promised, Promises};
 use super::lease_record::LeaseRecord;
 use super::liveness::{Epoch, Life, Liveness, Standing};
+use super::log_trimming;
 use super::network::answer;
 use super::pulse::{Pulse, Told, guard};
 use super::replica::Replica;
@@ -42,21 +43,6 @@ use crate::uncertainty::Uncertainty;
 
 /// The name of the service that nodes hear each other by.
 pub(crate) const SERVICE: &str = "liveness";
-
-/// Beyond so many bytes, a log gives up what is applied, however few entries that are.
-const MAX_BULK: u64 = 64 << 20;
-
-/// So long followers have to get what they lack, before they need an image.
-const CATCH_UP: Duration = Duration::from_secs(5);
-
-/// Gives up what a log has that is applied here: openraft only counts entries.
-async fn compact(env: Env, replica: Replica) {
-    let through = replica.applied();
-    let _ = replica.raft.trigger().snapshot().await;
-    env.sleep(CATCH_UP).await;
-    // No further than the snapshot reaches, which is durable.
-    let _ = replica.raft.trigger().purge_log(through).await;
-}
 
 /// What comes of a vote that is about to be given.
 #[derive(Clone, Copy, Debug)]
@@ -406,10 +392,7 @@ impl Heartbeats {
                     continue;
                 }
             }
-            if pulse.bulk.load(Ordering::Relaxed) > MAX_BULK {
-                pulse.bulk.store(0, Ordering::Relaxed);
-                self.env.spawn(compact(Arc::clone(&self.env), replica.clone()));
-            }
+            log_trimming::trim(&self.env, &replica);
             let now = self.env.moment();
             let (standing, followers) = self.standing(&replica);
             if self.is_restless(&replica, standing) && !pulse.restless.swap(true, Ordering::Relaxed)

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
-use meridian_storage::{NodeId, Storage, TabletId};
-use meridian_truetime::events::Event;
+use meridian_storage::{LogMeta, NodeId, Storage, TabletId};
+use meridian_truetime::events::{Event, StorageFile};
 use meridian_truetime::{Env, EnvironmentExt, TrueTime};
 use openraft::async_runtime::watch::WatchReceiver;
 
@@ -14,6 +15,7 @@ use super::handover::Handing;
 use super::heartbeats::{self, HeartbeatService, Heartbeats};
 use super::lease_record::LeaseRecord;
 use super::log::GroupLog;
+use super::log_trimming::IDLE_BYTES;
 use super::machine::{Machine, log_id};
 use super::network::{Network, Opening, SERVICE};
 use super::peer_stream::PeerStreams;
@@ -23,7 +25,7 @@ use super::service::RaftService;
 use super::timing::Timing;
 use super::types::Raft;
 use crate::applier::{Applier, flush};
-use crate::codec::{encode, to_io};
+use crate::codec::encode;
 use crate::net::{Registry, Transport};
 use crate::state_machine::StateMachine;
 use crate::uncertainty::Uncertainty;
@@ -103,8 +105,12 @@ impl Host {
             timing,
             heartbeats: Arc::downgrade(&heartbeats),
         };
-        let service =
-            RaftService::new(Arc::clone(&replicas), Arc::clone(&heartbeats), Arc::clone(&env));
+        let service = RaftService::new(
+            Arc::clone(&replicas),
+            Arc::clone(&heartbeats),
+            Arc::clone(&env),
+            storage.data.spool(),
+        );
         registry.register(SERVICE, Arc::new(service));
         registry.register(heartbeats::SERVICE, Arc::new(HeartbeatService(Arc::clone(&heartbeats))));
         let watchdog = Watchdog::new(storage.health().clone());
@@ -155,7 +161,19 @@ impl Host {
         let applier = Applier::open(group, data, Arc::clone(&machine), applying)?;
         let mut log = GroupLog::new(self.storage.logs.clone(), group);
         log.repair(applier.progress().at.map(log_id)).await?;
-        let floor = log.floor()?;
+        let (floor, applied) = (log.floor()?, applier.progress().at);
+        if applied.is_some_and(|at| Some(at.index) < self.storage.logs.purged(group)) {
+            self.storage.health().report_unusable("data.redb", "it is older than the log");
+            return Err(io::Error::other("the data file is older than the log"));
+        }
+        let has_voted = self.storage.logs.meta(group, LogMeta::Vote).is_some();
+        let may_lack_floor = has_voted && applied.is_none() && floor.is_none();
+        if self.storage.logs.bounds(group).is_some()
+            && self.storage.file_size(StorageFile::Log) > Some(2 * IDLE_BYTES)
+        {
+            // The sizes of the entries from before the start are not known.
+            pulse.bulk.store(IDLE_BYTES + 1, Ordering::Relaxed);
+        }
         let adapter = Machine::new(env, applier, self.storage.logs.clone(), Arc::clone(&pulse));
         let network = Network {
             env: Arc::clone(&self.env),
@@ -166,6 +184,7 @@ impl Host {
             heartbeats: Arc::downgrade(&self.heartbeats),
             pulse: Arc::clone(&pulse),
             holds_notices: machine.followers_may_lag(),
+            machine: Arc::clone(&machine),
         };
         let config = self.timing.config(&*self.env).validate().map_err(io::Error::other)?;
         let patience = Duration::from_millis(self.env.tokio_millis(self.timing.election_max));
@@ -181,6 +200,7 @@ impl Host {
             handing: Arc::clone(&self.handing),
             patience,
             floor,
+            may_lack_floor,
         };
         lock(&self.replicas).insert(group, replica.clone());
         let replicas = Arc::downgrade(&self.replicas);
@@ -236,24 +256,14 @@ impl Host {
         }
     }
 
-    /// Removes what the log has of a group, but for its vote. What the data file has of it must be
+    /// Removes what the log has of a group, except its vote and floor. What the data file has of it must be
     /// gone before, durably: a crash must not bring back a replica that has forgotten what it
     /// acknowledged.
     ///
     /// # Errors
     /// When the log can't be written.
     pub async fn forget(&self, group: TabletId) -> io::Result<()> {
-        if self.storage.logs.bounds(group).is_none() && self.storage.logs.purged(group).is_none() {
-            return Ok(());
-        }
-        let (done, durable) = futures::channel::oneshot::channel();
-        self.storage.logs.remove_group(
-            group,
-            Box::new(move |result| {
-                let _ = done.send(result);
-            }),
-        );
-        durable.await.map_err(io::Error::other)?.map_err(to_io)
+        GroupLog::new(self.storage.logs.clone(), group).remove().await
     }
 
     /// Stops every replica, as for a clean end or after a crash was simulated.

@@ -79,6 +79,16 @@ impl GroupLog {
         Ok(Some(decode::<Entry>(bytes)?.log_id()))
     }
 
+    /// Removes the log. Its last entry becomes the floor, because the node may get a replica again.
+    pub(super) async fn remove(&self) -> io::Result<()> {
+        let Some(last) = self.last_log_id()? else { return Ok(()) };
+        if self.floor()? < Some(last) && !mutants::is("removal-forgets-floor") {
+            // The store keeps the order, so the removal's outcome covers this.
+            self.store.put_meta(self.group, LogMeta::Floor, encode(&last)?, Box::new(|_| {}));
+        }
+        self.durably(LogStore::remove_group).await
+    }
+
     /// Completes a purge that a crash interrupted. To be called before openraft sees the log.
     ///
     /// * Format 7 stored the purge point and removed the entries in two writes.

@@ -25,6 +25,7 @@
 //!   One that discards damaged files first records what it may have promised ([`RaftSummary`]).
 
 mod commit_notice;
+mod forced;
 mod handover;
 mod heartbeats;
 mod host;
@@ -32,6 +33,7 @@ pub mod lease;
 mod lease_record;
 mod liveness;
 mod log;
+mod log_trimming;
 mod machine;
 mod network;
 mod peer_stream;
@@ -40,9 +42,12 @@ mod pulse;
 mod rebuild;
 mod replica;
 mod service;
+#[cfg(test)]
+mod tests;
 mod timing;
 mod types;
 
+pub use forced::LogSummary;
 pub use host::Host;
 pub use machine::{bootstrap_group, remove_group};
 pub use rebuild::{GroupSummary, RaftSummary};

@@ -38,6 +38,7 @@ use super::timing::Timing;
 use super::types::{Member, RaftTypes, RpcError, SnapshotMeta, Vote};
 use crate::codec::{decode, encode};
 use crate::net::{Incoming, NetError, Outgoing, Transport};
+use crate::state_machine::StateMachine;
 
 /// The name of the service that carries Raft's messages.
 pub(crate) const SERVICE: &str = "raft";
@@ -64,6 +65,8 @@ pub(crate) struct Candidacy {
     pub(crate) epoch: Epoch,
     /// The leader that was the last to hand over, as far as the candidate has heard.
     pub(crate) ceased: Option<Ceased>,
+    /// See [`StateMachine::configuration`].
+    pub(crate) configuration: u64,
 }
 
 /// A leader acts no more.
@@ -122,6 +125,7 @@ pub(crate) struct Network {
     pub(crate) pulse: Arc<Pulse>,
     /// Whether [commit notices](super::commit_notice) may be held back.
     pub(crate) holds_notices: bool,
+    pub(crate) machine: Arc<dyn StateMachine>,
 }
 
 impl RaftNetworkFactory<RaftTypes> for Network {
@@ -276,7 +280,12 @@ impl RaftNetworkV2<RaftTypes> for Connection {
         }
         let Some(heartbeats) = heartbeats.upgrade() else { return Err(closed()) };
         let epoch = heartbeats.epoch();
-        let candidacy = Candidacy { request: rpc.clone(), epoch, ceased: pulse.ceased() };
+        let candidacy = Candidacy {
+            request: rpc.clone(),
+            epoch,
+            ceased: pulse.ceased(),
+            configuration: self.network.machine.configuration(),
+        };
         let voted: Voted = self.call(Call::Vote(candidacy)).await?;
         let term = rpc.vote.leader_id.term;
         pulse.parted(term, voted.parting);

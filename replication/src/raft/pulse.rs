@@ -26,6 +26,8 @@ pub(crate) struct Pulse {
     pub(super) applied: AtomicU64,
     /// The bytes of the commands that were applied since the log was last compacted for them.
     pub(super) bulk: AtomicU64,
+    /// Since when they have been enough to purge an idle log.
+    pub(super) bulk_since: Mutex<Option<Moment>>,
     /// How many wait for a majority to confirm this leader.
     pub(super) confirming: AtomicUsize,
     /// The replica has lost contact with its leader, and a task is running to start an election.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -12,20 +13,20 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, Fatal, LinearizableReadError, RaftError};
 use openraft::impls::ProgressResponder;
 use openraft::metrics::RaftMetrics;
-use openraft::raft::{ClientWriteResponse, ClientWriteResult, TransferLeaderRequest};
+use openraft::raft::{ClientWriteResponse, ClientWriteResult, TransferLeaderRequest, VoteRequest};
 use openraft::type_config::alias::OneshotReceiverOf;
 use openraft::vote::RaftLeaderId;
 use openraft::{ChangeMembers, LinearizerOption, ReadPolicy, ServerState};
 
 use super::handover::{self, Handing};
 use super::pulse::Pulse;
-use super::types::{Command, LeaderId, LogId, Member, Raft, RaftTypes};
+use super::types::{Command, LeaderId, LogId, Member, Raft, RaftTypes, Vote};
 use crate::applier::Progress;
 use crate::failpoints;
 use crate::state_machine::StateMachine;
 
 /// No node has this id: their ids begin at 1.
-const NOBODY: u64 = 0;
+pub(super) const NOBODY: u64 = 0;
 
 /// Why a proposal was not answered with its result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -117,8 +118,10 @@ pub struct Replica {
     pub(crate) handing: Arc<Handing>,
     /// How long a confirmation may take, on openraft's clock.
     pub(crate) patience: Duration,
-    /// The last entry that it may have acknowledged before its node was rebuilt (`rebuild`).
+    /// The last entry that it may have acknowledged before it was removed or rebuilt (`rebuild`).
     pub(crate) floor: Option<LogId>,
+    /// It may have been removed by a version that kept no floor.
+    pub(crate) may_lack_floor: bool,
 }
 
 impl fmt::Debug for Replica {
@@ -171,7 +174,18 @@ impl Replica {
     /// The leader that this replica knows of.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
-        self.raft.server_metrics().borrow_watched().current_leader.map(NodeId::new)
+        self.raft
+            .server_metrics()
+            .borrow_watched()
+            .current_leader
+            .filter(|it| *it != NOBODY)
+            .map(NodeId::new)
+    }
+
+    /// The leader, unless this replica has stopped hearing from it.
+    #[must_use]
+    pub fn live_leader(&self) -> Option<NodeId> {
+        self.leader().filter(|_| !self.pulse.restless.load(Ordering::Relaxed))
     }
 
     /// Whom to ask for the leader: the one that this replica knows of, or voted for last.
@@ -181,7 +195,7 @@ impl Replica {
         let metrics = metrics.borrow_watched();
         let candidate = (!metrics.vote.committed).then_some(*metrics.vote.leader_id.node_id());
         let other = candidate.filter(|candidate| *candidate != self.node.get());
-        metrics.current_leader.or(other).map(NodeId::new)
+        metrics.current_leader.or(other).filter(|it| *it != NOBODY).map(NodeId::new)
     }
 
     /// Hands a command to the log of the term in which the caller saw this replica lead. Commands
@@ -408,11 +422,25 @@ impl Replica {
 
     /// Whether its log has reached the floor, so that it may vote for itself.
     pub(crate) async fn may_lead(&self) -> bool {
-        if self.floor.is_none() {
-            return true;
+        self.floor.is_none() || self.last_log_id().await.is_ok_and(|last| last >= self.floor)
+    }
+
+    pub(super) async fn last_log_id(&self) -> io::Result<Option<LogId>> {
+        self.raft
+            .with_raft_state(|state| state.log_ids.last().copied())
+            .await
+            .map_err(io::Error::other)
+    }
+
+    /// If a change of the voters is half done, the voters with which this leader can complete it.
+    #[must_use]
+    pub fn joint_target(&self) -> Option<Vec<NodeId>> {
+        let [_, mut voters] = <[_; 2]>::try_from(self.voters()).ok()?;
+        // The leader stays a voter until another replica leads.
+        if !voters.contains(&self.node) {
+            voters.push(self.node);
         }
-        let last = self.raft.with_raft_state(|state| state.log_ids.last().copied()).await;
-        last.is_ok_and(|last| last >= self.floor)
+        Some(voters)
     }
 
     /// Whether this replica leads, and `member` follows it on a node that has answered for several election timeouts
@@ -434,7 +462,7 @@ impl Replica {
     }
 
     /// Hands leadership to `to` as soon as it holds what is in the log now, or after a moment: it
-    /// takes over when it has the whole log. Nothing happens while that is far from it.
+    /// takes over when it has the whole log. Nothing happens if it lags far behind or is no voter.
     pub async fn transfer_leader(&self, to: NodeId) {
         let last = self.status().last_index;
         let holds = |metrics: &RaftMetrics<RaftTypes>| {
@@ -450,6 +478,14 @@ impl Replica {
     /// Hands leadership to `to`, now.
     pub(crate) async fn hand_over(&self, to: NodeId) {
         let Some(term) = self.leads() else { return };
+
+        // openraft accepts any target, and takes no more writes in this term.
+        if !self.voters().last().is_some_and(|voters| voters.contains(&to)) {
+            if self.pulse.hands_over(term) == Some(to) {
+                self.step_down(term).await;
+            }
+            return;
+        }
         let status = self.status();
         let matched = status.matched.get(&to).copied().unwrap_or_default();
         if matched + FAR_BEHIND < status.last_index {
@@ -463,6 +499,14 @@ impl Replica {
         }
     }
 
+    /// Ends a term that this replica leads, so that an election follows.
+    async fn step_down(&self, term: u64) {
+        let Ok(last_log_id) = self.last_log_id().await else { return };
+        let vote = Vote::new(term + 1, NOBODY);
+        // It fails only if the replica has stopped.
+        let _ = self.raft.vote(VoteRequest { vote, last_log_id, leadership_transfer: true }).await;
+    }
+
     /// How the replica stands.
     #[must_use]
     pub fn status(&self) -> ReplicaStatus {
@@ -471,7 +515,7 @@ impl Replica {
         ReplicaStatus {
             group: self.group,
             term: metrics.current_term,
-            leader: metrics.current_leader.map(NodeId::new),
+            leader: metrics.current_leader.filter(|it| *it != NOBODY).map(NodeId::new),
             last_index: metrics.last_log_index.unwrap_or(0),
             applied_index: metrics.last_applied.map_or(0, |id| id.index),
             voters: metrics.membership_config.membership().voter_ids().map(NodeId::new).collect(),

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use futures::future::ready;
 use futures::stream::{poll_fn, unfold};
 use futures::{Stream, StreamExt, TryStreamExt};
-use meridian_storage::{NodeId, TabletId};
-use meridian_truetime::{Env, EnvironmentExt};
+use meridian_storage::{NodeId, Spool, TabletId};
+use meridian_truetime::{Env, EnvironmentExt, mutants};
 use meridian_truetime_macros::async_impl;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::{
@@ -18,7 +18,8 @@ use openraft::raft::{
 };
 use openraft::storage::Snapshot;
 use openraft::vote::RaftLeaderId;
-use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::sync::Semaphore;
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use super::heartbeats::Heartbeats;
 use super::host::{Replicas, lock};
@@ -38,18 +39,31 @@ pub(crate) struct RaftService {
     heartbeats: Arc<Heartbeats>,
     env: Env,
     partial: Arc<Mutex<Partial>>,
+    /// Cloned for each snapshot.
+    empty_spool: Spool,
+    /// One permit for each byte of large appends that may wait for the disk.
+    append_budget: Arc<Semaphore>,
 }
 
+/// The most bytes of large appends that all groups together hold until they are durable.
+const APPEND_BUDGET: u32 = 16 << 20;
+
 /// Images that were interrupted, for a while: their numbers, and the chunks that arrived.
-type Partial = BTreeMap<TabletId, (u64, Vec<Bytes>)>;
+type Partial = BTreeMap<TabletId, (u64, Spool)>;
 
 fn malformed(error: impl std::fmt::Display) -> ServiceError {
     ServiceError::new(error)
 }
 
 impl RaftService {
-    pub(crate) fn new(replicas: Arc<Replicas>, heartbeats: Arc<Heartbeats>, env: Env) -> Self {
-        Self { replicas, heartbeats, env, partial: Arc::default() }
+    pub(crate) fn new(
+        replicas: Arc<Replicas>,
+        heartbeats: Arc<Heartbeats>,
+        env: Env,
+        empty_spool: Spool,
+    ) -> Self {
+        let append_budget = Arc::new(Semaphore::new(APPEND_BUDGET as usize));
+        Self { replicas, heartbeats, env, partial: Arc::default(), empty_spool, append_budget }
     }
 
     fn replica(&self, group: TabletId) -> Result<Replica, ServiceError> {
@@ -80,7 +94,7 @@ impl Service for RaftService {
                 answer(&response)
             }
             Call::PreVote(rpc) if rpc.last_log_id < replica.floor => answer(&refusal(&replica)),
-            Call::Vote(candidacy) if candidacy.request.last_log_id < replica.floor => {
+            Call::Vote(candidacy) if is_outdated(&candidacy, &replica) => {
                 let (parting, promised) = (Parting::NONE, None);
                 answer(&Voted { response: refusal(&replica), parting, promised })
             }
@@ -88,7 +102,7 @@ impl Service for RaftService {
                 Some(verdict) => answer(&verdict),
                 None => answer(&raft.pre_vote(rpc).await.map_err(malformed)?),
             },
-            Call::Vote(Candidacy { request: mut rpc, epoch, ceased }) => {
+            Call::Vote(Candidacy { request: mut rpc, epoch, ceased, .. }) => {
                 let handed_over = rpc.leadership_transfer;
                 if let Some(ceased) = ceased {
                     // It may have come sooner than the leader's own word.
@@ -145,9 +159,22 @@ impl Service for RaftService {
                 let appends = unfold(incoming, |mut incoming| async move {
                     Some((incoming.next().await?.ok()?, incoming))
                 });
+                let (budget, (hold, mut held)) =
+                    (Arc::clone(&self.append_budget), unbounded_channel());
+                let appends = appends.then(move |message| {
+                    let bytes = u32::try_from(message.len()).unwrap_or(u32::MAX).min(APPEND_BUDGET);
+                    let (permit, hold) =
+                        (Arc::clone(&budget).acquire_many_owned(bytes), hold.clone());
+                    async move {
+                        // If the stream has ended, the permit is dropped.
+                        let _ = hold.send(permit.await);
+                        message
+                    }
+                });
                 let replica = self.replica(group)?;
                 let mut results = pin!(append(&replica, appends));
                 while let Some(result) = results.next().await {
+                    drop(held.try_recv());
                     outgoing.send(result?).await.map_err(malformed)?;
                 }
                 Ok(())
@@ -165,7 +192,15 @@ impl Service for RaftService {
     }
 }
 
-/// The answer to a candidate that may lack what this replica acknowledged before it was rebuilt.
+/// Whether a candidate may lack what this replica acknowledged before it was removed or rebuilt.
+fn is_outdated(candidacy: &Candidacy, replica: &Replica) -> bool {
+    let has_no_bound =
+        replica.may_lack_floor && replica.applied() == 0 && !mutants::is("removal-forgets-floor");
+    candidacy.request.last_log_id < replica.floor
+        || has_no_bound && candidacy.configuration < replica.machine.configuration()
+}
+
+/// The answer to such a candidate.
 fn refusal(replica: &Replica) -> VoteResponse<RaftTypes> {
     VoteResponse::new(replica.raft.server_metrics().borrow_watched().vote, None, false)
 }
@@ -218,32 +253,33 @@ impl RaftService {
         let group = replica.group;
         // A copy: attempts that the leader has abandoned may arrive beside the one that counts.
         let partial = self.partial().get(&group).filter(|(of, _)| *of == number).cloned();
-        let mut chunks = partial.map(|(_, chunks)| chunks).unwrap_or_default();
-        if !chunks.is_empty() {
-            tracing::info!(tablet = %group, chunks = chunks.len(), "resuming a snapshot transfer");
+        let mut chunks = partial.map_or_else(|| self.empty_spool.clone(), |(_, chunks)| chunks);
+        if chunks.count() > 0 {
+            tracing::info!(tablet = %group, chunks = chunks.count(), "resuming a snapshot transfer");
         }
-        let held = chunks.len();
+        let held = chunks.count();
         outgoing.send(answer(&(held as u64))?).await.map_err(malformed)?;
         let broken = loop {
             match incoming.next().await {
                 Some(Ok(chunk)) => {
-                    if chunks.is_empty() {
+                    if chunks.count() == 0 {
                         // Whoever still has these rows here must give them up first; the leader
                         // tries again.
                         let records = Image::records_of(&chunk).map_err(malformed)?;
                         replica.machine.offered(&records).map_err(malformed)?;
                     }
-                    chunks.push(chunk);
+                    let is_last = Image::ends_with(&chunk);
+                    chunks.push(chunk).map_err(malformed)?;
+                    if is_last {
+                        self.partial().remove(&group);
+                        return Ok(Image::Received(chunks));
+                    }
                 }
                 Some(Err(error)) => break malformed(error),
-                None if chunks.last().is_some_and(|last| Image::ends_with(last)) => {
-                    self.partial().remove(&group);
-                    return Ok(Image::Received(chunks));
-                }
                 None => break ServiceError::new("a snapshot is truncated"),
             }
         };
-        if chunks.len() == held {
+        if chunks.count() == held {
             return Err(broken);
         }
         self.partial().insert(group, (number, chunks));

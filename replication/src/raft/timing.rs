@@ -74,7 +74,9 @@ impl Timing {
             enable_pre_vote: Some(true),
             // A leader that restarts must win an election: what it had promised is forgotten.
             enable_leader_restore: Some(false),
-            // A follower that was rebuilt has lost its log, and says so (`rebuild`).
+            // A rebuilt follower has lost its log, and without this its leader would panic. openraft warns
+            // against it because such a follower could vote. Here it has a floor (`rebuild`), and a folder
+            // that has lost entries without a rebuild is not admitted (`crate::admission`).
             allow_log_reversion: Some(true),
             backoff: format!("{0}ms {0}ms ..{0}ms", env.tokio_millis(self.heartbeat)),
             ..Config::default()

@@ -5,11 +5,11 @@
 //!
 //! | mismatch | verdict | remedy |
 //! |---|---|---|
-//! | another cluster | `Cluster` | the misconfigured node stops |
+//! | another cluster | `Cluster` | the sender stops, if its cluster has not started |
 //! | the request is for another node | `Address` | correct the list of nodes |
 //! | the sender was decommissioned | `Removed` | the sender stops |
-//! | the sender is known here by another store | `Impostor` | the sender stops |
-//! | the sender knows this node by another store | `Changed` | this node stops, if the sender is valid |
+//! | the sender is known here by another store | `Impostor` | the sender stops, unless the membership has confirmed its store |
+//! | the sender knows this node by another store | `Changed` | this node stops, if its cluster has not started |
 //! | another protocol version | `Version` | upgrade the older node |
 //! | other initial voters, during bootstrap | `Voters` | make the lists of nodes agree |
 //!
@@ -17,8 +17,8 @@
 //! each other start with a handshake (a *meeting*), which also spreads the cluster's initial
 //! voters.
 //!
-//! Without [TLS](NodeTls) this guards against mistakes, not attacks. A copy of a folder is always the
-//! same store.
+//! Without [TLS](NodeTls) this guards against mistakes, not attacks. A copy of a folder is the
+//! same store; the [admission](crate::admission) notices if it is outdated.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -249,6 +249,18 @@ impl NodeIdentity {
             let reason = format!("node {me} is at this address, not node {}", claim.to.get());
             return refuse(Verdict::Address, reason);
         }
+        // This comes first: the sender must not heed the verdicts below from a node that it does not know.
+        if let Some(expected) = claim.knows.filter(|expected| *expected != identity.store()) {
+            let reason = format!(
+                "node {you} knows node {me} with the store {expected}, but the called node has \
+                 the store {}",
+                identity.store()
+            );
+            if identity.first_voters().is_none() {
+                self.expose(Verdict::Impostor, &reason);
+            }
+            return refuse(Verdict::Changed, reason);
+        }
         if identity.is_removed(claim.from) {
             return refuse(Verdict::Removed, format!("node {you} was removed from the cluster"));
         }
@@ -264,15 +276,6 @@ impl NodeIdentity {
                 claim.store
             );
             return refuse(Verdict::Impostor, reason);
-        }
-        if let Some(expected) = claim.knows.filter(|expected| *expected != identity.store()) {
-            let reason = format!(
-                "node {you} knows node {me} with the store {expected}, but the called node has \
-                 the store {}",
-                identity.store()
-            );
-            self.expose(Verdict::Impostor, &reason);
-            return refuse(Verdict::Changed, reason);
         }
         self.remember(claim.from, claim.store)
     }

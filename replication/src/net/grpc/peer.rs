@@ -22,7 +22,7 @@ use tonic::transport::{Channel, ClientTlsConfig, Endpoint};
 use super::identity::{MeetError, NodeIdentity};
 use super::proto::mesh_client::MeshClient;
 use super::tls::is_tls_failure;
-use super::{ANYONE, CONNECTION_WINDOW, ENVELOPE, MAX_FRAME, WINDOW};
+use super::{ANYONE, CONNECTION_WINDOW, ENVELOPE, MAX_FRAME, NodeTls, WINDOW};
 use crate::net::traffic_class::TrafficClass;
 use crate::net::{MAX_MESSAGE, NetError};
 
@@ -48,6 +48,8 @@ pub(super) struct Peers(Mutex<BTreeMap<NodeId, Peer>>);
 struct Peer {
     address: String,
     attempts: BTreeMap<TrafficClass, Attempt>,
+    /// The version of the certificates with which they were made.
+    certificates: u64,
 }
 
 /// A connection, as long as it is the one in use.
@@ -58,19 +60,24 @@ pub(super) struct Connected {
 
 impl Peers {
     pub fn new(addresses: BTreeMap<NodeId, String>) -> Self {
-        let peer = |(id, address)| (id, Peer { address, attempts: BTreeMap::new() });
+        let peer =
+            |(id, address)| (id, Peer { address, attempts: BTreeMap::new(), certificates: 0 });
         Self(Mutex::new(addresses.into_iter().map(peer).collect()))
     }
 
     pub fn set_address(&self, node: NodeId, address: String) {
         let mut peers = self.lock();
         if peers.get(&node).is_none_or(|peer| peer.address != address) {
-            peers.insert(node, Peer { address, attempts: BTreeMap::new() });
+            peers.insert(node, Peer { address, attempts: BTreeMap::new(), certificates: 0 });
         }
     }
 
     pub fn forget(&self, node: NodeId) {
         self.lock().remove(&node);
+    }
+
+    pub fn address(&self, node: NodeId) -> Option<String> {
+        Some(self.lock().get(&node)?.address.clone())
     }
 
     pub fn ids(&self) -> Vec<NodeId> {
@@ -93,6 +100,10 @@ impl Peers {
         let mut attempt = {
             let mut peers = self.lock();
             let peer = peers.get_mut(&to).ok_or_else(|| unknown(to))?;
+            let certificates = passport.and_then(|own| own.tls()).map_or(0, NodeTls::version);
+            if std::mem::replace(&mut peer.certificates, certificates) != certificates {
+                peer.attempts.clear();
+            }
             let failed = |attempt: &Attempt| matches!(&*attempt.borrow(), Some(Err(_)));
             match peer.attempts.get(&class).filter(|attempt| !failed(attempt)) {
                 Some(attempt) => attempt.clone(),

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures::StreamExt;
 use futures::future::{Either, select};
 use futures::stream::BoxStream;
+use futures::{FutureExt, StreamExt, TryStreamExt};
 use meridian_storage::NodeId;
 use meridian_truetime::env::{EnvironmentExt, Work};
 use tokio::net::TcpListener;
@@ -22,7 +22,6 @@ use super::identity::{Beginning, Claim, NodeIdentity, check_version};
 use super::peer::{KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT};
 use super::proto::mesh_server::{Mesh, MeshServer};
 use super::proto::{CallRequest, CallResponse, Frame, MeetRequest, MeetResponse};
-use super::tls::is_of_node;
 use super::{
     ANYONE, CLUSTER, CONNECTION_WINDOW, ENVELOPE, FROM, Finish, KNOWS, MAX_FRAME, PROTOCOL,
     SERVICE, STORE, TO, Traffic, WINDOW, arriving, receive, refused, status,
@@ -54,10 +53,7 @@ impl MeshNode {
         shutdown: impl Future<Output = ()> + Send,
     ) -> io::Result<()> {
         let env = Arc::clone(&self.home.env);
-        let mut builder = Server::builder();
-        if let Some(tls) = self.passport.as_deref().and_then(NodeIdentity::tls) {
-            builder = builder.tls_config(tls.server()).map_err(io::Error::other)?;
-        }
+        let tls = self.passport.as_deref().and_then(NodeIdentity::tls).cloned();
         let (stop, mut stopping) = watch::channel(false);
         let serving = Serving { node: self, stopping: stopping.clone() };
         let mesh = MeshServer::new(serving)
@@ -67,19 +63,30 @@ impl MeshNode {
             shutdown.await;
             stop.send_replace(true);
         };
-        let serving = builder
+        let server = Server::builder()
             .initial_stream_window_size(WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
             .max_frame_size(MAX_FRAME)
             .max_concurrent_streams(u32::MAX)
             .http2_max_pending_accept_reset_streams(Some(10_000))
             .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
-            .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
-            .serve_with_incoming_shutdown(
-                mesh,
-                TcpIncoming::from(listener).with_nodelay(Some(true)),
-                signal,
-            );
+            .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT));
+        let sockets = TcpIncoming::from(listener).with_nodelay(Some(true));
+        let serving = match tls {
+            None => server.serve_with_incoming_shutdown(mesh, sockets, signal).left_future(),
+            // tonic's own acceptor could not change its certificates.
+            Some(tls) => {
+                let env = Arc::clone(&env);
+                let handshakes = sockets.map_ok(move |socket| {
+                    tls.clone().accept(Arc::clone(&env), socket).map(Ok).boxed()
+                });
+                let streams = handshakes
+                    .try_buffer_unordered(usize::MAX)
+                    .try_filter_map(futures::future::ok)
+                    .boxed();
+                server.serve_with_incoming_shutdown(mesh, streams, signal).right_future()
+            }
+        };
         let out_of_patience = async move {
             if stopping.wait_for(|stopping| *stopping).await.is_err() {
                 std::future::pending::<()>().await;
@@ -128,16 +135,17 @@ impl MeshNode {
         from: NodeId,
         to: NodeId,
     ) -> Result<(), Status> {
-        let Some(passport) = self.passport.as_ref().filter(|own| own.tls().is_some()) else {
+        let Some((passport, tls)) = self.passport.as_ref().and_then(|own| Some((own, own.tls()?)))
+        else {
             return Ok(());
         };
-        if request
-            .peer_certs()
-            .is_some_and(|chain| chain.first().is_some_and(|own| is_of_node(own, from)))
-        {
+        if request.peer_certs().is_some_and(|chain| tls.authenticates(&chain, from)) {
             return Ok(());
         }
-        let reason = format!("the caller's certificate was not issued for node {}", from.get());
+        let reason = format!(
+            "the caller's certificate was not issued for node {} by a trusted CA",
+            from.get()
+        );
         passport.complain(&reason);
         Err(status(&NetError::unreachable(to, reason)))
     }
@@ -147,7 +155,7 @@ impl MeshNode {
         let from = self.admit(request)?;
         let name = request.metadata().get(SERVICE).and_then(|name| name.to_str().ok());
         let name = name.ok_or_else(|| Status::invalid_argument("no service is named"))?;
-        let service = self.home.service(name).map_err(|error| status(&error))?;
+        let service = self.home.service(name, from).map_err(|error| status(&error))?;
         Ok((from, service))
     }
 }

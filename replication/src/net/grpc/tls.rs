@@ -3,19 +3,29 @@
 //! A node's certificate has the DNS names [`node_name`] and [`ANY_NODE`]. A caller requires the name of
 //! the node that it calls, and a server requires the name of the node that a request claims to be from.
 
+use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
 use meridian_storage::NodeId;
+use meridian_truetime::{Env, EnvironmentExt};
 use rustls::RootCertStore;
 use rustls::client::verify_server_name;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{
+    ClientHello, ParsedCertificate, ResolvesServerCert, ServerConfig, WebPkiClientVerifier,
+};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::{ParsedCertificate, ServerConfig, WebPkiClientVerifier};
-use tonic::transport::{Certificate, ClientTlsConfig, Identity, ServerTlsConfig};
+use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
 /// The name in every node's certificate.
 pub const ANY_NODE: &str = "node.meridian.internal";
@@ -40,7 +50,7 @@ pub fn node_name(node: NodeId) -> String {
 }
 
 /// Whether a certificate was issued for a node. Its chain must have been verified.
-pub(super) fn is_of_node(certificate: &CertificateDer<'_>, node: NodeId) -> bool {
+fn is_of_node(certificate: &CertificateDer<'_>, node: NodeId) -> bool {
     let (Ok(parsed), Ok(name)) =
         (ParsedCertificate::try_from(certificate), ServerName::try_from(node_name(node)))
     else {
@@ -64,12 +74,58 @@ pub enum TlsError {
     Key(String),
 }
 
-/// A node's certificate and key, and the authorities that it trusts.
+/// A node's certificate and key, and the authorities that it trusts. Clones share a [reload](Self::reload).
 #[derive(Clone)]
 pub struct NodeTls {
-    authority: Certificate,
-    identity: Identity,
+    node: NodeId,
+    /// The files of the authorities, the certificate and the key.
+    files: Option<[PathBuf; 3]>,
+    current: Arc<Current>,
     for_clients: Arc<ServerConfig>,
+}
+
+struct Current(RwLock<Arc<Material>>);
+
+impl Current {
+    fn get(&self) -> Arc<Material> {
+        Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+impl fmt::Debug for Current {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Current").finish_non_exhaustive()
+    }
+}
+
+impl ResolvesServerCert for Current {
+    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        Some(Arc::clone(&self.get().key))
+    }
+}
+
+/// One checked version of the three files.
+struct Material {
+    version: u64,
+    texts: [Vec<u8>; 3],
+    key: Arc<CertifiedKey>,
+    verifier: Arc<dyn ClientCertVerifier>,
+    for_peers: Arc<ServerConfig>,
+    /// The last certificate of each peer that has passed the verifier.
+    verified: Mutex<BTreeMap<NodeId, Vec<u8>>>,
+}
+
+fn server_config(
+    clients: Arc<dyn ClientCertVerifier>,
+    key: Arc<dyn ResolvesServerCert>,
+    protocol: &[u8],
+) -> Result<Arc<ServerConfig>, TlsError> {
+    let builder = ServerConfig::builder_with_provider(crypto_provider())
+        .with_safe_default_protocol_versions();
+    let builder = builder.map_err(|error| TlsError::Key(error.to_string()))?;
+    let mut config = builder.with_client_cert_verifier(clients).with_cert_resolver(key);
+    config.alpn_protocols = vec![protocol.to_vec()];
+    Ok(Arc::new(config))
 }
 
 impl fmt::Debug for NodeTls {
@@ -85,18 +141,9 @@ fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     }
 }
 
-impl NodeTls {
-    /// Checks three texts in PEM format as the node's peers will at the time `now`, counted from 1970.
-    ///
-    /// # Errors
-    /// If the certificate is not valid for this node under the authority, or the key is not its own.
-    pub fn new(
-        node: NodeId,
-        authority: &[u8],
-        certificate: &[u8],
-        key: &[u8],
-        now: Duration,
-    ) -> Result<Self, TlsError> {
+impl Material {
+    fn new(node: NodeId, texts: [Vec<u8>; 3], now: Duration) -> Result<Self, TlsError> {
+        let [authority, certificate, key] = &texts;
         let mut roots = RootCertStore::empty();
         for root in certificates(authority).map_err(TlsError::Authority)? {
             roots.add(root).map_err(|error| TlsError::Authority(error.to_string()))?;
@@ -122,16 +169,95 @@ impl NodeTls {
         }
         let private = PrivateKeyDer::from_pem_slice(key)
             .map_err(|_| TlsError::Key("the file has no key in PEM format".to_owned()))?;
-        let mut for_clients = ServerConfig::builder_with_provider(crypto_provider())
-            .with_safe_default_protocol_versions()
-            .and_then(|own| own.with_no_client_auth().with_single_cert(chain, private))
+        let key = CertifiedKey::from_der(chain, private, &crypto_provider())
             .map_err(|error| TlsError::Key(format!("it does not fit the certificate ({error})")))?;
-        for_clients.alpn_protocols = vec![b"postgresql".to_vec()];
-        Ok(Self {
-            authority: Certificate::from_pem(authority),
-            identity: Identity::from_pem(certificate, key),
-            for_clients: Arc::new(for_clients),
-        })
+        let key = Arc::new(key);
+        let for_peers = server_config(
+            Arc::clone(&verifier),
+            Arc::new(SingleCertAndKey::from(Arc::clone(&key))),
+            b"h2",
+        )?;
+        Ok(Self { version: 0, texts, key, verifier, for_peers, verified: Mutex::default() })
+    }
+}
+
+impl NodeTls {
+    /// Checks three texts in PEM format as the node's peers will at the time `now`, counted from 1970.
+    ///
+    /// # Errors
+    /// If the certificate is not valid for this node under the authority, or the key is not its own.
+    pub fn new(
+        node: NodeId,
+        authority: &[u8],
+        certificate: &[u8],
+        key: &[u8],
+        now: Duration,
+    ) -> Result<Self, TlsError> {
+        let material = Material::new(node, [authority, certificate, key].map(<[u8]>::to_vec), now)?;
+        let current = Arc::new(Current(RwLock::new(Arc::new(material))));
+        let for_clients = server_config(
+            WebPkiClientVerifier::no_client_auth(),
+            Arc::clone(&current) as _,
+            b"postgresql",
+        )?;
+        Ok(Self { node, files: None, current, for_clients })
+    }
+
+    /// Names the files of the authorities, the certificate and the key, for [`Self::reload`].
+    #[must_use]
+    pub fn with_files(self, files: [PathBuf; 3]) -> Self {
+        Self { files: Some(files), ..self }
+    }
+
+    /// Reads the files again, and uses them from now on. Returns whether they have changed.
+    ///
+    /// # Errors
+    /// As for [`Self::new`], or if a file cannot be read. The earlier certificates then stay in use.
+    pub fn reload(&self, now: Duration) -> Result<bool, TlsError> {
+        let Some([authority, certificate, key]) = &self.files else { return Ok(false) };
+        let read = |path: &PathBuf| {
+            std::fs::read(path).map_err(|error| format!("{}: {error}", path.display()))
+        };
+        let texts = [
+            read(authority).map_err(TlsError::Authority)?,
+            read(certificate).map_err(TlsError::Certificate)?,
+            read(key).map_err(TlsError::Key)?,
+        ];
+        if texts == self.current.get().texts {
+            return Ok(false);
+        }
+        let material =
+            Material { version: self.version() + 1, ..Material::new(self.node, texts, now)? };
+        *self.current.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(material);
+        Ok(true)
+    }
+
+    /// The certificates of the authorities, in PEM format.
+    #[must_use]
+    pub fn authorities(&self) -> Vec<u8> {
+        self.current.get().texts[0].clone()
+    }
+
+    /// Counts the reloads.
+    pub(super) fn version(&self) -> u64 {
+        self.current.get().version
+    }
+
+    /// Whether a chain was issued for a node by a present authority. Its connection may be older.
+    pub(super) fn authenticates(&self, chain: &[CertificateDer<'_>], node: NodeId) -> bool {
+        let (material, Some((own, issuers))) = (self.current.get(), chain.split_first()) else {
+            return false;
+        };
+        let mut verified = material.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        if verified.get(&node).is_some_and(|known| known == own.as_ref()) {
+            return true;
+        }
+        let is_valid = is_of_node(own, node)
+            && material.verifier.verify_client_cert(own, issuers, UnixTime::now()).is_ok();
+        if is_valid {
+            verified.insert(node, own.to_vec());
+        }
+        is_valid
     }
 
     /// The configuration for SQL clients, which present no certificate.
@@ -140,18 +266,18 @@ impl NodeTls {
         Arc::clone(&self.for_clients)
     }
 
-    pub(super) fn server(&self) -> ServerTlsConfig {
-        ServerTlsConfig::new()
-            .identity(self.identity.clone())
-            .client_ca_root(self.authority.clone())
-            .timeout(HANDSHAKE)
+    /// The server's side of a peer's handshake; `None` if it fails.
+    pub(super) async fn accept(self, env: Env, socket: TcpStream) -> Option<TlsStream<TcpStream>> {
+        let acceptor = TlsAcceptor::from(Arc::clone(&self.current.get().for_peers));
+        env.timeout(HANDSHAKE, acceptor.accept(socket)).await.ok()?.ok()
     }
 
     /// For a connection to one node, or to any.
     pub(super) fn client(&self, to: Option<NodeId>) -> ClientTlsConfig {
+        let [authority, certificate, key] = &self.current.get().texts;
         ClientTlsConfig::new()
-            .identity(self.identity.clone())
-            .ca_certificate(self.authority.clone())
+            .identity(Identity::from_pem(certificate, key))
+            .ca_certificate(Certificate::from_pem(authority))
             .domain_name(to.map_or_else(|| ANY_NODE.to_owned(), node_name))
             .timeout(HANDSHAKE)
     }

@@ -213,7 +213,7 @@ impl Wire {
 
     fn accept(&mut self, now: Moment, id: u64, service: ServiceName) -> Option<Job> {
         let [from, to] = self.streams.get(&id)?.nodes(Side::Opener);
-        match self.service(to, service) {
+        match self.service([from, to], service) {
             Err(error) => {
                 self.push(now, id, Side::Service, Item::Reset(error));
                 None

@@ -17,6 +17,9 @@ use crate::net::local::Home;
 use crate::net::traffic_class::TrafficClass;
 use crate::net::{NetError, Service, ServiceName, Topology};
 
+/// Why a stopped node is unreachable.
+pub(super) const DOWN: &str = "the node is down";
+
 /// Something that happens at a set time.
 #[derive(Debug)]
 pub(super) enum Event {
@@ -368,7 +371,7 @@ impl Wire {
         if duplicate.is_some_and(|incarnation| !self.is_current(to, incarnation)) {
             return None;
         }
-        match self.service(to, service) {
+        match self.service([from, to], service) {
             Ok((home, incarnation, found)) => {
                 if let Some(pending) = self.calls.get_mut(&call) {
                     pending.executing = true;
@@ -396,13 +399,13 @@ impl Wire {
     /// A service where it runs at present.
     pub(super) fn service(
         &self,
-        node: NodeId,
+        [caller, node]: [NodeId; 2],
         service: ServiceName,
     ) -> Result<(Home, u64, Arc<dyn Service>), NetError> {
-        let down = || NetError::unreachable(node, "the node is down");
+        let down = || NetError::unreachable(node, DOWN);
         let member = self.members.get(&node).ok_or_else(down)?;
         let home = member.home.as_ref().ok_or_else(down)?;
-        Ok((home.clone(), member.incarnation, home.service(service)?))
+        Ok((home.clone(), member.incarnation, home.service(service, caller)?))
     }
 
     pub fn views(&self) -> Vec<LinkView> {

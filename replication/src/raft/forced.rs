@@ -1,0 +1,65 @@
+//! Replaces the voters of a group that has permanently lost its majority.
+//!
+//! This is outside Raft's guarantees: entries that only the lost voters had are gone, and uncommitted
+//! ones of this replica take effect. The lost voters must never take part again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use meridian_storage::NodeId;
+use openraft::entry::RaftEntry;
+use openraft::raft::AppendEntriesRequest;
+use serde::{Deserialize, Serialize};
+
+use super::machine::{log_id, position};
+use super::replica::{NOBODY, Replica};
+use super::types::{Entry, Member, Membership, Vote};
+use crate::state_machine::Position;
+
+/// What a replica's log says about its group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LogSummary {
+    /// The highest term that the replica has seen.
+    pub term: u64,
+    /// Its last entry; `None` if it waits for a snapshot.
+    pub last: Option<Position>,
+    /// The last entry that it may have acknowledged before it was removed or rebuilt.
+    pub floor: Option<Position>,
+    /// The voters of each configuration that is in force.
+    pub voters: Vec<Vec<NodeId>>,
+}
+
+impl Replica {
+    /// What the log says now.
+    ///
+    /// # Errors
+    /// When the replica has stopped.
+    pub async fn log_summary(&self) -> io::Result<LogSummary> {
+        let last = self.last_log_id().await?;
+        let [last, floor] = [last, self.floor].map(|id| id.as_ref().map(position));
+        Ok(LogSummary { term: self.status().term, last, floor, voters: self.voters() })
+    }
+
+    /// Makes this replica the only voter, and `learners` the other members. `term` must exceed that of
+    /// every surviving replica.
+    ///
+    /// # Errors
+    /// When the replica has stopped, has no log, or has seen a later term.
+    pub async fn force_sole_voter(&self, term: u64, learners: &[NodeId]) -> io::Result<()> {
+        let last = self.last_log_id().await?.ok_or_else(|| io::Error::other("it has no log"))?;
+        let members = learners.iter().chain([&self.node]).map(|node| (node.get(), Member));
+        let voters = vec![BTreeSet::from([self.node.get()])];
+        let membership = Membership::new(voters, members.collect::<BTreeMap<_, _>>());
+        // The replica takes the entry as if from a leader, and elects itself when that stays silent.
+        let id = log_id(Position { term, index: last.index + 1 });
+        let request = AppendEntriesRequest {
+            vote: Vote::new_committed(term, NOBODY),
+            prev_log_id: Some(last),
+            entries: vec![Entry::new_membership(id, membership.map_err(io::Error::other)?)],
+            leader_commit: Some(id),
+        };
+        let answer = self.raft.append_entries(request).await.map_err(io::Error::other)?;
+        answer.is_success().then_some(()).ok_or_else(|| io::Error::other("its log has changed"))
+    }
+}

@@ -1,0 +1,142 @@
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use meridian_storage::{
+    DataSnapshot, KeyRange, NodeId, SimulatedDisk, Storage, StorageOptions, TabletId, WriteBatch,
+};
+use meridian_truetime::{ClockSettings, CostModel, Env, EnvironmentExt, SimulatedClock, World};
+
+use super::{Host, Replica, Timing, bootstrap_group};
+use crate::net::{Registry, SimulatedNetwork, Topology};
+use crate::{Members, Position, StateMachine};
+
+const GROUP: TabletId = TabletId::new(1);
+const SETTLE: Duration = Duration::from_secs(5);
+
+/// Writes a record for each command, so that its position is stored.
+#[derive(Debug)]
+struct Machine;
+
+impl StateMachine for Machine {
+    fn apply(&self, _: Position, _: &[u8], _: &DataSnapshot, batch: &mut WriteBatch) -> Bytes {
+        batch.put_record(self.records(), []);
+        Bytes::new()
+    }
+    fn concerns_others(&self, _: &[u8]) -> bool {
+        false
+    }
+    fn is_over(&self) -> bool {
+        false
+    }
+    fn members_changed(&self, _: &Members, _: &mut WriteBatch) {}
+    fn committed(&self) {}
+    fn range(&self, _: &DataSnapshot) -> io::Result<Option<KeyRange>> {
+        Ok(Some(KeyRange::all()))
+    }
+    fn records(&self) -> Vec<u8> {
+        b"machine".to_vec()
+    }
+    fn offered(&self, _: &[(Vec<u8>, Vec<u8>)]) -> io::Result<KeyRange> {
+        Ok(KeyRange::all())
+    }
+    fn take_over(
+        &self,
+        _: &[(Vec<u8>, Vec<u8>)],
+        _: &DataSnapshot,
+        _: &mut WriteBatch,
+    ) -> io::Result<()> {
+        Ok(())
+    }
+    fn restored(&self, _: &DataSnapshot) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Node 1 votes and leads, and node 2 is a learner.
+async fn two_nodes(world: &World) -> Vec<(Host, Replica, Storage)> {
+    let network = SimulatedNetwork::new(world, Topology::load("local").unwrap());
+    let (ids, mut nodes) = ([1, 2].map(NodeId::new), Vec::new());
+    for id in ids {
+        let (env, registry): (Env, _) = (world.node(id.get()), Registry::new());
+        let transport = network
+            .add_node(id, &network.topology().regions()[0], env.clone(), registry.clone())
+            .unwrap();
+        let storage =
+            Storage::open(env.clone(), Arc::new(SimulatedDisk::new()), StorageOptions::default())
+                .unwrap();
+        let mut batch = WriteBatch::new();
+        bootstrap_group(
+            GROUP,
+            &Members { voters: vec![ids[0]], learners: vec![ids[1]], joint: false },
+            &mut batch,
+        )
+        .unwrap();
+        storage.data.commit(batch).unwrap();
+        let clock =
+            SimulatedClock::new(world.clone(), ClockSettings::constant(Duration::ZERO)).unwrap();
+        let host = Host::new(
+            id,
+            env,
+            Arc::new(clock),
+            storage.clone(),
+            transport,
+            &registry,
+            Timing::for_round_trip(Duration::ZERO),
+        );
+        let replica = host.open(GROUP, Arc::new(Machine), None).await.unwrap();
+        nodes.push((host, replica, storage));
+    }
+    world.node(0).sleep(SETTLE).await;
+    nodes
+}
+
+async fn write(leader: &Replica, bytes: usize) {
+    leader
+        .submit(leader.leads().unwrap(), vec![0; bytes].into())
+        .await
+        .unwrap()
+        .outcome()
+        .await
+        .unwrap();
+}
+
+#[test]
+fn a_transfer_to_a_learner_is_refused_or_undone() {
+    World::run_virtual(1, CostModel::default(), |world| async move {
+        let nodes = two_nodes(&world).await;
+        let (leader, learner) = (&nodes[0].1, NodeId::new(2));
+        leader.transfer_leader(learner).await;
+        write(leader, 1).await;
+
+        // As if the target had lost its vote just after the check.
+        leader.pulse.hand_over(leader.leads().unwrap(), learner);
+        leader.raft.trigger().transfer_leader(learner.get()).await.unwrap();
+        world.node(0).sleep(SETTLE).await;
+        write(leader, 1).await;
+    });
+}
+
+#[test]
+fn a_removed_replica_keeps_its_last_entry_as_its_floor() {
+    World::run_virtual(1, CostModel::default(), |world| async move {
+        let nodes = two_nodes(&world).await;
+        let (host, replica, _) = &nodes[1];
+        let last = replica.last_log_id().await.unwrap();
+        host.close(GROUP, false).await;
+        host.forget(GROUP).await.unwrap();
+        assert!(last.is_some());
+        assert_eq!(host.open(GROUP, Arc::new(Machine), None).await.unwrap().floor, last);
+    });
+}
+
+#[test]
+fn an_idle_log_with_large_entries_is_purged() {
+    World::run_virtual(1, CostModel::default(), |world| async move {
+        let nodes = two_nodes(&world).await;
+        write(&nodes[0].1, 5 << 20).await;
+        world.node(0).sleep(8 * SETTLE).await;
+        assert!(nodes.iter().all(|(.., storage)| storage.logs.bounds(GROUP).is_none()));
+    });
+}
