@@ -43,9 +43,11 @@ pub use gateway::membership::Policy;
 pub use gateway::transaction::validation::ReadRanges;
 pub use gateway::transaction::visits::Visits;
 pub use gateway::transaction::{Locking, Transaction, Wait};
+pub use meridian_replication::admission::Safeguards;
 pub use meridian_replication::{Generation, Placement, PlacementChange, TabletDescriptor};
 pub use node::{MembershipOptions, NodeOptions};
 pub use operation::join::{discover, join};
+pub use operation::lost_quorum::LostGroup;
 pub use spanner::commit::staging::PIECE;
 pub use tablets::autosplit::SplitOptions;
 pub use tablets::map::{

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use meridian_replication::admission::{Admission, Safeguards};
 use meridian_replication::net::{Registry, Transport};
-use meridian_replication::{Host, PlacementChange, Timing};
+use meridian_replication::{Host, PlacementChange, Timing, clock_monitor};
 use meridian_storage::{NodeId, Storage, WriteBatch};
 use meridian_truetime::{Env, TrueTime};
 
@@ -18,6 +19,9 @@ use crate::tablets::autosplit::SplitOptions;
 use crate::tablets::membership::{Contact, Membership, NodeRecord};
 use crate::tablets::placement::{default_placement, unchecked_placement};
 use crate::{calvin, operation, rebuild, spanner};
+
+/// The services that a node uses before it can run, and therefore without an [`Admission`].
+const BEFORE_ADMISSION: &[&str] = &[clock_monitor::SERVICE, operation::SERVICE, rebuild::SERVICE];
 
 /// What a node is made of.
 #[derive(Debug)]
@@ -73,6 +77,8 @@ pub struct MembershipOptions {
     pub sequencers: Option<calvin::Sequencers>,
     /// What the cluster does by itself.
     pub policy: Policy,
+    /// What its peers check before they work with it. All nodes must have them, or none.
+    pub safeguards: Safeguards,
 }
 
 impl Node {
@@ -140,7 +146,8 @@ impl Node {
         if has_other_data(&storage.data.snapshot()?)? {
             return Err(another_protocol());
         }
-        let (policy, sequencers) = (cluster.policy, cluster.sequencers.take());
+        let (policy, safeguards, sequencers) =
+            (cluster.policy, cluster.safeguards, cluster.sequencers.take());
         let partitions = sequenced.map_or(1, |options| options.partitions);
         let roster = roster(id, members, partitions, &storage, cluster)?;
         let known = roster.membership();
@@ -152,6 +159,19 @@ impl Node {
             // The stored list of nodes may be out of date, so it must not keep the node from starting.
             _ => unchecked_placement(voters, placement),
         };
+        let admission = Admission::new(
+            id,
+            Arc::clone(&env),
+            Arc::clone(&clock),
+            storage.clone(),
+            transport,
+            safeguards,
+        );
+        let peers: Vec<NodeId> =
+            roster.members().iter().map(|it| it.id).filter(|it| *it != id).collect();
+        let admitted = admission.start(&registry, &peers, timing.deadline()).await;
+        admitted.map_err(|error| TxnError::Storage(error.to_string()))?;
+        let (transport, registry) = admission.filter(&registry, BEFORE_ADMISSION);
         let host = Host::new(
             id,
             Arc::clone(&env),
@@ -173,6 +193,7 @@ impl Node {
             registry,
             timing,
             host,
+            admission,
             default_placement,
             piece,
             retention,

@@ -13,7 +13,7 @@
 //! # Caveats
 //!
 //! * A node that has the only copy of anything is never rebuilt.
-//! * If the Raft log cannot be read, every other node of the cluster must answer.
+//! * If the Raft log cannot be read or has gone back in time, every other node of the cluster must answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -21,10 +21,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use meridian_replication::admission::{History, Mark};
 use meridian_replication::net::{Service, ServiceError, Transport};
 use meridian_replication::raft::RaftSummary;
 use meridian_replication::{Failure, Position};
-use meridian_storage::{Disk, Health, NodeId, Storage, StorageError, TabletId};
+use meridian_storage::{Disk, Health, LogStore, NodeId, Storage, StorageError, TabletId};
 use meridian_truetime::{Env, EnvironmentExt, Moment};
 use meridian_truetime_macros::async_impl;
 use serde::{Deserialize, Serialize};
@@ -33,7 +34,7 @@ use crate::api::{TxnError, decode, encode};
 use crate::gateway::Node;
 use crate::tablets::membership::Membership;
 
-const SERVICE: &str = "rebuild";
+pub(crate) const SERVICE: &str = "rebuild";
 
 /// How long another node may take to answer.
 const ANSWER: Duration = Duration::from_secs(3);
@@ -82,6 +83,10 @@ struct Report {
     assigned: Option<BTreeSet<TabletId>>,
     /// Those of the asking node's groups that were dropped or merged away.
     gone: BTreeSet<TabletId>,
+    /// The last mark that it has seen of the asking node's folder.
+    mark: Option<Mark>,
+    /// A node with the asking one's id is running. Checked only if the asking node's log is lost.
+    is_running: bool,
     /// Without it, a rebuilt node could not find groups that have moved.
     membership: Membership,
 }
@@ -99,41 +104,84 @@ pub async fn rebuild(
 ) -> Result<(), RebuildError> {
     let own = match Storage::open_logs(env, disk) {
         Ok(logs) => {
-            let own = RaftSummary::read(&logs, None).ok();
+            let own = Own::read(&logs);
             logs.release();
             own
         }
         Err(StorageError::Damaged { .. } | StorageError::Io { .. }) => None,
         Err(error) => return Err(error.into()),
     };
-    let (summary, membership) = survey(transport, others, own).await?;
-    let mut contents = summary.initial_contents(node)?;
+    let Survey { own, membership, is_running } = survey(transport, (node, others), own).await?;
+    if is_running {
+        return Err(
+            StorageError::InUse { place: format!("the id {}", node.get()), holder: None }.into()
+        );
+    }
+    let mut contents = own.raft.initial_contents(node)?;
+    own.history.add_to(&mut contents)?;
     if let Some(membership) = membership.filter(|it| it.version > 0) {
         membership.store(&mut contents.records).map_err(std::io::Error::other)?;
     }
     Ok(Storage::rebuild(disk, contents)?)
 }
 
-/// Asks the other nodes, and [judges](judge) their reports. Also returns their newest membership.
+/// What a node's log says about its past.
+struct Own {
+    raft: RaftSummary,
+    history: History,
+}
+
+impl Own {
+    /// `None` if the log is unreadable or outdated.
+    fn read(logs: &LogStore) -> Option<Self> {
+        let history = History::read(logs).ok().filter(|history| history.is_current(&[]))?;
+        Some(Self { raft: RaftSummary::read(logs, None).ok()?, history })
+    }
+}
+
+/// What the other nodes have said.
+struct Survey {
+    /// What the new files must begin with.
+    own: Own,
+    membership: Option<Membership>,
+    is_running: bool,
+}
+
+/// Asks the other nodes, and [judges](judge) their reports.
 async fn survey(
     transport: &dyn Transport,
-    others: &[NodeId],
-    own: Option<RaftSummary>,
-) -> Result<(RaftSummary, Option<Membership>), RebuildError> {
-    let groups: Groups = own.as_ref().map(|own| own.groups.keys().copied().collect());
+    (node, others): (NodeId, &[NodeId]),
+    own: Option<Own>,
+) -> Result<Survey, RebuildError> {
+    let groups: Groups = own.as_ref().map(|own| own.raft.groups.keys().copied().collect());
     let request = Bytes::from(encode(&groups).map_err(std::io::Error::other)?);
     let answers =
         others.iter().map(|other| transport.call(*other, SERVICE, request.clone(), ANSWER));
-    let mut reports = Vec::new();
-    for (other, answer) in others.iter().zip(join_all(answers).await) {
-        match answer.ok().and_then(|answer| decode(&answer).ok()) {
-            Some(report) => reports.push(report),
-            None if own.is_none() => return Err(RebuildError::Unreachable(*other)),
-            None => {}
+    let answers = others.iter().zip(join_all(answers).await);
+    let (answered, reports): (Vec<NodeId>, Vec<Report>) = answers
+        .filter_map(|(other, answer)| Some((*other, decode::<Report>(&answer.ok()?).ok()?)))
+        .unzip();
+    let marks: Vec<Mark> = reports.iter().filter_map(|report| report.mark).collect();
+    let membership = Membership::newest(reports.iter().map(|report| report.membership.clone()));
+    let own = match own {
+        Some(Own { raft, history }) if history.is_current(&marks) => {
+            Own { raft: judge(Some(raft), &reports)?, history }
         }
-    }
-    let summary = judge(own, &reports)?;
-    Ok((summary, Membership::newest(reports.into_iter().map(|report| report.membership))))
+        Some(_) => return Box::pin(survey(transport, (node, others), None)).await,
+        None => {
+            // An outdated folder may not know all members.
+            let members = membership.iter().flat_map(Membership::members).map(|it| it.id);
+            let is_needed = |it: &NodeId| {
+                *it != node && membership.as_ref().is_none_or(|all| !all.is_removed(*it))
+            };
+            let mut needed = members.chain(others.iter().copied()).filter(is_needed);
+            if let Some(silent) = needed.find(|it| !answered.contains(it)) {
+                return Err(RebuildError::Unreachable(silent));
+            }
+            Own { raft: judge(None, &reports)?, history: History::succeeding(&marks) }
+        }
+    };
+    Ok(Survey { own, membership, is_running: reports.iter().any(|report| report.is_running) })
 }
 
 /// What the node must remember, if it can discard its files without losing data. `own` is `None`
@@ -186,8 +234,8 @@ async fn stop_when_rebuildable(node: Weak<Node>, health: Health) {
             tracing::error!("node {}: {damage}", node.id().get());
         }
         let others = node.peers();
-        let own = RaftSummary::read(&node.storage().logs, None).ok();
-        match survey(&**node.transport(), &others, own).await {
+        let own = Own::read(&node.storage().logs);
+        match survey(&**node.transport(), (node.id(), &others), own).await {
             Ok(_) => return node.watchdog().report(Failure::Storage(damage)),
             Err(why) if round % 60 == 10 => {
                 tracing::warn!("node {} is damaged and cannot be rebuilt: {why}", node.id().get());
@@ -265,7 +313,10 @@ impl RebuildService {
     async fn report(&self, to: NodeId, groups: Groups) -> Result<Report, TxnError> {
         let node =
             self.node.upgrade().ok_or_else(|| TxnError::Internal("it has stopped".into()))?;
-        let assigned = if groups.is_none() { assigned(&node, to).await } else { None };
+        let (assigned, is_running) = match groups {
+            None => futures::join!(assigned(&node, to), node.admission().is_running(to)),
+            Some(_) => (None, false),
+        };
         let Storage { logs, data } = node.storage();
         // A damaged node still tells its terms and how far its logs reach.
         let view = data.snapshot().ok().filter(|_| self.is_intact(&node));
@@ -281,6 +332,8 @@ impl RebuildService {
             has_rows: view.is_some_and(|view| node.engine().has_rows_for(to, &view)),
             assigned,
             gone: gone.collect(),
+            mark: node.admission().mark_of(to),
+            is_running,
             membership: Membership::clone(&node.membership()),
         })
     }

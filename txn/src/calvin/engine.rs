@@ -49,7 +49,13 @@ impl Engine for CalvinEngine {}
 impl Reads for CalvinEngine {
     fn route(&self, tablet: TabletId) -> Route {
         match self.0.descriptor(tablet) {
-            Some(sequencer) => Route::Group(Box::new(sequencer)),
+            Some(mut sequencer) => {
+                // After a lost quorum, the leader may be none of the wanted voters.
+                let leader = self.0.sequencer(tablet).and_then(|it| it.replica.leader());
+                let unlisted = leader.filter(|leader| !sequencer.voters.contains(leader));
+                sequencer.voters.extend(unlisted);
+                Route::Group(Box::new(sequencer))
+            }
             None => Route::Copies(self.0.partitions.holders(tablet)),
         }
     }

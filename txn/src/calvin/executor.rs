@@ -15,6 +15,7 @@ use meridian_truetime::{EnvironmentExt, Moment, Timestamp, mutants};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::sync::{oneshot, watch};
 
+use super::backlog::{self, EpochInput};
 use super::calendar::Calendar;
 use super::execute::Turn;
 use super::merge::Merge;
@@ -22,7 +23,7 @@ use super::node::Calvin;
 use super::reads::{Read, Reads};
 use super::schedule::{Lock, Schedule};
 use super::sequencer::Wish;
-use super::{Change, Input, Task, checkpoint};
+use super::{Change, Input, Task, checkpoint, sequencer};
 use crate::api::TxnError;
 
 /// The name under which its failure is reported.
@@ -32,7 +33,7 @@ pub(super) const EXECUTOR: &str = "the Calvin executor";
 #[derive(Debug)]
 pub(super) enum Event {
     /// A sequencer has closed an epoch and all before it.
-    Closed { sequencer: usize, epoch: Timestamp, inputs: Vec<Input> },
+    Closed { sequencer: usize, epoch: Timestamp, inputs: Option<EpochInput> },
     /// The input at this place is done.
     Done(Timestamp),
     /// An input can't be done here any more: others have forgotten what this node has to know of it.
@@ -61,7 +62,10 @@ fn locks(turn: &Turn) -> Vec<Lock> {
 pub(super) struct Executor {
     calvin: Weak<Calvin>,
     tell: UnboundedSender<Event>,
-    merge: Merge<Vec<Input>>,
+    merge: Merge<EpochInput>,
+    /// For each epoch that was taken from the merge and is not done: its last place, and its bytes.
+    window: VecDeque<(Timestamp, usize)>,
+    window_bytes: usize,
     /// In order, behind something that is executed alone.
     coming: VecDeque<(Timestamp, Input, Moment)>,
     schedule: Schedule,
@@ -87,6 +91,8 @@ impl Executor {
         Self {
             tell,
             merge: Merge::new(calvin.calendar, calvin.sequencers.len()),
+            window: VecDeque::new(),
+            window_bytes: 0,
             coming: VecDeque::new(),
             schedule: Schedule::default(),
             waiting: BTreeMap::new(),
@@ -118,12 +124,17 @@ impl Executor {
                     (self.last, self.lacking, self.alone) = (through, None, None);
                     (self.schedule, self.waiting) = (Schedule::default(), BTreeMap::new());
                     (self.coming, self.reads) = (VecDeque::new(), Reads::new());
+                    (self.window, self.window_bytes) = (VecDeque::new(), 0);
                     let _ = self.tell.send(Event::Wanted(Timestamp::MIN));
                 }
                 continue;
             }
             if let Err(error) = self.order(&calvin, &mut free) {
                 return calvin.watchdog.task_failed(EXECUTOR, error);
+            }
+            if self.lacking.is_some() {
+                let _ = self.tell.send(Event::Wanted(Timestamp::MIN));
+                continue;
             }
             // Before anything begins: a procedure looks for tablets in what is visible.
             self.show(&calvin);
@@ -179,7 +190,6 @@ impl Executor {
     fn hear(&mut self, calvin: &Calvin, event: Event) -> Vec<(Timestamp, Turn)> {
         match event {
             Event::Closed { sequencer, epoch, inputs } => {
-                let inputs = Some(inputs).filter(|inputs| !inputs.is_empty());
                 if inputs.is_some() {
                     for sequencer in &calvin.sequencers {
                         let _ = sequencer.wishes.send(Wish::Saw(epoch));
@@ -224,18 +234,59 @@ impl Executor {
         calvin: &Arc<Calvin>,
         free: &mut Vec<(Timestamp, Turn)>,
     ) -> Result<(), TxnError> {
-        let now = calvin.env.moment();
-        while let Some((first, inputs)) = self.merge.next() {
-            for (place, input) in inputs.into_iter().enumerate() {
-                let at = Calendar::at(first, place);
-                // Else it was done before the node was started.
-                if at > self.last {
-                    self.last = at;
-                    calvin.progress().begin(at);
-                    self.coming.push_back((at, input, now));
-                }
+        loop {
+            self.schedule_coming(calvin, free)?;
+            if !self.take_epoch(calvin)? {
+                return Ok(());
             }
         }
+    }
+
+    /// Takes the next input from the merge, if there is room for it. Returns whether it did.
+    fn take_epoch(&mut self, calvin: &Calvin) -> Result<bool, TxnError> {
+        let (now, done) = (calvin.env.moment(), calvin.last());
+        while let Some((_, bytes)) = self.window.pop_front_if(|(last, _)| *last <= done) {
+            self.window_bytes -= bytes;
+        }
+        let has_room = self.window_bytes < backlog::MAX_BYTES;
+        let Some((first, input)) = has_room.then(|| self.merge.next()).flatten() else {
+            return Ok(false);
+        };
+        let inputs = match input {
+            EpochInput::InMemory { inputs, .. } => inputs,
+            EpochInput::Stored => {
+                let (view, (epoch, place, _)) =
+                    (calvin.data.snapshot()?, calvin.calendar.place(first));
+                let Some(inputs) = sequencer::inputs_of(&view, place, epoch)? else {
+                    // Either it was executed, or a snapshot has replaced the records.
+                    self.lacking =
+                        Some(sequencer::floor(&view, place)?).filter(|floor| *floor > self.last);
+                    return Ok(self.lacking.is_none());
+                };
+                inputs
+            }
+        };
+        let bytes = inputs.iter().map(Input::size).sum();
+
+        for (place, input) in inputs.into_iter().enumerate() {
+            let at = Calendar::at(first, place);
+            // Else it was done before the node was started.
+            if at > self.last {
+                self.last = at;
+                calvin.progress().begin(at);
+                self.coming.push_back((at, input, now));
+            }
+        }
+        self.window.push_back((self.last, bytes));
+        self.window_bytes += bytes;
+        Ok(true)
+    }
+
+    fn schedule_coming(
+        &mut self,
+        calvin: &Arc<Calvin>,
+        free: &mut Vec<(Timestamp, Turn)>,
+    ) -> Result<(), TxnError> {
         while self.alone.is_none()
             && let Some((at, input, _)) = self.coming.front()
         {

@@ -11,6 +11,7 @@ use meridian_truetime::{EnvironmentExt, Moment, Timestamp};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
 
+use super::backlog::EpochInput;
 use super::checkpoint::is_complete;
 use super::execute::Executed;
 use super::executor::Event;
@@ -70,6 +71,7 @@ pub(crate) async fn relay(node: Weak<Node>) {
         // Who can't be heard is not waited for.
         let Ok(Ok(closed)) = node.env().timeout(RELAYED, Box::pin(asked)).await else { continue };
         for (epoch, inputs) in closed.into_iter().filter(|(epoch, _)| *epoch > after) {
+            let inputs = EpochInput::relayed(inputs);
             let _ = calvin.events.send(Event::Closed { sequencer: place, epoch, inputs });
         }
     }
@@ -104,6 +106,11 @@ pub(super) fn unavailable(reason: &str) -> TxnError {
 }
 
 impl Calvin {
+    /// The latest epoch that any sequencer has closed, as far as this node knows.
+    fn newest_epoch(&self) -> Timestamp {
+        self.sequencers.iter().map(|it| it.log.head().closed).fold(self.visible(), Ord::max)
+    }
+
     /// Waits until everything up to a timestamp is executed; how far that is by then.
     pub(super) async fn reached(&self, at: Timestamp) -> Result<Timestamp, TxnError> {
         let mut visible = self.visible.subscribe();
@@ -200,6 +207,8 @@ impl Node {
     pub(super) async fn executed(&self, at: Timestamp, patience: Duration) -> Result<(), TxnError> {
         let calvin = self.calvin_or_else()?;
         let (mut since, mut strides) = (self.env().moment(), calvin.progress().strides);
+        // If the epochs are ahead of the clock, they tell when the time has come.
+        let due = since.plus(at.since(calvin.newest_epoch()));
         while calvin.visible() < at {
             calvin.check()?;
             let is_ordered = {
@@ -213,7 +222,7 @@ impl Node {
                 return Err(unavailable("a sequencer is not closing epochs"));
             }
             // An epoch that isn't over yet is closed by itself, if anything is in it.
-            let ahead = at.since(self.clock().now().middle());
+            let ahead = at.since(self.clock().now().middle()).min(due.since(self.env().moment()));
             if ahead.is_zero() && !is_ordered {
                 self.ask_to_close(at, None);
                 let _ = calvin.events.send(Event::Wanted(at));
@@ -246,9 +255,11 @@ impl Node {
             calvin.check()?;
             let id = self.next_txn();
             let _forgotten = Expected { calvin: Arc::clone(calvin), id };
-            // The fastest clock names the epochs.
+            // The fastest clock names the epochs, and a wrong one may have left them far ahead.
             let lifetime = EXPIRES + self.uncertainty().excess();
-            let expires = calvin.calendar.epoch_of(self.clock().now().latest.plus(lifetime));
+            let expires = calvin
+                .calendar
+                .epoch_of(self.clock().now().latest.max(calvin.newest_epoch()).plus(lifetime));
             let mut outcome = calvin.expect(id);
             let ask = Ask::Sequence(Box::new(Input {
                 id,

@@ -52,6 +52,7 @@
 //! * The number of sequencers is fixed when the cluster is created. A region that is added later uses the nearest one.
 //! * A node keeps its partition. When a node is lost, no other takes over its partition until one is added.
 
+mod backlog;
 mod calendar;
 mod catalog;
 mod checkpoint;

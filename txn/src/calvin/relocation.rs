@@ -129,12 +129,18 @@ pub(super) async fn reconfigure(node: &Node, sequencer: &Sequencer) {
     let (replica, wanted, here) = (&sequencer.replica, sequencer.wanted(), node.id());
     let (status, membership) = (replica.status(), node.membership());
     let step = async {
-        let is_missing = |it: &NodeId| *it != here && !status.matched.contains_key(it);
+        if let Some(voters) = replica.joint_target() {
+            return replica.replace_voters_without_lease(&voters).await;
+        }
+        let is_missing = |it: &NodeId| {
+            *it != here && !membership.is_removed(*it) && !status.matched.contains_key(it)
+        };
         if let Some(new) = wanted.replicas().find(is_missing) {
             return replica.add_learner(new).await;
         }
         // The leader stays a voter until another node leads.
         let mut voters = wanted.voters.clone();
+        voters.retain(|voter| !membership.is_removed(*voter));
         voters.extend(Some(here).filter(|here| !wanted.voters.contains(here)));
         let is_fit = |it: &NodeId| status.voters.contains(it) || is_ready(node, replica, *it);
         // Without a replicated membership this node may not know what is wanted.

@@ -18,6 +18,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::sync::oneshot;
 
 use super::Input;
+use super::backlog::{Backlog, EpochInput};
 use super::calendar::Calendar;
 use super::epochs::Epochs;
 use super::executor::Event;
@@ -85,24 +86,30 @@ fn floor_record(sequencer: usize) -> Vec<u8> {
     [&records(sequencer)[..], b"floor"].concat()
 }
 
-/// The epochs with input that a node has kept of a sequencer, up to a timestamp.
-pub(super) fn kept(
+/// The records of the epochs with input that a node has kept of a sequencer, up to a timestamp.
+fn kept(
     view: &DataSnapshot,
     sequencer: usize,
     through: Timestamp,
-) -> Result<Vec<(Timestamp, Vec<u8>)>, TxnError> {
+) -> Result<impl Iterator<Item = Result<(Timestamp, Vec<u8>), TxnError>>, TxnError> {
     let prefix = [&records(sequencer)[..], b"epoch/"].concat();
-    let mut found = Vec::new();
-    for record in view.records(&prefix)? {
+    let epochs = view.records(&prefix)?.map(move |record| {
         let (name, value) = record?;
         let epoch = name.get(prefix.len()..).and_then(|epoch| epoch.try_into().ok());
-        let epoch = Timestamp::from_nanos(epoch.map_or(0, u64::from_be_bytes));
-        if epoch > through {
-            break;
-        }
-        found.push((epoch, value));
-    }
-    Ok(found)
+        Ok((Timestamp::from_nanos(epoch.map_or(0, u64::from_be_bytes)), value))
+    });
+    Ok(epochs.take_while(move |record| !matches!(record, Ok((epoch, _)) if *epoch > through)))
+}
+
+/// A sequencer's input in an epoch, if it is kept.
+pub(super) fn inputs_of(
+    view: &DataSnapshot,
+    sequencer: usize,
+    epoch: Timestamp,
+) -> Result<Option<Vec<Input>>, TxnError> {
+    view.record(&epoch_record(sequencer, epoch))?
+        .map(|entry| Ok(decode::<Entry>(&entry)?.inputs))
+        .transpose()
 }
 
 /// The last input that a node has forgotten of a sequencer, and all before it.
@@ -118,8 +125,7 @@ pub(super) fn input_at(
     at: Timestamp,
 ) -> Result<Option<Input>, TxnError> {
     let (epoch, sequencer, place) = calendar.place(at);
-    let Some(entry) = view.record(&epoch_record(sequencer, epoch))? else { return Ok(None) };
-    Ok(decode::<Entry>(&entry)?.inputs.into_iter().nth(place))
+    Ok(inputs_of(view, sequencer, epoch)?.and_then(|inputs| inputs.into_iter().nth(place)))
 }
 
 /// Adds to a batch that a sequencer's epochs needn't be kept any more, up to a timestamp.
@@ -130,14 +136,15 @@ pub(super) fn forget(
     through: Timestamp,
     batch: &mut WriteBatch,
 ) -> Result<(), TxnError> {
-    let gone = kept(view, sequencer, through)?;
-    let Some((epoch, last)) = gone.last() else { return Ok(()) };
+    let mut last = None;
+    for record in kept(view, sequencer, through)? {
+        batch.delete_record(epoch_record(sequencer, last.insert(record?).0));
+    }
+    let Some((epoch, last)) = &last else { return Ok(()) };
     let inputs = decode::<Entry>(last)?.inputs.len();
     let floor = Calendar::at(calendar.first(*epoch, sequencer), inputs.saturating_sub(1));
     batch.put_record(floor_record(sequencer), encode(&floor)?);
-    for (epoch, _) in gone {
-        batch.delete_record(epoch_record(sequencer, epoch));
-    }
+
     Ok(())
 }
 
@@ -161,6 +168,7 @@ pub(super) struct Log {
     calendar: Calendar,
     events: UnboundedSender<Event>,
     heads: Mutex<Heads>,
+    backlog: Backlog,
 }
 
 #[derive(Debug)]
@@ -182,7 +190,7 @@ impl Log {
         let head: Option<Vec<u8>> = view.record(&head_record(sequencer))?;
         let head = head.map_or(Ok(Head::default()), |head| decode(&head))?;
         let heads = Mutex::new(Heads { committed: head, next: head, event: None });
-        let log = Self { sequencer, calendar, events, heads };
+        let log = Self { sequencer, calendar, events, heads, backlog: Backlog::new() };
         log.tell_all(view)?;
         Ok(log)
     }
@@ -206,7 +214,8 @@ impl Log {
         if forgotten > after {
             return Ok(found);
         }
-        for (epoch, entry) in kept(&view, self.sequencer, last)? {
+        for record in kept(&view, self.sequencer, last)? {
+            let (epoch, entry) = record?;
             if epoch > after {
                 if size > ANSWER {
                     return Ok(found);
@@ -227,11 +236,11 @@ impl Log {
     fn tell_all(&self, view: &DataSnapshot) -> Result<(), TxnError> {
         let sequencer = self.sequencer;
         let _ = self.events.send(Event::Forgotten(floor(view, sequencer)?));
-        for (epoch, entry) in kept(view, sequencer, Timestamp::MAX)? {
-            let Entry { inputs, .. } = decode(&entry)?;
+        for record in kept(view, sequencer, Timestamp::MAX)? {
+            let (epoch, inputs) = (record?.0, Some(EpochInput::Stored));
             let _ = self.events.send(Event::Closed { sequencer, epoch, inputs });
         }
-        let (epoch, inputs) = (self.head().closed, Vec::new());
+        let (epoch, inputs) = (self.head().closed, None);
         let _ = self.events.send(Event::Closed { sequencer, epoch, inputs });
         Ok(())
     }
@@ -265,6 +274,7 @@ impl StateMachine for Log {
                 heads.next.last = Calendar::at(first, last);
                 batch.put_record(epoch_record(self.sequencer, epoch), command.to_vec());
             }
+            let inputs = self.backlog.admit(inputs, command.len());
             heads.event = Some(Event::Closed { sequencer: self.sequencer, epoch, inputs });
         }
         // Epochs without input come again after a crash. Wherever a position is recorded, the head is of the same: else an

@@ -3,6 +3,7 @@
 //! [`Node`] routes requests to tablets, runs [transactions](Transaction) for its clients, and serves
 //! reads. Wherever protocols differ, it asks its [`Engine`].
 
+mod abandonment;
 pub(crate) mod admin;
 mod catalog;
 pub(crate) mod comparison;
@@ -11,6 +12,7 @@ pub(crate) mod departures;
 pub(crate) mod engine;
 mod follower_reads;
 pub(crate) mod garbage;
+mod local_view;
 pub(crate) mod membership;
 mod reads;
 mod reconcile;
@@ -28,6 +30,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
+use meridian_replication::admission::Admission;
 use meridian_replication::net::{Registry, Transport};
 use meridian_replication::{
     Host, Placement, Replica, ReplicaStatus, TabletDescriptor, Timing, Uncertainty, Watchdog,
@@ -61,6 +64,7 @@ pub(crate) struct NodeParts {
     pub(crate) registry: Registry,
     pub(crate) timing: Timing,
     pub(crate) host: Host,
+    pub(crate) admission: Arc<Admission>,
     pub(crate) default_placement: Placement,
     pub(crate) piece: usize,
     pub(crate) retention: Duration,
@@ -81,6 +85,7 @@ pub struct Node {
     default_placement: Placement,
     piece: usize,
     host: Host,
+    admission: Arc<Admission>,
     tablet_map: TabletMap,
     engine: Box<dyn Engine>,
     leader_hints: Mutex<BTreeMap<TabletId, NodeId>>,
@@ -126,6 +131,7 @@ impl Node {
             default_placement: parts.default_placement,
             piece: parts.piece,
             host: parts.host,
+            admission: parts.admission,
             tablet_map: TabletMap::new(system),
             engine,
             leader_hints: Mutex::default(),
@@ -138,6 +144,11 @@ impl Node {
         });
         rpc::register::<reads::Request>(&node);
         uncertainty::start(&node);
+        let this = Arc::downgrade(&node);
+        node.spawn_vital(
+            "the admission of peers",
+            Arc::clone(&node.admission).maintain(move || Some(this.upgrade()?.peers())),
+        );
         node.spawn_vital("the directory check", reconcile::run(Arc::downgrade(&node)));
         node
     }
@@ -149,6 +160,10 @@ impl Node {
     /// The engine, if it is of this type. An engine's own tasks and requests find its state with it.
     pub(crate) fn engine_as<E: Engine>(&self) -> Option<&E> {
         (self.engine() as &dyn Any).downcast_ref()
+    }
+
+    pub(crate) fn admission(&self) -> &Admission {
+        &self.admission
     }
 
     pub(crate) fn host(&self) -> &Host {

@@ -48,6 +48,11 @@ pub(super) enum Request {
         scan: ScanRequest,
     },
     Stale(Stale),
+    /// These tables were [abandoned](super::abandonment) at that time.
+    Abandoned {
+        tables: Vec<u64>,
+        at: Timestamp,
+    },
 }
 
 /// A request to a replica that need not lead.
@@ -209,6 +214,10 @@ impl Node {
             }
             Request::LockedScan { tablet, lock, scan } => {
                 answer(self.serve_locked_scan(tablet, lock, scan).await)
+            }
+            Request::Abandoned { tables, at } => {
+                tables.into_iter().for_each(|table| self.tablet_map().abandon(table, at));
+                answer(Ok(()))
             }
             Request::Stale(stale) => self.serve_stale(stale).await,
         }

@@ -1,7 +1,7 @@
 //! Looks tablets up in this node's copy of the tablet map, refreshes that copy, and adds new
 //! tablets.
 
-use meridian_replication::{PlacementChange, TabletDescriptor};
+use meridian_replication::{Generation, PlacementChange, TabletDescriptor};
 use meridian_storage::{KeyRange, KeyType, Order, TabletId};
 use meridian_truetime::Timestamp;
 
@@ -9,11 +9,10 @@ use super::Node;
 use super::routing::{PATIENCE, PAUSE};
 use crate::api::{Mutation, ReadAt, ReadSet, ScanRequest, TxnError, decode, encode};
 use crate::tablets::map::{
-    DirectoryRow, SYSTEM_TABLET, directory_key, directory_range, membership_key, new_table,
-    table_of, table_range, tablet_counter_key,
+    DirectoryRow, SYSTEM_TABLET, abandoned_table, directory_key, directory_range, membership_key,
+    new_table, table_of, table_range, tablet_counter_key,
 };
 use crate::tablets::placement::Current;
-use meridian_replication::Generation;
 
 impl Node {
     /// The tablets that cover `range`, in the order of their keys. Asks the directory when this
@@ -24,6 +23,20 @@ impl Node {
     /// [`TxnError::NoSuchTablet`] when the table has no tablet at all, or the directory can't be
     /// read.
     pub async fn tablets(&self, range: &KeyRange) -> Result<Vec<TabletDescriptor>, TxnError> {
+        let found = self.find_tablets(range).await;
+        match self.tablet_map().abandoned(range) {
+            Some((table, at)) => Err(TxnError::SchemaChanged { table, at }),
+            None => found,
+        }
+    }
+
+    /// The tablet that holds a transaction's anchor, also if its table is abandoned.
+    pub(crate) async fn coordinator_of(&self, anchor: &[u8]) -> Result<TabletId, TxnError> {
+        let found = self.find_tablets(&KeyRange::point(anchor)).await?;
+        found.first().map(|it| it.id).ok_or(TxnError::NoSuchTablet { tablet: TabletId::new(0) })
+    }
+
+    async fn find_tablets(&self, range: &KeyRange) -> Result<Vec<TabletDescriptor>, TxnError> {
         let deadline = self.retry_deadline(PATIENCE);
         let mut pause = PAUSE.0;
         loop {
@@ -64,6 +77,8 @@ impl Node {
             for row in &page.rows {
                 if row.key == membership_key() {
                     self.adopt(decode(&row.value)?)?;
+                } else if let Some(table) = abandoned_table(&row.key) {
+                    self.tablet_map().abandon(table, row.ts);
                 } else {
                     rows.push((row.ts, DirectoryRow::decode(&row.value)?));
                 }

@@ -8,15 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use meridian_storage::{NodeId, TabletId};
-use meridian_truetime::{EnvironmentExt, Moment};
+use meridian_truetime::{EnvironmentExt, Moment, Timestamp};
 
 use super::service::{Report, Request};
-use crate::api::TxnError;
+use crate::api::{ReadSet, TxnError};
 use crate::gateway::Node;
 use crate::tablets::balance::{Availability, Freedom, Group, Site, plan};
-use crate::tablets::map::table_of;
+use crate::tablets::map::{directory_delete, table_of};
 use crate::tablets::membership::{Membership, NodeRecord, NodeState};
 
 /// Between two rounds, while nothing moves and while something does.
@@ -77,6 +77,7 @@ impl Controller {
         node.refresh_directory().await?;
         self.note_absences(node, began).await?;
         forget_pins(node).await?;
+        remove_abandoned(node, &reports).await?;
         let membership = node.membership();
         let groups = groups(&membership, &reports);
         let sites = membership.nodes.iter().map(|it| (it.id, site(it, &reports))).collect();
@@ -162,10 +163,16 @@ impl Controller {
         let before = std::mem::replace(&mut self.emptied, emptied.map(|it| it.id).collect());
         for id in before.intersection(&self.emptied) {
             node.change_membership(|membership| {
-                membership.node_mut(*id).into_iter().for_each(|it| it.state = NodeState::Removed);
+                let leaving =
+                    membership.node_mut(*id).filter(|it| it.state == NodeState::Decommissioning);
+                leaving.into_iter().for_each(|it| it.state = NodeState::Removed);
                 Ok(())
             })
             .await?;
+            if !node.membership().is_removed(*id) {
+                // It was recommissioned meanwhile.
+                continue;
+            }
             tracing::warn!("node {} was removed from the cluster", id.get());
             if reports.contains_key(id) {
                 // It is not probed any more. If this is lost, it finds out when it asks.
@@ -175,6 +182,39 @@ impl Controller {
         }
         Ok(())
     }
+}
+
+/// Removes the tablets of abandoned tables whose majority is on lost nodes that leave the cluster. That aborts
+/// the transactions that wait for such a tablet's decision, so it needs none to wait, or the operator's consent.
+async fn remove_abandoned(node: &Node, reports: &Reports) -> Result<(), TxnError> {
+    let (map, membership) = (node.tablet_map(), node.membership());
+    for tablet in map.all().iter() {
+        let Some((_, since)) = map.abandoned(&tablet.range) else { continue };
+        let lacks_majority = |lost: &[NodeState]| {
+            let is_lost = |id: &&NodeId| {
+                !reports.contains_key(id)
+                    && membership.state_of(**id).is_some_and(|it| lost.contains(&it))
+            };
+            tablet.voters.iter().filter(is_lost).count() * 2 >= tablet.voters.len()
+        };
+        if lacks_majority(&[NodeState::Removed])
+            || lacks_majority(&[NodeState::Removed, NodeState::Decommissioning])
+                && have_ended(node, reports, since).await?
+        {
+            node.write_system(ReadSet::default(), vec![directory_delete(tablet.id)?]).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Whether no transaction from before a timestamp holds locks in a table that still exists.
+async fn have_ended(node: &Node, reports: &Reports, before: Timestamp) -> Result<bool, TxnError> {
+    let led: BTreeSet<TabletId> =
+        reports.values().flat_map(|it| &it.groups).map(|it| it.descriptor.id).collect();
+    let map = node.tablet_map();
+    let locks = try_join_all(reports.keys().map(|id| node.locks_of(*id))).await?;
+    Ok(map.all().iter().all(|it| led.contains(&it.id) || map.abandoned(&it.range).is_some())
+        && locks.iter().flatten().all(|held| held.lock.age.began > before))
 }
 
 /// Drops the pins of tables that no longer exist.

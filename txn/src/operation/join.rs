@@ -91,9 +91,12 @@ impl Node {
         Ok(Membership::clone(&self.membership()))
     }
 
-    async fn silent_peers(&self) -> BTreeSet<NodeId> {
+    pub(super) async fn silent_peers(&self) -> BTreeSet<NodeId> {
         let asked = self.peers().into_iter().map(|peer| async move {
-            self.ask_member::<Membership>(peer, &Request::Get).await.is_err().then_some(peer)
+            // Unlike the requests about the membership, this one needs the peer's admission.
+            let asked =
+                self.env().timeout(self.member_patience(), Box::pin(self.oldest_read(peer)));
+            (!matches!(asked.await, Ok(Ok(_)))).then_some(peer)
         });
         join_all(asked).await.into_iter().flatten().collect()
     }

@@ -13,7 +13,11 @@ mod controller;
 mod decommission;
 mod handover;
 pub(crate) mod join;
+pub(crate) mod lost_quorum;
+mod readiness;
 mod service;
+
+pub(crate) use service::SERVICE;
 
 use std::sync::Arc;
 
@@ -23,7 +27,7 @@ use crate::gateway::membership::Policy;
 /// Starts a node's service and tasks.
 pub(crate) fn start(node: &Arc<Node>) {
     let service = Arc::new(service::MembershipService::new(node));
-    node.registry().register(service::SERVICE, Arc::clone(&service) as Arc<_>);
+    node.registry().register(SERVICE, Arc::clone(&service) as Arc<_>);
     node.spawn_vital("the membership check", join::stay_listed(service));
     node.spawn_vital("the cluster controller", controller::run(Arc::downgrade(node)));
 }

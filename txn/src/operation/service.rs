@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use meridian_replication::net::{Service, ServiceError, ServiceName, Transport};
-use meridian_storage::NodeId;
+use meridian_storage::{NodeId, TabletId};
 use meridian_truetime_macros::async_impl;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -20,7 +20,7 @@ use crate::tablets::balance::Group;
 use crate::tablets::map::SYSTEM_TABLET;
 use crate::tablets::membership::{Membership, NodeState};
 
-pub(super) const SERVICE: ServiceName = "membership";
+pub(crate) const SERVICE: ServiceName = "membership";
 
 /// All of them can be repeated safely.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -33,6 +33,14 @@ pub(super) enum Request {
     Probe(Option<Membership>),
     /// The sender is stopping, or has started. Returns whether the receiver can take leaderships.
     Announce(Option<Departure>),
+    /// Returns the applied index of each group that the receiver leads and the sender votes in.
+    Applied,
+    /// Returns the receiver's replicas, for [`lost_quorum`](super::lost_quorum).
+    Logs,
+    /// These nodes are lost.
+    Exclude(Vec<NodeId>),
+    /// The receiver becomes the only voter of a group.
+    Force { group: TabletId, term: u64, learners: Vec<NodeId> },
 }
 
 /// What a node tells the controller.
@@ -64,8 +72,12 @@ impl Node {
         to: NodeId,
         request: &Request,
     ) -> Result<T, TxnError> {
-        let patience = Duration::from_secs(1) + self.timing().deadline();
-        call(&**self.transport(), to, request, patience).await
+        call(&**self.transport(), to, request, self.member_patience()).await
+    }
+
+    /// How long such an answer may take.
+    pub(super) fn member_patience(&self) -> Duration {
+        Duration::from_secs(1) + self.timing().deadline()
     }
 
     async fn report(&self, newer: Option<Membership>) -> Result<Report, TxnError> {
@@ -113,6 +125,15 @@ impl Service for MembershipService {
             Request::Probe(newer) => {
                 self.was_probed.store(true, Ordering::Relaxed);
                 answer(node.report(newer).await)
+            }
+            Request::Applied => answer(Ok(node.applied_for(from))),
+            Request::Logs => answer(node.surviving_logs().await),
+            Request::Exclude(lost) => {
+                node.admission().exclude(&lost);
+                answer(Ok(()))
+            }
+            Request::Force { group, term, learners } => {
+                answer(node.force(group, term, &learners).await)
             }
             Request::Announce(departure) => {
                 node.set_departure(from, departure);

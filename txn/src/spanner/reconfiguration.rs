@@ -40,6 +40,9 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// replica to catch up, or for participants to hear what was decided.
 const CATCH_UP: Duration = Duration::from_mins(1);
 
+/// A tablet is removed this long after its table was abandoned, when all earlier commits have expired.
+const ABANDONED: Duration = Duration::from_secs(30);
+
 /// Opens tablets that were split off here, and sees to what has changed at once.
 pub(crate) async fn follow_events(node: Weak<Node>, mut events: UnboundedReceiver<Event>) {
     while let Some(event) = events.recv().await {
@@ -120,7 +123,11 @@ async fn round(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result<(), T
     if state.retired {
         return Ok(());
     }
-    if state.dropped().is_some_and(|since| since <= node.readers().horizon()) {
+    let abandoned = node.tablet_map().abandoned(&state.descriptor.range);
+    let settled = ABANDONED + node.uncertainty().allowance();
+    if state.dropped().is_some_and(|since| since <= node.readers().horizon())
+        || abandoned.is_some_and(|(_, since)| node.clock().after(since.plus(settled)))
+    {
         return end(node, tablet, state).await;
     }
     if tablet.id() == SYSTEM_TABLET {
@@ -338,9 +345,17 @@ async fn move_replicas(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Resu
         tablet: descriptor.id,
         reason: error.to_string(),
     };
+    // A change that is half done comes first, because the target may have changed since it began.
+    if let Some(voters) = tablet.replica().joint_target() {
+        return tablet.replica().replace_voters(&voters).await.map_err(unavailable);
+    }
+    if state.joint {
+        // The entry that completes it is about to be applied.
+        return Ok(());
+    }
     let is_member = |node: &NodeId| descriptor.replicas().any(|member| member == *node);
     let new = target.voters.iter().chain(&target.read_only).find(|node| !is_member(node));
-    if let (Some(&new), false) = (new, state.joint) {
+    if let Some(&new) = new {
         node.ask_to_open(new, descriptor).await?;
         tracing::info!(tablet = %descriptor.id, %new, "adds a replica");
         return tablet.replica().add_learner(new).await.map_err(unavailable);
@@ -354,7 +369,7 @@ async fn move_replicas(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Resu
     if leaves {
         voters.push(node.id());
     }
-    if state.joint || !same_nodes(&descriptor.voters, &voters) {
+    if !same_nodes(&descriptor.voters, &voters) {
         tracing::info!(tablet = %descriptor.id, ?voters, "replaces the voters");
         return tablet.replica().replace_voters(&voters).await.map_err(unavailable);
     }

@@ -86,7 +86,7 @@ impl Node {
 
     /// The outcome of a transaction, from the tablet that holds its anchor by now.
     pub(super) async fn outcome_of(&self, txn: TxnId, anchor: &Anchor) -> Result<Fate, TxnError> {
-        let tablet = self.tablet_of(anchor).await?.id;
+        let tablet = self.coordinator_of(anchor).await?;
         let request = Request::Inquire { tablet, txn, anchor: anchor.clone() };
         self.ask_leader(tablet, request, Effect::Repeatable).await
     }
@@ -127,9 +127,9 @@ async fn ask(node: &Node, tablet: &Tablet, question: Question) {
                 Ok(Fate::Pending) => {
                     // Its vote may have been told to an earlier leader.
                     if let (Some(vote), Ok(at)) =
-                        (tablet.vote_of(txn), node.tablet_of(&anchor).await)
+                        (tablet.vote_of(txn), node.coordinator_of(&anchor).await)
                     {
-                        let _ = node.send_vote(at.id, txn, tablet.id(), (vote, None)).await;
+                        let _ = node.send_vote(at, txn, tablet.id(), (vote, None)).await;
                     }
                     return;
                 }

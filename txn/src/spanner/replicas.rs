@@ -148,13 +148,11 @@ impl Node {
         let machine = Arc::new(machine?);
         let replica = self.host().open(id, Arc::clone(&machine) as Arc<_>, split_from).await;
         let replica = replica.map_err(internal)?;
-        let wanted = self.storage().data.snapshot()?.record(&wanted_record(id))?;
-        let wanted = wanted.and_then(|bytes| <[u8; 8]>::try_from(bytes).ok());
         let tablet = Tablet::start(TabletParts {
             node: Arc::downgrade(&self.this()?),
             uncertainty: Arc::clone(self.uncertainty()),
             watchdog: self.watchdog().clone(),
-            wanted: Generation::from(wanted.map_or(0, u64::from_be_bytes)),
+            wanted: machine.wanted,
             env: Arc::clone(self.env()),
             clock: Arc::clone(self.clock()),
             data: self.storage().data.clone(),

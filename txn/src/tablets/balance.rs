@@ -2,7 +2,8 @@
 //!
 //! There are three kinds of moves, in order of priority:
 //!
-//! 1. *Repairs* take replicas off nodes that are leaving or away.
+//! 1. *Repairs* take replicas off nodes that are leaving or away, and add the voters that a group
+//!    lacks after it was recovered from a lost quorum.
 //! 2. *Corrections* restore what a placement asks for, once nodes for it exist again: the leader's
 //!    region, read-only replicas, and voters in as many regions as possible.
 //! 3. *Balancing* evens out the numbers of replicas and of preferred leaders, until no move that the
@@ -258,7 +259,29 @@ impl Planner<'_> {
                 return Some(next);
             }
         }
-        None
+        self.add_voter(group)
+    }
+
+    fn add_voter(&self, group: &Group) -> Option<Move> {
+        let TabletDescriptor { voters, read_only, placement, .. } = &group.descriptor;
+        if group.target.is_some() || voters.len() >= usize::from(placement.voters) {
+            return None;
+        }
+        let rank = |node: &NodeId| {
+            (
+                !read_only.contains(node),
+                self.count_in(voters, self.region(*node)),
+                self.load(*node).replicas,
+            )
+        };
+        let (mut next, to) =
+            (Move::staying(group), self.candidates(group, voters).into_iter().min_by_key(rank)?);
+        next.target.read_only.retain(|node| *node != to);
+        next.target.voters.push(to);
+        if !voters.contains(&next.preferred_leader) {
+            next.preferred_leader = next.target.voters[0];
+        }
+        Some(next)
     }
 
     fn correct(&self, group: &Group) -> Option<Move> {

@@ -61,6 +61,18 @@ pub(crate) fn membership_key() -> Vec<u8> {
     KeyBuilder::new().table(TABLET_IDS).table(1).finish()
 }
 
+/// The key that marks a dropped table as abandoned. It lies between the membership and the directory.
+pub(crate) fn abandoned_key(table: u64) -> Vec<u8> {
+    KeyBuilder::new().table(TABLET_IDS).table(2).table(table).finish()
+}
+
+/// The table of an [`abandoned_key`].
+pub(crate) fn abandoned_table(key: &[u8]) -> Option<u64> {
+    let mut reader = KeyReader::new(key);
+    (reader.table().ok()? == TABLET_IDS && reader.table().ok()? == 2)
+        .then(|| reader.table().ok())?
+}
+
 /// The keys whose root table is `table`.
 #[must_use]
 pub fn table_range(table: u64) -> KeyRange {
@@ -178,11 +190,47 @@ pub(crate) struct TabletMap {
     tablets: Mutex<Arc<Vec<TabletDescriptor>>>,
     /// Each with the tablet that absorbed it, unless its table was dropped.
     gone: Mutex<BTreeMap<TabletId, Option<TabletId>>>,
+    /// The tables that were dropped without some of their tablets, and when.
+    abandoned: Mutex<BTreeMap<u64, Timestamp>>,
 }
 
 impl TabletMap {
     pub(crate) fn new(system: TabletDescriptor) -> Self {
-        Self { tablets: Mutex::new(Arc::new(vec![system])), gone: Mutex::default() }
+        Self {
+            tablets: Mutex::new(Arc::new(vec![system])),
+            gone: Mutex::default(),
+            abandoned: Mutex::default(),
+        }
+    }
+
+    /// All tablets as they would be after [learning](Self::learn) these rows.
+    pub(crate) fn with(
+        &self,
+        rows: impl IntoIterator<Item = DirectoryRow>,
+    ) -> Vec<TabletDescriptor> {
+        let gone = Mutex::new(self.gone.lock().unwrap_or_else(PoisonError::into_inner).clone());
+        let copy = Self { tablets: Mutex::new(self.all()), gone, abandoned: Mutex::default() };
+        copy.learn(rows);
+        copy.all().to_vec()
+    }
+
+    pub(crate) fn abandon(&self, table: u64, at: Timestamp) {
+        self.abandoned.lock().unwrap_or_else(PoisonError::into_inner).insert(table, at);
+    }
+
+    /// The root table of a range and the time of its DROP, if it was abandoned.
+    pub(crate) fn abandoned(&self, range: &KeyRange) -> Option<(u64, Timestamp)> {
+        let table = KeyReader::new(&range.start).table().ok()?;
+        Some((table, self.abandoned_at(table)?))
+    }
+
+    /// Stands in for the fence that an abandoned table's tablets may lack.
+    pub(crate) fn check_not_abandoned(&self, table: u64) -> Result<(), TxnError> {
+        self.abandoned_at(table).map_or(Ok(()), |at| Err(TxnError::SchemaChanged { table, at }))
+    }
+
+    fn abandoned_at(&self, table: u64) -> Option<Timestamp> {
+        self.abandoned.lock().unwrap_or_else(PoisonError::into_inner).get(&table).copied()
     }
 
     /// All tablets in the order of their ranges.

@@ -253,6 +253,7 @@ fn neighbours_that_are_placed_apart_stay_apart() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn tablets_merge_after_the_crash_of_whoever_leads_them() {
     let splits =
         SplitOptions { split_size: Some(1 << 20), merge_after: Some(SECOND * 20), ..off() };
@@ -288,6 +289,7 @@ fn tablets_merge_after_the_crash_of_whoever_leads_them() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_hand_that_splits_where_two_are_being_merged_has_its_way() {
     let splits =
         SplitOptions { split_size: Some(1 << 20), merge_after: Some(SECOND * 20), ..off() };

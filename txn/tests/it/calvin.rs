@@ -199,6 +199,7 @@ fn a_copy_that_diverges_stops_and_says_so_and_the_others_go_on() {
 
 /// The short form of the benchmark `latency`.
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn commits_and_reads_take_what_their_epochs_and_messages_do() {
     for (topology, epoch) in [("metro-3", 1), ("metro-3", 20), ("us-eu-3", 1), ("us-eu-3", 10)] {
         for sample in epochs::measure(topology, Duration::from_millis(epoch)) {
@@ -326,6 +327,7 @@ fn a_partition_that_was_away_asks_how_others_have_voted() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_whole_partition_returns_after_longer_than_the_retention() {
     let retention = Duration::from_secs(5);
     let setup = Setup { log_keep: Some(10), retention, ..halves() };

@@ -175,6 +175,7 @@ fn history(seed: u64) -> (u64, Known) {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn large_transactions_are_there_whole_or_not_at_all() {
     seeds::run("large::large_transactions_are_there_whole_or_not_at_all", 0..2, |seed| {
         let (hash, known) = history(seed);

@@ -16,6 +16,7 @@ fn millis(millis: u64) -> Duration {
 
 /// The short form of the benchmark `latency`.
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn commits_and_reads_take_what_their_messages_and_their_wait_do() {
     for (scene, epsilon) in [US_EU_3, METRO_3].into_iter().flat_map(|s| [0, 7, 40].map(|e| (s, e)))
     {
@@ -74,6 +75,7 @@ async fn longest_waits(cluster: &Arc<Cluster>, to: u64) -> Vec<(u64, Duration)> 
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn leadership_passes_quickly_under_load() {
     for (topology, to) in [("us-eu-3", 2), ("us-eu-3", 3), ("world-10", 2), ("metro-3", 3)] {
         run(1, topology, Duration::ZERO, |cluster| async move {

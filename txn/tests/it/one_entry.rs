@@ -225,6 +225,7 @@ async fn move_leaders(cluster: Arc<Cluster>, env: Env, until: Duration) {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn transfers_between_tables_keep_the_total_under_faults() {
     seeds::run("one_entry::transfers_between_tables_keep_the_total_under_faults", 0..2, |seed| {
         let splits = SplitOptions {

@@ -255,6 +255,7 @@ async fn expect_what_the_leader_has(
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_replica_that_lags_serves_no_more_than_it_has() {
     let setup = Setup { topology: "metro-3", request: millis(1), ..Setup::default() };
     run_setup(setup, |cluster| async move {
@@ -771,6 +772,7 @@ fn history(seed: u64, seconds: u64) -> (u64, u64, Seen) {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_timestamp_shows_the_same_wherever_and_whenever_it_is_read() {
     seeds::run(
         "stale::a_timestamp_shows_the_same_wherever_and_whenever_it_is_read",

@@ -55,7 +55,11 @@ impl Transaction {
     pub async fn commit(&self) -> Result<Timestamp, TxnError> {
         let env = self.node.env();
         let began = env.moment();
+        let abandoned = self.confirm_abandoned().await.inspect_err(|_| self.roll_back())?;
         let Committed { at, epsilon, phases, .. } = self.commit_all().await?;
+        if !abandoned.is_empty() {
+            Box::pin(self.node.announce_abandoned(&abandoned, at)).await?;
+        }
         let took = env.moment().since(began);
         let mut state = self.state();
         let (lock_wait, notify) = (state.lock_wait, state.report.notify);

@@ -110,6 +110,8 @@ pub(crate) struct State {
     /// Tables whose older versions no tablet serves any more that holds these keys.
     pub(crate) fences: BTreeMap<u64, (u64, KeyRange)>,
     pub(crate) catalog: Option<CatalogDependency>,
+    /// The tablets of dropped tables that could not be locked, each with its table.
+    pub(crate) abandoned: BTreeMap<TabletId, u64>,
     pub(crate) writes: WriteBuffer,
     /// What it has read, where there are no locks.
     pub(crate) read: Read,
@@ -188,6 +190,7 @@ impl Node {
             planned: Vec::new(),
             fences: BTreeMap::new(),
             catalog: None,
+            abandoned: BTreeMap::new(),
             writes: WriteBuffer::default(),
             read: Read::default(),
             leased: BTreeMap::new(),

@@ -596,11 +596,12 @@ impl Tablet {
             return Ok(());
         }
         if let Some(hold) = held {
+            // The lease comes first, so that a gateway's wrong clock cannot raise the floor beyond it.
+            self.take(&leadership, floor).await?;
+            leadership.allocator().promise(floor);
             if !leadership.locks.holds(txn, hold) && !mutants::is("read-locks-unconfirmed") {
                 return Err(TxnError::Conflict);
             }
-            leadership.allocator().promise(floor);
-            self.take(&leadership, floor).await?;
         }
         leadership.locks.release(txn);
         Ok(())

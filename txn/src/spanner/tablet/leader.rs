@@ -225,6 +225,14 @@ impl Tablet {
             let Some(above) = began else { continue };
             inner.env.reach(failpoints::LEADS).await;
             let last_write = inner.machine.last_write();
+            let ahead = last_write.since(inner.clock.now().latest);
+            if ahead > AHEAD + inner.uncertainty.margin() {
+                tracing::error!(
+                    "tablet {} is blocked by a timestamp {} s in the future; see docs/recovery.md",
+                    inner.id.get(),
+                    ahead.as_secs() + 1
+                );
+            }
             let mut allocator = TabletTimestamps::new(last_write, inner.clock.now().earliest);
             allocator.promise(above.max(inner.inherited));
             let locks = Locks::new(Env::clone(&inner.env), inner.env.random());

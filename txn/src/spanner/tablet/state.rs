@@ -281,6 +281,12 @@ pub(crate) fn wanted_record(tablet: TabletId) -> Vec<u8> {
     name
 }
 
+/// The generation in a tablet's [`wanted_record`].
+pub(crate) fn wanted(view: &DataSnapshot, tablet: TabletId) -> Result<Generation, TxnError> {
+    let bytes = view.record(&wanted_record(tablet))?.and_then(|bytes| bytes.try_into().ok());
+    Ok(Generation::from(bytes.map_or(0, u64::from_be_bytes)))
+}
+
 /// The tablets of which a data file holds a replica.
 pub(crate) fn stored_tablets(view: &DataSnapshot) -> Result<Vec<TabletDescriptor>, TxnError> {
     let mut found = Vec::new();

@@ -27,7 +27,9 @@ use tokio::sync::mpsc::UnboundedSender;
 pub(crate) use self::carried::Undelivered;
 use self::change::{Change, validate, write};
 use self::shape::{can_absorb, change_plan, freeze, hand_down, split};
-use super::state::{Event, State, bear, records, stage_record, stage_records, state_record};
+use super::state::{
+    Event, State, bear, records, stage_record, stage_records, state_record, wanted,
+};
 use crate::api::{TxnError, TxnId, WriteRequest, decode, encode};
 use crate::spanner::command::{Command, Outcome};
 use crate::spanner::commit::participant::Outcomes;
@@ -40,6 +42,8 @@ pub(crate) struct TabletMachine {
     ownership: Arc<Ownership>,
     events: UnboundedSender<Event>,
     state: Mutex<States>,
+    /// The generation as of which a leader had asked for the replica when it was opened.
+    pub(crate) wanted: Generation,
 }
 
 #[derive(Debug)]
@@ -66,7 +70,7 @@ impl TabletMachine {
         };
         ownership.hold(id, state.as_ref().map(|state| &state.descriptor));
         let versions = States { committed: state.clone(), next: state, events: Vec::new() };
-        Ok(Self { id, ownership, events, state: Mutex::new(versions) })
+        Ok(Self { id, ownership, events, state: Mutex::new(versions), wanted: wanted(view, id)? })
     }
 
     /// The state as of the last applied command; `None` for a replica that waits for an image.
@@ -355,6 +359,10 @@ impl StateMachine for TabletMachine {
 
     fn followers_may_lag(&self) -> bool {
         true
+    }
+
+    fn configuration(&self) -> u64 {
+        self.lock().committed.as_ref().map_or(self.wanted, |it| it.descriptor.generation).get()
     }
 
     fn members_changed(&self, members: &Members, batch: &mut WriteBatch) {

@@ -1,0 +1,214 @@
+//! Recovery after nodes are permanently lost, and with them the majority of some Raft groups.
+//!
+//! In each such group, the surviving replica with the latest log becomes the only voter. The lost nodes
+//! are then removed, and the [controller](super::controller) adds voters as nodes become available.
+//! Writes that only the lost nodes had are gone. An interrupted recovery can be repeated.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::future::{join_all, try_join_all};
+use meridian_replication::raft::LogSummary;
+use meridian_storage::{KeyRange, NodeId, TabletId};
+use meridian_truetime::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::service::{Request, call};
+use crate::api::TxnError;
+use crate::gateway::Node;
+use crate::gateway::routing::PATIENCE;
+use crate::tablets::map::SYSTEM_TABLET;
+use crate::tablets::membership::{Membership, NodeState};
+
+/// The forced term is this far above those of the survivors, which may still be campaigning.
+const TERM_GAP: u64 = 100;
+
+/// A Raft group that has no majority without the lost nodes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LostGroup {
+    /// The tablet or sequencer.
+    pub id: TabletId,
+    /// A tablet's keys; `None` for a sequencer.
+    pub range: Option<KeyRange>,
+    /// The node that it continues from, and the last write applied there. `None` if no copy is left.
+    pub survivor: Option<(NodeId, Timestamp)>,
+    term: u64,
+    learners: Vec<NodeId>,
+}
+
+/// One replica on a surviving node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Survivor {
+    group: TabletId,
+    node: NodeId,
+    log: LogSummary,
+    range: Option<KeyRange>,
+    last_write: Timestamp,
+}
+
+/// How a group continues, unless it keeps a majority.
+fn plan_group(replicas: &[Survivor], is_lost: impl Fn(NodeId) -> bool) -> Option<LostGroup> {
+    let best = replicas
+        .iter()
+        .max_by_key(|it| (it.log.last, it.log.voters.concat().contains(&it.node)))?;
+    // A replica that has acknowledged more than any survivor has would never vote.
+    let refuses = |node| replicas.iter().any(|it| it.node == node && it.log.floor > best.log.last);
+    let has_majority = |voters: &Vec<NodeId>| {
+        voters.iter().filter(|it| !is_lost(**it) && !refuses(**it)).count() * 2 > voters.len()
+    };
+    if best.log.last.is_some() && best.log.voters.iter().all(has_majority) {
+        return None;
+    }
+    Some(LostGroup {
+        id: best.group,
+        range: best.range.clone(),
+        survivor: best.log.last.map(|_| (best.node, best.last_write)),
+        term: replicas.iter().map(|it| it.log.term).max()? + TERM_GAP,
+        learners: replicas.iter().map(|it| it.node).filter(|node| *node != best.node).collect(),
+    })
+}
+
+fn unrecoverable(what: &str) -> TxnError {
+    TxnError::refused(
+        format!("no remaining node has {what}"),
+        "Create a new cluster, and restore a dump into it.",
+    )
+}
+
+impl Node {
+    /// The groups that [`Node::recover_quorum`] would change or leave without a copy. Changes nothing.
+    ///
+    /// # Errors
+    /// [`TxnError::Refused`] if a lost node answers, another does not, or too little is left.
+    pub async fn plan_recovery(&self, lost: &[NodeId]) -> Result<Vec<LostGroup>, TxnError> {
+        self.check_lost(lost).await?;
+        let mut groups: BTreeMap<TabletId, Vec<Survivor>> = BTreeMap::new();
+        let asked = self
+            .survivors(lost)
+            .map(|node| self.ask_survivor::<Vec<Survivor>>(node, Request::Logs));
+        for replica in try_join_all(asked).await?.into_iter().flatten() {
+            groups.entry(replica.group).or_default().push(replica);
+        }
+        groups.retain(|id, _| !self.tablet_map().is_gone(*id));
+        let membership = self.membership();
+        let is_lost = |node| lost.contains(&node) || membership.is_removed(node);
+        let mut plan: Vec<_> = groups.values().filter_map(|it| plan_group(it, is_lost)).collect();
+        for tablet in self.known_tablets().into_iter().filter(|it| it.replicas().all(is_lost)) {
+            if self.engine().groups().is_none() && !groups.contains_key(&tablet.id) {
+                plan.push(LostGroup {
+                    id: tablet.id,
+                    range: Some(tablet.range),
+                    survivor: None,
+                    term: 0,
+                    learners: Vec::new(),
+                });
+            }
+        }
+        match plan.iter().any(|it| it.id == SYSTEM_TABLET && it.survivor.is_none()) {
+            true => Err(unrecoverable("a copy of the system tablet")),
+            false => Ok(plan),
+        }
+    }
+
+    /// Removes nodes that will never return, also if groups lose writes by that. Returns those groups.
+    ///
+    /// # Errors
+    /// As for [`Node::plan_recovery`]. After any other error, call it again.
+    pub async fn recover_quorum(&self, lost: &[NodeId]) -> Result<Vec<LostGroup>, TxnError> {
+        let plan = self.plan_recovery(lost).await?;
+        let exclude = |node| self.ask_survivor::<()>(node, Request::Exclude(lost.to_vec()));
+        try_join_all(self.survivors(lost).map(exclude)).await?;
+        for LostGroup { id: group, survivor, term, learners, .. } in plan.clone() {
+            if let Some((node, _)) = survivor {
+                tracing::warn!(
+                    "{group} has lost its majority, and continues from node {}",
+                    node.get()
+                );
+                self.ask_survivor::<()>(node, Request::Force { group, term, learners }).await?;
+            }
+        }
+        self.change_membership(|membership| {
+            let nodes = membership.nodes.iter_mut().filter(|it| lost.contains(&it.id));
+            nodes.for_each(|node| node.state = NodeState::Removed);
+            Ok(())
+        })
+        .await?;
+        Ok(plan)
+    }
+
+    fn survivors(&self, lost: &[NodeId]) -> impl Iterator<Item = NodeId> {
+        self.peers().into_iter().chain([self.id()]).filter(|node| !lost.contains(node))
+    }
+
+    async fn ask_survivor<T: serde::de::DeserializeOwned>(
+        &self,
+        node: NodeId,
+        request: Request,
+    ) -> Result<T, TxnError> {
+        call(&**self.transport(), node, &request, PATIENCE).await
+    }
+
+    /// Requires that exactly the nodes that are not lost answer.
+    async fn check_lost(&self, lost: &[NodeId]) -> Result<(), TxnError> {
+        let nodes: Vec<NodeId> = self.survivors(&[]).collect();
+        let answers =
+            join_all(nodes.iter().map(|it| self.ask_member::<Membership>(*it, &Request::Get)))
+                .await;
+        let mut running = BTreeSet::new();
+        for (node, answer) in nodes.into_iter().zip(answers) {
+            if let Ok(membership) = answer {
+                self.adopt(membership)?;
+                running.insert(node);
+            }
+        }
+        let membership = self.membership();
+        let refuse = |node: NodeId, problem, hint| {
+            Err(TxnError::refused(format!("node {} {problem}", node.get()), hint))
+        };
+        if let Some(node) = lost.iter().find(|node| membership.node(**node).is_none()) {
+            return refuse(*node, "does not exist", "meridian.nodes shows the nodes.");
+        }
+        if let Some(node) = lost.iter().find(|node| running.contains(node)) {
+            return refuse(*node, "is running", "To remove a running node, decommission it.");
+        }
+        if let Some(node) = self.survivors(lost).find(|node| !running.contains(node)) {
+            return refuse(node, "does not answer", "Start it, or name it among the lost nodes.");
+        }
+        let survives = |partition| {
+            membership.members().any(|it| it.partition == partition && running.contains(&it.id))
+        };
+        match membership.members().find(|node| !survives(node.partition)) {
+            Some(node) => Err(unrecoverable(&format!("the rows of partition {}", node.partition))),
+            None => Ok(()),
+        }
+    }
+
+    /// This node's replicas.
+    pub(super) async fn surviving_logs(&self) -> Result<Vec<Survivor>, TxnError> {
+        let tablets: BTreeMap<_, _> =
+            self.replicas()?.into_iter().map(|it| (it.descriptor.id, it)).collect();
+        let mut all = Vec::new();
+        for replica in self.host().replicas() {
+            let (group, Ok(log)) = (replica.group(), replica.log_summary().await) else { continue };
+            let range = tablets.get(&group).map(|it| it.descriptor.range.clone());
+            // With sequencers, all tablets of a node have the same last write.
+            let last_write = tablets
+                .get(&group)
+                .or(tablets.get(&SYSTEM_TABLET))
+                .map_or(Timestamp::MIN, |it| it.last_write);
+            all.push(Survivor { group, node: self.id(), log, range, last_write });
+        }
+        Ok(all)
+    }
+
+    pub(super) async fn force(
+        &self,
+        tablet: TabletId,
+        term: u64,
+        learners: &[NodeId],
+    ) -> Result<(), TxnError> {
+        let replica = self.host().replica(tablet).ok_or(TxnError::NoSuchTablet { tablet })?;
+        let forced = replica.force_sole_voter(term, learners).await;
+        forced.map_err(|error| TxnError::Unavailable { tablet, reason: error.to_string() })
+    }
+}
