@@ -99,7 +99,7 @@ pub fn readable_bound(snapshot: &CatalogSnapshot, key: Option<&[u8]>) -> String 
         return "start".to_owned();
     }
     let Some(root) = codec::root_of(key) else {
-        return format!("\\x{}", hex(key));
+        return format!("\\x{}", hex::encode(key));
     };
     match codec::table_of(snapshot, key) {
         Some(table) => {
@@ -112,8 +112,4 @@ pub fn readable_bound(snapshot: &CatalogSnapshot, key: Option<&[u8]>) -> String 
         }
         None => format!("table {root}"),
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

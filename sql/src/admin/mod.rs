@@ -6,6 +6,7 @@
 
 mod arguments;
 mod keys;
+mod membership;
 #[cfg(test)]
 mod tests;
 
@@ -19,8 +20,8 @@ use meridian_sql_catalog::{SYSTEM_SCHEMA, TableInfo};
 use meridian_sql_parser::fold;
 use meridian_sql_parser::inspect::{is_bare, is_plain};
 use meridian_sql_types::{ColumnDescription, PgType, SqlError, SqlState};
-use meridian_storage::{KeyRange, NodeId, TabletId};
-use meridian_txn::{PlacementChange, TxnError};
+use meridian_storage::{KeyRange, TabletId};
+use meridian_txn::PlacementChange;
 
 use self::arguments::{Arguments, Given, Matched, row};
 use self::keys::RootKey;
@@ -141,7 +142,7 @@ impl ClusterCall<'_> {
         let function = matched.function;
         let answer: ArrayRef = match function.returns {
             Returns::Changed => {
-                let effect = change(context, function.call, &arguments).await?;
+                let effect = change(context, function, &arguments).await?;
                 effect.notices.into_iter().for_each(|notice| context.notice(notice));
                 Arc::new(BooleanArray::from(vec![effect.changed]))
             }
@@ -216,11 +217,11 @@ fn expect_row(inference: &mut Inference, table: Option<&TableInfo>, expr: &ast::
 /// The calls that answer whether they changed anything.
 async fn change(
     context: &StatementContext,
-    call: Does,
+    function: &Function,
     arguments: &Arguments<'_>,
 ) -> Result<Effect, SqlError> {
     let (cluster, tablets) = (&context.resources().cluster, context.tablets());
-    match call {
+    match function.call {
         Does::StopNode => cluster.stop_node(arguments.node("node")?).await.map(Effect::from),
         Does::StartNode => cluster.start_node(arguments.node("node")?).await.map(Effect::from),
         Does::PauseNode => {
@@ -266,22 +267,11 @@ async fn change(
             let moved = tablets.move_replica(arguments.tablet("tablet")?, from, to).await;
             moved.map(|()| Effect::from(true)).map_err(|e| txn_error(&e))
         }
-        Does::Decommission => {
-            let node = arguments.node("node")?;
-            tablets.decommission(node).await.map(Effect::from).map_err(|e| not_removed(node, &e))
-        }
+        Does::Decommission => membership::run(context, function.name, arguments).await,
         Does::Split | Does::Merge | Does::Place | Does::Check => {
             Err(SqlError::internal("a call that answers rows"))
         }
     }
-}
-
-/// The usual message for an unavailable tablet says that nothing was changed, which may be untrue here.
-fn not_removed(node: NodeId, error: &TxnError) -> SqlError {
-    let TxnError::Unavailable { tablet, reason } = error else { return txn_error(error) };
-    SqlError::new(SqlState::CANNOT_CONNECT_NOW, format!("node {} is not removed yet", node.get()))
-        .detail(format!("Waiting for tablet {}: {reason}.", tablet.get()))
-        .hint("Call the function again. Replicas move only while a majority of them is reachable.")
 }
 
 /// The two places of a call that may be about everything.

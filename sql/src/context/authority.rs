@@ -12,7 +12,6 @@ use meridian_sql_catalog::{
     Authority, BOOTSTRAP_ROLE, CatalogSnapshot, EVERYONE, PropertyKey, RoleInfo, Securable, denied,
 };
 use meridian_sql_types::{SqlError, SqlState};
-use meridian_truetime::EnvironmentExt;
 
 use super::StatementContext;
 
@@ -34,11 +33,7 @@ pub(crate) fn with_role_id(user: &str, id: u64) -> String {
 /// The value of the setting `role` before SET ROLE.
 pub(crate) const NO_ROLE: &str = "none";
 
-/// How long a superuser waits for the system tablet. Then the session goes on with the cached catalog, so that
-/// an administrator can inspect a cluster that has lost its majority.
-pub(crate) const SUPERUSER_PATIENCE: Duration = Duration::from_secs(2);
-
-/// For how long it then does not wait again.
+/// For how long a superuser does not wait again for a system tablet that has not answered.
 const GRACE: Duration = Duration::from_secs(10);
 
 impl StatementContext {
@@ -151,11 +146,11 @@ impl StatementContext {
                 None => cache.present(env.moment()).await,
             }
         });
-        if known.version.is_none() || self.authority_in(Arc::clone(&known.snapshot)).is_some() {
+        if self.authority_in(Arc::clone(&known.snapshot)).is_some() {
             return refresh.await.map(drop);
         }
         if self.unconfirmed.is_none_or(|since| env.moment().since(since) > GRACE)
-            && !matches!(env.timeout(SUPERUSER_PATIENCE, refresh).await, Ok(Ok(_)))
+            && cache.unless_outage(refresh).await.is_none()
         {
             self.unconfirmed = Some(env.moment());
         }

@@ -236,6 +236,14 @@ impl StatementContext {
         Ok(self.catalog())
     }
 
+    /// As [`Self::refresh`], but during an outage it continues with the catalog that the node has.
+    pub(crate) async fn refresh_for_diagnosis(&self) -> Result<Arc<CatalogSnapshot>, SqlError> {
+        if !self.deterministic && self.view.state().pinned.is_none() {
+            self.advance(self.catalog_cache().for_diagnosis().await)?;
+        }
+        Ok(self.catalog())
+    }
+
     /// Continues with the present catalog, for a statement that `changes` it or acts outside of its
     /// transaction.
     pub(crate) async fn sync_catalog(&self, changes: bool) -> Result<(), SqlError> {

@@ -5,22 +5,18 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use futures::future::try_join;
 use meridian_sql_catalog::store::property::{from_row, row_key};
 use meridian_sql_catalog::{DEFAULT_DATABASE, Property, PropertyKey};
 use meridian_sql_types::SqlError;
-use meridian_truetime::{EnvironmentExt, Timestamp};
+use meridian_truetime::Timestamp;
 
 use super::StatementContext;
 use crate::tablets::catalog_cache::{CatalogCache, read_row};
 
 /// These names always stand for the default database.
 const RESERVED: [&str; 5] = ["", "meridian", "postgres", "template0", "template1"];
-
-/// After this time without the system tablet, a node relies on the databases that it knows.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The name in [`SessionParameters::database`](super::SessionParameters), and the id if that is known.
 /// Another node appends the id after a zero byte, which no client can send.
@@ -55,11 +51,11 @@ impl StatementContext {
     /// A property of the cluster; as this node knows it, if the system tablet does not answer.
     async fn shared_property(&self, key: PropertyKey) -> Result<Option<Property>, SqlError> {
         let lookup = Box::pin(read_row(&**self.tablets(), row_key(&key)?));
-        Ok(match self.tablets().env().timeout(LOOKUP_TIMEOUT, lookup).await {
-            Ok(Ok(row)) => {
+        Ok(match self.resources.catalog.unless_outage(lookup).await {
+            Some(row) => {
                 row.map(|row| from_row(&row.key, &row.value)).transpose()?.map(|(_, own)| own)
             }
-            _ => self
+            None => self
                 .resources
                 .catalog
                 .all()

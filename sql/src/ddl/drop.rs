@@ -219,7 +219,10 @@ pub(super) async fn take_away(
     let own = |table: &&Arc<TableInfo>| !context.catalog_changes().has_created(table.root);
     let roots: BTreeSet<u64> = tables.iter().filter(own).map(|table| table.root).collect();
     for root in roots {
-        let locked = txn.lock(&table_range(root), context.lock_wait()).await;
+        let locked = match tables.iter().any(|table| table.id == root) {
+            true => txn.lock_to_drop(root, context.lock_wait()).await,
+            false => txn.lock(&table_range(root), context.lock_wait()).await,
+        };
         locked.map_err(|error| txn_error(&error))?;
     }
     // What the transaction has written there itself.

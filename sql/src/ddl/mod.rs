@@ -110,7 +110,7 @@ enum Task<'a> {
     /// Removes the database that the context is in.
     DropDatabase,
     /// Creates the first administrator, with this name and password.
-    Administrator(&'a str, &'a Verifier),
+    Administrator(Option<&'a str>, &'a Verifier),
 }
 
 impl Task<'_> {
@@ -169,7 +169,7 @@ pub(crate) async fn give_up(context: &mut StatementContext, index: u64) -> Resul
 /// Gives the cluster an administrator, once for each verifier.
 pub(crate) async fn set_administrator(
     context: &mut StatementContext,
-    name: &str,
+    name: Option<&str>,
     password: &Verifier,
 ) -> Result<(), SqlError> {
     run_alone(context, &mut Task::Administrator(name, password)).await.map(drop)
@@ -281,7 +281,7 @@ async fn dispatch(
                 .map_err(|error| context.redact(error));
         }
         Task::Administrator(name, password) => {
-            return roles::set_administrator(context, name, password)
+            return roles::set_administrator(context, *name, password)
                 .await
                 .map(|()| done("CREATE ROLE"));
         }

@@ -365,20 +365,23 @@ pub(super) async fn remove(context: &mut StatementContext, name: &str) -> Result
 }
 
 /// Makes a role a superuser with this password, unless that was done with this verifier before.
+/// Without a role, it only records the verifier as used.
 pub(super) async fn set_administrator(
     context: &mut StatementContext,
-    name: &str,
+    name: Option<&str>,
     password: &Verifier,
 ) -> Result<(), SqlError> {
     let (txn, marker) = (transaction(context)?, PropertyKey::initial_password(&password.salt()));
     if properties::lock(context, &*txn, &marker, Mode::Update).await?.is_some() {
         return Ok(());
     }
-    let own = lock_existing(context, name).await?;
-    let password = Some(password.clone());
-    store(
-        context,
-        RoleInfo { is_superuser: true, can_login: true, password, valid_until: None, ..own },
-    )?;
+    if let Some(name) = name {
+        let own = lock_existing(context, name).await?;
+        let password = Some(password.clone());
+        store(
+            context,
+            RoleInfo { is_superuser: true, can_login: true, password, valid_until: None, ..own },
+        )?;
+    }
     properties::change(context, &*txn, marker, Some(Property::InitialPassword))
 }

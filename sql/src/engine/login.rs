@@ -1,13 +1,15 @@
 //! What a port with authentication needs of the engine.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use meridian_sql_catalog::{CatalogSnapshot, DEFAULT_DATABASE, PropertyKey, Verifier};
+use meridian_sql_catalog::{CatalogSnapshot, DEFAULT_DATABASE, Property, PropertyKey, Verifier};
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_truetime::{EnvironmentExt, Timestamp};
 
 use super::Engine;
-use crate::context::authority::{SUPERUSER_PATIENCE, with_role_id};
+use crate::context::authority::with_role_id;
 use crate::context::{SessionParameters, StatementContext};
 use crate::ddl;
 use crate::session::Session;
@@ -24,7 +26,15 @@ pub struct Administrator {
     pub password: Verifier,
 }
 
+/// How much longer a login waits at a node that knows no roles, as in a cluster that is just starting.
+const FIRST_LOGIN: Duration = Duration::from_secs(6);
+
 impl Engine {
+    /// From now on, the [`Administrator`]'s verifier is applied only if the cluster has never had one.
+    pub fn keep_administrator_password(&self) {
+        self.keeps_password.store(true, Ordering::Relaxed);
+    }
+
     /// The present roles, which include the administrator.
     async fn roles(&self, administrator: &Administrator) -> Result<Arc<CatalogSnapshot>, SqlError> {
         let Administrator { name, password } = administrator;
@@ -33,7 +43,10 @@ impl Engine {
             return Ok(catalog);
         }
         let mut context = StatementContext::in_database(&self.resources, DEFAULT_DATABASE)?;
-        ddl::set_administrator(&mut context, name, password).await?;
+        let had_one =
+            catalog.properties().values().any(|it| matches!(it, Property::InitialPassword));
+        let applies = !(had_one && self.keeps_password.load(Ordering::Relaxed));
+        ddl::set_administrator(&mut context, applies.then_some(name), password).await?;
         context.refresh(context.high_water().get()).await
     }
 
@@ -41,27 +54,31 @@ impl Engine {
     /// system tablet does not answer, it is the one that this node knows; only superusers then get a session.
     ///
     /// # Errors
-    /// `57P03` if this node has never read the roles.
+    /// `57P03` if this node has neither read the roles nor a replica of them.
     pub async fn verifier(
         &self,
         administrator: &Administrator,
         user: &str,
     ) -> Result<Option<Verifier>, SqlError> {
-        let tablets = &self.resources.tablets;
-        let known = self.resources.catalog.snapshot();
-        let has_roles = known.created_roles().next().is_some();
-        let patience = if has_roles { SUPERUSER_PATIENCE } else { 4 * SUPERUSER_PATIENCE };
-        let role = match tablets.env().timeout(patience, Box::pin(self.roles(administrator))).await
-        {
-            Ok(Ok(catalog)) => catalog.created_role(user).cloned(),
-            _ if has_roles => known.created_role(user).cloned(),
-            _ => {
-                return Err(SqlError::new(
-                    SqlState::CANNOT_CONNECT_NOW,
-                    "the cluster is not ready to authenticate clients",
-                ));
-            }
+        let (tablets, cache) = (&self.resources.tablets, &self.resources.catalog);
+        let roles = || Box::pin(self.roles(administrator));
+        let known = || Some(cache.snapshot()).filter(|it| it.created_roles().next().is_some());
+        let catalog = match cache.unless_outage(roles()).await.or_else(known) {
+            Some(catalog) => catalog,
+            None => tablets
+                .env()
+                .timeout(FIRST_LOGIN, roles())
+                .await
+                .ok()
+                .and_then(Result::ok)
+                .ok_or_else(|| {
+                    SqlError::new(
+                        SqlState::CANNOT_CONNECT_NOW,
+                        "the cluster is not ready to authenticate clients",
+                    )
+                })?,
         };
+        let role = catalog.created_role(user).cloned();
         let now = tablets.now().middle().to_utc().timestamp_micros();
         Ok(role
             .filter(|own| own.valid_until.is_none_or(|until| now < until))

@@ -6,6 +6,7 @@ mod reexecution;
 pub use login::Administrator;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use meridian_sql_types::SqlError;
 use meridian_truetime::EnvironmentExt;
@@ -25,6 +26,8 @@ use crate::tablets::cluster::{ClusterTablets, FragmentService, SERVICE};
 #[derive(Debug)]
 pub struct Engine {
     pub(crate) resources: Arc<Resources>,
+    /// See [`Engine::keep_administrator_password`].
+    keeps_password: AtomicBool,
 }
 
 impl Engine {
@@ -61,7 +64,10 @@ impl Engine {
         cluster: Arc<dyn ClusterView>,
         protocol: CommitProtocol,
     ) -> Result<Arc<Self>, SqlError> {
-        Ok(Arc::new(Self { resources: Resources::new(tablets, cluster, protocol)? }))
+        Ok(Arc::new(Self {
+            resources: Resources::new(tablets, cluster, protocol)?,
+            keeps_password: AtomicBool::default(),
+        }))
     }
 
     /// A session of one client.

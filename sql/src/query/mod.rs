@@ -104,13 +104,15 @@ async fn try_select(
     scope = locking.scope(scope);
     let query = locking.query.as_ref();
     let mut planned = plan(&scope, sql.clone(), query, parameters)?;
-    if shows_catalog(&planned)? {
+    let fresh = match catalog_shown(&planned)? {
+        Shown::Nothing => None,
+        Shown::Names => Some(Box::pin(context.refresh_for_diagnosis()).await?),
         // The catalog version does not cover statistics and temporary tables.
-        let fresh = context.refresh(Timestamp::MIN).await?;
-        if fresh.version != scope.snapshot.version {
-            scope = locking.scope(context.scope());
-            planned = plan(&scope, sql, query, parameters)?;
-        }
+        Shown::Catalog => Some(context.refresh(Timestamp::MIN).await?),
+    };
+    if fresh.is_some_and(|fresh| fresh.version != scope.snapshot.version) {
+        scope = locking.scope(context.scope());
+        planned = plan(&scope, sql, query, parameters)?;
     }
     let plan = planned;
     let columns = result_columns(&plan);
@@ -144,19 +146,31 @@ pub(crate) async fn answered(
     Ok(Outcome::Rows { columns, batches, tag: "SELECT", counted: true })
 }
 
-/// Whether the plan reads relations that are made of the catalog: those that no tablet holds, but
-/// for views of the cluster, which are there to be looked at when no tablet can be read.
-fn shows_catalog(plan: &LogicalPlan) -> Result<bool, SqlError> {
-    let mut found = false;
+/// How much of the catalog a query's rows show.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Shown {
+    Nothing,
+    /// The names of tables in a view of the cluster, which must work during an outage.
+    Names,
+    Catalog,
+}
+
+fn catalog_shown(plan: &LogicalPlan) -> Result<Shown, SqlError> {
+    let mut shown = Shown::Nothing;
     plan.apply_with_subqueries(|node| {
-        if let LogicalPlan::TableScan(scan) = node {
-            found |= tablet_provider(&scan.source).is_none()
-                && !meridian::shows_the_cluster(&scan.source);
+        if let LogicalPlan::TableScan(scan) = node
+            && tablet_provider(&scan.source).is_none()
+        {
+            shown = shown.max(match meridian::shows_names(&scan.source) {
+                Some(false) => Shown::Nothing,
+                Some(true) => Shown::Names,
+                None => Shown::Catalog,
+            });
         }
-        Ok(if found { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
+        Ok(TreeNodeRecursion::Continue)
     })
     .map_err(|e| sql_error(&e))?;
-    Ok(found)
+    Ok(shown)
 }
 
 pub(crate) fn start(

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use meridian_sql_catalog::store::{self, bootstrap, database};
 use meridian_sql_catalog::{CatalogSnapshot, DEFAULT_DATABASE, Guards};
 use meridian_sql_types::SqlError;
@@ -20,6 +21,9 @@ use crate::error_mapping::txn_error;
 const RENEWAL: Duration = Duration::from_millis(800);
 /// The system tablet counts as unreachable when a request has gone unanswered for this long.
 const PATIENCE: Duration = Duration::from_millis(700);
+/// How long an administrator waits for the system tablet, before the node uses the catalog that it has.
+const OUTAGE: Duration = Duration::from_secs(2);
+
 /// How many earlier catalogs are kept for reads in the past.
 const PAST: usize = 4;
 
@@ -27,7 +31,7 @@ const PAST: usize = 4;
 #[derive(Debug)]
 pub(crate) struct Loaded {
     pub(crate) snapshot: Arc<CatalogSnapshot>,
-    /// `None` for the empty catalog with which a gateway starts, and for one of the past that may
+    /// `None` until a gateway has reached the system tablet, and for one of the past that may
     /// predate the version row.
     pub(crate) version: Option<CatalogVersion>,
     /// The earliest timestamp at which the catalog is known to have been like this.
@@ -298,6 +302,7 @@ impl CatalogCache {
         let latest = self.latest();
         let snapshot = store::decode(&rows)?.snapshot().with_version(latest.snapshot.version);
         let decoded = match snapshot == *latest.snapshot {
+            true if latest.version.is_none() => (Arc::clone(&latest.snapshot), Arc::default()),
             true => (Arc::clone(&latest.snapshot), Arc::clone(&latest.guards)),
             false => (Arc::new(snapshot.with_version(self.new_version())), Arc::default()),
         };
@@ -341,6 +346,53 @@ impl CatalogCache {
     ) -> Option<T> {
         let request = self.is_reachable().then(|| Box::pin(request))?;
         self.shared.tablets.env().timeout(PATIENCE, request).await.ok()?.ok()
+    }
+
+    /// The result of a request to the system tablet, or `None` during an outage. The cache then has the
+    /// newest catalog that this node knows, so that an administrator can inspect the cluster.
+    pub(crate) async fn unless_outage<T: Send>(
+        &self,
+        request: BoxFuture<'_, Result<T, SqlError>>,
+    ) -> Option<T> {
+        if let Ok(Ok(result)) = self.shared.tablets.env().timeout(OUTAGE, request).await {
+            return Some(result);
+        }
+        if let Err(error) = self.load_local() {
+            tracing::debug!(%error, "could not read the catalog from the local replica");
+        }
+        None
+    }
+
+    /// The present catalog, or during an outage the newest that this node knows.
+    pub(crate) async fn for_diagnosis(&self) -> Arc<Loaded> {
+        let present = self.unless_outage(Box::pin(self.refresh(Timestamp::MIN))).await;
+        present.unwrap_or_else(|| self.latest())
+    }
+
+    /// Fills an empty cache from this node's replica of the system tablet. The result has neither a
+    /// version nor guards, so every lookup in it still needs the system tablet for its proof.
+    fn load_local(&self) -> Result<(), SqlError> {
+        if self.latest().version.is_some() || self.database != DEFAULT_DATABASE {
+            return Ok(());
+        }
+        let mut rows = Vec::new();
+        for range in database::ranges(self.database) {
+            rows.extend(self.shared.tablets.local_rows(&range).map_err(|error| txn_error(&error))?);
+        }
+        let snapshot = Arc::new(store::decode(&rows)?.snapshot().with_version(self.new_version()));
+        let unguarded = Guards::of(&CatalogSnapshot::new(0, bootstrap::tables()));
+        let (guards, through) = (Arc::new(unguarded.into()), AtomicU64::default());
+        let mut state = lock(&self.state);
+        if state.latest.version.is_none() {
+            state.latest = Arc::new(Loaded {
+                snapshot,
+                version: None,
+                since: Timestamp::MAX,
+                through,
+                guards,
+            });
+        }
+        Ok(())
     }
 
     /// Renews the catalog version, and reloads the catalogs that are in use when it has moved, so that

@@ -88,6 +88,10 @@ impl Transaction for InDatabase {
         self.inner.lock(range, wait).await
     }
 
+    async fn lock_to_drop(&self, table: u64, wait: Wait) -> Result<(), TxnError> {
+        self.inner.lock_to_drop(table, wait).await
+    }
+
     async fn check_locks(&self) -> Result<(), TxnError> {
         self.inner.check_locks().await
     }

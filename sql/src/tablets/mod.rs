@@ -31,8 +31,8 @@ use meridian_storage::{KeyRange, KeyType, NodeId, Order, TabletId};
 use meridian_truetime::{Env, Moment, Timestamp, TtInterval};
 use meridian_txn::{
     Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, CommitPath, CommitProtocol,
-    CommitReport, Hold, Mode, OwnWrites, PlacementChange, ReadAt, Readers, ReplicaCheck, Row,
-    Savepoint, ScanRequest, ScanResult, TabletDescriptor, TxnError, Visits, Wait,
+    CommitReport, Hold, LostGroup, Mode, OwnWrites, PlacementChange, ReadAt, Readers, ReplicaCheck,
+    Row, Savepoint, ScanRequest, ScanResult, TabletDescriptor, TxnError, Visits, Wait, table_range,
 };
 
 use self::fragment::Fragment;
@@ -94,6 +94,11 @@ pub trait Transaction: Debug + Send + Sync {
 
     /// Locks a range exclusively until the transaction ends.
     async fn lock(&self, range: &KeyRange, wait: Wait) -> Result<(), TxnError>;
+
+    /// Locks a root table that the transaction drops, except for tablets whose nodes are gone.
+    async fn lock_to_drop(&self, table: u64, wait: Wait) -> Result<(), TxnError> {
+        self.lock(&table_range(table), wait).await
+    }
 
     /// Makes sure that all that it has read is so still, if several tablets said it.
     ///
@@ -383,7 +388,29 @@ pub trait Tablets: Debug + Send + Sync {
 
     /// Moves all replicas off a node and removes it from the cluster. False if it was removed before.
     async fn decommission(&self, _node: NodeId) -> Result<bool, TxnError> {
-        Err(TxnError::Refused { message: "these tablets have no nodes".to_owned(), hint: None })
+        Err(no_nodes())
+    }
+
+    /// Cancels a decommissioning. False if there was none.
+    async fn recommission(&self, _node: NodeId) -> Result<bool, TxnError> {
+        Err(no_nodes())
+    }
+
+    /// The Raft groups that have no majority without these nodes. With `applies`, they continue without them.
+    async fn recover_quorum(
+        &self,
+        _lost: &[NodeId],
+        _applies: bool,
+    ) -> Result<Vec<LostGroup>, TxnError> {
+        Err(no_nodes())
+    }
+
+    /// The rows that this node's own replicas have in a range. They may be outdated.
+    ///
+    /// # Errors
+    /// When the data cannot be read.
+    fn local_rows(&self, _range: &KeyRange) -> Result<Vec<Row>, TxnError> {
+        Ok(Vec::new())
     }
 
     /// The tablet's leader, as far as this node knows.
@@ -407,4 +434,8 @@ pub trait Tablets: Debug + Send + Sync {
 
     /// Where a node is.
     fn region(&self, node: NodeId) -> Option<String>;
+}
+
+fn no_nodes() -> TxnError {
+    TxnError::Refused { message: "these tablets have no nodes".to_owned(), hint: None }
 }

@@ -53,6 +53,7 @@ async fn filled(world: &World) -> Bench {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn reads_and_writes_use_the_key_or_the_index_for_every_numeric_parameter_type() {
     in_world(|world| async move {
         let (mut bench, mut scans) = (filled(&world).await, Vec::new());

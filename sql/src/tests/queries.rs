@@ -100,6 +100,7 @@ fn one_tablet_is_read_as_its_leader_likes_and_several_at_one_timestamp() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn who_is_cut_off_goes_on_from_there() {
     with_bench(|mut b| async move {
         b.ok("create table t (k int primary key, v int); create index on t (v)").await;

@@ -44,6 +44,7 @@ fn a_view_that_another_gateway_has_made_keeps_its_table() {
 
 /// What recurses over views in views stays shallow, and the plan small.
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn views_nest_only_so_deep() {
     with_stack(|| {
         with_bench(|mut b| async move {

@@ -57,7 +57,7 @@ pub enum Call {
     MoveReplica,
     /// `check`
     Check,
-    /// `decommission`
+    /// `decommission`, and the functions that cancel or force it: `recommission` and `recover_quorum`
     Decommission,
 }
 
@@ -244,6 +244,15 @@ pub const FUNCTIONS: &[Function] = &[
         ],
         returns: Returns::Tablets,
     },
+    changes("recommission", Call::Decommission, &[NODE]),
+    changes(
+        "recover_quorum",
+        Call::Decommission,
+        &[
+            needed("lost_nodes", Kind::Texts),
+            Parameter { name: "accept_data_loss", kind: Kind::Bool, default: Some("false") },
+        ],
+    ),
     changes("reset_latency", Call::ResetLatency, &[]),
     changes("reset_latency", Call::ResetLatency, &[A, B]),
     changes("resume_node", Call::ResumeNode, &[NODE]),

@@ -40,6 +40,19 @@ impl Verifier {
         Self::derive(password, &salt, ITERATIONS)
     }
 
+    /// The verifier of a cluster's first password. Its salt comes from the certificate of the cluster's new
+    /// CA, which is as unique as a random one.
+    #[must_use]
+    pub fn issued_with(password: &str, authority: &[u8]) -> Self {
+        Self::derive(password, &hash(authority)[..16], ITERATIONS)
+    }
+
+    /// Whether it was [issued with](Self::issued_with) this certificate.
+    #[must_use]
+    pub fn was_issued_with(&self, authority: &[u8]) -> bool {
+        self.salt == hash(authority)[..16]
+    }
+
     fn derive(password: &str, salt: &[u8], iterations: NonZeroU32) -> Self {
         // As in PostgreSQL, a password that SASLprep refuses is used as it is.
         let prepared = stringprep::saslprep(password).unwrap_or(password.into());

@@ -15,14 +15,10 @@ fn invalid(message: impl Into<String>) -> SqlError {
     SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 fn encode(call: &Call<'_>) -> Outcome {
     let bytes = call.bytes(0);
     Ok(match call.text(1).to_ascii_lowercase().as_str() {
-        "hex" => hex(bytes),
+        "hex" => hex::encode(bytes),
         "base64" => {
             let text = STANDARD.encode(bytes);
             let lines: Vec<_> = text.as_bytes().chunks(LINE).map(String::from_utf8_lossy).collect();

@@ -140,11 +140,10 @@ fn columns(view: View) -> &'static [(&'static str, PgType)] {
     }
 }
 
-/// Whether it is one of the views whose rows need nothing of the catalog.
-pub(crate) fn shows_the_cluster(source: &Arc<dyn TableSource>) -> bool {
-    let Ok(provider) = source_as_provider(source) else { return false };
-    let view = provider.downcast_ref::<ViewTable>().map(|table| table.view);
-    view.is_some_and(|view| !matches!(view, View::Tablets | View::Locks))
+/// Whether a view of the cluster shows the names of tables; `None` for any other source.
+pub(crate) fn shows_names(source: &Arc<dyn TableSource>) -> Option<bool> {
+    let view = source_as_provider(source).ok()?.downcast_ref::<ViewTable>()?.view;
+    Some(matches!(view, View::Tablets | View::Locks))
 }
 
 #[derive(Debug)]

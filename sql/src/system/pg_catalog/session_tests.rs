@@ -61,6 +61,7 @@ async fn session(world: &World) -> Session {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn clients_queries_run_in_a_session() {
     in_world(|world| async move {
         let mut session = session(&world).await;

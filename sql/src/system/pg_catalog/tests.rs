@@ -212,7 +212,7 @@ async fn schemas_databases_and_roles_are_listed() {
     // Those of the schema `meridian` aren't on the search path.
     assert_eq!(rows(fixture!("df")[0]).await, [""; 0]);
     let functions = rows(fixture!("df_meridian")[0]).await;
-    assert_eq!(functions.len(), 18, "{functions:?}");
+    assert_eq!(functions.len(), 20, "{functions:?}");
     assert_eq!(functions[0], "meridian|check|SETOF record|table_name text|func");
     assert_eq!(functions[1], "meridian|decommission|boolean|node bigint|func");
     assert_eq!(functions[2], "meridian|heal|boolean||func");

@@ -31,9 +31,9 @@ use meridian_storage::{DataSnapshot, Direction, KeyRange, KeyType, NodeId, Order
 use meridian_truetime::{Env, Moment, Timestamp, TtInterval};
 use meridian_truetime_macros::async_impl;
 use meridian_txn::{
-    Age, CatalogVersion, CommitProtocol, Hold, LeasedRead, Node, PlacementChange, ReadAt,
-    ReadRanges, Readers, ReplicaCheck, Row, ScanRequest, ScanResult, TabletDescriptor, TabletRead,
-    TxnError,
+    Age, CatalogVersion, CommitProtocol, Hold, LeasedRead, LostGroup, Node, PlacementChange,
+    ReadAt, ReadRanges, Readers, ReplicaCheck, Row, ScanRequest, ScanResult, TabletDescriptor,
+    TabletRead, TxnError,
 };
 use serde::{Deserialize, Serialize};
 
@@ -558,6 +558,26 @@ impl Tablets for ClusterTablets {
 
     async fn decommission(&self, node: NodeId) -> Result<bool, TxnError> {
         self.node.decommission(node).await
+    }
+
+    async fn recommission(&self, node: NodeId) -> Result<bool, TxnError> {
+        self.node.recommission(node).await
+    }
+
+    async fn recover_quorum(
+        &self,
+        lost: &[NodeId],
+        applies: bool,
+    ) -> Result<Vec<LostGroup>, TxnError> {
+        if applies {
+            self.node.recover_quorum(lost).await
+        } else {
+            self.node.plan_recovery(lost).await
+        }
+    }
+
+    fn local_rows(&self, range: &KeyRange) -> Result<Vec<Row>, TxnError> {
+        self.node.local_rows(range)
     }
 
     fn leader(&self, tablet: &TabletDescriptor) -> NodeId {

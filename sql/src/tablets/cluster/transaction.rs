@@ -13,9 +13,8 @@ use meridian_txn::{
 
 use super::ClusterTablets;
 use crate::error_mapping::ReadError;
-use crate::tablets::Tablets;
 use crate::tablets::fragment::{Access, Fragment};
-use crate::tablets::{FragmentRead, Transaction, Visit};
+use crate::tablets::{FragmentRead, Tablets, Transaction, Visit};
 
 /// A transaction over the tablets of a cluster.
 #[derive(Debug)]
@@ -107,6 +106,10 @@ impl Transaction for ClusterTransaction {
 
     async fn lock(&self, range: &KeyRange, wait: Wait) -> Result<(), TxnError> {
         self.inner.lock(range, wait).await
+    }
+
+    async fn lock_to_drop(&self, table: u64, wait: Wait) -> Result<(), TxnError> {
+        self.inner.lock_to_drop(table, wait).await
     }
 
     async fn check_locks(&self) -> Result<(), TxnError> {
