@@ -1,8 +1,10 @@
 //! The command line.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Arg, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use futures::future::Either;
 
 pub use crate::address::{Address, HttpAddress};
 use crate::commands::decommission::DecommissionArgs;
@@ -12,6 +14,7 @@ use crate::commands::lab::check::CheckArgs;
 use crate::commands::lab::compare::CompareArgs;
 use crate::commands::lab::run::{OneArgs, RunArgs};
 use crate::commands::lab::trace::TraceArgs;
+use crate::commands::recover::RepairCommand;
 use crate::commands::setup::add::AddArgs;
 use crate::commands::setup::init::InitArgs;
 use crate::commands::sim::SimArgs;
@@ -136,6 +139,51 @@ impl Cli {
         match self.into_command() {
             Command::Demo(demo) => Some(*demo),
             _ => None,
+        }
+    }
+}
+
+/// A parsed command line. It extends [`Cli`], whose released types cannot grow.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Invocation {
+    /// A command of [`Cli`], or else a further subcommand of `node`.
+    pub command: Either<Command, RepairCommand>,
+    /// `--clock-offset` of `start`.
+    pub clock_offset: Duration,
+}
+
+impl Invocation {
+    /// Parses the arguments of this process, and exits if they are invalid.
+    #[must_use]
+    pub fn parse() -> Self {
+        let offset = Arg::new("clock-offset")
+            .long("clock-offset")
+            .value_name("DURATION")
+            .value_parser(humantime::parse_duration)
+            .help(
+                "Run this far ahead of the system clock, to recover from timestamps in the future",
+            );
+        let with_repairs = |node: clap::Command| {
+            let about = node.get_about().cloned().unwrap_or_default();
+            RepairCommand::augment_subcommands(node).about(about)
+        };
+        let matches = Cli::command()
+            .mut_subcommand("node", with_repairs)
+            .mut_subcommand("start", |start| start.arg(offset))
+            .get_matches();
+        let repair = matches
+            .subcommand_matches("node")
+            .filter(|node| node.subcommand_name().is_some_and(RepairCommand::has_subcommand));
+        let command = match repair {
+            Some(node) => RepairCommand::from_arg_matches(node).map(Either::Right),
+            None => Cli::from_arg_matches(&matches).map(|cli| Either::Left(cli.into_command())),
+        };
+        let clock_offset =
+            matches.subcommand_matches("start").and_then(|start| start.get_one("clock-offset"));
+        Self {
+            command: command.unwrap_or_else(|error| error.exit()),
+            clock_offset: clock_offset.copied().unwrap_or_default(),
         }
     }
 }

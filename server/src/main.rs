@@ -3,12 +3,13 @@
 use std::future::Future;
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;
+use std::time::Duration;
 
-use clap::Parser;
+use futures::future::Either;
 use meridian_server::cli::{
-    Cli, Command, DemoArgs, LabCommand, NodeCommand, StartArgs, StatusArgs,
+    Command, DemoArgs, Invocation, LabCommand, NodeCommand, StartArgs, StatusArgs,
 };
-use meridian_server::commands::decommission::{self, DecommissionArgs};
+use meridian_server::commands::decommission::{self};
 use meridian_server::commands::demo::config::DemoConfig;
 use meridian_server::commands::lab::calibrate::{self, CalibrateArgs};
 use meridian_server::commands::lab::check::{self, CheckArgs};
@@ -18,7 +19,8 @@ use meridian_server::commands::lab::{compare, list};
 use meridian_server::commands::setup::{add, init};
 use meridian_server::commands::sim::{self, SimArgs};
 use meridian_server::commands::workload::{self, WorkloadCommand};
-use meridian_server::commands::{demo, start, status};
+use meridian_server::commands::{demo, recover, start, status};
+use meridian_server_node::process::RunOptions;
 
 use meridian_server_node::process::config::StartConfig;
 use tokio::runtime::{Handle, Runtime};
@@ -29,16 +31,34 @@ use tracing_subscriber::EnvFilter;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let done = match Cli::parse().into_command() {
+    let Invocation { command, clock_offset, .. } = Invocation::parse();
+    let done = match command {
+        Either::Left(command) => run_command(command, clock_offset),
+        Either::Right(repair) => run_node_command(recover::run(repair)),
+    };
+    match done {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => {
+            eprintln!("error: {}", failure.message);
+            if let Some(hint) = failure.hint {
+                eprintln!("hint: {hint}");
+            }
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run_command(command: Command, clock_offset: Duration) -> Result<(), Failure> {
+    match command {
         Command::Demo(args) => run_demo(*args),
         Command::Init(args) => {
             init::run(&args).map_err(|error| Failure::new(error, None::<String>))
         }
-        Command::Start(args) => run_start(args),
+        Command::Start(args) => run_start(args, clock_offset),
         Command::Node(NodeCommand::Add(args)) => {
             add::run(&args).map_err(|error| Failure::new(error, None::<String>))
         }
-        Command::Node(NodeCommand::Decommission(args)) => run_decommission(args),
+        Command::Node(NodeCommand::Decommission(args)) => run_node_command(decommission::run(args)),
         Command::Status(args) => run_status(args),
         Command::Sim(args) => run_sim(&args),
         Command::Lab(LabCommand::Check(args)) => run_check(*args),
@@ -53,16 +73,6 @@ fn main() -> ExitCode {
         Command::Lab(LabCommand::One(args)) => run_one(args),
         Command::Lab(LabCommand::OneReal(args)) => run_one_real(args),
         Command::Workload(command) => run_workload(command),
-    };
-    match done {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => {
-            eprintln!("error: {}", failure.message);
-            if let Some(hint) = failure.hint {
-                eprintln!("hint: {hint}");
-            }
-            ExitCode::FAILURE
-        }
     }
 }
 
@@ -86,15 +96,17 @@ fn run_demo(args: DemoArgs) -> Result<(), Failure> {
         .map_err(|error| Failure::new(&error, error.hint()))
 }
 
-fn run_start(args: StartArgs) -> Result<(), Failure> {
+fn run_start(args: StartArgs, clock_offset: Duration) -> Result<(), Failure> {
     let mut config = StartConfig::load(&args.config)
         .map_err(|error| Failure::new(error, Some("The folder examples has commented samples.")))?;
     log_to_stderr(args.log.as_deref().or(config.log.as_deref()))?;
     if let Some(http) = &args.http {
         config.http = http.address().map(ToString::to_string);
     }
-    let join = args.join.as_ref().map(ToString::to_string);
-    serve(|computing| start::run(config, join, computing))?
+    let mut options = RunOptions::default();
+    (options.join, options.clock_offset) =
+        (args.join.as_ref().map(ToString::to_string), clock_offset);
+    serve(|computing| start::run_with(config, options, computing))?
         .map_err(|error| Failure::new(&error, error.hint()))
 }
 
@@ -106,10 +118,12 @@ fn run_status(args: StatusArgs) -> Result<(), Failure> {
     done.map_err(|error| Failure::new(&error, error.hint()))
 }
 
-fn run_decommission(args: DecommissionArgs) -> Result<(), Failure> {
+fn run_node_command(
+    command: impl Future<Output = Result<(), decommission::DecommissionError>>,
+) -> Result<(), Failure> {
     log_to_stderr(None)?;
-    let runtime = runtime("decommission")?;
-    let done = runtime.block_on(decommission::run(args));
+    let runtime = runtime("node")?;
+    let done = runtime.block_on(command);
     runtime.shutdown_background();
     done.map_err(|error| Failure::new(&error, error.hint()))
 }

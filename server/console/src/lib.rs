@@ -18,6 +18,7 @@ mod guard;
 mod listener;
 mod load;
 mod login;
+mod passwords;
 mod routes;
 mod state;
 mod views;
@@ -87,6 +88,7 @@ impl Console {
             nodes,
             administrator,
             stopping,
+            passwords: passwords::Passwords::default(),
             admitted: Admitted::default(),
             readiness: Mutex::default(),
         };

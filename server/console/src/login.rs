@@ -125,8 +125,7 @@ async fn check_password(
     name: &str,
     password: &str,
 ) -> Result<User, HttpError> {
-    let password = password.to_owned();
-    if shared.compute(move || verifier.accepts(&password)).await? {
+    if shared.passwords.check(verifier, password.to_owned()).await? {
         return Ok(User(Some(name.to_owned())));
     }
     tracing::info!(user = ?name, "password authentication failed at the console");

@@ -23,7 +23,7 @@ use crate::{assets, gauges, views};
 
 /// The largest request body, in bytes.
 const BODY_LIMIT: usize = 16 << 10;
-/// How long `/ready` waits for the system tablet.
+/// How long `/ready` waits for the system tablet and for lagging replicas.
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
 /// For how long it reuses the answer.
 const READY_REUSE: Duration = Duration::from_millis(500);
@@ -65,14 +65,15 @@ async fn metrics(State(shared): State<Arc<Shared>>) -> Result<impl IntoResponse,
     Ok(([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text))
 }
 
-/// Succeeds if a local node serves and reaches the system tablet. Anyone may ask, so the answer has
+/// Succeeds if a local node serves and has caught up. Anyone may ask, so the answer has
 /// no details, and is reused for a while.
 async fn ready(State(shared): State<Arc<Shared>>) -> Result<&'static str, HttpError> {
     if *shared.stopping.borrow() {
         return Err(HttpError::unavailable("the server is stopping"));
     }
     let running = shared.nodes.local_nodes().into_iter().filter_map(|node| Some(node.serving?.0));
-    let checks: Vec<_> = running.map(|node| async move { node.ready().await }.boxed()).collect();
+    let checks: Vec<_> =
+        running.map(|node| async move { node.caught_up().await }.boxed()).collect();
     if checks.is_empty() {
         return Err(HttpError::unavailable("the node is not running"));
     }
@@ -83,7 +84,9 @@ async fn ready(State(shared): State<Arc<Shared>>) -> Result<&'static str, HttpEr
     }
     match *last {
         Some((_, true)) => Ok("ready\n"),
-        _ => Err(HttpError::unavailable("the system tablet does not answer")),
+        _ => Err(HttpError::unavailable(
+            "the system tablet does not answer, or the node is catching up",
+        )),
     }
 }
 

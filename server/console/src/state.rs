@@ -11,6 +11,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::collector::Collector;
 use crate::error::HttpError;
+use crate::passwords::Passwords;
 
 #[derive(Debug)]
 pub(crate) struct Shared {
@@ -20,8 +21,9 @@ pub(crate) struct Shared {
     /// Present if clients must log in.
     pub administrator: Option<Administrator>,
     pub admitted: Admitted,
+    pub passwords: Passwords,
     pub stopping: watch::Receiver<bool>,
-    /// When the system tablet was last asked for `/ready`, and whether it answered.
+    /// When `/ready` was last checked, and the result.
     pub readiness: tokio::sync::Mutex<Option<(Moment, bool)>>,
 }
 

@@ -17,8 +17,8 @@ use crate::load::millis;
 use crate::login::{User, gateway};
 use crate::state::Shared;
 
-/// How long a query may take. A superuser waits 2 s for a system tablet that does not answer.
-const TIMEOUT: Duration = Duration::from_secs(4);
+/// How long a query may take. A superuser waits up to 4 s for a system tablet that does not answer.
+const TIMEOUT: Duration = Duration::from_secs(8);
 
 #[derive(Clone, Copy)]
 enum Type {
@@ -126,7 +126,7 @@ pub(crate) async fn cluster(shared: &Shared, user: &User) -> Value {
     views.into()
 }
 
-/// Tablets and lagging replicas. Their tables' names need the catalog, which may be unavailable.
+/// Tablets and lagging replicas.
 pub(crate) async fn tablets(shared: &Shared, user: &User) -> Value {
     read_all(shared, user, &TABLETS).await.into()
 }

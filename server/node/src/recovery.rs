@@ -6,16 +6,18 @@
 //! | damaged or unreadable files | replace them, if other nodes can refill them ([`meridian_txn::rebuild`]) |
 //! | any other vital task | there is no next start: it is a defect, which would happen again |
 
+use std::sync::Weak;
 use std::time::Duration;
 
 use meridian_replication::Failure;
 use meridian_replication::net::Transport;
 use meridian_storage::{Disk, Health, MigrationProgress, NodeId, Storage, StorageError};
-use meridian_truetime::{Env, Moment};
+use meridian_truetime::{Env, EnvironmentExt, Moment};
+use meridian_txn::Node;
 use meridian_txn::rebuild::{RebuildError, rebuild};
 
 /// The pause before a restart doubles from the first of these to the second.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(8));
+const PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(4));
 /// A failure after so long without one counts as the first.
 const STABLE: Duration = Duration::from_mins(1);
 
@@ -36,6 +38,8 @@ pub(crate) struct Recovery {
     last_failure: Option<Moment>,
     pause: Duration,
     refused_rebuilds: u32,
+    /// Why the last rebuild was refused, if the refusals have gone on for some time.
+    refusal: Option<String>,
     /// How many recent I/O errors there were although the disk passed its probe afterwards.
     unexplained_errors: u32,
 }
@@ -60,7 +64,7 @@ impl Recovery {
 
     /// Notes that the node runs.
     pub(crate) fn started(&mut self, node: u64) {
-        self.refused_rebuilds = 0;
+        (self.refused_rebuilds, self.refusal) = (0, None);
         if self.failure.take().is_some() {
             tracing::warn!("node {node} runs again");
         }
@@ -68,6 +72,13 @@ impl Recovery {
 
     pub(crate) fn failure(&self) -> Option<&Failure> {
         self.failure.as_ref()
+    }
+
+    /// The `state` in `meridian.nodes`, if the node has failed.
+    pub(crate) fn state(&self) -> Option<String> {
+        let refusal =
+            self.refusal.as_ref().map(|why| format!("; it cannot be rebuilt yet, because {why}"));
+        Some(format!("failed: {}{}", self.failure.as_ref()?, refusal.unwrap_or_default()))
     }
 
     /// Does what the last failure requires before the disk is opened again.
@@ -98,6 +109,8 @@ impl Recovery {
             Err(RebuildError::Storage(error)) => return Err(error),
             Err(why) => {
                 self.refused_rebuilds += 1;
+                // The first attempts only make the other nodes verify their data.
+                self.refusal = (self.refused_rebuilds > 2).then(|| why.to_string());
                 if self.refused_rebuilds < REBUILD_ATTEMPTS && !others.is_empty() {
                     return Err(error.clone());
                 }
@@ -115,10 +128,22 @@ pub(crate) fn trouble(health: &Health) -> Option<StorageError> {
     health.failure().or_else(|| health.damage())
 }
 
-/// The `state` in `meridian.nodes` of a node that has failed, or that runs with damaged files.
-pub(crate) fn state(failure: Option<&Failure>, health: Option<&Health>) -> Option<String> {
-    let failed = failure.map(|failure| format!("failed: {failure}"));
-    failed.or_else(|| Some(format!("damaged: {}", health?.damage()?)))
+/// The `state` in `meridian.nodes` of a node that runs, but is isolated or has damaged files.
+pub(crate) fn impairment(node: &Node, health: &Health) -> Option<String> {
+    node.isolation().or_else(|| Some(format!("damaged: {}", health.damage()?)))
+}
+
+/// Logs when a node becomes isolated, and when that ends.
+pub(crate) async fn log_isolation(node: Weak<Node>, env: Env) {
+    let mut was_isolated = false;
+    while let Some((id, isolation)) = node.upgrade().map(|it| (it.id().get(), it.isolation())) {
+        match (std::mem::replace(&mut was_isolated, isolation.is_some()), isolation) {
+            (false, Some(state)) => tracing::error!("node {id} is {state}; other nodes take over"),
+            (true, None) => tracing::warn!("node {id} takes part again"),
+            _ => {}
+        }
+        env.sleep(PAUSE.0).await;
+    }
 }
 
 /// Migrates a disk of an older format, and reports the progress of a large one on stderr.

@@ -4,16 +4,13 @@ use std::io;
 use std::time::Duration;
 
 use clap::Args;
-use meridian_server_harness::clients::connector::{self, Connector};
+use meridian_server_harness::clients::connector::{self};
 use meridian_server_node::console::say;
 use meridian_server_node::options::fresh_seed;
 use meridian_truetime::{Env, EnvironmentExt, World};
 use tokio_postgres::error::{DbError, SqlState};
 
-use crate::address::{Address, address};
-
-/// How long it may take to connect.
-const CONNECT: Duration = Duration::from_secs(5);
+use crate::address::Address;
 
 /// Between two calls.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -26,8 +23,8 @@ pub struct DecommissionArgs {
     /// The node to remove
     #[arg(value_name = "ID", value_parser = clap::value_parser!(i64).range(1..))]
     pub node: i64,
-    /// SQL address of any running node
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:5433", value_parser = address)]
+    /// SQL address or URL of any running node
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:5433", value_parser = crate::address::server)]
     pub connect: Address,
 }
 
@@ -73,14 +70,8 @@ pub async fn run(args: DecommissionArgs) -> Result<(), DecommissionError> {
     let (env, node): (Env, _) = (World::real(fresh_seed()).node(0), args.node);
     let unreachable =
         |reason| DecommissionError::Unreachable { address: args.connect.clone(), reason };
-    let mut config = tokio_postgres::Config::new();
-    config.host(&args.connect.host).port(args.connect.port).dbname("meridian");
-    config.application_name("meridian node decommission");
-    let connector = Connector::from_environment()?;
-    let client = match env.timeout(CONNECT, connector.connect(&env, &config)).await {
-        Ok(connected) => connected.map_err(|error| unreachable(connector::reason(&error)))?,
-        Err(_) => return Err(unreachable(format!("no answer within {} s", CONNECT.as_secs()))),
-    };
+    let client =
+        args.connect.connect(&env, "meridian node decommission").await.map_err(unreachable)?;
     let mut has_waited = false;
     loop {
         let called = client.query_one("SELECT meridian.decommission($1)", &[&node]).await;

@@ -3,6 +3,7 @@
 pub mod decommission;
 pub mod demo;
 pub mod lab;
+pub mod recover;
 pub mod setup;
 pub mod sim;
 pub mod start;

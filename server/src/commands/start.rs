@@ -2,7 +2,7 @@
 
 use meridian_server_console::{Collector, Console, HttpListener};
 use meridian_server_node::process::config::StartConfig;
-use meridian_server_node::process::{self, Monitored, StartError};
+use meridian_server_node::process::{self, Monitored, RunOptions, StartError};
 use tokio::runtime::Handle;
 
 /// Runs a node until it is told to stop. `join` is the address of a member that is to add it.
@@ -14,8 +14,22 @@ pub async fn run(
     join: Option<String>,
     computing: Handle,
 ) -> Result<(), StartError> {
+    let mut options = RunOptions::default();
+    options.join = join;
+    run_with(config, options, computing).await
+}
+
+/// The same with all options.
+///
+/// # Errors
+/// If it cannot start, or must stop.
+pub async fn run_with(
+    config: StartConfig,
+    options: RunOptions,
+    computing: Handle,
+) -> Result<(), StartError> {
     let Some(address) = config.http.clone() else {
-        return process::run_monitored(config, join, computing, |_| None).await;
+        return process::run_with(config, options, computing, |_| None).await;
     };
     let listener = HttpListener::bind(&address).await;
     let listener = listener.map_err(|error| StartError::Listen {
@@ -31,7 +45,7 @@ pub async fn run(
     let own = config.own().into_iter().flat_map(|own| [Some(&own.address), own.sql.as_ref()]);
     let listener = own.flatten().fold(listener, |listener, address| listener.also_named(address));
     let (number, protocol) = (config.id.get(), config.protocol);
-    process::run_monitored(config, join, computing, |monitored| {
+    process::run_with(config, options, computing, |monitored| {
         let Monitored { world, nodes, security, stopping, .. } = monitored;
         let collector = Collector::install(&world, &[number], protocol);
         Some(Console::of_node(&world, collector, nodes, security).start(listener, stopping))

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 use clap::Args;
-use meridian_server_harness::clients::connector::{self, Connector};
+use meridian_server_harness::clients::connector::{self};
 use meridian_server_node::console::StopSignals;
 use meridian_server_node::options::fresh_seed;
 use meridian_truetime::{Env, EnvironmentExt, World};
@@ -15,11 +15,12 @@ use meridian_txn::SYSTEM_TABLET;
 use serde::Serialize;
 use tokio_postgres::Client;
 
-use crate::address::{Address, address};
+use crate::address::{Address, reason};
 use crate::table::{right_align, table};
 
-/// How long it may take to connect.
-const CONNECT: Duration = Duration::from_secs(5);
+/// A replica is catching up if it has not applied after this time what another had applied before.
+const CATCH_UP: Duration = Duration::from_millis(500);
+
 /// How long the answers may take: longer than a node waits for those that don't answer it.
 const ANSWER: Duration = Duration::from_secs(20);
 
@@ -91,7 +92,7 @@ struct TabletStatus {
     leader: Option<i64>,
     size_bytes: Option<i64>,
     replicas: Vec<ReplicaStatus>,
-    /// Whether any of its replicas is on a node that does not answer.
+    /// Whether a replica is missing, unreachable or catching up.
     under_replicated: bool,
 }
 
@@ -153,31 +154,45 @@ fn print(text: &str) -> io::Result<()> {
 async fn ask(env: &Env, address: &Address) -> Result<Status, StatusError> {
     let unreachable =
         |reason: String| StatusError::Unreachable { address: address.clone(), reason };
-    let mut config = tokio_postgres::Config::new();
-    config.host(&address.host).port(address.port).dbname("meridian");
-    config.application_name("meridian status");
-    let connector = Connector::from_environment()?;
-    let client = match env.timeout(CONNECT, connector.connect(env, &config)).await {
-        Ok(connected) => connected.map_err(|error| unreachable(reason(&error)))?,
-        Err(_) => return Err(unreachable(format!("no answer within {} s", CONNECT.as_secs()))),
-    };
+    let client = address.connect(env, "meridian status").await.map_err(unreachable)?;
     let failed = |reason| StatusError::Answer { address: address.clone(), reason };
-    match env.timeout(ANSWER, read(&client)).await {
+    match env.timeout(ANSWER, read_settled(env, &client)).await {
         Ok(read) => read.map_err(|error| failed(reason(&error))),
         Err(_) => Err(failed(format!("no answer within {} s", ANSWER.as_secs()))),
     }
 }
 
-/// The reason for an error, with its SQLSTATE.
-fn reason(error: &tokio_postgres::Error) -> String {
-    let code = error.code().map(|code| format!(" ({})", code.code()));
-    connector::reason(error) + &code.unwrap_or_default()
+/// Under load every follower is a little behind, so lagging replicas get a second look.
+async fn read_settled(env: &Env, client: &Client) -> Result<Status, tokio_postgres::Error> {
+    let mut status = read(client).await?;
+    let lags =
+        |it: &TabletStatus| !it.under_replicated && it.replicas.iter().any(|own| own.lag > Some(0));
+    if status.tablets.iter().any(lags) {
+        env.sleep(CATCH_UP).await;
+        let slowest = "SELECT tablet, min(applied_index) FROM meridian.replicas WHERE role IS NOT NULL GROUP BY 1";
+        let mut later = BTreeMap::<i64, i64>::new();
+        for row in client.query(slowest, &[]).await? {
+            later.insert(row.try_get(0)?, row.try_get(1)?);
+        }
+        for tablet in &mut status.tablets {
+            tablet.under_replicated |=
+                later.get(&tablet.tablet).is_some_and(|slowest| tablet.was_ahead_of(*slowest));
+        }
+    }
+    Ok(status)
+}
+
+impl TabletStatus {
+    fn was_ahead_of(&self, index: i64) -> bool {
+        self.replicas.iter().any(|replica| replica.applied_index > Some(index))
+    }
 }
 
 async fn read(client: &Client) -> Result<Status, tokio_postgres::Error> {
     let nodes = "SELECT node, region, sql_address, state, started, offset_ms
                  FROM meridian.nodes LEFT JOIN meridian.clocks USING (node) ORDER BY 1";
-    let tablets = "SELECT tablet, table_name, range_start, range_end, leader, size_bytes, replicas
+    let tablets = "SELECT tablet, table_name, range_start, range_end, leader, size_bytes, replicas,
+                          coalesce(raft_term, 0) > 0 AND cardinality(voters::bigint[]) < (placement->>'voters')::int
                    FROM meridian.tablets ORDER BY 1";
     let replicas = "SELECT tablet, node, leads, applied_index, last_write
                     FROM meridian.replicas ORDER BY 1, 2";
@@ -214,7 +229,7 @@ async fn read(client: &Client) -> Result<Status, tokio_postgres::Error> {
             range_end: row.try_get(3)?,
             leader: row.try_get(4)?,
             size_bytes: row.try_get(5)?,
-            under_replicated: replicas.iter().any(|replica| !replica.reachable),
+            under_replicated: row.try_get(7)? || replicas.iter().any(|replica| !replica.reachable),
             replicas,
         });
     }
@@ -312,8 +327,8 @@ fn size(bytes: i64) -> String {
 #[derive(Clone, Debug, Args)]
 #[command(after_help = connector::HELP)]
 pub struct StatusArgs {
-    /// SQL address of any node
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:5433", value_parser = address)]
+    /// SQL address or URL of any node
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:5433", value_parser = crate::address::server)]
     pub connect: Address,
     /// Print one JSON document instead of tables
     #[arg(long, conflicts_with = "watch")]

@@ -18,9 +18,9 @@ use meridian_lab::benchmarks::{
     Benchmark, Crowd, Latencies, Measured, Seat, Tally, Terminal, Terminals, Window, drive,
 };
 use meridian_lab::{ClientError, Environment, Reply};
-use meridian_server_harness::clients::NodeTime;
 use meridian_server_harness::clients::connector::{self, Connector};
 use meridian_server_harness::clients::wire::WireDatabase;
+use meridian_server_harness::clients::{NodeTime, conninfo};
 use meridian_server_node::console::say;
 use meridian_server_node::options::{duration, fresh_seed};
 use meridian_truetime::{Env, World};
@@ -171,17 +171,12 @@ pub enum Isolation {
 #[command(after_help = connector::HELP)]
 pub struct ServerArgs {
     /// The server, or the nodes of a cluster; terminals connect to them in turn
-    #[arg(long, value_name = "URL,...", value_delimiter = ',', value_parser = url,
+    #[arg(long, value_name = "URL,...", value_delimiter = ',', value_parser = conninfo::parse,
           default_value = "postgres://127.0.0.1:5433/meridian")]
     pub url: Vec<Config>,
     /// Isolation level
     #[arg(long, value_name = "LEVEL", value_enum, default_value_t)]
     pub isolation: Isolation,
-}
-
-fn url(text: &str) -> Result<Config, String> {
-    let config: Result<Config, _> = text.parse();
-    config.map_err(|error| format!("{error}; URLs look like postgres://user@host:5432/database"))
 }
 
 /// How tables are loaded.
@@ -383,7 +378,8 @@ fn database(env: &Env, args: &ServerArgs) -> io::Result<WireDatabase> {
     let servers = args.url.iter().map(|server| {
         let mut server = server.clone();
         if args.isolation == Isolation::Serializable {
-            server.options("-c default_transaction_isolation=serializable");
+            let given = server.get_options().unwrap_or_default();
+            server.options(format!("-c default_transaction_isolation=serializable {given}"));
         }
         server.application_name("meridian workload");
         server

@@ -1,23 +1,23 @@
 //! Connections over the wire, with the password and TLS settings of libpq's environment variables.
 
+use super::conninfo::take_tls_options;
+use super::tls::TlsOptions;
+
 use std::fmt;
 
-use meridian_replication::net::grpc::crypto_provider;
 use meridian_truetime::{Env, EnvironmentExt};
+use tokio_postgres::tls::{MakeTlsConnect, NoTlsStream};
 
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
-use rustls::{ClientConfig, RootCertStore};
 use tokio_postgres::config::SslMode;
 use tokio_postgres::{Client, Config, NoTls};
-use tokio_postgres_rustls::MakeRustlsConnect;
 
 /// How the variables are used, for the help of a command.
 pub const HELP: &str = "\
 Environment:
   PGUSER         the user, unless an option or a URL names one
   PGPASSWORD     the password; MERIDIAN_PASSWORD is used without it
-  PGSSLROOTCERT  the cluster's ca.crt: connect with TLS, and verify the server";
+  PGSSLROOTCERT  the cluster's ca.crt: connect with TLS, and verify the server
+  PGSSLMODE      as in libpq, to verify less";
 
 /// The user of a connection that names none.
 const DEFAULT_USER: &str = "meridian";
@@ -27,7 +27,7 @@ const DEFAULT_USER: &str = "meridian";
 pub struct Connector {
     user: Option<String>,
     password: Option<String>,
-    tls: Option<MakeRustlsConnect>,
+    tls: TlsOptions,
 }
 
 impl fmt::Debug for Connector {
@@ -40,28 +40,16 @@ fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-fn tls(path: &str) -> Result<MakeRustlsConnect, Box<dyn std::error::Error>> {
-    let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_file_iter(path)? {
-        roots.add(certificate?)?;
-    }
-    if roots.is_empty() {
-        return Err("the file has no certificate in PEM format".into());
-    }
-    let builder = ClientConfig::builder_with_provider(crypto_provider())
-        .with_safe_default_protocol_versions()?;
-    Ok(MakeRustlsConnect::new(builder.with_root_certificates(roots).with_no_client_auth()))
-}
-
 impl Connector {
     /// A connector with the variables of [`HELP`].
     ///
     /// # Errors
     /// If the CA certificate cannot be read.
     pub fn from_environment() -> std::io::Result<Self> {
-        let trusting = variable("PGSSLROOTCERT").map(|path| Self::trusting(&path)).transpose()?;
+        let tls = TlsOptions::from_environment();
+        tls.roots()?;
         let password = variable("PGPASSWORD").or_else(|| variable("MERIDIAN_PASSWORD"));
-        Ok(Self { user: variable("PGUSER"), password, ..trusting.unwrap_or_default() })
+        Ok(Self { user: variable("PGUSER"), password, tls })
     }
 
     /// A connector that requires TLS, and verifies servers against the certificate in this file.
@@ -69,10 +57,10 @@ impl Connector {
     /// # Errors
     /// If the certificate cannot be read.
     pub fn trusting(path: &str) -> std::io::Result<Self> {
-        let tls = tls(path).map_err(|error| {
-            std::io::Error::other(format!("invalid root certificate {path}: {error}"))
-        })?;
-        Ok(Self { tls: Some(tls), ..Self::default() })
+        let mut tls = TlsOptions::default();
+        tls.set("sslrootcert", path);
+        tls.roots()?;
+        Ok(Self { tls, ..Self::default() })
     }
 
     /// Connects to a server. The connection is a task of `env`.
@@ -91,10 +79,17 @@ impl Connector {
         if let (None, Some(password)) = (server.get_password(), &self.password) {
             server.password(password);
         }
+        let mut options = self.tls.clone();
+        take_tls_options(&mut server, &mut options);
+        let tls = match options.client() {
+            _ if server.get_ssl_mode() == SslMode::Disable => None,
+            Ok(tls) => tls,
+            Err(error) => return server.connect(Unusable(error.to_string())).await.map(|it| it.0),
+        };
         // An error of a connection is an error of the client's next statement.
-        match self.tls.clone().filter(|_| server.get_ssl_mode() != SslMode::Disable) {
-            Some(tls) => {
-                let (client, connection) = server.ssl_mode(SslMode::Require).connect(tls).await?;
+        match tls {
+            Some((mode, tls)) => {
+                let (client, connection) = server.ssl_mode(mode).connect(tls).await?;
                 env.spawn(async move { drop(connection.await) });
                 Ok(client)
             }
@@ -104,6 +99,19 @@ impl Connector {
                 Ok(client)
             }
         }
+    }
+}
+
+/// Fails a connection before anything is sent, because its TLS settings are invalid.
+struct Unusable(String);
+
+impl<S> MakeTlsConnect<S> for Unusable {
+    type Stream = NoTlsStream;
+    type TlsConnect = NoTls;
+    type Error = String;
+
+    fn make_tls_connect(&mut self, _: &str) -> Result<NoTls, String> {
+        Err(self.0.clone())
     }
 }
 

@@ -1,9 +1,11 @@
 //! Implementations of the lab's `Client` and `Environment`.
 
 pub mod connector;
+pub mod conninfo;
 pub mod in_process;
 pub mod session;
 mod time;
+mod tls;
 pub mod wire;
 
 pub use session::SessionClient;

@@ -29,6 +29,8 @@ pub(super) enum Fault {
     Pause { node: u64, lasts: Duration },
     /// A disk fails for a while. Its node must recover by itself.
     Disk { node: u64, failure: Failure, lasts: Duration },
+    /// A disk's syncs hang.
+    Stall { node: u64, lasts: Duration },
     /// Nothing arrives from the first to the second.
     Partition { cut: Cut, lasts: Duration },
     /// Links treat messages badly: those from a node, or from all, to a node, or to all.
@@ -136,9 +138,9 @@ pub(super) struct Draw {
 /// enough to be hurt by a split (Groce et al., *Swarm Testing*, ISSTA 2012).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Kind {
-    /// Nodes crash or stop, disks fail.
+    /// Nodes crash, stop or start on a wrong folder; disks fail.
     Crashes,
-    /// Nodes are paused.
+    /// Nodes are paused, or their disks stall.
     Pauses,
     /// The network is partitioned.
     Partitions,
@@ -206,7 +208,8 @@ impl Draw {
                 Fault::Crash { nodes, writes, lasts: seconds(rng, longest) }
             }
             12..18 => Fault::Stop { node: node(rng), lasts: seconds(rng, 4) },
-            18..26 => Fault::Pause { node: node(rng), lasts: seconds(rng, 6) },
+            18..20 => Fault::Stall { node: node(rng), lasts: seconds(rng, 8) },
+            20..26 => Fault::Pause { node: node(rng), lasts: seconds(rng, 6) },
             26..44 => {
                 let cut = match rng.random_range(0..9) {
                     0 | 1 => Cut::OneWay(node(rng), node(rng)),
@@ -276,6 +279,7 @@ impl Fault {
                 _ => "all nodes crash",
             },
             Self::Stop { .. } => "a node is stopped",
+            Self::Stall { .. } => "a disk stalls",
             Self::Pause { .. } => "a node is paused",
             Self::Disk { failure, .. } => failure.name(),
             Self::Severe(severe) => severe.name(),
@@ -324,6 +328,13 @@ impl Fault {
                 let paused = sim.expect("a node is paused", paused);
                 sim.pause(*lasts).await;
                 paused == Some(true)
+            }
+            Self::Stall { node, lasts } => {
+                let Some(disk) = sim.cluster.disk(*node) else { return false };
+                disk.set_stalled(true);
+                sim.pause(*lasts).await;
+                disk.set_stalled(false);
+                true
             }
             Self::Disk { node, failure, lasts } => fail(sim, *node, *failure, *lasts).await,
             Self::Partition { cut, lasts } => {
@@ -380,8 +391,7 @@ async fn crash(sim: &Simulation, nodes: &[u64], writes: Option<u64>, lasts: Dura
         None => nodes.iter().all(|node| sim.cluster.node(*node).is_some()),
     };
     for node in nodes {
-        let crashed = sim.cluster.crash_node(*node, sim.env.random()).await;
-        sim.expect("a node crashes", crashed);
+        sim.crash(*node).await;
         if let Some(disk) = sim.cluster.disk(*node) {
             disk.set_faults(DiskFaults::default());
         }
@@ -416,7 +426,7 @@ fn set_clock(sim: &Simulation, node: u64, settings: ClockSettings) -> bool {
 }
 
 /// The directed links that satisfy a predicate.
-fn pairs(sim: &Simulation, wanted: impl Fn(u64, u64) -> bool) -> Vec<(u64, u64)> {
+pub(super) fn pairs(sim: &Simulation, wanted: impl Fn(u64, u64) -> bool) -> Vec<(u64, u64)> {
     let all = sim.cluster.numbers();
     let pairs = all.iter().flat_map(|a| all.iter().map(move |b| (*a, *b)));
     pairs.filter(|(a, b)| a != b && wanted(*a, *b)).collect()
@@ -496,7 +506,7 @@ mod tests {
                 let fault = draw.fault(&mut rng);
                 let own = match fault {
                     Fault::Crash { .. } | Fault::Stop { .. } | Fault::Disk { .. } => Kind::Crashes,
-                    Fault::Pause { .. } => Kind::Pauses,
+                    Fault::Pause { .. } | Fault::Stall { .. } => Kind::Pauses,
                     Fault::Partition { .. } => Kind::Partitions,
                     Fault::Links { .. } => Kind::Links,
                     Fault::Clock { .. } | Fault::Epsilon { .. } | Fault::Strobe { .. } => {

@@ -8,7 +8,7 @@
 //! Half of the seeds also inject delays at [failpoints](meridian_truetime::failpoints).
 //!
 //! ```text
-//!   load ─▶ clients and faults ─▶ heal ─▶ replicas converge ─▶ final reads ─▶ checkers
+//!   load ─▶ clients and faults ─▶ heal ─▶ replicas converge ─▶ an incident ─▶ final reads ─▶ checkers
 //!           6 to 25 virtual seconds
 //! ```
 //!
@@ -26,7 +26,9 @@
 
 mod event_log;
 mod fault;
+mod incident;
 mod large_rows;
+mod liveness;
 mod plan;
 mod report;
 mod run;

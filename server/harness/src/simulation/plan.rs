@@ -12,6 +12,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::fault::{Draw, Fault, Kind, Trouble};
+use super::incident::Incident;
 use super::severe::Severity;
 use super::turnover;
 
@@ -77,6 +78,8 @@ pub struct Plan {
     pub(super) severity: Severity,
     /// What the cluster does by itself about its nodes.
     pub(super) policy: Policy,
+    /// What happens after the faults. A seed with one has the safeguards of a real cluster throughout.
+    pub(super) incident: Option<Incident>,
     /// What happens, and when.
     pub(super) faults: Vec<(Duration, Fault)>,
 }
@@ -254,9 +257,19 @@ impl Plan {
             lasts,
             loads,
             policy: Policy::default(),
+            incident: None,
             faults,
         }
         .with_turnover(kinds)
+        .with_incident(clocks, kinds)
+    }
+
+    /// Adds an incident, unless the seed has wrong clocks or a damaged node already.
+    fn with_incident(self, clocks: Clocks, kinds: Option<&[Kind]>) -> Self {
+        let can_move_replicas = self.protocol != CommitProtocol::Calvin && self.nodes > 3;
+        let incident = Incident::draw(self.seed, kinds, can_move_replicas)
+            .filter(|_| clocks == Clocks::Inside && self.severity.damaged.is_none());
+        Self { incident, ..self }
     }
 
     /// Adds changes of the set of nodes to some seeds. They come last, so that the other faults keep
@@ -305,6 +318,8 @@ impl Plan {
             self.loads.retain(|load| workloads.iter().any(|name| name == load.workload));
         }
         if let Some(kept) = faults {
+            // The incident counts as the last fault.
+            self.incident.take_if(|_| !kept.contains(&self.faults.len()));
             let mut place = 0..;
             self.faults.retain(|_| place.next().is_some_and(|place| kept.contains(&place)));
         }

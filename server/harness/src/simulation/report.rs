@@ -67,7 +67,7 @@ impl Report {
             cluster,
             workloads: plan.loads.iter().map(|load| load.workload.to_owned()).collect(),
             faults,
-            planned: plan.faults.len(),
+            planned: plan.faults.len() + usize::from(plan.incident.is_some()),
             ..Self::default()
         }
     }

@@ -1,10 +1,10 @@
 //! Runs one plan on a cluster in virtual time, and checks the result.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use futures::future::{BoxFuture, FutureExt, join_all};
+use futures::future::join_all;
 use meridian_lab::checkers::{Lease, Level, leases};
 use meridian_lab::workloads::recorder::Pace;
 use meridian_lab::workloads::trial::{Trial, Verdict};
@@ -14,11 +14,12 @@ use meridian_server_node::cluster::{Cluster, ClusterError, ClusterOptions};
 use meridian_storage::{DiskFaults, TabletId};
 use meridian_truetime::failpoints::Leader;
 use meridian_truetime::{Env, EnvironmentExt, Moment, Timestamp, World};
-use meridian_txn::{TabletStatus, convergence};
+use meridian_txn::{Safeguards, TabletStatus, convergence};
 
 use super::event_log::EventLog;
 use super::fault::Change;
 use super::large_rows::{self, LargeRows};
+use super::liveness::{self, Ledger};
 use super::plan::{Load, Plan, up_to};
 use super::report::Report;
 use super::sessions::RandomGateway;
@@ -37,6 +38,9 @@ const PATIENCE: Duration = Duration::from_secs(8);
 
 /// For so long at most a tablet stays split that is put together again.
 const MEANWHILE: Duration = Duration::from_secs(1);
+
+/// For how long the workloads run during an incident.
+const INCIDENT_CLIENTS: Duration = Duration::from_secs(6);
 
 /// The state that the clients and faults of one run share.
 pub(super) struct Simulation {
@@ -58,6 +62,8 @@ pub(super) struct Simulation {
     wrong: Mutex<Vec<String>>,
     /// The nodes that never start again.
     lost: Mutex<BTreeSet<u64>>,
+    /// The node that an incident may stop.
+    excused: OnceLock<u64>,
     /// The parts of faults that have had an effect.
     counted: Mutex<Vec<&'static str>>,
 }
@@ -93,7 +99,17 @@ impl Simulation {
     /// Crashes a node, which then never starts again.
     pub async fn lose(&self, node: u64) {
         self.lost.lock().unwrap_or_else(PoisonError::into_inner).insert(node);
+        self.crash(node).await;
+    }
+
+    /// Cuts a node's power.
+    pub async fn crash(&self, node: u64) {
         self.expect("a node crashes", self.cluster.crash_node(node, self.env.random()).await);
+    }
+
+    /// Allows a node to stop because of its clock or its folder.
+    pub fn excuse(&self, node: u64) {
+        self.excused.get_or_init(|| node);
     }
 
     /// Starts a node, unless it runs, was lost or was removed.
@@ -271,8 +287,11 @@ fn options(plan: &Plan) -> ClusterOptions {
 pub(super) fn play(plan: &Plan, events: EventLog) -> (Report, Vec<Arc<dyn Trial>>) {
     World::run_virtual(plan.seed, plan.costs, |world| async move {
         let mut report = Report::of(plan);
+        let safeguards = plan.incident.map_or(Safeguards::Off, |_| Safeguards::FoldersAndClocks);
         let cluster =
-            match Cluster::start_with_policy(world.clone(), options(plan), plan.policy).await {
+            match Cluster::start_guarded(world.clone(), options(plan), plan.policy, safeguards)
+                .await
+            {
                 Ok(cluster) => cluster,
                 Err(error) => {
                     report.violations.push(format!("could not start the cluster: {error}"));
@@ -304,6 +323,7 @@ pub(super) fn play(plan: &Plan, events: EventLog) -> (Report, Vec<Arc<dyn Trial>
             regions: plan.regions().to_vec(),
             wrong: Mutex::default(),
             lost: Mutex::default(),
+            excused: OnceLock::new(),
             counted: Mutex::default(),
             cluster,
             events,
@@ -323,9 +343,9 @@ pub(super) fn play(plan: &Plan, events: EventLog) -> (Report, Vec<Arc<dyn Trial>
         for name in run(&sim, plan, &trials, &env).await {
             *report.faults.entry(name.to_owned()).or_default() += 1;
         }
-        sim.events.log(&sim.env, || "all faults have ended".to_owned());
-        sim.heal().await;
         sim.converge().await;
+        let played = run_incident(&sim, plan, &trials, &env).await;
+        report.faults.extend(played.map(|name| (name.to_owned(), 1)));
         sim.env.sleep(2 * largest_epsilon + CLOCK_SLACK).await;
         for trial in &trials {
             let time = ClientTime { time: NodeTime(env(2)), largest_epsilon };
@@ -387,43 +407,83 @@ async fn run(
     env: &dyn Fn(u64) -> Env,
 ) -> Vec<&'static str> {
     let began = sim.env.moment();
-    let mut running: Vec<BoxFuture<'_, Option<&'static str>>> = Vec::new();
-    let mut label = 100;
-    for (load, trial) in plan.loads.iter().zip(trials) {
-        let until = sim.until.since(Moment::START);
-        let pace = Pace { until, think: load.think, stay: load.stay };
-        for _ in 0..load.clients {
-            label += 2;
-            let largest_epsilon = sim.database.largest_epsilon;
-            let time = ClientTime { time: NodeTime(env(label)), largest_epsilon };
-            let env = env(label + 1);
-            let database = RandomGateway { env, pauses: load.pauses, ..sim.database.clone() };
-            let client = async move {
-                trial.client(&database, &time, pace).await;
-                None
-            };
-            running.push(client.boxed());
-        }
-    }
-    for (at, fault) in &plan.faults {
-        let happens = async move {
-            sim.env.sleep_until(began.plus(*at)).await;
-            sim.events.log(&sim.env, || fault.to_string());
-            fault.happen(sim).await.then(|| fault.name())
-        };
-        running.push(happens.boxed());
-    }
-    let mut names: Vec<_> = join_all(running).await.into_iter().flatten().collect();
+    let faults = plan.faults.iter().map(|(at, fault)| async move {
+        sim.env.sleep_until(began.plus(*at)).await;
+        sim.events.log(&sim.env, || fault.to_string());
+        fault.happen(sim).await.then(|| fault.name())
+    });
+    let faults = async {
+        let names = join_all(faults).await;
+        sim.events.log(&sim.env, || "all faults have ended".to_owned());
+        sim.heal().await;
+        liveness::check(sim, None, "after the last fault").await;
+        names
+    };
+    let clients = run_clients(sim, &plan.loads, trials, sim.until, |label| env(100 + label));
+    let mut names: Vec<_> = futures::join!(clients, faults).1.into_iter().flatten().collect();
     names.append(&mut sim.counted.lock().unwrap_or_else(PoisonError::into_inner));
     names
 }
 
-/// Nodes have stopped by themselves only for what was done to their disks.
+/// Runs the clients of all workloads until a moment.
+async fn run_clients(
+    sim: &Simulation,
+    loads: &[Load],
+    trials: &[Arc<dyn Trial>],
+    until: Moment,
+    env: impl Fn(u64) -> Env,
+) {
+    let mut running = Vec::new();
+    for (load, trial) in loads.iter().zip(trials) {
+        let pace = Pace { until: until.since(Moment::START), think: load.think, stay: load.stay };
+        for _ in 0..load.clients {
+            let label = 2 * running.len() as u64 + 2;
+            let time = ClientTime {
+                time: NodeTime(env(label)),
+                largest_epsilon: sim.database.largest_epsilon,
+            };
+            let database =
+                RandomGateway { env: env(label + 1), pauses: load.pauses, ..sim.database.clone() };
+            running.push(async move { trial.client(&database, &time, pace).await });
+        }
+    }
+    join_all(running).await;
+}
+
+/// The second phase, with the plan's incident and fewer clients. Returns its name if it had an effect.
+async fn run_incident(
+    sim: &Simulation,
+    plan: &Plan,
+    trials: &[Arc<dyn Trial>],
+    env: &dyn Fn(u64) -> Env,
+) -> Option<&'static str> {
+    let (incident, ledger) = (plan.incident?, Ledger::default());
+    // Before a node is excused.
+    check_failures(sim);
+    sim.expect(Ledger::SCHEMA, sim.database.ask(Ledger::SCHEMA, CONVERGENCE_TIMEOUT).await)?;
+    sim.env.sleep(2 * sim.database.largest_epsilon + CLOCK_SLACK).await;
+    let loads: Vec<_> =
+        plan.loads.iter().map(|load| Load { clients: 2, think: POLL_INTERVAL, ..*load }).collect();
+    let clients =
+        run_clients(sim, &loads, trials, sim.env.moment().plus(INCIDENT_CLIENTS), |label| {
+            env(1_000 + label)
+        });
+    let ((), played) = futures::join!(clients, Box::pin(incident.happen(sim, &ledger)));
+    sim.converge().await;
+    sim.env.sleep(2 * sim.database.largest_epsilon + CLOCK_SLACK).await;
+    ledger.check(sim).await;
+    played.map(|()| incident.name())
+}
+
+/// Nodes have stopped by themselves only for what was done to their disks or clocks.
 fn check_failures(sim: &Simulation) {
     for node in sim.cluster.numbers() {
+        let is_excused = sim.excused.get() == Some(&node);
         let is_explained = |failure: &Failure| match failure {
-            Failure::Storage(error) => !error.is_damage() || sim.damaged == Some(node),
-            Failure::Task { .. } => false,
+            Failure::Storage(error) => {
+                !error.is_damage() || sim.damaged == Some(node) || is_excused
+            }
+            Failure::Task { task, .. } => is_excused && task == "the clock check",
         };
         if let Some(failure) = sim.cluster.failures(node).iter().find(|it| !is_explained(it)) {
             sim.violation(format!("node {node} has stopped: {failure}"));

@@ -56,7 +56,10 @@ impl RandomGateway {
         let running: Vec<u64> = numbers.filter(|n| self.cluster.node(*n).is_some()).collect();
         let count = u64::try_from(running.len()).ok().filter(|count| *count > 0);
         let pick = self.env.random() % count.ok_or_else(none)?;
-        let node = running[usize::try_from(pick).unwrap_or_default()];
+        self.open_at(running[usize::try_from(pick).unwrap_or_default()])
+    }
+
+    fn open_at(&self, node: u64) -> Result<Connection, ClientError> {
         let session = InProcessSession::open(
             &self.cluster,
             node,
@@ -69,7 +72,25 @@ impl RandomGateway {
 
     /// Runs one statement in a session of its own, for no longer than that.
     pub(super) async fn ask(&self, sql: &str, patience: Duration) -> Result<Reply, ClientError> {
-        let mut connection = self.open()?;
+        self.ask_in(self.open()?, sql, patience).await
+    }
+
+    /// The same on a chosen node.
+    pub(super) async fn ask_node(
+        &self,
+        node: u64,
+        sql: &str,
+        patience: Duration,
+    ) -> Result<Reply, ClientError> {
+        self.ask_in(self.open_at(node)?, sql, patience).await
+    }
+
+    async fn ask_in(
+        &self,
+        mut connection: Connection,
+        sql: &str,
+        patience: Duration,
+    ) -> Result<Reply, ClientError> {
         let asked =
             self.env.timeout(self.patience(patience), Box::pin(connection.execute(sql))).await;
         asked.unwrap_or_else(|_| Err(ClientError::new("08006", "the client timed out")))

@@ -136,6 +136,9 @@ impl Turnover {
                 let sql = format!("SELECT meridian.decommission({node})");
                 match sim.database.ask(&sql, Duration::from_secs(15)).await {
                     Ok(_) => {}
+                    Err(error) if error.message.ends_with("does not answer") => {
+                        return Err(error.to_string());
+                    }
                     // A placement may need the node. A lost one was replaced first, so it must go.
                     Err(error) if error.sqlstate == "22023" && !sim.is_lost(node) => {
                         return Ok(false);

@@ -97,7 +97,7 @@ impl Cluster {
         let mut options = MembershipOptions::default();
         options.known = joined.or_else(|| heard().map(Arc::unwrap_or_clone));
         options.distances = topology.regions().iter().enumerate().map(distance).collect();
-        options.policy = self.policy;
+        (options.policy, options.safeguards) = (self.policy, self.safeguards);
         options
     }
 

@@ -28,7 +28,7 @@ use meridian_truetime::{
 };
 use meridian_txn::{
     CalvinOptions, CommitProtocol, Member, Membership, Node, NodeOptions, PlacementChange, Policy,
-    Sequencers, SplitOptions, TxnError,
+    Safeguards, Sequencers, SplitOptions, TxnError,
 };
 
 use crate::options::{DataPlace, NodeConfig};
@@ -195,6 +195,7 @@ pub struct Cluster {
     world: World,
     options: ClusterOptions,
     policy: Policy,
+    safeguards: Safeguards,
     checks_clocks: AtomicBool,
     network: SimulatedNetwork,
     /// Timers of the cluster's own, beside those of its nodes.
@@ -233,6 +234,19 @@ impl Cluster {
         options: ClusterOptions,
         policy: Policy,
     ) -> Result<Arc<Self>, ClusterError> {
+        Self::start_guarded(world, options, policy, Safeguards::Off).await
+    }
+
+    /// The same, for a cluster whose nodes check each other's folders or clocks as real ones do.
+    ///
+    /// # Errors
+    /// [`ClusterError`].
+    pub async fn start_guarded(
+        world: World,
+        options: ClusterOptions,
+        policy: Policy,
+        safeguards: Safeguards,
+    ) -> Result<Arc<Self>, ClusterError> {
         let network = SimulatedNetwork::new(&world, options.topology.clone());
         let mut slots = BTreeMap::new();
         for place in &options.nodes {
@@ -244,14 +258,15 @@ impl Cluster {
             world,
             options,
             policy,
-            checks_clocks: AtomicBool::new(false),
+            safeguards,
+            checks_clocks: AtomicBool::new(safeguards == Safeguards::FoldersAndClocks),
             network,
             slots: Mutex::new(slots),
             sequencers: OnceLock::new(),
             changing: tokio::sync::Mutex::new(()),
             itself: std::sync::Weak::clone(itself),
         });
-        let mut damage = None;
+
         let mut waiting = cluster.numbers();
         // A Calvin node without data takes the sequencers from one that has some.
         let may_have_sequencers = cluster.options.protocol == CommitProtocol::Calvin
@@ -260,7 +275,7 @@ impl Cluster {
             for number in std::mem::take(&mut waiting) {
                 match cluster.start_if(number, needs_sequencers).await {
                     // It is rebuilt once the others run.
-                    Err(ClusterError::Storage(error)) if error.is_damage() => damage = Some(error),
+                    Err(ClusterError::Storage(error)) if error.is_damage() => {}
                     Err(_) if cluster.is_removed(number) => {}
                     started => waiting.extend((!started?).then_some(number)),
                 }
@@ -269,19 +284,8 @@ impl Cluster {
         for number in cluster.numbers() {
             cluster.claim(number).await;
         }
-        let mut failure = None;
-        for (number, node) in cluster.running() {
-            if cluster.is_removed(number) {
-                continue;
-            }
-            let Err(error) = node.ready().await else { return Ok(cluster) };
-            failure = Some(ClusterError::Start { node: number, error });
-            // Another node can answer only if this one's own storage is the cause.
-            if cluster.failures(number).is_empty() && cluster.trouble(number).is_none() {
-                break;
-            }
-        }
-        damage.map(ClusterError::Storage).or(failure).map_or(Ok(cluster), Err)
+        cluster.await_ready().await?;
+        Ok(cluster)
     }
 
     /// The nodes' numbers, including those of removed nodes.
@@ -504,6 +508,8 @@ impl Cluster {
         };
         let env = self.world.node(number | (incarnation << 32));
         let as_env = Arc::clone(&env) as Env;
+        let monitor = self.clock_monitor(Arc::clone(&clock) as _);
+        let clock = monitor.as_ref().map_or(clock as _, |monitor| monitor.clock());
         let opened = self.open_node(&as_env, &place, clock, &mut recovery, needs_sequencers).await;
         if opened.is_ok() {
             recovery.started(number);
@@ -531,7 +537,7 @@ impl Cluster {
         };
         let (watchdog, started) = (node.watchdog().clone(), self.world.true_time());
         self.follow_removals(&node);
-        self.watch_clock(&node);
+        monitor.into_iter().for_each(|monitor| self.watch_clock(&node, monitor));
         let running = Running { env, node, storage, engine, started, pauses: 0 };
         Self::find(&mut self.lock(), number)?.running = Some(running);
         self.supervise(&as_env, (number, incarnation), watchdog);
@@ -542,7 +548,7 @@ impl Cluster {
         &self,
         env: &Env,
         place: &NodeConfig,
-        clock: Arc<SimulatedClock>,
+        clock: Arc<dyn TrueTime>,
         recovery: &mut Recovery,
         needs_sequencers: bool,
     ) -> Result<Option<(Arc<Node>, Storage, Arc<Engine>)>, ClusterError> {
@@ -558,7 +564,7 @@ impl Cluster {
             id,
             members: self.members(place),
             env: Arc::clone(env),
-            clock: clock as Arc<dyn TrueTime>,
+            clock,
             storage: storage.clone(),
             transport,
             registry,

@@ -2,22 +2,29 @@
 //! ([`recovery`]).
 
 use std::sync::Weak;
+use std::time::Duration;
 
 use meridian_replication::{Failure, Watchdog};
 use meridian_storage::NodeId;
 use meridian_truetime::{Env, EnvironmentExt, mutants};
+use meridian_txn::TxnError;
 
-use super::{Cluster, Slot};
+use super::{Cluster, ClusterError, Slot};
 use crate::recovery;
 
 /// How many failures of a node are remembered.
 const HISTORY: usize = 64;
 
+/// How long a starting cluster waits for damaged nodes.
+const REBUILD: Duration = Duration::from_secs(30);
+
 impl Slot {
     /// The state of a node that has failed or is damaged.
     pub(super) fn trouble(&self) -> Option<String> {
-        let health = self.running.as_ref().map(|running| running.storage.health());
-        recovery::state(self.recovery.failure(), health)
+        let running = self.running.as_ref();
+        self.recovery
+            .state()
+            .or_else(|| recovery::impairment(&running?.node, running?.storage.health()))
     }
 }
 
@@ -32,6 +39,39 @@ impl Cluster {
     #[must_use]
     pub fn failures(&self, number: u64) -> Vec<Failure> {
         self.lock().get(&number).map(|slot| slot.failures.clone()).unwrap_or_default()
+    }
+
+    /// Waits until some node serves. Damaged nodes get time to be rebuilt, and are named if that fails.
+    pub(super) async fn await_ready(&self) -> Result<(), ClusterError> {
+        let give_up = self.env.moment().plus(REBUILD);
+        loop {
+            let mut outcome = Ok(());
+            let members = self.member_numbers();
+            let healthiest = members
+                .iter()
+                .filter_map(|it| self.node(*it))
+                .min_by_key(|it| self.trouble(it.id().get()).is_some());
+            if let Some(node) = healthiest {
+                let Err(error) = node.ready().await else { return Ok(()) };
+                outcome = Err(ClusterError::Start { node: node.id().get(), error });
+            }
+            let troubled: Vec<_> =
+                members.iter().filter_map(|it| Some((*it, self.trouble(*it)?))).collect();
+            if let Some((node, state)) = troubled.first() {
+                let message =
+                    state.split_once(": ").map_or(&**state, |(_, reason)| reason).to_owned();
+                outcome = Err(ClusterError::Start {
+                    node: *node,
+                    error: TxnError::Refused { message, hint: None },
+                });
+            } else if members.iter().all(|it| self.failures(*it).is_empty()) {
+                return outcome;
+            }
+            if troubled.len() == members.len() || self.env.moment() > give_up {
+                return outcome;
+            }
+            self.env.sleep(REBUILD / 100).await;
+        }
     }
 
     /// Stops this start of a node when it fails. `node_env` ends the watch when the node stops.

@@ -72,7 +72,8 @@ impl Refused {
             }
             Self::Verdict { verdict: Verdict::Version, .. } => "Upgrade the older node.".into(),
             Self::Verdict { node, .. } => format!(
-                "If another process runs as node {0}, stop one of them. If node {0}'s folder \
+                "Check that its volume is mounted. \
+                 If another process runs as node {0}, stop one of them. If node {0}'s folder \
                  was lost or replaced, it cannot rejoin as node {0}, because the other nodes \
                  rely on its earlier votes. Give it a new id, start it with --join, and \
                  decommission node {0}.",
@@ -142,7 +143,9 @@ pub(super) async fn gather(peers: &Peers, env: &Env) -> Result<Vec<NodeId>, Star
 /// Shakes hands with all reachable nodes, and returns them.
 pub(super) async fn introduce(peers: &Peers) -> Result<BTreeSet<NodeId>, Refused> {
     let Peers { config, passport, transport } = peers;
-    let (peers, has_joined) = (transport.peers(), !passport.identity().peers().is_empty());
+    let (peers, identity) = (transport.peers(), passport.identity());
+    let is_founder = identity.first_voters().is_some_and(|voters| voters.contains(&config.id));
+    let has_cluster = is_founder || !identity.peers().is_empty();
     let mut reached = BTreeSet::new();
     let meetings = peers.iter().map(|peer| transport.meet(*peer, ANSWER));
     let met = futures::future::join_all(meetings).await;
@@ -155,8 +158,14 @@ pub(super) async fn introduce(peers: &Peers) -> Result<BTreeSet<NodeId>, Refused
             Err(MeetError::Refused(Refusal { verdict: Verdict::Changed, .. })) => {}
             // It is logged. During an upgrade the other node's turn may be next.
             Err(MeetError::Refused(Refusal { verdict: Verdict::Version, .. })) => {}
-            // It is logged. A replacement may have taken over the address of a lost node.
-            Err(MeetError::Refused(Refusal { verdict: Verdict::Address, .. })) if has_joined => {}
+            // It is logged. Any other node may have got the address of a member that is down.
+            Err(MeetError::Refused(Refusal {
+                verdict: Verdict::Address | Verdict::Cluster | Verdict::Voters,
+                ..
+            })) if has_cluster => {}
+            // It is logged. That node corrects itself when it learns the membership.
+            Err(MeetError::Refused(Refusal { verdict: Verdict::Impostor, .. }))
+                if identity.is_confirmed() => {}
             Err(MeetError::Refused(Refusal { verdict, reason })) => {
                 let cluster = config.cluster.clone();
                 return Err(Refused::Verdict { node: config.id, cluster, verdict, reason });

@@ -5,8 +5,8 @@
 //! ```
 //!
 //! Nothing is written before the configuration is valid and the addresses are bound. The node then
-//! presents its identity ([`NodeIdentity`]) to every peer that it reaches, and exits if one rejects
-//! it, at startup or later.
+//! presents its identity ([`NodeIdentity`]) to every peer that it reaches. It exits if it was removed,
+//! or if one rejects it before the cluster has confirmed it as a member.
 //!
 //! When its storage fails, the node restarts inside the process. It also stops while its clock is
 //! provably wrong ([`clock_monitor`]). Any other failure ends the process.
@@ -30,9 +30,7 @@ mod run;
 mod security;
 mod view;
 
-use std::fs::DirBuilder;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,7 +39,7 @@ use meridian_replication::clock_monitor::{self, ClockMonitor};
 use meridian_replication::net::grpc::NodeIdentity;
 use meridian_sql::SqlError;
 use meridian_storage::{FolderDisk, Identity, NodeId, StorageError};
-use meridian_truetime::{Env, EnvironmentExt, SystemClock, TrueTime, World};
+use meridian_truetime::{Env, EnvironmentExt, GuardedClock, SystemClock, World};
 use meridian_txn::{Node, TxnError};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -163,6 +161,29 @@ pub async fn run_monitored(
     computing: Handle,
     monitor: impl FnOnce(Monitored) -> Option<String>,
 ) -> Result<(), StartError> {
+    run_with(config, RunOptions { join, ..RunOptions::default() }, computing, monitor).await
+}
+
+/// What only the command line says.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct RunOptions {
+    /// The address of a member that adds the node to its cluster.
+    pub join: Option<String>,
+    /// Added to the system clock, for a cluster that has stored timestamps in the future.
+    pub clock_offset: Duration,
+}
+
+/// The same as [`run_monitored`], with all options.
+///
+/// # Errors
+/// If it can't start, or must stop.
+pub async fn run_with(
+    config: StartConfig,
+    options: RunOptions,
+    computing: Handle,
+    monitor: impl FnOnce(Monitored) -> Option<String>,
+) -> Result<(), StartError> {
     let mut stop = StopSignals::new()?;
     let peers = listen(&config.listen, "the other nodes").await?;
     let clients = listen(&config.sql, "clients").await?;
@@ -173,7 +194,7 @@ pub async fn run_monitored(
     {
         eprintln!("{warning}");
     }
-    let process = Process { join, ..open(config, peers, computing)? };
+    let process = open(config, options, peers, computing)?;
     let (shutdown, stopping) = watch::channel(false);
     let console = monitor(Monitored {
         world: process.world.clone(),
@@ -222,24 +243,38 @@ pub async fn run_monitored(
 }
 
 /// Takes the data folder, and checks that it is this node's.
-fn open(config: StartConfig, peers: TcpListener, computing: Handle) -> Result<Process, StartError> {
+fn open(
+    config: StartConfig,
+    options: RunOptions,
+    peers: TcpListener,
+    computing: Handle,
+) -> Result<Process, StartError> {
     let world = World::real_with_computing(fresh_seed(), computing);
     let env: Env = world.node(0);
-    if config.security.is_some() {
-        // The data has the verifiers. If this fails, opening the folder says why.
-        let _ = DirBuilder::new().recursive(true).mode(0o700).create(&config.data_dir);
+    let disk = Arc::new(match &config.security {
+        // The data has the verifiers.
+        Some(_) => FolderDisk::open_private(&config.data_dir)?,
+        None => FolderDisk::open(&config.data_dir)?,
+    });
+    if let Some(security) = &config.security {
+        env.spawn(security::reload_certificates(security.tls.clone(), Arc::clone(&env)));
     }
-    let disk = Arc::new(FolderDisk::open(&config.data_dir)?);
     let identity = Arc::new(Identity::open(&env, &*disk, &config.cluster, config.id)?);
-    let clock: Arc<dyn TrueTime> = Arc::new(SystemClock::new(config.epsilon));
+    let system = Arc::new(SystemClock::new(config.epsilon).ahead_by(options.clock_offset));
+    let clock_monitor = match config.checks_clock {
+        true => ClockMonitor::guarding(Arc::new(GuardedClock::of_system(system))),
+        false => ClockMonitor::new(system, false),
+    };
+    let clock = clock_monitor.clock();
     Ok(Process {
         passport: Arc::new(
             NodeIdentity::new(identity, config.first_voters())
                 .with_tls(config.security.as_ref().map(|own| own.tls.clone())),
         ),
-        clock_monitor: ClockMonitor::new(Arc::clone(&clock), config.checks_clock),
+        clock_monitor,
+        keeps_password: config.security.as_ref().is_some_and(SecurityConfig::password_came_with_ca),
         config: Arc::new(config),
-        join: None,
+        join: options.join,
         started: clock.now().earliest,
         peers: peers.into_std()?,
         condition: Arc::default(),
@@ -306,8 +341,9 @@ async fn supervise(
             }
             Err(error) => Failure::Storage(error),
         };
-        process.condition.set_failed(failure.clone());
-        let Some(pause) = recovery.failed(id, failure.clone(), process.env.moment()) else {
+        let pause = recovery.failed(id, failure.clone(), process.env.moment());
+        process.condition.set_stopped(recovery.state());
+        let Some(pause) = pause else {
             return Err(StartError::Failed(failure));
         };
         runs += 1;

@@ -11,7 +11,7 @@ use meridian_replication::net::grpc::{Latency, NodeIdentity};
 use meridian_replication::net::{GrpcTransport, Topology};
 use meridian_storage::{NodeId, StorageError};
 use meridian_truetime::{Env, EnvironmentExt};
-use meridian_txn::{Contact, Membership, MembershipOptions, NodeState};
+use meridian_txn::{Contact, Membership, MembershipOptions, NodeState, Safeguards};
 use tokio::sync::watch;
 
 use super::config::StartConfig;
@@ -69,14 +69,24 @@ impl Peers {
             let distance = latency(&self.config, region).map(|it| it.there + it.back);
             options.distances.extend(distance.map(|distance| (region.clone(), distance)));
         }
+        options.safeguards = if self.config.checks_clock {
+            Safeguards::FoldersAndClocks
+        } else {
+            Safeguards::Folders
+        };
         (options.known, options.policy) = (known, self.config.policy);
         options
     }
 
-    /// Takes in the addresses of a membership's nodes.
+    /// Takes in the stores and addresses of a membership's nodes.
     pub fn learn(&self, membership: &Membership) -> Result<(), StorageError> {
         if membership.version() == 0 {
             return Ok(());
+        }
+        for node in membership.members() {
+            if let Some(Ok(store)) = node.contact.store.as_deref().map(str::parse) {
+                self.passport.identity().confirm(node.id, store)?;
+            }
         }
         for node in membership.members().filter(|node| node.id != self.config.id) {
             if self.passport.identity().is_removed(node.id) {

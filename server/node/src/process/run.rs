@@ -26,6 +26,8 @@ pub(super) struct Process {
     pub config: Arc<StartConfig>,
     /// The address of a member that is to add this node.
     pub join: Option<String>,
+    /// Whether the initial password must not replace an earlier one.
+    pub keeps_password: bool,
     pub world: World,
     /// Its tasks end with the process.
     pub env: Env,
@@ -44,9 +46,8 @@ pub(super) struct Condition(Mutex<Current>);
 
 #[derive(Default)]
 struct Current {
-    failure: Option<Failure>,
-    /// Why the clock keeps the node from running.
-    clock_problem: Option<String>,
+    /// The state of a node that has stopped.
+    stopped: Option<String>,
     serving: Option<(Arc<Engine>, Arc<Node>, Health)>,
 }
 
@@ -67,20 +68,20 @@ impl Condition {
     /// The `state` in `meridian.nodes`.
     pub fn state(&self) -> String {
         let current = self.lock();
-        if let Some(problem) = &current.clock_problem {
-            return format!("stopped: {problem}");
+        match &current.serving {
+            Some((_, node, health)) => {
+                recovery::impairment(node, health).unwrap_or_else(|| "running".to_owned())
+            }
+            None => current.stopped.clone().unwrap_or_else(|| "starting".to_owned()),
         }
-        let health = current.serving.as_ref().map(|(.., health)| health);
-        let usual = if health.is_some() { "running" } else { "starting" };
-        recovery::state(current.failure.as_ref(), health).unwrap_or_else(|| usual.to_owned())
     }
 
-    pub fn set_failed(&self, failure: Failure) {
-        *self.lock() = Current { failure: Some(failure), ..Current::default() };
+    pub fn set_stopped(&self, state: Option<String>) {
+        *self.lock() = Current { stopped: state, serving: None };
     }
 
     pub fn set_clock_problem(&self, problem: String) {
-        *self.lock() = Current { clock_problem: Some(problem), ..Current::default() };
+        self.set_stopped(Some(format!("stopped: {problem}")));
     }
 }
 
@@ -168,17 +169,24 @@ impl Run {
         recovery: &mut Recovery,
     ) -> Result<Arc<Node>, StartError> {
         let (config, env) = (&process.config, Arc::clone(&self.env) as Env);
+        let peers = Peers {
+            config: Arc::clone(config),
+            passport: Arc::clone(&process.passport),
+            transport: self.transport.clone(),
+        };
+        // A rebuild may need every member, and an outdated folder lacks the later ones.
+        if recovery.failure().is_some()
+            && let Some((_, newest)) =
+                meridian_txn::discover(&self.transport, &self.transport.peers()).await
+        {
+            peers.refuse_removed(&newest).and_then(|()| peers.learn(&newest))?;
+        }
         let (id, others) = (config.id, self.transport.peers());
         recovery.prepare(&env, &*process.disk, &self.transport, (id, &others)).await?;
         recovery::migrate(&*process.disk)?;
         let disk = Arc::clone(&process.disk) as Arc<dyn Disk>;
         let storage = Storage::open(Arc::clone(&env), disk, StorageOptions::default())?;
         let health = self.storage.insert(storage.clone()).health().clone();
-        let peers = Peers {
-            config: Arc::clone(config),
-            passport: Arc::clone(&process.passport),
-            transport: self.transport.clone(),
-        };
         let started = match Membership::stored(&storage.data.snapshot()?) {
             Ok(stored) => {
                 let (voters, membership) = find_cluster(process, &peers, stored, &env).await?;
@@ -193,6 +201,7 @@ impl Run {
         })?;
         self.node = Some(Arc::clone(&node));
         env.spawn(peers.follow(Arc::clone(&env), node.watch_membership()));
+        env.compute(recovery::log_isolation(Arc::downgrade(&node), Arc::clone(&env)));
         let view = View::new(
             Arc::clone(config),
             &node,
@@ -201,6 +210,9 @@ impl Run {
         );
         let engine = Engine::new(Arc::clone(&node), Arc::new(view), config.protocol)
             .map_err(|error| StartError::Engine { node: id, error })?;
+        if process.keeps_password {
+            engine.keep_administrator_password();
+        }
         *process.condition.lock() =
             Current { serving: Some((engine, Arc::clone(&node), health)), ..Current::default() };
         recovery.started(id.get());

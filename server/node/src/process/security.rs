@@ -8,7 +8,7 @@ use meridian_replication::net::grpc::{NodeTls, TlsError};
 use meridian_sql::Administrator;
 use meridian_sql::catalog::Verifier;
 use meridian_storage::NodeId;
-use meridian_truetime::{SystemClock, TrueTime};
+use meridian_truetime::{Env, EnvironmentExt, SystemClock, TrueTime};
 use serde::Deserialize;
 use toml::Spanned;
 
@@ -34,7 +34,39 @@ pub struct SecurityConfig {
     pub administrator: Administrator,
 }
 
+/// How often the certificates' files are read.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+
+fn now() -> Duration {
+    Duration::from_nanos(SystemClock::new(Duration::ZERO).now().latest.as_nanos())
+}
+
+/// Follows changes of the certificates' files for as long as the process runs.
+pub(super) async fn reload_certificates(tls: NodeTls, env: Env) {
+    let mut last_error = None;
+    loop {
+        env.sleep(RELOAD_INTERVAL).await;
+        let reloaded = tls.reload(now());
+        match &reloaded {
+            Ok(true) => tracing::warn!("the certificates were reloaded"),
+            Err(error) if last_error.as_ref() != Some(error) => {
+                tracing::warn!("the earlier certificates stay in use: {error}");
+            }
+            _ => {}
+        }
+        last_error = reloaded.err();
+    }
+}
+
 impl SecurityConfig {
+    /// Whether the initial password was written together with a trusted CA. It has then come with new
+    /// certificates, and is not meant to reset a lost password.
+    pub(super) fn password_came_with_ca(&self) -> bool {
+        let all = String::from_utf8_lossy(&self.tls.authorities()).into_owned();
+        let mut each = all.split_inclusive("-----END CERTIFICATE-----");
+        each.any(|it| self.administrator.password.was_issued_with(it.trim().as_bytes()))
+    }
+
     pub(super) fn for_clients(&self) -> Security {
         Security { tls: self.tls.for_clients(), administrator: self.administrator.clone() }
     }
@@ -56,15 +88,21 @@ impl SecurityPart {
         let read = |path: &Spanned<PathBuf>| {
             std::fs::read(folder.join(path.get_ref())).map_err(|error| wrong(path, &error))
         };
-        let now = SystemClock::new(Duration::ZERO).now().latest.to_utc().timestamp();
-        let now = Duration::from_secs(now.try_into().unwrap_or_default());
-        let tls =
-            NodeTls::new(node, &read(&self.ca)?, &read(&self.certificate)?, &read(&self.key)?, now);
+        let tls = NodeTls::new(
+            node,
+            &read(&self.ca)?,
+            &read(&self.certificate)?,
+            &read(&self.key)?,
+            now(),
+        );
         let tls = tls.map_err(|error| match error {
             TlsError::Authority(_) => wrong(&self.ca, &error),
             TlsError::Key(_) => wrong(&self.key, &error),
             _ => wrong(&self.certificate, &error),
         })?;
+        let tls = tls.with_files(
+            [&self.ca, &self.certificate, &self.key].map(|it| folder.join(it.get_ref())),
+        );
         let password =
             Verifier::parse(String::from_utf8_lossy(&read(&self.initial_password)?).trim());
         let password = password.ok_or_else(|| {

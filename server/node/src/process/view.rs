@@ -17,7 +17,7 @@ use meridian_txn::{Node, NodeState, TabletStatus};
 
 use super::config::StartConfig;
 use super::info::{About, Link, Question, ask};
-use crate::cluster::view::{replica_rows, tablet_row};
+use crate::cluster::view::{replica_rows, tablet_rows};
 
 /// How long a node may take to answer, beyond its distance.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -67,18 +67,22 @@ impl View {
         futures::future::join_all(asked).await
     }
 
-    /// How the replicas stand on all nodes that answer.
-    async fn statuses(&self) -> Result<BTreeMap<TabletId, Vec<TabletStatus>>, SqlError> {
+    /// The replicas on the nodes that answer, and those nodes.
+    async fn statuses(
+        &self,
+    ) -> Result<(BTreeMap<TabletId, Vec<TabletStatus>>, Vec<NodeId>), SqlError> {
         let (node, patience) = (self.node()?, self.patience());
         let here = &node;
         let asked = self.ids().map(|id| async move {
-            here.env().timeout(patience, here.status_of(id)).await.ok()?.ok()
+            Some((id, here.env().timeout(patience, here.status_of(id)).await.ok()?.ok()?))
         });
         let mut found: BTreeMap<TabletId, Vec<TabletStatus>> = BTreeMap::new();
-        for status in futures::future::join_all(asked).await.into_iter().flatten().flatten() {
+        let (answered, statuses): (Vec<_>, Vec<_>) =
+            futures::future::join_all(asked).await.into_iter().flatten().unzip();
+        for status in statuses.into_iter().flatten() {
             found.entry(status.descriptor.id).or_default().push(status);
         }
-        Ok(found)
+        Ok((found, answered))
     }
 }
 
@@ -150,13 +154,13 @@ impl ClusterView for View {
     }
 
     async fn tablets(&self) -> Result<Vec<TabletRow>, SqlError> {
-        let (here, statuses) = (self.node()?, self.statuses().await?);
+        let (here, (statuses, answered)) = (self.node()?, self.statuses().await?);
         let region = |node: NodeId| Some(here.member(node)?.region);
-        Ok(statuses.values().filter_map(|replicas| tablet_row(region, replicas)).collect())
+        Ok(tablet_rows(region, &statuses, here.known_tablets(), &answered))
     }
 
     async fn replicas(&self) -> Result<Vec<ReplicaRow>, SqlError> {
-        let statuses = self.statuses().await?;
+        let (statuses, _) = self.statuses().await?;
         Ok(statuses.values().flat_map(|replicas| replica_rows(replicas)).collect())
     }
 

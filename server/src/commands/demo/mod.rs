@@ -12,10 +12,10 @@ use std::time::Duration;
 use meridian_server_console::{Collector, Console, HttpListener};
 use meridian_server_node::cluster::{Cluster, ClusterError, ClusterOptions};
 use meridian_server_node::console::{StopSignals, say};
-use meridian_server_node::options::NodeConfig;
+use meridian_server_node::options::{DataPlace, NodeConfig};
 use meridian_server_node::pg::{FrontEnd, Limits, NodeSource};
 use meridian_truetime::{ClockSettings, Env, EnvironmentExt, World};
-use meridian_txn::Policy;
+use meridian_txn::{Policy, Safeguards};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -109,13 +109,17 @@ pub async fn run_with(
     // The front ends' environment lasts as long as the process; nodes have their own, which end
     // when they are stopped. No node has the number 0.
     let env: Env = world.node(0);
+    let options = cluster_options(&config);
+    let safeguards = match options.data {
+        _ if checks_clocks => Safeguards::FoldersAndClocks,
+        DataPlace::Folder(_) => Safeguards::Folders,
+        _ => Safeguards::Off,
+    };
     let cluster = tokio::select! {
-        cluster = Cluster::start_with_policy(world, cluster_options(&config), policy) => cluster?,
+        cluster = Cluster::start_guarded(world, options, policy, safeguards) => cluster?,
         () = stop.next() => return Ok(()),
     };
-    if checks_clocks {
-        cluster.check_clocks();
-    }
+
     let (shutdown, stopping) = watch::channel(false);
     let mut front_ends = Vec::new();
     for (node, listener) in config.nodes.iter().zip(listeners) {

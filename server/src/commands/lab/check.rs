@@ -23,7 +23,7 @@ use meridian_server_node::console::say;
 use meridian_server_node::options::{duration, fresh_seed};
 use meridian_truetime::{Env, World};
 
-use crate::address::{Address, address};
+use crate::address::Address;
 use crate::table::table;
 
 /// What a database is held to.
@@ -54,7 +54,7 @@ impl From<Promise> for Level {
 pub struct CheckArgs {
     /// Servers that sessions connect to in turn: the nodes of a cluster, or another database
     #[arg(long, value_name = "HOST:PORT,...", default_value = "127.0.0.1:5433",
-          value_delimiter = ',', value_parser = address)]
+          value_delimiter = ',', value_parser = crate::address::server)]
     pub connect: Vec<Address>,
     /// User name
     #[arg(long, value_name = "NAME", env = "PGUSER", default_value = "meridian")]
@@ -137,9 +137,11 @@ pub async fn run(args: CheckArgs) -> Result<(), CheckError> {
     let env: Env = World::real(seed).node(0);
     let time = NodeTime(Arc::clone(&env));
     let servers = args.connect.iter().map(|address| {
-        let mut server = tokio_postgres::Config::new();
-        server.host(&address.host).port(address.port);
-        server.user(&args.user).dbname(&args.database).application_name("meridian lab");
+        let mut server = address.config();
+        server.user(server.get_user().unwrap_or(&args.user).to_owned());
+        server
+            .dbname(server.get_dbname().unwrap_or(&args.database).to_owned())
+            .application_name("meridian lab");
         server
     });
     let database =

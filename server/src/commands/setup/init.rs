@@ -131,9 +131,10 @@ pub fn run(args: &InitArgs) -> Result<(), SetupError> {
         files.add(&node.file("toml"), configuration(&cluster, args.protocol, node, &nodes));
         node.certify(&authority.key, &mut files)?;
     }
+    let verifier = Verifier::issued_with(&password, authority.certificate.trim().as_bytes());
     files.add("ca.crt", authority.certificate);
     files.add_secret("ca.key", authority.key);
-    files.add_secret("admin.scram", format!("{}\n", Verifier::new(&password, secret()?)));
+    files.add_secret("admin.scram", format!("{verifier}\n"));
     files.write()?;
 
     let starts: String =

@@ -108,6 +108,23 @@ const ALL: &[Mutant] = &[
         .under(Kind::Disks),
     mutant("failure-ignored", "a node whose disk has failed stays up", CommitWait, 100)
         .under(Kind::Disks),
+    mutant("folder-history-ignored", "a node votes from an outdated folder", CommitWait, 100)
+        .under(Kind::Crashes),
+    mutant("clock-jumps-followed", "a clock is not compared with the monotonic one", Calvin, 100)
+        .under(Kind::Clocks),
+    mutant("clocks-unchecked-at-start", "nodes work together before comparing clocks", Calvin, 100)
+        .under(Kind::Clocks),
+    mutant("stall-ignored", "a node whose disk stalls keeps leading", CommitWait, 100)
+        .under(Kind::Pauses),
+    mutant("page-cache-trusted", "cached pages are read after a failed sync", CommitWait, 100)
+        .under(Kind::Disks),
+    mutant(
+        "removal-forgets-floor",
+        "a replica that returns votes with an empty log",
+        CommitWait,
+        100,
+    )
+    .under(Kind::Tablets),
 ];
 
 /// Runs seeds with each until one has violations.

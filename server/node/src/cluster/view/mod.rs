@@ -18,7 +18,7 @@ use meridian_sql::{SqlError, SqlState};
 use meridian_storage::{NodeId, TabletId};
 use meridian_truetime::clock::ClockReading;
 use meridian_truetime_macros::async_impl;
-use meridian_txn::{NodeState, TabletStatus};
+use meridian_txn::{NodeState, TabletDescriptor, TabletStatus};
 
 use super::{Cluster, ClusterError};
 use crate::monitoring::{LocalNode, LocalNodes};
@@ -112,15 +112,28 @@ fn best(replicas: &[TabletStatus]) -> Option<&TabletStatus> {
     leader(replicas).or_else(|| replicas.iter().max_by_key(|status| status.applied_index))
 }
 
-/// A tablet as its replicas that can be asked describe it.
-pub(crate) fn tablet_row(
+/// The tablets as their replicas describe them, and the `known` ones that have none on an `answering` node.
+pub(crate) fn tablet_rows(
     region: impl Fn(NodeId) -> Option<String>,
+    statuses: &BTreeMap<TabletId, Vec<TabletStatus>>,
+    mut known: Vec<TabletDescriptor>,
+    answering: &[NodeId],
+) -> Vec<TabletRow> {
+    known.retain(|it| {
+        !statuses.contains_key(&it.id) && !it.replicas().any(|node| answering.contains(&node))
+    });
+    let reported =
+        statuses.values().filter_map(|all| Some(tablet_row(&region, &best(all)?.descriptor, all)));
+    reported.chain(known.iter().map(|it| tablet_row(&region, it, &[]))).collect()
+}
+
+fn tablet_row(
+    region: impl Fn(NodeId) -> Option<String>,
+    descriptor: &TabletDescriptor,
     replicas: &[TabletStatus],
-) -> Option<TabletRow> {
-    let leader = leader(replicas);
-    let best = best(replicas)?;
-    let descriptor = &best.descriptor;
-    Some(TabletRow {
+) -> TabletRow {
+    let (leader, best) = (leader(replicas), best(replicas));
+    TabletRow {
         tablet: descriptor.id,
         start: descriptor.range.start.clone(),
         end: descriptor.range.end.clone(),
@@ -131,12 +144,12 @@ pub(crate) fn tablet_row(
         placement: descriptor.placement.clone(),
         leader: leader.map(|status| status.node),
         leader_region: leader.and_then(|status| region(status.node)),
-        size_bytes: Some(best.size_bytes),
+        size_bytes: best.map(|best| best.size_bytes),
         requests_per_second: leader.and_then(|leader| leader.requests_per_second),
-        raft_term: Some(best.term),
-        applied_index: Some(best.applied_index),
+        raft_term: best.map(|best| best.term),
+        applied_index: best.map(|best| best.applied_index),
         generation: descriptor.generation.get(),
-    })
+    }
 }
 
 /// The rows of one tablet's replicas.
@@ -239,7 +252,10 @@ impl ClusterView for View {
             let slots = cluster.lock();
             Some(cluster.region_of(&slots.get(&node.get())?.place).to_owned())
         };
-        Ok(statuses.values().filter_map(|replicas| tablet_row(region, replicas)).collect())
+        let running = cluster.running();
+        let known = running.first().map(|(_, node)| node.known_tablets()).unwrap_or_default();
+        let answering: Vec<NodeId> = running.iter().map(|(_, node)| node.id()).collect();
+        Ok(tablet_rows(region, &statuses, known, &answering))
     }
 
     async fn replicas(&self) -> Result<Vec<ReplicaRow>, SqlError> {
