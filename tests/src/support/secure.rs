@@ -54,23 +54,29 @@ impl SecureCluster {
     /// Starts the nodes, and waits until `admin` can log in at each.
     pub async fn start(protocol: &str) -> Self {
         let mut cluster = Self::init(protocol).await;
-        for node in 1..=3 {
-            let log = File::create(cluster.file(&format!("log{node}"))).expect("a file");
-            let mut command = cluster.command(&[
-                "start",
-                "--log",
-                "info,openraft=off",
-                "--config",
-                &format!("node{node}.toml"),
-            ]);
-            cluster.children.push(
-                command.stdout(Stdio::null()).stderr(log).spawn().expect("the binary starts"),
-            );
-        }
+        cluster.children = (1..=3).map(|node| cluster.spawn(node)).collect();
         for node in 1..=3 {
             eventually("a login", async || cluster.connect(node, "admin", PASSWORD).await).await;
         }
         cluster
+    }
+
+    fn spawn(&self, node: usize) -> Child {
+        let log = File::create(self.file(&format!("log{node}"))).expect("a file");
+        let mut command = self.command(&[
+            "start",
+            "--log",
+            "info,openraft=off",
+            "--config",
+            &format!("node{node}.toml"),
+        ]);
+        command.stdout(Stdio::null()).stderr(log).spawn().expect("the binary starts")
+    }
+
+    /// Kills a node if it runs, and starts it without waiting for it.
+    pub fn restart(&mut self, node: usize) {
+        self.kill(node);
+        self.children[node - 1] = self.spawn(node);
     }
 
     /// The binary, in the cluster's folder and with the environment of `admin`.

@@ -151,6 +151,7 @@ async fn a_cancel_request_needs_the_right_key() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: .ci/full runs it"]
 async fn a_client_that_vanishes_frees_what_it_had() {
     let server = Server::start(&["--topology", "local", "--epsilon", "0ms", "--nodes", "1"]).await;
     // Far more than may be connected at a time, one after the other, each in the middle of

@@ -39,6 +39,7 @@ async fn interrupted(cluster: &Cluster, create: &'static str) -> String {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn an_index_whose_maker_dies_is_finished_or_goes_away() {
     World::run_virtual(1, CostModel::default(), |world| async move {
         let cluster = start(world, "us-eu-3", Duration::from_millis(4)).await;

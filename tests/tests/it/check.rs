@@ -55,7 +55,7 @@ fn run<F: Future<Output = ()>>(
         ] {
             rows(&mut client, sql).await;
         }
-        test(cluster, client).await;
+        test(Arc::clone(&cluster), client).await;
     });
 }
 
@@ -67,6 +67,7 @@ async fn tablet_of(client: &mut SessionClient, name: &str) -> (TabletId, KeyRang
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_healthy_table_is_ok_during_writes_splits_and_index_builds() {
     for kind in CLUSTERS {
         run(kind, |cluster, mut client| async move {

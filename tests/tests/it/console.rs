@@ -49,6 +49,7 @@ fn files_in(folder: &Path, prefix: &str) -> Vec<String> {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn the_demo_serves_the_whole_page_and_its_probes() {
     // Either this test has the default port, or another process has.
     let _taken = TcpListener::bind("127.0.0.1:8080");
@@ -212,6 +213,7 @@ async fn each_control_runs_and_shows_its_statement() {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn the_workloads_commit_and_only_plain_two_phase_commit_reverses_pairs() {
     let (_server, http) = demo(&[]).await;
     let start = async |workload| {
@@ -339,6 +341,7 @@ async fn a_real_node_has_no_console_unless_asked_and_never_has_controls() {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn a_secure_cluster_requires_tls_and_a_password_and_applies_privileges() {
     let mut cluster = SecureCluster::start("commit_wait").await;
     let sql = cluster.connect(1, "admin", PASSWORD).await.expect("a session");

@@ -29,6 +29,7 @@ async fn write(client: tokio_postgres::Client, writer: u16, acknowledged: Arc<At
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: .ci/full runs it"]
 async fn every_acknowledged_row_survives_kill_9_and_none_is_there_twice() {
     let mut server = Server::local().await;
     let client = server.connect(1).await;

@@ -28,6 +28,7 @@ const ROUND_TRIPS: &str =
                            FROM meridian.links WHERE from_node < to_node";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: .ci/full runs it"]
 async fn a_partition_keeps_europe_from_reading_until_it_is_healed() {
     let server = Server::start(&["--topology", "us-eu-3"]).await;
     let (east, west, europe) =
@@ -64,6 +65,7 @@ async fn a_partition_keeps_europe_from_reading_until_it_is_healed() {
 
 #[expect(clippy::too_many_lines, reason = "a table of statements")]
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: .ci/full runs it"]
 async fn links_and_clocks_are_what_psql_sets_them_to() {
     let server = Server::start(&["--topology", "us-eu-3", "--epsilon", "4ms"]).await;
     let run = |sql: &str| psql(server.port, sql);

@@ -34,6 +34,7 @@ const TABLES: &str = "
 ";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: .ci/full runs it"]
 async fn a_family_of_tables_with_psql() {
     let server = Server::local().await;
     let script = format!(

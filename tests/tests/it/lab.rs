@@ -110,6 +110,7 @@ async fn without_commit_wait_the_second_may_come_first() {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn clocks_are_set_apart_in_real_time_too() {
     let home = tempfile::tempdir().expect("a folder");
     let (file, out) = (home.path().join("pairs.toml"), home.path().join("out"));
@@ -321,6 +322,7 @@ async fn who_is_far_from_the_leader_pays() {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn a_calvin_commit_takes_its_floor_and_half_an_epoch() {
     let home = tempfile::tempdir().expect("a folder");
     let topologies = ("topology", "[\"metro-3\", \"us-eu-3\"]");
@@ -351,6 +353,7 @@ async fn calvin_beats_two_phase_commit_under_contention() {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn a_zone_dies_and_others_take_over() {
     let home = tempfile::tempdir().expect("a folder");
     let changes = [("duration", "\"13s\""), ("lasts", "\"5s\"")];

@@ -39,6 +39,7 @@ fn read(path: impl AsRef<Path>) -> String {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn names_stay_text_and_results_can_be_repeated_anywhere() {
     let home = tempfile::tempdir().expect("a folder");
     let home = home.path();

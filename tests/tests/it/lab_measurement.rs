@@ -84,6 +84,7 @@ async fn a_mistake_in_a_script_names_its_line_before_any_run() {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn failures_and_the_servers_retries_are_counted_by_transaction_type() {
     let home = tempfile::tempdir().unwrap();
     let scripts = [
@@ -103,6 +104,7 @@ async fn failures_and_the_servers_retries_are_counted_by_transaction_type() {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn jitter_loss_and_bandwidth_slow_commits_down_and_fail_none() {
     let home = tempfile::tempdir().unwrap();
     let mut means = Vec::new();

@@ -81,6 +81,7 @@ fn a_query_that_is_delayed_after_taking_its_timestamp_is_retried() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_calvin_node_serves_current_reads_while_it_catches_up_from_a_copy() {
     run(CommitProtocol::Calvin, |cluster| async move {
         // The copy takes several round trips, so that some read begins in the middle of it.

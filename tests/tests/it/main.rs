@@ -28,6 +28,7 @@ mod metrics;
 mod migration;
 mod nodes;
 mod online_changes;
+mod operations;
 mod parameters;
 mod procedures;
 mod processes;

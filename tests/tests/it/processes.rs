@@ -267,6 +267,7 @@ async fn a_wrong_configuration_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: .ci/full runs it"]
 async fn a_cluster_grows_by_a_longer_list() {
     let mut cluster = Processes::start(3).await;
     let client = cluster.connect(1).await;
@@ -300,6 +301,7 @@ async fn a_cluster_grows_by_a_longer_list() {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn a_process_with_a_changed_byte_never_serves_it_and_rebuilds_itself() {
     const VALUE: &str = "the stored value";
     let mut cluster = Processes::start(3).await;

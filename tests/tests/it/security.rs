@@ -97,6 +97,7 @@ async fn a_secure_cluster_checks_clients_peers_and_privileges() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: .ci/full runs it"]
 async fn privileges_hold_under_calvin() {
     privileges_hold_on_every_path(&SecureCluster::start("calvin").await).await;
 }

@@ -32,6 +32,7 @@ async fn promises_are_kept_whatever_happens() {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn savepoints_and_schema_changes_are_serializable() {
     for (workload, protocol, number) in [
         ("savepoints", "two_phase", "0"),

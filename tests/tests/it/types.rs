@@ -149,6 +149,7 @@ async fn text(client: &tokio_postgres::Client, sql: &str) -> Option<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: .ci/full runs it"]
 async fn every_type_survives_the_round_trip() {
     let server = Server::local().await;
     let client = server.connect(1).await;

@@ -69,6 +69,7 @@ fn a_commit_waits_two_epsilon_and_plain_two_phase_commit_does_not() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn epsilon_can_be_raised_on_any_running_node_and_lowered_again() {
     for node in 1..=3 {
         World::run_virtual(node, CostModel::default(), |world| async move {
@@ -136,6 +137,7 @@ fn a_clock_that_jumps_ahead_with_its_new_epsilon_can_read_at_once() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_node_that_returns_with_old_long_promises_delays_no_commit() {
     World::run_virtual(1, CostModel::default(), |world| async move {
         let cluster = start(world, "us-eu-3", 2 * SECOND).await;

@@ -79,6 +79,7 @@ fn a_silent_server_leaves_all_unfinished_in_bounded_memory() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn saturation_is_told_from_noise_and_from_long_latency() {
     let saturated = |rate, latency, sessions| {
         let is_saturated = |seed: &u64| {

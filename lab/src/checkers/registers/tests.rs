@@ -140,6 +140,7 @@ fn long_histories_that_happened_in_an_order_are_accepted() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn an_independent_checker_finds_nothing_more() {
     let (mut both, mut more) = (0, 0);
     for seed in 0..1_500 {

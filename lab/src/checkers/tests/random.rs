@@ -69,6 +69,7 @@ fn what_happened_in_an_order_is_accepted() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn long_histories_are_judged_in_a_moment() {
     let shape = Shape { transactions: 10_000, keys: 10, longest: 30, stale_percent: 0 };
     let history = happened(&mut Chance(1), &shape);

@@ -8,6 +8,7 @@ use crate::histories::lists::Step;
 use crate::workloads::list_append::edn;
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn an_independent_checker_comes_to_the_same_verdicts() {
     let (mut right, mut wrong) = (0, 0);
     for seed in 0..1_500 {

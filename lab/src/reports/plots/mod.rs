@@ -179,6 +179,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "long: .ci/full runs it"]
     fn a_huge_sweep_is_bounded_and_says_so() {
         let text = "protocol = ['calvin', 'two_phase']\nnodes = [1, 2, 3, 4, 5, 6, 7, 8]\n\
                     seed = [1, 2, 3, 4, 5, 6, 7]\nreplicas = [1, 3]";

@@ -1,7 +1,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_server_node::cluster::Cluster;
+use meridian_server_node::cluster::{Cluster, ClusterOptions};
+use meridian_server_node::options::DataPlace;
 use meridian_storage::{Disk, DiskFaults};
 use meridian_tests::virtual_cluster::start_with;
 use meridian_truetime::{CostModel, World};
@@ -190,5 +191,29 @@ fn a_tablet_that_was_just_split_off_survives_the_rebuild_of_its_other_replicas()
         settle(&cluster).await;
         assert!(was_rebuilt(&cluster, 2) && was_rebuilt(&cluster, 3));
         assert_eq!(run(&cluster, 2, READ).await, VALUE);
+    });
+}
+
+#[test]
+fn a_cluster_starts_although_a_node_has_a_damaged_system_tablet() {
+    World::run_virtual(1, CostModel::default(), |world| async move {
+        let cluster =
+            start_with(world.clone(), "metro-3", Duration::from_millis(1), CommitWait).await;
+        // A small table shares its page with the tablet map.
+        run(&cluster, 1, &format!("CREATE TABLE t AS SELECT 500 AS k, '{VALUE}' AS v")).await;
+        settle(&cluster).await;
+        cluster.shutdown().await;
+        damage(&cluster, 1, "data.redb").await;
+        cluster.shutdown().await;
+        let folder = tempfile::tempdir().expect("a folder");
+        cluster.save(folder.path()).expect("saved");
+        let options = ClusterOptions {
+            data: DataPlace::Over(folder.path().to_owned()),
+            ..cluster.options().clone()
+        };
+        let cluster = Cluster::start(world, options).await.expect("it starts");
+        settle(&cluster).await;
+        assert!(was_rebuilt(&cluster, 1));
+        assert_eq!(run(&cluster, 1, READ).await, VALUE);
     });
 }

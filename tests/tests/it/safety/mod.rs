@@ -2,23 +2,49 @@
 
 mod crashes;
 mod disks;
+mod incidents;
 mod links;
+mod lost_nodes;
 mod pauses;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_lab::{Client, ClientError, Reply};
-use meridian_server_node::cluster::Cluster;
+use meridian_replication::net::Topology;
+use meridian_server_node::cluster::{Cluster, ClusterOptions};
 use meridian_tests::virtual_cluster::session;
-use meridian_truetime::EnvironmentExt;
-use meridian_txn::{CommitProtocol, convergence};
+use meridian_truetime::{CostModel, EnvironmentExt, World};
+use meridian_txn::{CommitProtocol, Policy, Safeguards, convergence};
 use tokio::sync::oneshot;
 
 const SECOND: Duration = Duration::from_secs(1);
 
 const PROTOCOLS: [CommitProtocol; 3] =
     [CommitProtocol::CommitWait, CommitProtocol::TwoPhase, CommitProtocol::Calvin];
+
+/// Runs a test on a converged cluster. Its table `t` is led by node 1, and has one row with `v` = 0.
+fn scenario(
+    protocol: CommitProtocol,
+    nodes: usize,
+    safeguards: Safeguards,
+    test: impl AsyncFnOnce(&Arc<Cluster>),
+) {
+    World::run_virtual(1, CostModel::default(), |world| async move {
+        let topology = Topology::load("metro-3").expect("it is shipped");
+        let options = ClusterOptions {
+            protocol,
+            ..ClusterOptions::in_memory(topology, nodes, SECOND / 1_000)
+        };
+        let cluster = Cluster::start_guarded(world, options, Policy::default(), safeguards)
+            .await
+            .expect("it starts");
+        run(&cluster, 1, "CREATE TABLE t (k int PRIMARY KEY, v int, filler text)").await;
+        run(&cluster, 1, "INSERT INTO t VALUES (1, 0)").await;
+        settle(&cluster).await;
+        test(&cluster).await;
+    });
+}
 
 async fn sleep(cluster: &Cluster, time: Duration) {
     cluster.world().node(0).sleep(time).await;
