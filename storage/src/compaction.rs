@@ -45,9 +45,13 @@ pub(crate) fn open_compacted(
     }
     drop(file);
     // With its own `Health`: a file with one bad page, or on a full disk, must still open.
-    let file = open_existing(disk, name, cache, &Health::default())?;
+    let own = Health::default();
+    let file = open_existing(disk, name, cache, &own)?;
     if let Err(error) = catching_panics(name, || compact(file).map_err(failed)) {
         tracing::warn!("could not compact {name} in {}: {error}", disk.place());
+    }
+    if let Some(damage) = own.damage() {
+        health.report_damage(&damage);
     }
     open_existing(disk, name, cache, health)
 }

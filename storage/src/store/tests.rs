@@ -533,7 +533,9 @@ fn removed_rows_return_their_space_at_the_next_start_even_if_that_is_interrupted
         disk.damage("data.redb", |bytes| {
             bytes.chunks_mut(4_096).filter(|it| it.starts_with(&[59; 8])).for_each(|it| it[0] = 0);
         });
-        assert_used(&open_on(&env, &disk).expect("the other pages are intact"));
+        let storage = open_on(&env, &disk).expect("the other pages are intact");
+        assert!(storage.health().damage().is_some());
+        assert_used(&storage);
     });
 }
 
