@@ -183,7 +183,8 @@ impl ClockMonitor {
         // Samples from before a jump say nothing about the new time.
         if before.is_some() == holdover.is_some() {
             let samples = samples.into_iter().flatten().collect();
-            self.observe(&Round { nodes: peers.len() + 1, samples, holdover });
+            let setback = self.clock().now().latest.since(self.clock.now().latest);
+            self.observe(&Round { nodes: peers.len() + 1, samples, holdover, setback });
         }
         self.problem()
     }

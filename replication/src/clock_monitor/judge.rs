@@ -13,6 +13,9 @@ const GOOD_ROUNDS: u32 = 5;
 /// A jump that a majority of the clocks have made together is accepted after this time.
 const COMMON_JUMP: Duration = Duration::from_mins(1);
 
+/// A larger common jump backward is not accepted, because writes would wait for that long.
+const MAX_SETBACK: Duration = Duration::from_secs(5);
+
 /// One comparison with all peers.
 pub(super) struct Round {
     /// The number of nodes in the cluster, including this one.
@@ -20,6 +23,8 @@ pub(super) struct Round {
     pub(super) samples: BTreeMap<NodeId, Sample>,
     /// For how long the local clock has contradicted the monotonic clock.
     pub(super) holdover: Option<Duration>,
+    /// How far the system clock is behind the time that the node uses.
+    pub(super) setback: Duration,
 }
 
 impl Round {
@@ -29,7 +34,8 @@ impl Round {
 
     /// Whether a majority, including this node, shows that the system clock is right.
     fn confirms(&self) -> bool {
-        let counts_jumped = self.holdover.is_none_or(|time| time >= COMMON_JUMP);
+        let counts_jumped =
+            self.holdover.is_none_or(|time| time >= COMMON_JUMP && self.setback <= MAX_SETBACK);
         let agrees = |it: &&Sample| !it.conflicts() && (counts_jumped || !it.peer.has_jumped);
         self.is_majority(self.samples.values().filter(agrees).count() + 1)
     }
@@ -96,7 +102,7 @@ mod tests {
 
     fn round(nodes: usize, offsets: &[i64]) -> Round {
         let samples = (2..).map(NodeId::new).zip(offsets.iter().map(|it| sample(*it, 1, 1)));
-        Round { nodes, samples: samples.collect(), holdover: None }
+        Round { nodes, samples: samples.collect(), holdover: None, setback: Duration::ZERO }
     }
 
     fn with_jumped_peers(mut round: Round) -> Round {
@@ -142,6 +148,8 @@ mod tests {
         assert_eq!(verdict(&after(59, with_jumped_peers(round(3, &[0, 0])))), None);
         assert!(verdict(&after(60, with_jumped_peers(round(3, &[0, 0])))).is_some());
         assert_eq!(verdict(&after(600, with_jumped_peers(round(5, &[0])))), None);
+        let back = Round { setback: Duration::from_hours(1), ..round(3, &[0, 0]) };
+        assert_eq!(verdict(&after(600, with_jumped_peers(back))), None);
         assert_eq!(verdict(&after(600, round(1, &[]))), None);
     }
 
