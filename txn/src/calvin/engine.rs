@@ -12,7 +12,7 @@ use super::node::Calvin;
 use super::requests::Request;
 use super::{CalvinOptions, Change, maintenance, partitions};
 use crate::api::{
-    CommitProtocol, Committed, Hold, OwnWrites, Procedures, ReadAt, TabletLock, TabletRead,
+    Age, CommitProtocol, Committed, Hold, OwnWrites, Procedures, ReadAt, TabletLock, TabletRead,
     TabletStatus, TxnError, TxnLock, WriteRequest,
 };
 use crate::gateway::engine::{Commits, Engine, Layout, Maintenance, Reads, Route};
@@ -139,14 +139,19 @@ impl Commits for CalvinEngine {
         !self.0.partitions.has(tablet)
     }
 
-    async fn write(&self, node: &Node, request: WriteRequest) -> Result<Timestamp, TxnError> {
+    async fn write(
+        &self,
+        node: &Node,
+        request: WriteRequest,
+        _: Option<Age>,
+    ) -> Result<Timestamp, TxnError> {
         let WriteRequest { schema, reads, mutations, .. } = request;
         let change = Change { reads, schema, fences: Vec::new(), mutations, call: None };
         Ok(node.sequence_change(&change).await?.at)
     }
 
     async fn try_write(&self, node: &Node, request: WriteRequest) -> Result<Timestamp, TxnError> {
-        self.write(node, request).await
+        self.write(node, request, None).await
     }
 
     async fn check_reads(&self, txn: &Transaction) -> Result<(), TxnError> {

@@ -167,7 +167,7 @@ impl Node {
         to: NodeId,
     ) -> Result<(), TxnError> {
         let there = |least| calvin.partitions.next_on(to, least);
-        let id = self.take_tablet_id(there, |_| Ok(None)).await?;
+        let id = self.take_tablet_id(None, there, |_| Ok(None)).await?;
         let (old, version) = self.row_of(tablet).await?;
         let (generation, voters) = (old.generation.next(), calvin.sorted_holders(id));
         let new = TabletDescriptor { id, generation, voters, preferred_leader: to, ..old };

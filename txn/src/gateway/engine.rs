@@ -14,8 +14,8 @@ use meridian_truetime::{Moment, Timestamp};
 
 use super::{Node, Transaction};
 use crate::api::{
-    CatalogVersion, CommitProtocol, Committed, LeasedRead, Member, OwnWrites, Procedures, ReadAt,
-    TabletLock, TabletRead, TabletStatus, TxnError, TxnLock, WriteRequest,
+    Age, CatalogVersion, CommitProtocol, Committed, LeasedRead, Member, OwnWrites, Procedures,
+    ReadAt, TabletLock, TabletRead, TabletStatus, TxnError, TxnLock, WriteRequest,
 };
 use crate::tablets::balance::{Group, Move};
 use crate::tablets::membership::{EngineSettings, Membership};
@@ -114,8 +114,14 @@ pub(crate) trait Commits {
     /// Whether the time spent reading this tablet counts as [`Phases::remote`](crate::Phases).
     fn is_remote(&self, tablet: TabletId) -> bool;
 
-    /// Commits one write as a transaction of its own.
-    async fn write(&self, node: &Node, request: WriteRequest) -> Result<Timestamp, TxnError>;
+    /// Commits one write as a transaction of its own. It has the priority of the transaction
+    /// that waits for it, if there is one.
+    async fn write(
+        &self,
+        node: &Node,
+        request: WriteRequest,
+        waiter: Option<Age>,
+    ) -> Result<Timestamp, TxnError>;
 
     /// The same, but fails with [`TxnError::Locked`] instead of waiting for a lock.
     async fn try_write(&self, node: &Node, request: WriteRequest) -> Result<Timestamp, TxnError>;

@@ -50,7 +50,9 @@ impl Node {
         at: Timestamp,
         range: &KeyRange,
     ) -> Result<TabletRead, TxnError> {
-        if at.since(self.clock().now().latest) > SOON + self.uncertainty().margin() {
+        // After a wrong clock, the executed epochs can be ahead of the present.
+        let executed = self.engine().snapshot().unwrap_or(Timestamp::MIN);
+        if at.since(self.clock().now().latest.max(executed)) > SOON + self.uncertainty().margin() {
             return Err(TxnError::in_the_future());
         }
         self.engine().open_stale(self, tablet, at, range).await

@@ -7,7 +7,7 @@ use meridian_truetime::Timestamp;
 
 use super::Node;
 use super::routing::{PATIENCE, PAUSE};
-use crate::api::{Mutation, ReadAt, ReadSet, ScanRequest, TxnError, decode, encode};
+use crate::api::{Age, Mutation, ReadAt, ReadSet, ScanRequest, TxnError, decode, encode};
 use crate::tablets::map::{
     DirectoryRow, SYSTEM_TABLET, abandoned_table, directory_key, directory_range, membership_key,
     new_table, table_of, table_range, tablet_counter_key,
@@ -127,7 +127,16 @@ impl Node {
     /// # Errors
     /// When the system tablet can't be written.
     pub async fn new_tablet_id(&self) -> Result<TabletId, TxnError> {
-        self.take_tablet_id(|id| id, |_| Ok(None)).await
+        self.new_tablet_id_for(None).await
+    }
+
+    /// As [`Self::new_tablet_id`], for a transaction of this age. Without its age, a transaction
+    /// that holds locks can deadlock with one that locks a span of the system tablet.
+    ///
+    /// # Errors
+    /// When the system tablet can't be written.
+    pub async fn new_tablet_id_for(&self, waiter: Option<Age>) -> Result<TabletId, TxnError> {
+        self.take_tablet_id(waiter, |id| id, |_| Ok(None)).await
     }
 
     /// Makes the first tablet of a new root table, whose id is [`new_table`] of the tablet's; it serves
@@ -144,12 +153,26 @@ impl Node {
         root_key: Vec<(KeyType, Order)>,
         change: PlacementChange,
     ) -> Result<TabletDescriptor, TxnError> {
+        self.plan_tablet_for(None, root_key, change).await
+    }
+
+    /// As [`Self::plan_tablet`], for a transaction of this age (see [`Self::new_tablet_id_for`]).
+    ///
+    /// # Errors
+    /// [`TxnError::Refused`] when the nodes can't satisfy the placement.
+    pub async fn plan_tablet_for(
+        &self,
+        waiter: Option<Age>,
+        root_key: Vec<(KeyType, Order)>,
+        change: PlacementChange,
+    ) -> Result<TabletDescriptor, TxnError> {
         let planned = |id| {
             let range = table_range(new_table(id));
             self.new_tablet(id, range, root_key.clone(), change.clone())
         };
         let plans = self.engine().plans_tablets();
         let id = self.take_tablet_id(
+            waiter,
             |id| id,
             |id| {
                 if !plans {
@@ -170,6 +193,7 @@ impl Node {
     /// Takes a tablet id, together with another change: the one that `choose` makes of the least that is free.
     pub(crate) async fn take_tablet_id(
         &self,
+        waiter: Option<Age>,
         choose: impl Fn(TabletId) -> TabletId + Send + Sync,
         with: impl Fn(TabletId) -> Result<Option<Mutation>, TxnError> + Send + Sync,
     ) -> Result<TabletId, TxnError> {
@@ -189,7 +213,7 @@ impl Node {
             let reads = ReadSet { at, keys: vec![seen], ranges: Vec::new() };
             let mut changes = vec![Mutation::Put { key: key.clone(), value: encode(&(next + 1))? }];
             changes.extend(with(TabletId::new(next))?);
-            match self.write_system(reads, changes).await {
+            match self.write_system_for(waiter, reads, changes).await {
                 Ok(_) => return Ok(TabletId::new(next)),
                 // An id that was perhaps taken is lost.
                 Err(error @ (TxnError::Conflict | TxnError::Unknown { .. })) => {

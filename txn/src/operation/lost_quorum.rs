@@ -172,7 +172,9 @@ impl Node {
             return refuse(*node, "is running", "To remove a running node, decommission it.");
         }
         if let Some(node) = self.survivors(lost).find(|node| !running.contains(node)) {
-            return refuse(node, "does not answer", "Start it, or name it among the lost nodes.");
+            let hint =
+                "Start it. If it is gone or waits to be rebuilt, name it among the lost nodes.";
+            return refuse(node, "does not answer", hint);
         }
         let survives = |partition| {
             membership.members().any(|it| it.partition == partition && running.contains(&it.id))

@@ -14,8 +14,8 @@ use super::reconfiguration::reconfigure;
 use super::requests::Request;
 use super::{Spanner, reconcile};
 use crate::api::{
-    CommitProtocol, Committed, LeasedRead, OwnWrites, ReadAt, TabletLock, TabletRead, TabletStatus,
-    TxnError, TxnLock, WholeTxn, WriteRequest,
+    Age, CommitProtocol, Committed, LeasedRead, OwnWrites, ReadAt, TabletLock, TabletRead,
+    TabletStatus, TxnError, TxnLock, WholeTxn, WriteRequest,
 };
 use crate::failpoints;
 use crate::gateway::engine::{Commits, Engine, Maintenance, Reads, Route};
@@ -139,9 +139,18 @@ impl Commits for Spanner {
         false
     }
 
-    async fn write(&self, node: &Node, mut request: WriteRequest) -> Result<Timestamp, TxnError> {
+    async fn write(
+        &self,
+        node: &Node,
+        mut request: WriteRequest,
+        waiter: Option<Age>,
+    ) -> Result<Timestamp, TxnError> {
         let tablet = request.tablet;
-        let (stamp, held, wait) = (node.new_stamp(), None, ANSWER);
+        let (mut stamp, held, wait) = (node.new_stamp(), None, ANSWER);
+        if let Some(waiter) = waiter {
+            // Wound-wait is free of deadlocks only if no transaction waits for a younger one.
+            stamp.age.began = waiter.began.minus(Duration::from_nanos(1));
+        }
         request.txn = Some(WholeTxn { stamp, held, protocol: CommitProtocol::default(), wait });
         let deadline = node.retry_deadline(PATIENCE);
         loop {
@@ -225,7 +234,7 @@ impl Maintenance for Spanner {
             found.push(TabletStatus {
                 descriptor,
                 node: node.id(),
-                leader,
+                leader: leader.filter(|it| *it != node.id() || !tablet.replica().is_isolated()),
                 term,
                 last_index,
                 applied_index,

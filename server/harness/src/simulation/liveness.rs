@@ -38,6 +38,9 @@ pub(super) async fn check(sim: &Simulation, except: Option<u64>, since: &str) {
             }
         };
         if sim.env.timeout(RESUME, Box::pin(attempts)).await.is_err() {
+            for lock in running_nodes(&sim.cluster).iter().flat_map(|node| node.locks()) {
+                sim.events.log(&sim.env, || format!("{lock:?}"));
+            }
             sim.violation(format!("{tablet} takes no write within {RESUME:?} {since}: {last}"));
         }
     });

@@ -2,7 +2,9 @@
 
 use meridian_truetime::Timestamp;
 
-use crate::api::{CommitPath, CommitReport, Committed, Mutation, ReadSet, TxnError, WriteRequest};
+use crate::api::{
+    Age, CommitPath, CommitReport, Committed, Mutation, ReadSet, TxnError, WriteRequest,
+};
 use crate::gateway::{Node, Transaction};
 use crate::tablets::map::SYSTEM_TABLET;
 
@@ -17,7 +19,7 @@ impl Node {
     /// # Errors
     /// [`TxnError::Unknown`] when the write may have been carried out; otherwise it was not.
     pub async fn write(&self, request: WriteRequest) -> Result<Timestamp, TxnError> {
-        self.engine().write(self, request).await
+        self.engine().write(self, request, None).await
     }
 
     /// Changes rows of the system tablet, if what was read still holds.
@@ -26,7 +28,18 @@ impl Node {
         reads: ReadSet,
         mutations: Vec<Mutation>,
     ) -> Result<Timestamp, TxnError> {
-        self.write(of_the_system(reads, mutations)).await.map_err(|error| match error {
+        self.write_system_for(None, reads, mutations).await
+    }
+
+    /// The same, with the priority of a transaction that holds locks while it waits for the write.
+    pub(crate) async fn write_system_for(
+        &self,
+        waiter: Option<Age>,
+        reads: ReadSet,
+        mutations: Vec<Mutation>,
+    ) -> Result<Timestamp, TxnError> {
+        let written = self.engine().write(self, of_the_system(reads, mutations), waiter).await;
+        written.map_err(|error| match error {
             // No caller has set a lock timeout, and the write can be repeated.
             TxnError::Locked => TxnError::Unavailable {
                 tablet: SYSTEM_TABLET,
@@ -36,7 +49,7 @@ impl Node {
         })
     }
 
-    /// The same, unless a transaction has locked any of it.
+    /// As [`Self::write_system`], unless a transaction has locked any of it.
     pub(crate) async fn write_if_free(
         &self,
         reads: ReadSet,
