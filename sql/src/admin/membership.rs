@@ -65,6 +65,7 @@ async fn recover_quorum(
     let catalog = context.catalog_cache().for_diagnosis().await;
     let mut lines: Vec<String> =
         groups.iter().map(|group| describe(group, &catalog.snapshot)).collect();
+    lines.dedup();
     lines.push(match groups.is_empty() {
         true => "Every Raft group keeps its majority, so no write is lost.".to_owned(),
         false => "A transaction may be lost in one tablet and kept in another, so indexes and constraints may be violated.".to_owned(),

@@ -53,7 +53,7 @@ use crate::plan::{Relations, Resources, Scope, privileges, views};
 use crate::system::meridian;
 use crate::system::pg_catalog::{Backend, PgCatalog, SessionInfo, SessionNumbers};
 use crate::tablets::catalog_cache::{CatalogCache, Loaded};
-use crate::tablets::sequences::Numbers;
+use crate::tablets::sequences::{Caller, Numbers};
 use crate::tablets::{Tablets, Transaction};
 
 /// The settings that say what a statement means.
@@ -432,7 +432,12 @@ impl StatementContext {
             Box::pin(self.precheck_catalog()).await?;
         }
         let tablets = self.resources.tablets.as_ref();
-        self.numbers.answer(tablets, (self.settings.protocol(), self.lock_wait())).await
+        self.numbers.answer(tablets, self.sequence_caller()).await
+    }
+
+    pub(crate) fn sequence_caller(&self) -> Caller {
+        let age = self.block_txn().map(|txn| txn.age());
+        Caller { protocol: self.settings.protocol(), wait: self.lock_wait(), age }
     }
 
     /// What others need to know of the session to run a procedure as it would.

@@ -93,7 +93,7 @@ impl StatementContext {
     async fn lone_reads(&self, survey: Survey) -> Result<Reads, TxnError> {
         let tablets = &self.resources.tablets;
         let now = tablets.now().earliest;
-        Ok(match self.settings.read_staleness() {
+        Ok(match self.checked_staleness()? {
             ReadStaleness::Strong => Reads::At(survey.read_at(self).await?),
             ReadStaleness::Exact(by) => Reads::Stale(now.minus(by)),
             ReadStaleness::Max(by) => {

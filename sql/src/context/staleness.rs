@@ -20,9 +20,10 @@ use datafusion::arrow::array::types::IntervalMonthDayNano;
 use datafusion::common::ScalarValue;
 use meridian_sql_types::{PgType, SessionFormat, SqlError, SqlState, text};
 use meridian_truetime::Timestamp;
-use meridian_txn::SOON;
+use meridian_txn::{SOON, SYSTEM_TABLET, TxnError};
 
 use super::StatementContext;
+use crate::error_mapping::txn_error;
 use crate::exec::scan::Reads;
 
 /// What `meridian.read_staleness` says.
@@ -56,6 +57,23 @@ fn duration(value: &str) -> Option<Duration> {
 }
 
 impl StatementContext {
+    /// A read of the past needs no other node, so it would silently use a clock that they contradict.
+    fn check_not_isolated(&self) -> Result<(), TxnError> {
+        let Some(state) = self.tablets().isolation() else { return Ok(()) };
+        Err(TxnError::Unavailable {
+            tablet: SYSTEM_TABLET,
+            reason: format!("this node is {state}"),
+        })
+    }
+
+    /// The session's staleness, if this node can honor it.
+    pub(super) fn checked_staleness(&self) -> Result<ReadStaleness, TxnError> {
+        match self.settings.read_staleness() {
+            ReadStaleness::Strong => Ok(ReadStaleness::Strong),
+            stale => self.check_not_isolated().map(|()| stale),
+        }
+    }
+
     /// The earliest time that a statement reads as of, where that is known not to be now.
     pub(super) fn reads_as_of(&self) -> Option<Timestamp> {
         match (self.block_txn(), self.block_reads()) {
@@ -105,6 +123,7 @@ impl StatementContext {
             SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
                 .hint("Give a timestamp, or an interval back from now such as '-10s'.")
         };
+        self.check_not_isolated().map_err(|error| txn_error(&error))?;
         let now = self.resources.tablets.now();
         if let Some(back) = value.trim().strip_prefix('-') {
             return Ok(now.earliest.minus(duration(back).ok_or_else(invalid)?));

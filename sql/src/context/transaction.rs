@@ -281,7 +281,7 @@ impl StatementContext {
     async fn begin_snapshot(&self) -> Result<Work, SqlError> {
         let strong = self.strong().await.map_err(|error| txn_error(&error))?;
         let (now, readers) = (self.tablets().now().earliest, self.tablets().readers());
-        Ok(match self.settings.read_staleness() {
+        Ok(match self.checked_staleness().map_err(|error| txn_error(&error))? {
             ReadStaleness::Strong => {
                 let catalog = self.base_catalog();
                 let at = strong.max(self.high_water.get()).max(catalog.committed());

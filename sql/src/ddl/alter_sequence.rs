@@ -100,12 +100,11 @@ async fn change(
     match position {
         Some(value) if clauses.restarts => restart(context, old, value).await,
         Some(_) => {
-            let how = (context.settings().protocol(), context.lock_wait());
             let sequence = (old, context.catalog().sequence_generation(old.id));
             context
                 .resources()
                 .sequences
-                .release_block(&**context.tablets(), how, sequence)
+                .release_block(&**context.tablets(), context.sequence_caller(), sequence)
                 .await?;
             void_blocks(context, old)
         }

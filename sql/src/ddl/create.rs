@@ -229,7 +229,8 @@ pub(super) async fn create_root(
     table: &mut TableInfo,
     placement: &PlacementChange,
 ) -> Result<(), SqlError> {
-    let planned = context.tablets().plan_tablet(codec::root_key(table), placement.clone());
+    let planned =
+        context.tablets().plan_tablet_for(txn.age(), codec::root_key(table), placement.clone());
     let tablet = planned.await.map_err(|error| txn_error(&error))?;
     if context.has_leaders() {
         let key = vec![directory_key(tablet.id)];

@@ -90,7 +90,8 @@ impl Session {
             return Ok(self.holdings.insert(holdings));
         }
         let (tablets, database) = (self.context.tablets(), self.context.database_id());
-        let lease = Lease::take(tablets, self.context.resources().protocol).await?;
+        let waiter = self.context.block_txn().map(|txn| txn.age());
+        let lease = Lease::take(tablets, self.context.resources().protocol, waiter).await?;
         let (locks, (transaction_ended, has_temporary_schema)) =
             (Mutex::new(AdvisoryLocks::new(database)), Default::default());
         let shared = Arc::new(Shared { lease, locks, transaction_ended, has_temporary_schema });

@@ -131,7 +131,7 @@ impl AdvisoryLocks {
         exclusive: Option<bool>,
     ) -> Result<bool, SqlError> {
         lease
-            .transact(|txn| async move {
+            .transact(None, |txn| async move {
                 let key = lock_key(self.database, lock)?;
                 let mut all = get(&*txn, key.clone())
                     .await?

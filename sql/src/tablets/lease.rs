@@ -11,7 +11,7 @@ use std::time::Duration;
 use meridian_sql_catalog::store::lease::{leased_until, session_key, session_row};
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_truetime::Timestamp;
-use meridian_txn::{CommitProtocol, Mode, Row, Wait, new_table};
+use meridian_txn::{Age, CommitProtocol, Mode, Row, Wait, new_table};
 
 use super::backoff::Backoff;
 use super::{Tablets, Transaction};
@@ -33,25 +33,28 @@ pub(crate) struct Lease {
 }
 
 impl Lease {
+    /// `waiter` is the age of the session's open transaction, whose lock priority the writes get.
     pub(crate) async fn take(
         tablets: &Arc<dyn Tablets>,
         protocol: CommitProtocol,
+        waiter: Option<Age>,
     ) -> Result<Self, SqlError> {
-        let id = new_table(tablets.new_tablet_id().await.map_err(|error| txn_error(&error))?);
+        let id =
+            new_table(tablets.new_tablet_id_for(waiter).await.map_err(|error| txn_error(&error))?);
         let lease =
             Self { id, tablets: Arc::clone(tablets), protocol, until: Mutex::new(Timestamp::MIN) };
-        lease.extend(true).await?;
+        lease.extend(true, waiter).await?;
         Ok(lease)
     }
 
     /// Extends the lease, unless another session has ended it.
     pub(crate) async fn renew(&self) -> Result<(), SqlError> {
-        self.extend(false).await
+        self.extend(false, None).await
     }
 
-    async fn extend(&self, is_new: bool) -> Result<(), SqlError> {
+    async fn extend(&self, is_new: bool, waiter: Option<Age>) -> Result<(), SqlError> {
         let until = self.tablets.now().latest.plus(TERM + self.tablets.clock_margin() * 4);
-        let extended = self.transact(|txn| async move {
+        let extended = self.transact(waiter, |txn| async move {
             let (key, row) = session_row(self.id, until)?;
             let exists = is_new || get(&*txn, key.clone()).await?.is_some();
             if exists {
@@ -70,12 +73,13 @@ impl Lease {
     }
 
     pub(crate) async fn release(&self) -> Result<(), SqlError> {
-        self.transact(|txn| async move { session_key(self.id).map(|key| txn.delete(key)) }).await
+        self.transact(None, |txn| async move { session_key(self.id).map(|key| txn.delete(key)) })
+            .await
     }
 
     /// Whether another session's lease is over.
     pub(crate) async fn has_ended(&self, session: u64) -> Result<bool, SqlError> {
-        self.transact(|txn| async move { self.ends_if_expired(&*txn, session).await }).await
+        self.transact(None, |txn| async move { self.ends_if_expired(&*txn, session).await }).await
     }
 
     /// The same as part of a transaction, which ends an expired lease.
@@ -95,12 +99,13 @@ impl Lease {
     /// Runs an idempotent transaction until it commits.
     pub(super) async fn transact<T, F>(
         &self,
+        mut age: Option<Age>,
         body: impl Fn(Arc<dyn Transaction>) -> F,
     ) -> Result<T, SqlError>
     where
         F: Future<Output = Result<T, SqlError>>,
     {
-        let (mut again, mut age) = (Backoff::new(&*self.tablets), None);
+        let mut again = Backoff::new(&*self.tablets);
         loop {
             let txn = self.tablets.begin(age, self.protocol, Timestamp::MIN);
             age = Some(txn.age());

@@ -245,6 +245,11 @@ pub trait Tablets: Debug + Send + Sync {
         Duration::ZERO
     }
 
+    /// Why this node works with none of its peers, if it knows a reason.
+    fn isolation(&self) -> Option<String> {
+        None
+    }
+
     /// What extends deadlines between nodes, if there is a network.
     fn uncertainty(&self) -> Option<&Uncertainty> {
         None
@@ -361,6 +366,21 @@ pub trait Tablets: Debug + Send + Sync {
         root_key: Vec<(KeyType, Order)>,
         change: PlacementChange,
     ) -> Result<TabletDescriptor, TxnError>;
+
+    /// As [`Self::new_tablet_id`], with the lock priority of the transaction that waits for it.
+    async fn new_tablet_id_for(&self, _waiter: Option<Age>) -> Result<TabletId, TxnError> {
+        self.new_tablet_id().await
+    }
+
+    /// As [`Self::plan_tablet`], with the lock priority of the transaction that waits for it.
+    async fn plan_tablet_for(
+        &self,
+        _waiter: Age,
+        root_key: Vec<(KeyType, Order)>,
+        change: PlacementChange,
+    ) -> Result<TabletDescriptor, TxnError> {
+        self.plan_tablet(root_key, change).await
+    }
 
     /// Splits the tablet that holds `key` in front of it; the tablet that begins there.
     async fn split(&self, key: Vec<u8>) -> Result<TabletId, TxnError>;

@@ -23,7 +23,7 @@ use meridian_sql_catalog::{
 };
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_truetime::Timestamp;
-use meridian_txn::{CommitProtocol, Mode, TxnError, Wait};
+use meridian_txn::{Age, CommitProtocol, Mode, TxnError, Wait};
 
 use super::Tablets;
 use super::backoff::Backoff;
@@ -83,11 +83,11 @@ impl Sequences {
     pub(crate) async fn release_block(
         &self,
         tablets: &dyn Tablets,
-        how: (CommitProtocol, Wait),
+        caller: Caller,
         (sequence, generation): (&SequenceInfo, u64),
     ) -> Result<(), SqlError> {
         let mut block = self.lock().remove(&sequence.id).filter(|it| it.generation == generation);
-        change(tablets, how, sequence.id, |stored| {
+        change(tablets, caller, sequence.id, |stored| {
             let stored = stored.unwrap_or(Position { last: sequence.start, taken: false });
             // Only the first attempt returns values: after an unknown outcome, they may be in use again.
             let used = block.take().and_then(|block| block.last_used(sequence, stored));
@@ -116,14 +116,14 @@ impl Sequences {
     async fn fetch(
         &self,
         tablets: &dyn Tablets,
-        how: (CommitProtocol, Wait),
+        caller: Caller,
         (sequence, generation): (&SequenceInfo, u64),
         count: u64,
     ) -> Result<(), SqlError> {
         let size = self.lock().get(&sequence.id).map_or(BLOCK.0, |block| block.size);
         let wanted = count.max(size).max(sequence.cache.unsigned_abs());
         let mut block = None;
-        change(tablets, how, sequence.id, |position| {
+        change(tablets, caller, sequence.id, |position| {
             let (next, left) = next_block(sequence, position, wanted)?;
             let steps = i64::try_from(left - 1).unwrap_or(i64::MAX);
             // The last one fits, however it is come by.
@@ -179,14 +179,23 @@ fn next_block(
     Ok((next, wanted.min(left)))
 }
 
+/// The session for which a sequence is changed, in a separate transaction.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Caller {
+    pub(crate) protocol: CommitProtocol,
+    pub(crate) wait: Wait,
+    /// The age of its open transaction, which could deadlock if it waited for a younger one.
+    pub(crate) age: Option<Age>,
+}
+
 /// Changes how far a sequence has come.
 async fn change(
     tablets: &dyn Tablets,
-    (protocol, wait): (CommitProtocol, Wait),
+    Caller { protocol, wait, mut age }: Caller,
     sequence: u64,
     mut to: impl FnMut(Option<Position>) -> Result<Position, SqlError> + Send,
 ) -> Result<(), SqlError> {
-    let (mut again, mut age) = (Backoff::new(tablets), None);
+    let mut again = Backoff::new(tablets);
     loop {
         let txn = tablets.begin(age, protocol, Timestamp::MIN);
         age = Some(txn.age());
@@ -388,7 +397,7 @@ impl Numbers {
     pub(crate) async fn answer(
         &self,
         tablets: &dyn Tablets,
-        how: (CommitProtocol, Wait),
+        caller: Caller,
     ) -> Result<bool, SqlError> {
         let asked = {
             let mut state = self.state();
@@ -398,10 +407,10 @@ impl Numbers {
         match asked {
             None => return Ok(false),
             Some(Ask::Numbers { sequence, generation, count }) => {
-                self.shared.fetch(tablets, how, (&sequence, generation), count).await?;
+                self.shared.fetch(tablets, caller, (&sequence, generation), count).await?;
             }
             Some(Ask::Set(sequence, position)) => {
-                change(tablets, how, sequence.id, |_| Ok(position)).await?;
+                change(tablets, caller, sequence.id, |_| Ok(position)).await?;
                 self.shared.lock().remove(&sequence.id);
                 let mut state = self.state();
                 state.got.entry(sequence.id).or_default().0.push(Got::Set(position));

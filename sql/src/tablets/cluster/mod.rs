@@ -422,6 +422,10 @@ impl Tablets for ClusterTablets {
         self.node.uncertainty().margin()
     }
 
+    fn isolation(&self) -> Option<String> {
+        self.node.isolation()
+    }
+
     async fn present(&self, protocol: CommitProtocol) -> Result<Timestamp, TxnError> {
         self.node.present(protocol).await
     }
@@ -525,6 +529,19 @@ impl Tablets for ClusterTablets {
         change: PlacementChange,
     ) -> Result<TabletDescriptor, TxnError> {
         self.node.plan_tablet(root_key, change).await
+    }
+
+    async fn new_tablet_id_for(&self, waiter: Option<Age>) -> Result<TabletId, TxnError> {
+        self.node.new_tablet_id_for(waiter).await
+    }
+
+    async fn plan_tablet_for(
+        &self,
+        waiter: Age,
+        root_key: Vec<(KeyType, Order)>,
+        change: PlacementChange,
+    ) -> Result<TabletDescriptor, TxnError> {
+        self.node.plan_tablet_for(Some(waiter), root_key, change).await
     }
 
     async fn split(&self, key: Vec<u8>) -> Result<TabletId, TxnError> {

@@ -34,6 +34,19 @@ fn a_clock_jump_never_becomes_a_timestamp() {
 }
 
 #[test]
+fn a_node_with_a_contradicted_clock_refuses_reads_of_the_past() {
+    scenario(CommitWait, 3, Safeguards::FoldersAndClocks, async |cluster| {
+        for node in [2, 3] {
+            cluster.stop_node(node).await.expect("it exists");
+        }
+        set_clock(cluster, 2, -1);
+        cluster.start_node(2).await.expect("it starts");
+        let refused = send(cluster, 2, "BEGIN READ ONLY AS OF SYSTEM TIME '-1s'").await;
+        assert_eq!(refused.expect_err("it is isolated").sqlstate, "57P03");
+    });
+}
+
+#[test]
 fn writes_continue_after_a_jump_that_nothing_has_checked() {
     for (protocol, sql) in
         [(Calvin, WRITE), (CommitWait, "BEGIN; SELECT v FROM t WHERE k = 1; COMMIT")]
@@ -51,6 +64,8 @@ fn writes_continue_after_a_jump_that_nothing_has_checked() {
             run(cluster, 2, WRITE).await;
             run(cluster, 2, "CREATE INDEX ON t (v)").await;
             assert_eq!(run(cluster, 3, "SELECT v FROM t").await, "8");
+            let check = "SELECT count(*) FROM meridian.check('t') WHERE status <> 'ok'";
+            assert_eq!(run(cluster, 1, check).await, "0");
         });
     }
 }

@@ -145,3 +145,22 @@ fn concurrent_schema_changes_are_serializable() {
 fn unrelated_work_continues_beside_schema_changes_and_outages() {
     run_file("progress");
 }
+
+/// The large change waits for a lock on a span of the system tablet. The span includes rows that the
+/// older transaction changes through separate transactions.
+#[test]
+fn a_large_schema_change_does_not_deadlock_with_an_older_one() {
+    let case = format!(
+        "1: CREATE SEQUENCE q
+1: BEGIN; CREATE SCHEMA s
+2& CREATE TABLE large (v text DEFAULT '{}')
+1: CREATE TABLE s.t (n int) <= 2000
+1: CREATE SCHEMA other <= 2000
+1: SELECT nextval('q') => 1 <= 2000
+1: CREATE TEMP TABLE own (n int) <= 2000
+1: COMMIT",
+        "x".repeat(300_000)
+    );
+    let run = |world| run_case(world, &case, CommitProtocol::CommitWait);
+    assert_eq!(World::run_virtual(1, CostModel::default(), run), [""; 0]);
+}
