@@ -8,6 +8,7 @@ use meridian_sql_types::datetime::timestamp_to_timestamptz;
 use meridian_sql_types::to_char::{datetime, number};
 use meridian_sql_types::{PgType, SqlError, SqlState, Value, interval};
 
+use super::strings::{MAX_LENGTH, too_long};
 use crate::arguments::Call;
 use crate::function::{Functions, Outcome, of};
 
@@ -151,7 +152,12 @@ fn specifier(taken: &mut Taken<'_, '_>, rest: &mut &str) -> Result<String, SqlEr
         }
         (_, shown) => shown.map_or("NULL".to_owned(), |shown| quoted(&shown)),
     };
-    Ok(if left { format!("{shown:<width$}") } else { format!("{shown:>width$}") })
+    if width > MAX_LENGTH {
+        return Err(too_long());
+    }
+    // `format!` panics on widths above 65,535.
+    let padding = " ".repeat(width.saturating_sub(shown.chars().count()));
+    Ok(if left { shown + &padding } else { padding + &shown })
 }
 
 fn format_text(call: &Call<'_>) -> Outcome {

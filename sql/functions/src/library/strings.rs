@@ -9,9 +9,9 @@ use crate::arguments::Call;
 use crate::function::{Functions, Outcome, of};
 
 /// The longest text that a function makes.
-const MAX_LENGTH: usize = 1 << 28;
+pub(super) const MAX_LENGTH: usize = 1 << 28;
 
-fn too_long() -> SqlError {
+pub(super) fn too_long() -> SqlError {
     SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "requested length too large")
 }
 
