@@ -536,6 +536,11 @@ impl Dialect for Grammar {
         INNER.is_reserved_for_identifier(keyword)
     }
 
+    /// ON CONFLICT may follow a select list.
+    fn is_column_alias(&self, keyword: &Keyword, parser: &mut Parser) -> bool {
+        *keyword != Keyword::ON && INNER.is_column_alias(keyword, parser)
+    }
+
     fn is_custom_operator_part(&self, ch: char) -> bool {
         INNER.is_custom_operator_part(ch)
     }

@@ -66,8 +66,20 @@ pub(super) fn prefix(parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
         (UnaryOperator::Not, Expr::Exists { subquery, negated: false }) => {
             Expr::Exists { subquery, negated: true }
         }
+        // Printed side by side, two signs would be a comment or another operator.
+        (op, operand) if op != UnaryOperator::Not && begins_with_sign(&operand) => {
+            Expr::UnaryOp { op, expr: Box::new(Expr::Nested(Box::new(operand))) }
+        }
         (op, operand) => Expr::UnaryOp { op, expr: Box::new(operand) },
     }))
+}
+
+fn begins_with_sign(mut expr: &Expr) -> bool {
+    while let Expr::BinaryOp { left: first, .. } | Expr::AtTimeZone { timestamp: first, .. } = expr
+    {
+        expr = first;
+    }
+    matches!(expr, Expr::UnaryOp { .. })
 }
 
 /// Parses `ISNULL` or `IS [NOT] DISTINCT FROM right`, if one follows the operand that `left` copies.
