@@ -352,9 +352,11 @@ fn alter(parser: &mut Parser<'_>) -> Result<Option<ObjectStatement>, ParserError
     Ok(Some(match kind {
         Table => return identity(parser, name),
         View | Schema => return Ok(None),
-        Sequence => {
-            ObjectStatement::AlterSequence { name, if_exists, clauses: sequence_clauses(parser)? }
-        }
+        Sequence => ObjectStatement::AlterSequence {
+            name,
+            if_exists,
+            clauses: sequence_clauses(parser, SequenceClauses::default())?,
+        },
         Type if words(parser, &["add", "value"]) => {
             let if_not_exists = words(parser, &["if", "not", "exists"]);
             let label = text(parser, "a label")?;
@@ -376,8 +378,11 @@ fn alter(parser: &mut Parser<'_>) -> Result<Option<ObjectStatement>, ParserError
     }))
 }
 
-fn sequence_clauses(parser: &mut Parser<'_>) -> Result<SequenceClauses, ParserError> {
-    let mut clauses = SequenceClauses::default();
+/// Adds the clauses that follow to earlier ones.
+fn sequence_clauses(
+    parser: &mut Parser<'_>,
+    mut clauses: SequenceClauses,
+) -> Result<SequenceClauses, ParserError> {
     loop {
         clauses.options.extend(sequence_options(parser)?);
         if words(parser, &["as"]) {
@@ -420,19 +425,20 @@ fn identity(
         expect(parser, "identity")?;
         let mut clauses = SequenceClauses::default();
         if parser.consume_token(&Token::LParen) {
-            clauses = sequence_clauses(parser)?;
+            clauses = sequence_clauses(parser, clauses)?;
             parser.expect_token(&Token::RParen)?;
         }
         IdentityChange::Add(always, clauses)
-    } else if words(parser, &["set", "generated"]) {
-        IdentityChange::Set(Some(always(parser)?), sequence_clauses(parser)?)
-    } else if ["increment", "start", "minvalue", "maxvalue", "cache", "cycle", "no"]
-        .iter()
-        .any(|option| words(parser, &["set", option]))
-        || words(parser, &["restart"])
-    {
-        parser.prev_token();
-        IdentityChange::Set(None, sequence_clauses(parser)?)
+    } else if sets_identity(parser) {
+        let (mut is_always, mut clauses) = (None, SequenceClauses::default());
+        while sets_identity(parser) {
+            let _ = words(parser, &["set"]);
+            if words(parser, &["generated"]) {
+                is_always = Some(always(parser)?);
+            }
+            clauses = sequence_clauses(parser, clauses)?;
+        }
+        IdentityChange::Set(is_always, clauses)
     } else if words(parser, &["drop", "expression"]) {
         return Ok(Some(unsupported(parser, "DROP EXPRESSION")));
     } else if words(parser, &["drop", "identity"]) {
@@ -440,7 +446,24 @@ fn identity(
     } else {
         return Ok(None);
     };
+    if parser.peek_token_ref().token == Token::Comma {
+        return Ok(Some(unsupported(
+            parser,
+            "ALTER TABLE that changes an identity beside other clauses",
+        )));
+    }
     Ok(Some(ObjectStatement::Identity { table, column, change }))
+}
+
+/// Whether RESTART follows, or SET with an option of an identity.
+fn sets_identity(parser: &Parser<'_>) -> bool {
+    let is = |at: usize, words: &[&str]| {
+        matches!(&parser.peek_nth_token_ref(at).token, Token::Word(word)
+            if word.quote_style.is_none() && words.iter().any(|it| word.value.eq_ignore_ascii_case(it)))
+    };
+    let options =
+        ["generated", "increment", "start", "minvalue", "maxvalue", "cache", "cycle", "no"];
+    is(0, &["restart"]) || is(0, &["set"]) && is(1, &options)
 }
 
 fn create_type(parser: &mut Parser<'_>) -> Result<ObjectStatement, ParserError> {
