@@ -156,7 +156,9 @@ fn date_bin(call: &Call<'_>) -> Outcome {
         let message = "timestamps cannot be binned into intervals containing months or years";
         return Err(SqlError::unsupported(message));
     }
-    let stride = interval::micros(stride) + i64::from(stride.days) * MICROS_PER_DAY;
+    let days = i64::from(stride.days).checked_mul(MICROS_PER_DAY);
+    let stride = days.and_then(|days| days.checked_add(interval::micros(stride)));
+    let stride = stride.ok_or_else(interval::out_of_range)?;
     if stride <= 0 {
         let message = "stride must be greater than zero";
         return Err(SqlError::new(SqlState::DATETIME_FIELD_OVERFLOW, message));
