@@ -1,5 +1,5 @@
-//! The final functions of ordered-set aggregates. The planner rewrites `mode() WITHIN GROUP (ORDER
-//! BY x)` to `mode_of(array_agg(x ORDER BY x))`.
+//! The final functions of aggregates that are computed from an array of all values. For example,
+//! the planner rewrites `mode() WITHIN GROUP (ORDER BY x)` to `mode_of(array_agg(x ORDER BY x))`.
 
 use meridian_sql_types::{SqlError, SqlState, Value};
 
@@ -72,11 +72,43 @@ fn continuous_each(call: &Call<'_>) -> Outcome {
     Ok(Value::List(each.collect::<Result<_, _>>()?))
 }
 
+/// One input of a `string_agg` whose delimiter varies: the delimiter's length in bytes, a colon,
+/// the delimiter and the value. A NULL delimiter counts as empty.
+#[expect(clippy::unnecessary_wraps, reason = "the signature of every function body")]
+fn delimited_string(call: &Call<'_>) -> Outcome {
+    if call.is_null(0) {
+        return Ok(Value::Null);
+    }
+    let (value, delimiter) = (call.text(0), call.text(1));
+    Ok(format!("{}:{delimiter}{value}", delimiter.len()).into())
+}
+
+/// Concatenates the results of [`delimited_string`], without the first delimiter.
+fn join_delimited_strings(call: &Call<'_>) -> Outcome {
+    let mut joined: Option<String> = None;
+    for item in call.texts(0) {
+        let parts = item.split_once(':').and_then(|(length, rest)| {
+            let (_, value) = rest.split_at_checked(length.parse().ok()?)?;
+            Some((rest, value))
+        });
+        let (with_delimiter, value) = parts.ok_or_else(|| {
+            SqlError::new(SqlState::INVALID_PARAMETER_VALUE, "malformed delimited string")
+        })?;
+        match &mut joined {
+            Some(joined) => joined.push_str(with_delimiter),
+            None => joined = Some(value.to_owned()),
+        }
+    }
+    Ok(joined.map_or(Value::Null, Value::from))
+}
+
 pub(super) fn functions() -> Vec<Functions> {
     vec![
         of("mode_of(array) element", mode),
         of("percentile_disc_of(array, float8) element", discrete),
         of("percentile_cont_of(float8[], float8) float8", continuous),
         of("percentile_cont_of(float8[], float8[]) float8[]", continuous_each),
+        of("delimited_string(text, text) text", delimited_string).lenient(),
+        of("join_delimited_strings(text[]) text", join_delimited_strings),
     ]
 }

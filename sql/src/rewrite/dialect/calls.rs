@@ -1,12 +1,15 @@
 //! Rewrites synonyms of functions and operators, and aggregates that are functions of an array of
 //! all values.
 
+use std::ops::ControlFlow;
+
 use datafusion::sql::sqlparser::ast::{
     AccessExpr, BinaryOperator, CastKind, DataType, DuplicateTreatment, Expr, Function,
     FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArgumentList, FunctionArguments,
     Ident, ObjectName, OrderByExpr, OrderByOptions, Select, SelectItem, Subscript, UnaryOperator,
     Value,
 };
+use meridian_sql_parser::walk::visit_expressions;
 use meridian_sql_parser::{build, fold};
 
 use super::table_functions::named_rows;
@@ -102,10 +105,49 @@ fn sort_distinct(function: &mut Function) {
     }
 }
 
+/// DataFusion's `string_agg` takes only a constant delimiter. With another one, the values are
+/// collected with their delimiters, and joined afterwards.
+fn with_varying_delimiter(function: &mut Function) -> Option<Expr> {
+    let is_named =
+        function.name.0.last()?.as_ident().is_some_and(|name| fold(name) == "string_agg");
+    let FunctionArguments::List(list) = &mut function.args else { return None };
+    let [
+        FunctionArg::Unnamed(FunctionArgExpr::Expr(_)),
+        FunctionArg::Unnamed(FunctionArgExpr::Expr(delimiter)),
+    ] = &list.args[..]
+    else {
+        return None;
+    };
+    let at_column = |expr: &Expr| match expr {
+        Expr::Identifier(_) | Expr::CompoundIdentifier(_) => ControlFlow::Break(()),
+        _ => ControlFlow::Continue(()),
+    };
+    if !is_named
+        || list.duplicate_treatment == Some(DuplicateTreatment::Distinct)
+        || visit_expressions(delimiter, at_column).is_continue()
+    {
+        return None;
+    }
+    let both = FunctionArgumentList {
+        duplicate_treatment: None,
+        args: std::mem::take(&mut list.args),
+        clauses: Vec::new(),
+    };
+    list.args = vec![FunctionArg::Unnamed(FunctionArgExpr::Expr(build::function(
+        "delimited_string",
+        both,
+    )))];
+    rename(function, "array_agg");
+    Some(build::call("join_delimited_strings", vec![Expr::Function(function.clone())]))
+}
+
 /// What a call becomes; nothing if it stays.
 pub(super) fn rewritten(function: &mut Function) -> Option<Expr> {
     count_rows(function);
     sort_distinct(function);
+    if let Some(joined) = with_varying_delimiter(function) {
+        return Some(joined);
+    }
     let name = name_of(function)?;
     let FunctionArguments::List(list) = &mut function.args else { return None };
     if name == "make_interval" {
