@@ -1,8 +1,8 @@
 //! Constructors and accessors for pieces of syntax.
 
 use datafusion::sql::sqlparser::ast::{
-    Array, BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList,
-    FunctionArguments, Ident, ObjectName, Value,
+    self, Array, BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr,
+    FunctionArgumentList, FunctionArguments, Ident, ObjectName, Value,
 };
 
 use crate::identifier::fold;
@@ -110,4 +110,112 @@ pub fn typed(expr: &mut Expr) {
     let left = Box::new(take(expr));
     let right = Box::new(Expr::value(Value::Null));
     *expr = Expr::BinaryOp { left, op: BinaryOperator::Custom(TYPED.to_owned()), right };
+}
+
+/// `SELECT projection FROM from WHERE selection`.
+#[must_use]
+pub fn select(
+    projection: Vec<ast::SelectItem>,
+    from: Vec<ast::TableWithJoins>,
+    selection: Option<Expr>,
+) -> ast::Query {
+    let select = ast::Select {
+        select_token: ast::helpers::attached_token::AttachedToken::empty(),
+        optimizer_hints: Vec::new(),
+        distinct: None,
+        select_modifiers: None,
+        top: None,
+        top_before_distinct: false,
+        projection,
+        exclude: None,
+        into: None,
+        from,
+        lateral_views: Vec::new(),
+        prewhere: None,
+        selection,
+        connect_by: Vec::new(),
+        group_by: ast::GroupByExpr::Expressions(Vec::new(), Vec::new()),
+        cluster_by: Vec::new(),
+        distribute_by: Vec::new(),
+        sort_by: Vec::new(),
+        having: None,
+        named_window: Vec::new(),
+        qualify: None,
+        window_before_qualify: false,
+        value_table_mode: None,
+        flavor: ast::SelectFlavor::Standard,
+    };
+    query(ast::SetExpr::Select(Box::new(select)))
+}
+
+/// A query that has only a body.
+#[must_use]
+pub fn query(body: ast::SetExpr) -> ast::Query {
+    ast::Query {
+        with: None,
+        body: Box::new(body),
+        order_by: None,
+        limit_clause: None,
+        fetch: None,
+        locks: Vec::new(),
+        for_clause: None,
+        settings: None,
+        format_clause: None,
+        pipe_operators: Vec::new(),
+    }
+}
+
+/// `*` in a select list.
+#[must_use]
+pub fn wildcard() -> ast::SelectItem {
+    ast::SelectItem::Wildcard(ast::WildcardAdditionalOptions::default())
+}
+
+/// `AS name (columns)` behind an item of FROM.
+#[must_use]
+pub fn alias(name: Ident, columns: impl IntoIterator<Item = Ident>) -> ast::TableAlias {
+    let column = |name| ast::TableAliasColumnDef { name, data_type: None };
+    let columns = columns.into_iter().map(column).collect();
+    ast::TableAlias { explicit: true, name, columns, at: None }
+}
+
+/// A table in FROM, or a function if it has arguments.
+#[must_use]
+pub fn table(
+    name: ObjectName,
+    arguments: Option<Vec<Expr>>,
+    alias: Option<ast::TableAlias>,
+) -> ast::TableFactor {
+    let args = arguments.map(|arguments| ast::TableFunctionArgs {
+        args: arguments
+            .into_iter()
+            .map(|it| FunctionArg::Unnamed(FunctionArgExpr::Expr(it)))
+            .collect(),
+        settings: None,
+    });
+    ast::TableFactor::Table {
+        name,
+        alias,
+        args,
+        with_hints: Vec::new(),
+        version: None,
+        with_ordinality: false,
+        partitions: Vec::new(),
+        json_path: None,
+        sample: None,
+        index_hints: Vec::new(),
+    }
+}
+
+/// A subquery in FROM.
+#[must_use]
+pub fn derived(query: ast::Query, alias: ast::TableAlias) -> ast::TableFactor {
+    let (subquery, alias) = (Box::new(query), Some(alias));
+    ast::TableFactor::Derived { lateral: false, subquery, alias, sample: None }
+}
+
+/// A FROM clause with one item.
+#[must_use]
+pub fn from(relation: ast::TableFactor) -> Vec<ast::TableWithJoins> {
+    vec![ast::TableWithJoins { relation, joins: Vec::new() }]
 }

@@ -33,7 +33,7 @@ use datafusion::sql::sqlparser::ast::{self};
 use futures::future::{BoxFuture, FutureExt};
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_sql_parser::walk::{WalkMut, visit_expressions, visit_relations};
-use meridian_sql_parser::{fold, parse_query};
+use meridian_sql_parser::{build, fold};
 use meridian_truetime_macros::async_impl;
 
 use super::recursive;
@@ -106,14 +106,14 @@ impl ast::VisitorMut for Marker<'_> {
                 _ => continue,
             };
             self.marked += 1;
-            let (name, number) = (&table.alias.name, self.marked);
-            let sql = format!("WITH x AS (SELECT 1) SELECT * FROM {name} AS \"{kind}{number}\"");
-            let Ok(mut marked) = parse_query(&sql) else { continue };
-            if let Some(inner) = &mut marked.with {
-                inner.recursive = with.recursive;
-                inner.cte_tables = vec![table.clone()];
-            }
-            *table.query = marked;
+            let marker = ast::Ident::with_quote('"', format!("{kind}{}", self.marked));
+            let name = vec![table.alias.name.clone()].into();
+            let read = build::table(name, None, Some(build::alias(marker, [])));
+            let (with_token, cte_tables) = (with.with_token.clone(), vec![table.clone()]);
+            *table.query = ast::Query {
+                with: Some(ast::With { with_token, recursive: with.recursive, cte_tables }),
+                ..build::select(vec![build::wildcard()], build::from(read), None)
+            };
         }
         ControlFlow::Continue(())
     }

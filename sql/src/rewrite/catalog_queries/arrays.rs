@@ -2,11 +2,11 @@
 
 use datafusion::sql::sqlparser::ast::{
     DuplicateTreatment, Expr, FunctionArg, FunctionArgExpr, FunctionArgumentClause,
-    FunctionArgumentList, FunctionArguments, LambdaFunction, LambdaFunctionParameter, LambdaSyntax,
-    OneOrManyWithParens, OrderByExpr, OrderByKind, Query, Select, SelectItem, SetExpr, TableFactor,
-    TableWithJoins, Value,
+    FunctionArgumentList, FunctionArguments, Ident, LambdaFunction, LambdaFunctionParameter,
+    LambdaSyntax, OneOrManyWithParens, OrderByExpr, OrderByKind, Query, Select, SelectItem,
+    TableFactor, TableWithJoins, Value,
 };
-use meridian_sql_parser::{build, parse_query};
+use meridian_sql_parser::build;
 
 use super::catalog_name;
 use super::subqueries::{aggregates, decorrelate, is_grouped, only_select, with_body};
@@ -58,14 +58,11 @@ pub(super) fn array_of(query: &Query) -> Option<Expr> {
 }
 
 /// `ARRAY(query)` for any other query: `array_agg` over it, which keeps its order.
-pub(super) fn array_of_any(query: &Query) -> Option<Expr> {
-    let mut outer = parse_query("SELECT array_agg(item) FROM (SELECT 1) AS items (item)").ok()?;
-    let SetExpr::Select(select) = outer.body.as_mut() else { return None };
-    let TableFactor::Derived { subquery, .. } = &mut select.from.first_mut()?.relation else {
-        return None;
-    };
-    **subquery = query.clone();
-    Some(or_empty(Expr::Subquery(Box::new(outer))))
+pub(super) fn array_of_any(query: &Query) -> Expr {
+    let item = Ident::new("item");
+    let items = build::derived(query.clone(), build::alias(Ident::new("items"), [item.clone()]));
+    let all = SelectItem::UnnamedExpr(build::call("array_agg", vec![Expr::Identifier(item)]));
+    or_empty(Expr::Subquery(Box::new(build::select(vec![all], build::from(items), None))))
 }
 
 /// `SELECT f(x) FROM unnest(a) x` as `array_transform(a, x -> f(x))`, or an empty array.

@@ -99,7 +99,7 @@ impl VisitorMut for Dialect {
                 let name = catalog_name(&function.name);
                 let rewritten = match (name.as_deref(), &function.args) {
                     (Some("array"), FunctionArguments::Subquery(query)) => {
-                        arrays::array_of(query).or_else(|| arrays::array_of_any(query))
+                        arrays::array_of(query).or_else(|| Some(arrays::array_of_any(query)))
                     }
                     (Some("generate_subscripts"), args) => arrays::subscripts_of(args),
                     _ => None,

@@ -3,9 +3,9 @@
 use datafusion::sql::sqlparser::ast::helpers::attached_token::AttachedToken;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, CaseWhen, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Query,
-    SetExpr, TableAliasColumnDef, TableFactor, UnaryOperator, Value,
+    SelectItem, UnaryOperator, Value,
 };
-use meridian_sql_parser::{build, parse_query};
+use meridian_sql_parser::build;
 
 /// The columns of `(a, b)` or `ROW(a, b)`.
 pub(super) fn items(expr: &Expr) -> Option<Vec<Expr>> {
@@ -149,17 +149,8 @@ fn found_in(row: &[Expr], subquery: &Query, negated: bool) -> Option<Expr> {
     if negated {
         equal = Expr::IsNotFalse(Box::new(equal));
     }
-    let mut exists = parse_query("SELECT 1 FROM (SELECT 1) AS found WHERE true").ok()?;
-    let SetExpr::Select(select) = exists.body.as_mut() else { return None };
-    select.selection = Some(equal);
-    let TableFactor::Derived { subquery: found, alias: Some(alias), .. } =
-        &mut select.from.first_mut()?.relation
-    else {
-        return None;
-    };
-    **found = subquery.clone();
-    alias.name = Ident::with_quote('"', "\u{5}");
-    let column = |place| TableAliasColumnDef { name: name(place), data_type: None };
-    alias.columns = (0..row.len()).map(column).collect();
+    let alias = build::alias(Ident::with_quote('"', "\u{5}"), (0..row.len()).map(name));
+    let found = build::from(build::derived(subquery.clone(), alias));
+    let exists = build::select(vec![SelectItem::UnnamedExpr(build::number(1))], found, Some(equal));
     Some(Expr::Exists { subquery: Box::new(exists), negated })
 }

@@ -10,10 +10,11 @@
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    CastKind, DataType, ExceptSelectItem, Expr, Function, FunctionArg, FunctionArgExpr,
-    FunctionArguments, Ident, ObjectName, OrderByKind, Query, Select, SelectItem, SetExpr,
-    TableAlias, TableAliasColumnDef, TableFactor, TableWithJoins, UnaryOperator, Value, Visitor,
-    VisitorMut,
+    BinaryOperator, CastKind, DataType, ExceptSelectItem, Expr, Function, FunctionArg,
+    FunctionArgExpr, FunctionArguments, Ident, ObjectName, OrderByExpr, OrderByKind,
+    OrderByOptions, Query, Select, SelectItem, SetExpr, TableAlias, TableAliasColumnDef,
+    TableFactor, UnaryOperator, Value, Visitor, VisitorMut, WildcardAdditionalOptions, WindowSpec,
+    WindowType,
 };
 use meridian_sql_catalog::SYSTEM_SCHEMA;
 use meridian_sql_catalog::admin_functions::check;
@@ -128,7 +129,7 @@ impl VisitorMut for Tables {
     }
 
     fn post_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<()> {
-        let subquery = check_call(factor).or_else(|| Called::of(factor)?.subquery());
+        let subquery = check_call(factor).or_else(|| Called::of(factor).map(Called::subquery));
         if let Some(subquery) = subquery {
             *factor = subquery;
         }
@@ -141,21 +142,12 @@ pub(super) fn named_join(factor: &mut TableFactor) -> Option<()> {
     let TableFactor::NestedJoin { table_with_joins, alias: alias @ Some(_) } = factor else {
         return None;
     };
-    let mut query =
-        parse_query("SELECT *").ok().filter(|_| join_using::merges(table_with_joins))?;
-    selected(&mut query)?.from.push(table_with_joins.as_ref().clone());
-    *factor = subquery(query, alias.take())?;
-    Some(())
-}
-
-fn subquery(query: Query, name: Option<TableAlias>) -> Option<TableFactor> {
-    let mut outer = parse_query("SELECT 1 FROM (SELECT 1) AS t").ok()?;
-    let mut factor = selected(&mut outer)?.from.pop()?.relation;
-    if let TableFactor::Derived { subquery, alias, .. } = &mut factor {
-        **subquery = query;
-        *alias = name.or(alias.take());
+    if !join_using::merges(table_with_joins) {
+        return None;
     }
-    Some(factor)
+    let query = build::select(vec![build::wildcard()], vec![(**table_with_joins).clone()], None);
+    *factor = build::derived(query, alias.take()?);
+    Some(())
 }
 
 /// Sorts the rows of a set-returning select list in an outer query. DataFusion cannot sort them by a
@@ -182,20 +174,23 @@ fn sort_sets(query: &mut Query) -> Option<()> {
         select.projection.push(SelectItem::ExprWithAlias { expr, alias: name.clone() });
         names.push(name);
     }
-    let mut outer = parse_query("SELECT * ORDER BY row_number() OVER ()").ok()?;
-    if let OrderByKind::Expressions(last) = outer.order_by.take()?.kind {
-        order.extend(last);
+    let mut expr = build::call("row_number", Vec::new());
+    if let Expr::Function(call) = &mut expr {
+        let (partition_by, order_by) = (Vec::new(), Vec::new());
+        let all = WindowSpec { window_name: None, partition_by, order_by, window_frame: None };
+        call.over = Some(WindowType::WindowSpec(all));
     }
-    let mut inner = parse_query("SELECT 1").ok()?;
-    std::mem::swap(&mut inner.body, &mut query.body);
-    let select = selected(&mut outer)?;
-    select.from.push(TableWithJoins { relation: subquery(inner, None)?, joins: Vec::new() });
-    if let [SelectItem::Wildcard(options)] = select.projection.as_mut_slice()
-        && let Some(first_element) = names.pop()
-    {
-        options.opt_except = Some(ExceptSelectItem { first_element, additional_elements: names });
-    }
-    query.body = outer.body;
+    order.push(OrderByExpr { expr, options: OrderByOptions::default(), with_fill: None });
+    let opt_except = names
+        .pop()
+        .map(|first_element| ExceptSelectItem { first_element, additional_elements: names });
+    let shown = SelectItem::Wildcard(WildcardAdditionalOptions {
+        opt_except,
+        ..WildcardAdditionalOptions::default()
+    });
+    let inner =
+        build::derived(build::query((*query.body).clone()), build::alias(Ident::new("t"), []));
+    query.body = build::select(vec![shown], build::from(inner), None).body;
     Some(())
 }
 
@@ -232,7 +227,7 @@ fn check_call(factor: &TableFactor) -> Option<TableFactor> {
         (selection, _) => *selection = None,
     }
     let (name, arguments) = (check::NAME.to_owned(), argument.into_iter().cloned().collect());
-    Called { name, arguments, alias: alias.clone(), with_ordinality: false }.derived(query)
+    Some(Called { name, arguments, alias: alias.clone(), with_ordinality: false }.derived(query))
 }
 
 fn alias_of_value(factor: &TableFactor) -> Option<Ident> {
@@ -327,12 +322,9 @@ impl Called {
         })
     }
 
-    fn subquery(self) -> Option<TableFactor> {
-        if let Some(records) = self.records() {
-            return Some(records);
-        }
-        if let Some(series) = self.series() {
-            return Some(series);
+    fn subquery(self) -> TableFactor {
+        if let Some(special) = self.records().or_else(|| self.series()) {
+            return special;
         }
         let Some(columns) = self.columns() else { return self.one_row() };
         let arrays: Vec<Expr> = columns.iter().map(|(_, array)| array.clone()).collect();
@@ -342,35 +334,25 @@ impl Called {
             let ordinals = rows_out(build::call("ordinals", arrays));
             items.push(item(ordinals, "ordinality"));
         }
-        let mut query = parse_query("SELECT 1").ok()?;
-        selected(&mut query)?.projection = items;
-        self.derived(query)
+        self.derived(build::select(items, Vec::new(), None))
     }
 
     /// Any other function, which answers one value.
-    fn one_row(self) -> Option<TableFactor> {
+    fn one_row(self) -> TableFactor {
         let alias = self.alias.as_ref().map(|alias| fold(&alias.name));
         let name = alias.unwrap_or_else(|| self.name.clone());
-        let mut query = parse_query("SELECT 1").ok()?;
-        let projection = &mut selected(&mut query)?.projection;
-        *projection = vec![item(build::call(&self.name, self.arguments.clone()), &name)];
+        let mut items = vec![item(build::call(&self.name, self.arguments.clone()), &name)];
         if self.with_ordinality {
-            projection.push(item(build::number(1), "ordinality"));
+            items.push(item(build::number(1), "ordinality"));
         }
-        self.derived(query)
+        self.derived(build::select(items, Vec::new(), None))
     }
 
-    /// What stands in the function's place, under its name.
-    fn derived(self, query: Query) -> Option<TableFactor> {
-        let named = self.alias.is_some();
-        let mut factor = subquery(query, self.alias)?;
-        if let TableFactor::Derived { lateral, alias: Some(alias), .. } = &mut factor {
-            *lateral = self.arguments.iter().any(names_columns);
-            if !named {
-                alias.name = Ident::new(self.name);
-            }
-        }
-        Some(factor)
+    /// The subquery that replaces the function, under its name.
+    fn derived(self, query: Query) -> TableFactor {
+        let lateral = self.arguments.iter().any(names_columns);
+        let alias = self.alias.or_else(|| Some(build::alias(Ident::new(self.name), [])));
+        TableFactor::Derived { lateral, subquery: Box::new(query), alias, sample: None }
     }
 
     /// Integers one after the other, which are never all there at once.
@@ -379,18 +361,14 @@ impl Called {
         if self.name != "generate_series" || self.with_ordinality || numbers.as_ref()?.len() < 2 {
             return None;
         }
-        let numbers = numbers?;
-        let shown: Vec<String> = numbers.iter().map(ToString::to_string).collect();
-        let sql = format!("SELECT value AS x FROM generate_series({})", shown.join(", "));
-        let mut query = parse_query(&sql).ok()?;
+        let literal = |number: i64| Expr::value(Value::Number(number.to_string(), false));
+        let bounds = Some(numbers?.into_iter().map(literal).collect());
+        let series = build::table(vec![Ident::new(&self.name)].into(), bounds, None);
         let name = self.alias.as_ref().map_or(self.name.clone(), |alias| fold(&alias.name));
-        if let SelectItem::ExprWithAlias { alias, .. } =
-            selected(&mut query)?.projection.first_mut()?
-        {
-            *alias = Ident::with_quote('"', name);
-        }
-        let (name, arguments) = (self.name.clone(), Vec::new());
-        Self { name, arguments, alias: self.alias.clone(), with_ordinality: false }.derived(query)
+        let value = item(Expr::Identifier(Ident::new("value")), &name);
+        let query = build::select(vec![value], build::from(series), None);
+        let (name, arguments, alias) = (self.name.clone(), Vec::new(), self.alias.clone());
+        Some(Self { name, arguments, alias, with_ordinality: false }.derived(query))
     }
 
     /// `jsonb_to_recordset(x) AS t(a int, b text)`, and the same of one record.
@@ -406,14 +384,9 @@ impl Called {
         let field = |column: &TableAliasColumnDef| {
             let data_type = column.data_type.clone()?;
             let name = Value::SingleQuotedString(fold(&column.name));
-            let operator =
-                if matches!(data_type, DataType::JSON | DataType::JSONB) { "->" } else { "->>" };
-            let member = parse_query(&format!("SELECT record {operator} 'x'")).ok()?;
-            let SetExpr::Select(select) = *member.body else { return None };
-            let Some(SelectItem::UnnamedExpr(Expr::BinaryOp { op, .. })) =
-                select.projection.into_iter().next()
-            else {
-                return None;
+            let op = match data_type {
+                DataType::JSON | DataType::JSONB => BinaryOperator::Arrow,
+                _ => BinaryOperator::LongArrow,
             };
             let (left, right) = (Box::new(record.clone()), Box::new(Expr::value(name)));
             let member = Expr::Nested(Box::new(Expr::BinaryOp { left, op, right }));
@@ -432,15 +405,12 @@ impl Called {
         };
         let records =
             if is_set { rows_out(build::call(&elements, vec![document])) } else { document };
-        let mut query = parse_query("SELECT 1 FROM (SELECT 1) AS records").ok()?;
-        let select = selected(&mut query)?;
-        select.projection = items;
-        if let TableFactor::Derived { subquery, .. } = &mut select.from.first_mut()?.relation {
-            selected(subquery)?.projection = vec![item(records, "record")];
-        }
+        let records = build::select(vec![item(records, "record")], Vec::new(), None);
+        let records = build::derived(records, build::alias(Ident::new("records"), []));
+        let query = build::select(items, build::from(records), None);
         let alias = Some(TableAlias { columns: Vec::new(), ..alias.clone() });
         let (name, arguments) = (self.name.clone(), self.arguments.clone());
-        Self { name, arguments, alias, with_ordinality: false }.derived(query)
+        Some(Self { name, arguments, alias, with_ordinality: false }.derived(query))
     }
 }
 

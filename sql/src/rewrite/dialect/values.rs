@@ -4,7 +4,7 @@ use datafusion::sql::sqlparser::ast::{
     CastKind, DataType, ExactNumberInfo, Expr, Ident, ObjectName, SelectItem, SetExpr, SetOperator,
     SetQuantifier, UnaryOperator, Value, Values,
 };
-use meridian_sql_parser::{build, parse_query};
+use meridian_sql_parser::build;
 
 /// What a value tells of its column's type.
 #[derive(PartialEq)]
@@ -147,16 +147,13 @@ pub(super) fn as_union(values: &mut Values) -> Option<SetExpr> {
     if !(computed || is_mixed(values)) || !(1..=MOST).contains(&values.rows.len()) {
         return None;
     }
-    let SetExpr::Select(one) = *parse_query("SELECT 1").ok()?.body else { return None };
     let rows = values.rows.iter_mut().map(|row| {
-        let mut select = one.clone();
         let items = std::mem::take(&mut row.content).into_iter().enumerate();
         let item = |(place, expr): (usize, Expr)| SelectItem::ExprWithAlias {
             expr,
             alias: Ident::new(format!("column{}", place + 1)),
         };
-        select.projection = items.map(item).collect();
-        SetExpr::Select(select)
+        *build::select(items.map(item).collect(), Vec::new(), None).body
     });
     rows.reduce(|left, right| SetExpr::SetOperation {
         op: SetOperator::Union,
