@@ -11,8 +11,9 @@ use datafusion::common::TableReference;
 use datafusion::sql::sqlparser::ast::helpers::attached_token::AttachedToken;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, CaseWhen, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments,
-    Ident, ObjectName, ObjectNamePart, Query, Select, SelectItem, SetExpr, TableAlias,
-    TableAliasColumnDef, TableFactor, Value, Visitor, VisitorMut,
+    Ident, ObjectName, ObjectNamePart, Query, Select, SelectItem,
+    SelectItemQualifiedWildcardKind as Wildcard, SetExpr, TableAlias, TableAliasColumnDef,
+    TableFactor, Value, Visitor, VisitorMut,
 };
 use meridian_sql_parser::column_name::name_of;
 use meridian_sql_parser::walk::{Walk, WalkMut};
@@ -32,6 +33,7 @@ pub(super) fn rewrite(resolver: &dyn Resolver, query: &mut Query) -> Result<(), 
         queries: BTreeMap::new(),
         outermost: true,
         around: Vec::new(),
+        hidden: Vec::new(),
     }) {
         ControlFlow::Continue(()) => Ok(()),
         ControlFlow::Break(error) => Err(error),
@@ -47,6 +49,9 @@ pub(super) struct Records<'s> {
     outermost: bool,
     /// The FROM clauses of the SELECTs around the present place.
     around: Vec<Vec<TableFactor>>,
+    /// For each subquery in FROM around the present place, the level of that clause in `around`. The
+    /// subquery sees none of its tables, or those before itself if it is LATERAL and has this alias.
+    hidden: Vec<(usize, Option<Ident>)>,
 }
 
 impl VisitorMut for Records<'_> {
@@ -92,6 +97,17 @@ impl VisitorMut for Records<'_> {
             };
             named_columns(factor).into_iter().for_each(|alias| complete(alias, &columns, renamed));
         }
+        if let TableFactor::Derived { lateral, .. } = factor {
+            let is_lateral = *lateral;
+            self.hidden.push((self.around.len(), alias(factor).filter(|_| is_lateral)));
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<SqlError> {
+        if matches!(factor, TableFactor::Derived { .. }) {
+            self.hidden.pop();
+        }
         ControlFlow::Continue(())
     }
 
@@ -115,12 +131,16 @@ impl VisitorMut for Records<'_> {
         if let Err(error) = join_using::write_out(self, select) {
             return ControlFlow::Break(error);
         }
+        qualify_wildcards(select);
         self.around.push(aliases::factors(select).cloned().collect());
         let factors = self.around.last().map_or(&[][..], Vec::as_slice);
         let named: Vec<(Ident, &TableFactor)> =
             factors.iter().filter_map(|factor| Some((alias(factor)?, factor))).collect();
-        let mut wanted =
-            Wanted { names: named.iter().map(|(name, _)| fold(name)).collect(), found: false };
+        let mut wanted = Wanted {
+            names: named.iter().map(|(name, _)| fold(name)).collect(),
+            depth: 0,
+            found: false,
+        };
         let _: ControlFlow<()> = select.walk(&mut wanted);
         if !wanted.found {
             return ControlFlow::Continue(());
@@ -130,6 +150,7 @@ impl VisitorMut for Records<'_> {
             .filter_map(|(name, factor)| Some((name, self.columns(factor)?)))
             .collect();
         let (joined, records, inside) = (factors.len() > 1, &*self, Vec::new());
+        let outside = self.outer_columns();
         for item in &mut select.projection {
             if let SelectItem::UnnamedExpr(expr @ Expr::Identifier(name)) = &*item
                 && tables.iter().any(|(table, _)| fold(table) == fold(name))
@@ -138,8 +159,31 @@ impl VisitorMut for Records<'_> {
                 *item = SelectItem::ExprWithAlias { expr: expr.clone(), alias: name.clone() };
             }
         }
-        let _: ControlFlow<()> = select.walk_mut(&mut Whole { tables, joined, records, inside });
+        let _: ControlFlow<()> =
+            select.walk_mut(&mut Whole { tables, joined, records, inside, outside });
         ControlFlow::Continue(())
+    }
+}
+
+/// Gives `t.*` the schema with which FROM names `t`. DataFusion finds the table only by that name.
+fn qualify_wildcards(select: &mut Select) {
+    let qualified = aliases::factors(select).filter_map(|factor| match factor {
+        TableFactor::Table { name, alias: None, args: None, .. } if name.0.len() > 1 => {
+            Some(name.clone())
+        }
+        _ => None,
+    });
+    let qualified: Vec<ObjectName> = qualified.collect();
+    for item in &mut select.projection {
+        if let SelectItem::QualifiedWildcard(Wildcard::ObjectName(name), _) = item
+            && name.0.len() == 1
+            && let [full] = qualified
+                .iter()
+                .filter(|it| last(it).map(fold) == last(name).map(fold))
+                .collect::<Vec<_>>()[..]
+        {
+            name.clone_from(full);
+        }
     }
 }
 
@@ -195,6 +239,20 @@ impl Records<'_> {
         })
     }
 
+    /// The columns of outer queries that the innermost SELECT can name.
+    fn outer_columns(&self) -> BTreeSet<String> {
+        let mut names = BTreeSet::new();
+        for (level, factors) in (1..self.around.len()).zip(&self.around) {
+            let within = self.hidden.iter().find(|(own, _)| *own == level).map(|(_, name)| name);
+            let is_visible = |factor: &&TableFactor| {
+                within.is_none_or(|own| own.is_some() && *own != alias(factor))
+            };
+            let columns = factors.iter().take_while(is_visible).filter_map(|it| self.columns(it));
+            names.extend(columns.flatten().map(|name| fold(&name)));
+        }
+        names
+    }
+
     /// The columns of a query, if they can be told from its text.
     fn of_query(&self, query: &Query, alias: Option<&TableAlias>) -> Option<Columns> {
         Some(renamed(self.of_body(&query.body)?, alias))
@@ -228,6 +286,11 @@ impl Records<'_> {
                 }
                 Some(names)
             }
+            SelectItem::QualifiedWildcard(Wildcard::ObjectName(name), _) => {
+                let is_meant =
+                    |it: &&TableFactor| alias(it).as_ref().map(fold) == last(name).map(fold);
+                self.columns(aliases::factors(select).find(is_meant)?)
+            }
             _ => None,
         }
     }
@@ -260,17 +323,32 @@ impl Records<'_> {
     }
 }
 
-/// Whether any table's name is used as a value.
+/// Whether any table's name is used as a value, or in a subquery.
 struct Wanted {
     names: Vec<String>,
+    /// How many subqueries surround the present place.
+    depth: usize,
     found: bool,
 }
 
 impl Visitor for Wanted {
     type Break = ();
 
+    fn pre_visit_query(&mut self, _: &Query) -> ControlFlow<()> {
+        self.depth += 1;
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_query(&mut self, _: &Query) -> ControlFlow<()> {
+        self.depth -= 1;
+        ControlFlow::Continue(())
+    }
+
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
         self.found |= match expr {
+            Expr::CompoundIdentifier(path) if self.depth > 0 => {
+                matches!(&path[..], [table, _] if self.names.contains(&fold(table)))
+            }
             Expr::Identifier(name) => self.names.contains(&fold(name)),
             Expr::Function(call) => whole_rows(call).any(|name| self.names.contains(&fold(name))),
             _ => false,
@@ -300,11 +378,41 @@ struct Whole<'r, 's> {
     /// With others, of which an outer join may leave nothing but NULLs.
     joined: bool,
     records: &'r Records<'s>,
-    /// What names mean something else in the SELECTs around the present place, from its own table's inwards.
-    inside: Vec<BTreeSet<String>>,
+    /// The SELECTs around the present place, from the table's own inwards.
+    inside: Vec<Level>,
+    /// The columns of the queries around the table's own. A column of any level wins over a table.
+    outside: BTreeSet<String>,
+}
+
+/// The names that one SELECT defines.
+#[derive(Default)]
+struct Level {
+    columns: BTreeSet<String>,
+    /// Empty for the SELECT whose tables are being looked for.
+    tables: BTreeSet<String>,
 }
 
 impl Whole<'_, '_> {
+    /// DataFusion reads `t.c` as a field of a subquery's column `t` before it looks for an outer
+    /// table `t`. A schema in front rules that out; any schema matches a table that has none.
+    fn qualify(&self, path: &mut Vec<Ident>) {
+        let [table, _] = path.as_slice() else { return };
+        let (name, subqueries) = (fold(table), self.inside.get(1..).unwrap_or_default());
+        if subqueries.iter().any(|level| level.tables.contains(&name))
+            || !subqueries.iter().any(|level| level.columns.contains(&name))
+        {
+            return;
+        }
+        let mut factors = self.records.around.last().into_iter().flatten();
+        let schema = match factors.find(|it| alias(it).is_some_and(|own| fold(&own) == name)) {
+            None => return,
+            Some(TableFactor::Table { name, alias: None, .. }) => name.0.iter().nth_back(1),
+            Some(_) => None,
+        };
+        let schema = schema.and_then(ObjectNamePart::as_ident).cloned();
+        path.insert(0, schema.unwrap_or_else(|| Ident::with_quote('"', "\u{1}any schema")));
+    }
+
     /// In `ROW(t.*)`, the wildcard stands for the columns one by one.
     fn spread(&self, argument: FunctionArg) -> Vec<FunctionArg> {
         let FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(name)) = &argument else {
@@ -345,16 +453,14 @@ impl VisitorMut for Whole<'_, '_> {
     type Break = ();
 
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
-        let mut names = BTreeSet::new();
+        let mut level = Level::default();
         for factor in aliases::factors(select) {
-            let columns = self.records.columns(factor);
-            names.extend(columns.iter().flatten().map(fold));
-            // A subquery has tables of its own.
+            level.columns.extend(self.records.columns(factor).iter().flatten().map(fold));
             if !self.inside.is_empty() {
-                names.extend(alias(factor).as_ref().map(fold));
+                level.tables.extend(alias(factor).as_ref().map(fold));
             }
         }
-        self.inside.push(names);
+        self.inside.push(level);
         ControlFlow::Continue(())
     }
 
@@ -366,12 +472,16 @@ impl VisitorMut for Whole<'_, '_> {
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
         match expr {
             Expr::Identifier(name) => {
-                if !self.inside.iter().any(|names| names.contains(&fold(name)))
+                let mut taken =
+                    self.inside.iter().flat_map(|level| [&level.columns, &level.tables]);
+                if !self.outside.contains(&fold(name))
+                    && !taken.any(|names| names.contains(&fold(name)))
                     && let Some(record) = self.record(name)
                 {
                     *expr = record;
                 }
             }
+            Expr::CompoundIdentifier(path) => self.qualify(path),
             Expr::Function(call) if call.name.to_string().eq_ignore_ascii_case("row") => {
                 if let FunctionArguments::List(list) = &mut call.args {
                     list.args = list.args.drain(..).flat_map(|it| self.spread(it)).collect();
