@@ -222,9 +222,13 @@ impl Unnesting<'_> {
 
     fn filter(&mut self, filter: Filter) -> Result<LogicalPlan> {
         let columns = filter.input.schema().columns();
-        let mut input = Arc::unwrap_or_clone(filter.input);
+        // Conditions without a subquery stay next to FROM, where the optimizer finds the join keys.
+        let (plain, others): (Vec<_>, Vec<_>) = split_conjunction_owned(filter.predicate)
+            .into_iter()
+            .partition(|condition| !depends_on_query(condition) && !condition.is_volatile());
+        let mut input = filtered(Arc::unwrap_or_clone(filter.input), plain)?;
         let mut rest = Vec::new();
-        for condition in split_conjunction_owned(filter.predicate) {
+        for condition in others {
             rest.extend(self.condition(condition, &mut input)?);
         }
         restored(filtered(input, rest)?, columns)
