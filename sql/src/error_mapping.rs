@@ -590,3 +590,9 @@ impl From<TxnError> for QueryError {
         Self { sql: txn_error(&error), staleness }
     }
 }
+
+/// Whether an error is about this server, and not about the data or the statement. No routine can
+/// raise one.
+pub(crate) fn is_of_the_server(sqlstate: SqlState) -> bool {
+    ["08", "53", "57", "58", "72", "XX"].contains(&&sqlstate.code()[..2])
+}

@@ -18,6 +18,7 @@ mod engine;
 mod error_mapping;
 mod exec;
 mod explain;
+mod expr;
 mod outcome;
 mod plan;
 mod plpgsql;

@@ -1,5 +1,6 @@
 //! A prepared statement, with the types of its parameters and result.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
@@ -22,6 +23,8 @@ pub(crate) struct PreparedInner {
     /// Parameters that were constants: then a client gives none.
     pub(crate) constants: Parameters,
     pub(crate) original: Option<Original>,
+    /// The object ids of the domains that PREPARE has declared, by the position of their parameter.
+    pub(crate) domains: BTreeMap<usize, u32>,
 }
 
 impl PreparedInner {
@@ -33,6 +36,7 @@ impl PreparedInner {
             columns: None,
             constants: Parameters::default(),
             original: None,
+            domains: BTreeMap::new(),
         }
     }
 }

@@ -135,7 +135,13 @@ impl fmt::Display for ShortCircuit {
     }
 }
 
-/// `coalesce` of two values of one type, which are both computed, and each only once.
+/// Whether a function is that of [`first_not_null`].
+#[must_use]
+pub fn is_first_not_null(function: &ScalarUDF) -> bool {
+    function.inner().is::<FirstNotNull>()
+}
+
+/// `coalesce` of two values of one type, which names each only once. A batch computes both.
 #[must_use]
 pub fn first_not_null(first: Expr, second: Expr) -> Expr {
     static FUNCTION: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {

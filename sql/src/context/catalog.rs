@@ -14,6 +14,7 @@ use meridian_sql_types::SqlError;
 use meridian_truetime::{Moment, Timestamp, mutants};
 
 use super::StatementContext;
+use super::calls::Checkpoint;
 use crate::error_mapping::{schema_changed, txn_error};
 use crate::exec::scan::{PassedFences, Reads};
 use crate::tablets::catalog_cache::Loaded;
@@ -54,8 +55,7 @@ pub(super) struct State {
 pub(crate) struct Attempt {
     lookups: usize,
     planned_tables: usize,
-    writes: u64,
-    notices: usize,
+    checkpoint: Checkpoint,
     commits: u64,
     in_block: bool,
 }
@@ -205,10 +205,13 @@ impl StatementContext {
         Ok(())
     }
 
-    /// Makes a newer catalog the base. The caller must drop the snapshots that it has.
+    /// Makes a newer catalog the base, unless a function is running. The caller must drop the
+    /// snapshots that it has.
     fn advance(&self, newer: Arc<Loaded>) -> Result<(), SqlError> {
         self.validate_under(&newer)?;
-        self.view.state().base = Some(newer);
+        if self.frame.depth == 0 {
+            self.view.state().base = Some(newer);
+        }
         Ok(())
     }
 
@@ -232,7 +235,7 @@ impl StatementContext {
     /// statistics, and the temporary tables of other sessions.
     pub(crate) async fn refresh(&self, min: Timestamp) -> Result<Arc<CatalogSnapshot>, SqlError> {
         self.advance(self.reloaded(min).await?)?;
-        self.view.state().is_current = true;
+        self.view.state().is_current |= self.frame.depth == 0;
         Ok(self.catalog())
     }
 
@@ -260,18 +263,23 @@ impl StatementContext {
         };
         let version = version.map_err(|error| txn_error(&error))?;
         self.advance(self.catalog_cache().reach(version).await?)?;
-        self.view.state().is_current = self.has_leaders();
+        self.view.state().is_current = self.has_leaders() && self.frame.depth == 0;
         Ok(())
     }
 
-    /// Confirms the lookups so far, and continues with the catalog that has confirmed them. A function
-    /// that is called next then starts from current definitions.
-    pub(crate) async fn catch_up_catalog(&self) -> Result<(), SqlError> {
-        self.precheck_catalog().await?;
-        match self.deterministic || self.is_snapshot() {
-            true => Ok(()),
-            false => self.advance_between_statements(self.catalog_cache().latest()),
+    /// Ends the attempt if this node has a newer catalog, so that the next attempt uses that.
+    pub(super) fn require_latest_catalog(&self) -> Result<(), SqlError> {
+        let latest = self.catalog_cache().latest();
+        if self.deterministic || self.is_snapshot() || Arc::ptr_eq(&latest, &self.base_catalog()) {
+            return Ok(());
         }
+        self.view.state().outdated_by = Some(latest);
+        Err(schema_changed())
+    }
+
+    /// Whether a newer catalog has ended the attempt, which [`Self::replan`] handles.
+    pub(crate) fn is_catalog_outdated(&self) -> bool {
+        self.view.state().outdated_by.is_some()
     }
 
     pub(crate) fn begin_attempt(&self) -> Attempt {
@@ -283,8 +291,7 @@ impl StatementContext {
         Attempt {
             lookups: self.view.reads.position(),
             planned_tables: txn.map_or(0, |txn| txn.planned_tables()),
-            writes: txn.map_or(0, |txn| txn.write_count()),
-            notices: self.notices.len(),
+            checkpoint: self.checkpoint(),
             commits: self.commits,
             in_block: self.in_block(),
         }
@@ -306,13 +313,16 @@ impl StatementContext {
 
     /// Prepares another attempt, if a newer catalog has ended this one and it can be undone.
     pub(crate) fn replan(&mut self, attempt: Attempt) -> bool {
-        if self.view.state().outdated_by.is_none() || self.commits != attempt.commits {
+        let Checkpoint { writes, irreversible_calls, .. } = attempt.checkpoint;
+        if self.view.state().outdated_by.is_none()
+            || (self.commits, self.irreversible_calls) != (attempt.commits, irreversible_calls)
+        {
             return false;
         }
         if attempt.in_block {
             let txn = self.block_txn().cloned();
-            let has_written = txn.as_ref().is_some_and(|txn| txn.write_count() != attempt.writes);
-            if has_written && attempt.writes > 0 || !self.replan_lookups(attempt) {
+            let has_written = txn.as_ref().is_some_and(|txn| txn.write_count() != writes);
+            if has_written && writes > 0 || !self.replan_lookups(attempt) {
                 return false;
             }
             if has_written {
@@ -325,8 +335,8 @@ impl StatementContext {
             }
             self.reset_catalog();
         }
-        self.notices.truncate(attempt.notices);
-        self.numbers.keep_for_next_attempt();
+        self.rewind(attempt.checkpoint);
+        self.statement_began = self.checkpoint();
         true
     }
 }

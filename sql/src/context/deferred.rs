@@ -1,6 +1,7 @@
 //! The work that a transaction leaves for its commit.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
 use futures::future::BoxFuture;
@@ -8,6 +9,7 @@ use meridian_sql_catalog::Subject;
 use meridian_sql_types::SqlError;
 
 use super::StatementContext;
+use crate::tablets::sequences::Restart;
 
 /// Runs just before the commit, which fails if this does.
 pub(crate) type CommitStep =
@@ -20,6 +22,8 @@ pub(crate) struct Deferred {
     pub(crate) modes: Vec<(Option<Subject>, bool)>,
     /// By constraint, the values of its columns that may violate it.
     pub(crate) suspects: BTreeMap<Subject, Vec<Vec<ScalarValue>>>,
+    /// The sequences that it has restarted. The catalog tells which were not rolled back.
+    pub(crate) restarts: Vec<Arc<Restart>>,
     /// They run in the order of their names.
     pub(crate) steps: BTreeMap<&'static str, CommitStep>,
 }

@@ -1,11 +1,13 @@
 //! The statement context: the part of a session that queries, DML and DDL run in.
 
 pub(crate) mod authority;
+mod calls;
 mod catalog;
 mod catalog_proof;
 mod commit;
 mod database;
 pub(crate) mod deferred;
+mod execution;
 mod last_commit;
 mod monitor;
 mod reads;
@@ -14,6 +16,8 @@ pub(crate) mod staleness;
 pub(crate) mod transaction;
 mod watch;
 
+pub(crate) use calls::{Host, Requests};
+pub(crate) use execution::Execution;
 pub(crate) use reads::Survey;
 pub(crate) use transaction::Series;
 pub(crate) use watch::Watch;
@@ -23,7 +27,6 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use datafusion::catalog::TableProvider;
 use datafusion::execution::session_state::SessionState;
 use datafusion::logical_expr::ScalarUDF;
 use datafusion::logical_expr::planner::ExprPlanner;
@@ -32,13 +35,13 @@ use meridian_sql_catalog::{
 };
 use meridian_sql_functions::random;
 use meridian_sql_parser::Statement;
-use meridian_sql_types::error::not_deterministic;
 use meridian_sql_types::{Notice, SessionFormat, SqlError};
 use meridian_truetime::{Moment, Timestamp, mutants};
-use meridian_txn::{Age, OwnWrites};
+use meridian_txn::Age;
 
 pub(crate) use self::last_commit::LastCommit;
 
+use self::calls::{Checkpoint, Frame};
 use self::catalog::CatalogView;
 use self::monitor::TransactionMonitor;
 use self::settings::Settings;
@@ -48,12 +51,11 @@ use crate::exec::scan::HighWater;
 use crate::plan::cache::Variant;
 use crate::plan::resources::expr_planners;
 use crate::plan::scope::Spent;
-use crate::plan::session_calls::{Results, SessionCalls};
 use crate::plan::{Relations, Resources, Scope, privileges, views};
 use crate::system::meridian;
 use crate::system::pg_catalog::{Backend, PgCatalog, SessionInfo, SessionNumbers};
 use crate::tablets::catalog_cache::{CatalogCache, Loaded};
-use crate::tablets::sequences::{Caller, Numbers};
+use crate::tablets::sequences::Numbers;
 use crate::tablets::{Tablets, Transaction};
 
 /// The settings that say what a statement means.
@@ -80,7 +82,7 @@ pub struct SessionParameters {
 }
 
 /// What a statement runs in: the settings, the open transaction and the catalog as that
-/// transaction sees it. It cannot run other statements; only the session can.
+/// transaction sees it.
 #[derive(Debug)]
 pub(crate) struct StatementContext {
     resources: Arc<Resources>,
@@ -112,7 +114,7 @@ pub(crate) struct StatementContext {
     /// What planning the present statement has taken.
     planning: Arc<Spent>,
     /// Collects what EXPLAIN ANALYZE shows of the current write.
-    pub(crate) watch: Option<Watch>,
+    pub(crate) watch: Option<Arc<Watch>>,
     /// The last commit.
     last_commit: Option<LastCommit>,
     /// How many commits the session has made.
@@ -127,7 +129,14 @@ pub(crate) struct StatementContext {
     pub(crate) backfilling: Option<u64>,
     /// The values of sequences that the session has taken.
     numbers: Arc<Numbers>,
-    calls: Arc<SessionCalls>,
+    /// Runs the routines that statements call. A context without a session has none.
+    pub(crate) host: Option<Arc<dyn Host>>,
+    frame: Frame,
+    /// Counts the calls whose effect a rollback does not undo, such as `pg_advisory_lock`.
+    irreversible_calls: u64,
+    /// Counts the calls of user functions.
+    function_calls: u64,
+    statement_began: Checkpoint,
     /// The catalog of the session's database, once its name is resolved.
     catalog_cache: OnceLock<Arc<CatalogCache>>,
     view: CatalogView,
@@ -135,17 +144,6 @@ pub(crate) struct StatementContext {
     pub(crate) reserves_tables: bool,
     /// The session's schema for temporary tables, which need not exist yet.
     temporary_schema: Option<String>,
-    /// What the finished parts of a statement with writes inside WITH leave for the others.
-    pub(crate) with_queries: Option<WithQueries>,
-}
-
-/// The state of a statement that has writes inside WITH.
-#[derive(Debug)]
-pub(crate) struct WithQueries {
-    /// The rows of each finished WITH query, under a schema and a name.
-    pub(crate) results: Vec<((&'static str, String), Arc<dyn TableProvider>)>,
-    /// What the transaction had written before the statement, which is what its queries see.
-    pub(crate) before: OwnWrites,
 }
 
 #[derive(Clone)]
@@ -198,12 +196,15 @@ impl StatementContext {
         let catalog_cache = id.map_or_else(OnceLock::new, |id| resources.catalog.of(id).into());
         Ok(Self {
             numbers,
-            calls: Arc::default(),
+            host: None,
+            frame: Frame::default(),
+            irreversible_calls: 0,
+            function_calls: 0,
+            statement_began: Checkpoint::default(),
             catalog_cache,
             view: CatalogView::default(),
             reserves_tables: false,
             temporary_schema: None,
-            with_queries: None,
             monitor: TransactionMonitor::new(Arc::clone(resources.tablets.env())),
             resources,
             role_id: role_id.map_or_else(OnceLock::new, OnceLock::from),
@@ -279,10 +280,7 @@ impl StatementContext {
 
     /// What the statement in hand is planned in.
     pub(crate) fn scope(&self) -> Scope {
-        let mut scope = self.scope_in(self.catalog());
-        for ((schema, name), rows) in self.with_queries.iter().flat_map(|own| &own.results) {
-            scope = scope.placing((schema, name), Arc::clone(rows));
-        }
+        let scope = self.scope_in(self.catalog());
         match self.reads_as_of() {
             Some(at) => scope.reading_as_of(at),
             None => scope,
@@ -310,7 +308,6 @@ impl StatementContext {
             with_names: Vec::new(),
             planners: prepared.planners,
             numbers: Arc::clone(&self.numbers),
-            calls: Arc::clone(&self.calls),
             catalog: Arc::clone(self.catalog_cache()),
             planning: Arc::clone(&self.planning),
             past: None,
@@ -417,29 +414,6 @@ impl StatementContext {
             .map_or(self.view.reads.position() == 0, |it| self.view.reads.is_within(&it.lookups))
     }
 
-    /// A statement begins that may take numbers of sequences.
-    pub(crate) fn begin_numbers(&self) {
-        self.numbers.begin();
-    }
-
-    /// Gets the numbers of a sequence for want of which a statement has ended, if that is why it did.
-    pub(crate) async fn answer_numbers(&self) -> Result<bool, SqlError> {
-        if self.deterministic {
-            return if self.numbers.are_missing() { Err(not_deterministic()) } else { Ok(false) };
-        }
-        if self.numbers.are_missing() {
-            // A change of a sequence cannot be undone.
-            Box::pin(self.precheck_catalog()).await?;
-        }
-        let tablets = self.resources.tablets.as_ref();
-        self.numbers.answer(tablets, self.sequence_caller()).await
-    }
-
-    pub(crate) fn sequence_caller(&self) -> Caller {
-        let age = self.block_txn().map(|txn| txn.age());
-        Caller { protocol: self.settings.protocol(), wait: self.lock_wait(), age }
-    }
-
     /// What others need to know of the session to run a procedure as it would.
     pub(crate) fn parameters(&self) -> SessionParameters {
         let settings = self.settings.all().filter(|(name, ..)| PLANNING.contains(name));
@@ -500,10 +474,9 @@ impl StatementContext {
         self.monitor.forget_retry();
         self.watch = None;
         self.reserves_tables = false;
-        self.with_queries = None;
-        if self.calls.are_expected() {
-            self.calls.replace(Results::default());
-        }
+        // A statement that was canceled may have left a function's frame.
+        self.frame = Frame::default();
+        self.statement_began = self.checkpoint();
     }
 
     /// Gives the session the settings of its role and its database, as far as this gateway knows them.
@@ -528,10 +501,6 @@ impl StatementContext {
 
     pub(crate) fn is_deterministic(&self) -> bool {
         self.deterministic
-    }
-
-    pub(crate) fn calls(&self) -> &SessionCalls {
-        &self.calls
     }
 
     pub(crate) fn temporary_schema(&self) -> Option<&str> {

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use datafusion::execution::runtime_env::RuntimeEnv;
 use datafusion::physical_plan::ExecutionPlan;
 use meridian_sql_catalog::TableInfo;
 use meridian_storage::{KeyRange, TabletId};
@@ -12,7 +11,6 @@ use meridian_txn::{ReadAt, TxnError, Wait};
 use super::StatementContext;
 use super::staleness::ReadStaleness;
 use crate::error_mapping::QueryError;
-use crate::exec::memory;
 use crate::exec::recursion::RecursionExec;
 use crate::exec::scan::operator::{Batches, Part, Scan, Visits, read};
 use crate::exec::scan::provider::locate;
@@ -28,15 +26,10 @@ impl StatementContext {
     ) -> Result<Arc<ScanContext>, TxnError> {
         let reads = match (self.block_txn(), self.block_reads()) {
             (Some(txn), _) => {
-                let mut under = Under::new(
-                    txn,
-                    if self.tries_again() { modes.for_writing() } else { modes },
-                    wait,
-                );
-                if let Some(with_queries) = &self.with_queries {
-                    under.own = with_queries.before.clone();
-                }
-                Reads::Under(under)
+                let modes = if self.tries_again() { modes.for_writing() } else { modes };
+                Reads::Under(
+                    Under::new(txn, modes, wait).seeing(self.frame.visible_writes.as_ref()),
+                )
             }
             (None, Some(reads)) => reads,
             (None, None) => {
@@ -48,21 +41,18 @@ impl StatementContext {
         Ok(self.statement(reads))
     }
 
-    /// DataFusion's runtime for one query, with the session's limit on memory.
-    pub(crate) fn query_runtime(&self) -> Arc<RuntimeEnv> {
-        memory::limited(&self.resources.runtime, self.settings.max_query_memory())
-    }
-
     /// What the scans of a statement share that reads like this.
     pub(crate) fn statement(&self, reads: Reads) -> Arc<ScanContext> {
         let readers = Arc::clone(self.resources.tablets.readers());
         let (high_water, fences) = (self.high_water.clone(), self.view.fences.clone());
+        Arc::new(ScanContext::new(reads, high_water, readers, fences, self.reserves()))
+    }
+
+    pub(super) fn reserves(&self) -> Reserves {
         // A migration often fills a column that it has added.
         let altered =
             self.catalog_changes().new_versions().filter_map(|(id, _, fenced)| fenced.map(|_| id));
-        let reserves =
-            if self.reserves_tables { Reserves::All } else { Reserves::Only(altered.collect()) };
-        Arc::new(ScanContext::new(reads, high_water, readers, fences, reserves))
+        if self.reserves_tables { Reserves::All } else { Reserves::Only(altered.collect()) }
     }
 
     /// Some columns of a table's rows in a range, of the first ones if there is a limit.
@@ -155,7 +145,7 @@ impl Survey {
             let own = own.iter().filter(|_| !enough);
             self.read.extend(own.chain(index).map(|part| part.tablet.id));
             // Which tablets those are, a join will tell.
-            self.repeats |= !scan.joined_by().is_empty();
+            self.repeats |= !scan.joined_by().is_empty() || scan.probed_ranges() > Some(1);
         }
         self.repeats |= plan.is::<RecursionExec>();
         for child in plan.children() {

@@ -34,6 +34,7 @@ use meridian_truetime::{Timestamp, mutants};
 use meridian_txn::{Age, ReadAt, Readers, Reading, Savepoint, Wait};
 
 use super::StatementContext;
+use super::calls::Frame;
 use super::deferred::Deferred;
 use super::settings::Settings;
 use super::staleness::ReadStaleness;
@@ -55,7 +56,7 @@ pub(super) struct Block {
     /// What it has changed in the catalog.
     pub(super) catalog: CatalogChanges,
     savepoints: Vec<Point>,
-    deferred: Mutex<Deferred>,
+    pub(super) deferred: Arc<Mutex<Deferred>>,
     /// `now()`.
     pub(super) began: Timestamp,
     /// What ROLLBACK goes back to.
@@ -157,6 +158,7 @@ impl StatementContext {
     /// A message failed. What it belongs to is undone: all of a series of statements, and in a block
     /// everything, unless it has a savepoint to go back to.
     pub(crate) fn fail(&mut self, error: &SqlError) {
+        self.frame = Frame::default();
         if self.block.as_ref().is_none_or(|block| block.implicit || block.savepoints.is_empty()) {
             self.monitor.fail(error);
         } else if error.sqlstate != SqlState::IN_FAILED_SQL_TRANSACTION {
@@ -237,7 +239,7 @@ impl StatementContext {
             catalog: CatalogChanges::default(),
 
             savepoints: Vec::new(),
-            deferred: Mutex::default(),
+            deferred: Arc::default(),
             began: self.resources.tablets.now().middle(),
             settings: self.settings.clone(),
         }
@@ -362,6 +364,10 @@ impl StatementContext {
 
     /// Refuses what can't be undone, in a block.
     pub(crate) fn check_outside(&self, what: &str) -> Result<(), SqlError> {
+        if self.frame.depth > 0 {
+            let message = format!("{what} cannot be executed from a function");
+            return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        }
         if self.block.as_ref().is_some_and(|block| !block.implicit) {
             let message = format!("{what} cannot run inside a transaction block");
             return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
@@ -491,31 +497,12 @@ impl StatementContext {
             Control::Release(name) => {
                 let block = self.block_for("RELEASE SAVEPOINT")?;
                 let place = block.find(name)?;
+                block.read_only = block.savepoints[place].read_only;
                 block.savepoints.truncate(place);
                 "RELEASE"
             }
             Control::RollBackTo(name) => {
-                let block = self.block_for("ROLLBACK TO SAVEPOINT")?;
-                let place = block.find(name)?;
-                let settings = block.savepoints[place].settings.clone();
-                let cursors = block.savepoints[place].cursors;
-                block.savepoints.truncate(place + 1);
-                block.stage = Stage::Used;
-                block.catalog = block.savepoints[place].catalog.clone();
-                block.read_only = block.savepoints[place].read_only;
-                block.deferred().modes.clone_from(&block.savepoints[place].constraint_modes);
-                let at = block.savepoints[place].at;
-                match (&block.work, at) {
-                    (Work::Writes(txn), Some(at)) => txn.roll_back_to(at),
-                    (Work::Writes(_), None) if mutants::is("savepoint-forgets-reads") => {
-                        self.give_up_work();
-                    }
-                    (Work::Writes(_), None) => self.discard_writes(),
-                    (Work::None | Work::Reads(..), _) => {}
-                }
-                self.monitor.resume();
-                self.cursors.go_back_to(cursors);
-                self.restore(settings);
+                self.roll_back_to(name)?;
                 "ROLLBACK"
             }
             Control::Set(modes) => {
@@ -537,6 +524,31 @@ impl StatementContext {
             }
         };
         Ok(Outcome::Done { tag: tag.to_owned() })
+    }
+
+    fn roll_back_to(&mut self, name: &str) -> Result<(), SqlError> {
+        let block = self.block_for("ROLLBACK TO SAVEPOINT")?;
+        let place = block.find(name)?;
+        let settings = block.savepoints[place].settings.clone();
+        let cursors = block.savepoints[place].cursors;
+        block.savepoints.truncate(place + 1);
+        block.stage = Stage::Used;
+        block.catalog = block.savepoints[place].catalog.clone();
+        block.read_only = block.savepoints[place].read_only;
+        block.deferred().modes.clone_from(&block.savepoints[place].constraint_modes);
+        let at = block.savepoints[place].at;
+        match (&block.work, at) {
+            (Work::Writes(txn), Some(at)) => txn.roll_back_to(at),
+            (Work::Writes(_), None) if mutants::is("savepoint-forgets-reads") => {
+                self.give_up_work();
+            }
+            (Work::Writes(_), None) => self.discard_writes(),
+            (Work::None | Work::Reads(..), _) => {}
+        }
+        self.monitor.resume();
+        self.cursors.go_back_to(cursors);
+        self.restore(settings);
+        Ok(())
     }
 
     async fn begin(&mut self, modes: &Modes) -> Result<(), SqlError> {

@@ -41,7 +41,7 @@ impl Watch {
         self.watched().visits = txn.take_visits();
     }
 
-    pub(crate) fn seen(self) -> Watched {
-        self.0.into_inner().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn seen(&self) -> Watched {
+        std::mem::take(&mut self.watched())
     }
 }

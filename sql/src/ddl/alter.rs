@@ -55,11 +55,15 @@ pub(super) async fn alter_table(
     }
     let Some(table) = altered(context, alter)? else { return done() };
     lock_rows(context, &*txn, [table.as_ref()]).await?;
-    column_type::check_order(&alter.operations)?;
-    let mut id = table.id;
-    for operation in &alter.operations {
-        let table = current(context, id)?;
-        id = apply(context, &table, operation).await?;
+    let (mut id, mut operations) = (table.id, alter.operations.as_slice());
+    column_type::check_order(operations)?;
+    while let Some(operation) = operations.first() {
+        let (table, changes) = (current(context, id)?, column_type::leading_changes(operations));
+        operations = &operations[changes.len().max(1)..];
+        id = match changes.is_empty() {
+            true => apply(context, &table, operation).await?,
+            false => column_type::alter(context, &table, &changes).await?,
+        };
     }
     done()
 }
@@ -84,19 +88,6 @@ async fn apply(
         }
         AlterTableOperation::RenameColumn { old_column_name, new_column_name } => {
             rename_column(context, table, old_column_name, new_column_name).await?;
-        }
-        AlterTableOperation::AlterColumn {
-            column_name,
-            op: AlterColumnOperation::SetDataType { data_type, using, .. },
-        } => {
-            return column_type::alter(
-                context,
-                table,
-                position(table, column_name)?,
-                data_type,
-                using.as_ref(),
-            )
-            .await;
         }
         AlterTableOperation::RenameConstraint { old_name, new_name } => {
             rename::constraint(context, table, &fold(old_name), fold(new_name)).await?;
@@ -156,7 +147,7 @@ pub(super) fn full_name(table: &TableInfo) -> String {
 
 /// The first row of a query, in the statement's transaction.
 pub(super) async fn first_row(
-    context: &StatementContext,
+    context: &mut StatementContext,
     sql: &str,
 ) -> Result<Option<Vec<String>>, SqlError> {
     let Outcome::Rows { columns, mut batches, .. } = query::read(context, sql).await? else {
@@ -387,6 +378,21 @@ async fn rename_column(
     change_column(context, &table, position, |column| column.name.clone_from(&to)).await
 }
 
+fn refuse_identity(
+    context: &StatementContext,
+    table: &TableInfo,
+    position: usize,
+) -> Result<(), SqlError> {
+    let (snapshot, column) = (context.catalog(), &table.columns[position]);
+    if snapshot.sequence_of(table.id, column.id).is_none_or(|(_, kind)| kind == OwnedBy::Serial) {
+        return Ok(());
+    }
+    Err(SqlError::syntax(format!(
+        "column \"{}\" of relation \"{}\" is an identity column",
+        column.name, table.name
+    )))
+}
+
 async fn alter_column(
     context: &mut StatementContext,
     table: &Arc<TableInfo>,
@@ -402,6 +408,7 @@ async fn alter_column(
             return set_nullable(context, table.id, &column.name, false).await;
         }
         AlterColumnOperation::DropNotNull => {
+            refuse_identity(context, table, position)?;
             return set_nullable(context, table.id, &column.name, true).await;
         }
         AlterColumnOperation::SetDefault { .. } | AlterColumnOperation::DropDefault => {
@@ -412,19 +419,10 @@ async fn alter_column(
                     column.name, table.name
                 )));
             }
-            let owned = snapshot.sequence_of(table.id, column.id).map(|(_, kind)| kind);
-            if matches!(owned, Some(OwnedBy::Always | OwnedBy::ByDefault)) {
-                let message = format!(
-                    "column \"{}\" of relation \"{}\" is an identity column",
-                    column.name, table.name
-                );
-                return Err(SqlError::syntax(message));
-            }
+            refuse_identity(context, table, position)?;
             changed.columns[position].default = match operation {
                 AlterColumnOperation::SetDefault { value } => Some(value.to_string()),
-                _ => snapshot
-                    .column_type(table.id, column.id)
-                    .and_then(|own| own.domain()?.default.clone()),
+                _ => None,
             };
             check_defaults(&context.scope(), &mut changed.columns[position..=position])?;
         }

@@ -1,23 +1,22 @@
 //! ALTER SEQUENCE, and changes of a column's identity.
 //!
-//! # Caveats
-//!
-//! * RESTART acts like `setval`: at once, even if the transaction rolls back.
-//! * Until the commit, other gateways go on with the values that they have reserved.
+//! Until the commit, other sessions go on with the sequence as it was.
 
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast::{Expr, Ident, ObjectName, SequenceOptions, Value};
-use meridian_sql_catalog::{OwnedBy, Property, SequenceInfo, Subject, TableInfo};
+use futures::future::BoxFuture;
+use meridian_sql_catalog::{OwnedBy, Property, SequenceInfo, Subject, TableInfo, position_row};
 use meridian_sql_parser::statement::object::{IdentityChange, SequenceClauses};
 use meridian_sql_types::{Notice, PgType, SqlError, SqlState};
 
-use super::alter::{first_row, position};
+use super::alter::position;
 use super::comment::Found;
 use super::dependents::{Dependents, Thing};
 use super::sequence::{self, NewSequence};
 use super::{change_table, choose_name, new_id, properties, reference, transaction};
 use crate::context::StatementContext;
+use crate::tablets::sequences::Restart;
 
 async fn locked(
     context: &StatementContext,
@@ -80,12 +79,13 @@ async fn change(
     new: SequenceInfo,
     clauses: &SequenceClauses,
 ) -> Result<(), SqlError> {
+    let sequence = (old, context.catalog().sequence_generation(old.id));
     let position = if clauses.restarts {
         Some(clauses.restart_with.as_deref().map_or(Ok(new.start), sequence::number)?)
     } else if clauses.options.is_empty() && old.pg_type == new.pg_type {
         None
     } else {
-        Some(context.resources().sequences.position(&**context.tablets(), old).await?.last)
+        Some(context.resources().sequences.position(&**context.tablets(), sequence).await?.last)
     };
     if let Some(value) = position.filter(|value| !(new.min..=new.max).contains(value)) {
         let message = match value < new.min {
@@ -98,37 +98,59 @@ async fn change(
     }
     sequence::replace(context, &*transaction(context)?, old, new)?;
     match position {
-        Some(value) if clauses.restarts => restart(context, old, value).await,
+        Some(value) if clauses.restarts => restart(context, old, value),
         Some(_) => {
-            let sequence = (old, context.catalog().sequence_generation(old.id));
             context
                 .resources()
                 .sequences
                 .release_block(&**context.tablets(), context.sequence_caller(), sequence)
                 .await?;
-            void_blocks(context, old)
+            void_blocks(context, old, context.resources().sequences.restart_of(sequence.1))
         }
         None => Ok(()),
     }
 }
 
-/// From the commit on, no gateway uses values that it reserved before.
-fn void_blocks(context: &mut StatementContext, sequence: &SequenceInfo) -> Result<(), SqlError> {
+/// From the commit on, no gateway uses values that it reserved before. `restart` is the position
+/// until then, if the transaction has one of its own.
+fn void_blocks(
+    context: &mut StatementContext,
+    sequence: &SequenceInfo,
+    restart: Option<Arc<Restart>>,
+) -> Result<(), SqlError> {
     // It is random, so that a change that was rolled back does not share it with a later one.
-    let generation = Property::sequence_generation(context.tablets().env().random());
+    let generation = context.tablets().env().random();
+    if let Some((restart, mut deferred)) = restart.zip(context.deferred()) {
+        context.resources().sequences.add_restart(generation, &restart);
+        deferred.restarts.push(restart);
+        deferred.steps.insert("store restarts", store_restarts);
+    }
+    let generation = Property::sequence_generation(generation);
     properties::set(context, &*transaction(context)?, Subject::relation(sequence.id), generation)
 }
 
 /// Makes a value the next one of a sequence.
-pub(super) async fn restart(
+pub(super) fn restart(
     context: &mut StatementContext,
     sequence: &SequenceInfo,
     value: i64,
 ) -> Result<(), SqlError> {
-    void_blocks(context, sequence)?;
-    first_row(context, &format!("SELECT setval('{}', {value}, false)", sequence.oid()))
-        .await
-        .map(drop)
+    void_blocks(context, sequence, Some(Restart::new(sequence.id, value)))
+}
+
+/// Writes the positions of the sequences that a committing transaction has restarted.
+fn store_restarts(context: &mut StatementContext) -> BoxFuture<'_, Result<(), SqlError>> {
+    Box::pin(async move {
+        let restarts = context.deferred().map(|own| own.restarts.clone()).unwrap_or_default();
+        for sequence in restarts.iter().map(|restart| restart.sequence) {
+            let generation = context.catalog().sequence_generation(sequence);
+            if let Some(restart) = context.resources().sequences.restart_of(generation) {
+                let (key, row) = position_row(sequence, *restart.position())?;
+                transaction(context)?.put(key, row);
+            }
+        }
+        Ok(())
+    })
 }
 
 /// ALTER COLUMN ... ADD, SET or DROP of its identity.

@@ -141,8 +141,8 @@ pub(super) async fn count(
     let physical = scope.physical(&plan).await.map_err(|error| sql_error(&error))?;
     let now = context.strong().await.map_err(|error| txn_error(&error))?;
     let now = Reads::At(ReadAt::Exact(now));
-    let statement = context.statement(now);
-    let batches = query::start(context, &scope, physical, statement);
+    let (execution, _) = context.execution();
+    let batches = query::start(&execution, &scope, physical, Some(execution.scans(now)));
     let batches: Vec<_> = match batches {
         Ok(batches) => batches.try_collect().await,
         Err(error) => Err(error),

@@ -6,16 +6,16 @@ use std::ops::ControlFlow;
 use datafusion::common::DFSchema;
 use datafusion::logical_expr::ExprSchemable;
 use datafusion::sql::sqlparser::ast;
-use meridian_sql_catalog::{CheckInfo, MAX_CHECKS, TableInfo, codec};
+use meridian_sql_catalog::{CheckInfo, MAX_CHECKS, TableInfo};
 use meridian_sql_parser::fold;
 use meridian_sql_parser::inspect::has_subquery;
 use meridian_sql_parser::walk::visit_expressions;
 use meridian_sql_types::{PgType, SqlError, SqlState};
 
 use super::{check_name, choose_name};
-use crate::dml::check_date_style;
 use crate::error_mapping::sql_error;
 use crate::plan::Scope;
+use crate::plan::compiled::stored::columns_of;
 
 /// All that the statement says, with names where it has none, in the order of these.
 pub(super) fn checks(
@@ -47,7 +47,7 @@ pub(super) fn checks(
         .chain([table.primary_key_name()])
         .collect();
     for (name, check) in given {
-        check_condition(scope, table, &check.expr)?;
+        let expression = stored_condition(scope, table, &check.expr)?;
         let name = match name {
             Some(name) => fold(name),
             None => choose(table, &check.expr, &mut taken),
@@ -62,7 +62,7 @@ pub(super) fn checks(
                 format!("constraint \"{name}\" for relation \"{}\" already exists", table.name);
             return Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message));
         }
-        checks.push(CheckInfo { name, expression: scope.stored_text(&check.expr)? });
+        checks.push(CheckInfo { name, expression });
     }
     checks.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(checks)
@@ -75,7 +75,7 @@ pub(super) fn add(
     name: Option<&ast::Ident>,
     condition: &ast::Expr,
 ) -> Result<String, SqlError> {
-    check_condition(scope, table, condition)?;
+    let expression = stored_condition(scope, table, condition)?;
     let foreign_keys = table.foreign_keys.iter().map(|key| key.name.clone());
     let mut taken: BTreeSet<String> = table
         .checks
@@ -98,24 +98,23 @@ pub(super) fn add(
         let message = format!("tables can have at most {MAX_CHECKS} constraints");
         return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
     }
-    table.checks.push(CheckInfo { name: name.clone(), expression: scope.stored_text(condition)? });
+    table.checks.push(CheckInfo { name: name.clone(), expression });
     table.checks.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(name)
 }
 
-/// A condition says yes or no, of the row alone.
-fn check_condition(
+/// The stored text of a table's condition, which must be a boolean of the row alone.
+fn stored_condition(
     scope: &Scope,
     table: &TableInfo,
     condition: &ast::Expr,
-) -> Result<(), SqlError> {
-    let schema = codec::schema(table);
-    let schema = DFSchema::try_from_qualified_schema(table.name.as_str(), &schema);
-    let schema = schema.map_err(|error| sql_error(&error))?;
-    check_boolean(scope, &schema, condition)
+) -> Result<String, SqlError> {
+    let columns = columns_of(table)?;
+    check_boolean(scope, &columns, condition)?;
+    scope.stored_text(condition, &columns)
 }
 
-/// The same for a condition over these columns.
+/// Checks that a condition over these columns is a boolean without subqueries.
 pub(super) fn check_boolean(
     scope: &Scope,
     schema: &DFSchema,
@@ -125,7 +124,6 @@ pub(super) fn check_boolean(
         return Err(SqlError::unsupported("cannot use subquery in check constraint"));
     }
     let planned = scope.plan_expression(condition.clone(), schema, &[])?;
-    check_date_style(scope, condition, schema)?;
     let (_, field) = planned.to_field(schema).map_err(|error| sql_error(&error))?;
     let pg_type = PgType::of_field(&field);
     if !matches!(pg_type, PgType::Bool | PgType::Unknown) {

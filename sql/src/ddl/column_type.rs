@@ -10,7 +10,7 @@ use meridian_sql_parser::{fold, parse_expression, quote_identifier};
 use meridian_sql_types::{PgType, SqlError, SqlState, assign};
 use meridian_txn::Mode;
 
-use super::alter::{change_column, current, first_row, full_name};
+use super::alter::{change_column, current, first_row, full_name, position};
 use super::columns::{check_defaults, check_key};
 use super::rebuild::{Rebuild, rebuild};
 use super::stored_text::mentions;
@@ -19,7 +19,7 @@ use super::{
 };
 use crate::context::StatementContext;
 use crate::plan::Scope;
-use crate::plan::compiled::stored::stored_type;
+use crate::plan::compiled::stored::{columns_of, stored_type};
 
 /// The type in which a column of this declared type is stored.
 pub(super) fn stored_as(scope: &Scope, data_type: &DataType) -> Result<PgType, SqlError> {
@@ -29,11 +29,6 @@ pub(super) fn stored_as(scope: &Scope, data_type: &DataType) -> Result<PgType, S
     } else {
         PgType::column_from_sql(data_type)
     }
-}
-
-/// The default of a column that has none of its own: that of its domain.
-pub(super) fn domain_default(scope: &Scope, data_type: &DataType) -> Option<String> {
-    scope.user_type(data_type)?.domain()?.default.clone()
 }
 
 /// Records a column's user type, or that it has none.
@@ -90,7 +85,7 @@ pub(super) async fn record(
         computes |=
             scope.user_type(&definition.data_type).is_some_and(|own| own.domain().is_some());
         let Some(expr) = generation(definition) else { continue };
-        let text = scope.stored_text(expr)?;
+        let text = scope.stored_text(expr, &columns_of(table)?)?;
         if let Some(other) = generated.iter().find(|other| mentions(&text, &other.name)) {
             let message = format!(
                 "cannot use generated column \"{}\" in column generation expression",
@@ -143,95 +138,122 @@ fn check_unused(scope: &Scope, table: &TableInfo, position: usize) -> Result<(),
     Ok(())
 }
 
-/// The clauses of ALTER TABLE run one after the other, but USING must see the values from before all of them.
-pub(super) fn check_order(operations: &[AlterTableOperation]) -> Result<(), SqlError> {
-    let mut changed: Vec<String> = Vec::new();
+/// One ALTER COLUMN ... TYPE.
+pub(super) struct TypeChange<'a> {
+    column: &'a Ident,
+    data_type: &'a DataType,
+    using: Option<&'a Expr>,
+}
+
+/// The changes of type with which a list of clauses begins, up to the second one of a column. They
+/// are made together, so keys need to be unique only after all of them.
+pub(super) fn leading_changes(operations: &[AlterTableOperation]) -> Vec<TypeChange<'_>> {
+    let mut changes: Vec<TypeChange<'_>> = Vec::new();
     for operation in operations {
-        let AlterTableOperation::AlterColumn {
-            column_name,
-            op: AlterColumnOperation::SetDataType { using, .. },
-        } = operation
-        else {
-            continue;
+        match operation {
+            AlterTableOperation::AlterColumn {
+                column_name,
+                op: AlterColumnOperation::SetDataType { data_type, using, .. },
+            } if changes.iter().all(|other| fold(other.column) != fold(column_name)) => {
+                changes.push(TypeChange { column: column_name, data_type, using: using.as_ref() });
+            }
+            _ => break,
+        }
+    }
+    changes
+}
+
+/// USING must see the values from before the statement, so it cannot name a column that earlier
+/// clauses have converted.
+pub(super) fn check_order(mut operations: &[AlterTableOperation]) -> Result<(), SqlError> {
+    let mut changed: Vec<String> = Vec::new();
+    while !operations.is_empty() {
+        let changes = leading_changes(operations);
+        let is_used = |name: &&String| {
+            changes.iter().filter_map(|it| it.using).any(|it| mentions(&it.to_string(), name))
         };
-        if let Some(name) = changed
-            .iter()
-            .find(|name| using.as_ref().is_some_and(|using| mentions(&using.to_string(), name)))
-        {
+        if let Some(name) = changed.iter().find(is_used) {
             return Err(SqlError::unsupported(format!(
                 "USING with column \"{name}\", whose type the same statement changes, is not supported"
-            )));
+            ))
+            .hint("Put the changes of type next to each other."));
         }
-        changed.push(fold(column_name));
+        changed.extend(changes.iter().map(|it| fold(it.column)));
+        operations = &operations[changes.len().max(1)..];
     }
     Ok(())
 }
 
-/// Changes a column's type, and returns the table's id then. Only a wider type needs no copy of the rows.
+/// Changes the types of columns, and returns the table's id then. Only wider types need no copy of the rows.
 pub(super) async fn alter(
     context: &mut StatementContext,
     table: &Arc<TableInfo>,
-    position: usize,
-    data_type: &DataType,
-    using: Option<&Expr>,
+    changes: &[TypeChange<'_>],
 ) -> Result<u64, SqlError> {
-    let (scope, column) = (context.scope(), &table.columns[position]);
-    let to = stored_as(&scope, data_type)?;
-    check_unused(&scope, table, position)?;
-    if using.is_none() && assign::check(column.pg_type, to, &column.name).is_err() {
-        let message =
-            format!("column \"{}\" cannot be cast automatically to type {to}", column.name);
-        return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message).hint(format!(
-            "You might need to specify \"USING {}::{to}\".",
-            quote_identifier(&column.name)
-        )));
-    }
-    if let Some((old, OwnedBy::Always | OwnedBy::ByDefault)) =
-        scope.snapshot.sequence_of(table.id, column.id)
-    {
-        sequence::replace(
-            context,
-            &*transaction(context)?,
-            old,
-            alter_sequence::changed(old, to, &[])?,
-        )?;
-    }
+    let (scope, mut how) = (context.scope(), Rebuild::of(table));
     let is_computed = |index: &Arc<TableInfo>| scope.snapshot.computed(index.id).is_some();
-    let in_place = using.is_none()
-        && is_wider(column.pg_type, to)
-        && !scope.snapshot.indexes_of(table.id).any(is_computed);
-    let mut how = Rebuild::of(table);
-    how.new.columns[position].pg_type = to;
-    check_defaults(&scope, &mut how.new.columns[position..=position])?;
-    let id = if in_place {
-        change_column(context, table, position, |column| column.pg_type = to).await?;
-        record_type(context, table.id, column.id, data_type).await?;
-        table.id
-    } else {
-        check_key(&how.new)?;
-        record_type(context, table.id, column.id, data_type).await?;
+    let mut in_place = !scope.snapshot.indexes_of(table.id).any(is_computed);
+    for TypeChange { column, data_type, using } in changes {
+        let position = position(table, column)?;
+        let (column, to) = (&table.columns[position], stored_as(&scope, data_type)?);
+        check_unused(&scope, table, position)?;
+        if using.is_none() && assign::check(column.pg_type, to, &column.name).is_err() {
+            let message =
+                format!("column \"{}\" cannot be cast automatically to type {to}", column.name);
+            return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message).hint(format!(
+                "You might need to specify \"USING {}::{to}\".",
+                quote_identifier(&column.name)
+            )));
+        }
+        if using.is_some() && scope.snapshot.generation(table.id, column.id).is_some() {
+            let message = "cannot specify USING when altering type of generated column";
+            return Err(SqlError::new(SqlState::INVALID_COLUMN_DEFINITION, message));
+        }
+        if let Some((old, OwnedBy::Always | OwnedBy::ByDefault)) =
+            scope.snapshot.sequence_of(table.id, column.id)
+        {
+            sequence::replace(
+                context,
+                &*transaction(context)?,
+                old,
+                alter_sequence::changed(old, to, &[])?,
+            )?;
+        }
+        in_place &= using.is_none() && is_wider(column.pg_type, to);
+        how.new.columns[position].pg_type = to;
+        check_defaults(&scope, &mut how.new.columns[position..=position])?;
         let own = || Expr::Identifier(Ident::with_quote('"', &column.name));
-        how.converted = Some((position, using.cloned().unwrap_or_else(own)));
-        let id = rebuild(context, table, how).await?;
-        validate(context, id, column.id).await?;
-        id
-    };
-    if scope.user_type(data_type).is_some() {
-        first_row(
-            context,
-            &format!(
-                "SELECT count({}::{data_type}) FROM {}",
-                quote_identifier(&column.name),
-                full_name(table)
-            ),
-        )
-        .await?;
+        how.converted.push((position, using.cloned().unwrap_or_else(own)));
+    }
+    let columns: Vec<_> =
+        how.converted.iter().map(|(at, _)| (*at, how.new.columns[*at].clone())).collect();
+    for ((position, column), change) in columns.iter().zip(changes) {
+        if in_place {
+            let now = current(context, table.id)?;
+            change_column(context, &now, *position, |it| it.pg_type = column.pg_type).await?;
+        }
+        record_type(context, table.id, column.id, change.data_type).await?;
+    }
+    let mut id = table.id;
+    if !in_place {
+        check_key(&how.new)?;
+        id = rebuild(context, table, how).await?;
+        for (_, column) in &columns {
+            validate(context, id, column.id).await?;
+        }
+    }
+    for ((_, column), TypeChange { data_type, .. }) in columns.iter().zip(changes) {
+        if scope.user_type(data_type).is_some() {
+            let (column, table) = (quote_identifier(&column.name), full_name(table));
+            first_row(context, &format!("SELECT count({column}::{data_type}) FROM {table}"))
+                .await?;
+        }
     }
     Ok(id)
 }
 
 /// Checks the constraints on a column whose values have changed.
-async fn validate(context: &StatementContext, table: u64, column: u32) -> Result<(), SqlError> {
+async fn validate(context: &mut StatementContext, table: u64, column: u32) -> Result<(), SqlError> {
     let (table, snapshot) = (current(context, table)?, context.catalog());
     for check in &table.checks {
         constraints::validate_check(

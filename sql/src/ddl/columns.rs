@@ -10,7 +10,7 @@ use meridian_sql_types::row::key_type;
 use meridian_sql_types::{PgType, SqlError, SqlState};
 
 use super::check_name;
-use super::column_type::{domain_default, stored_as};
+use super::column_type::stored_as;
 use super::new_index::{MAX_KEY_COLUMNS, NewIndex};
 use super::sequence::{self, NewSequence};
 use crate::dml::{check_default, next_of};
@@ -144,6 +144,13 @@ pub(super) fn column(
     let nullable = serial.is_none();
     let mut column = ColumnInfo { id, name, pg_type, nullable, default: None };
     let (mut keys, mut null, mut generated) = (Vec::<Key>::new(), None, false);
+    let gives_values =
+        |it: &&ast::ColumnOptionDef| matches!(it.option, ast::ColumnOption::Generated { .. });
+    if definition.options.iter().filter(gives_values).count() + usize::from(serial.is_some()) > 1 {
+        let message =
+            format!("multiple generation clauses specified for column \"{}\"", column.name);
+        return Err(SqlError::syntax(message));
+    }
     for option in &definition.options {
         match &option.option {
             ast::ColumnOption::Null => null = Some(true),
@@ -183,9 +190,6 @@ pub(super) fn column(
             "both default and generation expression specified for column \"{}\"",
             column.name
         )));
-    }
-    if !generated && column.default.is_none() {
-        column.default = domain_default(scope, &definition.data_type);
     }
     let is_key = keys.iter().any(|key| key.primary);
     if null == Some(true) && (!column.nullable || is_key) {
@@ -326,8 +330,9 @@ pub(super) fn check_defaults(scope: &Scope, columns: &mut [ColumnInfo]) -> Resul
         let Some(default) = &column.default else {
             continue;
         };
-        let expr = parse_expression(default)?;
-        let stored = scope.stored_text(&with_sequences(scope, expr.clone()))?;
+        let mut expr = parse_expression(default)?;
+        scope.freeze_literal(&mut expr, column.pg_type);
+        let stored = scope.stored_text(&with_sequences(scope, expr.clone()), &schema)?;
         let has_column = |error: &SqlError| error.sqlstate == SqlState::UNDEFINED_COLUMN;
         let planned = match scope.plan_expression(expr, &schema, &[]) {
             Err(error) if has_column(&error) => {

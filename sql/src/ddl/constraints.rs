@@ -63,7 +63,7 @@ pub(super) async fn add_check(
 
 /// Refuses a CHECK that some row violates.
 pub(super) async fn validate_check(
-    context: &StatementContext,
+    context: &mut StatementContext,
     table: &TableInfo,
     name: &str,
     condition: &ast::Expr,
@@ -104,7 +104,7 @@ pub(super) async fn add_reference(
 
 /// Refuses a FOREIGN KEY that some row violates.
 pub(super) async fn validate_reference(
-    context: &StatementContext,
+    context: &mut StatementContext,
     table: &TableInfo,
     parent: &TableInfo,
     key: &ForeignKey,
@@ -172,7 +172,7 @@ pub(super) async fn add_key(
 
 /// Refuses duplicates in the index of a deferrable constraint, which itself allows them.
 pub(super) async fn validate_unique(
-    context: &StatementContext,
+    context: &mut StatementContext,
     table: &TableInfo,
     index: &TableInfo,
 ) -> Result<(), SqlError> {

@@ -14,7 +14,7 @@ use meridian_sql_types::{PgType, SqlError, SqlState};
 use super::{check_name, reference};
 use crate::ddl;
 use crate::plan::Scope;
-use crate::plan::compiled::stored::stored_type;
+use crate::plan::compiled::stored::{columns_of, stored_type};
 
 /// The ids of an index's expressions follow from here, far above those of a table's columns.
 const FIRST_EXPRESSION: u32 = 1 << 30;
@@ -109,7 +109,7 @@ impl NewIndex {
         expr: &ast::Expr,
     ) -> Result<usize, SqlError> {
         let id = FIRST_EXPRESSION + u32::try_from(self.expressions.len()).unwrap_or_default();
-        self.computed.expressions.push((id, scope.stored_text(expr)?));
+        self.computed.expressions.push((id, scope.stored_text(expr, &columns_of(table)?)?));
         let pg_type = match stored_type(scope, table, expr, "index expression")? {
             own if own.is_string() => PgType::Text,
             own => own,
@@ -132,7 +132,7 @@ impl NewIndex {
         predicate: Option<&ast::Expr>,
     ) -> Result<(), SqlError> {
         let Some(predicate) = predicate.map(without_parentheses) else { return Ok(()) };
-        self.computed.predicate = Some(scope.stored_text(predicate)?);
+        self.computed.predicate = Some(scope.stored_text(predicate, &columns_of(table)?)?);
         match stored_type(scope, table, predicate, "index predicate")? {
             PgType::Bool => Ok(()),
             own => Err(SqlError::new(

@@ -33,14 +33,14 @@ pub(super) struct Rebuild {
     pub(super) new: TableInfo,
     /// `None` keeps its placement or its parent.
     pub(super) place: Option<Place>,
-    /// The position of a column, and the expression over the old row that gives its values.
-    pub(super) converted: Option<(usize, ast::Expr)>,
+    /// The positions of columns, each with the expression over the old row that gives its values.
+    pub(super) converted: Vec<(usize, ast::Expr)>,
 }
 
 impl Rebuild {
     /// No change.
     pub(super) fn of(table: &TableInfo) -> Self {
-        Self { new: table.clone(), place: None, converted: None }
+        Self { new: table.clone(), place: None, converted: Vec::new() }
     }
 }
 
@@ -79,7 +79,7 @@ async fn recreate(
         .iter_mut()
         .filter(|key| key.parent == table.id)
         .for_each(|key| key.parent = id);
-    copy_rows(context, &txn, (table, &new), converted.as_ref()).await?;
+    copy_rows(context, &txn, (table, &new), &converted).await?;
 
     repoint(context, &*txn, table.id, id).await?;
     let (old, gone) = (context.catalog(), [std::slice::from_ref(table), &indexes].concat());
@@ -151,10 +151,10 @@ async fn repoint(
 }
 
 async fn copy_rows(
-    context: &StatementContext,
+    context: &mut StatementContext,
     txn: &Arc<dyn Transaction>,
     (from, to): (&Arc<TableInfo>, &TableInfo),
-    converted: Option<&(usize, ast::Expr)>,
+    converted: &[(usize, ast::Expr)],
 ) -> Result<(), SqlError> {
     let reads = Reads::Under(Under::new(txn, Modes::default(), context.lock_wait()));
     let wanted = (whole_table(from), (0..from.columns.len()).collect(), None);
@@ -163,7 +163,7 @@ async fn copy_rows(
     while let Some(batch) = batches.try_next().await.map_err(|error| sql_error(&error))? {
         let mut columns: Vec<ArrayRef> =
             batch.columns().iter().take(to.columns.len()).cloned().collect();
-        if let Some((position, expr)) = converted.filter(|_| batch.num_rows() > 0) {
+        for (position, expr) in converted.iter().filter(|_| batch.num_rows() > 0) {
             let ((values, own), column) = (
                 evaluate_rows(context, from, expr, batch.columns()).await?,
                 &to.columns[*position],

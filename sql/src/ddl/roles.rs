@@ -9,16 +9,14 @@ use meridian_sql_catalog::{
     BOOTSTRAP_ROLE, CLUSTER, DATABASE_OWNER, DEFAULT_DATABASE, PUBLIC, Property, PropertyKey,
     RoleInfo, Verifier, denied,
 };
+use meridian_sql_parser::fold;
 use meridian_sql_parser::statement::role::{Membership, Password, RoleOptions};
-use meridian_sql_parser::{build, fold};
 use meridian_sql_types::{PgType, SqlError, SqlState};
 use meridian_truetime::Timestamp;
 use meridian_txn::Mode;
 
 use super::{check_name, properties, transaction};
 use crate::context::StatementContext;
-use crate::dml;
-use crate::plan::Parameters;
 
 /// Most dumps name this role, so it always exists.
 const POSTGRES: &str = "postgres";
@@ -135,12 +133,8 @@ fn apply(
         role.password = verifier(context, password)?;
     }
     if let Some(text) = &options.valid_until
-        && let ScalarValue::TimestampMicrosecond(at, _) = dml::evaluate(
-            &context.scope(),
-            &build::string(text),
-            &Parameters::default(),
-            PgType::Timestamptz,
-        )?
+        && let ScalarValue::TimestampMicrosecond(at, _) =
+            meridian_sql_types::text::parse_stored(PgType::Timestamptz, text, &context.format())?
     {
         role.valid_until = at;
     }

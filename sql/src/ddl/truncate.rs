@@ -1,4 +1,4 @@
-//! TRUNCATE. RESTART IDENTITY resets sequences at once, even if the transaction rolls back.
+//! TRUNCATE.
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ pub(super) async fn truncate(
         for table in &tables {
             let owned: Vec<_> = context.catalog().owned_sequences(table.id).cloned().collect();
             for sequence in owned {
-                restart(context, &sequence, sequence.start).await?;
+                restart(context, &sequence, sequence.start)?;
             }
         }
     }

@@ -18,6 +18,7 @@ use super::schema::creation_schema;
 use super::{MAX_NAME, check_name, checks, choose_name, new_id, properties, transaction};
 use crate::context::StatementContext;
 use crate::plan::Scope;
+use crate::plan::domains;
 use crate::plan::user_objects::with_value;
 use crate::tablets::Transaction;
 
@@ -137,7 +138,10 @@ fn domain(scope: &Scope, name: &str, new: &NewDomain) -> Result<Domain, SqlError
                 format!("constraint \"{own}\" for domain \"{name}\" already exists"),
             ));
         }
-        all.push(CheckInfo { name: own, expression: scope.stored_text(condition)? });
+        all.push(CheckInfo {
+            name: own,
+            expression: scope.stored_text(condition, &domains::value_schema(base)?)?,
+        });
     }
     all.sort_by(|one, other| one.name.cmp(&other.name));
     let [ColumnInfo { default, .. }] = column;

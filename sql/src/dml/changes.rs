@@ -32,6 +32,8 @@ pub(super) struct Changes {
     lost: Vec<Lost>,
     /// The new entries in the indexes of deferrable UNIQUE constraints.
     pub(super) unchecked: Vec<(Arc<TableInfo>, Vec<u8>)>,
+    /// Whether the rows behind `needs` and `lost` were handed to the transaction already.
+    pub(super) follows_writes: bool,
 }
 
 /// The table and constraint that require a referenced key.
@@ -64,7 +66,20 @@ impl Changes {
     /// None yet, and no more than so many bytes.
     pub(super) fn new(limit: usize) -> Self {
         let (rows, entries, bytes, needs, lost, unchecked) = Default::default();
-        Self { rows, entries, bytes, limit, needs, lost, unchecked }
+        Self { rows, entries, bytes, limit, needs, lost, unchecked, follows_writes: false }
+    }
+
+    /// Takes over what other changes require of foreign keys and deferrable constraints.
+    pub(super) fn take_unchecked(&mut self, other: &mut Self) {
+        self.needs.extend(std::mem::take(&mut other.needs));
+        self.lost.append(&mut other.lost);
+        self.unchecked.append(&mut other.unchecked);
+        self.follows_writes = true;
+    }
+
+    /// The keys of the changed rows.
+    pub(super) fn row_keys(&self) -> impl Iterator<Item = &Vec<u8>> {
+        self.rows.values().flat_map(BTreeMap::keys)
     }
 
     /// How much there is to write.
@@ -185,24 +200,26 @@ impl Changes {
         self.lost.len()
     }
 
-    /// Merges the table's removals since then into one batch, so that referential actions see them
-    /// all at once. One after the other, a row that followed the first could also follow the next.
+    /// Merges the updates and the deletions of each table since then, so that referential actions see
+    /// them all at once. One after the other, a row that followed the first could also follow the next.
     pub(super) fn lose_at_once(&mut self, since: usize) -> Result<(), SqlError> {
-        let lost = self.lost.split_off(since);
-        let Some(first) = lost.first().filter(|_| lost.len() > 1) else {
-            self.lost.extend(lost);
-            return Ok(());
-        };
-        let joined = |all: Vec<&Vec<ArrayRef>>| -> Result<Vec<ArrayRef>, SqlError> {
-            let column = |at: usize| {
-                let parts: Vec<&dyn Array> = all.iter().map(|part| part[at].as_ref()).collect();
-                concat(&parts).map_err(|error| sql_error(&error.into()))
+        let mut groups: BTreeMap<_, Vec<Lost>> = BTreeMap::new();
+        for lost in self.lost.split_off(since) {
+            groups.entry((lost.table.id, lost.new.is_some())).or_default().push(lost);
+        }
+        for ((_, is_update), group) in groups {
+            let joined = |all: Vec<&Vec<ArrayRef>>| -> Result<Vec<ArrayRef>, SqlError> {
+                let column = |at: usize| {
+                    let parts: Vec<&dyn Array> = all.iter().map(|part| part[at].as_ref()).collect();
+                    concat(&parts).map_err(|error| sql_error(&error.into()))
+                };
+                (0..group[0].old.len()).map(column).collect()
             };
-            (0..first.old.len()).map(column).collect()
-        };
-        let old = joined(lost.iter().map(|lost| &lost.old).collect())?;
-        let new = joined(lost.iter().filter_map(|lost| lost.new.as_ref()).collect())?;
-        self.lost.push(Lost { table: Arc::clone(&first.table), old, new: Some(new) });
+            let old = joined(group.iter().map(|lost| &lost.old).collect())?;
+            let new =
+                is_update.then(|| joined(group.iter().filter_map(|it| it.new.as_ref()).collect()));
+            self.lost.push(Lost { table: Arc::clone(&group[0].table), old, new: new.transpose()? });
+        }
         Ok(())
     }
 
@@ -250,11 +267,6 @@ impl Stored {
         let is_referenced = snapshot.keys_to(table.id).next().is_some();
         let (codec, table) = (codec::row_codec(table)?, Arc::clone(table));
         Ok(Self { snapshot: Arc::clone(snapshot), table, codec, indexes, targets, is_referenced })
-    }
-
-    /// Whether others refer to its rows.
-    pub(super) fn is_referenced(&self) -> bool {
-        self.is_referenced
     }
 
     /// The tables and indexes besides the table that a change of its rows has to do with.

@@ -12,9 +12,8 @@ use super::violations::failing_row;
 use super::{Work, reading_plan, rows, source_query};
 use crate::error_mapping::QueryError;
 use crate::plan::compiled::{Inputs, RowExpressions};
-use crate::plan::user_objects::{domain_conditions, with_value};
-use crate::plan::{Parameters, Scope};
-use crate::query::Reading;
+use crate::plan::user_objects::with_value;
+use crate::plan::{Parameters, Scope, domains};
 
 /// Refuses rows for which a condition is false. One that is unknown, because of a NULL, is met.
 pub(super) async fn verify(
@@ -37,8 +36,7 @@ pub(super) async fn verify(
         None => {
             let (scope, query) = conditions(work, table, written)?;
             let plan = reading_plan(&scope, &query, &none)?;
-            let limit = work.context.max_transaction_size();
-            Reading::run(work.context, &scope, &plan, work.under(table), limit).await?.batches
+            work.read(&scope, &plan, table).await?
         }
     };
     let mut before = 0;
@@ -70,7 +68,7 @@ fn conditions(
 ) -> Result<(Scope, ast::Query), SqlError> {
     let of_domains = of_domains(work.scope, table)?.into_iter().map(|(condition, _)| Ok(condition));
     let own = table.checks.iter().map(|check| parse_expression(&check.expression));
-    let query = source_query::of_rows(table, of_domains.chain(own).collect::<Result<_, _>>()?)?;
+    let query = source_query::of_rows(table, of_domains.chain(own).collect::<Result<_, _>>()?);
     Ok((rows::written(&work.scope.for_stored_expressions(), table, written)?, query))
 }
 
@@ -82,7 +80,7 @@ fn of_domains(scope: &Scope, table: &TableInfo) -> Result<Vec<(ast::Expr, SqlErr
             let column =
                 ast::Expr::Identifier(ast::Ident::with_quote('"', &table.columns[position].name));
             all.extend(
-                domain_conditions(name, domain)?
+                domains::conditions(name, domain)?
                     .into_iter()
                     .map(|(condition, error)| (with_value(condition, &column), error)),
             );

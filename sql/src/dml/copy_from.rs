@@ -17,16 +17,16 @@ use meridian_sql_parser::inspect::has_subquery;
 use meridian_sql_types::{PgType, SqlError, SqlState, binary, text};
 
 use super::changes::part;
-use super::returning::Joined;
+use super::run::{block_txn, run_alone, run_in};
 use super::target::{self, Target};
 use super::values::{Defaults, Evaluator};
-use super::{Dml, Verb, Work, Write, reading_plan, rows, run_alone, run_in, source_query};
+use super::writer::{Writer, Written};
+use super::{Dml, Verb, Work, reading_plan, rows, source_query};
 use crate::context::StatementContext;
 use crate::copy::{Copied, Field as Given, Record};
 use crate::error_mapping::{QueryError, sql_error, txn_error};
 use crate::plan::compiled::stored::generate;
 use crate::plan::{Parameters, Scope};
-use crate::query::Reading;
 use crate::tablets::Transaction;
 
 fn no_parameters() -> Parameters {
@@ -117,8 +117,7 @@ pub(crate) async fn copy(
 ) -> Result<u64, SqlError> {
     let (copy, none) = (adding(copied, &copied.rows), no_parameters());
     if !alone {
-        let txn = context.block_txn().ok_or_else(|| SqlError::internal("in no transaction"))?;
-        let txn = Arc::clone(txn);
+        let txn = block_txn(context)?;
         return match run_in(context, &txn, &copy, &none).await {
             Ok(written) => Ok(written.count),
             Err(error) => Err(first_wrong(context, &txn, copied, error).await),
@@ -140,6 +139,7 @@ pub(crate) async fn copy(
             let txn = context.begin_alone(None);
             let error = first_wrong(context, &txn, copied, error).await;
             txn.roll_back();
+            context.leave_own_block();
             Err(error)
         }
     }
@@ -147,7 +147,7 @@ pub(crate) async fn copy(
 
 /// What is wrong with the first row that can't be added, after all together have failed with that error.
 async fn first_wrong(
-    context: &StatementContext,
+    context: &mut StatementContext,
     txn: &Arc<dyn Transaction>,
     copied: &Copied,
     error: SqlError,
@@ -171,12 +171,13 @@ async fn first_wrong(
     error
 }
 
-/// What adding rows as they came comes to.
-pub(super) async fn plan(
+/// Inserts some of the rows of a COPY.
+pub(super) async fn run(
     work: &Work<'_>,
+    statement: &Dml<'_>,
     copied: &Copied,
     given: &[Record],
-) -> Result<Write, QueryError> {
+) -> Result<Written, QueryError> {
     let scope = work.scope;
     let table = target::table(scope, &copied.table)?;
     let targets = target::copied(&scope.snapshot, &table, &copied.columns)?;
@@ -185,14 +186,9 @@ pub(super) async fn plan(
         let message = "extra data after last expected column".to_owned();
         return Err(copied.blame(row, malformed(message)).into());
     }
+    let parameters = no_parameters();
     let columns = {
-        let parameters = no_parameters();
-        let evaluator = Evaluator::new(scope, &parameters);
-        let defaults = Defaults::new(&evaluator, &table);
-        let column = |position: usize| {
-            let Some(source) = targets.iter().position(|&target| target == position) else {
-                return defaults.array(&table, position, given.len());
-            };
+        let column = |position: usize, source: usize| {
             let pg_type = table.columns[position].pg_type;
             let null = ScalarValue::try_from(&pg_type.arrow_type()).map_err(|e| sql_error(&e))?;
             let value = |row: &Record| {
@@ -217,19 +213,26 @@ pub(super) async fn plan(
             let values: Result<Vec<_>, _> = given.iter().map(value).collect();
             ScalarValue::iter_to_array(values?).map_err(|e| sql_error(&e))
         };
-        (0..table.columns.len()).map(column).collect::<Result<Vec<_>, _>>()?
+        let evaluator = Evaluator::new(scope, &parameters, &work.execution.routines);
+        let (defaults, mut columns) = (Defaults::new(&evaluator, &table), Vec::new());
+        for position in 0..table.columns.len() {
+            columns.push(match targets.iter().position(|&target| target == position) {
+                Some(source) => column(position, source)?,
+                None => defaults.array(&table, position, given.len()).await?,
+            });
+        }
+        columns
     };
     let mut columns = match &copied.filter {
         Some(filter) => part(&columns, &wanted(work, &table, filter, &columns).await?)?,
         None => columns,
     };
     generate(scope, &table, &mut columns)?;
-    let mut changes = work.changes();
-    work.stored(&table)?.add(&columns, &mut changes)?;
-    let count = columns.first().map_or(given.len(), Array::len) as u64;
     let target = Target::itself(&table);
-    let joined = Joined::default();
-    Ok(Write { target, changes, count, rows: vec![columns], joined })
+    let mut writer = Writer::new(work, statement, &target, &parameters)?;
+    work.stored(&table)?.add(&columns, &mut writer.changes)?;
+    writer.add(columns).await?;
+    writer.finish().await
 }
 
 /// For which of these rows the condition is true.
@@ -240,10 +243,8 @@ async fn wanted(
     columns: &[ArrayRef],
 ) -> Result<BooleanArray, QueryError> {
     let (scope, plan) = condition(work.scope, table, filter, columns)?;
-    let limit = work.context.max_transaction_size();
-    let read = Reading::run(work.context, &scope, &plan, work.under(table), limit).await?;
     let mut wanted = Vec::new();
-    for batch in &read.batches {
+    for batch in work.read(&scope, &plan, table).await? {
         let met = batch.column(0).as_any().downcast_ref::<BooleanArray>();
         let is_met = |row| Some(met.is_some_and(|met| met.is_valid(row) && met.value(row)));
         wanted.extend((0..batch.num_rows()).map(is_met));
@@ -278,7 +279,7 @@ fn condition(
     if has_subquery(filter) {
         return Err(SqlError::unsupported("cannot use subquery in COPY FROM WHERE condition"));
     }
-    let query = source_query::of_rows(table, vec![filter.clone()])?;
+    let query = source_query::of_rows(table, vec![filter.clone()]);
     let scope = as_they_came(scope, table, columns)?;
     let plan = reading_plan(&scope, &query, &no_parameters())?;
     for (what, state, found) in [

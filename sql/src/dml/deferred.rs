@@ -15,8 +15,8 @@ use meridian_sql_catalog::{Subject, TableInfo, codec};
 use meridian_sql_types::SqlError;
 use meridian_sql_types::error::not_deterministic;
 
-use super::Work;
 use super::foreign_keys::{self, rows_with};
+use super::work::{Progress, Work};
 use crate::context::StatementContext;
 use crate::error_mapping::{QueryError, Staleness};
 use crate::plan::compiled::stored;
@@ -29,7 +29,7 @@ impl Work<'_> {
     pub(super) fn defers(&self, constraint: &Subject) -> bool {
         let initially = self.scope.snapshot.deferral(constraint);
         initially.is_some_and(|initially| {
-            self.context.deferred().is_some_and(|own| own.defers(constraint, initially))
+            self.execution.deferred().is_some_and(|own| own.defers(constraint, initially))
         })
     }
 
@@ -41,7 +41,7 @@ impl Work<'_> {
     ) -> Result<(), SqlError> {
         // A re-execution has no commit of its own.
         let mut deferred = self
-            .context
+            .execution
             .deferred()
             .filter(|_| !self.scope.deterministic)
             .ok_or_else(not_deterministic)?;
@@ -61,7 +61,8 @@ pub(crate) async fn check_deferred(context: &StatementContext, all: bool) -> Res
     let Some(txn) = context.block_txn().filter(|_| !suspects.is_empty()) else { return Ok(()) };
 
     let scope = context.scope();
-    let work = Work { context, scope: &scope, txn, text: None };
+    let (execution, progress) = (context.execution().0, Progress::default());
+    let work = Work { execution: &execution, scope: &scope, txn, text: None, progress: &progress };
     let due = suspects.iter().filter(|(constraint, _)| all || !work.defers(constraint));
     let due: Suspects =
         due.map(|(constraint, values)| (constraint.clone(), values.clone())).collect();

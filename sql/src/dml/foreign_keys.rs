@@ -143,6 +143,9 @@ pub(super) async fn enforce(work: &Work<'_>, changes: &mut Changes) -> Result<()
                 .ok_or_else(|| SqlError::internal("a foreign key has no table"))?;
             let action = if lost.new.is_some() { key.on_update } else { key.on_delete };
             let mut follow = Follow::new(work, child, key, &lost)?;
+            if changes.follows_writes && follow.lets_rows_stay() {
+                follow.forget_replaced(work, changes).await?;
+            }
             let constraint = Subject::constraint(child.id, &key.name);
             match action {
                 ReferentialAction::NoAction if work.defers(&constraint) => {
@@ -169,16 +172,16 @@ pub(super) async fn enforce(work: &Work<'_>, changes: &mut Changes) -> Result<()
     for (place, need) in changes.needs() {
         match changes.holds(&need.target.relation, place) {
             Some(true) => {}
-            Some(false) => require(work, changes, need, place)?,
+            Some(false) => require(work, changes, need, place).await?,
             None => unknown.push((place, need)),
         }
     }
     for some in unknown.chunks(LOOKUPS) {
         let places = some.iter().map(|(place, _)| (*place).clone()).collect();
-        let there = work.txn.get(places, Mode::Shared, work.context.lock_wait()).await;
+        let there = work.txn.get(places, Mode::Shared, work.execution.wait).await;
         for ((place, need), there) in some.iter().zip(there.map_err(QueryError::from)?) {
             if there.is_none() {
-                require(work, changes, need, place)?;
+                require(work, changes, need, place).await?;
             }
         }
     }
@@ -186,7 +189,7 @@ pub(super) async fn enforce(work: &Work<'_>, changes: &mut Changes) -> Result<()
 }
 
 /// Fails, or defers the check, if the statement leaves a row that refers to a missing one.
-fn require(
+async fn require(
     work: &Work<'_>,
     changes: &Changes,
     need: &Need,
@@ -196,7 +199,7 @@ fn require(
     if work.defers(&constraint) {
         return Ok(work.defer(constraint, vec![need.target.values(place)?])?);
     }
-    if is_needed(work, changes, need, place)? {
+    if is_needed(work, changes, need, place).await? {
         Err(not_present(need, place).into())
     } else {
         Ok(())
@@ -224,7 +227,7 @@ pub(super) async fn check_rows(
     for places in Vec::from_iter(places).chunks(LOOKUPS) {
         let there = work
             .txn
-            .get(places.to_vec(), Mode::Shared, work.context.lock_wait())
+            .get(places.to_vec(), Mode::Shared, work.execution.wait)
             .await
             .map_err(QueryError::from)?;
         if let Some((place, _)) = places.iter().zip(there).find(|(_, there)| there.is_none()) {
@@ -261,24 +264,31 @@ pub(super) async fn rows_with(
         let under = if for_writing {
             work.under(table)
         } else {
-            Under::new(work.txn, Modes::default(), work.context.lock_wait())
+            Under::new(work.txn, Modes::default(), work.execution.wait)
         };
-        let read =
-            Reading::of(work.context, work.scope, scan, under, work.context.max_transaction_size())
-                .await?;
-        rows.extend(read.batches.iter().map(|batch| batch.columns().to_vec()));
+        let batches = Reading::of(work.execution, work.scope, scan, under)?.all().await?;
+        rows.extend(batches.iter().map(|batch| batch.columns().to_vec()));
     }
     Ok(rows)
 }
 
 /// Whether a row that the statement leaves refers there.
-fn is_needed(
+async fn is_needed(
     work: &Work<'_>,
     changes: &Changes,
     need: &Need,
     place: &[u8],
 ) -> Result<bool, QueryError> {
-    let written = changes.written(&work.stored(&need.child)?)?;
+    let stored = work.stored(&need.child)?;
+    if changes.follows_writes {
+        let (ids, values) = (&need.target.key.columns, [need.target.values(place)?]);
+        for columns in rows_with(work, &need.child, ids, &values, false).await? {
+            if changes.untouched(&stored, &columns)?.is_some() {
+                return Ok(true);
+            }
+        }
+    }
+    let written = changes.written(&stored)?;
     let referring = select(&need.child, &written, &need.target.key.columns);
     Ok(need.target.places(&referring)?.iter().flatten().any(|other| other == place))
 }
@@ -323,12 +333,37 @@ impl Follow {
         Ok(Self { stored, target, old, new, places })
     }
 
-    /// Whether another row has replaced a removed one, so that its referencing rows may stay.
-    /// Cascading actions still apply.
-    fn is_taken(&self, place: &[u8], changes: &Changes) -> bool {
+    /// Whether referencing rows stay if another row has replaced a lost one. Cascading updates still apply.
+    fn lets_rows_stay(&self) -> bool {
         use ReferentialAction::{NoAction, Restrict};
-        let stay = self.new.is_none() || matches!(self.target.key.on_update, NoAction | Restrict);
-        stay && changes.holds(&self.target.relation, place) == Some(true)
+        self.new.is_none() || matches!(self.target.key.on_update, NoAction | Restrict)
+    }
+
+    fn is_taken(&self, place: &[u8], changes: &Changes) -> bool {
+        self.lets_rows_stay() && changes.holds(&self.target.relation, place) == Some(true)
+    }
+
+    /// Forgets the lost rows that the transaction has replaced since.
+    async fn forget_replaced(
+        &mut self,
+        work: &Work<'_>,
+        changes: &Changes,
+    ) -> Result<(), QueryError> {
+        let relation = &self.target.relation;
+        let is_open = |place: &&mut Option<Vec<u8>>| {
+            place.as_ref().is_some_and(|place| changes.holds(relation, place).is_none())
+        };
+        let mut places: Vec<_> = self.places.iter_mut().filter(is_open).collect();
+        for places in places.chunks_mut(LOOKUPS) {
+            let keys = places.iter().filter_map(|place| Option::clone(place)).collect();
+            let there = work.txn.get(keys, Mode::Shared, work.execution.wait).await?;
+            places
+                .iter_mut()
+                .zip(there)
+                .filter(|(_, row)| row.is_some())
+                .for_each(|(place, _)| **place = None);
+        }
+        Ok(())
     }
 
     /// The referenced values of the lost rows that no other row has replaced.
@@ -408,7 +443,7 @@ impl Follow {
                 around.look_at(&[], &old, true, changes).await?;
                 continue;
             }
-            let new = self.changed(work, action, columns)?;
+            let new = self.changed(work, action, columns).await?;
             if written {
                 stored.amend(columns, &new, changes)?;
             } else {
@@ -429,7 +464,7 @@ impl Follow {
     }
 
     /// The rows with what they refer to after the action.
-    fn changed(
+    async fn changed(
         &self,
         work: &Work<'_>,
         action: ReferentialAction,
@@ -440,7 +475,7 @@ impl Follow {
         let rows = columns.first().map_or(0, Array::len);
         let mut new = columns.to_vec();
         let none = Parameters::default();
-        let evaluator = Evaluator::new(work.scope, &none);
+        let evaluator = Evaluator::new(work.scope, &none, &work.execution.routines);
         let defaults = Defaults::new(&evaluator, child);
         // Which of the lost rows each refers to.
         let refer = self.target.places(&select(child, columns, &self.target.key.columns))?;
@@ -462,7 +497,7 @@ impl Follow {
                     let (column, format) = (&child.columns[position], &work.scope.format);
                     assign_array(&values, from, column.pg_type, &column.name, format)?
                 }
-                (ReferentialAction::SetDefault, _) => defaults.array(child, position, rows)?,
+                (ReferentialAction::SetDefault, _) => defaults.array(child, position, rows).await?,
                 _ => new_null_array(&wanted, rows),
             };
         }

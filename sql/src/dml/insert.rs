@@ -2,10 +2,10 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::slice::Chunks;
 use std::sync::Arc;
 
-use datafusion::arrow::array::{Array, ArrayRef};
-use datafusion::arrow::record_batch::RecordBatch;
+use datafusion::arrow::array::ArrayRef;
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::sql::sqlparser::ast;
@@ -17,18 +17,19 @@ use meridian_sql_parser::walk::visit_expressions;
 use meridian_sql_types::assign::assign_array;
 use meridian_sql_types::{PgType, SqlError};
 
-use super::conflict::Conflicts;
-use super::returning::{Joined, Returning};
+use super::conflict::{Conflicts, Upsert};
+use super::returning::Returning;
 use super::source_query;
 use super::target::{self, Target};
 use super::values::{Defaults, Evaluator, Given, is_default, is_literal};
 use super::violations::refuse_identity;
-use super::{Work, Write, reading_plan};
+use super::work::Rows;
+use super::writer::{Writer, Written};
+use super::{Dml, Work, reading_plan};
 use crate::error_mapping::{QueryError, sql_error};
 use crate::plan::analyze::coerce_expression;
 use crate::plan::compiled::stored::generate;
 use crate::plan::{Inference, Parameters, Scope};
-use crate::query::Reading;
 use crate::rewrite::rewritten;
 
 type Row = ast::Parens<Vec<ast::Expr>>;
@@ -43,31 +44,32 @@ enum Source<'a> {
     Query(Cow<'a, Box<ast::Query>>),
 }
 
-pub(super) async fn plan(
+pub(super) async fn run(
     work: &Work<'_>,
-    (insert, with): (&ast::Insert, Option<&ast::With>),
+    statement: &Dml<'_>,
+    insert: &ast::Insert,
     parameters: &Parameters,
-) -> Result<Write, QueryError> {
+) -> Result<Written, QueryError> {
     refuse(insert)?;
     let target = Target::of(work.scope, target::name(insert)?, "INSERT")?;
     let conflicts = conflicts(work.scope, &target, insert)?;
-    let mut rows = proposed(work, &target, (insert, with), parameters).await?;
-    rows.iter_mut().try_for_each(|columns| generate(work.scope, &target.table, columns))?;
-    let stored = work.stored(&target.table)?;
-    let mut changes = work.changes();
-    let (count, rows) = match &conflicts {
-        Some(on) => on.settle(work, &stored, rows, parameters, &mut changes).await?,
-        None => {
-            let mut count = 0;
-            for columns in &rows {
-                stored.add(columns, &mut changes)?;
-                count += columns.first().map_or(0, Array::len) as u64;
-            }
-            (count, rows)
+    let mut proposed = Proposed::start(work, &target, (insert, statement.with), parameters).await?;
+    let evaluator = Evaluator::new(work.scope, parameters, &work.execution.routines);
+    let (table, stored) = (&target.table, work.stored(&target.table)?);
+    let defaults = Defaults::new(&evaluator, table);
+    let upsert = conflicts.as_ref().map(|on| Upsert::new(on, (work, &stored), parameters));
+    let (mut upsert, mut writer) =
+        (upsert.transpose()?, Writer::new(work, statement, &target, parameters)?);
+    while let Some(mut columns) = proposed.next(table, &evaluator, &defaults).await? {
+        generate(work.scope, table, &mut columns)?;
+        match &mut upsert {
+            Some(upsert) => columns = Box::pin(upsert.write(&columns, &mut writer.changes)).await?,
+            None => stored.add(&columns, &mut writer.changes)?,
         }
-    };
-    drop(conflicts);
-    Ok(Write { target, changes, count, rows, joined: Joined::default() })
+        writer.add(columns).await?;
+    }
+    drop(proposed);
+    writer.finish().await
 }
 
 /// The ON CONFLICT of an INSERT, if it has one.
@@ -83,53 +85,115 @@ fn conflicts<'a>(
     Conflicts::of(&scope.snapshot, &target.table, insert)
 }
 
-/// The rows that a statement brings, all columns in the table's order.
-async fn proposed(
-    work: &Work<'_>,
-    target: &Target,
-    (insert, with): (&ast::Insert, Option<&ast::With>),
-    parameters: &Parameters,
-) -> Result<Vec<Vec<ArrayRef>>, QueryError> {
-    let Work { context, scope, .. } = *work;
-    let table = &*target.table;
-    let evaluator = Evaluator::new(scope, parameters);
-    let defaults = Defaults::new(&evaluator, table);
-    match source(insert, with) {
-        Source::Defaults => {
-            let column = |position| defaults.array(table, position, 1);
-            Ok(vec![(0..table.columns.len()).map(column).collect::<Result<_, _>>()?])
+/// The rows that a statement brings.
+struct Proposed<'a> {
+    /// The column that each value goes to.
+    targets: Vec<Option<usize>>,
+    rows: Pending<'a>,
+}
+
+enum Pending<'a> {
+    /// Whether the one row of defaults is still to come.
+    Defaults(bool),
+    Values {
+        batches: Chunks<'a, Row>,
+        /// The number of the next row.
+        next: usize,
+        /// The values that have subqueries, by row and column.
+        read: BTreeMap<(usize, usize), Given>,
+    },
+    Query(Rows, Vec<PgType>),
+}
+
+impl<'a> Proposed<'a> {
+    async fn start(
+        work: &Work<'_>,
+        target: &Target,
+        (insert, with): (&'a ast::Insert, Option<&ast::With>),
+        parameters: &Parameters,
+    ) -> Result<Self, QueryError> {
+        let (scope, table) = (work.scope, &target.table);
+        Ok(match source(insert, with) {
+            Source::Defaults => Self { targets: Vec::new(), rows: Pending::Defaults(true) },
+            Source::Rows(rows) => {
+                let targets = &columns(target, insert, width(rows)?)?;
+                let given =
+                    |source: usize| !rows.iter().all(|row| is_default(&row.content[source]));
+                let targets = accepted(scope, table, insert, targets, given)?;
+                let read = read_subqueries(work, table, (rows, with), parameters).await?;
+                let batches =
+                    rows.chunks(if work.progress.is_row_by_row() { 1 } else { usize::MAX });
+                Self { targets, rows: Pending::Values { batches, next: 0, read } }
+            }
+            Source::Query(query) => {
+                let plan = reading_plan(scope, &query, parameters)?;
+                let targets = &columns(target, insert, plan.schema().fields().len())?;
+                let targets = accepted(scope, table, insert, targets, |_| true)?;
+                let mut types: Vec<PgType> =
+                    plan.schema().fields().iter().map(|field| PgType::of_field(field)).collect();
+                untype_literals(&query.body, &mut types);
+                let rows = Rows::new(work, work.start(scope, &plan, table).await?).await?;
+                Self { targets, rows: Pending::Query(rows, types) }
+            }
+        })
+    }
+
+    /// The next rows, with all columns in the table's order.
+    async fn next(
+        &mut self,
+        table: &TableInfo,
+        evaluator: &Evaluator<'_>,
+        defaults: &Defaults<'_>,
+    ) -> Result<Option<Vec<ArrayRef>>, QueryError> {
+        let mut given: Vec<Option<ArrayRef>> = vec![None; table.columns.len()];
+        let targets =
+            || self.targets.iter().enumerate().filter_map(|(source, it)| Some((source, (*it)?)));
+        let count = match &mut self.rows {
+            Pending::Defaults(is_pending) => match std::mem::take(is_pending) {
+                true => 1,
+                false => return Ok(None),
+            },
+            Pending::Values { batches, next, read } => {
+                let Some(rows) = batches.next() else { return Ok(None) };
+                let targets: Vec<_> = targets().collect();
+                let mut values = vec![Vec::with_capacity(rows.len()); targets.len()];
+                for row in rows {
+                    for (&(source, position), values) in targets.iter().zip(&mut values) {
+                        let column = &table.columns[position];
+                        values.push(match (read.remove(&(*next, source)), &row.content[source]) {
+                            (Some(given), _) => given.assign(column, evaluator.format())?,
+                            (None, expr) if is_default(expr) => {
+                                Box::pin(defaults.value(table, position)).await?
+                            }
+                            (None, expr) => evaluator.value(expr, column).await?,
+                        });
+                    }
+                    *next += 1;
+                }
+                for ((_, position), values) in targets.into_iter().zip(values) {
+                    given[position] = Some(ScalarValue::iter_to_array(values)?);
+                }
+                rows.len()
+            }
+            Pending::Query(rows, types) => {
+                let Some(batch) = rows.next().await? else { return Ok(None) };
+                for (source, position) in targets() {
+                    let (values, column) = (batch.column(source), &table.columns[position]);
+                    let (from, to) = (types[source], column.pg_type);
+                    given[position] =
+                        Some(assign_array(values, from, to, &column.name, evaluator.format())?);
+                }
+                batch.num_rows()
+            }
+        };
+        let mut columns = Vec::with_capacity(given.len());
+        for (position, given) in given.into_iter().enumerate() {
+            columns.push(match given {
+                Some(values) => values,
+                None => defaults.array(table, position, count).await?,
+            });
         }
-        Source::Rows(rows) => {
-            let targets = &columns(target, insert, width(rows)?)?;
-            let given = |source: usize| !rows.iter().all(|row| is_default(&row.content[source]));
-            let targets = &accepted(scope, table, insert, targets, given)?;
-            let read = read_subqueries(work, &target.table, (rows, with), parameters).await?;
-            Ok(vec![value_columns(table, (&evaluator, &defaults), targets, rows, read)?])
-        }
-        Source::Query(query) => {
-            let plan = reading_plan(scope, &query, parameters)?;
-            let targets = &columns(target, insert, plan.schema().fields().len())?;
-            let targets = &accepted(scope, table, insert, targets, |_| true)?;
-            let mut types: Vec<PgType> =
-                plan.schema().fields().iter().map(|field| PgType::of_field(field)).collect();
-            untype_literals(&query.body, &mut types);
-            let limit = context.max_transaction_size();
-            let reading =
-                Reading::run(context, scope, &plan, work.source_under(table), limit).await?;
-            let whole = |batch: &RecordBatch| {
-                let column =
-                    |position: usize| match targets.iter().position(|&t| t == Some(position)) {
-                        Some(source) => {
-                            let (values, column) = (batch.column(source), &table.columns[position]);
-                            let (from, to) = (types[source], column.pg_type);
-                            assign_array(values, from, to, &column.name, &scope.format)
-                        }
-                        None => defaults.array(table, position, batch.num_rows()),
-                    };
-                (0..table.columns.len()).map(column).collect::<Result<Vec<_>, _>>()
-            };
-            Ok(reading.batches.iter().map(whole).collect::<Result<_, _>>()?)
-        }
+        Ok(Some(columns))
     }
 }
 
@@ -198,12 +262,12 @@ fn reading_places(rows: &[Row]) -> impl Iterator<Item = (usize, usize)> {
 }
 
 /// A query for one row with all those values, if there are any.
-fn subqueries(rows: &[Row], with: Option<&ast::With>) -> Result<Option<ast::Query>, SqlError> {
+fn subqueries(rows: &[Row], with: Option<&ast::With>) -> Option<ast::Query> {
     let item = |(row, column): (usize, usize)| {
         ast::SelectItem::UnnamedExpr(rows[row].content[column].clone())
     };
     let items: Vec<_> = reading_places(rows).map(item).collect();
-    (!items.is_empty()).then(|| source_query::select(with, items, Vec::new(), None)).transpose()
+    (!items.is_empty()).then(|| source_query::select(with, items, Vec::new(), None))
 }
 
 /// Computes the values that have subqueries, before any row is written.
@@ -213,12 +277,10 @@ async fn read_subqueries(
     (rows, with): (&[Row], Option<&ast::With>),
     parameters: &Parameters,
 ) -> Result<BTreeMap<(usize, usize), Given>, QueryError> {
-    let Some(query) = subqueries(rows, with)? else { return Ok(BTreeMap::new()) };
+    let Some(query) = subqueries(rows, with) else { return Ok(BTreeMap::new()) };
     let plan = reading_plan(work.scope, &query, parameters)?;
-    let limit = work.context.max_transaction_size();
-    let read =
-        Reading::run(work.context, work.scope, &plan, work.source_under(table), limit).await?;
-    let row = read.batches.iter().find(|batch| batch.num_rows() > 0);
+    let batches = work.read(work.scope, &plan, table).await?;
+    let row = batches.iter().find(|batch| batch.num_rows() > 0);
     let row = row.ok_or_else(|| SqlError::internal("the subqueries of VALUES gave no row"))?;
     let mut values = BTreeMap::new();
     for (at, place) in reading_places(rows).enumerate() {
@@ -226,31 +288,6 @@ async fn read_subqueries(
         values.insert(place, Given::Value(value, PgType::of_field(plan.schema().field(at))));
     }
     Ok(values)
-}
-
-/// The columns of rows of expressions; those that aren't given have their defaults.
-fn value_columns(
-    table: &TableInfo,
-    (evaluator, defaults): (&Evaluator<'_>, &Defaults<'_>),
-    targets: &[Option<usize>],
-    rows: &[Row],
-    mut read: BTreeMap<(usize, usize), Given>,
-) -> Result<Vec<ArrayRef>, SqlError> {
-    let column = |position: usize| {
-        let Some(source) = targets.iter().position(|&target| target == Some(position)) else {
-            return defaults.array(table, position, rows.len());
-        };
-        let column = &table.columns[position];
-        let value =
-            |(at, row): (usize, &Row)| match (read.remove(&(at, source)), &row.content[source]) {
-                (Some(given), _) => given.assign(column, evaluator.format()),
-                (None, expr) if is_default(expr) => defaults.value(table, position),
-                (None, expr) => evaluator.value(expr, column),
-            };
-        let values: Result<Vec<_>, _> = rows.iter().enumerate().map(value).collect();
-        ScalarValue::iter_to_array(values?).map_err(|e| sql_error(&e))
-    };
-    (0..table.columns.len()).map(column).collect()
 }
 
 /// The table and the plan of the query that an INSERT reads, if it reads any.
@@ -264,7 +301,7 @@ pub(super) fn reading(
     let plan = match source(insert, with) {
         Source::Query(query) => Some(reading_plan(scope, &query, parameters)?),
         Source::Rows(rows) => {
-            let query = subqueries(rows, with)?;
+            let query = subqueries(rows, with);
             query.map(|query| reading_plan(scope, &query, parameters)).transpose()?
         }
         Source::Defaults => None,
@@ -361,7 +398,7 @@ pub(super) fn infer(
                     inference.expect(expr, table.columns[position].pg_type);
                 }
             }
-            if let Some(query) = subqueries(rows, with)? {
+            if let Some(query) = subqueries(rows, with) {
                 inference.learn(&scope.plan_query(rewritten(&query)?, &inference.fields())?)?;
             }
             let schema = datafusion::common::DFSchema::empty();

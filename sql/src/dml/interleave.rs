@@ -72,13 +72,13 @@ impl Place<'_> {
         if above.is_empty() {
             return Ok(());
         }
-        let Work { context, txn, .. } = *self.work;
+        let Work { execution, txn, .. } = *self.work;
         for ancestor in self.snapshot.ancestors(self.table) {
             self.work.planned_under(ancestor)?;
         }
         let above: Vec<_> = above.into_iter().collect();
         for keys in above.chunks(LOOKUPS) {
-            let rows = txn.get(keys.to_vec(), Mode::Shared, context.lock_wait()).await;
+            let rows = txn.get(keys.to_vec(), Mode::Shared, execution.wait).await;
             for (key, row) in keys.iter().zip(rows.map_err(QueryError::from)?) {
                 if row.is_none() {
                     return Err(self.missing(&codec, key).into());
@@ -136,8 +136,8 @@ impl Place<'_> {
         ranges: Vec<KeyRange>,
         first: bool,
     ) -> Result<Vec<Vec<ArrayRef>>, QueryError> {
-        let Work { context, txn, .. } = *self.work;
-        let tablets = context.tablets();
+        let Work { execution, txn, .. } = *self.work;
+        let tablets = execution.tablets();
         let parts = locate(tablets.as_ref(), ranges).await.map_err(QueryError::from)?;
         let table = stored.table();
         let scan = Scan {
@@ -153,13 +153,13 @@ impl Place<'_> {
         if !first {
             modes.set(table.id, Mode::Update);
         }
-        let reads = Reads::Under(Under::new(txn, modes, context.lock_wait()));
-        let statement = context.statement(reads);
+        let reads = Reads::Under(Under::new(txn, modes, execution.wait));
+        let statement = execution.scans(reads);
         let mut batches = read(scan, Arc::clone(tablets), statement, Visits::default());
         let (mut rows, mut size) = (Vec::new(), 0);
         while let Some(batch) = batches.try_next().await? {
             size += batch.get_array_memory_size();
-            let limit = context.max_transaction_size();
+            let limit = execution.max_transaction_size;
             if size > limit {
                 return Err(too_large(limit).into());
             }

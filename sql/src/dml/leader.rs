@@ -34,7 +34,7 @@ pub(crate) async fn only_leader(
     let target = match statement.write {
         Verb::Update(update) => update::updated(&scope, update),
         Verb::Delete(delete) => update::deleted(&scope, delete),
-        Verb::Insert(_) | Verb::Copy(..) | Verb::Truncate(_) => return None,
+        Verb::Insert(_) | Verb::Copy(..) | Verb::Truncate(_) | Verb::Select(_) => return None,
     };
     let target = target.ok().filter(|target| !target.is_view())?;
     let tablets = context.tablets().as_ref();
@@ -90,7 +90,7 @@ fn concerns_only(scope: &Scope, statement: &Dml<'_>, target: &Target) -> bool {
                     && delete.walk(&mut others).is_continue()
                     && has_nobody(snapshot, table)
             }
-            Verb::Insert(_) | Verb::Copy(..) | Verb::Truncate(_) => false,
+            Verb::Insert(_) | Verb::Copy(..) | Verb::Truncate(_) | Verb::Select(_) => false,
         }
 }
 

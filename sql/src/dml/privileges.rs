@@ -66,6 +66,7 @@ impl<'a> Dml<'a> {
             Verb::Copy(copied, _) => {
                 Some(Uses { name: &copied.table, alias: None, letters: "a", returning: None })
             }
+            Verb::Select(_) => None,
         }
     }
 
@@ -98,7 +99,7 @@ impl<'a> Dml<'a> {
                 let _ = visit_relations(delete, &mut count);
                 names(delete, &is_column)
             }
-            Verb::Copy(..) | Verb::Truncate(_) => false,
+            Verb::Copy(..) | Verb::Truncate(_) | Verb::Select(_) => false,
         };
         let is_returned =
             |item: &SelectItem| matches!(item, SelectItem::Wildcard(_)) || names(item, &is_column);
@@ -112,7 +113,7 @@ impl<'a> Dml<'a> {
             Verb::Insert(insert) => format!("{with} {insert}"),
             Verb::Update(update) => format!("{with} {update}"),
             Verb::Delete(delete) | Verb::Truncate(delete) => format!("{with} {delete}"),
-            Verb::Copy(..) => with,
+            Verb::Copy(..) | Verb::Select(_) => with,
         }
     }
 

@@ -1,7 +1,6 @@
 //! RETURNING: a query over the rows that a statement has written or deleted.
 //!
-//! It runs before the changes reach the transaction. If it fails, nothing is changed, and its
-//! subqueries see the tables as they were before, as in PostgreSQL.
+//! As in PostgreSQL, its subqueries see the tables as they were before the statement.
 //!
 //! The written rows appear in FROM under the table's name or alias. The rows of FROM or USING are
 //! read with them, and appear as tables of the same length, joined by row number.
@@ -16,9 +15,9 @@ use datafusion::common::TableReference;
 use datafusion::datasource::MemTable;
 use datafusion::sql::planner::ContextProvider;
 use datafusion::sql::sqlparser::ast::{self};
+use meridian_sql_parser::fold;
 use meridian_sql_parser::inspect::visit_own_expressions;
 use meridian_sql_parser::walk::WalkMut;
-use meridian_sql_parser::{fold, parse_query};
 use meridian_sql_types::{ColumnDescription, SqlError, SqlState};
 
 use super::target::{Target, last_ident};
@@ -26,7 +25,6 @@ use super::{Work, reading_plan, rows, source_query, update};
 use crate::error_mapping::{QueryError, sql_error};
 use crate::plan::compiled::{Inputs, RowExpressions};
 use crate::plan::{Inference, Parameters, Scope, result_columns};
-use crate::query::Reading;
 use crate::rewrite::rewritten;
 
 /// Where rows in hand are found, beside all tables: no identifier of a statement has such a name.
@@ -74,7 +72,7 @@ impl Joined {
             return Err(SqlError::unsupported(message).hint("Name the table that the view reads."));
         }
         let all = ast::SelectItem::Wildcard(ast::WildcardAdditionalOptions::default());
-        let query = source_query::select(*with, vec![all], others.to_vec(), None)?;
+        let query = source_query::select(*with, vec![all], others.to_vec(), None);
         let plan = scope.plan_query(rewritten(&query)?, &parameters())?;
         let mut tables: Vec<(Option<TableReference>, Vec<FieldRef>)> = Vec::new();
         for (table, field) in plan.schema().iter() {
@@ -185,9 +183,17 @@ fn refuse_aggregates(scope: &Scope, query: &ast::Query) -> Result<(), SqlError> 
     found.break_value().map_or(Ok(()), Err)
 }
 
-fn column(table: &str, name: &str) -> ast::SelectItem {
-    let path = [table, name].map(|name| ast::Ident::with_quote('"', name));
-    ast::SelectItem::UnnamedExpr(ast::Expr::CompoundIdentifier(path.to_vec()))
+fn qualified(table: &str, name: &str) -> ast::Expr {
+    ast::Expr::CompoundIdentifier(
+        [table, name].map(|name| ast::Ident::with_quote('"', name)).to_vec(),
+    )
+}
+
+/// A table of rows in hand, under an alias.
+fn in_hand(name: &str, alias: &str) -> ast::TableWithJoins {
+    let [schema, name, alias] =
+        [IN_HAND, name, alias].map(|name| ast::Ident::with_quote('"', name));
+    source_query::from(&vec![schema, name].into(), Some(&alias))
 }
 
 impl Returning<'_> {
@@ -212,7 +218,7 @@ impl Returning<'_> {
         rows: &[Vec<ArrayRef>],
     ) -> Result<(Scope, ast::Query), SqlError> {
         let name = self.name()?;
-        let mut from = format!("{0}.{0} AS {1}", quote(IN_HAND), quote(&name));
+        let mut from = in_hand(IN_HAND, &name);
         let mut all = vec![(name.clone(), target.names())];
         let own = if joined.0.is_empty() {
             target.written(scope, rows)?
@@ -227,26 +233,20 @@ impl Returning<'_> {
                 (table.as_ref().map_or("", TableReference::table), place.to_string());
             scope = scope.placing((IN_HAND, &stored), beside(fields, rows, first)?);
             first += fields.len();
-            from += &format!(
-                " JOIN {}.{} AS {other} ON {other}.{number} = {own}.{number}",
-                quote(IN_HAND),
-                quote(&stored),
-                other = quote(other),
-                own = quote(&name),
-                number = quote(NUMBER),
-            );
+            let [left, right] = [other, &name].map(|table| Box::new(qualified(table, NUMBER)));
+            let same_row = ast::Expr::BinaryOp { left, op: ast::BinaryOperator::Eq, right };
+            from.joins.push(ast::Join {
+                relation: in_hand(&stored, other).relation,
+                global: false,
+                join_operator: ast::JoinOperator::Join(ast::JoinConstraint::On(same_row)),
+            });
             let names = fields.iter().map(|field| field.name().clone()).collect();
             all.push((other.to_owned(), names));
         }
         let mut items: Vec<_> =
             self.items.iter().flat_map(|item| expanded(item.clone(), &all)).collect();
         let _: ControlFlow<()> = items.walk_mut(&mut Bare);
-        let mut query = parse_query(&format!("SELECT 1 FROM {from}"))?;
-        if let ast::SetExpr::Select(select) = query.body.as_mut() {
-            select.projection = items;
-        }
-        query.with = self.with.cloned();
-        Ok((scope, query))
+        Ok((scope, source_query::select(self.with, items, vec![from], None)))
     }
 
     /// Its columns, and the types of its parameters.
@@ -285,17 +285,11 @@ impl Returning<'_> {
         }
         let (scope, query) = self.over(work.scope, target, joined, &written)?;
         let plan = reading_plan(&scope, &query, parameters)?;
-        let columns = result_columns(&plan);
-        let limit = work.context.max_transaction_size();
-        let read = Reading::run(work.context, &scope, &plan, work.under(&target.table), limit);
-        let read = read.await?;
-        Ok(Returned { columns, batches: read.batches })
+        Ok(Returned {
+            columns: result_columns(&plan),
+            batches: work.read(&scope, &plan, &target.table).await?,
+        })
     }
-}
-
-/// An identifier as it is, whatever it has in it.
-fn quote(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
 }
 
 /// All columns by their names, in place of `*` and `t.*`.
@@ -318,5 +312,9 @@ fn expanded(item: ast::SelectItem, all: &[(String, Vec<String>)]) -> Vec<ast::Se
         return vec![item];
     }
     let wanted = all.iter().filter(|(table, _)| only.as_ref().is_none_or(|only| only == table));
-    wanted.flat_map(|(table, names)| names.iter().map(|name| column(table, name))).collect()
+    wanted
+        .flat_map(|(table, names)| {
+            names.iter().map(|name| ast::SelectItem::UnnamedExpr(qualified(table, name)))
+        })
+        .collect()
 }

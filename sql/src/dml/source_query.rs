@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::ViewInfo;
 use meridian_sql_parser::walk::visit_expressions_mut;
-use meridian_sql_parser::{fold, parse_query};
+use meridian_sql_parser::{build, fold};
 use meridian_sql_types::SqlError;
 
 use super::target::Target;
@@ -17,15 +17,8 @@ pub(super) fn select(
     projection: Vec<ast::SelectItem>,
     from: Vec<ast::TableWithJoins>,
     selection: Option<ast::Expr>,
-) -> Result<ast::Query, SqlError> {
-    let mut query = parse_query("SELECT 1")?;
-    if let ast::SetExpr::Select(select) = query.body.as_mut() {
-        select.projection = projection;
-        select.from = from;
-        select.selection = selection;
-    }
-    query.with = with.cloned();
-    Ok(query)
+) -> ast::Query {
+    ast::Query { with: with.cloned(), ..build::select(projection, from, selection) }
 }
 
 /// Qualifies the first table of a query with its schema if a WITH query has its name. The target of a
@@ -52,24 +45,8 @@ pub(super) fn of_target(mut query: ast::Query, target: &Target) -> Result<ast::Q
 
 /// A table as it stands behind FROM.
 pub(super) fn from(name: &ast::ObjectName, alias: Option<&ast::Ident>) -> ast::TableWithJoins {
-    let alias = alias.map(|name| ast::TableAlias {
-        explicit: true,
-        name: name.clone(),
-        columns: Vec::new(),
-        at: None,
-    });
-    let relation = ast::TableFactor::Table {
-        name: name.clone(),
-        alias,
-        args: None,
-        with_hints: Vec::new(),
-        version: None,
-        with_ordinality: false,
-        partitions: Vec::new(),
-        json_path: None,
-        sample: None,
-        index_hints: Vec::new(),
-    };
+    let alias = alias.map(|name| build::alias(name.clone(), []));
+    let relation = build::table(name.clone(), None, alias);
     ast::TableWithJoins { relation, joins: Vec::new() }
 }
 
@@ -91,7 +68,7 @@ pub(super) fn under(with: Option<&ast::With>, query: &ast::Query) -> ast::Query 
 pub(super) fn of_rows(
     table: &meridian_sql_catalog::TableInfo,
     expressions: Vec<ast::Expr>,
-) -> Result<ast::Query, SqlError> {
+) -> ast::Query {
     let item = |(place, expr)| ast::SelectItem::ExprWithAlias {
         expr,
         alias: ast::Ident::with_quote('"', format!("\u{1}{place}")),

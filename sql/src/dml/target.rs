@@ -19,7 +19,6 @@ use crate::error_mapping::{QueryError, sql_error};
 use crate::exec::scan::TabletTable;
 use crate::plan::updatable_views::{Sight, condition, own_column};
 use crate::plan::{Parameters, Scope};
-use crate::query::Reading;
 
 /// What a statement writes to.
 pub(super) struct Target {
@@ -206,18 +205,15 @@ impl Target {
         let name = [&through.view.schema, &through.view.name];
         let name = name.map(|name| ast::Ident::with_quote('"', name));
         let from = source_query::from(&ast::ObjectName::from(name.to_vec()), None);
-        let query = source_query::select(None, conditions, vec![from], None)?;
+        let query = source_query::select(None, conditions, vec![from], None);
         let scope = rows::written(work.scope, &self.table, written)?;
         let scope = scope.through(through, Sight::Conditions)?;
         let none = Parameters::default();
         let plan = reading_plan(&scope, &query, &none)?;
-        let under = work.under(&self.table);
-        let read =
-            Reading::run(work.context, &scope, &plan, under, work.context.max_transaction_size())
-                .await?;
+        let batches = work.read(&scope, &plan, &self.table).await?;
         let mut rows =
             written.iter().flat_map(|columns| (0..columns[0].len()).map(move |row| (columns, row)));
-        for batch in &read.batches {
+        for batch in &batches {
             for at in 0..batch.num_rows() {
                 let Some((columns, row)) = rows.next() else { break };
                 let is_met = |column: &ArrayRef| {

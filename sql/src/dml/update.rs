@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrayRef, BooleanArray};
-use datafusion::arrow::compute::{concat_batches, filter_record_batch};
+use datafusion::arrow::compute::filter_record_batch;
 use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::LogicalPlan;
@@ -16,12 +16,14 @@ use meridian_sql_types::SqlError;
 use meridian_sql_types::assign::assign_array;
 use meridian_sql_types::row::RowCodec;
 
-use super::changes::Changes;
-use super::returning::{Joined, Returning};
+use super::changes::{Changes, Stored, part};
+use super::returning::Returning;
 use super::target::{self, Target};
 use super::values::{Defaults, Evaluator, is_default};
 use super::violations::refuse_identity;
-use super::{Work, Write, infer_reading, reading_plan, source_query};
+use super::work::Source;
+use super::writer::{Writer, Written};
+use super::{Dml, Work, infer_reading, reading_plan, source_query};
 use crate::error_mapping::{QueryError, sql_error};
 use crate::plan::compiled::stored::generate;
 use crate::plan::{Inference, Parameters, Scope};
@@ -104,19 +106,17 @@ impl<'a> Assigning<'a> {
             }
         }
         let selection = self.selection.cloned();
-        let query = source_query::select(self.with, items, self.from.clone(), selection)?;
+        let query = source_query::select(self.with, items, self.from.clone(), selection);
         source_query::of_target(query, self.target)
     }
 
-    /// Reads in `scope`, and changes what was found; how many rows, and what they are now, with what they were
-    /// joined with behind that.
-    pub(super) async fn run(
-        &self,
-        work: &Work<'_>,
-        scope: &Scope,
-        parameters: &Parameters,
-        changes: &mut Changes,
-    ) -> Result<(u64, Vec<Vec<ArrayRef>>), QueryError> {
+    /// Starts the source query in `scope`.
+    pub(super) async fn start(
+        &'a self,
+        work: &'a Work<'a>,
+        scope: &'a Scope,
+        parameters: &'a Parameters,
+    ) -> Result<Updating<'a>, QueryError> {
         let table = &self.target.table;
         let assignments = self.assigned()?;
         for assignment in assignments.iter().filter(|a| !matches!(a.new, New::Default)) {
@@ -124,53 +124,91 @@ impl<'a> Assigning<'a> {
                 format!("column \"{name}\" can only be updated to DEFAULT")
             })?;
         }
-        let source = || self.source(&assignments);
-        let (reading, columns) = work.read_source((scope, table), parameters, source).await?;
-        let stored = work.stored(table)?;
-        let evaluator = Evaluator::new(scope, parameters);
-        let defaults = Defaults::new(&evaluator, table);
-        let constants = constants(table, &assignments, &evaluator)?;
-        let mut seen = BTreeSet::new();
-        let (mut count, mut written) = (0, Vec::new());
-        let mut batches = reading.batches;
-        if let Some(first) = batches.first().filter(|_| stored.is_referenced()) {
-            // Referential actions see all these rows at once.
-            let all = concat_batches(&first.schema(), &batches);
-            batches = vec![all.map_err(|error| sql_error(&error.into()))?];
+        let source = work.source((scope, table), parameters, || self.source(&assignments)).await?;
+        let (stored, evaluator) =
+            (work.stored(table)?, Evaluator::new(scope, parameters, &work.execution.routines));
+        let mut constants = Vec::new();
+        for assignment in &assignments {
+            constants.push(match assignment.new {
+                New::Constant(expr) => {
+                    Some(evaluator.value(expr, &table.columns[assignment.position]).await?)
+                }
+                New::Default | New::Read(..) => None,
+            });
         }
-        for batch in &batches {
-            let width = table.columns.len();
-            let batch = &if self.from.len() > 1 {
-                firsts(&stored.codec, batch, width, &mut seen)?
-            } else {
-                batch.clone()
+        let seen = BTreeSet::new();
+        Ok(Updating {
+            assigning: self,
+            work,
+            evaluator,
+            assignments,
+            constants,
+            source,
+            stored,
+            seen,
+        })
+    }
+}
+
+/// An update in progress.
+pub(super) struct Updating<'a> {
+    assigning: &'a Assigning<'a>,
+    work: &'a Work<'a>,
+    evaluator: Evaluator<'a>,
+    assignments: Vec<Assignment<'a>>,
+    /// The value of each assignment that is the same for all rows.
+    constants: Vec<Option<ScalarValue>>,
+    source: Source,
+    stored: Stored,
+    /// The keys of the rows that a join has found.
+    seen: BTreeSet<Vec<u8>>,
+}
+
+impl Updating<'_> {
+    /// Changes the next rows, and returns them with the columns of the joined tables behind theirs.
+    pub(super) async fn next(
+        &mut self,
+        changes: &mut Changes,
+    ) -> Result<Option<Vec<ArrayRef>>, QueryError> {
+        let Some(mut batch) = self.source.rows.next().await? else { return Ok(None) };
+        let (table, stored) = (&self.assigning.target.table, &self.stored);
+        let width = table.columns.len();
+        if self.assigning.from.len() > 1 {
+            batch = firsts(&stored.codec, &batch, width, &mut self.seen)?;
+        }
+        if let Some(wanted) = self
+            .source
+            .unchanged(self.work, "updated", || stored.keys(&batch.columns()[..width]))?
+        {
+            batch = filter_record_batch(&batch, &wanted).map_err(|e| sql_error(&e.into()))?;
+        }
+        let (rows, old) = (batch.num_rows(), &batch.columns()[..width]);
+        let mut new = old.to_vec();
+        for (assignment, constant) in self.assignments.iter().zip(&self.constants) {
+            let (position, column) = (assignment.position, &table.columns[assignment.position]);
+            new[position] = match (&assignment.new, constant) {
+                (_, Some(constant)) => constant.to_array_of_size(rows)?,
+                (New::Read(source, _), None) => {
+                    let (values, from) =
+                        (batch.column(*source), self.source.columns[*source].pg_type);
+                    assign_array(
+                        values,
+                        from,
+                        column.pg_type,
+                        &column.name,
+                        self.evaluator.format(),
+                    )?
+                }
+                (New::Default | New::Constant(_), None) => {
+                    Box::pin(Defaults::new(&self.evaluator, table).array(table, position, rows))
+                        .await?
+                }
             };
-            let rows = batch.num_rows();
-            let old = &batch.columns()[..width];
-            let mut new = old.to_vec();
-            for (assignment, constant) in assignments.iter().zip(&constants) {
-                let position = assignment.position;
-                let column = &table.columns[position];
-                new[position] = match (&assignment.new, constant) {
-                    (_, Some(constant)) => {
-                        constant.to_array_of_size(rows).map_err(|e| sql_error(&e))?
-                    }
-                    (New::Read(source, _), None) => {
-                        let (values, from) = (batch.column(*source), columns[*source].pg_type);
-                        assign_array(values, from, column.pg_type, &column.name, &scope.format)?
-                    }
-                    (New::Default | New::Constant(_), None) => {
-                        defaults.array(table, position, rows)?
-                    }
-                };
-            }
-            generate(work.scope, table, &mut new)?;
-            stored.replace(old, &new, changes)?;
-            count += rows as u64;
-            new.extend_from_slice(&batch.columns()[width..width + self.joined.len()]);
-            written.push(new);
         }
-        Ok((count, written))
+        generate(self.work.scope, table, &mut new)?;
+        stored.replace(old, &new, changes)?;
+        new.extend_from_slice(&batch.columns()[width..width + self.assigning.joined.len()]);
+        Ok(Some(new))
     }
 }
 
@@ -197,23 +235,6 @@ fn joined(update: &ast::Update) -> &[ast::TableWithJoins] {
     }
 }
 
-/// The values that are the same for every row.
-fn constants(
-    table: &TableInfo,
-    assignments: &[Assignment<'_>],
-    evaluator: &Evaluator<'_>,
-) -> Result<Vec<Option<ScalarValue>>, SqlError> {
-    assignments
-        .iter()
-        .map(|assignment| match assignment.new {
-            New::Constant(expr) => {
-                evaluator.value(expr, &table.columns[assignment.position]).map(Some)
-            }
-            New::Default | New::Read(..) => Ok(None),
-        })
-        .collect()
-}
-
 /// Where the columns that an UPDATE assigns to are in the table.
 pub(super) fn assigned(target: &Target, update: &ast::Update) -> Result<Vec<usize>, SqlError> {
     let mut positions = Vec::new();
@@ -233,60 +254,72 @@ pub(super) fn updated(scope: &Scope, update: &ast::Update) -> Result<Target, Sql
     relation(scope, &update.table.relation, "UPDATE")
 }
 
-pub(super) async fn plan_update(
+pub(super) async fn run_update(
     work: &Work<'_>,
-    (update, with): (&ast::Update, Option<&ast::With>),
+    statement: &Dml<'_>,
+    update: &ast::Update,
     parameters: &Parameters,
-) -> Result<Write, QueryError> {
+) -> Result<Written, QueryError> {
     let target = updated(work.scope, update)?;
-    let mut changes = work.changes();
-    let returning = returning_of_update(update, with);
-    let joined = Joined::of(work.scope, returning.as_ref(), &target, || parameters.fields())?;
-    let assigning = Assigning { joined: joined.items(), ..Assigning::of(&target, update, with) };
+    let mut writer = Writer::new(work, statement, &target, parameters)?;
+    let assigning = Assigning {
+        joined: writer.joined.items(),
+        ..Assigning::of(&target, update, statement.with)
+    };
     let scope = target.scope(work.scope)?;
-    let (count, rows) = assigning.run(work, &scope, parameters, &mut changes).await?;
-    drop((assigning, scope));
-    Ok(Write { target, changes, count, rows, joined })
+    let mut updating = assigning.start(work, &scope, parameters).await?;
+    while let Some(rows) = updating.next(&mut writer.changes).await? {
+        writer.add(rows).await?;
+    }
+    // It holds a snapshot of the transaction's writes, which the next write would have to copy.
+    drop(updating);
+    writer.finish().await
 }
 
-pub(super) async fn plan_delete(
+pub(super) async fn run_delete(
     work: &Work<'_>,
-    (delete, with): (&ast::Delete, Option<&ast::With>),
+    statement: &Dml<'_>,
+    delete: &ast::Delete,
     parameters: &Parameters,
-) -> Result<Write, QueryError> {
+) -> Result<Written, QueryError> {
     let scope = work.scope;
     let target = deleted(scope, delete)?;
-    let returning = returning_of_delete(delete, with)?;
-    let joined = Joined::of(scope, returning.as_ref(), &target, || parameters.fields())?;
-    let source = || {
-        let (_, mut query) = delete_parts(scope, delete, with)?;
+    let mut writer = Writer::new(work, statement, &target, parameters)?;
+    let (table, joined) = (&target.table, writer.joined.items());
+    let query = || {
+        let (_, mut query) = delete_parts(scope, delete, statement.with)?;
         if let ast::SetExpr::Select(select) = query.body.as_mut() {
-            select.projection.extend(joined.items());
+            select.projection.extend(joined.iter().cloned());
         }
         Ok(query)
     };
-    let table = &target.table;
-    let seen_in = target.scope(scope)?;
-    let (reading, _) = work.read_source((&seen_in, table), parameters, source).await?;
-    drop(seen_in);
-    let stored = work.stored(table)?;
-    let mut changes = work.changes();
-    let (mut seen, mut rows) = (BTreeSet::new(), Vec::new());
-    for batch in &reading.batches {
-        // One that is joined with several rows is there several times.
-        if whole_rows(scope, delete, table) {
-            let batch = firsts(&stored.codec, batch, table.columns.len(), &mut seen)?;
-            stored.remove(&batch.columns()[..table.columns.len()], &mut changes)?;
-            rows.push(batch.columns().to_vec());
+    let mut source = work.source((&*target.scope(scope)?, table), parameters, query).await?;
+    let (stored, mut seen) = (work.stored(table)?, BTreeSet::new());
+    let (is_whole, width) = (whole_rows(scope, delete, table), table.columns.len());
+    while let Some(batch) = source.rows.next().await? {
+        let keys = match is_whole {
+            true => stored.keys(&batch.columns()[..width])?,
+            false => stored.codec.keys_of(batch.columns())?,
+        };
+        let unchanged = source.unchanged(work, "deleted", || Ok(keys.clone()))?;
+        // A row that is joined with several rows is there several times.
+        let is_wanted = |(row, key): (usize, &Vec<u8>)| {
+            Some(unchanged.as_ref().is_none_or(|it| it.value(row)) && seen.insert(key.clone()))
+        };
+        let wanted: BooleanArray = keys.iter().enumerate().map(is_wanted).collect();
+        if is_whole {
+            let rows = part(batch.columns(), &wanted)?;
+            stored.remove(&rows[..width], &mut writer.changes)?;
+            writer.add(rows).await?;
             continue;
         }
-        for key in stored.codec.keys_of(batch.columns())? {
-            if seen.insert(key.clone()) {
-                changes.remove(table.id, key)?;
-            }
+        for (key, _) in keys.into_iter().zip(wanted.values()).filter(|(_, is_wanted)| *is_wanted) {
+            writer.changes.remove(table.id, key)?;
         }
+        writer.add_unseen(wanted.true_count()).await?;
     }
-    Ok(Write { target, changes, count: seen.len() as u64, rows, joined })
+    drop(source);
+    writer.finish().await
 }
 
 pub(super) fn reading_of_update(
@@ -364,7 +397,7 @@ fn delete_parts(
         columns_of(&target, &name, table.primary_key.iter().copied())
     };
     let from = [std::slice::from_ref(from), delete.using.as_deref().unwrap_or_default()].concat();
-    let query = source_query::select(with, items, from, delete.selection.clone())?;
+    let query = source_query::select(with, items, from, delete.selection.clone());
     let query = source_query::of_target(query, &target)?;
     Ok((target, query))
 }

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use datafusion::arrow::array::{ArrayRef, Int64Array, new_null_array};
 use datafusion::common::ScalarValue;
 use datafusion::sql::sqlparser::ast;
+use futures::FutureExt;
 use meridian_sql_catalog::OwnedBy;
 use meridian_sql_catalog::{ColumnInfo, SequenceInfo, TableInfo};
 use meridian_sql_parser::parameters::placeholder;
@@ -14,7 +15,8 @@ use meridian_sql_types::error::not_deterministic;
 use meridian_sql_types::{PgType, SessionFormat, SqlError, SqlState, text};
 
 use crate::error_mapping::sql_error;
-use crate::plan::compiled::Formula;
+use crate::expr::{Request, Routines, value_at};
+use crate::plan::compiled::{Formula, Inputs};
 use crate::plan::{Parameters, Scope};
 
 /// A value of a row that is to be written, and its type; quoted literals have none.
@@ -29,11 +31,16 @@ pub(super) enum Given {
 pub(super) struct Evaluator<'s> {
     scope: &'s Scope,
     parameters: &'s Parameters,
+    routines: &'s Routines,
 }
 
 impl<'s> Evaluator<'s> {
-    pub(super) fn new(scope: &'s Scope, parameters: &'s Parameters) -> Self {
-        Self { scope, parameters }
+    pub(super) fn new(
+        scope: &'s Scope,
+        parameters: &'s Parameters,
+        routines: &'s Routines,
+    ) -> Self {
+        Self { scope, parameters, routines }
     }
 
     pub(super) fn format(&self) -> &SessionFormat {
@@ -41,27 +48,31 @@ impl<'s> Evaluator<'s> {
     }
 
     /// The value of an expression, ready for its column.
-    pub(super) fn value(
+    pub(super) async fn value(
         &self,
         expr: &ast::Expr,
         column: &ColumnInfo,
     ) -> Result<ScalarValue, SqlError> {
-        let given = match self.constant(expr)? {
-            Some(given) => given,
-            None => self.general(expr)?,
-        };
-        given.assign(column, &self.scope.format)
+        self.given(expr).await?.assign(column, &self.scope.format)
     }
 
-    /// The value of an expression as an array of any number of dimensions.
-    pub(super) fn array(&self, expr: &ast::Expr, target: PgType) -> Result<ScalarValue, SqlError> {
-        let format = &self.scope.format;
-        match self.constant(expr)?.map_or_else(|| self.general(expr), Ok)? {
-            Given::Text(written) => text::parse(target, &written, format),
+    /// The value of an argument. Unlike that of a column, an array may have several dimensions.
+    pub(super) async fn argument(
+        &self,
+        expr: &ast::Expr,
+        pg_type: PgType,
+    ) -> Result<ScalarValue, SqlError> {
+        let (format, name) = (&self.scope.format, "parameter".to_owned());
+        match self.given(expr).await? {
+            given if !pg_type.is_array() => given.assign(
+                &ColumnInfo { id: 0, name, pg_type, nullable: true, default: None },
+                format,
+            ),
+            Given::Text(written) => text::parse(pg_type, &written, format),
             Given::Value(value, source) => {
                 let source = if value.data_type().is_null() { PgType::Unknown } else { source };
-                assign::check(source, target, "parameter")?;
-                assign::cast(&value, source, target, format)
+                assign::check(source, pg_type, &name)?;
+                assign::cast(&value, source, pg_type, format)
             }
         }
     }
@@ -77,10 +88,37 @@ impl<'s> Evaluator<'s> {
     }
 
     /// Any expression without columns and subqueries.
-    fn general(&self, expr: &ast::Expr) -> Result<Given, SqlError> {
-        let text = expr.to_string().into();
-        let (value, pg_type) = Formula::evaluate(self.scope, (expr, &text), self.parameters)?;
-        Ok(Given::Value(value, pg_type))
+    async fn given(&self, expr: &ast::Expr) -> Result<Given, SqlError> {
+        if let Some(given) = self.constant(expr)? {
+            return Ok(given);
+        }
+        let formula = Formula::of(self.scope, (expr, &expr.to_string().into()), self.parameters)?;
+        let value =
+            formula.evaluate(&Inputs::new(self.scope, self.parameters), self.routines).await?;
+        Ok(Given::Value(value, formula.pg_type))
+    }
+}
+
+/// Checks that a default fits its column. It takes no value of a sequence.
+pub(crate) fn check_default(
+    scope: &Scope,
+    default: &str,
+    column: &ColumnInfo,
+) -> Result<(), SqlError> {
+    let (expr, none, routines) =
+        (parse_expression(default)?, Parameters::default(), Routines::default());
+    if next_of(scope, None, &expr).is_some() {
+        return assign::check(PgType::Int8, column.pg_type, &column.name);
+    }
+    if !scope.routines_in(&expr).is_empty() {
+        let formula = Formula::of(scope, (&expr, &default.into()), &none)?;
+        return assign::check(formula.pg_type, column.pg_type, &column.name);
+    }
+    // Only routines wait.
+    match Evaluator::new(scope, &none, &routines).value(&expr, column).now_or_never() {
+        // As in PostgreSQL, a value that is too long fails only when it is used.
+        Some(Err(error)) if error.sqlstate != SqlState::STRING_DATA_RIGHT_TRUNCATION => Err(error),
+        _ => Ok(()),
     }
 }
 
@@ -202,16 +240,12 @@ pub(crate) fn next_of(
     if !call.name.to_string().eq_ignore_ascii_case("nextval") {
         return None;
     }
-    match identifier::identifiers(&name).ok()?.as_slice() {
-        [number] if number.parse::<u32>().is_ok() => {
-            scope.snapshot.sequence_by_oid(number.parse().ok()?).cloned()
+    scope.sequence_in_text(&name).or_else(|| {
+        match identifier::identifiers(&name).ok()?.as_slice() {
+            [name] => scope.sequence_named(Some(schema?), name),
+            _ => None,
         }
-        [name] => {
-            scope.sequence_named(None, name).or_else(|| scope.sequence_named(Some(schema?), name))
-        }
-        [schema, name] => scope.sequence_named(Some(schema), name),
-        _ => None,
-    }
+    })
 }
 
 impl<'e> Defaults<'e> {
@@ -244,7 +278,7 @@ impl<'e> Defaults<'e> {
     }
 
     /// New default values for the column of so many rows.
-    pub(super) fn array(
+    pub(super) async fn array(
         &self,
         table: &TableInfo,
         position: usize,
@@ -269,38 +303,56 @@ impl<'e> Defaults<'e> {
                 {
                     scope.require(sequence.id, "Uw")?;
                 }
-                let numbers = scope.numbers.next(&scope.snapshot, sequence, rows as u64)?;
+                let mut numbers = scope.numbers.take(&scope.snapshot, sequence, rows);
+                while numbers.len() < rows {
+                    let (missing, own) = (rows - numbers.len(), Arc::clone(sequence));
+                    self.evaluator
+                        .routines
+                        .ask(Request::Reserve { sequence: own, count: missing as u64 })
+                        .await?;
+                    numbers.extend(scope.numbers.take(&scope.snapshot, sequence, missing));
+                }
                 let (numbers, format) = (Int64Array::from(numbers), &self.evaluator.scope.format);
                 let (from, to) = (PgType::Int8, column.pg_type);
-                return assign_array(&(Arc::new(numbers) as _), from, to, &column.name, format);
+                assign_array(&(Arc::new(numbers) as _), from, to, &column.name, format)
             }
-            Value::Of(_) if rows > 0 => {}
-            _ => return Ok(new_null_array(&column.pg_type.arrow_type(), rows)),
+            Value::Of(expr) if rows > 0 => Box::pin(self.evaluate(expr, column, rows)).await,
+            _ => Ok(new_null_array(&column.pg_type.arrow_type(), rows)),
         }
-        let values: Result<Vec<_>, _> = (0..rows).map(|_| self.value(table, position)).collect();
-        ScalarValue::iter_to_array(values?).map_err(|e| sql_error(&e))
+    }
+
+    async fn evaluate(
+        &self,
+        expr: &ast::Expr,
+        column: &ColumnInfo,
+        rows: usize,
+    ) -> Result<ArrayRef, SqlError> {
+        let scope = self.evaluator.scope.for_stored_expressions();
+        let evaluator = Evaluator { scope: &scope, ..*self.evaluator };
+        let values = match evaluator.constant(expr)? {
+            Some(given) => given.assign(column, &scope.format)?.to_array_of_size(rows),
+            None => {
+                let formula =
+                    Formula::of(&scope, (expr, &expr.to_string().into()), evaluator.parameters)?;
+                let (inputs, mut values) = (Inputs::new(&scope, evaluator.parameters), Vec::new());
+                for _ in 0..rows {
+                    let value = formula.evaluate(&inputs, evaluator.routines).await?;
+                    values
+                        .push(Given::Value(value, formula.pg_type).assign(column, &scope.format)?);
+                }
+                ScalarValue::iter_to_array(values)
+            }
+        };
+        values.map_err(|e| sql_error(&e))
     }
 
     /// A new default value for the column; NULL if it has none.
-    pub(super) fn value(
+    pub(super) async fn value(
         &self,
         table: &TableInfo,
         position: usize,
     ) -> Result<ScalarValue, SqlError> {
-        let column = &table.columns[position];
-        match self.of(table, position)? {
-            Value::Of(expr) => {
-                let Evaluator { scope, parameters } = *self.evaluator;
-                Evaluator::new(&scope.for_stored_expressions(), parameters).value(expr, column)
-            }
-            Value::Next(_) => {
-                let one = self.array(table, position, 1)?;
-                ScalarValue::try_from_array(&one, 0).map_err(|e| sql_error(&e))
-            }
-            Value::Null => {
-                ScalarValue::try_from(&column.pg_type.arrow_type()).map_err(|e| sql_error(&e))
-            }
-        }
+        value_at(&self.array(table, position, 1).await?, 0).map_err(|e| sql_error(&e))
     }
 }
 

@@ -7,11 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use datafusion::arrow::array::{ArrayRef, StringArray};
+use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::logical_expr::Expr;
 use datafusion::physical_plan::{ExecutionPlan, displayable};
 use datafusion::sql::sqlparser::ast;
 use datafusion::sql::unparser::Unparser;
-use futures::TryStreamExt;
+use futures::{TryStreamExt, future};
 use meridian_sql_catalog::TableInfo;
 use meridian_sql_catalog::key_text::readable_range;
 use meridian_sql_types::{ColumnDescription, PgType, SqlError};
@@ -19,11 +20,12 @@ use meridian_storage::KeyRange;
 use meridian_txn::Visits;
 
 use crate::admin;
-use crate::context::{StatementContext, Watch};
+use crate::context::StatementContext;
 use crate::dml::{self, Dml};
 use crate::error_mapping::sql_error;
 use crate::exec::scan::operator::{Part, title};
 use crate::exec::scan::{Reads, ScanExec};
+use crate::expr::Routine;
 use crate::outcome::{self, Outcome};
 use crate::plan::{Parameters, template};
 use crate::query::{self, Locking};
@@ -145,10 +147,10 @@ async fn explain_write(
     if analyze {
         let env = Arc::clone(context.tablets().env());
         let began = env.moment();
-        context.watch = Some(Watch::default());
+        context.watch = Some(Arc::default());
         let rows = dml::carry_out(context, write, parameters).await?;
         actual = Some((rows, env.moment().since(began)));
-        let seen = context.watch.take().map(Watch::seen).unwrap_or_default();
+        let seen = context.watch.take().map(|it| it.seen()).unwrap_or_default();
         // Not the one that was made to see whether there is any: the catalog may have changed since.
         reading = reading.and(seen.plan);
         visits = Some(seen.visits);
@@ -157,7 +159,7 @@ async fn explain_write(
 }
 
 async fn explain_query(
-    context: &StatementContext,
+    context: &mut StatementContext,
     query: &ast::Query,
     parameters: &Parameters,
     analyze: bool,
@@ -171,27 +173,41 @@ async fn explain_query(
     let locking = Locking::of(context, &scope, query)?;
     let scope = locking.scope(scope);
     let plan = template::plan(&scope, None, &locking.query, parameters)?;
-    let physical = scope.physical(&plan).await.map_err(|e| sql_error(&e))?;
+    let routines = Routine::all_in(&plan);
+    if analyze && routines.iter().any(|it| it.is_function()) {
+        context.open_series();
+        context.use_block().await?;
+    }
+    let (execution, mut requests) = query::execution_calling(context, &routines);
+    let physical = match analyze {
+        true => context.serve(&mut requests, query::physical(&execution, &scope, &plan)).await,
+        false => scope.physical(&plan).await,
+    };
+    let physical = physical.map_err(|e| sql_error(&e))?;
     let plan = Plan::Query(Arc::clone(&physical));
     if !analyze {
         return Ok(Explained { plan, locking: None, actual: None });
     }
-    let env = context.tablets().env();
+    let env = execution.tablets().env();
     let began = env.moment();
     // What came before is that of other statements.
     drop(context.block_txn().map(|txn| txn.take_visits()));
-    let reading = locking.reading(context, &scope, parameters, physical.as_ref());
+    let reading = locking.reading(
+        context,
+        (&execution, &mut requests),
+        &scope,
+        parameters,
+        physical.as_ref(),
+    );
     let statement = reading.await.map_err(|error| error.sql)?;
     let locking = match statement.reads() {
         Reads::Under(under) if !under.only.is_empty() => Some(under.txn.take_visits()),
         _ => None,
     };
-    let mut rows = 0;
-    let batches = query::start(context, &scope, physical, statement);
-    let mut batches = batches.map_err(|e| sql_error(&e))?;
-    while let Some(batch) = batches.try_next().await.map_err(|e| sql_error(&e))? {
-        rows += batch.num_rows() as u64;
-    }
+    let batches = query::start(&execution, &scope, physical, Some(statement));
+    let count = |rows, batch: RecordBatch| future::ok(rows + batch.num_rows() as u64);
+    let rows = batches.map_err(|e| sql_error(&e))?.try_fold(0, count);
+    let rows = context.serve(&mut requests, rows).await.map_err(|e| sql_error(&e))?;
     Ok(Explained { plan, locking, actual: Some((rows, env.moment().since(began))) })
 }
 
@@ -295,6 +311,9 @@ fn details(tablets: &dyn Tablets, exec: &ScanExec) -> Vec<String> {
     if !scan.filters.is_empty() {
         let filters: Vec<_> = scan.filters.iter().map(filter_text).collect();
         lines.push(format!("Filter: {}", filters.join(" AND ")));
+    }
+    if exec.probed_ranges().is_some() {
+        lines.push("First or Last Row of Each Range".to_owned());
     }
     if scan.partial.is_some() {
         lines.push("Partial Aggregate".to_owned());

@@ -11,6 +11,7 @@
 //! | [`cte`] | shares materialized WITH queries |
 //! | [`decorrelate`] | turns subqueries into joins |
 //! | [`optimizer`] | runs a fixed list of rules |
+//! | [`calls`] | moves the calls of routines into nodes of their own |
 //! | DataFusion's physical planner, or the fast path ([`compiled`]) | builds the operators |
 //!
 //! [`template`] caches the plan with placeholders for its parameters. A plan that calls a stable
@@ -18,9 +19,13 @@
 
 pub(crate) mod analyze;
 pub(crate) mod cache;
+pub(crate) mod calls;
 pub(crate) mod compiled;
+mod computed_indexes;
 mod cte;
 mod decorrelate;
+pub(crate) mod domains;
+mod frozen;
 pub(crate) mod limits;
 mod normalize;
 pub(crate) mod object_names;
@@ -31,7 +36,6 @@ mod planner;
 pub(crate) mod privileges;
 pub(crate) mod resources;
 pub(crate) mod scope;
-pub(crate) mod session_calls;
 pub(crate) mod template;
 pub(crate) mod updatable_views;
 pub(crate) mod user_objects;

@@ -81,11 +81,6 @@ impl Inference {
     pub(crate) fn finish(self) -> Vec<PgType> {
         self.types.into_iter().map(|t| t.unwrap_or(PgType::Text)).collect()
     }
-
-    /// The types that are known so far.
-    pub(crate) fn known(&self) -> &[Option<PgType>] {
-        &self.types
-    }
 }
 
 /// A parameter's value and type as the client gave it.

@@ -10,15 +10,18 @@ use datafusion::common::config::ConfigOptions;
 use datafusion::common::{DFSchema, Result, ScalarValue, TableReference};
 use datafusion::config::SqlParserOptions;
 use datafusion::datasource::{ViewTable, provider_as_source};
+use datafusion::execution::context::ExecutionProps;
+use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
 use datafusion::logical_expr::planner::{
     ContextProvider, ExprPlanner, RelationPlanner, TypePlanner,
 };
 use datafusion::logical_expr::simplify::SimplifyContext;
 use datafusion::logical_expr::{
-    AggregateUDF, Expr, HigherOrderUDF, LogicalPlan, LogicalPlanBuilder, ScalarUDF, TableSource,
-    WindowUDF, cast,
+    AggregateUDF, EmptyRelation, Expr, HigherOrderUDF, LogicalPlan, LogicalPlanBuilder, Projection,
+    ScalarUDF, TableSource, WindowUDF, cast,
 };
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
+use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_planner::{DefaultPhysicalPlanner, PhysicalPlanner};
 use datafusion::sql::planner::{NullOrdering, ParserOptions, PlannerContext, SqlToRel};
@@ -33,12 +36,15 @@ use meridian_truetime::Moment;
 
 use super::analyze::coerce;
 use super::analyze::literals::PgTypePlanner;
+use super::calls::{self, CallPlanner};
 use super::cte::{materialized, recursive};
 use super::normalize::{functional_dependencies, normalize, unions};
+use super::optimizer::simplify::simplify;
 use super::scope::Scope;
 use super::scope::undefined_table;
-use super::{decorrelate, object_names, user_objects};
+use super::{decorrelate, domains, object_names, user_objects};
 use crate::error_mapping::sql_error;
+use crate::expr::Routine;
 use crate::plan;
 use crate::rewrite::dialect::rewrite_expression;
 use crate::rewrite::resolve_names;
@@ -158,6 +164,52 @@ impl Scope {
         planner.sql_to_expr(expression, schema, &mut context).map_err(|e| sql_error(&e))
     }
 
+    /// Such an expression with all its types and casts settled.
+    pub(crate) fn analyzed(
+        &self,
+        expression: ast::Expr,
+        schema: &DFSchema,
+        parameters: &[Option<FieldRef>],
+    ) -> Result<Expr, SqlError> {
+        let planned = self.plan_expression(expression, schema, parameters)?;
+        // Analysis works on plans.
+        let row = EmptyRelation { produce_one_row: true, schema: Arc::new(schema.clone()) };
+        let row = Arc::new(LogicalPlan::EmptyRelation(row));
+        let analyzer = self.session.analyzer();
+        let plan = Projection::try_new(vec![planned.alias("\u{1}value")], row)
+            .and_then(|plan| coerce(LogicalPlan::Projection(plan), &self.format, &self.format))
+            .and_then(|plan| analyzer.execute_and_check(plan, self.options(), |_, _| {}))
+            .map_err(|e| sql_error(&e))?;
+        Ok(plan.expressions().swap_remove(0).unalias())
+    }
+
+    /// An analyzed expression with its constants folded, which include the transaction's time.
+    pub(super) fn simplified(&self, expr: Expr, schema: &DFSchema) -> Result<Expr> {
+        self.resources.plannings.fetch_add(1, Ordering::Relaxed);
+        let context = SimplifyContext::builder()
+            .with_schema(Arc::new(schema.clone()))
+            .with_config_options(Arc::clone(self.session.config_options()))
+            .with_query_execution_start_time(Some(self.now))
+            .build();
+        Ok(simplify(expr, &context)?.data)
+    }
+
+    /// The properties that physical expressions are created with; functions find the time zone there.
+    pub(super) fn properties(&self) -> ExecutionProps {
+        let mut properties = ExecutionProps::new();
+        properties.config_options = Some(Arc::clone(self.session.config_options()));
+        properties
+    }
+
+    /// DataFusion's physical form of a simplified expression without subqueries.
+    pub(super) fn physical_expression(
+        &self,
+        expr: &Expr,
+        schema: &DFSchema,
+    ) -> Result<Arc<dyn PhysicalExpr>> {
+        create_physical_expr(expr, schema, &self.properties(), &PhysicalPlanningContext::default())
+    }
+
     /// Whether a function of any kind has this name in `pg_catalog`.
     pub(crate) fn is_built_in(&self, name: &str) -> bool {
         self.session.scalar_functions().contains_key(name) && !functions::is_foreign(name)
@@ -183,8 +235,12 @@ impl Scope {
         let began = self.resources.tablets.env().moment();
         self.resources.plannings.fetch_add(1, Ordering::Relaxed);
         let shared = Arc::new(materialized::SharedPlanner::default());
-        let planner = DefaultPhysicalPlanner::with_extension_planners(vec![shared]);
-        let physical = planner.create_physical_plan(plan, self.state()).await;
+        let planner =
+            DefaultPhysicalPlanner::with_extension_planners(vec![shared, Arc::new(CallPlanner)]);
+        let has_calls = !Routine::all_in(plan).is_empty();
+        let lifted = has_calls.then(|| calls::lift(plan.clone())).transpose()?;
+        let physical =
+            planner.create_physical_plan(lifted.as_ref().unwrap_or(plan), self.state()).await;
         self.spent_since(began);
         physical
     }
@@ -264,12 +320,15 @@ impl ContextProvider for Scope {
 
     fn get_function_meta(&self, name: &str) -> Option<Arc<ScalarUDF>> {
         let name = name.strip_prefix("pg_catalog.").unwrap_or(name);
+        if let Some(marker) = Routine::marker(&self.snapshot, name) {
+            return Some(marker);
+        }
         let found = self.session.scalar_functions().get(name);
         if found.is_some() && !functions::is_foreign(name) {
             return found.cloned();
         }
-        if let Some(found) = self.calls.function(&self.snapshot, name) {
-            return Some(found);
+        if let Some(check) = domains::function(self, name) {
+            return Some(check);
         }
         // What isn't there is refused with the types of its arguments, which only a function sees.
         let another = self.is_other_function(name) || name.contains('.');

@@ -145,6 +145,7 @@ impl Relations for AllRelations {
                         .filter(|index| self.snapshot.computed(index.id).is_none())
                         .cloned()
                         .collect(),
+                    computed: Arc::default(),
                     counted: self.snapshot.counted().get(&table.id).cloned(),
                     functions: Arc::clone(&self.functions),
                 };
@@ -153,6 +154,7 @@ impl Relations for AllRelations {
             return Some(Arc::clone(provider) as _);
         }
         if let Some(sequence) = self.snapshot.sequence(schema, name) {
+            let sequence = (sequence, self.snapshot.sequence_generation(sequence.id));
             return Some(sequence::relation(sequence, &self.sequences, &self.tablets));
         }
         if schema == catalog::SYSTEM_SCHEMA {

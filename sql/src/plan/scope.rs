@@ -24,8 +24,8 @@ use meridian_truetime::Timestamp;
 
 use super::cache::Variant;
 use super::compiled::stored;
+use super::computed_indexes;
 use super::resources::{Resources, expr_planners};
-use super::session_calls::SessionCalls;
 use super::views;
 use crate::exec::scan::{ReadsAsOf, TabletTable};
 use crate::rewrite::Resolver;
@@ -75,7 +75,6 @@ pub(crate) struct Scope {
     pub(crate) planners: Arc<[Arc<dyn ExprPlanner>]>,
     /// The session's, of sequences.
     pub(crate) numbers: Arc<Numbers>,
-    pub(crate) calls: Arc<SessionCalls>,
     /// The cache of its database's catalog.
     pub(crate) catalog: Arc<CatalogCache>,
     /// Counts what planning takes.
@@ -261,7 +260,12 @@ impl Scope {
     ) -> Option<Result<Arc<dyn TableProvider>, SqlError>> {
         let schema = self.schema_meant(schema);
         match self.relations.table(schema, name) {
-            Some(table) => Some(Ok(table)),
+            Some(table) => {
+                if let Some(stored) = table.downcast_ref::<TabletTable>() {
+                    stored.bind_computed_indexes(|| computed_indexes::of(self, stored.table()));
+                }
+                Some(Ok(table))
+            }
             None if (schema, name) == (catalog::SYSTEM_SCHEMA, check::NAME) => {
                 Some(Ok(self.check_relation()))
             }
@@ -342,6 +346,21 @@ impl Scope {
         self.snapshot.sequence(self.schema_with(schema, name)?, name).cloned()
     }
 
+    /// The sequence that the text of a `regclass` names.
+    pub(crate) fn sequence_in_text(&self, text: &str) -> Option<Arc<SequenceInfo>> {
+        if let Ok(oid) = text.parse() {
+            return self.snapshot.sequence_by_oid(oid).cloned();
+        }
+        match identifiers(text).ok()?.as_slice() {
+            [name] => self.sequence_named(None, name),
+            [schema, name] => self.sequence_named(Some(schema), name),
+            [database, schema, name] if **database == *self.database => {
+                self.sequence_named(Some(schema), name)
+            }
+            _ => None,
+        }
+    }
+
     /// The table of the catalog that a name stands for.
     pub(crate) fn table_named(&self, name: &TableReference) -> Option<Arc<TableInfo>> {
         self.relation_named(name).filter(|relation| relation.index.is_none())
@@ -378,7 +397,7 @@ impl Resolver for Scope {
     }
 
     fn is_volatile(&self, function: &str) -> bool {
-        let function = self.session.scalar_functions().get(function);
+        let function = self.get_function_meta(function);
         function.is_some_and(|function| function.signature().volatility == Volatility::Volatile)
     }
 }

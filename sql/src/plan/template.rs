@@ -13,13 +13,14 @@ use datafusion::sql::sqlparser::ast;
 use meridian_sql_types::{ColumnDescription, PG_TYPE_KEY, PgType, SqlError};
 
 use super::cache::{CachedPlan, PlanKey};
-use super::object_names;
 use super::optimizer::simplify::{input_schema, simplify};
 use super::origin::origin;
 use super::parameters::{Inference, Parameters};
 use super::scope::Scope;
+use super::{domains, object_names};
 use crate::error_mapping::sql_error;
 use crate::exec::scan::tablet_provider;
+use crate::expr::Routine;
 use crate::rewrite::output_names::shown;
 use crate::rewrite::rewritten;
 
@@ -162,22 +163,22 @@ pub(super) fn calls_only_shared_functions(
     plan: &LogicalPlan,
 ) -> Result<bool, SqlError> {
     let mut sharable = true;
-    let functions = scope.resources.base.scalar_functions();
     plan.apply_with_subqueries(|node| {
         node.apply_expressions(|expr| {
-            sharable &= !expr.exists(|e| {
-                Ok(match e {
-                    Expr::ScalarFunction(call) => {
-                        functions.get(call.func.name()).is_none_or(|known| known != &call.func)
-                    }
-                    _ => false,
-                })
-            })?;
+            sharable &= !expr.exists(|expr| Ok(!is_shared(scope, expr)))?;
             Ok(TreeNodeRecursion::Continue)
         })
     })
     .map_err(|e| sql_error(&e))?;
     Ok(sharable)
+}
+
+/// Whether the root of an expression holds nothing of a session.
+pub(super) fn is_shared(scope: &Scope, expr: &Expr) -> bool {
+    let Expr::ScalarFunction(call) = expr else { return true };
+    scope.resources.base.scalar_functions().get(call.func.name()) == Some(&call.func)
+        || Routine::of(&call.func).is_some()
+        || domains::is_immutable_check(&call.func)
 }
 
 /// The columns of a plan's result.

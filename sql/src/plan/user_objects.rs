@@ -1,7 +1,4 @@
 //! Resolves the names of user types and user functions in a statement.
-//!
-//! Stored expressions name a type by its object id, as `pg_catalog."16500"`, so that they mean the same
-//! under every search path and after a rename.
 
 use std::ops::ControlFlow;
 
@@ -9,13 +6,14 @@ use datafusion::sql::sqlparser::ast::{
     self, DataType, Expr, FunctionArg, FunctionArgExpr, Ident, ObjectName, Visit, VisitMut,
 };
 use meridian_sql_catalog::lookup::{function_named, split, user_type};
-use meridian_sql_catalog::{CatalogSnapshot, Domain, FunctionInfo, TypeInfo};
+use meridian_sql_catalog::{CatalogSnapshot, FunctionInfo, TypeInfo};
 use meridian_sql_parser::walk::{visit_expressions, visit_expressions_mut};
 use meridian_sql_parser::{build, fold, parse_expression};
 use meridian_sql_types::{PgType, SqlError, SqlState};
 
-use super::Scope;
-use super::session_calls::{USER_FUNCTION, built_in};
+use super::{Scope, domains};
+use crate::expr::Routine;
+use crate::expr::routine::{CURRENT_SETTING, USER_FUNCTION};
 use crate::rewrite::dialect::rewrite_expression;
 
 /// The type that a parsed type names; for a domain, its base type.
@@ -59,70 +57,20 @@ impl Scope {
         function_named(&self.snapshot, &self.search_path, name)
     }
 
-    /// Whether a piece of syntax calls a function that [the session carries out](super::session_calls).
-    pub(crate) fn has_session_calls(&self, syntax: &impl Visit) -> bool {
-        let found = visit_expressions(syntax, |expr| match expr {
-            Expr::Function(call)
-                if self.user_function(&call.name).is_some()
-                    || split(&call.name).is_some_and(|(_, name)| built_in(&name).is_some()) =>
-            {
-                ControlFlow::Break(())
-            }
-            _ => ControlFlow::Continue(()),
-        });
-        found.is_break()
-    }
-
-    /// An expression of a table or domain as the text that is stored. Its columns lose their qualifiers.
-    pub(crate) fn stored_text(&self, expr: &Expr) -> Result<String, SqlError> {
-        if self.has_session_calls(expr) {
-            return Err(SqlError::unsupported(
-                "a user function in a default, a constraint, a generated column or an index is not supported",
-            ));
-        }
-        let mut expr = expr.clone();
-        let _: ControlFlow<()> = visit_expressions_mut(&mut expr, |expr| {
-            match expr {
-                Expr::CompoundIdentifier(path) => {
-                    *expr = Expr::Identifier(path[path.len() - 1].clone());
-                }
-                Expr::Cast { data_type, .. } => {
-                    if let Some(own) = self.user_type(data_type) {
-                        let name = vec![
-                            Ident::new("pg_catalog"),
-                            Ident::with_quote('"', own.oid().to_string()),
-                        ];
-                        *data_type = DataType::Custom(name.into(), Vec::new());
-                    }
-                }
-                _ => {}
-            }
+    /// The routines that a piece of syntax calls, outside of the views that it reads.
+    pub(crate) fn routines_in(&self, syntax: &impl Visit) -> Vec<Routine> {
+        let mut found = Vec::new();
+        let _: ControlFlow<()> = visit_expressions(syntax, |expr| {
+            let Expr::Function(call) = expr else { return ControlFlow::Continue(()) };
+            let routine = match self.user_function(&call.name) {
+                Some(function) => Some(Routine::of_function(function)),
+                None => built_in_name(&call.name).and_then(|it| Some(Routine::built_in(&it)?.0)),
+            };
+            found.extend(routine.filter(|routine| !found.contains(routine)));
             ControlFlow::Continue(())
         });
-        Ok(expr.to_string())
+        found
     }
-}
-
-/// The conditions that a value of a domain must not violate, each with its error.
-pub(crate) fn domain_conditions(
-    name: &str,
-    domain: &Domain,
-) -> Result<Vec<(Expr, SqlError)>, SqlError> {
-    let mut conditions = Vec::new();
-    if domain.not_null {
-        let error = SqlError::new(
-            SqlState::NOT_NULL_VIOLATION,
-            format!("domain {name} does not allow null values"),
-        );
-        conditions.push((parse_expression("VALUE IS NOT NULL")?, error));
-    }
-    for check in &domain.checks {
-        let message =
-            format!("value for domain {name} violates check constraint \"{}\"", check.name);
-        let error = SqlError::new(SqlState::CHECK_VIOLATION, message).constraint(&check.name);
-        conditions.push((parse_expression(&check.expression)?, error));
-    }
-    Ok(conditions)
 }
 
 /// Puts an expression in place of a domain's `VALUE`.
@@ -136,45 +84,41 @@ pub(crate) fn with_value(mut condition: Expr, value: &Expr) -> Expr {
     condition
 }
 
-/// Adds the checks of casts to domains, and gives the calls that the session carries out all their
-/// arguments, with the declared types. The syntax is in DataFusion's dialect already.
-pub(super) fn resolve(scope: &Scope, syntax: &mut impl VisitMut) -> Result<(), SqlError> {
+/// Adds the checks of casts to domains, and gives the calls of routines all their arguments, with the
+/// declared types. The syntax is in DataFusion's dialect already.
+pub(super) fn resolve(scope: &Scope, syntax: &mut (impl Visit + VisitMut)) -> Result<(), SqlError> {
+    let changes_settings = scope
+        .routines_in(syntax)
+        .iter()
+        .any(|it| matches!(it, Routine::SetConfig | Routine::Function { volatile: true, .. }));
     let resolved = visit_expressions_mut(syntax, |expr| {
-        let done = match expr {
-            Expr::Cast { .. } => check_domain(scope, expr),
-            Expr::Function(_) => complete_call(scope, expr),
-            _ => Ok(()),
-        };
-        done.err().map_or(ControlFlow::Continue(()), ControlFlow::Break)
+        match expr {
+            Expr::Cast { data_type, .. } => {
+                if let Some(own) = scope.user_type(data_type).filter(|it| it.domain().is_some()) {
+                    *expr = build::call(&domains::function_name(own), vec![build::take(expr)]);
+                }
+            }
+            Expr::Function(call) => {
+                if changes_settings
+                    && built_in_name(&call.name).is_some_and(|it| it == "current_setting")
+                {
+                    call.name = vec![Ident::new(CURRENT_SETTING)].into();
+                }
+                if let Err(error) = complete_call(scope, expr) {
+                    return ControlFlow::Break(error);
+                }
+            }
+            _ => {}
+        }
+        ControlFlow::Continue(())
     });
     resolved.break_value().map_or(Ok(()), Err)
 }
 
-fn check_domain(scope: &Scope, cast: &mut Expr) -> Result<(), SqlError> {
-    let Expr::Cast { data_type, .. } = &*cast else { return Ok(()) };
-    let Some((own, domain)) = scope.user_type(data_type).and_then(|own| Some((own, own.domain()?)))
-    else {
-        return Ok(());
-    };
-    let value = cast.clone();
-    for (mut condition, error) in domain_conditions(&own.name, domain)?.into_iter().rev() {
-        rewrite_expression(&mut condition);
-        let arguments = vec![
-            with_value(condition, &value),
-            build::string(error.sqlstate.code()),
-            build::string(&error.message),
-        ];
-        let mut checked = parse_expression("CASE WHEN true THEN NULL END")?;
-        if let Expr::Case { conditions, .. } = &mut checked {
-            *conditions = vec![ast::CaseWhen {
-                condition: build::call("domain_check", arguments),
-                result: build::take(cast),
-            }];
-        }
-        build::typed(&mut checked);
-        *cast = checked;
-    }
-    Ok(())
+/// The name of a function, unless it is in another schema than `pg_catalog`.
+fn built_in_name(name: &ObjectName) -> Option<String> {
+    let (schema, name) = split(name)?;
+    schema.is_none_or(|schema| schema == "pg_catalog").then_some(name)
 }
 
 fn complete_call(scope: &Scope, expr: &mut Expr) -> Result<(), SqlError> {
@@ -197,7 +141,9 @@ fn complete_call(scope: &Scope, expr: &mut Expr) -> Result<(), SqlError> {
             .iter()
             .map(|own| (own.name.as_str(), own.pg_type, own.default.as_deref()));
         (format!("{USER_FUNCTION}{}", function.routine.id), own.collect())
-    } else if let Some((lists, _)) = built_in(&called) {
+    } else if let Some((_, lists, _)) =
+        built_in_name(&call.name).and_then(|it| Routine::built_in(&it))
+    {
         let types =
             lists.iter().find(|types| types.len() == list.args.len()).ok_or_else(missing)?;
         (called.clone(), types.iter().map(|own| ("", *own, None)).collect())
@@ -225,7 +171,10 @@ fn complete_call(scope: &Scope, expr: &mut Expr) -> Result<(), SqlError> {
                 value
             }
         };
-        arguments.push(with_value(parse_expression(&format!("VALUE::{pg_type}"))?, &value));
+        arguments.push(match pg_type {
+            PgType::Unknown => value,
+            _ => with_value(parse_expression(&format!("VALUE::{pg_type}"))?, &value),
+        });
     }
     *expr = build::call(&name, arguments);
     Ok(())

@@ -14,7 +14,7 @@ use meridian_sql_parser::statement::definition::Mode;
 use meridian_sql_parser::{fold, parse_expression};
 use meridian_sql_types::{ColumnDescription, PgType, SqlError, SqlState};
 
-use super::reexecution::{Answer, SequencedCall, is_of_the_server, pack};
+use super::reexecution::{Answer, SequencedCall, pack};
 use super::{Executor, WANDERS, compiled, interpreter, named};
 use crate::context::SessionParameters;
 use crate::dml;
@@ -126,7 +126,7 @@ pub(crate) async fn call(
         executor.context_mut().use_block().await?;
         return match attempt(executor, call, parameters, false).await {
             Ok((procedure, values)) => answered(&procedure, &values),
-            Err(error) => Err(confirmed(executor, error).await),
+            Err(error) => Err(executor.context().confirm_against_locks(error).await),
         };
     }
     let mut again = Backoff::new(executor.context().tablets().as_ref());
@@ -146,7 +146,7 @@ pub(crate) async fn call(
                     Err(error)
                 }
             },
-            Err(error) => Err(confirmed(executor, error).await),
+            Err(error) => Err(executor.context().confirm_against_locks(error).await),
         };
         let error = match done {
             Ok((procedure, values)) => {
@@ -166,16 +166,6 @@ pub(crate) async fn call(
         executor.context_mut().count_retry();
         executor.context_mut().take_notices();
     }
-}
-
-/// Why a procedure has failed, as of now: where transactions are sequenced, it was run on a snapshot, and what it has found
-/// wrong may have been mended by the time that it was called.
-async fn confirmed(executor: &dyn Executor, error: SqlError) -> SqlError {
-    let may_be_stale = !executor.context().resources().protocol.has_leaders()
-        && error.sqlstate != SqlState::SERIALIZATION_FAILURE
-        && !is_of_the_server(error.sqlstate);
-    let Some(txn) = executor.context().block_txn().filter(|_| may_be_stale) else { return error };
-    txn.check_locks().await.map_or_else(|stale| txn_error(&stale), |()| error)
 }
 
 fn answered(procedure: &ProcedureInfo, values: &[ScalarValue]) -> Result<Outcome, SqlError> {
@@ -200,23 +190,23 @@ async fn attempt(
     let procedure =
         executor.context().catalog().procedure(&name).cloned().ok_or_else(|| missing(&name))?;
     let program = compiled(&*executor, &procedure)?;
-    let mut values = Vec::new();
-    {
-        let scope = executor.context().scope();
-        for (value, argument) in given(&procedure, call)?.into_iter().zip(&procedure.arguments) {
-            let default = argument.default.as_deref().map(parse_expression).transpose()?;
-            let value = value.or(default.as_ref()).filter(|_| argument.mode != Mode::Out);
-            values.push(match value {
-                Some(value) => dml::evaluate(&scope, value, parameters, argument.pg_type)?,
-                None => ScalarValue::try_from(&argument.pg_type.arrow_type())
-                    .map_err(|error| sql_error(&error))?,
-            });
-        }
+    let (mut values, calls) = (Vec::new(), executor.context().function_calls());
+    for (value, argument) in given(&procedure, call)?.into_iter().zip(&procedure.arguments) {
+        let default = argument.default.as_deref().map(parse_expression).transpose()?;
+        let pg_type = argument.pg_type;
+        values.push(match value.or(default.as_ref()).filter(|_| argument.mode != Mode::Out) {
+            Some(value) => {
+                dml::evaluate(executor.context_mut(), value, parameters, pg_type).await?
+            }
+            None => interpreter::null(pg_type)?,
+        });
     }
     let repeats = repeats
         && executor.context().temporary_schema().is_none()
         && !executor.context().resources().protocol.has_leaders()
         && program.is_closed(&executor.context().scope())
+        // A re-execution would not repeat what a function in an argument has read or written.
+        && executor.context().function_calls() == calls
         && !program.wanders();
     let arguments = repeats.then(|| pack(&procedure, &values)).transpose()?;
     let done = interpreter::Run::new(&procedure, &program, values, None)?.all(executor).await;

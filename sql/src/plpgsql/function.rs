@@ -3,14 +3,43 @@
 //! A function is compiled like a procedure, with one more variable for its result. The statements of a
 //! function in SQL become steps, the last of which selects into that variable.
 
-use std::sync::PoisonError;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use datafusion::common::ScalarValue;
+use meridian_sql_catalog::FunctionInfo;
 use meridian_sql_types::assign::assign;
 use meridian_sql_types::{PgType, SqlError, SqlState};
 
 use super::interpreter::{Run, null};
-use super::{Executor, read_function};
+use super::program::Program;
+use super::{Executor, Programs, read_function};
+use crate::plan::Scope;
+
+fn function(scope: &Scope, id: u64) -> Result<&FunctionInfo, SqlError> {
+    scope.snapshot.function_by_id(id).ok_or_else(|| {
+        SqlError::new(SqlState::UNDEFINED_FUNCTION, "the function was dropped during the statement")
+    })
+}
+
+fn program(
+    scope: &Scope,
+    programs: &Mutex<Programs>,
+    function: &FunctionInfo,
+) -> Result<Arc<Program>, SqlError> {
+    let mut programs = programs.lock().unwrap_or_else(PoisonError::into_inner);
+    programs.get(scope, function.routine.id, || read_function(scope, function))
+}
+
+/// Whether a function names a relation or calls another user function.
+pub(crate) fn uses_tables(
+    scope: &Scope,
+    programs: &Mutex<Programs>,
+    id: u64,
+) -> Result<bool, SqlError> {
+    // An error in its text is reported if it is called.
+    let program = program(scope, programs, function(scope, id)?);
+    Ok(program.is_ok_and(|it| it.calls_functions || !it.relations.is_empty()))
+}
 
 /// Runs the function with this id in the session's transaction.
 pub(crate) async fn call_function(
@@ -18,22 +47,13 @@ pub(crate) async fn call_function(
     id: u64,
     arguments: Vec<ScalarValue>,
 ) -> Result<ScalarValue, SqlError> {
-    executor.context_mut().open_series();
-    executor.context_mut().use_block().await?;
     let scope = executor.context().scope();
-    let function = scope.snapshot.function_by_id(id).cloned();
-    let function = function.ok_or_else(|| {
-        SqlError::new(SqlState::UNDEFINED_FUNCTION, "the function was dropped during the statement")
-    })?;
+    let function = function(&scope, id)?;
     scope.require_execute(id, ("function", &function.routine.name))?;
     if function.traits.strict && arguments.iter().any(ScalarValue::is_null) {
         return null(function.returns);
     }
-    let program = executor.programs().lock().unwrap_or_else(PoisonError::into_inner).get(
-        &scope,
-        id,
-        || read_function(&scope, &function),
-    )?;
+    let program = program(&scope, executor.programs(), function)?;
     match Run::new(&function.routine, &program, arguments, None)?.result(executor).await? {
         _ if function.returns == PgType::Void => Ok(ScalarValue::from("")),
         Some(value) if value.data_type() == function.returns.arrow_type() => Ok(value),

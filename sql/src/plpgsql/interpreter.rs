@@ -22,9 +22,10 @@ use super::program::{
 };
 use crate::dml;
 use crate::error_mapping::sql_error;
+use crate::expr::Routines;
 use crate::outcome::Outcome;
 use crate::plan::Parameters;
-use crate::plan::compiled::Formula;
+use crate::plan::compiled::{Formula, Inputs};
 use crate::prepared::Prepared;
 
 /// After so many steps others have a turn.
@@ -192,7 +193,7 @@ impl<'r> Run<'r> {
                 let answer = self.answer(executor, sql, if into.is_some() { 2 } else { 0 }).await?;
                 self.note(answer.count.max(answer.rows.len() as u64));
                 if let Some((targets, strict)) = into {
-                    let writes = dml::Dml::of(&sql.statement).is_some();
+                    let writes = dml::Dml::of(&sql.statement).is_some_and(|it| !it.is_select());
                     if answer.rows.len() > 1 && (*strict || writes) {
                         let message = "query returned more than one row";
                         return Err(SqlError::new(SqlState::TOO_MANY_ROWS, message)
@@ -577,7 +578,7 @@ impl<'r> Run<'r> {
         let (statement, kept) = match &expression.of {
             Calculation::Alone(expr, text) => {
                 let parameters = self.parameters(&expression.uses)?;
-                return calculate(executor, (expr, text), &parameters, pg_type);
+                return calculate(executor, (expr, text), &parameters, pg_type).await;
             }
             Calculation::Query(statement, kept) => (statement, kept),
         };
@@ -650,20 +651,22 @@ impl<'r> Run<'r> {
     }
 }
 
-/// The value of an expression.
-fn calculate(
-    executor: &dyn Executor,
+/// The value of an expression without subqueries and routines.
+async fn calculate(
+    executor: &mut dyn Executor,
     (expr, text): (&ast::Expr, &Arc<str>),
     parameters: &Parameters,
     pg_type: PgType,
 ) -> Result<ScalarValue, SqlError> {
-    let scope = executor.context().scope();
     if let ast::Expr::Value(_) = expr {
-        return dml::evaluate(&scope, expr, parameters, pg_type);
+        return dml::evaluate(executor.context_mut(), expr, parameters, pg_type).await;
     }
-    match Formula::evaluate(&scope, (expr, text), parameters)? {
-        (value, own) if own == pg_type && value.data_type() == pg_type.arrow_type() => Ok(value),
-        (value, own) => assign(&value, own, pg_type, "value", &scope.format),
+    let scope = executor.context().scope();
+    let formula = Formula::of(&scope, (expr, text), parameters)?;
+    let value = formula.evaluate(&Inputs::new(&scope, parameters), &Routines::default()).await?;
+    match formula.pg_type {
+        own if own == pg_type && value.data_type() == pg_type.arrow_type() => Ok(value),
+        own => assign(&value, own, pg_type, "value", &scope.format),
     }
 }
 

@@ -39,7 +39,7 @@ mod program;
 mod reexecution;
 
 pub(crate) use call::{call, describe};
-pub(crate) use function::call_function;
+pub(crate) use function::{call_function, uses_tables};
 pub(crate) use reexecution::reexecute;
 
 use std::collections::BTreeMap;

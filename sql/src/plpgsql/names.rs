@@ -3,11 +3,12 @@
 //! As in PL/pgSQL, an ambiguous name is refused. The columns of every query must therefore be
 //! known; those of a subquery or WITH query are its select list.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast::{self, VisitorMut};
+use meridian_sql_parser::column_name::name_of;
 use meridian_sql_parser::fold;
 use meridian_sql_parser::parameters::placeholder;
 use meridian_sql_parser::walk::WalkMut;
@@ -21,7 +22,18 @@ const SELECTED: char = '\u{1}';
 /// Marks a parameter that is in place.
 const DONE: char = '\u{2}';
 
-type Columns = BTreeSet<String>;
+/// Names of columns, in their order.
+type Columns = Vec<String>;
+
+/// The columns of a table under an alias, which may rename the first ones.
+fn renamed(columns: Columns, alias: Option<&ast::TableAlias>) -> Columns {
+    let given = alias.map_or(&[][..], |alias| &alias.columns);
+    given
+        .iter()
+        .map(|column| fold(&column.name))
+        .chain(columns.into_iter().skip(given.len()))
+        .collect()
+}
 
 /// Puts parameters in place of variables.
 pub(super) struct Names<'n> {
@@ -89,22 +101,31 @@ impl<'n> Names<'n> {
         let all = joined.iter().flat_map(|own| {
             std::iter::once(&own.relation).chain(own.joins.iter().map(|join| &join.relation))
         });
-        all.flat_map(|factor| match factor {
-            ast::TableFactor::Table { name, alias, .. } => {
-                // Its name alone is a row.
-                let own = match alias {
-                    Some(alias) => Some(fold(&alias.name)),
-                    None => name.0.last().and_then(|part| part.as_ident()).map(fold),
-                };
-                self.of_table(name).into_iter().chain(own).collect()
+        all.flat_map(|factor| self.of_factor(factor)).collect()
+    }
+
+    fn of_factor(&self, factor: &ast::TableFactor) -> Columns {
+        use ast::TableFactor::{Derived, Function, NestedJoin, Table, UNNEST};
+        let last =
+            |name: &ast::ObjectName| name.0.last().and_then(|part| part.as_ident()).map(fold);
+        let (mut columns, name, alias) = match factor {
+            Table { name, alias, args: None, .. } => (self.of_table(name), last(name), alias),
+            Table { name, alias, .. } | Function { name, alias, .. } => {
+                (Vec::new(), last(name), alias)
             }
-            ast::TableFactor::Derived { subquery, .. } => self.selected(&subquery.body),
-            ast::TableFactor::NestedJoin { table_with_joins, .. } => {
-                self.of_joined(std::slice::from_ref(table_with_joins))
+            UNNEST { alias, .. } => (Vec::new(), Some("unnest".to_owned()), alias),
+            Derived { subquery, alias, .. } => {
+                return renamed(self.selected(&subquery.body), alias.as_ref());
             }
-            _ => Columns::new(),
-        })
-        .collect()
+            NestedJoin { table_with_joins, .. } => {
+                return self.of_joined(std::slice::from_ref(table_with_joins));
+            }
+            _ => return Columns::new(),
+        };
+        columns = renamed(columns, alias.as_ref());
+        // The name alone is a row, or the column of a function.
+        columns.extend(alias.as_ref().map(|alias| fold(&alias.name)).or(name));
+        columns
     }
 
     fn of_body(&self, body: &ast::SetExpr) -> Columns {
@@ -122,25 +143,68 @@ impl<'n> Names<'n> {
         match body {
             ast::SetExpr::Query(query) => self.selected(&query.body),
             ast::SetExpr::SetOperation { left, .. } => self.selected(left),
-            ast::SetExpr::Select(select) => select
-                .projection
-                .iter()
-                .flat_map(|item| match item {
-                    ast::SelectItem::UnnamedExpr(ast::Expr::Identifier(name)) => {
-                        Columns::from([fold(name)])
-                    }
-                    ast::SelectItem::UnnamedExpr(ast::Expr::CompoundIdentifier(path)) => {
-                        path.last().map(fold).into_iter().collect()
-                    }
-                    ast::SelectItem::ExprWithAlias { alias, .. } => Columns::from([fold(alias)]),
-                    ast::SelectItem::UnnamedExpr(_) | ast::SelectItem::ExprWithAliases { .. } => {
-                        Columns::new()
-                    }
-                    ast::SelectItem::QualifiedWildcard(..) | ast::SelectItem::Wildcard(_) => {
-                        self.of_joined(&select.from)
-                    }
-                })
-                .collect(),
+            ast::SetExpr::Select(select) => {
+                self.of_items(&select.projection, || self.of_joined(&select.from))
+            }
+            ast::SetExpr::Values(values) => {
+                let width = values.rows.first().map_or(0, |row| row.content.len());
+                (1..=width).map(|number| format!("column{number}")).collect()
+            }
+            ast::SetExpr::Insert(write)
+            | ast::SetExpr::Update(write)
+            | ast::SetExpr::Delete(write) => {
+                let returning = match write {
+                    ast::Statement::Insert(insert) => &insert.returning,
+                    ast::Statement::Update(update) => &update.returning,
+                    ast::Statement::Delete(delete) => &delete.returning,
+                    _ => &None,
+                };
+                self.of_items(returning.as_deref().unwrap_or_default(), || self.of_write(write))
+            }
+            _ => Columns::new(),
+        }
+    }
+
+    /// The names of a select list, in which a wildcard stands for `all`.
+    fn of_items(&self, items: &[ast::SelectItem], all: impl Fn() -> Columns) -> Columns {
+        let names = items.iter().flat_map(|item| match item {
+            ast::SelectItem::UnnamedExpr(expr) => {
+                // In PL/pgSQL, a variable that is named like a function is not taken for ambiguous.
+                let is_column =
+                    matches!(expr, ast::Expr::Identifier(_) | ast::Expr::CompoundIdentifier(_));
+                vec![name_of(expr, 0).filter(|_| is_column || self.columns_win).unwrap_or_default()]
+            }
+            ast::SelectItem::ExprWithAlias { alias, .. } => vec![fold(alias)],
+            ast::SelectItem::ExprWithAliases { .. } => Columns::new(),
+            ast::SelectItem::QualifiedWildcard(..) | ast::SelectItem::Wildcard(_) => all(),
+        });
+        names.collect()
+    }
+
+    /// The columns that the clauses of a write can name.
+    fn of_write(&self, statement: &ast::Statement) -> Columns {
+        match statement {
+            ast::Statement::Insert(ast::Insert {
+                table: ast::TableObject::TableName(name),
+                ..
+            }) => self.of_table(name),
+            ast::Statement::Update(update) => {
+                let from = match &update.from {
+                    Some(
+                        ast::UpdateTableFromKind::BeforeSet(from)
+                        | ast::UpdateTableFromKind::AfterSet(from),
+                    ) => from.as_slice(),
+                    None => &[],
+                };
+                let own = self.of_joined(std::slice::from_ref(&update.table));
+                own.into_iter().chain(self.of_joined(from)).collect()
+            }
+            ast::Statement::Delete(delete) => {
+                let (ast::FromTable::WithFromKeyword(from) | ast::FromTable::WithoutKeyword(from)) =
+                    &delete.from;
+                let using = delete.using.as_deref().unwrap_or_default();
+                self.of_joined(from).into_iter().chain(self.of_joined(using)).collect()
+            }
             _ => Columns::new(),
         }
     }
@@ -223,9 +287,7 @@ impl VisitorMut for Names<'_> {
 
     fn pre_visit_query(&mut self, query: &mut ast::Query) -> ControlFlow<SqlError> {
         for own in query.with.iter().flat_map(|with| &with.cte_tables) {
-            let named: Columns =
-                own.alias.columns.iter().map(|column| fold(&column.name)).collect();
-            let columns = if named.is_empty() { self.selected(&own.query.body) } else { named };
+            let columns = renamed(self.selected(&own.query.body), Some(&own.alias));
             self.with.insert(fold(&own.alias.name), columns);
         }
         let columns = self.of_body(&query.body);
@@ -238,7 +300,7 @@ impl VisitorMut for Names<'_> {
         if let ast::SetExpr::Select(select) = query.body.as_mut()
             && let ast::GroupByExpr::Expressions(all, _) = &mut select.group_by
         {
-            let selected = selected.difference(&columns).cloned().collect();
+            let selected = selected.into_iter().filter(|name| !columns.contains(name)).collect();
             all.iter_mut().for_each(|own| mark(own, &selected));
         }
         self.levels.push(columns);
@@ -251,37 +313,14 @@ impl VisitorMut for Names<'_> {
     }
 
     fn pre_visit_statement(&mut self, statement: &mut ast::Statement) -> ControlFlow<SqlError> {
-        let columns = match statement {
-            ast::Statement::Insert(insert) => {
-                let mut source = insert.source.take();
-                if let Some(source) = &mut source {
-                    source.walk_mut(self)?;
-                }
-                self.sources.push(source);
-                match &insert.table {
-                    ast::TableObject::TableName(name) => self.of_table(name),
-                    _ => Columns::new(),
-                }
+        if let ast::Statement::Insert(insert) = statement {
+            let mut source = insert.source.take();
+            if let Some(source) = &mut source {
+                source.walk_mut(self)?;
             }
-            ast::Statement::Update(update) => {
-                let from = match &update.from {
-                    Some(
-                        ast::UpdateTableFromKind::BeforeSet(from)
-                        | ast::UpdateTableFromKind::AfterSet(from),
-                    ) => from.as_slice(),
-                    None => &[],
-                };
-                let own = self.of_joined(std::slice::from_ref(&update.table));
-                own.into_iter().chain(self.of_joined(from)).collect()
-            }
-            ast::Statement::Delete(delete) => {
-                let (ast::FromTable::WithFromKeyword(from) | ast::FromTable::WithoutKeyword(from)) =
-                    &delete.from;
-                let using = delete.using.as_deref().unwrap_or_default();
-                self.of_joined(from).into_iter().chain(self.of_joined(using)).collect()
-            }
-            _ => Columns::new(),
-        };
+            self.sources.push(source);
+        }
+        let columns = self.of_write(statement);
         self.levels.push(columns);
         ControlFlow::Continue(())
     }

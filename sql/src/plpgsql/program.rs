@@ -17,6 +17,8 @@ pub(crate) struct Program {
     pub(super) steps: Vec<Step>,
     /// The relations that its statements name.
     pub(super) relations: Vec<ast::ObjectName>,
+    /// Whether it calls user functions.
+    pub(super) calls_functions: bool,
     pub(super) operations: Operations,
     /// For how many more calls re-execution is skipped, because it would probably write rows that
     /// are not locked for it.

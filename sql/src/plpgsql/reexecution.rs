@@ -17,7 +17,7 @@ use super::budget::Budget;
 use super::call::row;
 use super::{Executor, compiled, interpreter};
 use crate::context::{SessionParameters, StatementContext};
-use crate::error_mapping::{panicked, sql_error};
+use crate::error_mapping::{is_of_the_server, panicked, sql_error};
 use crate::plan::Resources;
 use crate::tablets::Transaction;
 use crate::tablets::serialization::{decode, encode, read_batch, write_batch};
@@ -122,11 +122,6 @@ pub(crate) async fn reexecute(
         let answer = encode(&Answer::new(notices, values)).ok();
         return Ok(answer.map(|answer| (answer.to_vec(), takes_effect)));
     }
-}
-
-/// Whether an error speaks of this server, and not of what is stored and what was asked. No procedure can raise such a one.
-pub(super) fn is_of_the_server(sqlstate: SqlState) -> bool {
-    ["08", "53", "57", "58", "72", "XX"].contains(&&sqlstate.code()[..2])
 }
 
 async fn run_once(

@@ -16,10 +16,11 @@ use meridian_truetime::Timestamp;
 use meridian_txn::{Mode, Wait};
 
 use super::skip_locked::{self, Skipping};
-use crate::context::{StatementContext, Survey};
+use crate::context::{Execution, Requests, StatementContext, Survey};
 use crate::error_mapping::{QueryError, sql_error};
 use crate::exec::scan::{Modes, Reads, ScanContext, Under};
 use crate::plan::{Parameters, Scope};
+use crate::tablets::Transaction;
 
 /// A query and the locks that it takes on what it reads.
 pub(crate) struct Locking<'q> {
@@ -38,14 +39,24 @@ impl<'q> Locking<'q> {
         scope: &Scope,
         query: &'q ast::Query,
     ) -> Result<Self, SqlError> {
+        if let Some(first) = query.locks.first() {
+            context.check_may_write(&format!("SELECT {}", name(first)))?;
+        }
+        Self::in_writer(scope, query, context.lock_wait())
+    }
+
+    /// The same in a transaction that may write.
+    pub(crate) fn in_writer(
+        scope: &Scope,
+        query: &'q ast::Query,
+        wait: Wait,
+    ) -> Result<Self, SqlError> {
         let (clauses, mut query) = (&query.locks, Cow::Borrowed(query));
         if !clauses.is_empty() {
             query.to_mut().locks.clear();
         }
-        let (modes, wait) = (Modes::default(), context.lock_wait());
-        let mut this = Self { query, modes, wait, skipping: Vec::new() };
+        let mut this = Self { query, modes: Modes::default(), wait, skipping: Vec::new() };
         let Some(first) = clauses.first() else { return Ok(this) };
-        context.check_may_write(&format!("SELECT {}", name(first)))?;
         let ast::SetExpr::Select(select) = this.query.body.as_ref() else {
             let what = if matches!(*this.query.body, ast::SetExpr::Values(_)) {
                 "VALUES"
@@ -132,23 +143,40 @@ impl<'q> Locking<'q> {
         scope.reading_as_of(Timestamp::MIN)
     }
 
-    /// How its scans read. What is to be passed over is known from then on.
+    /// What its scans share. Locks the rows of a query that skips locked ones.
     pub(crate) async fn reading(
         self,
-        context: &StatementContext,
+        context: &mut StatementContext,
+        (execution, requests): (&Execution, &mut Requests),
         scope: &Scope,
         parameters: &Parameters,
         plan: &dyn ExecutionPlan,
     ) -> Result<Arc<ScanContext>, QueryError> {
-        let Self { query, modes, wait, skipping } = self;
-        if skipping.is_empty() {
-            return Ok(context.reading(|| Survey::of(plan), modes, wait).await?);
+        if self.skipping.is_empty() {
+            return Ok(context.reading(|| Survey::of(plan), self.modes, self.wait).await?);
         }
         // Alone, it holds its locks until its rows are read.
         let txn = context.block_txn().cloned().unwrap_or_else(|| context.begin_alone(None));
-        let locked = skip_locked::lock(context, scope, &query, parameters, &skipping, &txn).await?;
-        let reads = Reads::Under(Under::new(&txn, modes, wait).only(locked));
-        Ok(context.statement(reads))
+        let under = Box::pin(self.under(execution, scope, parameters, &txn));
+        Ok(execution.scans(Reads::Under(context.serve(requests, under).await?)))
+    }
+
+    /// The same in a given transaction.
+    pub(crate) async fn under(
+        &self,
+        execution: &Execution,
+        scope: &Scope,
+        parameters: &Parameters,
+        txn: &Arc<dyn Transaction>,
+    ) -> Result<Under, QueryError> {
+        let under = execution.under(txn, self.modes.clone(), self.wait);
+        if self.skipping.is_empty() {
+            return Ok(under);
+        }
+        let locked =
+            skip_locked::lock(execution, scope, &self.query, parameters, &self.skipping, &under);
+        let locked = locked.await?;
+        Ok(under.only(locked))
     }
 }
 

@@ -1,89 +1,128 @@
 //! Runs SELECT, and the source queries of writes.
 
 mod locking;
+mod rows;
 pub(crate) mod single_table;
 mod skip_locked;
 
 pub(crate) use locking::Locking;
+pub(crate) use rows::{Reading, physical, start};
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
-use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::common::DataFusionError;
 use datafusion::common::tree_node::TreeNodeRecursion;
-use datafusion::execution::TaskContext;
-use datafusion::execution::memory_pool::MemoryConsumer;
 use datafusion::logical_expr::LogicalPlan;
-use datafusion::physical_plan::empty::EmptyExec;
-use datafusion::physical_plan::filter::FilterExec;
-use datafusion::physical_plan::limit::{GlobalLimitExec, LocalLimitExec};
-use datafusion::physical_plan::placeholder_row::PlaceholderRowExec;
-use datafusion::physical_plan::projection::ProjectionExec;
-use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use datafusion::sql::sqlparser::ast;
-use futures::stream::{BoxStream, StreamExt, TryStreamExt};
+use futures::stream::{StreamExt, TryStreamExt};
 use meridian_sql_parser::parse_query;
 use meridian_sql_types::{ColumnDescription, SqlError, SqlState};
 use meridian_truetime::Timestamp;
 
-use crate::context::{StatementContext, Survey};
+use crate::context::{Execution, Requests, StatementContext, Survey};
 use crate::error_mapping::{QueryError, Staleness, panicked, sql_error};
 use crate::exec::scan::operator::Batches;
-use crate::exec::scan::{Reads, ScanContext, ScanExec, Under, tablet_provider};
-use crate::exec::{compute_task, memory};
+use crate::exec::scan::tablet_provider;
+use crate::expr::Routine;
 use crate::outcome::Outcome;
 use crate::plan::compiled::{CompiledQuery, Inputs, Located};
 use crate::plan::template::plan;
-use crate::plan::{Parameters, Scope, result_columns};
+use crate::plan::{Parameters, result_columns};
 use crate::system::meridian;
+use crate::tablets::backoff::Backoff;
 
 /// How often a query is planned again because its tablets or its snapshot had gone.
 const ATTEMPTS: usize = 4;
 
-/// Runs a query. With its text, its plan is kept for the next time.
+/// Runs a query. With its text, its plan is cached.
 pub(crate) async fn select(
-    context: &StatementContext,
+    context: &mut StatementContext,
     sql: Option<Arc<str>>,
     query: &ast::Query,
     parameters: &Parameters,
 ) -> Result<Outcome, SqlError> {
-    let mut attempt = 1;
-    context.begin_numbers();
+    match with_retries(context, sql.clone(), query, parameters).await? {
+        Some(outcome) => Ok(outcome),
+        None => Box::pin(in_own_block(context, sql, query, parameters)).await,
+    }
+}
+
+/// Runs an autocommit query that calls user functions, which may write. Like a write, it is
+/// committed before its rows are sent, and retried after a conflict.
+async fn in_own_block(
+    context: &mut StatementContext,
+    sql: Option<Arc<str>>,
+    query: &ast::Query,
+    parameters: &Parameters,
+) -> Result<Outcome, SqlError> {
+    let (mut again, began) = (Backoff::new(context.tablets().as_ref()), context.checkpoint());
+    loop {
+        context.open_series();
+        context.use_block().await?;
+        let error = match with_retries(context, sql.clone(), query, parameters).await {
+            Ok(Some(outcome)) => match context.confirm_catalog().await {
+                Ok(()) => match context.finish().await {
+                    Ok(()) => return Ok(outcome),
+                    Err(error) => error,
+                },
+                Err(error) => error,
+            },
+            Ok(None) => SqlError::internal("a query is outside of its block"),
+            Err(error) => context.confirm_against_locks(error).await,
+        };
+        if error.sqlstate != SqlState::SERIALIZATION_FAILURE || context.is_catalog_outdated() {
+            return Err(error);
+        }
+        context.fail(&error);
+        if !(context.restart(began) && again.pause().await) {
+            return Err(error);
+        }
+        context.begin_catalog().await?;
+        context.count_retry();
+    }
+}
+
+/// Returns `None` if the query needs a transaction block and has none.
+async fn with_retries(
+    context: &mut StatementContext,
+    sql: Option<Arc<str>>,
+    query: &ast::Query,
+    parameters: &Parameters,
+) -> Result<Option<Outcome>, SqlError> {
+    let (mut attempt, began) = (1, context.checkpoint());
     loop {
         let error = match try_select(context, sql.clone(), query, parameters).await {
             Ok(outcome) => return Ok(outcome),
             Err(error) => error,
         };
-        if context.answer_numbers().await? {
-            continue;
-        }
-        if attempt == ATTEMPTS {
-            return Err(error.sql);
-        }
-        attempt += 1;
         match error.staleness {
+            _ if attempt == ATTEMPTS => return Err(error.sql),
             // Outside of a transaction, the next attempt takes a new timestamp.
             Staleness::No
                 if error.sql.sqlstate == SqlState::SNAPSHOT_TOO_OLD && !context.in_block() => {}
             Staleness::No => return Err(error.sql),
             Staleness::Certain(at) => context.revalidate(at).await?,
         }
+        if !context.restart(began) {
+            return Err(error.sql);
+        }
+        attempt += 1;
     }
 }
 
 /// Runs a query of the server's own, as part of what the session does.
-pub(crate) async fn read(context: &StatementContext, sql: &str) -> Result<Outcome, SqlError> {
+pub(crate) async fn read(context: &mut StatementContext, sql: &str) -> Result<Outcome, SqlError> {
     let none = Parameters::default();
     select(context, None, &parse_query(sql)?, &none).await
 }
 
 async fn try_select(
-    context: &StatementContext,
+    context: &mut StatementContext,
     sql: Option<Arc<str>>,
     query: &ast::Query,
     parameters: &Parameters,
-) -> Result<Outcome, QueryError> {
+) -> Result<Option<Outcome>, QueryError> {
     let mut scope = context.scope();
     let locking = Locking::of(context, &scope, query)?;
     if let Some((sql, (modes, wait))) = sql.as_ref().zip(locking.unless_skipping())
@@ -99,7 +138,7 @@ async fn try_select(
         };
         let statement = context.reading(survey, modes, wait).await?;
         let batches = compiled.run(&scope, (located, &inputs), statement)?;
-        return answered(context, Arc::clone(&compiled.columns), batches).await;
+        return answered(Arc::clone(&compiled.columns), batches).await.map(Some);
     }
     scope = locking.scope(scope);
     let query = locking.query.as_ref();
@@ -114,32 +153,52 @@ async fn try_select(
         scope = locking.scope(context.scope());
         planned = plan(&scope, sql, query, parameters)?;
     }
-    let plan = planned;
-    let columns = result_columns(&plan);
-    let physical = scope.physical(&plan).await?;
-    let statement = locking.reading(context, &scope, parameters, physical.as_ref()).await?;
-    answered(context, columns, start(context, &scope, physical, statement)?).await
+    let routines = Routine::all_in(&planned);
+    if !context.in_block() && routines.iter().any(|it| it.is_function()) {
+        return Ok(None);
+    }
+    let (execution, mut requests) = execution_calling(context, &routines);
+    let physical = context.serve(&mut requests, physical(&execution, &scope, &planned)).await?;
+    let scans = locking
+        .reading(context, (&execution, &mut requests), &scope, parameters, physical.as_ref())
+        .await?;
+    // The scans keep a snapshot of the transaction's writes, which a function's write must copy.
+    let scans = Some(scans).filter(|_| routines.is_empty() || has_scan(&planned));
+    let mut batches = start(&execution, &scope, physical, scans)?;
+    if !routines.is_empty() {
+        // The session answers calls only while it runs the statement.
+        batches = context.serve(&mut requests, rows::buffered(&execution, batches)).await?;
+    }
+    answered(result_columns(&planned), batches).await.map(Some)
+}
+
+/// Begins the execution of a query that calls these routines.
+pub(crate) fn execution_calling(
+    context: &StatementContext,
+    routines: &[Routine],
+) -> (Execution, Requests) {
+    let (mut execution, mut requests) = context.execution();
+    if let Some(txn) = context.block_txn().filter(|_| Routine::mix_volatility(routines)) {
+        execution.hide_later_writes(&mut requests, txn.as_ref());
+    }
+    (execution, requests)
+}
+
+fn has_scan(plan: &LogicalPlan) -> bool {
+    let stop_at_scan = |node: &LogicalPlan| match node {
+        LogicalPlan::TableScan(_) => Ok(TreeNodeRecursion::Stop),
+        _ => Ok(TreeNodeRecursion::Continue),
+    };
+    !matches!(plan.apply_with_subqueries(stop_at_scan), Ok(TreeNodeRecursion::Continue))
 }
 
 /// Rows on their way to a client.
-pub(crate) async fn answered(
-    context: &StatementContext,
+async fn answered(
     columns: Arc<[ColumnDescription]>,
-    mut batches: BoxStream<'static, Result<RecordBatch, DataFusionError>>,
+    mut batches: Batches,
 ) -> Result<Outcome, QueryError> {
-    // With the first batch the query is on its way; until then it can begin again.
+    // Until its first batch, the query can be planned again.
     let first = batches.try_next().await?;
-    if context.numbers().are_taken() || context.calls().are_expected() {
-        // The statement may still restart, so nothing is sent before it has ended.
-        let reserved = MemoryConsumer::new("Result").register(&context.query_runtime().memory_pool);
-        let mut all = Vec::new();
-        while let Some(batch) = batches.try_next().await? {
-            let size = memory::size_of_rows(&batch);
-            reserved.try_grow(size)?;
-            all.push((batch, reserved.split(size)));
-        }
-        batches = futures::stream::iter(all).map(|(batch, _reserved)| Ok(batch)).boxed();
-    }
     let rest = futures::stream::iter(first.map(Ok)).chain(batches);
     let rest = AssertUnwindSafe(rest.map_err(|e: DataFusionError| sql_error(&e))).catch_unwind();
     let batches = rest.map(|batch| batch.unwrap_or_else(|panic| Err(panicked(&*panic)))).boxed();
@@ -171,98 +230,4 @@ fn catalog_shown(plan: &LogicalPlan) -> Result<Shown, SqlError> {
     })
     .map_err(|e| sql_error(&e))?;
     Ok(shown)
-}
-
-pub(crate) fn start(
-    context: &StatementContext,
-    scope: &Scope,
-    physical: Arc<dyn ExecutionPlan>,
-    statement: Arc<ScanContext>,
-) -> Result<BoxStream<'static, Result<RecordBatch, DataFusionError>>, DataFusionError> {
-    let config = scope.session.config().clone().with_extension(statement);
-    let (runtime, id) = (context.query_runtime(), String::new());
-    let physical = memory::meter_windows(physical, &runtime.memory_pool)?;
-    // What runs has its functions with it.
-    let (scalar, higher, aggregate, window) = Default::default();
-    let task = TaskContext::new(None, id, config, scalar, higher, aggregate, window, runtime);
-    let batches = execute_stream(Arc::clone(&physical), Arc::new(task))?;
-    let long = computes(physical.as_ref());
-    Ok(if long { compute_task::stream(context.tablets().env(), batches) } else { batches.boxed() })
-}
-
-/// Whether a plan does more than to pass on rows as they come, and so may compute for long before
-/// its next batch.
-fn computes(plan: &dyn ExecutionPlan) -> bool {
-    let passes_on = plan.is::<ScanExec>()
-        || plan.is::<FilterExec>()
-        || plan.is::<ProjectionExec>()
-        || plan.is::<GlobalLimitExec>()
-        || plan.is::<LocalLimitExec>()
-        || plan.is::<PlaceholderRowExec>()
-        || plan.is::<EmptyExec>();
-    !passes_on || plan.children().into_iter().any(|child| computes(child.as_ref()))
-}
-
-/// The rows that a write is computed from.
-pub(crate) struct Reading {
-    pub(crate) batches: Vec<RecordBatch>,
-}
-
-impl Reading {
-    /// Runs the reading part of a write to completion, holding at most `limit` bytes.
-    pub(crate) async fn run(
-        context: &StatementContext,
-        scope: &Scope,
-        plan: &LogicalPlan,
-        under: Under,
-        limit: usize,
-    ) -> Result<Self, QueryError> {
-        let physical = scope.physical(plan).await?;
-        Self::of(context, scope, physical, under, limit).await
-    }
-
-    /// The same of what is planned already.
-    pub(crate) async fn of(
-        context: &StatementContext,
-        scope: &Scope,
-        physical: Arc<dyn ExecutionPlan>,
-        under: Under,
-        limit: usize,
-    ) -> Result<Self, QueryError> {
-        if let Some(watch) = &context.watch {
-            watch.reads(&physical);
-        }
-        let statement = context.statement(Reads::Under(under));
-        Self::collect(start(context, scope, physical, statement)?, limit).await
-    }
-
-    /// The same on the fast path. Returns `None` if this execution must take the general path.
-    pub(crate) async fn compiled(
-        context: &StatementContext,
-        scope: &Scope,
-        (query, parameters): (&Arc<CompiledQuery>, &Parameters),
-        under: Under,
-        limit: usize,
-    ) -> Result<Option<Self>, QueryError> {
-        let inputs = Inputs::new(scope, parameters);
-        let Some(located) = query.locate(scope, &inputs).await? else { return Ok(None) };
-        let batches =
-            query.run(scope, (located, &inputs), context.statement(Reads::Under(under)))?;
-        Self::collect(batches, limit).await.map(Some)
-    }
-
-    async fn collect(mut stream: Batches, limit: usize) -> Result<Self, QueryError> {
-        let (mut batches, mut size) = (Vec::new(), 0);
-        while let Some(batch) = stream.try_next().await? {
-            size += batch.get_array_memory_size();
-            if size > limit {
-                let message = "the statement reads more data than a transaction may write";
-                return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
-                    .hint("Split the statement into several.")
-                    .into());
-            }
-            batches.push(batch);
-        }
-        Ok(Self { batches })
-    }
 }

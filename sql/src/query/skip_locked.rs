@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use datafusion::arrow::record_batch::RecordBatch;
-use datafusion::logical_expr::{FetchType, LogicalPlan, SkipType};
+use datafusion::logical_expr::{FetchType, LogicalPlan, LogicalPlanBuilder, SkipType};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::sql::sqlparser::ast;
 use futures::stream::{self, StreamExt, TryStreamExt};
@@ -20,14 +20,14 @@ use meridian_sql_catalog::{TableInfo, codec};
 use meridian_sql_types::SqlError;
 use meridian_txn::{Mode, TxnError, Wait};
 
-use super::start;
-use crate::context::StatementContext;
+use super::{physical, start};
+use crate::context::Execution;
 use crate::error_mapping::QueryError;
-use crate::exec::scan::{Keys, Reads, ScanExec};
+use crate::exec::scan::{Keys, Reads, ScanExec, Under};
+use crate::expr::Routine;
 use crate::plan::template::{bind, plan};
 use crate::plan::{Parameters, Scope};
 use crate::rewrite::rewritten;
-use crate::tablets::Transaction;
 
 /// How many rows are asked for at a time, where many are wanted.
 const AT_ONCE: usize = 16;
@@ -46,12 +46,12 @@ type Place = (usize, Vec<u8>);
 
 /// Locks the rows that the query is to return; their keys.
 pub(super) async fn lock(
-    context: &StatementContext,
+    execution: &Execution,
     scope: &Scope,
     query: &ast::Query,
     parameters: &Parameters,
     skipping: &[Skipping],
-    txn: &Arc<dyn Transaction>,
+    Under { txn, own, .. }: &Under,
 ) -> Result<Keys, QueryError> {
     // The optimizer would hide the limit in what is below.
     let whole = scope.plan_query(rewritten(query)?, &parameters.fields())?;
@@ -59,14 +59,13 @@ pub(super) async fn lock(
     let whole = |scope: Scope, of: &Skipping| scope.with_key(&of.table).into_owned();
     let scope = &skipping.iter().fold(scope.clone(), whole);
     let columns = plan(scope, None, &with_keys(query, skipping)?, parameters)?;
-    let physical = scope.physical(&columns).await?;
+    let physical = physical(execution, scope, &only_keys(scope, columns, skipping)?).await?;
     if skipping.iter().any(|of| scans(physical.as_ref(), &of.table) > 1) {
         let message = "SKIP LOCKED of a table that is read twice is not supported";
         return Err(SqlError::unsupported(message).into());
     }
-    let at = context.strong().await?.max(context.high_water().get());
-    let statement = context.statement(Reads::Beside(at, txn.own_writes()));
-    let mut batches = start(context, scope, physical, statement)?;
+    let scans = execution.scans(Reads::Beside(execution.present().await?, own.clone()));
+    let mut batches = start(execution, scope, physical, Some(scans))?;
     let (mut locked, mut refused) = (BTreeSet::new(), BTreeSet::new());
     while wanted > 0
         && let Some(batch) = batches.try_next().await?
@@ -130,6 +129,20 @@ fn with_keys(query: &ast::Query, skipping: &[Skipping]) -> Result<ast::Query, Sq
         });
     }
     Ok(query)
+}
+
+/// Drops the select list in front of the keys if it calls routines, which only the second run may do.
+fn only_keys(
+    scope: &Scope,
+    plan: LogicalPlan,
+    skipping: &[Skipping],
+) -> Result<LogicalPlan, QueryError> {
+    if Routine::all_in(&plan).is_empty() {
+        return Ok(plan);
+    }
+    let width = plan.schema().fields().len();
+    let keys: usize = skipping.iter().map(|of| of.table.primary_key.len()).sum();
+    Ok(scope.optimize(&LogicalPlanBuilder::from(plan).select(width - keys..width)?.build()?)?)
 }
 
 /// Where the rows of a result come from, by the columns that it has for this.

@@ -1,216 +1,204 @@
-//! Carries out the [calls](crate::plan::session_calls) for which a statement has stopped, and restarts it.
+//! Runs the [routines](crate::expr::routine) that a session's statements call.
 
-use std::ops::ControlFlow;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use datafusion::common::ScalarValue::{self, Boolean, Float64, Utf8};
-use datafusion::sql::sqlparser::ast;
-use meridian_sql_parser::Kind;
-use meridian_sql_parser::statement::copy::Source;
-use meridian_sql_parser::statement::cursor::CursorStatement;
-use meridian_sql_parser::walk::visit_relations;
+use datafusion::common::ScalarValue::{self, Boolean, Float64, Int64, Utf8};
+use datafusion::common::TableReference;
+use futures::future::BoxFuture;
+use meridian_sql_catalog::SequenceInfo;
+use meridian_sql_parser::identifier::identifiers;
 use meridian_sql_types::{Notice, SqlError, SqlState};
 use meridian_truetime::EnvironmentExt;
 
-use super::{Session, with_writes};
-use crate::context::Series;
-use crate::dml::Dml;
-use crate::outcome::Outcome;
-use crate::plan::session_calls::{Call, Results};
-use crate::plpgsql;
-use crate::prepared::Prepared;
+use super::holdings::HoldingsSlot;
+use super::nested::Nested;
+use crate::context::{Host, StatementContext};
+use crate::expr::Routine;
+use crate::plan::Scope;
+use crate::plpgsql::{self, Programs};
 use crate::tablets::advisory_locks::Hold;
 
 /// The longest time that a statement sleeps, in seconds.
 const MAX_SLEEP: f64 = 1e9;
 
-/// How deep functions may call each other.
-const MAX_DEPTH: u32 = 24;
+/// The parts of a session that routines use besides its context.
+#[derive(Debug)]
+pub(super) struct SessionHost {
+    /// Compiled routines, which may be shared with other sessions.
+    pub(super) programs: Arc<Mutex<Programs>>,
+    pub(super) holdings: HoldingsSlot,
+}
 
-/// How many relations a statement reads, if it can be restarted.
-fn relations_read(kind: &Kind) -> Option<usize> {
-    fn count(syntax: &impl ast::Visit) -> usize {
-        let mut count = 0;
-        let _: ControlFlow<()> = visit_relations(syntax, |_| {
-            count += 1;
-            ControlFlow::Continue(())
-        });
-        count
+impl Host for SessionHost {
+    fn call<'a>(
+        &'a self,
+        context: &'a mut StatementContext,
+        routine: Routine,
+        arguments: Vec<ScalarValue>,
+    ) -> BoxFuture<'a, Result<ScalarValue, SqlError>> {
+        match routine {
+            Routine::Function { id, .. } => Box::pin(async move {
+                let mut nested = Nested { context, programs: &self.programs };
+                plpgsql::call_function(&mut nested, id, arguments).await
+            }),
+            _ => Box::pin(async move { self.built_in(context, routine, &arguments).await }),
+        }
     }
-    let of = |statement: &ast::Statement| match Dml::of(statement) {
-        _ if with_writes::are_in(statement) => None,
-        Some(write) => Some(count(statement).saturating_sub(write.only_adds().into())),
-        None => matches!(statement, ast::Statement::Query(_)).then(|| count(statement)),
-    };
-    match kind {
-        Kind::Sql(statement) => of(statement),
-        Kind::Cursor(own) => match own.as_ref() {
-            CursorStatement::Declare(declare) => Some(count(&declare.query)),
-            _ => None,
-        },
-        Kind::Copy(copying) if copying.to => match &copying.source {
-            Source::Statement(statement) => of(statement),
-            Source::Table(..) => None,
-        },
-        _ => None,
+
+    fn uses_tables(&self, context: &StatementContext, function: u64) -> Result<bool, SqlError> {
+        plpgsql::uses_tables(&context.scope(), &self.programs, function)
     }
 }
 
-impl Session {
-    /// Finishes a statement whose first run has ended with an error, if it has stopped for calls.
-    pub(super) async fn run_calls(
-        &mut self,
-        prepared: &Prepared,
-        parameters: &[ScalarValue],
-        series: Series,
-        error: SqlError,
-    ) -> Result<Outcome, SqlError> {
-        let mut asked = self.context.calls().take_asked();
-        let Some(relations) =
-            relations_read(prepared.statement().kind()).filter(|_| !asked.is_empty())
-        else {
-            return Err(error);
-        };
-        let calls_users = asked.iter().any(|call| call.function().is_some());
-        // Every run must see the same rows.
-        let opens = (calls_users || relations > 0)
-            && !self.context.in_block()
-            && prepared.statement().as_of().is_none();
-        if opens {
-            self.context.open_series();
-        }
-        if opens && relations > 0 {
-            asked.clear();
-        }
-        let (mut results, writes) = (Results::default(), self.writes);
-        loop {
-            let mut round = Vec::new();
-            for call in asked {
-                let result = self.carry_out(&call).await?;
-                self.irreversible_calls += u64::from(call.function().is_none());
-                round.push((call, result));
-            }
-            if relations > 0 && self.writes != writes {
-                return Err(SqlError::unsupported(
-                    "a function that writes is not supported in a statement that reads tables",
-                )
-                .hint("Call it in a statement of its own, or in a loop of a procedure."));
-            }
-            results.add(round);
-            self.context.calls().replace(results);
-            // The statements of the functions have left their own state behind.
-            self.context.begin_attempt();
-            let outcome = self.run_confirmed(prepared, parameters, series).await;
-            asked = self.context.calls().take_asked();
-            results = self.context.calls().replace(Results::default());
-            if outcome.is_ok() || asked.is_empty() {
-                return outcome;
-            }
-            if results.diverge() {
-                return Err(SqlError::unsupported(
-                    "a volatile argument of this function is not supported",
-                )
-                .hint("Compute the argument in an earlier statement."));
-            }
-        }
-    }
+fn void() -> ScalarValue {
+    ScalarValue::from("")
+}
 
-    async fn carry_out(&mut self, call: &Call) -> Result<ScalarValue, SqlError> {
-        if let Some(id) = call.function() {
-            if self.call_depth >= MAX_DEPTH {
-                return Err(SqlError::new(
-                    SqlState::STATEMENT_TOO_COMPLEX,
-                    "stack depth limit exceeded",
-                )
-                .detail(format!("Functions can be nested {MAX_DEPTH} levels deep.")));
+impl SessionHost {
+    async fn built_in(
+        &self,
+        context: &mut StatementContext,
+        routine: Routine,
+        arguments: &[ScalarValue],
+    ) -> Result<ScalarValue, SqlError> {
+        use Routine::{
+            CurrentSetting, Lock, NextValue, SetConfig, SetValue, Sleep, TryLock, Unlock,
+        };
+        match (routine, arguments) {
+            (SetConfig, [Utf8(Some(name)), Utf8(value), Boolean(local)]) => {
+                set_config(context, name, value.as_deref(), *local == Some(true)).await
             }
-            self.call_depth += 1;
-            let result = Box::pin(plpgsql::call_function(self, id, call.arguments.clone())).await;
-            self.call_depth -= 1;
-            return result;
-        }
-        let void = ScalarValue::from("");
-        match (&*call.name, call.arguments.as_slice()) {
-            ("set_config", [Utf8(Some(name)), Utf8(value), Boolean(local)]) => {
-                if let Some(role) = value.as_ref().filter(|_| name.eq_ignore_ascii_case("role")) {
-                    self.context.check_role(role).await?;
-                }
-                self.set_config(name, value.as_deref(), *local == Some(true))
-            }
-            ("set_config", _) => {
+            (SetConfig, _) => {
                 Err(SqlError::new(SqlState::NULL_VALUE_NOT_ALLOWED, "SET requires parameter name"))
             }
-            ("pg_sleep", [Float64(Some(seconds))]) => {
-                let duration =
-                    Duration::try_from_secs_f64(seconds.clamp(0.0, MAX_SLEEP)).unwrap_or_default();
-                self.context.tablets().env().sleep(duration).await;
-                Ok(void)
+            _ if arguments.iter().any(ScalarValue::is_null) => Ok(match routine {
+                NextValue | SetValue => Int64(None),
+                TryLock(_) | Unlock(_) => Boolean(None),
+                _ => Utf8(None),
+            }),
+            (NextValue, [name]) => next_value(context, name).await.map(ScalarValue::from),
+            (SetValue, [name, Int64(Some(value)), is_called @ ..]) => {
+                let sequence = sequence(&context.scope(), name, "w")?;
+                context.before_irreversible_call().await?;
+                let (tablets, caller) = (context.tablets().as_ref(), context.sequence_caller());
+                let is_called = is_called != [Boolean(Some(false))];
+                let sequence = (&*sequence, context.catalog().sequence_generation(sequence.id));
+                context.numbers().set(tablets, caller, sequence, *value, is_called).await?;
+                Ok(ScalarValue::from(*value))
             }
-            ("pg_advisory_unlock_all", _) => {
-                if let Some(own) = &self.holdings {
-                    own.shared.unlock(false).await?;
+            (CurrentSetting, [Utf8(Some(name)), missing_ok @ ..]) => {
+                match context.settings().get(name) {
+                    Err(_) if missing_ok == [Boolean(Some(true))] => Ok(Utf8(None)),
+                    found => Ok(ScalarValue::from(found?.1)),
                 }
-                Ok(void)
             }
-            (name, keys) if keys.iter().any(ScalarValue::is_null) => {
-                Ok(if name.contains("try") || name.contains("unlock") {
-                    Boolean(None)
-                } else {
-                    Utf8(None)
-                })
+            (Sleep, [Float64(Some(seconds))]) => {
+                context.before_irreversible_call().await?;
+                let duration = Duration::try_from_secs_f64(seconds.clamp(0.0, MAX_SLEEP));
+                context.tablets().env().sleep(duration.unwrap_or_default()).await;
+                Ok(void())
             }
-            (name, keys) => {
+            (Routine::UnlockAll, []) => {
+                context.before_irreversible_call().await?;
+                if let Some(held) = self.holdings.get() {
+                    held.unlock(false).await?;
+                }
+                Ok(void())
+            }
+            (Lock(hold) | TryLock(hold) | Unlock(hold), keys) => {
+                context.before_irreversible_call().await?;
                 let lock = keys.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-                Ok(self.advisory(name, &lock).await?.map_or(void, ScalarValue::from))
+                self.advisory(context, routine, &lock, hold).await
+            }
+            _ => Err(SqlError::internal(format!("{routine:?} has unexpected arguments"))),
+        }
+    }
+
+    /// Runs one of the functions on one advisory lock.
+    async fn advisory(
+        &self,
+        context: &mut StatementContext,
+        routine: Routine,
+        lock: &str,
+        hold: Hold,
+    ) -> Result<ScalarValue, SqlError> {
+        let shared = self.holdings.get_or_take(context, hold.for_transaction).await?;
+        let (mut locks, timeout) = (shared.locks().await?, context.settings().lock_timeout());
+        match routine {
+            Routine::Lock(_) => {
+                locks.lock(&shared.lease, lock, hold, timeout).await.map(|()| void())
+            }
+            Routine::TryLock(_) => locks.try_lock(&shared.lease, lock, hold).await.map(Into::into),
+            _ => {
+                let held = locks.unlock(lock, hold);
+                locks.settle(&shared.lease).await?;
+                if !held {
+                    let kind = if hold.exclusive { "ExclusiveLock" } else { "ShareLock" };
+                    context.notice(Notice::warning(format!("you don't own a lock of type {kind}")));
+                }
+                Ok(held.into())
             }
         }
     }
+}
 
-    fn set_config(
-        &mut self,
-        name: &str,
-        value: Option<&str>,
-        local: bool,
-    ) -> Result<ScalarValue, SqlError> {
-        let mut changed = self.context.settings().clone();
-        let change = match value {
-            Some(value) => changed.set_for(name, value, local)?,
-            None => changed.reset(name)?,
-        };
-        let shown = ScalarValue::from(changed.get(name)?.1);
-        if !local || self.context.in_block() {
-            *self.context.settings_mut() = changed;
-            self.context.settings_changed(change);
-        }
-        Ok(shown)
+async fn set_config(
+    context: &mut StatementContext,
+    name: &str,
+    value: Option<&str>,
+    local: bool,
+) -> Result<ScalarValue, SqlError> {
+    if let Some(role) = value.filter(|_| name.eq_ignore_ascii_case("role")) {
+        context.check_role(role).await?;
     }
+    context.before_irreversible_call().await?;
+    let mut changed = context.settings().clone();
+    let change = match value {
+        Some(value) => changed.set_for(name, value, local)?,
+        None => changed.reset(name)?,
+    };
+    let shown = ScalarValue::from(changed.get(name)?.1);
+    if !local || context.in_block() {
+        *context.settings_mut() = changed;
+        context.settings_changed(change);
+    }
+    Ok(shown)
+}
 
-    /// One of the functions on one advisory lock; its result, unless that is void.
-    async fn advisory(&mut self, function: &str, lock: &str) -> Result<Option<bool>, SqlError> {
-        let hold = Hold {
-            exclusive: !function.ends_with("_shared"),
-            for_transaction: function.contains("xact"),
-        };
-        let holdings = self.holdings().await?;
-        holdings.has_transaction_locks |= hold.for_transaction;
-        let shared = Arc::clone(&holdings.shared);
-        let mut locks = shared.locks().await?;
-        if function.contains("try") {
-            return locks.try_lock(&shared.lease, lock, hold).await.map(Some);
+async fn next_value(context: &StatementContext, name: &ScalarValue) -> Result<i64, SqlError> {
+    let scope = context.scope();
+    let sequence = sequence(&scope, name, "Uw")?;
+    loop {
+        match context.numbers().take(&scope.snapshot, &sequence, 1).pop() {
+            Some(value) => return Ok(value),
+            None => context.reserve(&sequence, 1).await?,
         }
-        if !function.contains("unlock") {
-            return locks
-                .lock(&shared.lease, lock, hold, self.context.settings().lock_timeout())
-                .await
-                .map(|()| None);
-        }
-        let held = locks.unlock(lock, hold);
-        locks.settle(&shared.lease).await?;
-        if !held {
-            let kind = if hold.exclusive { "ExclusiveLock" } else { "ShareLock" };
-            self.context.notice(Notice::warning(format!("you don't own a lock of type {kind}")));
-        }
-        Ok(Some(held))
     }
+}
+
+/// The sequence that a `regclass` or its text names, if the role has any of these privileges on it.
+fn sequence(
+    scope: &Scope,
+    name: &ScalarValue,
+    privileges: &str,
+) -> Result<Arc<SequenceInfo>, SqlError> {
+    let text = name.to_string();
+    let parts = identifiers(&text)?;
+    if let [.., schema, _] = parts.as_slice() {
+        scope.require_usage(scope.schema_meant(schema))?;
+    }
+    if let Some(sequence) = scope.sequence_in_text(&text) {
+        scope.authority.iter().try_for_each(|it| it.require_on_sequence(&sequence, privileges))?;
+        return Ok(sequence);
+    }
+    let relation = match parts.as_slice() {
+        [.., schema, name] => TableReference::partial(schema.as_str(), name.as_str()),
+        _ => TableReference::bare(parts.concat()),
+    };
+    if text.parse::<u32>().is_err() && scope.view_named(&relation).is_none() {
+        scope.resolve(&relation)?;
+    }
+    let message = format!("\"{}\" is not a sequence", relation.table());
+    Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message))
 }

@@ -15,7 +15,7 @@
 
 use datafusion::sql::sqlparser::ast;
 use futures::future::BoxFuture;
-use meridian_sql_parser::parse_query;
+use meridian_sql_parser::build;
 use meridian_sql_parser::statement::copy::{Copying, Source};
 use meridian_sql_types::{SqlError, SqlState};
 
@@ -179,9 +179,14 @@ impl<'a> Copy<'a> {
                     dml::readable_columns(&session.context.scope(), table, columns)?;
                 self.options
                     .check_columns(&names, info.as_ref().map(|(t, a)| (t.as_str(), &a[..])))?;
-                let columns: Vec<_> = columns.iter().map(ToString::to_string).collect();
-                let columns = if columns.is_empty() { "*".to_owned() } else { columns.join(", ") };
-                let query = parse_query(&format!("SELECT {columns} FROM {table}"))?;
+                let column = |name| ast::Expr::Identifier(ast::Ident::with_quote('"', name));
+                let mut items: Vec<_> =
+                    names.into_iter().map(column).map(ast::SelectItem::UnnamedExpr).collect();
+                if items.is_empty() {
+                    items.push(build::wildcard());
+                }
+                let from = build::from(build::table(table.clone(), None, None));
+                let query = build::select(items, from, None);
                 ast::Statement::Query(Box::new(query))
             }
         };

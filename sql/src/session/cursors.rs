@@ -132,7 +132,7 @@ impl Session {
         }
         self.context.use_block().await?;
 
-        let outcome = query::select(&self.context, None, query, parameters).await?;
+        let outcome = query::select(&mut self.context, None, query, parameters).await?;
         let Outcome::Rows { columns, batches, .. } = outcome else {
             return Err(SqlError::internal("a query without rows"));
         };

@@ -6,7 +6,6 @@ use datafusion::sql::sqlparser::ast;
 use meridian_sql_parser::parameters::parameter_count;
 use meridian_sql_types::{ColumnDescription, PgType, SqlError, SqlState};
 
-use super::with_writes;
 use crate::admin::cluster_call;
 use crate::dml::Dml;
 use crate::explain;
@@ -24,10 +23,6 @@ pub(super) fn describe(
         |position: usize| given.get(position).copied().flatten().filter(|t| *t != PgType::Unknown);
     let types: Vec<_> = (0..count).map(given).collect();
     let mut inference = Inference::new(types.clone());
-    if with_writes::are_in(statement) {
-        let (scope, main) = with_writes::describe(scope, statement, &mut inference)?;
-        return describe(&scope, None, &main, inference.known());
-    }
     if let Some(write) = Dml::of(statement) {
         let columns = write.describe(scope, &mut inference)?;
         return Ok((inference.finish(), columns));

@@ -198,8 +198,9 @@ impl Session {
         let statement = prepared.statement();
         // The text of a PREPARE statement was regenerated, so check that it parses to the same.
         let again = parse_one(statement.sql());
-        let calls_session =
-            statement.ast().is_some_and(|ast| self.context.scope().has_session_calls(ast.as_ref()));
+        let calls_session = statement
+            .ast()
+            .is_some_and(|ast| !self.context.scope().routines_in(ast.as_ref()).is_empty());
         if calls_session || !again.is_ok_and(|again| again.ast() == statement.ast()) {
             return Ok(None);
         }

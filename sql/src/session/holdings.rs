@@ -4,7 +4,7 @@
 //! and gives everything up once the session has been dropped.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, PoisonError, Weak};
 
 use meridian_sql_catalog::{temporary_owner, temporary_schema};
 use meridian_sql_types::{SqlError, SqlState};
@@ -18,13 +18,17 @@ use crate::plan::Resources;
 use crate::tablets::advisory_locks::AdvisoryLocks;
 use crate::tablets::lease::{Lease, RENEWAL};
 
+/// A session's holdings, once it has some.
+#[derive(Debug, Default)]
+pub(super) struct HoldingsSlot(std::sync::Mutex<Option<Holdings>>);
+
 #[derive(Debug)]
-pub(super) struct Holdings {
-    pub(super) shared: Arc<Shared>,
+struct Holdings {
+    shared: Arc<Shared>,
     /// Wakes the task, which ends when this is dropped.
     wake: mpsc::Sender<()>,
     /// Whether the open transaction has asked for a lock that ends with it.
-    pub(super) has_transaction_locks: bool,
+    has_transaction_locks: bool,
 }
 
 #[derive(Debug)]
@@ -84,23 +88,34 @@ impl Shared {
     }
 }
 
-impl Session {
-    pub(super) async fn holdings(&mut self) -> Result<&mut Holdings, SqlError> {
-        if let Some(holdings) = self.holdings.take() {
-            return Ok(self.holdings.insert(holdings));
+impl HoldingsSlot {
+    fn lock(&self) -> std::sync::MutexGuard<'_, Option<Holdings>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn get(&self) -> Option<Arc<Shared>> {
+        self.lock().as_ref().map(|own| Arc::clone(&own.shared))
+    }
+
+    /// Takes the lease if the session has none. `for_transaction` announces a lock that ends with the
+    /// transaction.
+    pub(super) async fn get_or_take(
+        &self,
+        context: &StatementContext,
+        for_transaction: bool,
+    ) -> Result<Arc<Shared>, SqlError> {
+        if let Some(own) = self.lock().as_mut() {
+            own.has_transaction_locks |= for_transaction;
+            return Ok(Arc::clone(&own.shared));
         }
-        let (tablets, database) = (self.context.tablets(), self.context.database_id());
-        let waiter = self.context.block_txn().map(|txn| txn.age());
-        let lease = Lease::take(tablets, self.context.resources().protocol, waiter).await?;
+        let (tablets, database) = (context.tablets(), context.database_id());
+        let lease = Lease::take(tablets, context.resources().protocol, context.age()).await?;
         let (locks, (transaction_ended, has_temporary_schema)) =
             (Mutex::new(AdvisoryLocks::new(database)), Default::default());
         let shared = Arc::new(Shared { lease, locks, transaction_ended, has_temporary_schema });
         let (wake, mut woken) = mpsc::channel(1);
-        let (own, env, resources) = (
-            Arc::clone(&shared),
-            Arc::clone(tablets.env()),
-            Arc::downgrade(self.context.resources()),
-        );
+        let (own, env, resources) =
+            (Arc::clone(&shared), Arc::clone(tablets.env()), Arc::downgrade(context.resources()));
         tablets.env().spawn(async move {
             while env.timeout(RENEWAL, woken.recv()).await.ok() != Some(None) {
                 if let Err(error) = own.maintain().await {
@@ -111,15 +126,22 @@ impl Session {
                 tracing::debug!(%error, "could not clean up after a session");
             }
         });
-        Ok(self.holdings.insert(Holdings { shared, wake, has_transaction_locks: false }))
+        *self.lock() = Some(Holdings {
+            shared: Arc::clone(&shared),
+            wake,
+            has_transaction_locks: for_transaction,
+        });
+        Ok(shared)
     }
+}
 
+impl Session {
     /// Names the session's temporary schema, and drops those of sessions whose leases have ended.
     pub(super) async fn allow_temporary(&mut self) -> Result<(), SqlError> {
         if self.context.temporary_schema().is_some() {
             return Ok(());
         }
-        let shared = Arc::clone(&self.holdings().await?.shared);
+        let shared = self.host.holdings.get_or_take(&self.context, false).await?;
         let mut own =
             StatementContext::in_database(self.context.resources(), self.context.database_id())?;
         for schema in own.refresh(Timestamp::MIN).await?.unrecorded().schemas().keys() {
@@ -136,9 +158,7 @@ impl Session {
 
     /// Refuses a statement once, if other sessions may have taken over what this one holds.
     pub(super) async fn check_lease(&mut self) -> Result<(), SqlError> {
-        let Some(Holdings { shared, .. }) =
-            self.holdings.as_ref().filter(|own| !own.shared.lease.is_valid())
-        else {
+        let Some(shared) = self.host.holdings.get().filter(|own| !own.lease.is_valid()) else {
             return Ok(());
         };
         shared.lease.renew().await?;
@@ -147,7 +167,7 @@ impl Session {
         }
         let held_nothing =
             shared.locks.lock().await.is_empty() && self.context.temporary_schema().is_none();
-        self.holdings = None;
+        *self.host.holdings.lock() = None;
         self.context.set_temporary_schema(None);
         if held_nothing {
             return Ok(());
@@ -161,10 +181,9 @@ impl Session {
 
     /// Has the transaction's advisory locks released, if it has ended. Returns whether it had any.
     pub(super) fn end_transaction_locks(&mut self) -> bool {
-        let Some(own) = self
-            .holdings
-            .as_mut()
-            .filter(|own| own.has_transaction_locks && !self.context.in_block())
+        let mut holdings = self.host.holdings.lock();
+        let Some(own) =
+            holdings.as_mut().filter(|own| own.has_transaction_locks && !self.context.in_block())
         else {
             return false;
         };
@@ -178,8 +197,8 @@ impl Session {
     /// The same, and waits until other sessions can take them. The task retries after an error.
     pub(super) async fn release_transaction_locks(&mut self) {
         if self.end_transaction_locks()
-            && let Some(own) = &self.holdings
-            && let Err(error) = Box::pin(own.shared.locks()).await
+            && let Some(own) = self.host.holdings.get()
+            && let Err(error) = Box::pin(own.locks()).await
         {
             tracing::debug!(%error, "could not release advisory locks");
         }
@@ -190,8 +209,8 @@ impl Session {
         if all {
             self.context.check_outside("DISCARD ALL")?;
         }
-        if let Some(own) = self.holdings.as_ref().filter(|_| all) {
-            own.shared.unlock(false).await?;
+        if let Some(own) = self.host.holdings.get().filter(|_| all) {
+            own.unlock(false).await?;
         }
         let snapshot = self.context.catalog();
         let Some(schema) = self

@@ -12,11 +12,11 @@ mod forward;
 mod holdings;
 mod lost_snapshot;
 mod named_statements;
+mod nested;
 mod prepare;
 mod replan;
 mod state;
 mod utility;
-mod with_writes;
 
 pub(crate) use forward::{FORWARD, ForwardService};
 
@@ -36,9 +36,10 @@ use meridian_sql_parser::{Kind, Statement};
 use meridian_sql_types::{Notice, SqlError, SqlState};
 use meridian_truetime::{EnvironmentExt, Moment, Timestamp};
 
+use self::calls::SessionHost;
 use self::copy::{Copy, CopyIn};
 use self::forward::Forwarded;
-use self::holdings::Holdings;
+use self::holdings::HoldingsSlot;
 use self::prepare::same_columns;
 use crate::admin::cluster_call;
 use crate::context::{Series, SessionParameters, StatementContext};
@@ -62,14 +63,7 @@ pub struct Session {
     copying: Option<CopyIn>,
     /// Prepared statements by name.
     kept: BTreeMap<String, Prepared>,
-    programs: Arc<Mutex<Programs>>,
-    holdings: Option<Holdings>,
-    /// How many user functions are running.
-    call_depth: u32,
-    /// Counts the calls whose effect a rollback does not undo, such as `pg_advisory_lock`.
-    irreversible_calls: u64,
-    /// Counts the statements that have written rows.
-    writes: u64,
+    host: Arc<SessionHost>,
     /// Whether the settings of its role and database are in effect.
     has_started: bool,
 }
@@ -83,19 +77,16 @@ impl Session {
     }
 
     /// `programs` caches compiled procedures, and may be shared with other sessions.
-    pub(crate) fn new(context: StatementContext, programs: Arc<Mutex<Programs>>) -> Self {
-        let kept = BTreeMap::new();
+    pub(crate) fn new(mut context: StatementContext, programs: Arc<Mutex<Programs>>) -> Self {
+        let host = Arc::new(SessionHost { programs, holdings: HoldingsSlot::default() });
+        context.host = Some(Arc::clone(&host) as _);
         Self {
             context,
             forwarded: None,
             is_guest: false,
             copying: None,
-            kept,
-            programs,
-            holdings: None,
-            call_depth: 0,
-            irreversible_calls: 0,
-            writes: 0,
+            kept: BTreeMap::new(),
+            host,
             has_started: false,
         }
     }
@@ -151,7 +142,7 @@ impl Session {
         if !self.has_started {
             Box::pin(self.start()).await?;
         }
-        if self.holdings.is_some() {
+        if self.host.holdings.get().is_some() {
             Box::pin(self.check_lease()).await?;
         }
         if !matches!(prepared.statement().kind(), Kind::Control(_)) {
@@ -271,7 +262,7 @@ impl Session {
         if let Some(outcome) = Box::pin(self.forward(prepared, write, parameters)).await? {
             return Ok(outcome);
         }
-        dml::run(&mut self.context, write, parameters).await.inspect(|_| self.writes += 1)
+        dml::run(&mut self.context, write, parameters).await
     }
 
     async fn run(
@@ -281,11 +272,6 @@ impl Session {
         parameters: &Parameters,
         series: Series,
     ) -> Result<Outcome, SqlError> {
-        if with_writes::are_in(ast) {
-            let outcome = Box::pin(with_writes::run(&mut self.context, ast, parameters)).await?;
-            self.writes += 1;
-            return same_columns(prepared, &outcome).map(|()| outcome);
-        }
         if let Some(write) = Dml::of(ast) {
             let text = prepared.statement().shared_sql();
             let write = write.with_text(&text);
@@ -305,7 +291,7 @@ impl Session {
                 }
                 self.context.use_block().await?;
                 let sql = prepared.inner.statement.shared_sql();
-                let outcome = query::select(&self.context, Some(sql), query, parameters).await;
+                let outcome = query::select(&mut self.context, Some(sql), query, parameters).await;
                 if past {
                     self.context.end_in_the_past();
                 }
@@ -337,7 +323,7 @@ impl Session {
                 let alone = series == Series::Alone && !self.context.in_block();
                 ddl::run(&mut self.context, ast, alone).await
             }
-            ast::Statement::Explain { .. } => match self.explained_execute(ast)? {
+            ast::Statement::Explain { .. } => match self.explained_execute(ast).await? {
                 Some((ast, parameters)) => {
                     self.run_explain(prepared, &ast, &parameters, series).await
                 }
@@ -417,7 +403,7 @@ impl Session {
                 dml::run(&mut self.context, &write, &none).await?
             }
             (None, ast::Statement::Query(query)) => {
-                query::select(&self.context, None, query, &none).await?
+                query::select(&mut self.context, None, query, &none).await?
             }
             _ => return Err(SqlError::syntax("COPY ... TO takes a query in parentheses")),
         };

@@ -11,7 +11,7 @@ use super::Session;
 use crate::context::Series;
 use crate::dml::{self, Dml};
 use crate::outcome::Outcome;
-use crate::plan::Parameters;
+use crate::plan::{Parameters, domains};
 use crate::prepared::Prepared;
 
 /// How many a session may keep.
@@ -57,9 +57,12 @@ impl Session {
     }
 
     /// The statement that an EXECUTE runs, and the values of its parameters.
-    fn bound(&self, execute: &ast::Statement) -> Result<(Prepared, Vec<ScalarValue>), SqlError> {
+    async fn bound(
+        &mut self,
+        execute: &ast::Statement,
+    ) -> Result<(Prepared, Vec<ScalarValue>), SqlError> {
         let name = executed(execute)?;
-        let prepared = self.kept(&name)?;
+        let prepared = self.kept(&name)?.clone();
         let ast::Statement::Execute { parameters, .. } = execute else {
             return Err(SqlError::internal("not an EXECUTE"));
         };
@@ -70,24 +73,28 @@ impl Session {
             return Err(SqlError::syntax(message)
                 .detail(format!("Expected {expected} parameters but got {got}.")));
         }
-        let (scope, none) = (self.context.scope(), Parameters::default());
-        let value = |(expr, pg_type)| {
-            dml::evaluate(&scope, expr, &none, scope.snapshot.current_type(pg_type))
-        };
-        let values = parameters.iter().zip(types.iter().copied()).map(value);
-        Ok((prepared.clone(), values.collect::<Result<_, _>>()?))
+        let (none, mut values) = (Parameters::default(), Vec::new());
+        for (place, (expr, pg_type)) in parameters.iter().zip(types).enumerate() {
+            let pg_type = self.context.catalog().current_type(*pg_type);
+            let value = dml::evaluate(&mut self.context, expr, &none, pg_type).await?;
+            if let Some(domain) = prepared.inner.domains.get(&place) {
+                domains::check(&self.context.scope(), *domain, &value)?;
+            }
+            values.push(value);
+        }
+        Ok((prepared, values))
     }
 
     /// For EXPLAIN EXECUTE, the EXPLAIN of the prepared statement itself, and its parameters.
-    pub(super) fn explained_execute(
-        &self,
+    pub(super) async fn explained_execute(
+        &mut self,
         explain: &ast::Statement,
     ) -> Result<Option<(Box<ast::Statement>, Parameters)>, SqlError> {
         let ast::Statement::Explain { statement, .. } = explain else { return Ok(None) };
         if !matches!(**statement, ast::Statement::Execute { .. }) {
             return Ok(None);
         }
-        let (prepared, values) = self.bound(statement)?;
+        let (prepared, values) = Box::pin(self.bound(statement)).await?;
         let own = prepared.statement().ast();
         let own = own.ok_or_else(|| SqlError::unsupported("this statement cannot be explained"))?;
         let mut explain = Box::new(explain.clone());
@@ -120,13 +127,19 @@ impl Session {
                     .map(|it| scope.type_named(it).map(PgType::without_modifier).map(Some));
                 let types = types.collect::<Result<Vec<_>, _>>()?;
                 let statement = Statement::of(Arc::new(ast::Statement::clone(statement)));
-                let prepared = self.prepare(&statement, &types).await?;
+                let domain = |(place, declared)| {
+                    let own = scope.user_type(declared).filter(|own| own.domain().is_some())?;
+                    Some((place, own.oid()))
+                };
+                let domains = data_types.iter().enumerate().filter_map(domain).collect();
+                let mut prepared = self.prepare(&statement, &types).await?;
+                Arc::make_mut(&mut prepared.inner).domains = domains;
                 self.context.confirm_catalog().await?;
                 self.keep(fold(name), prepared)?;
                 done("PREPARE")
             }
             ast::Statement::Execute { .. } => {
-                let (prepared, values) = self.bound(statement)?;
+                let (prepared, values) = Box::pin(self.bound(statement)).await?;
                 self.execute(&prepared, values, series).await
             }
             ast::Statement::Deallocate { name, .. } => {

@@ -10,12 +10,10 @@ use meridian_sql_types::{PgType, SqlError};
 use super::Session;
 use crate::context::Series;
 use crate::outcome::Outcome;
-use crate::plan::session_calls::Results;
 use crate::prepared::Prepared;
 use crate::tablets::backoff::Backoff;
 
 impl Session {
-    /// Runs a statement with the functions that it calls.
     pub(super) async fn run_statement(
         &mut self,
         prepared: &Prepared,
@@ -27,45 +25,22 @@ impl Session {
         }
         let mut again: Option<Backoff> = None;
         loop {
-            let (attempt, calls) = (self.context.begin_attempt(), self.irreversible_calls);
-            let outcome = match self.run_confirmed(prepared, values, series).await {
-                Err(error) => Box::pin(self.run_calls(prepared, values, series, error)).await,
-                outcome => outcome,
+            let attempt = self.context.begin_attempt();
+            let error = match self.attempt(prepared, values, series).await {
+                Ok(outcome) => match self.context.confirm_catalog().await {
+                    Ok(()) => return Ok(outcome),
+                    Err(error) => error,
+                },
+                Err(error) => Box::pin(self.context.confirm_error(error)).await,
             };
-            let Err(error) = outcome else { return outcome };
-            if self.irreversible_calls != calls || !self.context.replan(attempt) {
+            if !self.context.replan(attempt) {
                 return Err(error);
             }
-            self.context.calls().replace(Results::default());
             match &mut again {
                 None => again = Some(Backoff::new(self.context.tablets().as_ref())),
                 Some(again) => again.pause().await.then_some(()).ok_or(error)?,
             }
         }
-    }
-
-    /// Runs a statement until it ends or asks for calls, and confirms its lookups.
-    pub(super) async fn run_confirmed(
-        &mut self,
-        prepared: &Prepared,
-        values: &[ScalarValue],
-        series: Series,
-    ) -> Result<Outcome, SqlError> {
-        let error = match self.attempt(prepared, values, series).await {
-            Ok(outcome) => match self.context.confirm_catalog().await {
-                Ok(()) => return Ok(outcome),
-                Err(error) => error,
-            },
-            Err(error) if self.context.calls().are_asked() => {
-                match Box::pin(self.context.catch_up_catalog()).await {
-                    Ok(()) => return Err(error),
-                    Err(error) => error,
-                }
-            }
-            Err(error) => Box::pin(self.context.confirm_error(error)).await,
-        };
-        self.context.calls().take_asked();
-        Err(error)
     }
 
     async fn attempt(

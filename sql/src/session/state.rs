@@ -75,7 +75,6 @@ impl Session {
     pub fn fail(&mut self, error: &SqlError) {
         self.copying = None;
         self.context.fail(error);
-        self.call_depth = 0;
         self.end_transaction_locks();
     }
 
@@ -84,7 +83,7 @@ impl Session {
     /// # Errors
     /// As COMMIT.
     pub fn finish(&mut self) -> BoxFuture<'_, Result<(), SqlError>> {
-        if self.holdings.is_none() {
+        if self.host.holdings.get().is_none() {
             return self.context.finish();
         }
         Box::pin(async {
@@ -151,7 +150,7 @@ impl Executor for Session {
     }
 
     fn programs(&self) -> &Mutex<Programs> {
-        &self.programs
+        &self.host.programs
     }
 
     fn prepare<'a>(

@@ -84,6 +84,9 @@ pub(super) fn run(session: &mut Session, statement: &ast::Statement) -> Result<O
                 session.kept.clear();
                 session.context.cursors().all().clear();
             }
+            if matches!(object_type, ast::DiscardObject::ALL | ast::DiscardObject::SEQUENCES) {
+                session.context.numbers().discard();
+            }
             done(&format!("DISCARD {object_type}"))
         }
         other => {

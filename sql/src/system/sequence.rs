@@ -22,12 +22,13 @@ pub(crate) const COLUMNS: [(&str, PgType); 3] =
     [("last_value", PgType::Int8), ("log_cnt", PgType::Int8), ("is_called", PgType::Bool)];
 
 pub(crate) fn relation(
-    sequence: &Arc<SequenceInfo>,
+    (sequence, generation): (&Arc<SequenceInfo>, u64),
     sequences: &Arc<Sequences>,
     tablets: &Arc<dyn Tablets>,
 ) -> Arc<dyn TableProvider> {
     Arc::new(Relation {
         sequence: Arc::clone(sequence),
+        generation,
         sequences: Arc::clone(sequences),
         tablets: Arc::clone(tablets),
     })
@@ -36,6 +37,7 @@ pub(crate) fn relation(
 #[derive(Debug)]
 struct Relation {
     sequence: Arc<SequenceInfo>,
+    generation: u64,
     sequences: Arc<Sequences>,
     tablets: Arc<dyn Tablets>,
 }
@@ -57,8 +59,11 @@ impl TableProvider for Relation {
         _: &[Expr],
         _: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let position =
-            self.sequences.position(&*self.tablets, &self.sequence).await.map_err(external)?;
+        let position = self
+            .sequences
+            .position(&*self.tablets, (&self.sequence, self.generation))
+            .await
+            .map_err(external)?;
         let number = |value| Arc::new(Int64Array::from(vec![value])) as ArrayRef;
         let columns = vec![
             number(position.last),

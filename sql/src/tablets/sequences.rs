@@ -4,9 +4,10 @@
 //! As in PostgreSQL, a rollback does not return values. An engine that stops loses the rest of its
 //! block, so there are gaps but no repetitions. The block of a busy sequence grows.
 //!
-//! `nextval` can be called inside any expression, where it cannot wait. If the session runs out of
-//! values, the statement stops, the session reserves another block ([`Numbers::answer`]), and the
-//! statement restarts with the values that it already had. Nothing was sent or written by then.
+//! A statement that is run again, after a conflict or a schema change, reuses the values of its
+//! earlier attempt.
+//!
+//! RESTART is transactional. Until its commit, the position is kept in memory ([`Restart`]).
 //!
 //! # Caveats
 //!
@@ -15,8 +16,8 @@
 //!   PostgreSQL. ALTER SEQUENCE and RESTART IDENTITY give the sequence a new generation, which
 //!   voids all blocks.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use meridian_sql_catalog::{
     CatalogSnapshot, Position, SequenceInfo, position, position_key, position_row,
@@ -33,10 +34,30 @@ use crate::error_mapping::txn_error;
 /// The size of a first block, and the largest.
 const BLOCK: (u64, u64) = (32, 8_192);
 
-/// The blocks of one engine, by their sequences.
+/// The blocks of one engine.
 #[derive(Debug, Default)]
 pub(crate) struct Sequences {
-    blocks: Mutex<BTreeMap<u64, Block>>,
+    /// By sequence and generation.
+    blocks: Mutex<BTreeMap<(u64, u64), Block>>,
+    /// By the generation that each has begun.
+    restarts: Mutex<BTreeMap<u64, Weak<Restart>>>,
+}
+
+/// The position of a sequence in the transaction that has restarted it, and which holds this.
+#[derive(Debug)]
+pub(crate) struct Restart {
+    pub(crate) sequence: u64,
+    position: Mutex<Position>,
+}
+
+impl Restart {
+    pub(crate) fn new(sequence: u64, next: i64) -> Arc<Self> {
+        Arc::new(Self { sequence, position: Mutex::new(Position { last: next, taken: false }) })
+    }
+
+    pub(crate) fn position(&self) -> MutexGuard<'_, Position> {
+        self.position.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -46,7 +67,6 @@ struct Block {
     increment: i64,
     /// How large the next one will be.
     size: u64,
-    generation: u64,
 }
 
 impl Block {
@@ -60,22 +80,54 @@ impl Block {
 }
 
 impl Sequences {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Block>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<(u64, u64), Block>> {
         self.blocks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Lets a generation use the position of a restart, for as long as its transaction holds that.
+    pub(crate) fn add_restart(&self, generation: u64, restart: &Arc<Restart>) {
+        let mut restarts = self.restarts.lock().unwrap_or_else(PoisonError::into_inner);
+        restarts.retain(|_, restart| restart.strong_count() > 0);
+        restarts.insert(generation, Arc::downgrade(restart));
+    }
+
+    pub(crate) fn restart_of(&self, generation: u64) -> Option<Arc<Restart>> {
+        self.restarts.lock().unwrap_or_else(PoisonError::into_inner).get(&generation)?.upgrade()
+    }
+
+    /// Changes the position of a sequence.
+    async fn change(
+        &self,
+        tablets: &dyn Tablets,
+        caller: Caller,
+        (sequence, generation): (u64, u64),
+        mut to: impl FnMut(Option<Position>) -> Result<Position, SqlError> + Send,
+    ) -> Result<(), SqlError> {
+        let Some(restart) = self.restart_of(generation) else {
+            return change_stored(tablets, caller, sequence, to).await;
+        };
+        let mut position = restart.position();
+        *position = to(Some(*position))?;
+        Ok(())
     }
 
     /// How far a sequence has come. If the latest block is this engine's, its unused values do not count.
     pub(crate) async fn position(
         &self,
         tablets: &dyn Tablets,
-        sequence: &SequenceInfo,
+        (sequence, generation): (&SequenceInfo, u64),
     ) -> Result<Position, SqlError> {
-        let Some(row) = read_row(tablets, position_key(sequence.id)?).await? else {
-            return Ok(Position { last: sequence.start, taken: false });
+        let stored = match self.restart_of(generation) {
+            Some(restart) => *restart.position(),
+            None => match read_row(tablets, position_key(sequence.id)?).await? {
+                Some(row) => position(&row.key, &row.value)?,
+                None => return Ok(Position { last: sequence.start, taken: false }),
+            },
         };
-        let stored = position(&row.key, &row.value)?;
-        let used =
-            self.lock().get(&sequence.id).and_then(|block| block.last_used(sequence, stored));
+        let used = self
+            .lock()
+            .get(&(sequence.id, generation))
+            .and_then(|it| it.last_used(sequence, stored));
         Ok(Position { last: used.unwrap_or(stored.last), ..stored })
     }
 
@@ -86,8 +138,8 @@ impl Sequences {
         caller: Caller,
         (sequence, generation): (&SequenceInfo, u64),
     ) -> Result<(), SqlError> {
-        let mut block = self.lock().remove(&sequence.id).filter(|it| it.generation == generation);
-        change(tablets, caller, sequence.id, |stored| {
+        let mut block = self.lock().remove(&(sequence.id, generation));
+        self.change(tablets, caller, (sequence.id, generation), |stored| {
             let stored = stored.unwrap_or(Position { last: sequence.start, taken: false });
             // Only the first attempt returns values: after an unknown outcome, they may be in use again.
             let used = block.take().and_then(|block| block.last_used(sequence, stored));
@@ -99,7 +151,7 @@ impl Sequences {
     /// So many numbers, or as many as are there.
     fn take(&self, sequence: u64, generation: u64, count: u64) -> Vec<i64> {
         let mut blocks = self.lock();
-        let Some(block) = blocks.get_mut(&sequence).filter(|it| it.generation == generation) else {
+        let Some(block) = blocks.get_mut(&(sequence, generation)) else {
             return Vec::new();
         };
         let numbers = (0..count.min(block.left)).map(|_| {
@@ -112,33 +164,38 @@ impl Sequences {
         numbers.collect()
     }
 
-    /// Counts a sequence on for at least so many numbers, and keeps them.
-    async fn fetch(
+    /// Reserves a block of at least `count` values, or of all that the sequence has left.
+    pub(crate) async fn reserve(
         &self,
         tablets: &dyn Tablets,
         caller: Caller,
         (sequence, generation): (&SequenceInfo, u64),
         count: u64,
     ) -> Result<(), SqlError> {
-        let size = self.lock().get(&sequence.id).map_or(BLOCK.0, |block| block.size);
+        let key = (sequence.id, generation);
+        let size = self.lock().get(&key).map_or(BLOCK.0, |block| block.size);
         let wanted = count.max(size).max(sequence.cache.unsigned_abs());
         let mut block = None;
-        change(tablets, caller, sequence.id, |position| {
+        self.change(tablets, caller, key, |position| {
             let (next, left) = next_block(sequence, position, wanted)?;
             let steps = i64::try_from(left - 1).unwrap_or(i64::MAX);
             // The last one fits, however it is come by.
             let last = next.wrapping_add(steps.wrapping_mul(sequence.increment));
             let increment = sequence.increment;
-            block =
-                Some(Block { next, left, increment, size: (wanted * 2).min(BLOCK.1), generation });
+            block = Some(Block { next, left, increment, size: (wanted * 2).min(BLOCK.1) });
             Ok(Position { last, taken: true })
         })
         .await?;
         let Some(mut block) = block else { return Ok(()) };
+        // A restart may be rolled back, and then the earlier generation goes on with its block.
+        let is_restart = self.restart_of(generation).is_some();
         let mut blocks = self.lock();
+        if !is_restart {
+            blocks.retain(|other, _| other.0 != sequence.id || *other == key);
+        }
         // What is left of the one before goes first, unless another engine has come in between.
-        if let Some(before) = blocks.get(&sequence.id)
-            && (before.increment, before.generation) == (block.increment, generation)
+        if let Some(before) = blocks.get(&key)
+            && before.increment == block.increment
             && i64::try_from(before.left)
                 .ok()
                 .and_then(|left| left.checked_mul(block.increment)?.checked_add(before.next))
@@ -146,7 +203,7 @@ impl Sequences {
         {
             (block.next, block.left) = (before.next, before.left + block.left);
         }
-        blocks.insert(sequence.id, block);
+        blocks.insert(key, block);
         Ok(())
     }
 }
@@ -188,8 +245,8 @@ pub(crate) struct Caller {
     pub(crate) age: Option<Age>,
 }
 
-/// Changes how far a sequence has come.
-async fn change(
+/// Changes the stored position of a sequence, in a transaction of its own.
+async fn change_stored(
     tablets: &dyn Tablets,
     Caller { protocol, wait, mut age }: Caller,
     sequence: u64,
@@ -219,12 +276,8 @@ async fn change(
     }
 }
 
-/// What a session needs before its statement can go on.
-#[derive(Clone, Debug)]
-enum Ask {
-    Numbers { sequence: Arc<SequenceInfo>, generation: u64, count: u64 },
-    Set(Arc<SequenceInfo>, Position),
-}
+/// How many values a statement remembers for another attempt.
+const REMEMBERED: usize = 65_536;
 
 /// The numbers that a session has taken.
 #[derive(Debug)]
@@ -238,20 +291,10 @@ struct State {
     /// The last number of each sequence, and which was the last of all.
     last: BTreeMap<u64, i64>,
     latest: Option<u64>,
-    asked: Option<Ask>,
-    /// The next statement is another attempt at the last one.
-    is_replanned: bool,
-    /// What the statement has got of each sequence, in order, and how much of it it has used since it has begun
-    /// again.
-    got: BTreeMap<u64, (Vec<Got>, usize)>,
-}
-
-/// What a call came to.
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum Got {
-    /// A value, and the generation of its block.
-    Number(i64, u64),
-    Set(Position),
+    /// The values that the statement has taken, each with its sequence and that sequence's generation.
+    taken: Vec<((u64, u64), i64)>,
+    /// Those of earlier attempts, which are used first.
+    returned: BTreeMap<(u64, u64), VecDeque<i64>>,
 }
 
 impl Numbers {
@@ -263,81 +306,47 @@ impl Numbers {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A statement begins that knows nothing of those before.
-    pub(crate) fn begin(&self) {
-        let mut state = self.state();
-        let is_replanned = std::mem::take(&mut state.is_replanned);
-        state.got.retain(|_, (got, used)| {
-            *used = 0;
-            is_replanned && got.iter().all(|it| matches!(it, Got::Number(..)))
-        });
-        state.asked = None;
-    }
-
-    /// Lets a statement that is planned again use the values that its first attempt has got.
-    pub(crate) fn keep_for_next_attempt(&self) {
-        self.state().is_replanned = true;
-    }
-
     /// Forgets the values of earlier statements, so that no attempt can use them again.
     pub(crate) fn forget_taken(&self) {
-        self.state().got.clear();
+        let mut state = self.state();
+        state.taken.clear();
+        state.returned.clear();
     }
 
-    /// Whether the statement has ended for want of them.
-    pub(crate) fn are_missing(&self) -> bool {
-        self.state().asked.is_some()
+    /// A position for [`Self::give_back`].
+    pub(crate) fn position(&self) -> usize {
+        self.state().taken.len()
     }
 
-    /// Whether the statement has taken any so far.
-    pub(crate) fn are_taken(&self) -> bool {
-        !self.state().got.is_empty()
+    /// Hands out the values that were taken since a position again. All their uses must be undone.
+    pub(crate) fn give_back(&self, position: usize) {
+        let State { taken, returned, .. } = &mut *self.state();
+        for (sequence, value) in taken.drain(position.min(taken.len())..).rev() {
+            returned.entry(sequence).or_default().push_front(value);
+        }
     }
 
-    /// The next numbers of a sequence. If there are too few, the statement has to begin again after
-    /// [`Numbers::answer`].
-    pub(crate) fn next(
+    /// The next `count` values of a sequence, or as many as are [reserved](Sequences::reserve).
+    pub(crate) fn take(
         &self,
         catalog: &CatalogSnapshot,
-        sequence: &Arc<SequenceInfo>,
-        count: u64,
-    ) -> Result<Vec<i64>, SqlError> {
-        let generation = catalog.sequence_generation(sequence.id);
-        let mut guard = self.state();
-        let state = &mut *guard;
-        let (got, used) = state.got.entry(sequence.id).or_default();
-        let mut numbers = Vec::new();
-        loop {
-            let left = count - numbers.len() as u64;
-            if left == 0 {
-                break;
-            }
-            if let Some(Got::Number(number, of)) = got.get(*used)
-                && *of == generation
-            {
-                numbers.push(*number);
-                *used += 1;
-                continue;
-            }
-            got.truncate(*used);
-            let more = self.shared.take(sequence.id, generation, left);
-            if more.is_empty() {
-                // As many again, so that a statement that asks one by one doesn't begin too often.
-                let wanted = left.max(got.len() as u64);
-                state.asked = Some(Ask::Numbers {
-                    sequence: Arc::clone(sequence),
-                    generation,
-                    count: wanted,
-                });
-                return Err(begin_again());
-            }
-            got.extend(more.into_iter().map(|number| Got::Number(number, generation)));
+        sequence: &SequenceInfo,
+        count: usize,
+    ) -> Vec<i64> {
+        let key = (sequence.id, catalog.sequence_generation(sequence.id));
+        let mut state = self.state();
+        let mut values = Vec::new();
+        if let Some(returned) = state.returned.get_mut(&key) {
+            values.extend(returned.drain(..count.min(returned.len())));
         }
-        if let Some(last) = numbers.last() {
+        values.extend(self.shared.take(key.0, key.1, (count - values.len()) as u64));
+        let room = REMEMBERED - state.taken.len();
+        state.taken.extend(values.iter().take(room).map(|value| (key, *value)));
+        if let Some(last) = values.last() {
             state.last.insert(sequence.id, *last);
             state.latest = Some(sequence.id);
         }
-        Ok(numbers)
+        values
     }
 
     /// The last number that the session has taken from a sequence.
@@ -351,22 +360,30 @@ impl Numbers {
         })
     }
 
-    /// The last number that the session has taken at all.
-    pub(crate) fn last(&self) -> Result<i64, SqlError> {
+    /// DISCARD SEQUENCES: `currval` and `lastval` become undefined.
+    pub(crate) fn discard(&self) {
+        *self.state() = State::default();
+    }
+
+    /// The last number that the session has taken at all, unless its sequence was dropped.
+    pub(crate) fn last(&self, catalog: &CatalogSnapshot) -> Result<i64, SqlError> {
         let state = self.state();
-        state.latest.and_then(|latest| state.last.get(&latest).copied()).ok_or_else(|| {
+        let latest = state.latest.filter(|id| catalog.sequence_by_id(*id).is_some());
+        latest.and_then(|latest| state.last.get(&latest).copied()).ok_or_else(|| {
             let message = "lastval is not yet defined in this session";
             SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
         })
     }
 
     /// Sets where a sequence stands: `last` was the last number, or is the next one.
-    pub(crate) fn set(
+    pub(crate) async fn set(
         &self,
-        sequence: &Arc<SequenceInfo>,
+        tablets: &dyn Tablets,
+        caller: Caller,
+        (sequence, generation): (&SequenceInfo, u64),
         last: i64,
         taken: bool,
-    ) -> Result<i64, SqlError> {
+    ) -> Result<(), SqlError> {
         if !(sequence.min..=sequence.max).contains(&last) {
             let message = format!(
                 "setval: value {last} is out of bounds for sequence \"{}\" ({}..{})",
@@ -374,57 +391,16 @@ impl Numbers {
             );
             return Err(SqlError::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, message));
         }
-        let mut guard = self.state();
-        let state = &mut *guard;
-        let position = Position { last, taken };
-        let (got, used) = state.got.entry(sequence.id).or_default();
-        if got.get(*used) == Some(&Got::Set(position)) {
-            *used += 1;
-            if taken {
-                state.last.insert(sequence.id, last);
-            }
-            return Ok(last);
+        self.shared
+            .change(tablets, caller, (sequence.id, generation), |_| Ok(Position { last, taken }))
+            .await?;
+        self.shared.lock().remove(&(sequence.id, generation));
+        self.forget_taken();
+        if taken {
+            self.state().last.insert(sequence.id, last);
         }
-        got.truncate(*used);
-        state.asked = Some(Ask::Set(Arc::clone(sequence), position));
-        Err(begin_again())
+        Ok(())
     }
-
-    /// Gets what a statement has ended for. False if it ended for another reason.
-    ///
-    /// # Errors
-    /// When there are no more numbers, or the sequence can't be counted on.
-    pub(crate) async fn answer(
-        &self,
-        tablets: &dyn Tablets,
-        caller: Caller,
-    ) -> Result<bool, SqlError> {
-        let asked = {
-            let mut state = self.state();
-            state.got.values_mut().for_each(|(_, used)| *used = 0);
-            state.asked.take()
-        };
-        match asked {
-            None => return Ok(false),
-            Some(Ask::Numbers { sequence, generation, count }) => {
-                self.shared.fetch(tablets, caller, (&sequence, generation), count).await?;
-            }
-            Some(Ask::Set(sequence, position)) => {
-                change(tablets, caller, sequence.id, |_| Ok(position)).await?;
-                self.shared.lock().remove(&sequence.id);
-                let mut state = self.state();
-                state.got.entry(sequence.id).or_default().0.push(Got::Set(position));
-            }
-        }
-        Ok(true)
-    }
-}
-
-/// Only seen where a statement can't begin again.
-fn begin_again() -> SqlError {
-    let message = "the reserved values of a sequence are used up";
-    SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-        .hint("The statement might succeed if retried.")
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! Predicates on a key or an index read only the rows that they name, whatever type a driver sends.
 
+use std::sync::atomic::Ordering;
+
 use meridian_sql_types::{SessionFormat, text};
 
 use super::*;
@@ -111,5 +113,72 @@ fn explain_execute_shows_the_plan_for_the_given_values() {
         assert_eq!(bench.ok("execute by_id (6)").await, "[v]\n0");
         assert!(bench.run("explain execute by_id").await.starts_with("ERROR 42601"));
         assert!(bench.run("explain execute missing").await.starts_with("ERROR 26000"));
+    });
+}
+
+/// Queries over the tables of [`the_rows_that_a_plan_reads_do_not_grow_with_the_table`], with the
+/// number of rows that each returns or changes, and the most rows and index entries that it may read.
+const SHAPES: [(&str, usize, usize); 11] = [
+    ("select p.stock from pick k join part p on p.id = k.part", 5, 10),
+    (
+        "update part set stock = stock + u.more from unnest(array[1, 500, 999], array[1, 2, 3]) u \
+         (id, more) where part.id = u.id returning stock",
+        3,
+        3,
+    ),
+    (
+        "select e.part from book b join entry e on e.book = b.id and e.line >= b.next_line - 20 \
+         and e.line < b.next_line where b.id = 1",
+        20,
+        21,
+    ),
+    ("select id from pick k where exists (select 1 from part p where p.id = k.part)", 5, 10),
+    ("select (select min(line) from entry e where e.book = b.id) from book b", 2, 6),
+    ("select book, max(line) from entry where book in (1, 2) group by book", 2, 2),
+    ("select id from part where urgent order by weight limit 3", 3, 10),
+    ("select id from part where urgent and weight > 700", 2, 4),
+    ("select id from part where lower(label) = 'part77'", 1, 2),
+    (
+        "select p.stock from pick k, part p, pick j, entry e \
+         where e.book = 1 and e.line = k.line and j.line = e.line and p.id = j.part",
+        5,
+        20,
+    ),
+    (
+        "select p.stock from pick k, part p, pick j, entry e \
+         where e.book = 1 and e.line = k.line and j.line = e.line and p.id = j.part \
+         and not exists (select 1 from book b where b.next_line = e.line)",
+        5,
+        22,
+    ),
+];
+
+#[test]
+fn the_rows_that_a_plan_reads_do_not_grow_with_the_table() {
+    with_bench(|mut bench| async move {
+        let tables = "
+            create table part (id int primary key, label text, urgent bool, weight int, stock int);
+            create index on part (weight) where urgent;
+            create index on part (lower(label));
+            create table entry (book int, line int, part int, primary key (book, line));
+            create table book (id int primary key, next_line int);
+            create table pick (id int primary key, part int, line int);
+            insert into book values (1, 500), (2, 500);
+            insert into pick select n, n * 200, n * 100 - 1 from generate_series(1, 5) n;
+            insert into part select n, 'Part' || n, n % 200 = 0, n, 1 from generate_series(1, 1000) n;
+            insert into entry select 1 + n % 2, (n - 1) / 2, n from generate_series(1, 1000) n";
+        bench.ok(tables).await;
+        bench.ok("analyze").await;
+        let mut wrong = Vec::new();
+        for (sql, rows, most) in SHAPES {
+            bench.ok(&format!("explain {sql}")).await;
+            bench.tablets.reads.store(0, Ordering::Relaxed);
+            let found = bench.ok(sql).await.lines().count() - 1;
+            let read = bench.tablets.reads.load(Ordering::Relaxed);
+            if found != rows || read > most {
+                wrong.push(format!("{sql}: {found} rows, {read} read"));
+            }
+        }
+        assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     });
 }

@@ -9,6 +9,7 @@ mod explain;
 #[cfg(test)]
 pub(crate) mod fake;
 mod fast_path;
+mod function_calls;
 mod indexes;
 mod interleave;
 mod joins;

@@ -1,6 +1,6 @@
-//! The columns of PostgreSQL's information functions that return rows, and the check of a domain.
+//! The columns of PostgreSQL's information functions that return rows.
 
-use meridian_sql_types::{SqlError, SqlState, Value};
+use meridian_sql_types::Value;
 
 use crate::arguments::Call;
 use crate::function::{Functions, Outcome, of};
@@ -18,17 +18,6 @@ fn keywords() -> Vec<(&'static str, &'static str)> {
     all
 }
 
-/// Raises the error with this code and message if the condition is false.
-fn domain_check(call: &Call<'_>) -> Outcome {
-    if call.is_null(0) || call.bool(0) {
-        return Ok(true.into());
-    }
-    Err(SqlError::new(
-        SqlState::from_code(call.text(1)).unwrap_or(SqlState::CHECK_VIOLATION),
-        call.text(2),
-    ))
-}
-
 /// One part of each `name=value`.
 fn options(call: &Call<'_>, part: usize) -> Outcome {
     Ok(call
@@ -40,7 +29,6 @@ fn options(call: &Call<'_>, part: usize) -> Outcome {
 
 pub(super) fn functions() -> Vec<Functions> {
     vec![
-        of("domain_check(bool, text, text) bool", domain_check).lenient(),
         of("option_names(text[]) setof text", |call| options(call, 0)),
         of("option_values(text[]) setof text", |call| options(call, 1)),
         of("keyword_words() setof text", |_| {

@@ -24,14 +24,13 @@ use meridian_sql_types::{SqlError, SqlState};
 use meridian_txn::Mode;
 
 use self::arbiters::arbiters;
-use self::upsert::Upsert;
-use super::changes::{Changes, Stored};
+pub(super) use self::upsert::Upsert;
+use super::changes::Stored;
 use super::target::{self, Target};
 use super::update::{self, Assigning};
-use super::violations::check_nulls;
-use super::{LOOKUPS, Work, checks, rows, source_query};
+use super::{LOOKUPS, Work, rows, source_query};
 use crate::error_mapping::QueryError;
-use crate::plan::{Inference, Parameters, Scope};
+use crate::plan::{Inference, Scope};
 
 /// What the columns of the proposed row are called among those of the row that is there.
 fn excluded(column: &str) -> String {
@@ -176,30 +175,6 @@ impl<'a> Conflicts<'a> {
         Arc::new(Schema::new(all.collect::<Vec<_>>()))
     }
 
-    /// Adds the proposed rows, or updates those that are there; how many, and the rows written.
-    pub(super) async fn settle(
-        &self,
-        work: &Work<'_>,
-        stored: &Stored,
-        proposed: Vec<Vec<ArrayRef>>,
-        parameters: &Parameters,
-        changes: &mut Changes,
-    ) -> Result<(u64, Vec<Vec<ArrayRef>>), QueryError> {
-        // What could not be added may not be proposed either.
-        for columns in &proposed {
-            check_nulls(&self.target.table, columns)?;
-        }
-        checks::verify(work, &self.target.table, &proposed).await?;
-        let mut upsert = Upsert::new(self, (work, stored), parameters)?;
-        let mut written = Vec::new();
-        for columns in proposed {
-            let met = self.look(work, stored, &columns).await?;
-            written.push(upsert.write(&columns, met, changes).await?);
-        }
-        let count = written.iter().filter_map(|columns| columns.first()).map(Array::len);
-        Ok((count.sum::<usize>() as u64, written))
-    }
-
     /// Where rows would lie according to an arbiter; nowhere if they have a NULL in its columns.
     fn places(
         stored: &Stored,
@@ -232,7 +207,7 @@ impl<'a> Conflicts<'a> {
             let asked: Vec<_> = places.filter_map(|(row, place)| Some((row, place?))).collect();
             for asked in asked.chunks(LOOKUPS) {
                 let (rows, places): (Vec<usize>, Vec<Vec<u8>>) = asked.iter().cloned().unzip();
-                let wait = work.context.lock_wait();
+                let wait = work.execution.wait;
                 let there = work.txn.get(places.clone(), Mode::Update, wait).await;
                 let there = there.map_err(QueryError::from)?;
                 for ((&row, place), there) in rows.iter().zip(places).zip(there) {
@@ -262,7 +237,7 @@ impl<'a> Conflicts<'a> {
         let all: Vec<usize> = (0..self.target.table.columns.len()).collect();
         let mut rows = stored.codec.decoder(&all, keys.len());
         for keys in keys.chunks(LOOKUPS) {
-            let wait = work.context.lock_wait();
+            let wait = work.execution.wait;
             let found = work.txn.get(keys.to_vec(), Mode::Update, wait).await;
             for row in found.map_err(QueryError::from)? {
                 let row = row.ok_or_else(|| SqlError::corrupted("an index entry without its row"));

@@ -15,14 +15,15 @@ use meridian_sql_types::{SqlError, SqlState};
 
 use super::{Conflicts, Met};
 use crate::dml::changes::{Changes, Stored};
-use crate::dml::{Work, rows};
+use crate::dml::violations::check_nulls;
+use crate::dml::{Work, checks, rows};
 use crate::error_mapping::{QueryError, sql_error};
 use crate::plan::Parameters;
 
 type Place = Vec<u8>;
 
 /// The progress of one INSERT ... ON CONFLICT.
-pub(super) struct Upsert<'a> {
+pub(in crate::dml) struct Upsert<'a> {
     conflicts: &'a Conflicts<'a>,
     work: &'a Work<'a>,
     stored: &'a Stored,
@@ -51,7 +52,7 @@ fn numbered(columns: &[ArrayRef], numbers: Vec<i64>) -> Result<Vec<ArrayRef>, Sq
 }
 
 impl<'a> Upsert<'a> {
-    pub(super) fn new(
+    pub(in crate::dml) fn new(
         conflicts: &'a Conflicts<'a>,
         (work, stored): (&'a Work<'a>, &'a Stored),
         parameters: &'a Parameters,
@@ -61,19 +62,24 @@ impl<'a> Upsert<'a> {
     }
 
     /// Writes one batch of proposed rows, and returns the written rows in their order.
-    pub(super) async fn write(
+    pub(in crate::dml) async fn write(
         &mut self,
         columns: &[ArrayRef],
-        met: Vec<Met>,
         changes: &mut Changes,
     ) -> Result<Vec<ArrayRef>, QueryError> {
+        // A row that could not be inserted may not be proposed either.
+        let table = &self.conflicts.target.table;
+        check_nulls(table, columns)?;
+        checks::verify(self.work, table, &[columns.to_vec()]).await?;
+        let met = self.conflicts.look(self.work, self.stored, columns).await?;
         let (mut new, mut pending, mut written) = (Vec::new(), Pending::new(), Vec::new());
         for (number, Met { mut places, row }) in (0..).zip(met) {
             if places.iter().any(|place| pending.contains_key(place)) {
                 let pending = std::mem::take(&mut pending);
                 written.extend(self.update(columns, pending, changes).await?);
             }
-            let is_taken = places.iter().any(|place| self.taken.contains(place));
+            let is_taken = places.iter().any(|place| self.taken.contains(place))
+                || row.as_ref().is_some_and(|key| self.work.progress.staged().rows.contains(key));
             match row.filter(|_| !places.iter().any(|place| self.left.contains(place))) {
                 _ if is_taken && self.update.is_some() => return Err(affected_twice().into()),
                 None if !is_taken => {
@@ -116,7 +122,11 @@ impl<'a> Upsert<'a> {
         let table = &conflicts.target.table;
         let scope = rows::replace(self.work.scope, table, conflicts.schema(), vec![both])?;
         let assigning = conflicts.assigning(from.clone(), update);
-        let (_, updated) = assigning.run(self.work, &scope, self.parameters, changes).await?;
+        let mut updating = assigning.start(self.work, &scope, self.parameters).await?;
+        let mut updated = Vec::new();
+        while let Some(rows) = updating.next(changes).await? {
+            updated.push(rows);
+        }
         for (numbers, rows) in updated.iter().filter_map(|batch| batch.split_last()) {
             let numbers = numbers.as_primitive::<Int64Type>().values().iter();
             self.left.extend(numbers.filter_map(|number| Some(pending.remove(number)?.0)));

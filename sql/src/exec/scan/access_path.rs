@@ -6,9 +6,12 @@
 //! ([`FEW`]) are ignored. A row fetched through an index counts three times, and the primary key
 //! wins a tie. Joins use the same estimate ([`Paths::rows`]).
 //!
+//! A partial index is taken to hold a tenth of the rows.
+//!
 //! A read as of a time before an index was ready ([`ReadsAsOf`]) does not use it.
 
-use std::sync::Arc;
+use std::borrow::Cow;
+use std::sync::{Arc, OnceLock};
 
 use datafusion::execution::TaskContext;
 use datafusion::logical_expr::Expr;
@@ -17,15 +20,19 @@ use meridian_sql_catalog::{Statistics, TableInfo};
 use meridian_truetime::Timestamp;
 use meridian_txn::TxnError;
 
+use super::computed_index::{ComputedIndex, implies};
 use super::operator::Part;
 use super::provider::locate;
 use super::ranges::{Narrowed, narrowed};
 use crate::tablets::Tablets;
+use crate::tablets::fragment::strip_qualifiers;
 
 /// What a table has besides its own key.
 #[derive(Clone, Debug)]
 pub(crate) struct Ways {
     pub(crate) indexes: Arc<[Arc<TableInfo>]>,
+    /// The partial indexes and those on expressions, which are not among `indexes`.
+    pub(crate) computed: Arc<OnceLock<Vec<ComputedIndex>>>,
     /// What ANALYZE has found there.
     pub(crate) counted: Option<Arc<Statistics>>,
     /// The functions that every node has.
@@ -37,6 +44,31 @@ pub(crate) struct Ways {
 pub(crate) struct Path {
     pub(crate) index: Arc<TableInfo>,
     pub(crate) parts: Vec<Part>,
+    /// The conditions that all rows in the index meet.
+    pub(super) predicate: Arc<[Expr]>,
+}
+
+impl Path {
+    /// Whether the row of every entry passes a filter.
+    pub(super) fn guarantees(&self, filter: &Expr) -> bool {
+        self.predicate.iter().any(|known| implies(known, &strip_qualifiers(filter)))
+    }
+
+    /// Whether a filter uses only columns that the entries have.
+    pub(super) fn has_columns(&self, filter: &Expr) -> bool {
+        filter.column_refs().into_iter().all(|column| self.index.position(&column.name).is_some())
+    }
+
+    /// Whether the entries tell which rows pass a filter.
+    pub(super) fn decides(&self, filter: &Expr) -> bool {
+        self.has_columns(filter) || self.guarantees(filter)
+    }
+
+    /// Whether the entries have all that a scan returns or looks at.
+    pub(super) fn covers(&self, table: &TableInfo, projection: &[usize], filters: &[Expr]) -> bool {
+        self.index.covers(projection.iter().map(|&position| table.columns[position].id))
+            && filters.iter().all(|filter| self.decides(filter))
+    }
 }
 
 /// In DataFusion's settings: the earliest time that the statement may read as of, if that isn't now.
@@ -55,22 +87,6 @@ pub(super) struct Paths {
     pub(super) all: Arc<[Path]>,
 }
 
-/// Whether an index has all the columns of a table that a scan returns or looks at.
-pub(super) fn covers(
-    table: &TableInfo,
-    index: &TableInfo,
-    projection: &[usize],
-    filters: &[Expr],
-) -> bool {
-    index.covers(projection.iter().map(|&position| table.columns[position].id))
-        && filters.iter().all(|filter| has_columns(index, filter))
-}
-
-/// Whether a filter looks at nothing but columns that an index has too.
-pub(super) fn has_columns(index: &TableInfo, filter: &Expr) -> bool {
-    filter.column_refs().into_iter().all(|column| index.position(&column.name).is_some())
-}
-
 impl Paths {
     /// Looks for them, `own` being what the filters leave of the table's own key.
     pub(super) async fn find(
@@ -84,26 +100,34 @@ impl Paths {
         let counted = ways.counted.as_deref();
         let rows = expected((table, own), whole, counted);
         let (mut best, mut cost, mut all) = (None, rows, Vec::new());
-        for index in ways.indexes.iter() {
-            // Nothing leads to fewer rows than a whole key.
-            if own.told >= whole {
-                break;
-            }
+        // Nothing leads to fewer rows than a whole key.
+        let mut candidates = Vec::new();
+        if own.told < whole {
+            let plain =
+                ways.indexes.iter().map(|index| (index, Cow::Borrowed(filters), Arc::default()));
+            let computed = ways.computed.get().into_iter().flatten().filter_map(|it| {
+                Some((&it.index, Cow::Owned(it.translate(filters)?), Arc::clone(&it.predicate)))
+            });
+            candidates.extend(plain.chain(computed));
+        }
+        for (index, in_its_terms, predicate) in candidates {
             let Some(info) = index.index.filter(|info| info.ready) else { continue };
             // One that the transaction has made itself has no time yet.
             if past.is_some_and(|past| past < info.since || info.since == Timestamp::MIN) {
                 continue;
             }
-            let entries = narrowed(index, filters);
+            let entries = narrowed(index, &in_its_terms);
             // A unique index has any number of rows with a NULL.
-            let is_unique = info.unique && !asks_for_null(filters);
+            let is_unique = info.unique && !asks_for_null(&in_its_terms);
             let whole = if is_unique { 2 * info.indexed } else { usize::MAX };
-            let found = expected((index, &entries), whole, counted);
+            let is_partial = !predicate.is_empty();
+            let share = if is_partial && entries.told < whole { PARTIAL } else { 1 };
+            let found = expected((index, &entries), whole, counted).div_ceil(share);
             let told = entries.told;
             let parts = locate(tablets, entries.ranges).await?;
-            let path = Path { index: Arc::clone(index), parts };
-            let each = if covers(table, index, projection, filters) { 1 } else { LOOKUP };
-            if told > 0 && found.saturating_mul(each) < cost {
+            let path = Path { index: Arc::clone(index), parts, predicate };
+            let each = if path.covers(table, projection, filters) { 1 } else { LOOKUP };
+            if (told > 0 || is_partial) && found.saturating_mul(each) < cost {
                 cost = found.saturating_mul(each);
                 best = Some(path.clone());
             }
@@ -133,6 +157,9 @@ const FEW: u64 = 1_000;
 
 /// How many rows could be read in the time that it takes to look one up.
 const LOOKUP: usize = 3;
+
+/// A partial index is taken to hold one in this many rows.
+const PARTIAL: usize = 10;
 
 fn size(count: u64) -> usize {
     usize::try_from(count).unwrap_or(usize::MAX).max(1)

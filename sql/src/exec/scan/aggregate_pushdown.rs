@@ -14,6 +14,7 @@ use datafusion::physical_plan::empty::EmptyExec;
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
 
+use super::extremes::Extremes;
 use super::operator::ScanExec;
 use crate::tablets::fragment::partial_aggregate::Partial;
 
@@ -93,12 +94,13 @@ fn divided(
         Arc::clone(&schema),
     )?;
     let Some(partial) = Partial::new(Arc::new(first), scan.functions()) else { return Ok(None) };
+    let extremes = between.is_none().then(|| Extremes::of(aggregate, scan.scan())).flatten();
     let second = Arc::new(AggregateExec::try_new(
         AggregateMode::Final,
         groups.as_final(),
         functions.to_vec(),
         vec![None; functions.len()],
-        Arc::new(scan.grouped(partial)),
+        Arc::new(scan.grouped(partial, extremes)),
         schema,
     )?);
     // What is above may count on the order of the groups.

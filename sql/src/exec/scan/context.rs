@@ -98,6 +98,11 @@ impl Under {
         Self { txn: Arc::clone(txn), modes, wait, own: txn.own_writes(), only: Arc::default() }
     }
 
+    /// Reads these earlier writes of the transaction instead of its current ones, if any are given.
+    pub(crate) fn seeing(self, writes: Option<&OwnWrites>) -> Self {
+        Self { own: writes.cloned().unwrap_or(self.own), ..self }
+    }
+
     /// Whether the rows of that table are to be locked, whatever is read of them.
     pub(crate) fn locks_rows_of(&self, table: &TableInfo) -> bool {
         self.only.contains_key(&table.id) || self.modes.tables.contains_key(&table.id)
@@ -154,7 +159,7 @@ pub(crate) struct ScanContext {
 }
 
 /// The tables that are [reserved](Transaction::reserve) before they are scanned.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Reserves {
     All,
     Only(Vec<u64>),

@@ -28,9 +28,14 @@ use datafusion::physical_expr::{
 };
 use datafusion::physical_expr_common::physical_expr::snapshot_physical_expr;
 
+use super::join_bounds::Bounds;
+
 /// Filters that are known when the statement has begun.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Joined(Arc<[Arc<dyn PhysicalExpr>]>);
+pub(super) struct Joined {
+    filters: Arc<[Arc<dyn PhysicalExpr>]>,
+    pub(super) bounds: Vec<Arc<Bounds>>,
+}
 
 impl Joined {
     /// These, and those of the filters that are not known yet. Returns `None` if there are no such.
@@ -43,31 +48,36 @@ impl Joined {
                 })
         };
         let late: Vec<_> = filters.filter(is_late).collect();
-        (!late.is_empty()).then(|| Self(self.0.iter().cloned().chain(late).collect()))
+        (!late.is_empty()).then(|| Self {
+            filters: self.filters.iter().cloned().chain(late).collect(),
+            ..self.clone()
+        })
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.filters.is_empty() && self.bounds.is_empty()
     }
 
     pub(super) fn filters(&self) -> &[Arc<dyn PhysicalExpr>] {
-        &self.0
+        &self.filters
     }
 
     /// The names of the columns that they are about.
     pub(super) fn columns(&self) -> BTreeSet<String> {
-        let columns = self.0.iter().flat_map(collect_columns);
-        columns.map(|column| column.name().to_owned()).collect()
+        let columns = self.filters.iter().flat_map(collect_columns);
+        let bounded = self.bounds.iter().flat_map(|bounds| bounds.columns().cloned());
+        columns.map(|column| column.name().to_owned()).chain(bounded).collect()
     }
 
     /// What of them is known by now and can say something of keys, over the columns of `schema`.
     pub(super) fn known(&self, schema: &Schema) -> Result<Vec<Expr>> {
         let mut known = Vec::new();
-        for filter in self.0.iter() {
+        for filter in self.filters.iter() {
             let now = snapshot_physical_expr(Arc::clone(filter))?;
             let parts = split_conjunction(&now);
             known.extend(parts.into_iter().filter_map(|part| condition(part, schema)));
         }
+        known.extend(self.bounds.iter().filter_map(|bounds| bounds.condition().clone()));
         Ok(known)
     }
 }
@@ -119,19 +129,24 @@ fn value(expr: &Arc<dyn PhysicalExpr>) -> Option<ScalarValue> {
     }
 }
 
-/// A column whose values are equal exactly where the bytes of their keys are; also one that was made wider to
-/// be compared.
 fn column(expr: &Arc<dyn PhysicalExpr>, schema: &Schema) -> Option<Expr> {
+    let name = schema.field(key_column(expr, schema)?).name();
+    Some(col(datafusion::common::Column::new_unqualified(name)))
+}
+
+/// The position of a column whose values are equal exactly if the bytes of their keys are. It may have
+/// been widened for a comparison.
+pub(super) fn key_column(expr: &Arc<dyn PhysicalExpr>, schema: &Schema) -> Option<usize> {
     if let Some(cast) = expr.downcast_ref::<CastExpr>() {
         let from = cast.expr().data_type(schema).ok()?;
         let widens = from.is_signed_integer()
             && matches!(cast.cast_type(), DataType::Int32 | DataType::Int64)
             && from.primitive_width() <= cast.cast_type().primitive_width();
-        return if widens { column(cast.expr(), schema) } else { None };
+        return if widens { key_column(cast.expr(), schema) } else { None };
     }
     let column = expr.downcast_ref::<Column>()?;
     let field = schema.fields().get(column.index())?;
     let differs =
         field.data_type().is_floating() || matches!(field.data_type(), DataType::Interval(_));
-    (!differs).then(|| col(datafusion::common::Column::new_unqualified(field.name())))
+    (!differs).then_some(column.index())
 }

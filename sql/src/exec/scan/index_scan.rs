@@ -3,7 +3,7 @@
 //! Entries arrive in index order. If they have all requested columns, they are the result (an
 //! index-only scan). Otherwise the rows are fetched by key in batches, and put into the order of
 //! their entries. Entries and rows are read at one timestamp or under one transaction's locks, so
-//! they agree. All filters are evaluated again.
+//! they agree. All filters are evaluated again, except those that a partial index guarantees.
 //!
 //! A statement that locks rows must lock the table's rows, because an entry changes only when its
 //! own columns do.
@@ -20,7 +20,7 @@ use meridian_sql_catalog::codec;
 use meridian_sql_types::row::RowCodec;
 use meridian_storage::KeyRange;
 
-use super::access_path::{Path, covers, has_columns};
+use super::access_path::Path;
 use super::context::{Reads, ScanContext};
 use super::operator::{Batches, Scan, Visits, external, read};
 use super::provider::locate;
@@ -33,7 +33,7 @@ const AT_ONCE: (usize, usize) = (64, 2_048);
 
 /// Whether the entries are all that has to be read.
 pub(super) fn is_enough(scan: &Scan, path: &Path) -> bool {
-    covers(&scan.table, &path.index, &scan.projection, &scan.filters)
+    path.covers(&scan.table, &scan.projection, &scan.filters)
 }
 
 /// The rows of a scan in the order of an index.
@@ -49,6 +49,7 @@ pub(super) fn read_by(
         Reads::At(_) | Reads::Stale(_) | Reads::Beside(..) => false,
     };
     let enough = is_enough(&scan, path) && !locks_rows;
+    scan.filters.retain(|filter| !path.guarantees(filter));
     let column = |position: usize| {
         let id = scan.table.columns[position].id;
         path.index.columns.iter().position(|column| column.id == id)
@@ -56,7 +57,7 @@ pub(super) fn read_by(
     let partial = if enough { None } else { scan.partial.take() };
     let wanted = if enough { &scan.projection } else { &scan.table.primary_key };
     let filters: Vec<_> =
-        scan.filters.iter().filter(|filter| has_columns(&path.index, filter)).cloned().collect();
+        scan.filters.iter().filter(|filter| path.has_columns(filter)).cloned().collect();
     let entries = Scan {
         table: Arc::clone(&path.index),
         parts: path.parts.clone(),

@@ -42,10 +42,12 @@ use meridian_storage::{KeyRange, Order, TabletId};
 use meridian_truetime::Timestamp;
 use meridian_txn::{Mode, ReadAt, TabletDescriptor, TxnError, Wait};
 
-use super::access_path::{Path, Paths, Ways, has_columns};
+use super::access_path::{Path, Paths, Ways};
 use super::context::{Reads, ScanContext, Under};
 use super::dynamic_filter::Joined;
+use super::extremes::{Extremes, Probes};
 use super::index_scan;
+use super::join_bounds::Bounds;
 use super::provider::locate;
 use super::ranges::narrowed;
 use super::read_your_writes::Own;
@@ -86,6 +88,9 @@ pub(crate) struct ScanExec {
     visits: Visits,
     /// What a join will ask for.
     joined: Joined,
+    /// What its partial aggregate needs, if that is only a few rows, and how those are found.
+    extremes: Option<Extremes>,
+    probes: Option<Probes>,
 }
 
 /// The tablets that were visited so far, and what it took.
@@ -107,7 +112,18 @@ impl ScanExec {
         let metrics = ExecutionPlanMetricsSet::new();
         let (properties, visits) = (Arc::new(properties), Visits::default());
         let joined = Joined::default();
-        Self { scan, paths, tablets, schema, properties, metrics, visits, joined }
+        Self {
+            scan,
+            paths,
+            tablets,
+            schema,
+            properties,
+            metrics,
+            visits,
+            joined,
+            extremes: None,
+            probes: None,
+        }
     }
 
     /// The rows' columns, and what is known of their order.
@@ -127,11 +143,43 @@ impl ScanExec {
         (schema, equivalences)
     }
 
-    /// The same, of which only what that makes of the rows is wanted.
-    pub(super) fn grouped(&self, partial: Partial) -> Self {
+    /// The same scan, which returns a partial aggregate in place of its rows.
+    pub(super) fn grouped(&self, partial: Partial, extremes: Option<Extremes>) -> Self {
         let joined = self.joined.clone();
         let scan = self.with(self.paths.clone(), |scan| scan.partial = Some(partial));
-        Self { joined, ..scan }
+        Self { joined, ..scan }.probing(extremes, &[])
+    }
+
+    fn probing(mut self, extremes: Option<Extremes>, known: &[Expr]) -> Self {
+        self.probes = extremes.as_ref().and_then(|it| it.probes(&self.scan, &self.paths, known));
+        if let Some(probes) = &self.probes {
+            self.paths.best.clone_from(&probes.path);
+        }
+        Self { extremes, ..self }
+    }
+
+    /// For how many key ranges it reads only one row, if it does that.
+    pub(crate) fn probed_ranges(&self) -> Option<usize> {
+        self.probes.as_ref().map(|probes| probes.ranges.len())
+    }
+
+    /// The same scan, which waits for the bounds of a join.
+    pub(super) fn within(&self, bounds: Arc<Bounds>) -> Self {
+        let mut scan = self.clone();
+        scan.joined.bounds.push(bounds);
+        scan
+    }
+
+    /// Whether a column is part of the primary key or of an index's key.
+    pub(super) fn has_key_on(&self, name: &str) -> bool {
+        let Ways { indexes, computed, .. } = &self.paths.ways;
+        let computed = computed.get().into_iter().flatten().map(|it| &it.index);
+        let mut keys = [&self.scan.table].into_iter().chain(indexes.iter()).chain(computed);
+        keys.any(|key| key.key_columns().any(|column| column.name == name))
+    }
+
+    pub(crate) fn expected_rows(&self) -> usize {
+        self.paths.rows.min(self.scan.limit.unwrap_or(usize::MAX))
     }
 
     /// Those that a leader can call.
@@ -170,7 +218,8 @@ impl ScanExec {
         let scan = self.scan.clone();
         let found = Self::find(scan, &known, &self.paths.ways, tablets, past).await?;
         let (metrics, visits) = (self.metrics.clone(), Arc::clone(&self.visits));
-        let found = Arc::new(Self { metrics, visits, ..found });
+        let found =
+            Arc::new(Self { metrics, visits, ..found }.probing(self.extremes.clone(), &known));
         Ok(match self.properties.output_ordering() {
             Some(order) if !found.properties.eq_properties.ordering_satisfy(order.clone())? => {
                 Arc::new(SortExec::new(order.clone(), found))
@@ -183,6 +232,9 @@ impl ScanExec {
     pub(crate) fn batches(&self, statement: Arc<ScanContext>) -> Result<Batches> {
         let (tablets, visits) = (Arc::clone(&self.tablets), Arc::clone(&self.visits));
         let scan = self.scan.clone();
+        if let Some(probes) = &self.probes {
+            return probes.read(scan, tablets, statement, visits);
+        }
         match &self.paths.best {
             None => Ok(read(scan, tablets, statement, visits)),
             Some(path) => index_scan::read_by(scan, path, tablets, statement, visits),
@@ -241,12 +293,13 @@ impl ScanExec {
         order: &[PhysicalSortExpr],
         rows: usize,
     ) -> Result<Option<Self>> {
-        if self.paths.best.is_some() {
+        // A partial index may have been chosen only for its predicate.
+        if self.paths.best.as_ref().is_some_and(|best| best.predicate.is_empty()) {
             return Ok(None);
         }
         for path in self.paths.all.iter() {
             // A filter that the entries can't pass or fail may let hardly any row through.
-            let decides = |filter| has_columns(&path.index, filter);
+            let decides = |filter| path.decides(filter);
             if self.scan.filters.iter().all(decides)
                 && let Some(scan) = self.ordered(Some(path), order)?
             {
@@ -559,7 +612,7 @@ impl ExecutionPlan for ScanExec {
         _: &[Arc<Statistics>],
         _: &StatisticsArgs,
     ) -> Result<Arc<Statistics>> {
-        let rows = self.paths.rows.min(self.scan.limit.unwrap_or(usize::MAX));
+        let rows = self.expected_rows();
         let unknown = Statistics::new_unknown(&self.schema);
         Ok(Arc::new(unknown.with_num_rows(Precision::Inexact(rows))))
     }

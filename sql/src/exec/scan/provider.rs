@@ -19,6 +19,7 @@ use meridian_truetime::Timestamp;
 use meridian_txn::{SYSTEM_TABLET, TxnError};
 
 use super::access_path::{ReadsAsOf, Ways};
+use super::computed_index::ComputedIndex;
 use super::operator::{Part, Scan, ScanExec};
 use crate::exec::needs_whole_plan;
 use crate::tablets::Tablets;
@@ -69,8 +70,13 @@ impl TabletTable {
             Arc::new(then)
         };
         let indexes = self.ways.indexes.iter().map(then).collect();
-        let ways = Ways { indexes, ..self.ways.clone() };
+        let ways = Ways { indexes, computed: Arc::new(Vec::new().into()), ..self.ways.clone() };
         Self::new(then(&self.table), ways, Arc::clone(&self.tablets))
+    }
+
+    /// Lets its scans use partial indexes and those on expressions. `bind` runs at most once.
+    pub(crate) fn bind_computed_indexes(&self, bind: impl FnOnce() -> Vec<ComputedIndex>) {
+        self.ways.computed.get_or_init(bind);
     }
 
     pub(crate) fn table(&self) -> &Arc<TableInfo> {

@@ -44,13 +44,20 @@ pub(crate) struct Narrowed {
 
 /// What `filters` leave of the keys.
 pub(crate) fn narrowed(table: &TableInfo, filters: &[Expr]) -> Narrowed {
+    let found = separate(table, filters);
+    Narrowed { ranges: merge(found.ranges), ..found }
+}
+
+/// The same with one range for each combination of fixed values. They may overlap, in any order.
+pub(super) fn separate(table: &TableInfo, filters: &[Expr]) -> Narrowed {
     let conjuncts: Vec<&Expr> = filters.iter().flat_map(split_conjunction).collect();
     let Ok(parts) = KeyParts::new(table) else {
         return Narrowed { ranges: vec![whole_table(table)], told: 0 };
     };
     let search = Search { table, parts, told: Cell::new(usize::MAX) };
     let mut budget = MAX_BRANCHES;
-    let ranges = merge(search.branch(&conjuncts, &mut budget));
+    let mut ranges = search.branch(&conjuncts, &mut budget);
+    ranges.retain(|range| !range.is_empty());
     Narrowed { ranges, told: search.told.get() }
 }
 
@@ -303,7 +310,6 @@ fn join(prefix: &[u8], suffix: &[u8]) -> Vec<u8> {
 
 /// Ranges in order, those that touch united.
 fn merge(mut ranges: Vec<KeyRange>) -> Vec<KeyRange> {
-    ranges.retain(|range| !range.is_empty());
     ranges.sort_by(|a, b| a.start.cmp(&b.start));
     let mut merged: Vec<KeyRange> = Vec::with_capacity(ranges.len());
     for range in ranges {

@@ -101,7 +101,9 @@ fn needs_marking(aggregate: &Expr, schema: &DFSchema) -> bool {
     match aggregate {
         Expr::Alias(alias) => needs_marking(&alias.expr, schema),
         Expr::AggregateFunction(call) if call.params.distinct => {
+            // DataFusion sorts distinct values only by themselves, and may reverse that order.
             aggregates::ignores_distinct(&call.func)
+                || !call.params.order_by.is_empty()
                 || call.params.filter.is_some() && call.func.name() != "count"
                 || call.params.args.iter().any(|argument| varies(argument, schema))
         }

@@ -23,7 +23,8 @@ use datafusion::logical_expr::{BinaryExpr, Cast, Expr, ExprSchemable, LogicalPla
 use meridian_sql_functions as functions;
 use meridian_sql_functions::aggregates;
 use meridian_sql_functions::arithmetic::float;
-use meridian_sql_types::{PgType, SessionFormat};
+use meridian_sql_types::error::external;
+use meridian_sql_types::{PgType, SessionFormat, SqlError, SqlState};
 
 use self::literals::type_of;
 use self::outer_columns::{OuterColumns, has_lateral};
@@ -104,7 +105,27 @@ pub(crate) fn coerce_expression(
     schema: &DFSchema,
     formats: cast::Formats<'_>,
 ) -> Result<Expr> {
-    Ok(expr.transform_up(|expr| coerce_expr(expr, schema, formats))?.data)
+    let before = |expr| Ok(with_float_constant(expr, schema));
+    Ok(expr.transform_down_up(before, |expr| coerce_expr(expr, schema, formats))?.data)
+}
+
+/// Reads a `numeric` constant beside a float as the `double precision` that it is converted to. One
+/// such as `1e300` has too many digits for a `numeric`.
+fn with_float_constant(mut expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
+    if let Expr::BinaryExpr(BinaryExpr { left, right, .. }) = &mut expr {
+        let convert = |constant: &mut Expr, other: &Expr| {
+            if let Expr::Cast(cast) = constant
+                && matches!(*cast.expr, Expr::Literal(ScalarValue::Utf8(_), _))
+                && PgType::of_field(&cast.field) == PgType::UnboundedNumeric
+                && matches!(type_of(other, schema), Some(PgType::Float4 | PgType::Float8))
+            {
+                cast.field = Arc::new(PgType::Float8.field("", true));
+            }
+        };
+        convert(left, right);
+        convert(right, left);
+    }
+    Transformed::no(expr)
 }
 
 fn coerce_expr(
@@ -142,6 +163,10 @@ fn coerce_expr(
         Expr::BinaryExpr(binary) => operators::settled(binary, schema, (constants, format)),
         Expr::AggregateFunction(mut call) => {
             let params = &mut call.params;
+            if params.distinct && !params.order_by.iter().all(|by| params.args.contains(&by.expr)) {
+                let message = "in an aggregate with DISTINCT, ORDER BY expressions must appear in argument list";
+                return Err(external(SqlError::new(SqlState::INVALID_COLUMN_REFERENCE, message)));
+            }
             guards::filter_arguments(&mut params.args, params.filter.as_deref(), schema);
             for by in &mut params.order_by {
                 let key = std::slice::from_mut(&mut by.expr);

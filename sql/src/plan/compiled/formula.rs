@@ -1,46 +1,39 @@
-//! Expressions without columns.
+//! Expressions without columns: in VALUES, defaults, arguments and PL/pgSQL.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
-use datafusion::arrow::datatypes::Schema;
+use datafusion::arrow::datatypes::{DataType, Schema};
+use datafusion::common::tree_node::TreeNode;
 use datafusion::common::{DFSchema, Result, ScalarValue};
-use datafusion::logical_expr::{self as logical, EmptyRelation, LogicalPlan};
+use datafusion::logical_expr::{Expr, ExprSchemable};
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_parser::inspect::has_subquery;
 use meridian_sql_parser::parameters::placeholder;
 use meridian_sql_parser::walk::visit_expressions;
 use meridian_sql_types::{PgType, SqlError};
 
-use super::inputs::{Inputs, with_clock_placeholders};
+use super::inputs::{Input, InputColumns, Inputs, with_clock_placeholder};
 use super::key;
-use super::steps::{self, Projection};
+use super::steps::needs_general_path;
 use crate::error_mapping::sql_error;
-use crate::plan::analyze::coerce;
-use crate::plan::template::{bind, calls_only_shared_functions};
+use crate::expr::{Routines, RowExpr};
+use crate::plan::template::is_shared;
 use crate::plan::{Parameters, Scope};
 
 /// An expression over parameters and constants.
 #[derive(Debug)]
 pub(crate) struct Formula {
-    projections: Vec<Projection>,
-    pg_type: PgType,
+    expr: RowExpr,
+    /// What the columns of its row stand for, with their types.
+    inputs: Vec<(Input, DataType)>,
+    pub(crate) pg_type: PgType,
 }
 
 impl Formula {
-    /// The value of an expression without subqueries, and its type. `text` is the printed expression.
-    pub(crate) fn evaluate(
-        scope: &Scope,
-        (expr, text): (&ast::Expr, &Arc<str>),
-        parameters: &Parameters,
-    ) -> Result<(ScalarValue, PgType), SqlError> {
-        let formula = Self::of(scope, (expr, text), parameters)?;
-        let value = formula.value(&Inputs::new(scope, parameters)).map_err(|e| sql_error(&e))?;
-        Ok((value, formula.pg_type))
-    }
-
-    fn of(
+    /// Binds an expression without subqueries, unless the node has done so before. `text` is the
+    /// printed expression.
+    pub(crate) fn of(
         scope: &Scope,
         (expr, text): (&ast::Expr, &Arc<str>),
         parameters: &Parameters,
@@ -50,51 +43,54 @@ impl Formula {
             used.extend(placeholder(inner));
             ControlFlow::Continue(())
         });
-        let (cache, key) =
-            (&scope.resources.compiled.formulas, key(scope, text, parameters, used.into_iter()));
-        let has_key = key.is_some();
-        cache.get_or_make(scope, key, || {
-            let plan = plan(scope, expr, parameters)?;
-            if has_key
-                && calls_only_shared_functions(scope, &plan)?
-                && let Ok(general) = with_clock_placeholders(plan.clone())
-                && let Ok(Some(formula)) = Self::compile(scope, &general)
-            {
-                return Ok((formula, true));
+        let key = key(scope, text, parameters, used.into_iter());
+        scope.resources.compiled.formulas.get_or_make(scope, key, || {
+            if has_subquery(expr) {
+                return Err(SqlError::unsupported("a subquery is not supported here"));
+            }
+            let analyzed =
+                scope.analyzed(expr.clone(), &DFSchema::empty(), &parameters.fields())?;
+            if let Ok(Some(general)) = Self::general(scope, analyzed.clone()) {
+                return Ok((Arc::new(general), true));
             }
             // For this execution only.
-            let formula = Self::compile(scope, &bind(plan, &parameters.values)?)?;
-            let failed = || SqlError::internal("a constant expression could not be compiled");
-            Ok((formula.ok_or_else(failed)?, false))
+            let bound = Inputs::new(scope, parameters).bind(analyzed.clone());
+            let formula = bound.and_then(|bound| Self::compile(scope, bound, &analyzed));
+            Ok((Arc::new(formula.map_err(|e| sql_error(&e))?), false))
         })
     }
 
-    fn compile(scope: &Scope, plan: &LogicalPlan) -> Result<Option<Arc<Self>>, SqlError> {
-        let plan = scope.optimize(plan)?;
-        let steps = steps::split(scope, &plan).map_err(|e| sql_error(&e))?;
-        let projections = steps.and_then(|(steps, _)| steps::only_projections(steps));
-        let pg_type = PgType::of_field(plan.schema().field(0));
-        Ok(projections.map(|projections| Arc::new(Self { projections, pg_type })))
+    /// The form that serves every session and all values of the parameters, if there is one.
+    fn general(scope: &Scope, analyzed: Expr) -> Result<Option<Self>> {
+        let general = analyzed.clone().transform_up(|it| Ok(with_clock_placeholder(it)))?.data;
+        if general.exists(|it| Ok(!is_shared(scope, it) || needs_general_path(it)))? {
+            return Ok(None);
+        }
+        Self::compile(scope, general, &analyzed).map(Some)
     }
 
-    fn value(&self, inputs: &Inputs<'_>) -> Result<ScalarValue> {
-        let options = RecordBatchOptions::new().with_row_count(Some(1));
-        let row = RecordBatch::try_new_with_options(Arc::new(Schema::empty()), vec![], &options)?;
-        let row = self.projections.iter().try_fold(row, |row, step| step.apply(&row, inputs))?;
-        ScalarValue::try_from_array(row.column(0), 0)
+    fn compile(scope: &Scope, expr: Expr, analyzed: &Expr) -> Result<Self> {
+        let (none, mut columns) = (DFSchema::empty(), InputColumns::default());
+        let pg_type = PgType::of_field(&analyzed.to_field(&none)?.1);
+        let expr = columns.replace_in(scope.simplified(expr, &none)?)?;
+        let types = columns.fields.iter().map(|field| field.data_type().clone());
+        let inputs = columns.inputs.into_iter().zip(types).collect();
+        let schema = DFSchema::try_from(Schema::new(columns.fields))?;
+        let expr = RowExpr::lower(&scope.physical_expression(&expr, &schema)?, schema.as_arrow())?;
+        Ok(Self { expr, inputs, pg_type })
     }
-}
 
-/// The expression as an analyzed plan of one row, because analysis and optimization work on plans.
-fn plan(scope: &Scope, expr: &ast::Expr, parameters: &Parameters) -> Result<LogicalPlan, SqlError> {
-    if has_subquery(expr) {
-        return Err(SqlError::unsupported("subqueries in VALUES are not supported")
-            .hint("Use INSERT ... SELECT."));
+    pub(crate) async fn evaluate(
+        &self,
+        inputs: &Inputs<'_>,
+        routines: &Routines,
+    ) -> Result<ScalarValue, SqlError> {
+        let value = |(input, data_type): &(Input, DataType)| match inputs.get(*input)? {
+            value if value.is_null() => ScalarValue::try_new_null(data_type),
+            value => Ok(value.into_owned()),
+        };
+        let row: Result<Vec<_>> = self.inputs.iter().map(value).collect();
+        let row = row.map_err(|e| sql_error(&e))?;
+        self.expr.evaluate(&row, routines).await.map_err(|e| sql_error(&e))
     }
-    let schema = Arc::new(DFSchema::empty());
-    let planned = scope.plan_expression(expr.clone(), &schema, &parameters.fields())?;
-    let row = Arc::new(LogicalPlan::EmptyRelation(EmptyRelation { produce_one_row: true, schema }));
-    logical::Projection::try_new(vec![planned.alias("value")], row)
-        .and_then(|plan| coerce(LogicalPlan::Projection(plan), &scope.format, &scope.format))
-        .map_err(|e| sql_error(&e))
 }

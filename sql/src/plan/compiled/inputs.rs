@@ -8,7 +8,7 @@ use chrono::{DateTime, Utc};
 use datafusion::arrow::datatypes::Field;
 use datafusion::common::metadata::FieldMetadata;
 use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::common::{Result, ScalarValue, internal_datafusion_err};
+use datafusion::common::{Column, Result, ScalarValue, internal_datafusion_err};
 use datafusion::logical_expr::expr::Placeholder;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::{Expr, LogicalPlan};
@@ -90,17 +90,40 @@ impl<'p> Inputs<'p> {
     }
 }
 
-/// Replaces the calls of clock functions by placeholders, which the optimizer leaves alone.
+/// Turns placeholders into columns, so that one expression serves all their values.
+#[derive(Default)]
+pub(super) struct InputColumns {
+    pub(super) inputs: Vec<Input>,
+    pub(super) fields: Vec<Field>,
+}
+
+impl InputColumns {
+    pub(super) fn replace_in(&mut self, expr: Expr) -> Result<Expr> {
+        let replaced = expr.transform_up(|expr| {
+            let Expr::Placeholder(placeholder) = &expr else { return Ok(Transformed::no(expr)) };
+            let Some(field) = &placeholder.field else { return Ok(Transformed::no(expr)) };
+            let (input, name) = (Input::of(placeholder)?, format!("\u{1}{}", placeholder.id));
+            if !self.inputs.contains(&input) {
+                self.inputs.push(input);
+                self.fields.push(Field::clone(field).with_name(&name));
+            }
+            Ok(Transformed::yes(Expr::Column(Column::new_unqualified(name))))
+        })?;
+        Ok(replaced.data)
+    }
+}
+
+/// Replaces the call of a clock function by a placeholder, which the optimizer leaves alone.
+pub(super) fn with_clock_placeholder(expr: Expr) -> Transformed<Expr> {
+    let Expr::ScalarFunction(call) = &expr else { return Transformed::no(expr) };
+    let Some(as_type) = clock::result_type(&call.func) else { return Transformed::no(expr) };
+    let field = Some(Arc::new(Field::new("", as_type.arrow_type(), false)));
+    Transformed::yes(Expr::Placeholder(Placeholder { id: format!("{CLOCK}{as_type}"), field }))
+}
+
+/// The same for all such calls of a plan.
 pub(super) fn with_clock_placeholders(plan: LogicalPlan) -> Result<LogicalPlan> {
-    let replace = |expr: Expr| {
-        let Expr::ScalarFunction(call) = &expr else { return Ok(Transformed::no(expr)) };
-        let Some(as_type) = clock::result_type(&call.func) else {
-            return Ok(Transformed::no(expr));
-        };
-        let field = Some(Arc::new(Field::new("", as_type.arrow_type(), false)));
-        let id = format!("{CLOCK}{as_type}");
-        Ok(Transformed::yes(Expr::Placeholder(Placeholder { id, field })))
-    };
+    let replace = |expr| Ok(with_clock_placeholder(expr));
     let replaced = plan.transform_up(|node| {
         let names = NamePreserver::new(&node);
         node.map_expressions(|expr| {

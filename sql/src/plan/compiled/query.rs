@@ -18,6 +18,7 @@ use super::table_read::{Located, TableRead};
 use crate::error_mapping::sql_error;
 use crate::exec::scan::ScanContext;
 use crate::exec::scan::operator::{Batches, limited};
+use crate::expr::Routine;
 use crate::plan::cache::CachedPlan;
 use crate::plan::template::{calls_only_shared_functions, template};
 use crate::plan::{Parameters, Scope, result_columns};
@@ -193,6 +194,9 @@ fn simple_plan(
         ))
     };
     if plan.exists(is_other).unwrap_or(true) || !calls_only_shared_functions(scope, &plan)? {
+        return Ok(None);
+    }
+    if !Routine::all_in(&plan).is_empty() {
         return Ok(None);
     }
     if optimized {

@@ -7,19 +7,18 @@ use std::sync::{Arc, LazyLock};
 
 use datafusion::arrow::array::{RecordBatch, RecordBatchOptions, new_null_array};
 use datafusion::arrow::datatypes::{Field, Schema, SchemaRef};
-use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::common::{Column, DFSchema, Result};
+use datafusion::common::tree_node::TreeNode;
+use datafusion::common::{DFSchema, Result};
 use datafusion::execution::SessionStateDefaults;
-use datafusion::execution::context::ExecutionProps;
-use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
 use datafusion::logical_expr::{
     self as logical, Expr, FetchType, LogicalPlan, ScalarUDF, SkipType,
 };
-use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
+use datafusion::physical_expr::PhysicalExpr;
 use meridian_sql_functions::arithmetic::checked::checked;
 
-use super::inputs::{Input, Inputs};
+use super::inputs::{Input, InputColumns, Inputs};
 use crate::exec::needs_whole_plan;
+use crate::expr::Routine;
 use crate::plan::Scope;
 
 /// One operator above the source of the rows.
@@ -70,13 +69,6 @@ pub(super) fn only_projections(steps: Vec<Step>) -> Option<Vec<Projection>> {
     steps.into_iter().map(projection).collect()
 }
 
-/// The properties that physical expressions are created with; functions find the time zone there.
-pub(super) fn properties(scope: &Scope) -> ExecutionProps {
-    let mut properties = ExecutionProps::new();
-    properties.config_options = Some(Arc::clone(scope.session.config_options()));
-    properties
-}
-
 /// Expressions over the columns of a row and the inputs.
 #[derive(Debug)]
 pub(super) struct Projection {
@@ -90,30 +82,20 @@ pub(super) struct Projection {
 impl Projection {
     fn new(scope: &Scope, projection: &logical::Projection) -> Result<Option<Self>> {
         for expr in &projection.expr {
-            if expr.exists(|expr| Ok(needs_general_path(expr)))? {
+            if expr
+                .exists(|expr| Ok(needs_general_path(expr) || Routine::called_by(expr).is_some()))?
+            {
                 return Ok(None);
             }
         }
-        let (mut inputs, mut fields) = (Vec::new(), Vec::new());
-        let mut to_column = |expr: Expr| {
-            let Expr::Placeholder(placeholder) = &expr else { return Ok(Transformed::no(expr)) };
-            let Some(field) = &placeholder.field else { return Ok(Transformed::no(expr)) };
-            let (input, name) = (Input::of(placeholder)?, format!("\u{1}{}", placeholder.id));
-            if !inputs.contains(&input) {
-                inputs.push(input);
-                fields.push(Field::clone(field).with_name(&name));
-            }
-            Ok(Transformed::yes(Expr::Column(Column::new_unqualified(name))))
-        };
-        let mut logical = Vec::new();
-        for expr in &projection.expr {
-            logical.push(expr.clone().transform_up(&mut to_column)?.data);
-        }
+        let mut columns = InputColumns::default();
+        let logical = projection.expr.iter().map(|expr| columns.replace_in(expr.clone()));
+        let logical = logical.collect::<Result<Vec<_>>>()?;
+        let InputColumns { inputs, fields } = columns;
         let schema = projection.input.schema().join(&DFSchema::try_from(Schema::new(fields))?)?;
-        let (properties, context) = (properties(scope), PhysicalPlanningContext::default());
         let mut expressions = Vec::new();
         for (expr, field) in logical.iter().zip(projection.schema.fields()) {
-            let physical = checked(create_physical_expr(expr, &schema, &properties, &context)?)?;
+            let physical = checked(scope.physical_expression(expr, &schema)?)?;
             if !physical.data_type(schema.as_arrow())?.equals_datatype(field.data_type()) {
                 return Ok(None);
             }
@@ -148,7 +130,7 @@ fn nullable(schema: &DFSchema) -> SchemaRef {
 
 /// Whether a node reads more than one row, or would treat an input in a column differently from a
 /// constant.
-fn needs_general_path(expr: &Expr) -> bool {
+pub(super) fn needs_general_path(expr: &Expr) -> bool {
     static BUILT_IN: LazyLock<Vec<Arc<ScalarUDF>>> =
         LazyLock::new(SessionStateDefaults::default_scalar_functions);
     let has = |expr: &Expr, is: fn(&Expr) -> bool| expr.exists(|it| Ok(is(it))).unwrap_or(true);

@@ -34,9 +34,15 @@ pub(crate) struct StoredExpressions {
     types: Vec<PgType>,
 }
 
-fn with_default_settings(scope: &Scope) -> Scope {
+pub(crate) fn with_default_settings(scope: &Scope) -> Scope {
     let format = SessionFormat::default();
     Scope { planners: expr_planners(&format), format, fast_path: true, ..scope.clone() }
+}
+
+/// The columns that an expression over a table's rows can name.
+pub(crate) fn columns_of(table: &TableInfo) -> Result<DFSchema, SqlError> {
+    DFSchema::try_from_qualified_schema(table.name.as_str(), &codec::schema(table))
+        .map_err(|error| sql_error(&error))
 }
 
 /// The type of an expression over a table's rows that is to be stored. `what` names it in errors.
@@ -50,8 +56,7 @@ pub(crate) fn stored_type(
         return Err(SqlError::unsupported(format!("cannot use subquery in {what}")));
     }
     let scope = with_default_settings(scope);
-    let schema = DFSchema::try_from_qualified_schema(table.name.as_str(), &codec::schema(table))
-        .map_err(|error| sql_error(&error))?;
+    let schema = columns_of(table)?;
     let planned = scope.plan_expression(expr.clone(), &schema, &[])?;
     let planned = coerce_expression(planned, &schema, (&scope.format, &scope.format))
         .map_err(|error| sql_error(&error))?;

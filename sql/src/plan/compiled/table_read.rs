@@ -22,7 +22,6 @@ use meridian_sql_types::{PgType, error};
 use meridian_storage::KeyRange;
 
 use super::inputs::{Input, Inputs};
-use super::steps::properties;
 use crate::error_mapping::ReadError;
 use crate::exec::scan::operator::{self, Batches, Scan, Visits, external};
 use crate::exec::scan::provider::locate;
@@ -78,7 +77,7 @@ impl TableRead {
                 if sort.expr.iter().all(|by| by.expr.try_as_col().is_some()) =>
             {
                 let context = PhysicalPlanningContext::default();
-                let (schema, properties) = (sort.input.schema(), properties(scope));
+                let (schema, properties) = (sort.input.schema(), scope.properties());
                 let order = create_physical_sort_exprs(&sort.expr, schema, &properties, &context)?;
                 let read = Self::new(scope, &sort.input)?.filter(|read| read.order.is_none());
                 Ok(read.map(|read| Self { order: Some((order, sort.fetch)), ..read }))

@@ -17,18 +17,21 @@
 //! | `LimitedDistinctAggregation` | its aggregate can fail with "Ordering direction required for DISTINCT with limit" |
 //! | `HashJoinBuffering`, `TopKRepartition` | plans have one partition |
 
+mod build_side;
 mod checked_arithmetic;
+mod cross_joins;
 mod duplicate_names;
 mod dynamic_filters;
 mod ordering;
 pub(super) mod simplify;
 mod subtotals;
 mod union_order;
+mod volatile_filters;
 
 use std::sync::Arc;
 
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::Transformed;
 use datafusion::common::{NullEquality, Result};
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
@@ -38,7 +41,7 @@ use datafusion::{optimizer as logical, physical_optimizer as physical};
 
 use self::checked_arithmetic::{CheckedArithmetic, CheckedOperands};
 use crate::exec::recursion::Recursion;
-use crate::exec::scan::{DividedAggregates, FirstByIndex};
+use crate::exec::scan::{DividedAggregates, FirstByIndex, JoinBounds};
 
 type LogicalRule = Arc<dyn OptimizerRule + Send + Sync>;
 type PhysicalRule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
@@ -56,13 +59,11 @@ pub(super) fn logical_rules() -> Vec<LogicalRule> {
             matches!(plan, LogicalPlan::Sort(_))
         }),
         Arc::new(logical::eliminate_filter::EliminateFilter::new()),
-        // It loses keys that are constant on one side, and how a join treats NULL.
-        except(logical::eliminate_cross_join::EliminateCrossJoin::new(), |plan| {
-            plan.exists(|node| Ok(equates_nulls(node) || has_constant_key(node))).unwrap_or(true)
-        }),
+        Arc::new(cross_joins::OrderJoins),
         Arc::new(logical::eliminate_limit::EliminateLimit::new()),
         Arc::new(logical::eliminate_outer_join::EliminateOuterJoin::new()),
         Arc::new(logical::push_down_limit::PushDownLimit::new()),
+        Arc::new(volatile_filters::SeparateVolatile),
         except(logical::push_down_filter::PushDownFilter::new(), filters_barrier),
         Arc::new(logical::common_subexpr_eliminate::CommonSubexprEliminate::new()),
         Arc::new(logical::optimize_projections::OptimizeProjections::new()),
@@ -82,6 +83,7 @@ pub(super) fn physical_rules() -> Vec<PhysicalRule> {
         Arc::new(ordering::SeparateLimits),
         Arc::new(OutputRequirements::new_add_mode()),
         Arc::new(physical::join_selection::JoinSelection::new()),
+        Arc::new(build_side::BuildOnUnnest),
         Arc::new(FilterPushdown::new()),
         Arc::new(ordering::KeepOrder(physical::ensure_requirements::EnsureRequirements::new())),
         Arc::new(physical::combine_partial_final_agg::CombinePartialFinalAggregate::new()),
@@ -98,6 +100,7 @@ pub(super) fn physical_rules() -> Vec<PhysicalRule> {
         Arc::new(physical::sanity_checker::SanityCheckPlan::new()),
         Arc::new(FirstByIndex),
         Arc::new(CheckedArithmetic),
+        Arc::new(JoinBounds),
         Arc::new(DividedAggregates),
     ]
 }
@@ -107,21 +110,18 @@ fn equates_nulls(plan: &LogicalPlan) -> bool {
     matches!(plan, LogicalPlan::Join(join) if join.null_equality == NullEquality::NullEqualsNull)
 }
 
-fn has_constant_key(plan: &LogicalPlan) -> bool {
-    let is_constant = |key: &Expr| !key.any_column_refs();
-    let LogicalPlan::Join(join) = plan else { return false };
-    join.on.iter().any(|(left, right)| is_constant(left) || is_constant(right))
-}
-
-/// Whether a filter lies on a node that it must not pass: a shared query, whose readers have
-/// different filters, or an aggregate that returns a row even if its input has none.
+/// Whether a filter must stay where it is: if it is volatile, or lies on a shared query, whose readers
+/// have different filters, or on an aggregate that returns a row even if its input has none.
 fn filters_barrier(plan: &LogicalPlan) -> bool {
-    let LogicalPlan::Filter(filter) = plan else { return false };
-    let mut input = filter.input.as_ref();
-    while let LogicalPlan::Filter(below) = input {
-        input = &below.input;
+    let mut input = plan;
+    while let LogicalPlan::Filter(filter) = input {
+        if filter.predicate.is_volatile() {
+            return true;
+        }
+        input = &filter.input;
     }
     match input {
+        _ if std::ptr::eq(input, plan) => false,
         LogicalPlan::Extension(_) => true,
         LogicalPlan::Aggregate(aggregate) => {
             matches!(aggregate.group_expr.as_slice(), [] | [Expr::GroupingSet(_)])

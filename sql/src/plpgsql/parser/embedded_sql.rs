@@ -13,6 +13,7 @@ use meridian_sql_parser::{fold, parse_one};
 use meridian_sql_types::{SqlError, SqlState};
 
 use crate::dml::Dml;
+use crate::expr::Routine;
 use crate::plpgsql::names::Names;
 use crate::plpgsql::program::{Calculation, Expression, Kept, Sql, Use, What};
 
@@ -49,7 +50,7 @@ impl Reader<'_> {
         }
         let sql = self.sql(&kept)?;
         let answers = match Dml::of(&sql.statement) {
-            Some(_) => false,
+            Some(write) => write.is_select(),
             None => matches!(*sql.statement, ast::Statement::Query(_)),
         };
         if answers && into.is_none() {
@@ -120,7 +121,8 @@ impl Reader<'_> {
     }
 
     pub(super) fn expression_of(&mut self, mut expr: ast::Expr) -> Result<Expression, SqlError> {
-        if has_subquery(&expr) || takes_numbers(&expr) || self.scope.has_session_calls(&expr) {
+        if has_subquery(&expr) || takes_numbers(&expr) || !self.scope.routines_in(&expr).is_empty()
+        {
             let statement = parse_one(&format!("SELECT {expr}"))?;
             let statement = statement.ast().ok_or_else(|| SqlError::internal("not a query"))?;
             let mut statement = ast::Statement::clone(statement);
@@ -145,6 +147,7 @@ impl Reader<'_> {
             ControlFlow::Continue(())
         });
         self.operations.note(part);
+        self.calls_functions |= self.scope.routines_in(part).into_iter().any(Routine::is_function);
         let given = parameter_count(part)?;
         if given > self.arguments {
             let message = format!("there is no parameter ${given}");

@@ -22,8 +22,9 @@ use meridian_sql_types::{PgType, SqlError, SqlState};
 
 use super::deterministic::Operations;
 use super::program::{Kind, Over, Program, Raise, Sql, Step, Variable, What};
-use super::reexecution::{SEVERITIES, is_of_the_server};
+use super::reexecution::SEVERITIES;
 use crate::dml::Dml;
+use crate::error_mapping::is_of_the_server;
 use crate::plan::Scope;
 
 /// Reads a procedure's text.
@@ -48,6 +49,7 @@ pub(super) fn read(
         variables: Vec::new(),
         frames: vec![BTreeMap::new()],
         relations: Vec::new(),
+        calls_functions: false,
         operations: Operations::default(),
         numbered: 0,
         depth: 0,
@@ -72,8 +74,15 @@ pub(super) fn read(
         None => {}
         Some(token) => return Err(near(token)),
     }
-    let Reader { variables, relations, operations, .. } = reader;
-    Ok(Program { variables, steps, relations, operations, wanders: AtomicU32::default() })
+    let Reader { variables, relations, calls_functions, operations, .. } = reader;
+    Ok(Program {
+        variables,
+        steps,
+        relations,
+        calls_functions,
+        operations,
+        wanders: AtomicU32::default(),
+    })
 }
 
 /// How deep blocks, loops and conditions may nest.
@@ -93,6 +102,7 @@ struct Reader<'t> {
     /// What names stand for, in this block and those around it.
     frames: Vec<BTreeMap<String, usize>>,
     relations: Vec<ast::ObjectName>,
+    calls_functions: bool,
     operations: Operations,
     /// How many SQL statements were read.
     numbered: u32,

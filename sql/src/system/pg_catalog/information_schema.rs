@@ -141,6 +141,16 @@ fn columns(world: &CatalogState, definition: &Definition) -> Vec<Row> {
                         ("is_updatable", yes_or_no(!table.is_system())),
                     ];
                     definition.set(&mut row, more);
+                    if let Some((sequence, _)) = owned.filter(|_| identity.is_some()) {
+                        let options = [
+                            ("identity_start", sequence.start.to_string().into()),
+                            ("identity_increment", sequence.increment.to_string().into()),
+                            ("identity_maximum", sequence.max.to_string().into()),
+                            ("identity_minimum", sequence.min.to_string().into()),
+                            ("identity_cycle", yes_or_no(sequence.cycles)),
+                        ];
+                        definition.set(&mut row, options);
+                    }
                     if let Some(own) = world
                         .snapshot
                         .column_type(table.id, column.id)

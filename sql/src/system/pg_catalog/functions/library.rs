@@ -15,6 +15,7 @@ use super::names::{
     regrole_in, regtype_in, regtype_out,
 };
 use super::{Body, SessionFunction, text_of};
+use crate::expr::routine::no_session;
 use crate::system::pg_catalog::state::{
     CatalogState, FUNCTIONS as FIRST_FUNCTION, Relation, SessionInfo, UTF8,
 };
@@ -34,16 +35,17 @@ pub(super) fn all() -> Vec<SessionFunction> {
         called("current_user", 0..=0, PgType::Name, current_user),
         called("format_type", 2..=2, PgType::Text, format_type),
         called("getdatabaseencoding", 0..=0, PgType::Name, |_, _| Ok("UTF8".into())),
-        changing("nextval", 1..=1, PgType::Int8, next_value),
+        // Plans call the routines of these two names instead.
+        changing("nextval", 1..=1, PgType::Int8, |_, _| Err(no_session())),
+        changing("setval", 2..=3, PgType::Int8, |_, _| Err(no_session())),
         changing("currval", 1..=1, PgType::Int8, |world, args| {
             let (sequence, numbers) = sequence(world, args, "Ur")?;
             Ok(Value::Int(numbers.last_of(sequence)?))
         }),
         changing("lastval", 0..=0, PgType::Int8, |world, _| {
-            Ok(Value::Int(numbers(world)?.last()?))
+            Ok(Value::Int(numbers(world)?.last(&world.snapshot)?))
         })
         .lenient(),
-        changing("setval", 2..=3, PgType::Int8, set_value),
         strict("pg_get_serial_sequence", 2..=2, PgType::Text, serial_sequence),
         called("pg_backend_pid", 0..=0, PgType::Int4, |w, _| Ok(client(w)?.backend.pid.into())),
         changing("pg_cancel_backend", 1..=1, PgType::Bool, cancel_backend),
@@ -214,24 +216,6 @@ fn sequence<'w>(
             Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message))
         }
     }
-}
-
-fn next_value(world: &CatalogState, args: &[Value]) -> Outcome {
-    let (sequence, numbers) = sequence(world, args, "Uw")?;
-    Ok(numbers
-        .next(&world.snapshot, sequence, 1)?
-        .first()
-        .map_or(Value::Null, |number| Value::Int(*number)))
-}
-
-fn set_value(world: &CatalogState, args: &[Value]) -> Outcome {
-    let (sequence, numbers) = sequence(world, args, "w")?;
-    let value = args[1].as_int().ok_or_else(|| {
-        let message = format!("invalid input syntax for type bigint: \"{}\"", text_of(&args[1]));
-        SqlError::new(SqlState::INVALID_TEXT_REPRESENTATION, message)
-    })?;
-    let taken = args.get(2).is_none_or(Value::is_true);
-    Ok(Value::Int(numbers.set(sequence, value, taken)?))
 }
 
 /// `public.t_c_seq`, for a table's name and a column.

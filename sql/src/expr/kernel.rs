@@ -1,0 +1,117 @@
+//! The operations of a row expression that need all their operands.
+//!
+//! Integer arithmetic uses the element functions of Arrow's kernels, so values and errors agree with
+//! those of batches. Functions, and all other operators, run DataFusion's own code on one row.
+
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+use datafusion::arrow::array::{ArrowNativeTypeOp, RecordBatch, RecordBatchOptions};
+use datafusion::arrow::datatypes::{DataType, FieldRef, SchemaRef};
+use datafusion::common::config::ConfigOptions;
+use datafusion::common::{Result, ScalarValue, internal_err};
+use datafusion::logical_expr::{ColumnarValue, Operator, ScalarFunctionArgs, ScalarUDF};
+use datafusion::physical_expr::PhysicalExpr;
+
+use super::row::{column_of, value_at};
+
+#[derive(Debug)]
+pub(crate) enum Kernel {
+    /// A comparison of two values of a type that [`is_ordered`].
+    Compare(Operator),
+    /// `+`, `-`, `*` or `/` of two integers of one type.
+    Arithmetic(Operator),
+    Not,
+    IsNull(bool),
+    Function(Box<Function>),
+    /// DataFusion's expression over a batch of one row, whose columns are the operands.
+    Batch(Arc<dyn PhysicalExpr>, SchemaRef),
+}
+
+/// The call of a scalar function.
+#[derive(Debug)]
+pub(crate) struct Function {
+    pub(super) udf: ScalarUDF,
+    /// The field of each argument, and whether it is a constant, which some functions require.
+    pub(super) arguments: Vec<(FieldRef, bool)>,
+    pub(super) returns: FieldRef,
+    pub(super) options: Arc<ConfigOptions>,
+}
+
+/// Whether `ScalarValue` orders the values of a type as Arrow's comparison kernels do.
+pub(super) fn is_ordered(data_type: &DataType) -> bool {
+    use DataType::{Boolean, Date32, Decimal128, Timestamp, Utf8};
+    data_type.is_integer()
+        || matches!(data_type, Boolean | Utf8 | Date32 | Timestamp(..) | Decimal128(..))
+}
+
+impl Kernel {
+    pub(super) fn apply(&self, operands: Vec<ScalarValue>) -> Result<ScalarValue> {
+        use ScalarValue::{Boolean, Int16, Int32, Int64};
+        Ok(match (self, operands.as_slice()) {
+            (Self::Compare(_), [left, right]) if left.is_null() || right.is_null() => Boolean(None),
+            (Self::Compare(op), [left, right]) => holds(*op, left.try_cmp(right)?).into(),
+            (Self::Arithmetic(op), [Int16(a), Int16(b)]) => Int16(arithmetic(*op, *a, *b)?),
+            (Self::Arithmetic(op), [Int32(a), Int32(b)]) => Int32(arithmetic(*op, *a, *b)?),
+            (Self::Arithmetic(op), [Int64(a), Int64(b)]) => Int64(arithmetic(*op, *a, *b)?),
+            (Self::Not, [Boolean(value)]) => Boolean(value.map(|value| !value)),
+            (Self::Not, [ScalarValue::Null]) => Boolean(None),
+            (Self::IsNull(wanted), [value]) => (value.is_null() == *wanted).into(),
+            (Self::Function(function), _) => function.call(operands)?,
+            (Self::Batch(expr, schema), _) => {
+                let columns = operands.into_iter().zip(schema.fields());
+                let columns =
+                    columns.map(|(value, field)| column_of(vec![value], field.data_type()));
+                let (columns, one) = (columns.collect::<Result<_>>()?, Some(1));
+                let options = RecordBatchOptions::new().with_row_count(one);
+                let row = RecordBatch::try_new_with_options(Arc::clone(schema), columns, &options)?;
+                only(expr.evaluate(&row)?)?
+            }
+            _ => return internal_err!("{self:?} cannot be applied to {operands:?}"),
+        })
+    }
+}
+
+impl Function {
+    fn call(&self, values: Vec<ScalarValue>) -> Result<ScalarValue> {
+        let argument = |(value, (field, is_constant)): (_, &(FieldRef, bool))| match is_constant {
+            true => Ok(ColumnarValue::Scalar(value)),
+            false => column_of(vec![value], field.data_type()).map(ColumnarValue::Array),
+        };
+        only(self.udf.invoke_with_args(ScalarFunctionArgs {
+            args: values.into_iter().zip(&self.arguments).map(argument).collect::<Result<_>>()?,
+            arg_fields: self.arguments.iter().map(|(field, _)| Arc::clone(field)).collect(),
+            number_rows: 1,
+            return_field: Arc::clone(&self.returns),
+            config_options: Arc::clone(&self.options),
+        })?)
+    }
+}
+
+fn only(value: ColumnarValue) -> Result<ScalarValue> {
+    match value {
+        ColumnarValue::Scalar(value) => Ok(value),
+        ColumnarValue::Array(array) => value_at(&array, 0),
+    }
+}
+
+fn holds(op: Operator, order: Ordering) -> bool {
+    match op {
+        Operator::Eq => order.is_eq(),
+        Operator::NotEq => order.is_ne(),
+        Operator::Lt => order.is_lt(),
+        Operator::LtEq => order.is_le(),
+        Operator::Gt => order.is_gt(),
+        _ => order.is_ge(),
+    }
+}
+
+fn arithmetic<T: ArrowNativeTypeOp>(op: Operator, a: Option<T>, b: Option<T>) -> Result<Option<T>> {
+    let compute = |(a, b): (T, T)| match op {
+        Operator::Plus => a.add_checked(b),
+        Operator::Minus => a.sub_checked(b),
+        Operator::Multiply => a.mul_checked(b),
+        _ => a.div_checked(b),
+    };
+    Ok(a.zip(b).map(compute).transpose()?)
+}

@@ -1,0 +1,14 @@
+//! Row expressions: evaluation for one row at a time, which can wait for a function call.
+//!
+//! A [`RowExpr`] is lowered from one of DataFusion's physical expressions, in which all casts and
+//! overloads are explicit. Lowering therefore makes no decision about types.
+
+mod kernel;
+mod lower;
+pub(crate) mod routine;
+mod row;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use routine::{Request, Routine, Routines};
+pub(crate) use row::{RowExpr, column_of, value_at};

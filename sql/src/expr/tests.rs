@@ -1,0 +1,139 @@
+//! Row expressions must give the values, types and errors that DataFusion gives for batches.
+
+use std::sync::Arc;
+
+use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::datatypes::{DataType, Field, Schema, TimeUnit};
+use datafusion::common::{DFSchema, Result, ScalarValue};
+use datafusion::execution::context::ExecutionProps;
+use datafusion::logical_expr::expr::Case;
+use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
+use datafusion::logical_expr::{Expr, Operator, binary_expr, cast, col, lit};
+use datafusion::physical_expr::create_physical_expr;
+use futures::FutureExt;
+use meridian_sql_functions::arithmetic::checked::{call, checked};
+use meridian_sql_functions::short_circuit::first_not_null;
+use proptest::prelude::*;
+
+use super::kernel::Kernel;
+use super::{Routines, RowExpr, value_at};
+use crate::error_mapping::sql_error;
+
+const COMPARISONS: [Operator; 6] =
+    [Operator::Eq, Operator::NotEq, Operator::Lt, Operator::LtEq, Operator::Gt, Operator::GtEq];
+const ARITHMETIC: [Operator; 5] =
+    [Operator::Plus, Operator::Minus, Operator::Multiply, Operator::Divide, Operator::Modulo];
+
+/// Evaluates an expression over the columns `a` and `b` both ways, and returns the row expression.
+fn agree(expr: &Expr, row: &[ScalarValue; 2]) -> RowExpr {
+    let fields =
+        ["a", "b"].into_iter().zip(row).map(|(name, it)| Field::new(name, it.data_type(), true));
+    let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
+    let (logical, context) =
+        (DFSchema::try_from(Arc::clone(&schema)).unwrap(), PhysicalPlanningContext::default());
+    let physical = create_physical_expr(expr, &logical, &ExecutionProps::new(), &context).unwrap();
+    let shown = |value: Result<ScalarValue>| {
+        value.map(|it| (it.data_type(), it)).map_err(|error| sql_error(&error).sqlstate)
+    };
+
+    let lowered = RowExpr::lower(&physical, &schema).unwrap();
+    let by_row = lowered.evaluate(row, &Routines::default()).now_or_never().unwrap();
+    let batch = RecordBatch::try_new(schema, row.iter().map(|it| it.to_array().unwrap()).collect());
+    let by_batch = checked(physical).unwrap().evaluate(&batch.unwrap());
+    let by_batch = by_batch.and_then(|value| value_at(&value.into_array(1)?, 0));
+    assert_eq!(shown(by_row), shown(by_batch), "{expr} for {row:?}");
+    lowered
+}
+
+/// Two integers of one type, mostly at its limits.
+fn integers() -> impl Strategy<Value = [ScalarValue; 2]> {
+    let types = prop::sample::select(vec![DataType::Int16, DataType::Int32, DataType::Int64]);
+    (types, [0..9_i64, 0..9_i64]).prop_map(|(own, picks)| {
+        picks.map(|pick| match pick {
+            0 => ScalarValue::try_new_null(&own).unwrap(),
+            1 => ScalarValue::min(&own).unwrap(),
+            2 => ScalarValue::max(&own).unwrap(),
+            small => ScalarValue::from(small - 5).cast_to(&own).unwrap(),
+        })
+    })
+}
+
+fn ordered() -> impl Strategy<Value = [ScalarValue; 2]> {
+    let types = prop::sample::select(vec![
+        DataType::Boolean,
+        DataType::Utf8,
+        DataType::Date32,
+        DataType::UInt32,
+        DataType::Decimal128(10, 2),
+        DataType::Timestamp(TimeUnit::Microsecond, None),
+    ]);
+    let value = || prop::option::of(0..12_i32);
+    (types, [value(), value()])
+        .prop_map(|(own, values)| values.map(|it| ScalarValue::Int32(it).cast_to(&own).unwrap()))
+}
+
+/// A number and a condition over `a` and `b`, which have the type of `zero`.
+fn trees(zero: &ScalarValue) -> BoxedStrategy<Expr> {
+    let own = zero.data_type();
+    let leaf = prop::sample::select(vec![col("a"), col("b"), lit(zero.clone())]);
+    let number = leaf.prop_recursive(4, 24, 4, move |number| {
+        let pair = || (number.clone(), number.clone());
+        let compared = (pair(), prop::sample::select(COMPARISONS.to_vec()))
+            .prop_map(|((a, b), op)| binary_expr(a, op, b));
+        let test = prop_oneof![
+            compared,
+            number.clone().prop_map(Expr::is_null),
+            number.clone().prop_map(Expr::is_not_null)
+        ];
+        let condition = test.prop_recursive(2, 4, 2, |inner| {
+            prop_oneof![
+                (inner.clone(), inner.clone()).prop_map(|(a, b)| a.and(b)),
+                (inner.clone(), inner.clone()).prop_map(|(a, b)| a.or(b)),
+                inner.prop_map(|a| Expr::Not(Box::new(a))),
+            ]
+        });
+        let case = |operand: Option<Expr>, when, then, otherwise: Option<Expr>| {
+            let branches = vec![(Box::new(when), Box::new(then))];
+            Expr::Case(Case::new(operand.map(Box::new), branches, otherwise.map(Box::new)))
+        };
+        let own = own.clone();
+        prop_oneof![
+            (pair(), prop::sample::select(ARITHMETIC.to_vec()))
+                .prop_map(|((a, b), op)| binary_expr(a, op, b)),
+            (condition, number.clone(), prop::option::of(number.clone()))
+                .prop_map(move |(when, then, otherwise)| case(None, when, then, otherwise)),
+            pair().prop_map(move |(a, then)| case(Some(a), col("b"), then, None)),
+            pair().prop_map(|(a, b)| call(Operator::Plus, a, b)),
+            number.clone().prop_map(|a| first_not_null(a, col("b"))),
+            number.clone().prop_map(move |a| cast(cast(a, DataType::Int16), own.clone())),
+        ]
+    });
+    number.boxed()
+}
+
+proptest! {
+    #[test]
+    fn comparisons_agree(row in prop_oneof![integers(), ordered()]) {
+        for op in COMPARISONS {
+            let lowered = agree(&binary_expr(col("a"), op, col("b")), &row);
+            prop_assert!(matches!(lowered, RowExpr::Kernel(Kernel::Compare(_), _)));
+        }
+    }
+
+    #[test]
+    fn integer_arithmetic_agrees(row in integers()) {
+        for op in ARITHMETIC {
+            agree(&binary_expr(col("a"), op, col("b")), &row);
+        }
+    }
+
+    #[test]
+    fn nested_expressions_agree(
+        (row, expr) in integers().prop_flat_map(|row| {
+            let trees = trees(&ScalarValue::new_zero(&row[0].data_type()).unwrap());
+            (Just(row), trees)
+        })
+    ) {
+        agree(&expr, &row);
+    }
+}
