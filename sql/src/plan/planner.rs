@@ -237,6 +237,8 @@ impl Scope {
         let shared = Arc::new(materialized::SharedPlanner::default());
         let planner =
             DefaultPhysicalPlanner::with_extension_planners(vec![shared, Arc::new(CallPlanner)]);
+        let plain = recursive::with_plain_text(plan)?;
+        let plan = plain.as_ref().unwrap_or(plan);
         let has_calls = !Routine::all_in(plan).is_empty();
         let lifted = has_calls.then(|| calls::lift(plan.clone())).transpose()?;
         let physical =

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
-use datafusion::common::tree_node::TreeNodeRecursion;
+use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
 use datafusion::common::{Column, DataFusionError, Result};
 use datafusion::datasource::{provider_as_source, source_as_provider};
 use datafusion::logical_expr::{
@@ -170,4 +170,36 @@ fn converted(
     let columns = schema.columns().into_iter().zip(schema.fields()).zip(wanted.fields());
     let columns = columns.map(convert).collect::<Result<_>>()?;
     Ok(Arc::new(LogicalPlan::Projection(Projection::try_new(columns, term)?)))
+}
+
+/// Prepares an optimized plan for physical planning, or returns `None` if it has no recursive query.
+///
+/// DataFusion requires the same metadata in both terms, and the optimizer adds some to a text that it
+/// has folded to a constant. A cast that comes after the optimizer removes it.
+pub(crate) fn with_plain_text(plan: &LogicalPlan) -> Result<Option<LogicalPlan>> {
+    let mut found = false;
+    plan.apply_with_subqueries(|node| {
+        found |= matches!(node, LogicalPlan::RecursiveQuery(_));
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    if !found {
+        return Ok(None);
+    }
+    let plain = |term: Arc<LogicalPlan>| {
+        let column = |(column, field): (Column, &FieldRef)| match PgType::of_field(field) {
+            PgType::Text => cast::itself(Expr::Column(column.clone()), PgType::Text)
+                .alias_qualified(column.relation, column.name),
+            _ => Expr::Column(column),
+        };
+        let columns = term.schema().columns().into_iter().zip(term.schema().fields()).map(column);
+        Projection::try_new(columns.collect(), Arc::clone(&term))
+            .map(|projection| Arc::new(LogicalPlan::Projection(projection)))
+    };
+    let plan = plan.clone().transform_up_with_subqueries(|node| {
+        let LogicalPlan::RecursiveQuery(query) = node else { return Ok(Transformed::no(node)) };
+        let (first, later) = (plain(query.static_term)?, plain(query.recursive_term)?);
+        let query = RecursiveQuery::try_new(query.name, first, later, query.is_distinct)?;
+        Ok(Transformed::yes(LogicalPlan::RecursiveQuery(query)))
+    })?;
+    Ok(Some(plan.data))
 }
