@@ -91,13 +91,14 @@ impl<'t> Author<'t> {
             certainty: Certainty::default(),
             constants: Vec::new(),
         };
-        let sort = author.chance.below(72);
+        let sort = author.chance.below(74);
         let text = match sort {
             0..INSERT => author.query(),
             INSERT..65 => author.insert(),
             65..68 => author.update(),
             68 => author.delete(),
             69 | 70 => author.one_of(CONTROL, 0),
+            71 | 72 => author.write_inside_with(),
             _ => author.chance.pick(tables).index(&mut author.chance),
         };
         let text = match author.common.is_empty() {

@@ -26,6 +26,7 @@ impl Author<'_> {
             11..15 => (self.constant(kind), Level::Cast),
             15 => (format!("NULL::{}", types::named(kind).name), Level::Cast),
             16 | 17 if self.names <= MOST_NAMES => (self.subquery(kind, depth - 1), Level::Operand),
+            18 | 19 => self.passed_on(kind, depth - 1),
             _ => {
                 let form = self.form_of(kind);
                 (self.fill(&form, kind, depth - 1), Level::of(&form))

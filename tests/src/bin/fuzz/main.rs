@@ -19,6 +19,7 @@ mod shrink;
 mod sources;
 mod summaries;
 mod types;
+mod user_objects;
 mod writes;
 
 use std::process::ExitCode;
@@ -203,7 +204,8 @@ fn summarize(counts: &Counts, differences: usize) {
 }
 
 fn print(tables: &[Table], script: &[Statement]) {
-    for sql in tables.iter().map(Table::create).chain(script.iter().map(|s| s.text.clone())) {
+    let definitions = if tables.is_empty() { Vec::new() } else { schema::definitions(tables) };
+    for sql in definitions.into_iter().chain(script.iter().map(|s| s.text.clone())) {
         println!("{sql};");
     }
 }

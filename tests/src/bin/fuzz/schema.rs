@@ -3,6 +3,7 @@
 use crate::author::Source;
 use crate::chance::Chance;
 use crate::types::{Kind, TYPES, UNORDERED, quoted};
+use crate::user_objects;
 
 /// What a foreign key does when its parent row is deleted or gets another key.
 const ACTIONS: &[&str] = &["NO ACTION", "CASCADE", "SET NULL", "SET DEFAULT", "RESTRICT"];
@@ -85,7 +86,13 @@ impl Table {
             columns.push(Column::reference(chance, format!("{name}_parent"), parent));
         }
         for number in 0..3 + chance.below(6) {
-            columns.push(Column::draw(chance, format!("{name}_{number}")));
+            // The first may be named like its table, or like the alias of a table.
+            let own = match chance.below(if number == 0 { 4 } else { 1 }) {
+                0 | 1 => format!("{name}_{number}"),
+                2 => name.clone(),
+                _ => format!("s{}", earlier.len() + 1),
+            };
+            columns.push(Column::draw(chance, own));
         }
         Self { name, keys, columns }
     }
@@ -112,12 +119,23 @@ impl Table {
         }
     }
 
-    /// Statements that give the table an index on each column and several tablets.
+    /// Statements that give the table several tablets, an index on each column, and some partial
+    /// indexes and indexes on expressions.
     pub fn rearrange(&self) -> Vec<String> {
         let indexes = self.columns[1..].iter().map(|column| &column.name);
         let indexes = indexes.map(|name| format!("CREATE INDEX ON {} ({name})", self.name));
         let splits = [3, 6].map(|key| format!("SELECT meridian.split('{}', {key})", self.name));
-        indexes.chain(splits).collect()
+        let computed = self.columns[1..].iter().filter_map(|Column { name, kind, .. }| {
+            let definition = match *kind {
+                "boolean" => format!("(k) WHERE {name}"),
+                "int" => format!("({name} DESC) WHERE {name} > 1"),
+                "text" => format!("(lower({name})) WHERE {name} IS NOT NULL"),
+                _ => return None,
+            };
+            Some(format!("CREATE INDEX ON {} {definition}", self.name))
+        });
+        // Of equally good indexes, the planner takes the first.
+        computed.chain(indexes).chain(splits).collect()
     }
 
     /// CREATE INDEX.
@@ -139,4 +157,9 @@ pub fn draw(chance: &mut Chance) -> Vec<Table> {
         tables.push(Table::draw(chance, &tables));
     }
     tables
+}
+
+/// The statements that create the tables, functions and domains of a script.
+pub fn definitions(tables: &[Table]) -> Vec<String> {
+    tables.iter().map(Table::create).chain(user_objects::definitions()).collect()
 }

@@ -11,7 +11,7 @@ use meridian_tests::support::{Outcome, Raw, Server, cstr, frame};
 
 use crate::author::Statement;
 use crate::compare::{Verdict, code, compare};
-use crate::schema::Table;
+use crate::schema::{self, Table};
 
 const NOT_SUPPORTED: &str = "0A000";
 
@@ -63,7 +63,7 @@ impl Servers {
         ask(&mut sessions.rearranged, "CREATE SCHEMA IF NOT EXISTS rearranged").await;
         ask(&mut sessions.rearranged, "SET search_path = rearranged").await;
         let drop = "DROP TABLE IF EXISTS t3, t2, t1, t0 CASCADE".to_owned();
-        for sql in [drop].into_iter().chain(tables.iter().map(Table::create)) {
+        for sql in [drop].into_iter().chain(schema::definitions(tables)) {
             for session in sessions.all() {
                 let error = ask(session, &sql).await.error;
                 assert!(error.is_none(), "{sql}: {error:?}");

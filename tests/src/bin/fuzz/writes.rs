@@ -134,6 +134,27 @@ impl Author<'_> {
         text + &self.returning(table, &table.name)
     }
 
+    /// A statement with a write inside WITH: a query that must not see it, or an INSERT that puts the
+    /// deleted rows back.
+    pub fn write_inside_with(&mut self) -> String {
+        let sort = self.chance.below(4);
+        let (write, rest) = if sort == 3 {
+            let table = self.chance.pick(self.tables);
+            self.scope.push(table.source(&table.name));
+            let condition = self.which(table, "", false);
+            let name = &table.name;
+            let delete = format!("DELETE FROM {name}{condition} RETURNING *");
+            (delete, format!("INSERT INTO {name} SELECT * FROM written"))
+        } else {
+            let write = [Self::insert, Self::update, Self::delete][sort](self);
+            self.scope.clear();
+            (write, self.query())
+        };
+        self.certainty.strict = false;
+        self.common.push(format!("written AS ({write})"));
+        rest
+    }
+
     /// Another table with at most one row for each of the first one's, and the condition for that.
     fn other(&mut self) -> (String, String) {
         let table = self.chance.pick(self.tables);

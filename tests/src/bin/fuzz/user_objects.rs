@@ -1,0 +1,60 @@
+//! User functions and domains, and the expressions that use them.
+
+use crate::author::Author;
+use crate::precedence::Level;
+use crate::types::{self, Kind};
+
+/// For each type, a function that returns its argument: its options, and its body.
+const FUNCTIONS: &[(Kind, &str, &str)] = &[
+    ("int", "IMMUTABLE LANGUAGE sql", "SELECT x"),
+    ("text", "VOLATILE LANGUAGE plpgsql", "BEGIN RETURN x; END"),
+    ("boolean", "STABLE LANGUAGE plpgsql", "BEGIN RETURN x; END"),
+    ("bigint", "VOLATILE STRICT LANGUAGE sql", "SELECT x FROM (SELECT count(*) FROM t0) AS c"),
+    ("numeric", "STABLE LANGUAGE sql", "SELECT x"),
+    ("timestamptz", "IMMUTABLE STRICT LANGUAGE sql", "SELECT $1"),
+    ("ints", "VOLATILE LANGUAGE sql", "SELECT x"),
+];
+
+/// For each type, the constraint of a domain over it.
+const DOMAINS: &[(Kind, &str)] = &[
+    ("int", "CHECK (VALUE <> 7)"),
+    ("text", "CHECK (length(VALUE) < 10)"),
+    ("date", "CHECK (VALUE <> '02/03/2024')"),
+    ("timestamptz", "CHECK (VALUE <> '2024-06-01 12:00')"),
+];
+
+/// The statements that replace all functions and domains. The tables must exist.
+pub fn definitions() -> Vec<String> {
+    let functions = FUNCTIONS.iter().map(|(kind, options, body)| {
+        let name = types::named(kind).name;
+        format!(
+            "CREATE OR REPLACE FUNCTION same_{kind}(x {name}) RETURNS {name} {options} AS '{body}'"
+        )
+    });
+    let domains = DOMAINS.iter().flat_map(|(kind, constraint)| {
+        let name = types::named(kind).name;
+        [
+            format!("DROP DOMAIN IF EXISTS some_{kind}"),
+            format!("CREATE DOMAIN some_{kind} AS {name} {constraint}"),
+        ]
+    });
+    functions.chain(domains).collect()
+}
+
+impl Author<'_> {
+    /// An expression that passes through a user function, a domain or a volatile function.
+    pub fn passed_on(&mut self, kind: Kind, depth: usize) -> (String, Level) {
+        let operand = self.operand(kind, depth, Level::Cast);
+        let name = types::named(kind).name;
+        match self.chance.below(4) {
+            0 | 1 if FUNCTIONS.iter().any(|it| it.0 == kind) => {
+                (format!("same_{kind}({operand})"), Level::Operand)
+            }
+            2 if DOMAINS.iter().any(|it| it.0 == kind) => {
+                (format!("({operand})::some_{kind}::{name}"), Level::Cast)
+            }
+            _ if kind == "char" => (format!("({operand})"), Level::Operand),
+            _ => (format!("CASE WHEN random() < 2 THEN {operand} END"), Level::Operand),
+        }
+    }
+}
