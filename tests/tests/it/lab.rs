@@ -432,6 +432,7 @@ async fn large_experiments_run_in_a_short_form() {
         ("protocol", "\"two_phase\""),
         ("procedures", "false"),
         ("remote", "[0.0, 1.0]"),
+        ("terminals", "1"),
         ("duration", "\"1s\""),
     ];
     let (rows, _) = run("tpcc.toml", &changes, home.path()).await;

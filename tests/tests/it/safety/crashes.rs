@@ -40,6 +40,8 @@ async fn script(cluster: &Cluster, moved: &str) -> i64 {
     for _ in 0..6 {
         unknown += insist(cluster, TRANSFER).await;
     }
+    // openraft purges no entry that it is still trying to send.
+    sleep(cluster, 3 * SECOND).await;
     // If it fails, the crash and the restart follow.
     let _ = cluster.start_node(3).await;
     sleep(cluster, SECOND).await;

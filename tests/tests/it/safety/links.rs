@@ -9,7 +9,8 @@ use meridian_txn::CommitProtocol;
 
 use super::{PROTOCOLS, run, send, settle};
 
-const TERMS: &str = "SELECT sum(raft_term) FROM meridian.replicas";
+/// Counts the elections after each tablet's first, because a large row can cause a split.
+const TERMS: &str = "SELECT sum(raft_term - 1) FROM meridian.replicas";
 
 /// Three nodes with a table `t`, 150 ms and 50 Mbit/s apart.
 async fn far_apart(world: World, protocol: CommitProtocol) -> Arc<Cluster> {
@@ -35,7 +36,7 @@ fn a_row_commits(bytes: usize, protocol: CommitProtocol) {
             let found = run(&cluster, 3, &format!("SELECT v FROM t WHERE {filter}")).await;
             assert_eq!(found.len(), bytes);
         }
-        assert_eq!(run(&cluster, 1, TERMS).await, terms);
+        assert_eq!(run(&cluster, 1, TERMS).await, terms, "{protocol:?}");
     });
 }
 
