@@ -53,7 +53,10 @@ pub(crate) fn typed(mut expr: Expr, schema: &DFSchema) -> Expr {
         Expr::ScalarFunction(call) if FUNCTIONS.iter().any(|(name, _)| *name == call.name()) => {
             // DataFusion's functions do not take such a value together with a text.
             let mut types = call.args.iter().filter_map(own).map(|(own, _)| own);
-            if let Some(target) = types.find(|own| *own == PgType::Interval || own.is_array()) {
+            let is_strict = |own: &PgType| {
+                matches!(own, PgType::Interval | PgType::Timestamptz) || own.is_array()
+            };
+            if let Some(target) = types.find(is_strict) {
                 for part in call.args.iter_mut().filter(|part| unknown_text(part).is_some()) {
                     *part = operators::cast(std::mem::take(part), target);
                 }
