@@ -17,7 +17,7 @@ use meridian_storage::{KeyRange, Order};
 use super::access_path::{Path, Paths};
 use super::context::ScanContext;
 use super::index_scan;
-use super::operator::{Batches, Scan, Visits, external, read};
+use super::operator::{Batches, Part, Scan, Visits, external, read};
 use super::provider::locate;
 use super::ranges::separate;
 use crate::error_mapping::ReadError;
@@ -138,7 +138,14 @@ impl Probes {
             let (tablets, statement, visits) =
                 (Arc::clone(&tablets), Arc::clone(&statement), Arc::clone(&visits));
             async move {
-                let parts = locate(tablets.as_ref(), vec![range]).await;
+                // The statement may leave its timestamp to the one leader that it was planned for.
+                // Opening that part notices a split, and then fixes the timestamp.
+                let parts = match path.as_ref().map_or(&scan.parts, |path| &path.parts).as_slice() {
+                    [Part { tablet, .. }] if range.without(&tablet.range).is_empty() => {
+                        Ok(vec![Part { tablet: tablet.clone(), ranges: vec![range] }])
+                    }
+                    _ => locate(tablets.as_ref(), vec![range]).await,
+                };
                 let parts = parts.map_err(|error| external(ReadError::Txn(error)))?;
                 let rows = match path {
                     None => read(Scan { parts, ..scan }, tablets, statement, visits),

@@ -49,20 +49,20 @@ pub(super) fn read_by(
         Reads::At(_) | Reads::Stale(_) | Reads::Beside(..) => false,
     };
     let enough = is_enough(&scan, path) && !locks_rows;
-    scan.filters.retain(|filter| !path.guarantees(filter));
+    // The rows are still checked against all filters, because leased entries are read without locks.
+    let open: Vec<_> = scan.filters.iter().filter(|it| !path.guarantees(it)).cloned().collect();
     let column = |position: usize| {
         let id = scan.table.columns[position].id;
         path.index.columns.iter().position(|column| column.id == id)
     };
     let partial = if enough { None } else { scan.partial.take() };
     let wanted = if enough { &scan.projection } else { &scan.table.primary_key };
-    let filters: Vec<_> =
-        scan.filters.iter().filter(|filter| path.has_columns(filter)).cloned().collect();
+    let filters: Vec<_> = open.iter().filter(|filter| path.has_columns(filter)).cloned().collect();
     let entries = Scan {
         table: Arc::clone(&path.index),
         parts: path.parts.clone(),
         projection: wanted.iter().filter_map(|&position| column(position)).collect(),
-        limit: scan.limit.filter(|_| filters.len() == scan.filters.len()),
+        limit: scan.limit.filter(|_| filters.len() == open.len()),
         filters,
         partial: scan.partial.clone(),
         reverse: scan.reverse,
