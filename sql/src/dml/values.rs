@@ -1,5 +1,6 @@
 //! Evaluates VALUES and defaults: constants directly, other expressions as formulas.
 
+use std::ops::ControlFlow;
 use std::sync::{Arc, OnceLock};
 
 use datafusion::arrow::array::{ArrayRef, Int64Array, new_null_array};
@@ -9,6 +10,7 @@ use futures::FutureExt;
 use meridian_sql_catalog::OwnedBy;
 use meridian_sql_catalog::{ColumnInfo, SequenceInfo, TableInfo};
 use meridian_sql_parser::parameters::placeholder;
+use meridian_sql_parser::walk::visit_expressions;
 use meridian_sql_parser::{identifier, parse_expression};
 use meridian_sql_types::assign::{self, assign, assign_array};
 use meridian_sql_types::error::not_deterministic;
@@ -111,6 +113,17 @@ pub(crate) fn check_default(
         return assign::check(PgType::Int8, column.pg_type, &column.name);
     }
     if !scope.routines_in(&expr).is_empty() {
+        // The default depends on the sequences that it names, so they must exist.
+        let missing = visit_expressions(&expr, |call| {
+            match sequence_argument(call, &["nextval", "setval"]) {
+                Some(name) if scope.sequence_in_text(&name).is_none() => ControlFlow::Break(name),
+                _ => ControlFlow::Continue(()),
+            }
+        });
+        if let ControlFlow::Break(name) = missing {
+            let message = format!("relation \"{name}\" does not exist");
+            return Err(SqlError::new(SqlState::UNDEFINED_TABLE, message));
+        }
         let formula = Formula::of(scope, (&expr, &default.into()), &none)?;
         return assign::check(formula.pg_type, column.pg_type, &column.name);
     }
@@ -218,17 +231,11 @@ enum Value {
     Of(Box<ast::Expr>),
 }
 
-/// The sequence of an expression that is `nextval('s')` and nothing else. That of a table's column may also lie
-/// in the table's schema, whatever the session's path.
-pub(crate) fn next_of(
-    scope: &Scope,
-    schema: Option<&str>,
-    expr: &ast::Expr,
-) -> Option<Arc<SequenceInfo>> {
+/// The constant first argument of a call of one of these functions.
+fn sequence_argument(expr: &ast::Expr, functions: &[&str]) -> Option<String> {
     let ast::Expr::Function(call) = expr else { return None };
     let ast::FunctionArguments::List(list) = &call.args else { return None };
-    let [ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(argument))] = list.args.as_slice()
-    else {
+    let ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(argument)) = list.args.first()? else {
         return None;
     };
     let argument = match argument {
@@ -236,10 +243,21 @@ pub(crate) fn next_of(
         other => other,
     };
     let ast::Expr::Value(value) = argument else { return None };
-    let name = value.value.clone().into_string()?;
-    if !call.name.to_string().eq_ignore_ascii_case("nextval") {
-        return None;
-    }
+    let name = call.name.to_string();
+    let name = name.strip_prefix("pg_catalog.").unwrap_or(&name);
+    let is_called = functions.iter().any(|function| name.eq_ignore_ascii_case(function));
+    let has_arity = list.args.len() == 1 || !name.eq_ignore_ascii_case("nextval");
+    value.value.clone().into_string().filter(|_| is_called && has_arity)
+}
+
+/// The sequence of an expression that is `nextval('s')` and nothing else. That of a table's column may also lie
+/// in the table's schema, whatever the session's path.
+pub(crate) fn next_of(
+    scope: &Scope,
+    schema: Option<&str>,
+    expr: &ast::Expr,
+) -> Option<Arc<SequenceInfo>> {
+    let name = sequence_argument(expr, &["nextval"])?;
     scope.sequence_in_text(&name).or_else(|| {
         match identifier::identifiers(&name).ok()?.as_slice() {
             [name] => scope.sequence_named(Some(schema?), name),

@@ -110,7 +110,9 @@ struct DomainCheck {
 
 impl DomainCheck {
     fn check(&self, values: ArrayRef) -> Result<()> {
-        let batch = RecordBatch::try_new(Arc::clone(&self.schema), vec![values])?;
+        // An array may have more dimensions than the type of the column says.
+        let field = self.schema.field(0).clone().with_data_type(values.data_type().clone());
+        let batch = RecordBatch::try_new(Arc::new(Schema::new(vec![field])), vec![values])?;
         for (condition, error) in self.conditions.as_ref().map_err(|it| external(it.clone()))? {
             let met = condition.evaluate(&batch)?.into_array(batch.num_rows())?;
             if met.as_boolean_opt().is_some_and(|met| met.false_count() > 0) {

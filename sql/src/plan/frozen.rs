@@ -6,6 +6,7 @@
 use std::ops::ControlFlow;
 
 use datafusion::common::DFSchema;
+use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::logical_expr::Expr;
 use datafusion::sql::sqlparser::ast::{self, CastKind, DataType, Ident, TimezoneInfo, Value};
 use meridian_sql_catalog::codec;
@@ -14,6 +15,7 @@ use meridian_sql_parser::walk::visit_expressions_mut;
 use meridian_sql_types::{BaseType, PgType, SqlError, text};
 
 use super::Scope;
+use super::analyze::cast;
 use crate::expr::Routine;
 
 impl Scope {
@@ -23,6 +25,15 @@ impl Scope {
         expr: &ast::Expr,
         columns: &DFSchema,
     ) -> Result<String, SqlError> {
+        self.frozen(expr, columns).map(|expr| expr.to_string())
+    }
+
+    /// The expression that [`Self::stored_text`] prints.
+    pub(super) fn frozen(
+        &self,
+        expr: &ast::Expr,
+        columns: &DFSchema,
+    ) -> Result<ast::Expr, SqlError> {
         let is_refused = |it: &Routine| !matches!(it, Routine::NextValue | Routine::SetValue);
         if self.routines_in(expr).iter().any(is_refused) {
             return Err(SqlError::unsupported(
@@ -57,7 +68,7 @@ impl Scope {
             ControlFlow::Continue(())
         });
         self.freeze_untyped(&mut expr, columns);
-        Ok(expr.to_string())
+        Ok(expr)
     }
 
     /// Respells an expression that is only a literal, for a value of this type.
@@ -87,8 +98,22 @@ impl Scope {
     /// Respells the literals that get their type from their context. The planner decides that type:
     /// it is the one whose explicit cast leaves the planned expression as it is.
     fn freeze_untyped(&self, expr: &mut ast::Expr, columns: &DFSchema) {
+        // Only casts are folded. Any other simplification could remove the literal.
+        let fold_cast = |expr: Expr| match &expr {
+            Expr::Cast(cast) if cast.expr.as_literal().is_some() => {
+                self.simplified(expr, columns).map(Transformed::yes)
+            }
+            Expr::ScalarFunction(call)
+                if call.name() == cast::NAME
+                    && call.args.iter().all(|it| it.as_literal().is_some()) =>
+            {
+                self.simplified(expr, columns).map(Transformed::yes)
+            }
+            _ => Ok(Transformed::no(expr)),
+        };
         let planned = |expr: &ast::Expr| -> Option<Expr> {
-            self.simplified(self.analyzed(expr.clone(), columns, &[]).ok()?, columns).ok()
+            let analyzed = self.analyzed(expr.clone(), columns, &[]).ok()?;
+            Some(analyzed.transform_up(fold_cast).ok()?.data)
         };
         let mut literals = Vec::new();
         for_each_untyped(expr, |literal| literals.push(literal.clone()));

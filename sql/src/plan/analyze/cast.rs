@@ -22,7 +22,7 @@ use meridian_sql_types::{
 
 use super::operators::category;
 
-const NAME: &str = "meridian_cast";
+pub(crate) const NAME: &str = "meridian_cast";
 /// How a statement's constants are read, and how it reads and writes everything else.
 pub(crate) type Formats<'f> = (&'f SessionFormat, &'f SessionFormat);
 

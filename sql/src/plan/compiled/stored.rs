@@ -55,9 +55,9 @@ pub(crate) fn stored_type(
     if has_subquery(expr) {
         return Err(SqlError::unsupported(format!("cannot use subquery in {what}")));
     }
-    let scope = with_default_settings(scope);
     let schema = columns_of(table)?;
-    let planned = scope.plan_expression(expr.clone(), &schema, &[])?;
+    let (expr, scope) = (scope.frozen(expr, &schema)?, with_default_settings(scope));
+    let planned = scope.plan_expression(expr, &schema, &[])?;
     let planned = coerce_expression(planned, &schema, (&scope.format, &scope.format))
         .map_err(|error| sql_error(&error))?;
     let varies = |expr: &Expr| {
