@@ -140,7 +140,12 @@ impl StatementContext {
                 (self.frame, self.watch) = (caller, watch);
                 result
             }
-            Request::Call(routine, arguments) => host?.call(self, routine, arguments).await,
+            Request::Call(routine, arguments) => {
+                if routine == Routine::SetConfig {
+                    self.open_own_block(requests);
+                }
+                host?.call(self, routine, arguments).await
+            }
         }
     }
 
@@ -172,14 +177,19 @@ impl StatementContext {
             .detail(format!("Functions can be nested {MAX_DEPTH} levels deep.")));
         }
         self.before_function(requests).await?;
-        if let (None, Some((txn, began))) = (&self.block, &requests.autocommit) {
-            self.block = Some(self.block_of(Arc::clone(txn), *began));
-        }
+        self.open_own_block(requests);
         self.open_series();
         self.use_block().await?;
         self.function_calls += 1;
         let visible_writes = requests.start.clone().filter(|_| !is_volatile);
         Ok(Frame { depth: self.frame.depth + 1, visible_writes, age: None })
+    }
+
+    /// Turns the transaction of an autocommit write into an implicit block.
+    fn open_own_block(&mut self, requests: &Requests) {
+        if let (None, Some((txn, began))) = (&self.block, &requests.autocommit) {
+            self.block = Some(self.block_of(Arc::clone(txn), *began));
+        }
     }
 
     /// Ends the block that a function has made of an autocommit statement's transaction, if it has.

@@ -143,7 +143,9 @@ pub(super) async fn enforce(work: &Work<'_>, changes: &mut Changes) -> Result<()
                 .ok_or_else(|| SqlError::internal("a foreign key has no table"))?;
             let action = if lost.new.is_some() { key.on_update } else { key.on_delete };
             let mut follow = Follow::new(work, child, key, &lost)?;
-            if changes.follows_writes && follow.lets_rows_stay() {
+            // A new row with the key of a deleted one satisfies only NO ACTION.
+            let only_checks = lost.new.is_some() || action == ReferentialAction::NoAction;
+            if changes.follows_writes && only_checks && follow.lets_rows_stay() {
                 follow.forget_replaced(work, changes).await?;
             }
             let constraint = Subject::constraint(child.id, &key.name);
@@ -157,6 +159,9 @@ pub(super) async fn enforce(work: &Work<'_>, changes: &mut Changes) -> Result<()
                     follow.act(work, action, changes).await?;
                     // The default may be the lost key itself, so check as NO ACTION does.
                     follow.target.key.on_update = ReferentialAction::NoAction;
+                    if changes.follows_writes {
+                        follow.forget_replaced(work, changes).await?;
+                    }
                     forbidden.push(follow);
                 }
                 action => follow.act(work, action, changes).await?,

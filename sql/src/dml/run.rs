@@ -209,7 +209,7 @@ async fn attempt(
     });
     let written = context.serve(&mut requests, written).await;
     if let Err(error) = &written
-        && (depends_on_rows(&error.sql) || execution.routines.has_called_function())
+        && (depends_on_rows(&error.sql) || execution.routines.needs_block())
     {
         txn.check_locks().await.map_err(QueryError::from)?;
     }

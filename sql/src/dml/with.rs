@@ -134,6 +134,7 @@ fn split(statement: &Dml<'_>, shares: bool) -> Result<(Vec<Part>, Option<ast::Wi
                 "WITH clause containing a data-modifying statement must be at the top level";
             return Err(SqlError::unsupported(message));
         }
+        around.recursive |= query.with.as_ref().is_some_and(|inner| inner.recursive);
         around.cte_tables.extend(query.with.take().into_iter().flat_map(|inner| inner.cte_tables));
         query.with = unless_empty(around);
         if returns != Some(false) && readers > 0 {
@@ -194,13 +195,18 @@ pub(super) async fn run(
     let ((parts, with), mut scope) = (split(statement, true)?, work.scope.clone());
     let main = Dml { with: with.as_ref(), text: None, ..*statement };
     let writes = parts.iter().map(Part::dml).chain([Ok(main)]).collect::<Result<Vec<_>, _>>()?;
-    let changed =
-        |write: &Dml<'_>| (!write.only_adds()).then(|| Ok(write.table(&scope)?.id)).transpose();
-    let changed = writes.iter().map(changed).collect::<Result<Vec<_>, SqlError>>()?;
-    // Of two parts that change one row, PostgreSQL runs one that nothing reads after all others.
+    let table = |write: &Dml<'_>| (!write.is_select()).then(|| Ok(write.table(&scope)?.id));
+    let tables = writes.iter().map(|it| table(it).transpose());
+    let tables = tables.collect::<Result<Vec<_>, SqlError>>()?;
+    // PostgreSQL runs a part that nothing reads after all others. That matters only if two parts
+    // can meet in one row; otherwise the written order lets an interleaved parent come first.
     let is_late = |place: usize| {
-        let rivals = changed.iter().filter(|other| other.is_some() && **other == changed[place]);
-        parts.get(place).is_some_and(|part| !part.is_read) && rivals.count() > 1
+        let is_rival = |other: usize| {
+            other != place
+                && tables[other].is_some_and(|table| Some(table) == tables[place])
+                && !(writes[other].only_adds() && writes[place].only_adds())
+        };
+        parts.get(place).is_some_and(|part| !part.is_read) && (0..writes.len()).any(is_rival)
     };
     let (late, early): (Vec<_>, Vec<_>) = (0..writes.len()).partition(|place| is_late(*place));
     let mut result = None;

@@ -131,7 +131,7 @@ impl Work<'_> {
     pub(super) fn commits_at_once(&self) -> bool {
         self.progress.is_alone
             && !self.progress.is_staged()
-            && !self.execution.routines.has_called_function()
+            && !self.execution.routines.needs_block()
     }
 
     pub(super) fn is_alone(&self) -> bool {
@@ -155,7 +155,18 @@ impl Work<'_> {
         plan: &LogicalPlan,
         table: &TableInfo,
     ) -> Result<Reading, QueryError> {
-        Ok(Box::pin(Reading::start(self.execution, scope, plan, self.source_under(table))).await?)
+        self.start_under(scope, plan, self.source_under(table)).await
+    }
+
+    async fn start_under(
+        &self,
+        scope: &Scope,
+        plan: &LogicalPlan,
+        under: Under,
+    ) -> Result<Reading, QueryError> {
+        // Only the plan shows the functions that views call.
+        self.progress.look_at(&Routine::all_in(plan), self.execution).await?;
+        Ok(Box::pin(Reading::start(self.execution, scope, plan, under)).await?)
     }
 
     /// Runs one to its end.
@@ -191,10 +202,7 @@ impl Work<'_> {
             (Reading::new(self.execution, batches), Arc::clone(&compiled.columns))
         } else {
             let plan = reading_plan(scope, &query()?, parameters)?;
-            (
-                Box::pin(Reading::start(self.execution, scope, &plan, under)).await?,
-                result_columns(&plan),
-            )
+            (self.start_under(scope, &plan, under).await?, result_columns(&plan))
         };
         Ok(Source { rows: Rows::new(self, reading).await?, columns, seen, writes })
     }
@@ -226,14 +234,15 @@ fn for_writing(table: &TableInfo) -> Modes {
 /// The batches that a write is computed from.
 pub(super) enum Rows {
     Read(std::vec::IntoIter<RecordBatch>),
-    /// Each is computed after the earlier ones were written.
-    Pending(Reading),
+    /// Single rows, and the rest of the current batch. A batch is computed after the earlier ones
+    /// were written.
+    Pending(Reading, Option<RecordBatch>),
 }
 
 impl Rows {
     pub(super) async fn new(work: &Work<'_>, reading: Reading) -> Result<Self, QueryError> {
         if work.progress.is_row_by_row() {
-            return Ok(Self::Pending(reading));
+            return Ok(Self::Pending(reading, None));
         }
         let mut batches = reading.all().await?;
         // An operator that calls routines returns single rows.
@@ -247,7 +256,16 @@ impl Rows {
     pub(super) async fn next(&mut self) -> Result<Option<RecordBatch>, QueryError> {
         match self {
             Self::Read(batches) => Ok(batches.next()),
-            Self::Pending(reading) => reading.next().await,
+            Self::Pending(reading, rest) => loop {
+                if let Some(batch) = rest.take().filter(|batch| batch.num_rows() > 0) {
+                    *rest = Some(batch.slice(1, batch.num_rows() - 1));
+                    return Ok(Some(batch.slice(0, 1)));
+                }
+                *rest = reading.next().await?;
+                if rest.is_none() {
+                    return Ok(None);
+                }
+            },
         }
     }
 }

@@ -189,7 +189,7 @@ pub(crate) type Pending = (Request, oneshot::Sender<Result<ScalarValue, SqlError
 #[derive(Debug, Default)]
 pub(crate) struct Routines {
     sender: Option<mpsc::UnboundedSender<Pending>>,
-    has_called_function: AtomicBool,
+    needs_block: AtomicBool,
 }
 
 impl Routines {
@@ -199,14 +199,15 @@ impl Routines {
         (Self { sender: Some(sender), ..Self::default() }, receiver)
     }
 
-    pub(crate) fn has_called_function(&self) -> bool {
-        self.has_called_function.load(Ordering::Relaxed)
+    /// Whether a user function or `set_config` was called, whose effects end with a transaction block.
+    pub(crate) fn needs_block(&self) -> bool {
+        self.needs_block.load(Ordering::Relaxed)
     }
 
     pub(crate) async fn ask(&self, request: Request) -> Result<ScalarValue, SqlError> {
         let (reply, answer) = oneshot::channel();
-        if matches!(request, Request::Call(Routine::Function { .. }, _)) {
-            self.has_called_function.store(true, Ordering::Relaxed);
+        if matches!(request, Request::Call(Routine::Function { .. } | Routine::SetConfig, _)) {
+            self.needs_block.store(true, Ordering::Relaxed);
         }
         let sender = self.sender.as_ref().ok_or_else(no_session)?;
         sender.unbounded_send((request, reply)).map_err(|_| no_session())?;

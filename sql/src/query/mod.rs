@@ -154,7 +154,10 @@ async fn try_select(
         planned = plan(&scope, sql, query, parameters)?;
     }
     let routines = Routine::all_in(&planned);
-    if !context.in_block() && routines.iter().any(|it| it.is_function()) {
+    // A lone `set_config` needs no transaction, so it works on a node that reaches no other.
+    let sets_beside_reads =
+        routines.contains(&Routine::SetConfig) && (routines.len() > 1 || has_scan(&planned));
+    if !context.in_block() && (sets_beside_reads || routines.iter().any(|it| it.is_function())) {
         return Ok(None);
     }
     let (execution, mut requests) = execution_calling(context, &routines);

@@ -8,6 +8,7 @@ use datafusion::logical_expr::{Expr, ExprSchemable};
 use meridian_sql_types::PgType;
 
 use super::cast;
+use crate::expr::Routine;
 
 /// Whether computing an expression can raise an error.
 pub(crate) fn can_fail(expr: &Expr) -> bool {
@@ -20,10 +21,10 @@ pub(crate) fn can_fail(expr: &Expr) -> bool {
 }
 
 /// Keeps the arguments of an aggregate from being computed for rows that its FILTER rejects.
-pub(super) fn filter_arguments(arguments: &mut [Expr], filter: Option<&Expr>, schema: &DFSchema) {
+pub(crate) fn filter_arguments(arguments: &mut [Expr], filter: Option<&Expr>, schema: &DFSchema) {
     let Some(filter) = filter.filter(|filter| !filter.is_volatile()) else { return };
     for argument in arguments {
-        if !can_fail(argument) || !argument.any_column_refs() {
+        if !(can_fail(argument) && argument.any_column_refs() || Routine::is_in(argument)) {
             continue;
         }
         let own = argument.to_field(schema).map(|(_, field)| PgType::of_field(&field));

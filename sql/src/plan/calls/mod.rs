@@ -16,12 +16,13 @@ use std::sync::Arc;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema, DFSchemaRef, Result};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
-use datafusion::logical_expr::utils::{conjunction, split_conjunction_owned};
+use datafusion::logical_expr::utils::{conjunction, merge_schema, split_conjunction_owned};
 use datafusion::logical_expr::{
     EmptyRelation, Expr, Filter, LogicalPlan, Projection, Sort, Union, Values,
 };
 
 use self::node::Call;
+use super::analyze::guards;
 use crate::expr::Routine;
 
 /// The same plan with all calls of routines in [`Call`] nodes.
@@ -82,14 +83,48 @@ impl Lifter {
             LogicalPlan::Filter(filter) => filtered(filter.input, filter.predicate)?,
             LogicalPlan::Values(values) => self.values(values)?,
             LogicalPlan::Join(join) => self.join(join)?,
-            LogicalPlan::Projection(_) | LogicalPlan::Aggregate(_) => self.operands(node)?,
+            LogicalPlan::Projection(_) => self.operands(node)?,
+            LogicalPlan::Aggregate(_) => {
+                let node = self.filters(node)?;
+                self.operands(node)?
+            }
             LogicalPlan::Sort(_) | LogicalPlan::Window(_) => {
+                let node = self.filters(node)?;
                 only(self.operands(node)?.recompute_schema()?, schema)?
             }
             // The marker refuses to be evaluated.
             other => return Ok(Transformed::no(other)),
         };
         Ok(Transformed::yes(lifted))
+    }
+
+    /// Lifts the FILTER clauses that call routines. As columns, they can guard the arguments of their
+    /// aggregates without being evaluated twice.
+    fn filters(&mut self, node: LogicalPlan) -> Result<LogicalPlan> {
+        let (names, mut computed) = (NamePreserver::new(&node), Vec::new());
+        let schema = merge_schema(&node.inputs());
+        let node = node.map_expressions(|expr| {
+            let name = names.save(&expr);
+            let lifted = expr.transform_down(|mut expr| {
+                let (arguments, filter) = match &mut expr {
+                    Expr::AggregateFunction(call) => {
+                        (&mut call.params.args, &mut call.params.filter)
+                    }
+                    Expr::WindowFunction(call) => (&mut call.params.args, &mut call.params.filter),
+                    _ => return Ok(Transformed::no(expr)),
+                };
+                let Some(condition) = filter.take_if(|it| Routine::is_in(it)) else {
+                    return Ok(Transformed::no(expr));
+                };
+                let column = self.compute(*condition, false, &mut computed);
+                guards::filter_arguments(arguments, Some(&column), &schema);
+                *filter = Some(Box::new(column));
+                Ok(Transformed::yes(expr))
+            })?;
+            Ok(lifted.update_data(|expr| name.restore(expr)))
+        })?;
+        let below = |input| Call::over(input, None, computed.clone()).map(Transformed::yes);
+        Ok(node.data.map_children(below)?.data)
     }
 
     /// Lifts the expressions of a node with one input. Other volatile expressions go along, because
