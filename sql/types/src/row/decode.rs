@@ -157,7 +157,7 @@ impl RowDecoder {
 /// The column with placeholders for NULLs. A NOT NULL column is absent only if it is new, and the
 /// transaction that added it has rewritten every row, so this version is read but never returned.
 /// Reads of the past leave such columns out (`TabletTable::then`).
-fn filled(column: &ArrayRef) -> Result<ArrayRef, SqlError> {
+pub(super) fn filled(column: &ArrayRef) -> Result<ArrayRef, SqlError> {
     let data = column.to_data().into_builder().nulls(None).build();
     data.map(make_array).map_err(|error| {
         SqlError::corrupted(format!("stored rows do not match their table: {error}"))
@@ -328,7 +328,7 @@ impl Builder {
         Ok(())
     }
 
-    fn append_stored(&mut self, value: Stored<'_>) -> Result<(), SqlError> {
+    pub fn append_stored(&mut self, value: Stored<'_>) -> Result<(), SqlError> {
         use ArrayBuilder as A;
         match (&mut self.array, value) {
             (A::Bool(builder), Stored::Bool(value)) => builder.append_value(value),

@@ -9,8 +9,7 @@ use meridian_storage::{
 };
 
 use super::column::Column;
-use super::decode::Builder;
-use super::{KeyColumn, RowCodec, RowSchema};
+use super::{KeyColumn, RowCodec, RowSchema, scalars};
 use crate::convert::text;
 use crate::error::SqlError;
 use crate::format::SessionFormat;
@@ -163,12 +162,7 @@ impl RowCodec {
     fn key_value(&self, index: usize, value: &ScalarValue) -> Result<KeyValue, SqlError> {
         let column = self.schema.key.get(index);
         let column = column.ok_or_else(|| SqlError::internal("more values than key columns"))?;
-        if value.is_null() {
-            return Ok(KeyValue::Null);
-        }
-        let array = value.to_array().map_err(|error| SqlError::internal(error.to_string()))?;
-        let pg_type = self.schema.columns[column.position].pg_type;
-        Ok(Column::new(array.as_ref(), pg_type)?.key_value(0))
+        scalars::to_key(value, self.schema.columns[column.position].pg_type)
     }
 
     /// The keys whose first columns have the values of `prefix` (a NULL means IS NULL) and whose
@@ -308,7 +302,7 @@ impl RowCodec {
                 }
             }
             let value = reader.value(step.kind, step.order).map_err(|error| corrupted(&error))?;
-            values.push(scalar(value, self.schema.columns[column.position].pg_type)?);
+            values.push(scalars::from_key(value, self.schema.columns[column.position].pg_type)?);
         }
         Ok(values)
     }
@@ -343,12 +337,4 @@ impl RowCodec {
         }
         Ok(format!("({})=({})", names.join(", "), shown.join(", ")))
     }
-}
-
-/// A key's value as a scalar of its column's type.
-fn scalar(value: KeyValue, pg_type: PgType) -> Result<ScalarValue, SqlError> {
-    let mut builder = Builder::new(pg_type, 1);
-    builder.append_key(value)?;
-    ScalarValue::try_from_array(&builder.finish(), 0)
-        .map_err(|error| SqlError::internal(error.to_string()))
 }

@@ -47,6 +47,7 @@ mod column;
 mod decode;
 mod key;
 mod owned;
+mod scalars;
 #[cfg(test)]
 mod tests;
 mod value;
@@ -59,7 +60,6 @@ use std::sync::Arc;
 
 use datafusion::arrow::array::ArrayRef;
 use datafusion::arrow::datatypes::{Fields, Schema, SchemaRef};
-use datafusion::common::ScalarValue;
 use meridian_storage::{KeyType, Order};
 
 use self::column::Column;
@@ -199,38 +199,6 @@ impl RowCodec {
             .map(|(column, array)| Column::new(array.as_ref(), column.pg_type))
             .collect::<Result<_, _>>()?;
         Ok(RowEncoder { codec: self, columns })
-    }
-
-    /// Encodes one row of scalars, all columns in the table's order. For rows that come singly;
-    /// many are faster through [`Self::encoder`].
-    ///
-    /// # Errors
-    /// As [`Self::encoder`].
-    pub fn encode_scalars(&self, row: &[ScalarValue]) -> Result<(Vec<u8>, Vec<u8>), SqlError> {
-        let arrays = row
-            .iter()
-            .map(|value| value.to_array().map_err(|e| SqlError::internal(e.to_string())))
-            .collect::<Result<Vec<_>, _>>()?;
-        let encoder = self.encoder(&arrays)?;
-        Ok((encoder.key(0), encoder.value(0)))
-    }
-
-    /// Decodes one row into scalars, all columns in the table's order.
-    ///
-    /// # Errors
-    /// `XX001`.
-    pub fn decode_scalars(&self, key: &[u8], value: &[u8]) -> Result<Vec<ScalarValue>, SqlError> {
-        let all: Vec<usize> = (0..self.schema.columns.len()).collect();
-        let mut decoder = self.decoder(&all, 1);
-        decoder.push(key, value)?;
-        let batch = decoder.finish()?;
-        batch
-            .columns()
-            .iter()
-            .map(|array| {
-                ScalarValue::try_from_array(array, 0).map_err(|e| SqlError::internal(e.to_string()))
-            })
-            .collect()
     }
 
     /// A decoder into batches of some columns, by their positions, each at most once.

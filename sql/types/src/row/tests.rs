@@ -122,6 +122,9 @@ proptest! {
         let mut decoder = codec.decoder(&projection, 4);
         for row in &rows {
             let (key, value) = codec.encode_scalars(row).expect("encodes");
+            let arrays: Vec<_> = row.iter().map(|it| it.to_array().expect("a value")).collect();
+            let encoder = codec.encoder(&arrays).expect("encodes");
+            prop_assert_eq!((&key, &value), (&encoder.key(0), &encoder.value(0)));
             prop_assert!(codec.owns(&key).expect("a key"));
             decoder.push(&key, &value).expect("decodes");
             let all = codec.decode_scalars(&key, &value).expect("decodes");

@@ -120,6 +120,9 @@ pub fn assign(
     column: &str,
     session: &SessionFormat,
 ) -> Result<ScalarValue, SqlError> {
+    if is_unchanged(value, source, target) {
+        return Ok(value.clone());
+    }
     scalar(value, |values| assign_array(values, source, target, column, session))
 }
 
@@ -154,6 +157,14 @@ pub fn cast(
     session: &SessionFormat,
 ) -> Result<ScalarValue, SqlError> {
     scalar(value, |values| cast_array(values, source, target, session))
+}
+
+/// Whether assigning a value needs neither a conversion nor a check.
+#[must_use]
+pub fn is_unchanged(value: &ScalarValue, source: PgType, target: PgType) -> bool {
+    source == target
+        && !matches!(target, PgType::Enum(_))
+        && value.data_type() == target.arrow_type()
 }
 
 /// An enum is converted as its label.

@@ -1,0 +1,157 @@
+//! Encodes and decodes single rows. Values of the common types need no arrays; the others go through
+//! the code for batches.
+
+use datafusion::arrow::array::new_null_array;
+use datafusion::arrow::datatypes::Field;
+use datafusion::common::{DataFusionError, ScalarValue};
+use meridian_storage::KeyValue;
+
+use super::column::Column;
+use super::decode::{Builder, filled};
+use super::value::{Reader, Stored, Writer, malformed};
+use super::{RowCodec, key};
+use crate::{PgType, SqlError};
+
+fn internal(error: DataFusionError) -> SqlError {
+    SqlError::internal(error.to_string())
+}
+
+impl RowCodec {
+    /// The key of a row that has all columns in the table's order.
+    ///
+    /// # Errors
+    /// `XX000` if the values are not those of the columns.
+    pub fn key_of_row(&self, row: &[ScalarValue]) -> Result<Vec<u8>, SqlError> {
+        let schema = &self.schema;
+        if row.len() != schema.columns.len() {
+            return Err(SqlError::internal("a row with another number of columns than its table"));
+        }
+        let values = schema
+            .key
+            .iter()
+            .map(|it| to_key(&row[it.position], schema.columns[it.position].pg_type));
+        Ok(key::encode(schema, values.collect::<Result<Vec<_>, _>>()?.into_iter()))
+    }
+
+    /// The key and the value of a row that has all columns in the table's order.
+    ///
+    /// # Errors
+    /// As [`Self::key_of_row`].
+    pub fn encode_scalars(&self, row: &[ScalarValue]) -> Result<(Vec<u8>, Vec<u8>), SqlError> {
+        let key = self.key_of_row(row)?;
+        let mut writer = Writer::with_capacity(16 + self.stored.len() * 8);
+        for &position in self.stored.iter().filter(|at| !row[**at].is_null()) {
+            let (value, column) = (&row[position], &self.schema.columns[position]);
+            if let Some(stored) = to_stored(value, column.pg_type) {
+                writer.put(column.id, stored);
+                continue;
+            }
+            let array = value.to_array().map_err(internal)?;
+            let values = Column::new(array.as_ref(), column.pg_type)?;
+            if self.schema.key.iter().all(|key| key.position != position) || values.key_loses(0) {
+                values.write(0, column.id, &mut writer);
+            }
+        }
+        Ok((key, writer.finish()))
+    }
+
+    /// Decodes one row, with all columns in the table's order.
+    ///
+    /// # Errors
+    /// `XX001` for bytes that are no row of this table.
+    pub fn decode_scalars(&self, key: &[u8], value: &[u8]) -> Result<Vec<ScalarValue>, SqlError> {
+        let (mut row, key) = (vec![ScalarValue::Null; self.fields.len()], self.decode_key(key)?);
+        if key.len() < self.schema.key.len() {
+            return Err(SqlError::corrupted("a stored row's key is incomplete"));
+        }
+        for (column, value) in self.schema.key.iter().zip(key) {
+            row[column.position] = value;
+        }
+        let mut reader = Reader::new(value)?;
+        let mut next = reader.next()?;
+        for &position in self.stored.iter() {
+            let column = &self.schema.columns[position];
+            while next.is_some_and(|(id, _)| id < column.id) {
+                next = reader.next()?;
+            }
+            if let Some((_, stored)) = next.filter(|(id, _)| *id == column.id) {
+                row[position] = from_stored(stored, column.pg_type)?;
+            } else if row[position].is_null() {
+                row[position] = absent(&self.fields[position])?;
+            }
+        }
+        Ok(row)
+    }
+}
+
+/// The value of a column that a row does not store.
+fn absent(field: &Field) -> Result<ScalarValue, SqlError> {
+    let value = match field.is_nullable() {
+        true => ScalarValue::try_new_null(field.data_type()),
+        false => ScalarValue::try_from_array(&filled(&new_null_array(field.data_type(), 1))?, 0),
+    };
+    value.map_err(internal)
+}
+
+pub(super) fn to_key(value: &ScalarValue, pg_type: PgType) -> Result<KeyValue, SqlError> {
+    Ok(match (value, pg_type) {
+        _ if value.is_null() => KeyValue::Null,
+        (ScalarValue::Int32(Some(value)), PgType::Int4) => KeyValue::Int((*value).into()),
+        (ScalarValue::Int64(Some(value)), PgType::Int8) => KeyValue::Int(*value),
+        (ScalarValue::Utf8(Some(text)), _) if pg_type.is_string() => KeyValue::Text(text.clone()),
+        _ => Column::new(value.to_array().map_err(internal)?.as_ref(), pg_type)?.key_value(0),
+    })
+}
+
+pub(super) fn from_key(value: KeyValue, pg_type: PgType) -> Result<ScalarValue, SqlError> {
+    match value {
+        KeyValue::Int(value) => from_stored(Stored::Int(value), pg_type),
+        KeyValue::Text(text) => Ok(text.into()),
+        other => built(pg_type, |builder| builder.append_key(other)),
+    }
+}
+
+fn to_stored(value: &ScalarValue, pg_type: PgType) -> Option<Stored<'_>> {
+    Some(match (value, pg_type) {
+        (ScalarValue::Boolean(value), PgType::Bool) => Stored::Bool((*value)?),
+        (ScalarValue::Int16(value), PgType::Int2) => Stored::Int((*value)?.into()),
+        (ScalarValue::Int32(value), PgType::Int4) | (ScalarValue::Date32(value), PgType::Date) => {
+            Stored::Int((*value)?.into())
+        }
+        (ScalarValue::Int64(value), PgType::Int8) => Stored::Int((*value)?),
+        (ScalarValue::Decimal128(digits, ..), _) if value.data_type() == pg_type.arrow_type() => {
+            Stored::Int((*digits)?.try_into().ok()?)
+        }
+        (ScalarValue::TimestampMicrosecond(value, _), PgType::Timestamp | PgType::Timestamptz) => {
+            Stored::Fixed8((*value)?.to_le_bytes())
+        }
+        (ScalarValue::Utf8(text), _) if pg_type.is_string() => {
+            Stored::Bytes(text.as_ref()?.as_bytes())
+        }
+        _ => return None,
+    })
+}
+
+fn from_stored(stored: Stored<'_>, pg_type: PgType) -> Result<ScalarValue, SqlError> {
+    Ok(match (stored, pg_type) {
+        (Stored::Bool(value), PgType::Bool) => value.into(),
+        (Stored::Int(value), PgType::Int4) => i32::try_from(value).map_err(|_| malformed())?.into(),
+        (Stored::Int(value), PgType::Int8) => value.into(),
+        (Stored::Int(digits), PgType::Numeric { precision, scale }) => {
+            ScalarValue::Decimal128(Some(digits.into()), precision, scale)
+        }
+        (Stored::Bytes(bytes), _) if pg_type.is_string() => {
+            std::str::from_utf8(bytes).map_err(|_| malformed())?.into()
+        }
+        _ => built(pg_type, |builder| builder.append_stored(stored))?,
+    })
+}
+
+fn built(
+    pg_type: PgType,
+    append: impl FnOnce(&mut Builder) -> Result<(), SqlError>,
+) -> Result<ScalarValue, SqlError> {
+    let mut builder = Builder::new(pg_type, 1);
+    append(&mut builder)?;
+    ScalarValue::try_from_array(&builder.finish(), 0).map_err(internal)
+}
