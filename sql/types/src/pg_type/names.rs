@@ -84,6 +84,10 @@ impl PgType {
         if let (Self::Array(plain), DataType::Array(ArrayElemTypeDef::SquareBracket(element, _))) =
             (pg_type, data_type)
         {
+            let mut element = element;
+            while let DataType::Array(ArrayElemTypeDef::SquareBracket(inner, _)) = &**element {
+                element = inner;
+            }
             let element = Self::from_sql(element)?;
             if element != pg_type && element != plain.plain() {
                 let message = format!("columns of type {element}[] are not supported");
