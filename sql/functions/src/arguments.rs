@@ -1,14 +1,11 @@
 //! The arguments of one call of a function.
 
 use std::borrow::Cow;
-use std::cell::RefCell;
 
 use bigdecimal::BigDecimal;
 use datafusion::arrow::array::types::IntervalMonthDayNano;
 use datafusion::arrow::array::{Array, ArrayRef, AsArray};
 use meridian_sql_types::{PgType, SessionFormat, SqlError, Value, text};
-
-use crate::pattern_syntax::Compiled;
 
 /// An argument for all rows, converted to what the function takes.
 pub(crate) struct Argument {
@@ -26,8 +23,6 @@ pub(crate) struct Call<'a> {
     pub(crate) arguments: &'a [Argument],
     pub(crate) row: usize,
     pub(crate) format: &'a SessionFormat,
-    /// The regular expression that was last used.
-    pub(crate) compiled: &'a RefCell<Option<Compiled>>,
 }
 
 impl<'a> Call<'a> {

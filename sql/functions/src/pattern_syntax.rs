@@ -270,13 +270,6 @@ pub(crate) fn similar_with_group(pattern: &str, escape: &str) -> Result<String, 
     Ok(if regex.contains(FIRST_MARK) { regex.replacen("(?:", "(?U:", 1) } else { regex })
 }
 
-/// A regular expression, with what it was made of.
-pub(crate) struct Compiled {
-    pub(crate) pattern: String,
-    pub(crate) options: Options,
-    pub(crate) regex: Regex,
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

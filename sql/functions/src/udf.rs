@@ -1,6 +1,5 @@
 //! The adapter through which DataFusion calls a function.
 
-use std::cell::RefCell;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -212,7 +211,6 @@ impl Function {
         returns: &DataType,
         format: &SessionFormat,
     ) -> Result<Vec<Value>, SqlError> {
-        let compiled = RefCell::new(None);
         let mut answers = Vec::with_capacity(rows);
         let mut size = 0;
         for row in 0..rows {
@@ -223,7 +221,7 @@ impl Function {
                 let detail = format!("The results of {name} exceed {NODE_MEMORY} bytes.");
                 return Err(SqlError::new(SqlState::OUT_OF_MEMORY, "out of memory").detail(detail));
             }
-            let call = Call { arguments, row, format, compiled: &compiled };
+            let call = Call { arguments, row, format };
             let is_null = self.strict && (0..arguments.len()).any(|at| call.is_null(at));
             answers.push(if is_null { Value::Null } else { body(&call)?.within(returns)? });
         }

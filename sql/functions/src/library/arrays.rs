@@ -252,7 +252,7 @@ fn quantified(call: &Call<'_>, all: bool) -> Outcome {
             "<=" => order.is_le(),
             ">" => order.is_gt(),
             ">=" => order.is_ge(),
-            like => patterns::holds(call, like, &value, item)?,
+            like => patterns::holds(like, &value, item)?,
         };
         if holds != all {
             return Ok(holds.into());

@@ -4,40 +4,47 @@
 //! in the text. That has no back references and no lookaround, which are refused (`0A000`). One difference is left:
 //! among alternatives the first that fits is taken, where PostgreSQL takes the longest: `substring('ab', 'a|ab')`.
 
+use std::cell::RefCell;
+use std::rc::Rc;
+
 use meridian_sql_types::{SqlError, SqlState, Value};
 use regex::{Captures, Regex};
 
 use crate::arguments::Call;
 use crate::function::{Functions, Outcome, of};
-use crate::pattern_syntax::{self, Compiled, Options};
+use crate::pattern_syntax::{self, Options};
 
 fn invalid(message: impl Into<String>) -> SqlError {
     SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
 }
 
-impl Call<'_> {
-    /// The regular expression of a pattern, which most often is the same for all rows.
-    fn regex(&self, pattern: &str, options: Options) -> Result<Regex, SqlError> {
-        let mut kept = self.compiled.borrow_mut();
-        if let Some(compiled) = kept.as_ref()
-            && compiled.pattern == pattern
-            && compiled.options == options
-        {
-            return Ok(compiled.regex.clone());
-        }
-        let regex = pattern_syntax::compile(pattern, options)?;
-        *kept = Some(Compiled { pattern: pattern.to_owned(), options, regex: regex.clone() });
-        Ok(regex)
+/// The regular expression of a pattern. A row expression makes one call for each row, and compiling
+/// takes far longer than matching, so each thread keeps its most recent ones.
+fn compiled(pattern: &str, options: Options) -> Result<Rc<Regex>, SqlError> {
+    const KEPT: usize = 8;
+    thread_local! {
+    static RECENT: RefCell<Vec<(String, Options, Rc<Regex>)>> = RefCell::default();
     }
+    RECENT.with_borrow_mut(|recent| {
+        if let Some((.., regex)) = recent.iter().find(|it| it.0 == pattern && it.1 == options) {
+            return Ok(Rc::clone(regex));
+        }
+        let regex = Rc::new(pattern_syntax::compile(pattern, options)?);
+        recent.truncate(KEPT - 1);
+        recent.insert(0, (pattern.to_owned(), options, Rc::clone(&regex)));
+        Ok(regex)
+    })
+}
 
+impl Call<'_> {
     /// The regular expression of the second argument, with the options at `options`.
-    fn pattern(&self, options: usize) -> Result<(Regex, Options), SqlError> {
+    fn pattern(&self, options: usize) -> Result<(Rc<Regex>, Options), SqlError> {
         let options = Options::parse(self.text(options))?;
-        Ok((self.regex(self.text(1), options)?, options))
+        Ok((compiled(self.text(1), options)?, options))
     }
 
     /// The same for a function that decides by itself how many matches it uses.
-    fn single_pattern(&self, options: usize) -> Result<Regex, SqlError> {
+    fn single_pattern(&self, options: usize) -> Result<Rc<Regex>, SqlError> {
         match self.pattern(options)? {
             (_, Options { global: true, .. }) => {
                 Err(invalid("this function does not support the \"global\" option"))
@@ -48,7 +55,7 @@ impl Call<'_> {
 
     fn is_match(&self, ignore_case: bool) -> Result<bool, SqlError> {
         let options = Options { ignore_case, ..Options::default() };
-        Ok(self.regex(self.text(1), options)?.is_match(&self.padded(0)))
+        Ok(compiled(self.text(1), options)?.is_match(&self.padded(0)))
     }
 
     /// A number from 1 on, or what holds without it.
@@ -206,19 +213,14 @@ fn regexp_substr(call: &Call<'_>) -> Outcome {
 
 /// What a regular expression finds: its first group, if it has one.
 fn part(call: &Call<'_>, pattern: &str) -> Outcome {
-    let regex = call.regex(pattern, Options::default())?;
+    let regex = compiled(pattern, Options::default())?;
     let Some(captures) = regex.captures(call.text(0)) else { return Ok(Value::Null) };
     let found = captures.get(usize::from(captures.len() > 1));
     Ok(found.map(|found| found.as_str().to_owned()).into())
 }
 
 /// Whether an operator that compares texts with patterns holds.
-pub(super) fn holds(
-    call: &Call<'_>,
-    operator: &str,
-    text: &Value,
-    pattern: &Value,
-) -> Result<bool, SqlError> {
+pub(super) fn holds(operator: &str, text: &Value, pattern: &Value) -> Result<bool, SqlError> {
     let (Some(text), Some(pattern)) = (text.as_str(), pattern.as_str()) else { return Ok(false) };
     let (negated, plain) = match operator.strip_prefix('!') {
         Some(plain) => (true, plain),
@@ -227,8 +229,8 @@ pub(super) fn holds(
     let ignore_case = plain.ends_with('*');
     let options = Options { ignore_case, ..Options::default() };
     let regex = match plain.trim_end_matches('*') {
-        "~~" => call.regex(&pattern_syntax::like(pattern)?, options)?,
-        _ => call.regex(pattern, options)?,
+        "~~" => compiled(&pattern_syntax::like(pattern)?, options)?,
+        _ => compiled(pattern, options)?,
     };
     Ok(regex.is_match(text) != negated)
 }
