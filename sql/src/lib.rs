@@ -8,12 +8,12 @@
 #![recursion_limit = "256"]
 
 mod admin;
+mod bind;
 pub mod cluster_view;
 mod compat;
 mod context;
 mod copy;
 mod ddl;
-mod dml;
 mod engine;
 mod error_mapping;
 mod exec;
@@ -25,11 +25,13 @@ mod plpgsql;
 mod prepared;
 mod query;
 mod rewrite;
+mod row_plan;
 mod session;
 mod system;
 pub mod tablets;
 #[cfg(test)]
 mod tests;
+mod write;
 
 #[doc(hidden)]
 pub use compat::*;
@@ -46,6 +48,7 @@ pub use meridian_sql_parser::limits::STACK;
 pub use meridian_sql_types as types;
 pub use meridian_sql_types::{ColumnDescription, Notice, PgType, SqlError, SqlState, error, row};
 pub use outcome::{Outcome, TransactionStatus};
+pub use plan::resources::PlanningCounts;
 pub use prepared::Prepared;
 pub use session::Session;
 pub use system::pg_catalog::state::Backend;

@@ -7,7 +7,9 @@ use datafusion::common::ScalarValue;
 use meridian_sql_parser::Statement;
 use meridian_sql_types::{ColumnDescription, PgType};
 
+use crate::bind::{Bound, Unbound};
 use crate::plan::Parameters;
+use crate::plan::cache::Pinned;
 
 /// A statement with the types of its parameters and of its result.
 #[derive(Clone, Debug)]
@@ -23,6 +25,9 @@ pub(crate) struct PreparedInner {
     /// Parameters that were constants: then a client gives none.
     pub(crate) constants: Parameters,
     pub(crate) original: Option<Original>,
+    /// The text that a client has sent for it, which may be a PREPARE.
+    pub(crate) client_text: Option<Arc<str>>,
+    pub(crate) bound: Arc<Pinned<Bound>>,
     /// The object ids of the domains that PREPARE has declared, by the position of their parameter.
     pub(crate) domains: BTreeMap<usize, u32>,
 }
@@ -31,6 +36,8 @@ impl PreparedInner {
     /// A statement without parameters or known columns.
     pub(crate) fn of(statement: Statement) -> Self {
         Self {
+            client_text: statement.is_verbatim().then(|| statement.shared_sql()),
+            bound: Arc::default(),
             statement,
             parameters: Vec::new(),
             columns: None,
@@ -44,7 +51,7 @@ impl PreparedInner {
 /// A statement as it was written, before its constants became parameters.
 #[derive(Clone, Debug)]
 pub(crate) struct Original {
-    pub(crate) sql: Arc<str>,
+    pub(crate) statement: Statement,
     /// The snapshot that gave the constants their types.
     pub(crate) catalog: u64,
 }
@@ -70,11 +77,16 @@ impl Prepared {
     }
 
     /// The parameters of one execution: the client's values, or the constants that were taken out.
-    pub(crate) fn bind(&self, values: Vec<ScalarValue>) -> Parameters {
+    pub(crate) fn arguments(&self, values: Vec<ScalarValue>) -> Parameters {
         match self.inner.constants.types.as_slice() {
             [] => Parameters { types: self.inner.parameters.clone(), values },
             _ => self.inner.constants.clone(),
         }
+    }
+
+    /// What binds it, if it is a query or a write.
+    pub(crate) fn unbound(&self) -> Option<Unbound<'_>> {
+        Unbound::prepared(&self.inner.statement, &self.inner.bound)
     }
 
     /// The statement.

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use datafusion::arrow::array::{Array, ArrayRef, BinaryArray};
+use datafusion::common::{DataFusionError, ScalarValue};
 use meridian_sql_types::row::RowCodec;
 use meridian_sql_types::{SessionFormat, SqlError, SqlState};
 
@@ -23,6 +24,18 @@ pub trait Evaluate: std::fmt::Debug + Send + Sync {
     /// # Errors
     /// Those of the expressions.
     fn evaluate(&self, columns: &[ArrayRef]) -> Result<(Vec<bool>, Vec<ArrayRef>), SqlError>;
+
+    /// The values of the expressions for one row, or `None` if the row is not indexed.
+    ///
+    /// # Errors
+    /// Those of the expressions.
+    fn evaluate_row(&self, row: &[ScalarValue]) -> Result<Option<Vec<ScalarValue>>, SqlError> {
+        let internal = |error: DataFusionError| SqlError::internal(error.to_string());
+        let columns: Result<Vec<_>, _> = row.iter().map(ScalarValue::to_array).collect();
+        let (indexed, values) = self.evaluate(&columns.map_err(internal)?)?;
+        let values = values.iter().map(|it| ScalarValue::try_from_array(it, 0).map_err(internal));
+        (indexed == [true]).then(|| values.collect()).transpose()
+    }
 }
 
 /// Makes the entries of one index.
@@ -80,6 +93,28 @@ impl Entries {
         keys: &[Vec<u8>],
     ) -> Result<Vec<Option<Pair>>, SqlError> {
         self.entries(columns, keys, false)
+    }
+
+    /// The entry of the row with this key, and whether one of its indexed values is NULL.
+    ///
+    /// # Errors
+    /// As [`Self::of`].
+    pub fn of_row(
+        &self,
+        row: &[ScalarValue],
+        key: &[u8],
+    ) -> Result<Option<(Pair, bool)>, SqlError> {
+        let computed =
+            self.computed.as_ref().map_or(Ok(Some(Vec::new())), |it| it.evaluate_row(row))?;
+        let Some(mut computed) = computed.map(Vec::into_iter) else { return Ok(None) };
+        let value =
+            |source: &Option<usize>| source.map(|at| row[at].clone()).or_else(|| computed.next());
+        let values: Vec<_> = self.sources.iter().map(value).collect();
+        let indexed = &values[..self.index.index.map_or(0, |index| index.indexed)];
+        let has_null = indexed.iter().flatten().any(ScalarValue::is_null);
+        let row_key = || ScalarValue::Binary(has_null.then(|| key.to_vec()));
+        let values: Vec<_> = values.into_iter().map(|it| it.unwrap_or_else(row_key)).collect();
+        Ok(Some((self.codec.encode_scalars(&values)?, has_null)))
     }
 
     fn entries(

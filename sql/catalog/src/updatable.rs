@@ -205,7 +205,7 @@ impl Updatable {
         cascaded: bool,
     ) -> Result<Self, Obstacle> {
         let obstacle = |why| Obstacle::Query(Arc::clone(view), why);
-        let query = parse_query(&view.query)?;
+        let query = snapshot.query(&view.query)?;
         let select = simple(&query).map_err(obstacle)?;
         let source = source(view, select).ok_or_else(|| obstacle(NOT_ONE_TABLE))?;
         let cascaded = cascaded || view.check == Some(CheckOption::Cascaded);

@@ -21,6 +21,7 @@ mod arguments;
 pub mod arithmetic;
 pub mod clock;
 mod coercion;
+pub mod frame_exclusion;
 mod function;
 mod library;
 mod pattern_syntax;

@@ -5,6 +5,8 @@ use datafusion::sql::sqlparser::ast::{
     FunctionArgumentList, FunctionArguments, Ident, ObjectName, Value,
 };
 
+use meridian_sql_types::PgType;
+
 use crate::identifier::fold;
 
 /// A function called with these arguments.
@@ -218,4 +220,86 @@ pub fn derived(query: ast::Query, alias: ast::TableAlias) -> ast::TableFactor {
 #[must_use]
 pub fn from(relation: ast::TableFactor) -> Vec<ast::TableWithJoins> {
     vec![ast::TableWithJoins { relation, joins: Vec::new() }]
+}
+
+/// An identifier that keeps its case.
+#[must_use]
+pub fn quoted(name: &str) -> Ident {
+    Ident::with_quote('"', name)
+}
+
+/// A qualified name whose parts keep their case.
+#[must_use]
+pub fn name<const N: usize>(parts: [&str; N]) -> ObjectName {
+    parts.map(quoted).to_vec().into()
+}
+
+/// `"table"."name"`
+#[must_use]
+pub fn column(table: &str, name: &str) -> Expr {
+    Expr::CompoundIdentifier(vec![quoted(table), quoted(name)])
+}
+
+/// `left op right`
+#[must_use]
+pub fn binary(left: Expr, op: BinaryOperator, right: Expr) -> Expr {
+    Expr::BinaryOp { left: Box::new(left), op, right: Box::new(right) }
+}
+
+/// `expr::data_type`
+#[must_use]
+pub fn cast(expr: Expr, data_type: ast::DataType) -> Expr {
+    Expr::Cast {
+        kind: ast::CastKind::DoubleColon,
+        expr: Box::new(expr),
+        data_type,
+        array: false,
+        format: None,
+    }
+}
+
+/// `name AS alias` as an item of FROM.
+#[must_use]
+pub fn relation(name: ObjectName, called: Option<Ident>) -> ast::TableWithJoins {
+    ast::TableWithJoins {
+        relation: table(name, None, called.map(|it| alias(it, []))),
+        joins: Vec::new(),
+    }
+}
+
+/// A select list whose items have distinct internal names.
+#[must_use]
+pub fn numbered(items: impl IntoIterator<Item = Expr>) -> Vec<ast::SelectItem> {
+    let item = |(place, expr)| ast::SelectItem::ExprWithAlias {
+        expr,
+        alias: quoted(&format!("\u{1}{place}")),
+    };
+    items.into_iter().enumerate().map(item).collect()
+}
+
+/// The name of the user type with this object id, which no renaming changes.
+#[must_use]
+pub fn user_type(oid: u32) -> ast::DataType {
+    ast::DataType::Custom(
+        vec![Ident::new("pg_catalog"), quoted(&oid.to_string())].into(),
+        Vec::new(),
+    )
+}
+
+/// The name of a type, with its length or precision.
+#[must_use]
+pub fn data_type(pg_type: PgType) -> ast::DataType {
+    let modifiers = match pg_type {
+        PgType::Enum(own) => return user_type(own.oid()),
+        PgType::Array(element) => {
+            return ast::DataType::Array(ast::ArrayElemTypeDef::SquareBracket(
+                Box::new(data_type(element.plain())),
+                None,
+            ));
+        }
+        PgType::Varchar(Some(length)) | PgType::Char(Some(length)) => vec![length.to_string()],
+        PgType::Numeric { precision, scale } => vec![precision.to_string(), scale.to_string()],
+        _ => Vec::new(),
+    };
+    ast::DataType::Custom(name([pg_type.typname().as_ref()]), modifiers)
 }

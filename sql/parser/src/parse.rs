@@ -9,11 +9,11 @@ use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use meridian_sql_types::SqlError;
 
 use crate::grammar::{
-    Grammar, bare_trim, conflict_target, overriding, plain_quantified_operators, plain_table,
-    split_signs, substring_similar,
+    Grammar, bare_trim, cast_frame_offsets, conflict_target, frame_exclusion, overriding,
+    plain_quantified_operators, plain_table, split_signs, substring_similar,
 };
 use crate::limits::{self, MAX_RECURSION};
-use crate::statement::{Kind, Statement, control, copy, cursor, definition};
+use crate::statement::{Kind, Statement, alter_table, control, copy, cursor, definition};
 use crate::tokens::{Offsets, syntax_error, tokenize};
 
 /// Splits a text at its semicolons and parses each statement; empty ones are left out.
@@ -45,6 +45,7 @@ pub fn parse_one(sql: &str) -> Result<Statement, SqlError> {
         sql: Arc::from(sql),
         before: None,
         kind: Kind::Empty,
+        steps: Vec::new(),
         as_of: None,
     }))
 }
@@ -88,7 +89,9 @@ pub fn parse_part<T>(
     limits::tokens::check(&tokens)?;
     split_signs(&mut tokens);
     bare_trim(&mut tokens);
+    cast_frame_offsets(&mut tokens);
     substring_similar(&mut tokens);
+    frame_exclusion::record(&mut tokens);
     with_parser(tokens, |parser| {
         let parsed = part(parser).map_err(|e| syntax_error(sql, 0, &e))?;
         match parser.peek_token().token {
@@ -136,12 +139,19 @@ fn parse_piece(
     plain_table(&mut read);
     split_signs(&mut read);
     bare_trim(&mut read);
+    cast_frame_offsets(&mut read);
     plain_quantified_operators(&mut read);
     substring_similar(&mut read);
     conflict_target::fold_targets(&mut read);
+    let excludes_rows = frame_exclusion::record(&mut read);
     let clauses = overriding::take(&mut read);
-    let mut kind = with_parser(read, |parser| {
-        let kind = parse_kind(parser).map_err(|e| located(&e))?;
+    let (mut kind, steps) = with_parser(read, |parser| {
+        let steps = alter_table::steps(parser).map_err(|e| located(&e))?;
+        let kind = if steps.is_empty() {
+            parse_kind(parser).map_err(|e| located(&e))?
+        } else {
+            alter_table::kind()
+        };
         let rest = parser.peek_token();
         if rest.token != Token::EOF {
             let position = offsets.character(sql, rest.span.start);
@@ -149,11 +159,22 @@ fn parse_piece(
             let error = || SqlError::syntax(message).position(position);
             return Err(unread(tokens).unwrap_or_else(error));
         }
-        Ok(kind)
+        Ok((kind, steps))
     })?;
+    for step in &steps {
+        if let Kind::Sql(statement) = step {
+            limits::syntax::check(statement.as_ref())?;
+        }
+    }
     // The queries inside other kinds of statements are checked when they are planned.
     if let Kind::Sql(statement) = &mut kind {
         limits::syntax::check(statement.as_ref())?;
+        // A view is stored as the text of its syntax, which cannot show the clause.
+        if excludes_rows && matches!(**statement, ast::Statement::CreateView(_)) {
+            return Err(SqlError::unsupported(
+                "EXCLUDE in the window frame of a view is not supported",
+            ));
+        }
         if !clauses.is_empty() {
             overriding::restore(Arc::make_mut(statement), clauses);
         }
@@ -165,7 +186,7 @@ fn parse_piece(
         ));
     }
     let before = Some(offsets.character(sql, first.span.start) - 1);
-    Ok(Some(Statement { sql: Arc::from(text), before, kind, as_of }))
+    Ok(Some(Statement { sql: Arc::from(text), before, kind, steps, as_of }))
 }
 
 fn parse_kind(parser: &mut Parser<'_>) -> Result<Kind, ParserError> {
@@ -205,10 +226,6 @@ fn unread(tokens: &[TokenWithSpan]) -> Option<SqlError> {
         ["CREATE", "TRIGGER"],
         ["CREATE", "RULE"],
         ["INCLUDING", "ALL"],
-        ["EXCLUDE", "CURRENT"],
-        ["EXCLUDE", "GROUP"],
-        ["EXCLUDE", "NO"],
-        ["EXCLUDE", "TIES"],
         ["SETS", "GROUPING"],
         ["SETS", "ROLLUP"],
         ["SETS", "CUBE"],

@@ -102,11 +102,6 @@ impl StatementContext {
         &self.view.reads
     }
 
-    /// The cluster's version of the committed catalog that the transaction uses.
-    pub(crate) fn catalog_version(&self) -> Option<meridian_txn::CatalogVersion> {
-        self.base_catalog().version
-    }
-
     /// Starts from a catalog for reading as of a timestamp.
     pub(crate) async fn pin_catalog(&self, at: Timestamp) -> Result<(), SqlError> {
         self.view.pin(self.catalog_cache().around(at).await?, at);

@@ -39,8 +39,6 @@ use meridian_sql_types::{Notice, SessionFormat, SqlError};
 use meridian_truetime::{Moment, Timestamp, mutants};
 use meridian_txn::Age;
 
-pub(crate) use self::last_commit::LastCommit;
-
 use self::calls::{Checkpoint, Frame};
 use self::catalog::CatalogView;
 use self::monitor::TransactionMonitor;
@@ -48,15 +46,16 @@ use self::settings::Settings;
 use self::transaction::Block;
 use crate::exec::cursors::Cursors;
 use crate::exec::scan::HighWater;
-use crate::plan::cache::Variant;
 use crate::plan::resources::expr_planners;
 use crate::plan::scope::Spent;
 use crate::plan::{Relations, Resources, Scope, privileges, views};
 use crate::system::meridian;
-use crate::system::pg_catalog::{Backend, PgCatalog, SessionInfo, SessionNumbers};
+use crate::system::pg_catalog::{Backend, NamedStatements, PgCatalog, SessionInfo, SessionNumbers};
 use crate::tablets::catalog_cache::{CatalogCache, Loaded};
 use crate::tablets::sequences::Numbers;
 use crate::tablets::{Tablets, Transaction};
+
+pub(crate) use self::last_commit::LastCommit;
 
 /// The settings that say what a statement means.
 const PLANNING: [&str; 6] = [
@@ -125,6 +124,7 @@ pub(crate) struct StatementContext {
     /// DataFusion's state with this session's functions, for one snapshot and epoch.
     prepared_state: Mutex<Option<PreparedState>>,
     cursors: Cursors,
+    pub(crate) statements: NamedStatements,
     /// The index that the current statement backfills.
     pub(crate) backfilling: Option<u64>,
     /// The values of sequences that the session has taken.
@@ -230,6 +230,7 @@ impl StatementContext {
             planning: Arc::default(),
             watch: None,
             cursors: Cursors::default(),
+            statements: NamedStatements::default(),
             backfilling: None,
             prepared_state: Mutex::default(),
         })
@@ -311,7 +312,7 @@ impl StatementContext {
             catalog: Arc::clone(self.catalog_cache()),
             planning: Arc::clone(&self.planning),
             past: None,
-            seen: Some(Variant::default()),
+
             deterministic: self.deterministic,
             // EXPLAIN ANALYZE shows the operators of the general path.
             fast_path: prepared.fast_path && self.watch.is_none(),
@@ -344,7 +345,8 @@ impl StatementContext {
         let postgres =
             PgCatalog::new(Arc::clone(snapshot), meridian::views(), Arc::new(self.info()))
                 .in_cluster(self.tablets(), self.temporary_schema.clone(), authority.clone())
-                .with_changes(self.catalog_changes());
+                .with_changes(self.catalog_changes())
+                .with_statements(&self.statements);
         let mut state = self.resources.base.clone();
         for function in postgres.functions() {
             register(&mut state, function);

@@ -20,7 +20,7 @@ impl StatementContext {
     /// How the scans of a query read: in a transaction, or at a timestamp.
     pub(crate) async fn reading(
         &self,
-        survey: impl FnOnce() -> Survey,
+        survey: Survey,
         modes: Modes,
         wait: Wait,
     ) -> Result<Arc<ScanContext>, TxnError> {
@@ -34,7 +34,7 @@ impl StatementContext {
             (None, Some(reads)) => reads,
             (None, None) => {
                 self.view.fences.clear();
-                self.lone_reads(survey()).await?
+                self.lone_reads(survey).await?
             }
         };
         self.view.state().reads = self.block_txn().is_none().then(|| reads.clone());
@@ -126,6 +126,11 @@ impl Survey {
         } else {
             ReadAt::Exact(context.strong().await?.max(min))
         })
+    }
+
+    /// Notes whether tablets that are not known yet are read too.
+    pub(crate) fn and_others(self, others: bool) -> Self {
+        Self { repeats: self.repeats || others, ..self }
     }
 
     pub(crate) fn of(plan: &dyn ExecutionPlan) -> Self {

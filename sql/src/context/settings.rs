@@ -186,7 +186,7 @@ const SETTINGS: &[Setting] = &[
         "on",
         Kind::Bool,
         false,
-        "Whether simple statements are compiled once and then run without planning.",
+        "Whether simple statements run as row plans, without physical planning.",
     ),
     setting(
         "meridian.last_commit",

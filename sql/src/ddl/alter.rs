@@ -16,7 +16,7 @@ use std::sync::Arc;
 use datafusion::sql::sqlparser::ast::{self, AlterColumnOperation, AlterTableOperation};
 use futures::TryStreamExt;
 use meridian_sql_catalog::{ColumnInfo, OwnedBy, Property, TableInfo, codec};
-use meridian_sql_parser::{fold, quote_identifier};
+use meridian_sql_parser::{build, fold};
 use meridian_sql_types::{Notice, PgType, SqlError, SqlState};
 
 use super::columns::{check_defaults, column, own_sequence};
@@ -27,10 +27,11 @@ use super::{
     altered, change_table, check_name, choose_name, column_type, constraints, drop, lock_rows,
     new_id, properties, reference, rename, sequence, stored_text, transaction, view,
 };
+use crate::bind::Unbound;
 use crate::context::StatementContext;
-
 use crate::outcome::Outcome;
-use crate::{dml, query};
+use crate::plan::Parameters;
+use crate::{query, write};
 
 /// The ids of columns that a table was created with are smaller than this; those of others follow from the
 /// version that they came with, so that none is used twice.
@@ -140,17 +141,38 @@ fn taken(table: &TableInfo, name: &str) -> Result<(), SqlError> {
     Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message))
 }
 
-/// `"public"."t"`
-pub(super) fn full_name(table: &TableInfo) -> String {
-    format!("{}.{}", quote_identifier(&table.schema), quote_identifier(&table.name))
+pub(super) fn full_name(table: &TableInfo) -> ast::ObjectName {
+    build::name([&table.schema, &table.name])
+}
+
+/// `SELECT items FROM table AS alias WHERE` all conditions hold.
+pub(super) fn select_from(
+    table: &TableInfo,
+    alias: Option<&str>,
+    items: Vec<ast::Expr>,
+    conditions: impl IntoIterator<Item = ast::Expr>,
+) -> ast::Query {
+    let condition = conditions
+        .into_iter()
+        .reduce(|all, next| build::binary(all, ast::BinaryOperator::And, next));
+    build::select(
+        build::numbered(items),
+        vec![build::relation(full_name(table), alias.map(build::quoted))],
+        condition,
+    )
 }
 
 /// The first row of a query, in the statement's transaction.
 pub(super) async fn first_row(
     context: &mut StatementContext,
-    sql: &str,
+    mut query: ast::Query,
 ) -> Result<Option<Vec<String>>, SqlError> {
-    let Outcome::Rows { columns, mut batches, .. } = query::read(context, sql).await? else {
+    let limit = Some(build::number(1));
+    query.limit_clause =
+        Some(ast::LimitClause::LimitOffset { limit, offset: None, limit_by: Vec::new() });
+    let Outcome::Rows { columns, mut batches, .. } =
+        query::select(context, &Unbound::query(&query), &Parameters::default()).await?
+    else {
         return Err(SqlError::internal("a query without rows"));
     };
     while let Some(batch) = batches.try_next().await? {
@@ -194,7 +216,7 @@ async fn add_column(
         let name = choose_name((&table.name, &new.name), "seq", is_taken);
         let mut sequence = sequence.describe(&table.schema, &name)?;
         sequence.id = new_id(context).await?;
-        new.default = Some(sequence::next_of(sequence.id));
+        new.default = Some(sequence::next_of(sequence.id).to_string());
         sequence.owner = Some((table.id, id, *kind));
         sequence::enter(context, &*txn, sequence).await?;
     }
@@ -208,10 +230,13 @@ async fn add_column(
     changed.primary_key.iter_mut().filter(|at| **at >= table.shown()).for_each(|at| *at += 1);
     change_table(context, &*txn, table, changed.clone()).await?;
     let computes = column_type::record(context, &changed, std::slice::from_ref(definition)).await?;
-    let column = quote_identifier(&name);
     if has_default || computes {
-        let sql = format!("UPDATE {} SET {column} = DEFAULT", full_name(table));
-        dml::run_within(context, &sql).await?;
+        write::count(
+            context,
+            Unbound::fill_column(&full_name(table), table.shown()),
+            &Parameters::default(),
+        )
+        .await?;
     }
     if required {
         set_nullable(context, table.id, &name, false).await?;
@@ -252,9 +277,11 @@ async fn set_nullable(
         return Ok(());
     }
     if !nullable {
-        let (name, column) = (full_name(&table), quote_identifier(column));
-        let sql = format!("SELECT 1 FROM {name} WHERE {column} IS NULL LIMIT 1");
-        if first_row(context, &sql).await?.is_some() {
+        let is_null = ast::Expr::IsNull(Box::new(build::column(&table.name, column)));
+        if first_row(context, select_from(&table, None, vec![build::number(1)], [is_null]))
+            .await?
+            .is_some()
+        {
             let column = &table.columns[position].name;
             let message =
                 format!("column \"{column}\" of relation \"{}\" contains null values", table.name);
@@ -341,7 +368,9 @@ pub(super) async fn drop_column(
     changed.columns.remove(position);
     changed.primary_key.iter_mut().filter(|at| **at > position).for_each(|at| *at -= 1);
     changed.foreign_keys.retain(|key| !key.columns.contains(&column.id));
-    changed.checks.retain(|check| !stored_text::mentions(&check.expression, &column.name));
+    changed
+        .checks
+        .retain(|check| !stored_text::mentions(&snapshot, &check.expression, &column.name));
     change_table(context, &*txn, &table, changed).await
 }
 
@@ -356,7 +385,7 @@ async fn rename_column(
     taken(table, &to)?;
     let mut table = table.clone();
     let (txn, snapshot, from) = (transaction(context)?, context.catalog(), fold(from));
-    let rename = |text: &mut String| stored_text::rename(text, &from, &to);
+    let rename = |text: &mut String| stored_text::rename(&snapshot, text, &from, &to);
     table.checks.iter_mut().for_each(|check| rename(&mut check.expression));
     let objects = [table.id].into_iter().chain(snapshot.indexes_of(table.id).map(|index| index.id));
     for (key, old) in objects.flat_map(|id| snapshot.properties_of(id)) {

@@ -194,7 +194,7 @@ pub(super) async fn identity(
             let own = NewSequence { pg_type: column.pg_type, options: &clauses.options }
                 .describe(&table.schema, &name)?;
             let own = SequenceInfo { id: new_id(context).await?, owner: owner(*always), ..own };
-            new.columns[at].default = Some(sequence::next_of(own.id));
+            new.columns[at].default = Some(sequence::next_of(own.id).to_string());
             sequence::enter(context, &*txn, own).await?;
         }
         (IdentityChange::Drop(true), None) => {

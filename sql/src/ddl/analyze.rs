@@ -13,15 +13,16 @@ use futures::TryStreamExt;
 use meridian_sql_catalog::{
     CatalogSnapshot, ColumnInfo, Statistics, TableInfo, statistics_row, statistics_row_key,
 };
-use meridian_sql_parser::{parse_one, quote_identifier};
+use meridian_sql_parser::build;
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_txn::ReadAt;
 
+use super::alter::select_from;
 use super::{lock_rows, no_table, reference, refuse_system, transaction};
 use crate::context::StatementContext;
 use crate::error_mapping::{sql_error, txn_error};
 use crate::exec::scan::Reads;
-use crate::plan::{Parameters, template};
+use crate::plan::Template;
 use crate::query;
 use crate::tablets::Transaction;
 
@@ -127,17 +128,15 @@ pub(super) async fn count(
         .filter(|column| !matches!(column.pg_type.arrow_type(), DataType::Null))
         .map(|column| (column.id, column))
         .collect();
-    let counts = columns
+    let distinct = columns
         .values()
-        .map(|column| format!(", approx_distinct({})::bigint", quote_identifier(&column.name)));
-    let (schema, name) = (quote_identifier(&table.schema), quote_identifier(&table.name));
-    let query = format!("SELECT count(*){} FROM {schema}.{name}", counts.collect::<String>());
-    let parsed = parse_one(&query)?;
-    let Some(ast::Statement::Query(query)) = parsed.ast().map(AsRef::as_ref) else {
-        return Err(SqlError::internal("nothing to count"));
-    };
+        .map(|it| build::call("approx_distinct", vec![build::column(&table.name, &it.name)]));
+    let items = [build::count()]
+        .into_iter()
+        .chain(distinct.map(|it| build::cast(it, ast::DataType::BigInt(None))));
     let scope = context.scope();
-    let plan = template::plan(&scope, None, query, &Parameters::default())?;
+    let plan = Template::new(&scope, &select_from(table, None, items.collect(), []), &[])?
+        .instantiate(&scope, &[])?;
     let physical = scope.physical(&plan).await.map_err(|error| sql_error(&error))?;
     let now = context.strong().await.map_err(|error| txn_error(&error))?;
     let now = Reads::At(ReadAt::Exact(now));

@@ -13,12 +13,12 @@ use meridian_txn::{Age, Mode, ReadAt};
 
 use super::backfill_recovery::{RENEWAL, claim};
 use crate::context::StatementContext;
-use crate::dml::limit_memory;
 use crate::error_mapping::{QueryError, Staleness};
 use crate::exec::scan::{Modes, Reads, Under};
-use crate::plan::compiled::stored;
+use crate::plan::stored;
 use crate::tablets::Transaction;
 use crate::tablets::backoff::Backoff;
+use crate::write::limit_memory;
 
 /// How many rows get their entries in one transaction.
 const AT_ONCE: usize = 4_000;

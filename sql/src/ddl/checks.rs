@@ -15,7 +15,7 @@ use meridian_sql_types::{PgType, SqlError, SqlState};
 use super::{check_name, choose_name};
 use crate::error_mapping::sql_error;
 use crate::plan::Scope;
-use crate::plan::compiled::stored::columns_of;
+use crate::plan::stored::columns_of;
 
 /// All that the statement says, with names where it has none, in the order of these.
 pub(super) fn checks(

@@ -6,20 +6,20 @@ use datafusion::sql::sqlparser::ast::{
     self, AlterColumnOperation, AlterTableOperation, ColumnOption, DataType, Expr, Ident,
 };
 use meridian_sql_catalog::{OwnedBy, Property, Subject, TableInfo};
-use meridian_sql_parser::{fold, parse_expression, quote_identifier};
+use meridian_sql_parser::{build, fold, quote_identifier};
 use meridian_sql_types::{PgType, SqlError, SqlState, assign};
 use meridian_txn::Mode;
 
-use super::alter::{change_column, current, first_row, full_name, position};
+use super::alter::{change_column, current, first_row, position, select_from};
 use super::columns::{check_defaults, check_key};
 use super::rebuild::{Rebuild, rebuild};
-use super::stored_text::mentions;
+use super::stored_text::{has_column, mentions};
 use super::{
     alter_sequence, constraints, foreign_keys, properties, sequence, transaction, user_types,
 };
 use crate::context::StatementContext;
 use crate::plan::Scope;
-use crate::plan::compiled::stored::{columns_of, stored_type};
+use crate::plan::stored::{columns_of, stored_type};
 
 /// The type in which a column of this declared type is stored.
 pub(super) fn stored_as(scope: &Scope, data_type: &DataType) -> Result<PgType, SqlError> {
@@ -86,7 +86,7 @@ pub(super) async fn record(
             scope.user_type(&definition.data_type).is_some_and(|own| own.domain().is_some());
         let Some(expr) = generation(definition) else { continue };
         let text = scope.stored_text(expr, &columns_of(table)?)?;
-        if let Some(other) = generated.iter().find(|other| mentions(&text, &other.name)) {
+        if let Some(other) = generated.iter().find(|other| has_column(expr, &other.name)) {
             let message = format!(
                 "cannot use generated column \"{}\" in column generation expression",
                 other.name
@@ -130,7 +130,11 @@ fn check_unused(scope: &Scope, table: &TableInfo, position: usize) -> Result<(),
         return Err(SqlError::unsupported("cannot alter type of a column used by a view or rule")
             .detail(detail));
     }
-    if scope.snapshot.generated(table.id).any(|(_, text)| mentions(text, &column.name)) {
+    if scope
+        .snapshot
+        .generated(table.id)
+        .any(|(_, text)| mentions(&scope.snapshot, text, &column.name))
+    {
         return Err(SqlError::unsupported(
             "cannot alter type of a column used by a generated column",
         ));
@@ -170,7 +174,7 @@ pub(super) fn check_order(mut operations: &[AlterTableOperation]) -> Result<(), 
     while !operations.is_empty() {
         let changes = leading_changes(operations);
         let is_used = |name: &&String| {
-            changes.iter().filter_map(|it| it.using).any(|it| mentions(&it.to_string(), name))
+            changes.iter().filter_map(|it| it.using).any(|it| has_column(it, name))
         };
         if let Some(name) = changed.iter().find(is_used) {
             return Err(SqlError::unsupported(format!(
@@ -244,9 +248,13 @@ pub(super) async fn alter(
     }
     for ((_, column), TypeChange { data_type, .. }) in columns.iter().zip(changes) {
         if scope.user_type(data_type).is_some() {
-            let (column, table) = (quote_identifier(&column.name), full_name(table));
-            first_row(context, &format!("SELECT count({column}::{data_type}) FROM {table}"))
-                .await?;
+            let cast =
+                build::cast(build::column(&table.name, &column.name), DataType::clone(data_type));
+            first_row(
+                context,
+                select_from(table, None, vec![build::call("count", vec![cast])], []),
+            )
+            .await?;
         }
     }
     Ok(id)
@@ -260,7 +268,7 @@ async fn validate(context: &mut StatementContext, table: u64, column: u32) -> Re
             context,
             &table,
             &check.name,
-            &parse_expression(&check.expression)?,
+            &snapshot.expression(&check.expression)?,
         )
         .await?;
     }

@@ -4,8 +4,8 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::{ColumnInfo, OwnedBy, TableInfo};
+use meridian_sql_parser::fold;
 use meridian_sql_parser::walk::visit_expressions_mut;
-use meridian_sql_parser::{fold, parse_expression};
 use meridian_sql_types::row::key_type;
 use meridian_sql_types::{PgType, SqlError, SqlState};
 
@@ -13,7 +13,7 @@ use super::check_name;
 use super::column_type::stored_as;
 use super::new_index::{MAX_KEY_COLUMNS, NewIndex};
 use super::sequence::{self, NewSequence};
-use crate::dml::{check_default, next_of};
+use crate::bind::defaults::{check_default, next_of};
 use crate::plan::Scope;
 
 /// PostgreSQL's limit.
@@ -313,10 +313,8 @@ pub(super) fn table_constraint(
 /// A default with object ids in place of the names of sequences, so that it survives their renaming.
 fn with_sequences(scope: &Scope, mut expr: ast::Expr) -> ast::Expr {
     let _: ControlFlow<()> = visit_expressions_mut(&mut expr, |expr| {
-        if let Some(sequence) = next_of(scope, None, expr)
-            && let Ok(bound) = parse_expression(&sequence::next_of(sequence.id))
-        {
-            *expr = bound;
+        if let Some(sequence) = next_of(scope, None, expr) {
+            *expr = sequence::next_of(sequence.id);
         }
         ControlFlow::Continue(())
     });
@@ -330,7 +328,8 @@ pub(super) fn check_defaults(scope: &Scope, columns: &mut [ColumnInfo]) -> Resul
         let Some(default) = &column.default else {
             continue;
         };
-        let mut expr = parse_expression(default)?;
+        let written = scope.snapshot.expression(default)?;
+        let mut expr = written.clone();
         scope.freeze_literal(&mut expr, column.pg_type);
         let stored = scope.stored_text(&with_sequences(scope, expr.clone()), &schema)?;
         let has_column = |error: &SqlError| error.sqlstate == SqlState::UNDEFINED_COLUMN;
@@ -345,7 +344,7 @@ pub(super) fn check_defaults(scope: &Scope, columns: &mut [ColumnInfo]) -> Resul
         if planned.any_column_refs() {
             return Err(SqlError::unsupported("cannot use column reference in DEFAULT expression"));
         }
-        check_default(scope, default, column)?;
+        check_default(scope, &written, column)?;
         column.default = Some(stored);
     }
     Ok(())

@@ -10,17 +10,19 @@ use std::sync::Arc;
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::codec::whole_table;
 use meridian_sql_catalog::{ColumnInfo, ForeignKey, Property, Subject, TableInfo};
-use meridian_sql_parser::quote_identifier;
+use meridian_sql_parser::{build, quote_identifier};
 use meridian_sql_types::{Notice, SqlError, SqlState};
 
-use super::alter::{current, first_row, full_name};
+use super::alter::{current, first_row, select_from};
 use super::backfill::add_entries;
-use super::columns::{self, Key};
-use super::foreign_keys::{self, NewReference, is_unique_on, rests_on};
-use super::index;
+use super::columns::Key;
+use super::foreign_keys::{NewReference, is_unique_on, rests_on};
 use super::new_index::NewIndex;
 use super::rebuild::{Rebuild, rebuild};
-use super::{change_table, check_name, checks, drop, layout, lock_rows, properties, transaction};
+use super::{
+    change_table, check_name, checks, columns, drop, foreign_keys, index, layout, lock_rows,
+    properties, transaction,
+};
 use crate::context::StatementContext;
 
 /// Adds a constraint; the table's id then.
@@ -68,8 +70,12 @@ pub(super) async fn validate_check(
     name: &str,
     condition: &ast::Expr,
 ) -> Result<(), SqlError> {
-    let sql = format!("SELECT 1 FROM {} WHERE NOT ({condition}) LIMIT 1", full_name(table));
-    if first_row(context, &sql).await?.is_some() {
+    let fails =
+        ast::Expr::UnaryOp { op: ast::UnaryOperator::Not, expr: Box::new(condition.clone()) };
+    if first_row(context, select_from(table, None, vec![build::number(1)], [fails]))
+        .await?
+        .is_some()
+    {
         let message = format!(
             "check constraint \"{name}\" of relation \"{}\" is violated by some row",
             table.name
@@ -102,6 +108,10 @@ pub(super) async fn add_reference(
     layout::interleave(context, table.id, &key).await
 }
 
+fn not_null(columns: Vec<ast::Expr>) -> impl Iterator<Item = ast::Expr> {
+    columns.into_iter().map(Box::new).map(ast::Expr::IsNotNull)
+}
+
 /// Refuses a FOREIGN KEY that some row violates.
 pub(super) async fn validate_reference(
     context: &mut StatementContext,
@@ -109,32 +119,28 @@ pub(super) async fn validate_reference(
     parent: &TableInfo,
     key: &ForeignKey,
 ) -> Result<(), SqlError> {
-    let names = |table: &TableInfo, ids: &[u32]| -> Vec<String> {
-        table.positions_of(ids).map(|at| quote_identifier(&table.columns[at].name)).collect()
+    let columns = |alias, table: &TableInfo, ids| -> Vec<_> {
+        table.positions_of(ids).map(|at| build::column(alias, &table.columns[at].name)).collect()
     };
-    let (own, referred) = (names(table, &key.columns), names(parent, &key.parent_columns));
     // Names that no column has: `c.a` could be a part of a column `c`.
-    let (child, above) = ("\"\u{1}child\"", "\"\u{1}parent\"");
-    let given: Vec<_> = own.iter().map(|column| format!("{child}.{column} IS NOT NULL")).collect();
-    let equal: Vec<_> = own
-        .iter()
-        .zip(&referred)
-        .map(|(own, referred)| format!("{above}.{referred} = {child}.{own}"))
-        .collect();
-    let columns: Vec<_> = own.iter().map(|column| format!("{child}.{column}")).collect();
-    let sql = format!(
-        "SELECT {} FROM {} {child} WHERE {} AND NOT EXISTS (SELECT 1 FROM {} {above} WHERE {}) LIMIT 1",
-        columns.join(", "),
-        full_name(table),
-        given.join(" AND "),
-        full_name(parent),
-        equal.join(" AND ")
-    );
-    if let Some(values) = first_row(context, &sql).await? {
+    let (child, above) = ("\u{1}child", "\u{1}parent");
+    let own = columns(child, table, &key.columns);
+    let pairs = columns(above, parent, &key.parent_columns).into_iter().zip(own.clone());
+    let equal =
+        pairs.map(|(referenced, own)| build::binary(referenced, ast::BinaryOperator::Eq, own));
+    let subquery = Box::new(select_from(parent, Some(above), vec![build::number(1)], equal));
+    let is_orphan = not_null(own.clone()).chain([ast::Expr::Exists { subquery, negated: true }]);
+    if let Some(values) =
+        first_row(context, select_from(table, Some(child), own, is_orphan)).await?
+    {
         let message = format!(
             "insert or update on table \"{}\" violates foreign key constraint \"{}\"",
             table.name, key.name
         );
+        let own: Vec<_> = table
+            .positions_of(&key.columns)
+            .map(|at| quote_identifier(&table.columns[at].name))
+            .collect();
         let (own, values) = (own.join(", "), values.join(", "));
         return Err(SqlError::new(SqlState::FOREIGN_KEY_VIOLATION, message)
             .schema(&table.schema)
@@ -178,12 +184,17 @@ pub(super) async fn validate_unique(
 ) -> Result<(), SqlError> {
     let names: Vec<_> =
         index.indexed_columns().map(|column| quote_identifier(&column.name)).collect();
-    let (list, given) = (names.join(", "), names.join(" IS NOT NULL AND "));
-    let sql = format!(
-        "SELECT {list} FROM {} WHERE {given} IS NOT NULL GROUP BY {list} HAVING count(*) > 1 LIMIT 1",
-        full_name(table)
+    let (list, columns): (_, Vec<_>) = (
+        names.join(", "),
+        index.indexed_columns().map(|it| build::column(&table.name, &it.name)).collect(),
     );
-    let Some(values) = first_row(context, &sql).await? else { return Ok(()) };
+    let mut query = select_from(table, None, columns.clone(), not_null(columns.clone()));
+    if let ast::SetExpr::Select(select) = query.body.as_mut() {
+        select.group_by = ast::GroupByExpr::Expressions(columns, Vec::new());
+        select.having =
+            Some(build::binary(build::count(), ast::BinaryOperator::Gt, build::number(1)));
+    }
+    let Some(values) = first_row(context, query).await? else { return Ok(()) };
     Err(SqlError::new(
         SqlState::UNIQUE_VIOLATION,
         format!("could not create unique index \"{}\"", index.name),

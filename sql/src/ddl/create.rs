@@ -154,7 +154,7 @@ async fn own_sequences(
         let mut sequence = new.describe(&table.schema, &name)?;
         sequence.id = new_id(context).await?;
         sequence.owner = Some((table.id, column.id, *kind));
-        column.default = Some(sequence::next_of(sequence.id));
+        column.default = Some(sequence::next_of(sequence.id).to_string());
         all.push(sequence);
     }
     Ok(all)

@@ -1,20 +1,21 @@
 //! CREATE TABLE AS and SELECT INTO.
 
 use datafusion::sql::sqlparser::ast;
+use datafusion::sql::sqlparser::ast::helpers::stmt_create_table::CreateTableBuilder;
 use meridian_sql_parser::parameters::parameter_count;
 use meridian_sql_parser::statement::definition::{NewTable, TableAs};
-use meridian_sql_parser::{fold, parse_one, quote_identifier};
+use meridian_sql_parser::{build, fold};
 use meridian_sql_types::{ColumnDescription, Notice, SqlError, SqlState};
 
 use super::create::create_table;
 use super::schema::creation_schema;
 use super::{rename, temporary, transaction};
 use crate::admin::cluster_call;
+use crate::bind::{Source, Unbound};
 use crate::context::StatementContext;
-use crate::dml;
-
 use crate::outcome::Outcome;
-use crate::plan::{Inference, describe_query};
+use crate::plan::{Inference, Parameters};
+use crate::write;
 
 pub(super) async fn create_table_as(
     context: &mut StatementContext,
@@ -37,13 +38,9 @@ pub(super) async fn create_table_as(
         true => format!("meridian_new_{:x}", context.tablets().env().random()),
         false => name.clone(),
     };
-    let table = format!("{}.{}", quote_identifier(&schema), quote_identifier(&first_name));
-    let columns = columns(context, new, query)?;
-    let create = parse_one(&format!("CREATE TABLE {table} ({})", columns.join(", ")))?;
-    let Some(ast::Statement::CreateTable(create)) = create.ast().map(AsRef::as_ref) else {
-        return Err(SqlError::internal("no table to create"));
-    };
-    let mut create = ast::CreateTable::clone(create);
+    let mut create = CreateTableBuilder::new(build::name([&schema, &first_name]))
+        .columns(columns(context, new, query)?)
+        .build();
     create.on_commit = new.on_commit;
     if !new.options.is_empty() {
         create.table_options = ast::CreateTableOptions::With(new.options.clone());
@@ -52,7 +49,9 @@ pub(super) async fn create_table_as(
     if !with_data {
         return done("CREATE TABLE AS".to_owned());
     }
-    let count = dml::fill(context, &create.name, query).await?;
+    let count =
+        write::count(context, Unbound::fill_table(&create.name, query), &Parameters::default())
+            .await?;
     if let Some(filled) = context.catalog().table(&schema, &first_name).filter(|_| hides) {
         rename::table(context, filled, name).await?;
     }
@@ -64,14 +63,14 @@ fn columns(
     context: &StatementContext,
     new: &NewTable,
     query: &ast::Query,
-) -> Result<Vec<String>, SqlError> {
+) -> Result<Vec<ast::ColumnDef>, SqlError> {
     if parameter_count(query)? > 0 {
         return Err(SqlError::new(SqlState::UNDEFINED_PARAMETER, "there is no parameter $1"));
     }
     let (scope, mut inference) = (context.scope(), Inference::new(Vec::new()));
     let answered = match cluster_call(query) {
         Some(call) => call.describe(&scope, &mut inference)?,
-        None => describe_query(&scope, None, query, &mut inference)?,
+        None => Source::new(&scope, query, &[])?.shape(&scope)?.columns.clone(),
     };
     if new.columns.len() > answered.len() {
         return Err(SqlError::syntax("too many column names were specified"));
@@ -83,10 +82,9 @@ fn columns(
         let declared = table.zip(column.column_number).and_then(|(table, number)| {
             snapshot.column_type(table.id, table.columns.get(usize::try_from(number - 1).ok()?)?.id)
         });
-        match declared.or_else(|| snapshot.type_by_oid(column.pg_type.oid())) {
-            Some(own) => format!("{} pg_catalog.\"{}\"", quote_identifier(&name), own.oid()),
-            None => format!("{} {}", quote_identifier(&name), column.pg_type),
-        }
+        let data_type = declared
+            .map_or_else(|| build::data_type(column.pg_type), |own| build::user_type(own.oid()));
+        ast::ColumnDef { name: build::quoted(&name), data_type, options: Vec::new() }
     };
     Ok(answered.iter().map(column).collect())
 }

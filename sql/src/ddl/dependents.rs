@@ -15,12 +15,11 @@ use meridian_sql_catalog::{
     ViewInfo,
 };
 use meridian_sql_parser::walk::visit_expressions;
-use meridian_sql_parser::{parse_expression, parse_query};
 use meridian_sql_types::{Notice, SqlError, SqlState};
 
 use super::foreign_keys::rests_on;
 use super::stored_text::{mentions, of_index};
-use crate::dml::next_of;
+use crate::bind::defaults::next_of;
 use crate::plan::Scope;
 
 /// Something that others may depend on.
@@ -140,7 +139,7 @@ impl Thing {
                 });
                 let generated = snapshot
                     .generated(table.id)
-                    .filter(|(_, text)| mentions_column(text, table, *id));
+                    .filter(|(_, text)| mentions_column(snapshot, text, table, *id));
                 let generated = generated.map(|(id, _)| Self::Column(Arc::clone(table), id));
                 let own_default = Self::Default(Arc::clone(table), *id).id();
                 let defaults =
@@ -203,13 +202,13 @@ pub(super) fn indexes_with<'s>(
                 .computed(index.id)
                 .into_iter()
                 .flat_map(of_index)
-                .any(|text| mentions_column(text, table, column))
+                .any(|text| mentions_column(snapshot, text, table, column))
     };
     snapshot.indexes_of(table.id).filter(has)
 }
 
-fn mentions_column(text: &str, table: &TableInfo, column: u32) -> bool {
-    table.positions_of(&[column]).any(|at| mentions(text, &table.columns[at].name))
+fn mentions_column(snapshot: &CatalogSnapshot, text: &str, table: &TableInfo, column: u32) -> bool {
+    table.positions_of(&[column]).any(|at| mentions(snapshot, text, &table.columns[at].name))
 }
 
 /// The views that have a cast to a type.
@@ -218,7 +217,8 @@ pub(super) fn views_naming_type(
     id: u64,
 ) -> impl Iterator<Item = &Arc<ViewInfo>> {
     snapshot.views().iter().filter(move |view| {
-        parse_query(&view.query)
+        snapshot
+            .query(&view.query)
             .is_ok_and(|query| types_in(snapshot, &view.search_path, &query).contains(&id))
     })
 }
@@ -228,7 +228,7 @@ fn views_calling<'s>(
     function: &'s FunctionInfo,
 ) -> impl Iterator<Item = &'s Arc<ViewInfo>> {
     snapshot.views().iter().filter(|view| {
-        parse_query(&view.query).is_ok_and(|query| {
+        snapshot.query(&view.query).is_ok_and(|query| {
             functions_in(snapshot, &view.search_path, &query).contains(&function.routine.id)
         })
     })
@@ -237,7 +237,7 @@ fn views_calling<'s>(
 /// What has a type, or has a cast to it.
 fn users_of_type(snapshot: &CatalogSnapshot, id: u64) -> Vec<Thing> {
     let names_it = |text: &str| {
-        parse_expression(text).is_ok_and(|expr| types_in(snapshot, &[], &expr).contains(&id))
+        snapshot.expression(text).is_ok_and(|expr| types_in(snapshot, &[], &expr).contains(&id))
     };
     let mut found: Vec<_> = views_naming_type(snapshot, id).cloned().map(Thing::View).collect();
     for table in snapshot.tables() {
@@ -277,7 +277,10 @@ fn defaults_with(scope: &Scope, sequence: &SequenceInfo) -> Vec<Thing> {
                 Some(found) if found.id == sequence.id => ControlFlow::Break(()),
                 _ => ControlFlow::Continue(()),
             };
-            parse_expression(default).is_ok_and(|expr| visit_expressions(&expr, calls).is_break())
+            scope
+                .snapshot
+                .expression(default)
+                .is_ok_and(|expr| visit_expressions(&expr, calls).is_break())
         };
         let columns = table.columns.iter();
         let columns = columns.filter(|column| column.default.as_ref().is_some_and(calls));

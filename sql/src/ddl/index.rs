@@ -40,7 +40,7 @@ use super::{
     properties, reference, refuse_system, run_alone, transaction,
 };
 use crate::context::StatementContext;
-use crate::plan::compiled::stored;
+use crate::plan::stored;
 
 use crate::error_mapping::txn_error;
 use crate::outcome::Outcome;

@@ -81,6 +81,7 @@ use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast;
 use futures::future::BoxFuture;
 use meridian_sql_catalog::{TableInfo, Verifier, store};
+use meridian_sql_parser::Kind;
 use meridian_sql_parser::statement::definition::Definition;
 use meridian_sql_types::{Notice, SqlError, SqlState};
 use meridian_txn::{Mode, new_table, table_range};
@@ -101,6 +102,8 @@ const MAX_NAME: usize = 63;
 enum Task<'a> {
     Statement(&'a ast::Statement),
     Definition(&'a Definition),
+    /// The steps of one ALTER TABLE.
+    Steps(&'a [Kind]),
     /// Enters an index into the catalog, whose id is told.
     Begin(&'a ast::CreateIndex, &'a mut Option<u64>),
     /// All rows have their entries in that index.
@@ -185,6 +188,32 @@ pub(crate) async fn define(
     if alone { run_alone(context, &mut task).await } else { attempt(context, &mut task).await }
 }
 
+/// The same for a statement that has several steps.
+pub(crate) async fn run_steps(
+    context: &mut StatementContext,
+    steps: &[Kind],
+    alone: bool,
+) -> Result<Outcome, SqlError> {
+    let mut task = Task::Steps(steps);
+    if alone { run_alone(context, &mut task).await } else { attempt(context, &mut task).await }
+}
+
+async fn dispatch_steps(
+    context: &mut StatementContext,
+    steps: &[Kind],
+) -> Result<Outcome, SqlError> {
+    let mut outcome = Outcome::Empty;
+    for step in steps {
+        let mut task = match step {
+            Kind::Sql(statement) => Task::Statement(statement),
+            Kind::Definition(definition) => Task::Definition(definition),
+            _ => return Err(SqlError::internal("a step is no schema change")),
+        };
+        outcome = Box::pin(dispatch(context, &mut task)).await?;
+    }
+    Ok(outcome)
+}
+
 /// Runs a task in a transaction of its own.
 async fn run_alone(
     context: &mut StatementContext,
@@ -254,6 +283,7 @@ async fn dispatch(
     privileges::check(context, task)?;
     let statement = match task {
         Task::Statement(statement) => *statement,
+        Task::Steps(steps) => return dispatch_steps(context, steps).await,
         Task::Definition(Definition::AlterView { name, if_exists, change }) => {
             return view::alter_view(context, (name, *if_exists), change, "ALTER VIEW").await;
         }

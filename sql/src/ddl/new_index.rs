@@ -6,15 +6,15 @@ use meridian_sql_catalog::{
     CatalogSnapshot, ColumnInfo, ComputedIndex, IndexInfo, Subject, TableInfo,
 };
 use meridian_sql_parser::column_name::name_of;
+use meridian_sql_parser::fold;
 use meridian_sql_parser::grammar::INTERLEAVE_IN_PARENT;
-use meridian_sql_parser::{fold, parse_expression};
 use meridian_sql_types::row::key_type;
 use meridian_sql_types::{PgType, SqlError, SqlState};
 
 use super::{check_name, reference};
 use crate::ddl;
 use crate::plan::Scope;
-use crate::plan::compiled::stored::{columns_of, stored_type};
+use crate::plan::stored::{columns_of, stored_type};
 
 /// The ids of an index's expressions follow from here, far above those of a table's columns.
 const FIRST_EXPRESSION: u32 = 1 << 30;
@@ -81,7 +81,7 @@ impl NewIndex {
         };
         for (place, column) in index.columns[..info.indexed + info.included].iter().enumerate() {
             let at = match computed.expressions.iter().find(|(id, _)| *id == column.id) {
-                Some((_, text)) => new.add_expression(scope, table, &parse_expression(text)?)?,
+                Some((_, text)) => new.add_expression(scope, table, &old.expression(text)?)?,
                 None => table
                     .positions_of(&[column.id])
                     .next()
@@ -96,7 +96,7 @@ impl NewIndex {
         new.set_predicate(
             scope,
             table,
-            computed.predicate.as_deref().map(parse_expression).transpose()?.as_ref(),
+            computed.predicate.as_deref().map(|it| old.expression(it)).transpose()?.as_ref(),
         )?;
         Ok(new)
     }

@@ -5,9 +5,12 @@ use std::sync::Arc;
 use datafusion::arrow::array::{Array, StringArray};
 use datafusion::common::{ScalarValue, TableReference};
 use datafusion::sql::sqlparser::ast::{self, SqlOption};
+use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use meridian_sql_catalog::OnDelete;
 use meridian_sql_parser::grammar::{INTERLEAVE_IN_PARENT, INTERLEAVE_ON_DELETE};
-use meridian_sql_parser::{fold, parse_expression};
+use meridian_sql_parser::identifier::identifiers;
+use meridian_sql_parser::tokens::tokenize;
+use meridian_sql_parser::{build, fold};
 use meridian_sql_types::{BaseType, PgType, SessionFormat, SqlError, SqlState, text};
 use meridian_txn::{Placement, PlacementChange};
 
@@ -214,15 +217,20 @@ fn parent(value: &ast::Expr) -> Result<TableReference, SqlError> {
     let refuse = || {
         invalid(INTERLEAVE_IN_PARENT, value, "The value is a table's name, such as 'warehouse'.")
     };
-    let name = match value {
-        ast::Expr::Value(_) => {
-            parse_expression(&constant(value).ok_or_else(refuse)?).map_err(|_| refuse())?
-        }
-        name => name.clone(),
+    let is_part = |it: &TokenWithSpan| {
+        matches!(it.token, Token::Word(_) | Token::Period | Token::Whitespace(_) | Token::EOF)
     };
-    let idents = match name {
-        ast::Expr::Identifier(ident) => vec![ident],
-        ast::Expr::CompoundIdentifier(idents) => idents,
+    let is_name = |text: &str| tokenize(text).is_ok_and(|tokens| tokens.iter().all(is_part));
+    let idents = match value {
+        ast::Expr::Value(_) => {
+            let parts = constant(value)
+                .filter(|text| is_name(text))
+                .and_then(|text| identifiers(&text).ok())
+                .ok_or_else(refuse)?;
+            parts.iter().map(|part| build::quoted(part)).collect()
+        }
+        ast::Expr::Identifier(ident) => vec![ident.clone()],
+        ast::Expr::CompoundIdentifier(idents) => idents.clone(),
         _ => return Err(refuse()),
     };
     reference(&ast::ObjectName::from(idents)).map_err(|_| refuse())

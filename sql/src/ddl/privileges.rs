@@ -39,8 +39,12 @@ pub(super) fn check(context: &StatementContext, task: &Task<'_>) -> Result<(), S
         Task::Statement(statement) => checker.statement(statement),
         Task::Definition(definition) => checker.definition(definition),
         Task::Begin(create, _) => checker.owner(ObjectKind::Table, &create.table_name),
-        // These continue a statement that was checked, or the server runs them.
-        Task::Finish(_) | Task::GiveUp(_) | Task::DropDatabase | Task::Administrator(..) => Ok(()),
+        // These continue a statement that was checked, are checked step by step, or the server runs them.
+        Task::Steps(_)
+        | Task::Finish(_)
+        | Task::GiveUp(_)
+        | Task::DropDatabase
+        | Task::Administrator(..) => Ok(()),
     }
 }
 

@@ -7,25 +7,34 @@
 use std::sync::Arc;
 
 use datafusion::arrow::array::{Array, ArrayRef, Int64Array};
+use datafusion::arrow::compute::concat;
+use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::sql::sqlparser::ast;
 use futures::TryStreamExt;
 use meridian_sql_catalog::codec::{self, whole_table};
 use meridian_sql_catalog::{CatalogSnapshot, Property, SequenceInfo, Subject, TableInfo, store};
 use meridian_sql_types::assign::assign_array;
-use meridian_sql_types::{SessionFormat, SqlError, SqlState};
+use meridian_sql_types::{PgType, SessionFormat, SqlError, SqlState};
 
+use super::alter::select_from;
 use super::backfill::add_entries;
 use super::create::Place;
-use super::index;
 use super::new_index::NewIndex;
 use super::{
-    analyze, change_table, constraints, drop, lock_rows, properties, sequence, transaction, view,
+    analyze, change_table, constraints, drop, index, lock_rows, properties, sequence, transaction,
+    view,
 };
+use crate::bind::{Source, is_literal};
 use crate::context::StatementContext;
-use crate::dml::{evaluate_rows, limit_memory};
-use crate::error_mapping::sql_error;
+use crate::error_mapping::{QueryError, sql_error};
+use crate::exec::rows::RowSet;
 use crate::exec::scan::{Modes, Reads, Under};
+use crate::plan::scalar::Evaluator;
+use crate::plan::supplied::{Supplied, Supplies, WRITTEN};
+use crate::plan::{Parameters, Scope};
+use crate::query::Planned;
 use crate::tablets::Transaction;
+use crate::write::limit_memory;
 
 /// What a table becomes.
 pub(super) struct Rebuild {
@@ -160,16 +169,23 @@ async fn copy_rows(
     let wanted = (whole_table(from), (0..from.columns.len()).collect(), None);
     let mut batches = context.scan_table(from, wanted, reads).await.map_err(|error| error.sql)?;
     let codec = codec::row_codec(to)?;
+    let bind = |(position, expr): &(usize, _)| {
+        Ok((*position, Conversion::new(&context.scope(), from, expr)?))
+    };
+    let conversions = converted.iter().map(bind).collect::<Result<Vec<_>, SqlError>>()?;
     while let Some(batch) = batches.try_next().await.map_err(|error| sql_error(&error))? {
         let mut columns: Vec<ArrayRef> =
             batch.columns().iter().take(to.columns.len()).cloned().collect();
-        for (position, expr) in converted.iter().filter(|_| batch.num_rows() > 0) {
-            let ((values, own), column) = (
-                evaluate_rows(context, from, expr, batch.columns()).await?,
-                &to.columns[*position],
-            );
-            columns[*position] =
-                assign_array(&values, own, column.pg_type, &column.name, &context.format())?;
+        for (position, conversion) in conversions.iter().filter(|_| batch.num_rows() > 0) {
+            let column = &to.columns[*position];
+            let values = conversion.apply(context, txn, &batch).await.map_err(|error| error.sql)?;
+            columns[*position] = assign_array(
+                &values,
+                conversion.pg_type,
+                column.pg_type,
+                &column.name,
+                &context.format(),
+            )?;
         }
         if columns.len() < to.columns.len() {
             let ids = context
@@ -209,4 +225,49 @@ async fn copy_rows(
         limit_memory(context, txn.as_ref())?;
     }
     Ok(())
+}
+
+/// The USING of a column whose type changes, as a query over a batch of the old rows.
+struct Conversion {
+    source: Source,
+    pg_type: PgType,
+}
+
+impl Conversion {
+    fn new(scope: &Scope, table: &Arc<TableInfo>, expr: &ast::Expr) -> Result<Self, SqlError> {
+        let scope = scope.replacing(table, Arc::new(Supplied::written(table)));
+        let source = Source::new(&scope, &select_from(table, None, vec![expr.clone()], []), &[])?;
+        let pg_type = if is_literal(expr) {
+            PgType::Unknown
+        } else {
+            source.shape(&scope)?.columns[0].pg_type
+        };
+        Ok(Self { source, pg_type })
+    }
+
+    async fn apply(
+        &self,
+        context: &mut StatementContext,
+        txn: &Arc<dyn Transaction>,
+        rows: &RecordBatch,
+    ) -> Result<ArrayRef, QueryError> {
+        let (scope, none) = (Scope { fast_path: false, ..context.scope() }, Parameters::default());
+        let (execution, mut requests) = context.execution();
+        let evaluator = Evaluator::new(&scope, &none, &execution.routines);
+        let supplies =
+            Supplies::from([(WRITTEN, RowSet::of(rows.schema_ref(), vec![rows.clone()]))]);
+        let planned =
+            context.serve(&mut requests, Planned::new(&self.source, &evaluator, &supplies)).await?;
+        let scans = || {
+            execution.scans(Reads::Under(execution.under(txn, Modes::default(), execution.wait)))
+        };
+        let schema = Arc::clone(&planned.shape.schema);
+        let batches = planned.start(&execution, &evaluator, scans)?.into_batches(&schema);
+        let batches: Vec<_> = context.serve(&mut requests, batches.try_collect()).await?;
+        let values = concat(&batches.iter().map(|it| it.column(0).as_ref()).collect::<Vec<_>>());
+        let values = values.ok().filter(|values| values.len() == rows.num_rows());
+        Ok(values.ok_or_else(|| {
+            SqlError::unsupported("this expression must have one value for each row")
+        })?)
+    }
 }

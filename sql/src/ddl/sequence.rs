@@ -8,7 +8,7 @@ use meridian_sql_catalog::{
     Access, OwnedBy, Property, PropertyKey, SequenceInfo, Subject, position_key, relation_oid,
     sequence_rows,
 };
-use meridian_sql_parser::fold;
+use meridian_sql_parser::{build, fold};
 use meridian_sql_types::{Notice, PgType, SqlError, SqlState};
 
 use super::schema::creation_schema;
@@ -206,8 +206,14 @@ pub(super) async fn enter(
 }
 
 /// The default that calls a sequence, by its object id: whatever it will be called, and wherever it will be.
-pub(super) fn next_of(id: u64) -> String {
-    format!("nextval('{}'::regclass)", relation_oid(id))
+pub(super) fn next_of(id: u64) -> ast::Expr {
+    build::call(
+        "nextval",
+        vec![build::cast(
+            build::string(&relation_oid(id).to_string()),
+            ast::DataType::Custom(vec![ast::Ident::new("regclass")].into(), Vec::new()),
+        )],
+    )
 }
 
 /// Writes a sequence's rows, in place of those that it had.

@@ -3,40 +3,36 @@
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast;
-use meridian_sql_catalog::ComputedIndex;
-use meridian_sql_parser::walk::visit_expressions_mut;
-use meridian_sql_parser::{fold, parse_expression, quote_identifier};
+use meridian_sql_catalog::{CatalogSnapshot, ComputedIndex};
+use meridian_sql_parser::walk::{visit_expressions, visit_expressions_mut};
+use meridian_sql_parser::{build, quote_identifier};
 
-/// The text with another name for a column, if it has that column.
-fn renamed(text: &str, from: &str, to: &str) -> Option<String> {
-    let (mut expr, mut found) = (parse_expression(text).ok()?, false);
+use crate::plan::frozen::expression_text;
+
+pub(super) fn has_column(expr: &ast::Expr, column: &str) -> bool {
+    let found = visit_expressions(expr, |expr| match build::column_name(expr) {
+        Some(name) if name == column => ControlFlow::Break(()),
+        _ => ControlFlow::Continue(()),
+    });
+    found.is_break()
+}
+
+pub(super) fn mentions(snapshot: &CatalogSnapshot, text: &str, column: &str) -> bool {
+    snapshot.expression(text).is_ok_and(|expr| has_column(&expr, column))
+}
+
+pub(super) fn rename(snapshot: &CatalogSnapshot, text: &mut String, from: &str, to: &str) {
+    let Some(mut expr) = snapshot.expression(text).ok().filter(|it| has_column(it, from)) else {
+        return;
+    };
+    let to = if quote_identifier(to) == to { ast::Ident::new(to) } else { build::quoted(to) };
     let _: ControlFlow<()> = visit_expressions_mut(&mut expr, |expr| {
-        let name = match expr {
-            ast::Expr::Identifier(name) => Some(name),
-            ast::Expr::CompoundIdentifier(path) => path.last_mut(),
-            _ => None,
-        };
-        if let Some(name) = name.filter(|name| fold(name) == from) {
-            found = true;
-            *name = if quote_identifier(to) == to {
-                ast::Ident::new(to)
-            } else {
-                ast::Ident::with_quote('"', to)
-            };
+        if build::column_name(expr).is_some_and(|name| name == from) {
+            *expr = ast::Expr::Identifier(to.clone());
         }
         ControlFlow::Continue(())
     });
-    found.then(|| expr.to_string())
-}
-
-pub(super) fn mentions(text: &str, column: &str) -> bool {
-    renamed(text, column, column).is_some()
-}
-
-pub(super) fn rename(text: &mut String, from: &str, to: &str) {
-    if let Some(renamed) = renamed(text, from, to) {
-        *text = renamed;
-    }
+    *text = expression_text(expr);
 }
 
 /// The expressions and the predicate of an index.

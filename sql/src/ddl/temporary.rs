@@ -4,11 +4,11 @@
 //! schema is named after the session's [lease](crate::tablets::lease), and is dropped when the session
 //! ends. If its node dies first, the next session that takes a lease drops it.
 
-use datafusion::sql::sqlparser::ast::{Ident, ObjectName, OnCommit, Statement};
+use datafusion::sql::sqlparser::ast::{Ident, ObjectName, ObjectType, OnCommit, Statement};
 use futures::future::BoxFuture;
 use meridian_sql_catalog::lookup::split;
 use meridian_sql_catalog::{Property, Subject, TEMPORARY, TableInfo, temporary_owner};
-use meridian_sql_parser::{parse_one, quote_identifier};
+use meridian_sql_parser::build;
 use meridian_sql_types::{SqlError, SqlState};
 
 use super::alter::full_name;
@@ -100,7 +100,7 @@ fn drop_at_commit(context: &mut StatementContext) -> BoxFuture<'_, Result<(), Sq
         if names.is_empty() {
             return Ok(());
         }
-        run(context, &format!("DROP TABLE {} CASCADE", names.join(", ")), false).await
+        drop_quietly(context, ObjectType::Table, names, false).await
     })
 }
 
@@ -110,15 +110,28 @@ pub(crate) async fn drop_schema(
     schema: &str,
     alone: bool,
 ) -> Result<(), SqlError> {
-    run(context, &format!("DROP SCHEMA IF EXISTS {} CASCADE", quote_identifier(schema)), alone)
-        .await
+    drop_quietly(context, ObjectType::Schema, vec![build::name([schema])], alone).await
 }
 
-/// Runs a DROP without its notices.
-async fn run(context: &mut StatementContext, sql: &str, alone: bool) -> Result<(), SqlError> {
-    let (statement, before) = (parse_one(sql)?, context.take_notices());
-    let statement = statement.ast().ok_or_else(|| SqlError::internal("no statement"))?;
-    let done = super::run(context, statement, alone).await;
+/// Runs DROP ... IF EXISTS ... CASCADE without its notices.
+async fn drop_quietly(
+    context: &mut StatementContext,
+    object_type: ObjectType,
+    names: Vec<ObjectName>,
+    alone: bool,
+) -> Result<(), SqlError> {
+    let statement = Statement::Drop {
+        object_type,
+        if_exists: true,
+        names,
+        cascade: true,
+        restrict: false,
+        purge: false,
+        temporary: false,
+        table: None,
+    };
+    let before = context.take_notices();
+    let done = super::run(context, &statement, alone).await;
     context.take_notices();
     before.into_iter().for_each(|notice| context.notice(notice));
     done.map(drop)

@@ -13,8 +13,8 @@ use meridian_txn::{Mode, Wait};
 use super::comment::constraint_of;
 use super::{no_table, reference, transaction, view};
 use crate::context::StatementContext;
-use crate::dml::check_deferred;
 use crate::error_mapping::txn_error;
+use crate::write::check_deferred;
 
 /// Every mode keeps the tables' definitions as they are. A mode that conflicts with writes locks all
 /// rows exclusively. A read-only transaction has a snapshot of the catalog instead of locks.

@@ -9,9 +9,11 @@ use meridian_sql_types::{Notice, SqlError, SqlState};
 use super::alter::full_name;
 use super::alter_sequence::restart;
 use super::{no_table, reference, refuse_system};
+use crate::bind::Unbound;
 use crate::context::StatementContext;
-use crate::dml;
 use crate::outcome::Outcome;
+use crate::plan::Parameters;
+use crate::write;
 
 pub(super) async fn truncate(
     context: &mut StatementContext,
@@ -29,7 +31,7 @@ pub(super) async fn truncate(
     let (tables, notices) =
         with_those_below(&context.catalog(), &named_tables(context, truncate)?, cascade)?;
     for table in &tables {
-        dml::truncate(context, &full_name(table)).await?;
+        write::count(context, Unbound::truncate(&full_name(table)), &Parameters::default()).await?;
     }
     if matches!(truncate.identity, Some(ast::TruncateIdentityOption::Restart)) {
         for table in &tables {

@@ -8,7 +8,7 @@ use meridian_sql_catalog::{
     CheckInfo, ColumnInfo, Domain, Property, PropertyKey, TypeInfo, TypeValues,
 };
 use meridian_sql_parser::statement::object::NewDomain;
-use meridian_sql_parser::{fold, parse_expression};
+use meridian_sql_parser::{build, fold};
 use meridian_sql_types::{Notice, PgType, SqlError, SqlState};
 use meridian_txn::Mode;
 
@@ -17,9 +17,8 @@ use super::dependents::views_naming_type;
 use super::schema::creation_schema;
 use super::{MAX_NAME, check_name, checks, choose_name, new_id, properties, transaction};
 use crate::context::StatementContext;
-use crate::plan::Scope;
-use crate::plan::domains;
 use crate::plan::user_objects::with_value;
+use crate::plan::{Scope, domains};
 use crate::tablets::Transaction;
 
 pub(super) fn key(of: &TypeInfo) -> PropertyKey {
@@ -127,7 +126,7 @@ fn domain(scope: &Scope, name: &str, new: &NewDomain) -> Result<Domain, SqlError
     let mut column =
         [ColumnInfo { id: 1, name: name.to_owned(), pg_type: base, nullable: true, default }];
     check_defaults(scope, &mut column)?;
-    let (mut all, value) = (Vec::<CheckInfo>::new(), parse_expression(&format!("NULL::{base}"))?);
+    let (mut all, value) = (Vec::<CheckInfo>::new(), build::cast(build::null(), new.base.clone()));
     for (given, condition) in &new.checks {
         checks::check_boolean(scope, &DFSchema::empty(), &with_value(condition.clone(), &value))?;
         let is_taken = |name: &str| all.iter().any(|other| other.name == name);

@@ -7,9 +7,9 @@ use meridian_sql_catalog::updatable::simple;
 use meridian_sql_catalog::{
     CheckOption, ColumnInfo, Property, Subject, TableInfo, ViewInfo, view_rows,
 };
+use meridian_sql_parser::fold;
 use meridian_sql_parser::parameters::parameter_count;
 use meridian_sql_parser::statement::definition::ViewChange;
-use meridian_sql_parser::{fold, parse_query};
 use meridian_sql_types::{Notice, PgType, SqlError, SqlState};
 
 use super::schema::creation_schema;
@@ -125,7 +125,7 @@ fn describe(
         let message = format!("the query of a view is longer than {} MiB", MAX_QUERY >> 20);
         return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
     }
-    let again = parse_query(&query).map(|again| again.to_string());
+    let again = scope.snapshot.query(&query).map(|again| again.to_string());
     if !again.is_ok_and(|again| again == query) {
         return Err(SqlError::unsupported("this query in a view is not supported"));
     }

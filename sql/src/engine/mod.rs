@@ -15,12 +15,13 @@ use meridian_txn::{CommitProtocol, Node};
 use self::reexecution::Reexecutor;
 use crate::cluster_view::ClusterView;
 use crate::context::SessionParameters;
-use crate::ddl;
 use crate::plan::Resources;
-use crate::session::{self, ForwardService, Session};
+use crate::plan::resources::PlanningCounts;
+use crate::session::{ForwardService, Session};
 use crate::tablets::Tablets;
 use crate::tablets::catalog_cache::CatalogCache;
 use crate::tablets::cluster::{ClusterTablets, FragmentService, SERVICE};
+use crate::{ddl, session};
 
 /// The SQL engine of one node.
 #[derive(Debug)]
@@ -68,6 +69,12 @@ impl Engine {
             resources: Resources::new(tablets, cluster, protocol)?,
             keeps_password: AtomicBool::default(),
         }))
+    }
+
+    /// How much planning this node has done.
+    #[must_use]
+    pub fn planning_counts(&self) -> PlanningCounts {
+        *self.resources.counts()
     }
 
     /// A session of one client.

@@ -1,6 +1,6 @@
 //! Lets a deterministic commit protocol re-execute procedures on this node.
 
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use futures::future::BoxFuture;
 use meridian_truetime::{EnvironmentExt, Timestamp};
@@ -8,7 +8,7 @@ use meridian_txn::{Computed, Node, Procedures, SYSTEM_TABLET, TxnError};
 use tokio::sync::oneshot;
 
 use crate::plan::Resources;
-use crate::plpgsql::{self, Executor, Programs};
+use crate::plpgsql::{self, Executor};
 use crate::session::Session;
 use crate::tablets::Transaction;
 use crate::tablets::cluster::ClusterTablets;
@@ -18,8 +18,6 @@ use crate::tablets::cluster::transaction::ClusterTransaction;
 pub(crate) struct Reexecutor {
     node: Weak<Node>,
     resources: Weak<Resources>,
-    /// Shared by all re-executions, each of which has a session of its own.
-    programs: Arc<Mutex<Programs>>,
 }
 
 impl std::fmt::Debug for Reexecutor {
@@ -30,7 +28,7 @@ impl std::fmt::Debug for Reexecutor {
 
 impl Reexecutor {
     pub(crate) fn new(node: Weak<Node>, resources: Weak<Resources>) -> Self {
-        Self { node, resources, programs: Arc::default() }
+        Self { node, resources }
     }
 
     fn execute(
@@ -45,10 +43,8 @@ impl Reexecutor {
             let env = Arc::clone(node.env());
             let inner = node.begin_at(at)?;
             let (mut tell, computed) = oneshot::channel();
-            let programs = Arc::clone(&self.programs);
-            let open = move |context| -> Box<dyn Executor> {
-                Box::new(Session::new(context, Arc::clone(&programs)))
-            };
+
+            let open = move |context| -> Box<dyn Executor> { Box::new(Session::new(context)) };
             // Planning needs a large stack.
             env.compute(async move {
                 let tablets = ClusterTablets::new(Arc::clone(&node));

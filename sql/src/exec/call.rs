@@ -17,7 +17,7 @@ use datafusion::physical_plan::{
 use futures::{TryStreamExt, stream};
 
 use super::single_partition;
-use crate::expr::{Routines, RowExpr, column_of, value_at};
+use crate::expr::{Inputs, RowExpr, column_of, value_at};
 
 /// What a [`CallExec`] does for each row of its input.
 #[derive(Debug)]
@@ -51,7 +51,7 @@ impl CallExec {
 /// The state of one execution.
 struct Run {
     calls: Arc<Calls>,
-    routines: Arc<Routines>,
+    inputs: Inputs,
     input: SendableRecordBatchStream,
     schema: SchemaRef,
     /// The current batch of the input, and its next row.
@@ -76,13 +76,13 @@ impl Run {
                 row[column] = value_at(self.batch.column(column), position)?;
             }
             if let Some(filter) = &self.calls.filter
-                && filter.evaluate(&row, &self.routines).await? != ScalarValue::from(true)
+                && filter.evaluate(&row, &self.inputs).await? != ScalarValue::from(true)
             {
                 continue;
             }
             kept.push(position as u64);
             for (expr, values) in self.calls.computed.iter().zip(&mut computed) {
-                values.push(expr.evaluate(&row, &self.routines).await?);
+                values.push(expr.evaluate(&row, &self.inputs).await?);
             }
         }
         let options = RecordBatchOptions::new().with_row_count(Some(kept.len()));
@@ -133,7 +133,7 @@ impl ExecutionPlan for CallExec {
     fn execute(&self, _: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let run = Run {
             calls: Arc::clone(&self.calls),
-            routines: context.session_config().get_extension().unwrap_or_default(),
+            inputs: Inputs::calling(context.session_config().get_extension().unwrap_or_default()),
             input: execute_stream(Arc::clone(&self.input), context)?,
             schema: self.schema(),
             batch: RecordBatch::new_empty(self.input.schema()),

@@ -5,6 +5,7 @@ pub(crate) mod compute_task;
 pub(crate) mod cursors;
 pub(crate) mod memory;
 pub(crate) mod recursion;
+pub(crate) mod rows;
 pub(crate) mod scan;
 
 use std::sync::Arc;

@@ -10,7 +10,7 @@ use datafusion::arrow::array::{ArrayRef, StringArray};
 use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::logical_expr::Expr;
 use datafusion::physical_plan::{ExecutionPlan, displayable};
-use datafusion::sql::sqlparser::ast;
+use datafusion::sql::sqlparser::ast::{self};
 use datafusion::sql::unparser::Unparser;
 use futures::{TryStreamExt, future};
 use meridian_sql_catalog::TableInfo;
@@ -19,18 +19,18 @@ use meridian_sql_types::{ColumnDescription, PgType, SqlError};
 use meridian_storage::KeyRange;
 use meridian_txn::Visits;
 
-use crate::admin;
+use crate::bind::{Action, BoundKind, Source, Unbound};
 use crate::context::StatementContext;
-use crate::dml::{self, Dml};
 use crate::error_mapping::sql_error;
 use crate::exec::scan::operator::{Part, title};
 use crate::exec::scan::{Reads, ScanExec};
-use crate::expr::Routine;
-use crate::outcome::{self, Outcome};
-use crate::plan::{Parameters, template};
-use crate::query::{self, Locking};
+use crate::outcome::Outcome;
+use crate::plan::scalar::Evaluator;
+use crate::plan::supplied::Supplies;
+use crate::plan::{Parameters, Scope};
 use crate::tablets::fragment::strip_qualifiers;
 use crate::tablets::{Tablets, Visit};
+use crate::{admin, outcome, query, write};
 
 /// More key ranges of a tablet than this are counted, not shown.
 const MAX_RANGES_SHOWN: usize = 8;
@@ -115,13 +115,13 @@ pub(crate) async fn explain(
     let ast::Statement::Explain { statement, .. } = explain else {
         return Err(SqlError::internal("not an EXPLAIN"));
     };
-    let explained = match (Dml::of(statement), statement.as_ref()) {
-        (None, ast::Statement::Query(query)) => {
-            explain_query(context, query, parameters, options.analyze).await?
+    let explained = match Unbound::of(statement) {
+        Some(write) if write.writes() => {
+            explain_write(context, write, parameters, options.analyze).await?
         }
-        (Some(write), _) => explain_write(context, &write, parameters, options.analyze).await?,
-        (None, other) => {
-            let text = other.to_string();
+        Some(query) => explain_query(context, query, parameters, options.analyze).await?,
+        None => {
+            let text = statement.to_string();
             let word = text.split_whitespace().next().unwrap_or_default();
             return Err(SqlError::unsupported(format!("EXPLAIN {word} is not supported")));
         }
@@ -135,20 +135,33 @@ pub(crate) async fn explain(
 /// A write; with `analyze`, after it was carried out.
 async fn explain_write(
     context: &mut StatementContext,
-    write: &Dml<'_>,
+    statement: Unbound<'_>,
     parameters: &Parameters,
     analyze: bool,
 ) -> Result<Explained, SqlError> {
     if analyze {
-        context.check_may_write(write.verb())?;
+        context.check_may_write(statement.verb())?;
     }
-    let (verb, table, mut reading) = dml::explain(context, write, parameters).await?;
+    let scope = context.scope();
+    let bound = statement.bind(&scope, parameters)?;
+    let (BoundKind::Write(write), false) = (bound.main(), statement.writes_in_with()) else {
+        return Err(SqlError::unsupported("EXPLAIN of a write inside WITH is not supported"));
+    };
+    let verb = match write.action {
+        Action::Insert(_) => "Insert",
+        Action::Update { .. } => "Update",
+        Action::Delete { .. } => "Delete",
+    };
+    let (table, mut reading) = (Arc::clone(&write.table.info), None);
+    if let Some(source) = &write.source {
+        reading = Some(unexecuted(&scope, source, parameters).await?);
+    }
     let (mut actual, mut visits) = (None, None);
     if analyze {
         let env = Arc::clone(context.tablets().env());
         let began = env.moment();
         context.watch = Some(Arc::default());
-        let rows = dml::carry_out(context, write, parameters).await?;
+        let rows = write::count(context, statement, parameters).await?;
         actual = Some((rows, env.moment().since(began)));
         let seen = context.watch.take().map(|it| it.seen()).unwrap_or_default();
         // Not the one that was made to see whether there is any: the catalog may have changed since.
@@ -158,48 +171,56 @@ async fn explain_write(
     Ok(Explained { plan: Plan::Write { verb, table, reading, visits }, locking: None, actual })
 }
 
+/// DataFusion's plan of a query, for which no function is called.
+async fn unexecuted(
+    scope: &Scope,
+    source: &Source,
+    parameters: &Parameters,
+) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
+    let plan = query::logical(
+        source,
+        &Evaluator::new(scope, parameters, &Arc::default()),
+        &Supplies::new(),
+    );
+    scope.physical(&plan.map_err(|e| sql_error(&e))?).await.map_err(|e| sql_error(&e))
+}
+
 async fn explain_query(
     context: &mut StatementContext,
-    query: &ast::Query,
+    query: Unbound<'_>,
     parameters: &Parameters,
     analyze: bool,
 ) -> Result<Explained, SqlError> {
-    let scope = context.scope();
-    if let Some(call) = admin::cluster_call(query) {
+    let scope = Scope { fast_path: false, ..context.scope() };
+    if let Some(call) = query.as_query().and_then(admin::cluster_call) {
         let plan = Plan::Line(call.explain(&scope, parameters)?);
         let explained = Explained { plan, locking: None, actual: None };
         return if analyze { Err(call.not_analyzed()) } else { Ok(explained) };
     }
-    let locking = Locking::of(context, &scope, query)?;
-    let scope = locking.scope(scope);
-    let plan = template::plan(&scope, None, &locking.query, parameters)?;
-    let routines = Routine::all_in(&plan);
-    if analyze && routines.iter().any(|it| it.is_function()) {
+    let bound = query.bind(&scope, parameters)?;
+    let query = bound.query()?;
+    let (scope, routines) = (query.locking.scope(&scope), &query.source.routines);
+    if !analyze {
+        let plan = Plan::Query(unexecuted(&scope, &query.source, parameters).await?);
+        return Ok(Explained { plan, locking: None, actual: None });
+    }
+    if routines.iter().any(|it| it.is_function()) {
         context.open_series();
         context.use_block().await?;
     }
-    let (execution, mut requests) = query::execution_calling(context, &routines);
-    let physical = match analyze {
-        true => context.serve(&mut requests, query::physical(&execution, &scope, &plan)).await,
-        false => scope.physical(&plan).await,
-    };
-    let physical = physical.map_err(|e| sql_error(&e))?;
-    let plan = Plan::Query(Arc::clone(&physical));
-    if !analyze {
-        return Ok(Explained { plan, locking: None, actual: None });
-    }
+    let (execution, mut requests) = query::execution_calling(context, routines);
     let env = execution.tablets().env();
     let began = env.moment();
     // What came before is that of other statements.
     drop(context.block_txn().map(|txn| txn.take_visits()));
-    let reading = locking.reading(
-        context,
-        (&execution, &mut requests),
-        &scope,
-        parameters,
-        physical.as_ref(),
-    );
-    let statement = reading.await.map_err(|error| error.sql)?;
+    let evaluator = Evaluator::new(&scope, parameters, &execution.routines);
+    let opened = query::open(context, query, (&execution, &mut requests), &evaluator).await;
+    let (planned, statement) = opened.map_err(|error| error.sql)?;
+    let physical = planned
+        .physical()
+        .cloned()
+        .ok_or_else(|| SqlError::internal("a row plan is not explained"))?;
+    let plan = Plan::Query(Arc::clone(&physical));
     let locking = match statement.reads() {
         Reads::Under(under) if !under.only.is_empty() => Some(under.txn.take_visits()),
         _ => None,
@@ -348,7 +369,11 @@ fn actual(tablets: &dyn Tablets, scan: &ScanExec) -> Vec<String> {
         all.add(tablet, node, round_trips);
         all.lock_wait += lock_wait;
     }
-    vec![format!("Actual: rows={rows} time={millis:.3} ms"), visited(tablets, &all)]
+    vec![
+        format!("Actual: rows={rows} time={millis:.3} ms"),
+        format!("Rows Read: {}", scan.take_rows_read()),
+        visited(tablets, &all),
+    ]
 }
 
 /// Which tablets were asked, and what that took.

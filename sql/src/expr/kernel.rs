@@ -7,13 +7,19 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrowNativeTypeOp, RecordBatch, RecordBatchOptions};
+use datafusion::arrow::compute::kernels::numeric;
 use datafusion::arrow::datatypes::{DataType, FieldRef, SchemaRef};
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{ColumnarValue, Operator, ScalarFunctionArgs, ScalarUDF};
 use datafusion::physical_expr::PhysicalExpr;
+use meridian_sql_types::error::external;
+use meridian_sql_types::{PgType, SessionFormat, assign};
 
 use super::row::{column_of, value_at};
+
+/// The name of the function that stands for the casts in which Arrow differs from PostgreSQL.
+pub(crate) const CAST: &str = "meridian_cast";
 
 #[derive(Debug)]
 pub(crate) enum Kernel {
@@ -21,6 +27,14 @@ pub(crate) enum Kernel {
     Compare(Operator),
     /// `+`, `-`, `*` or `/` of two integers of one type.
     Arithmetic(Operator),
+    /// `+`, `-` or `*` of two decimals.
+    Decimal(Operator),
+    /// One of Arrow's casts.
+    Cast(DataType),
+    /// One of PostgreSQL's casts, from the first type to the second.
+    Convert(PgType, PgType, SessionFormat),
+    /// `||` of two texts.
+    Concat,
     Not,
     IsNull(bool),
     Function(Box<Function>),
@@ -54,6 +68,23 @@ impl Kernel {
             (Self::Arithmetic(op), [Int16(a), Int16(b)]) => Int16(arithmetic(*op, *a, *b)?),
             (Self::Arithmetic(op), [Int32(a), Int32(b)]) => Int32(arithmetic(*op, *a, *b)?),
             (Self::Arithmetic(op), [Int64(a), Int64(b)]) => Int64(arithmetic(*op, *a, *b)?),
+            (Self::Decimal(op), [a, b]) => {
+                let compute = match op {
+                    Operator::Plus => numeric::add,
+                    Operator::Minus => numeric::sub,
+                    _ => numeric::mul,
+                };
+                value_at(&compute(&a.to_array()?, &b.to_array()?)?, 0)?
+            }
+            (Self::Cast(to), [value]) => value.cast_to(to)?,
+            (Self::Convert(from, to, format), [value]) => value_at(
+                &assign::cast_array(&value.to_array()?, *from, *to, format).map_err(external)?,
+                0,
+            )?,
+            (Self::Concat, [a, b]) => {
+                let [a, b] = [a, b].map(|it| it.try_as_str().flatten());
+                ScalarValue::Utf8(a.zip(b).map(|(a, b)| [a, b].concat()))
+            }
             (Self::Not, [Boolean(value)]) => Boolean(value.map(|value| !value)),
             (Self::Not, [ScalarValue::Null]) => Boolean(None),
             (Self::IsNull(wanted), [value]) => (value.is_null() == *wanted).into(),

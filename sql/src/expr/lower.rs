@@ -7,14 +7,16 @@ use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::Operator;
 use datafusion::physical_expr::expressions::{
-    BinaryExpr, CaseExpr, Column, IsNotNullExpr, IsNullExpr, Literal, NotExpr,
+    BinaryExpr, CaseExpr, CastExpr, Column, IsNotNullExpr, IsNullExpr, Literal, NotExpr,
 };
 use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
 use datafusion::physical_expr_common::physical_expr::is_volatile;
 use meridian_sql_functions::arithmetic::checked::checked;
 use meridian_sql_functions::short_circuit::is_first_not_null;
+use meridian_sql_types::{PgType, SessionFormat};
 
-use super::kernel::{Function, Kernel, is_ordered};
+use super::inputs::Input;
+use super::kernel::{CAST, Function, Kernel, is_ordered};
 use super::routine::Routine;
 use super::row::RowExpr;
 
@@ -22,11 +24,15 @@ type Physical = Arc<dyn PhysicalExpr>;
 
 impl RowExpr {
     /// Lowers an expression over the columns of `schema`, as DataFusion's planner has created it.
-    pub(crate) fn lower(expr: &Physical, schema: &Schema) -> Result<Self> {
-        let lower = |expr: &Physical| Self::lower(expr, schema);
+    /// The last columns stand for `inputs`.
+    pub(crate) fn lower(expr: &Physical, schema: &Schema, inputs: &[Input]) -> Result<Self> {
+        let lower = |expr: &Physical| Self::lower(expr, schema, inputs);
         let operands = || expr.children().into_iter().map(lower).collect::<Result<Vec<_>>>();
         if let Some(column) = expr.downcast_ref::<Column>() {
-            return Ok(Self::Column(column.index()));
+            return Ok(match column.index().checked_sub(schema.fields().len() - inputs.len()) {
+                Some(place) => Self::Input(inputs[place], expr.data_type(schema)?),
+                None => Self::Column(column.index()),
+            });
         }
         if let Some(literal) = expr.downcast_ref::<Literal>() {
             return Ok(Self::Constant(literal.value().clone()));
@@ -53,6 +59,9 @@ impl RowExpr {
             if let Some(routine) = Routine::of(call.fun()) {
                 return Ok(Self::Routine(routine, operands()?));
             }
+            if let Some(conversion) = conversion(call) {
+                return Ok(Self::Kernel(conversion, vec![lower(&call.args()[0])?]));
+            }
             if let [first, second] = call.args()
                 && is_first_not_null(call.fun())
             {
@@ -61,7 +70,7 @@ impl RowExpr {
         }
         match kernel(expr, schema)? {
             Some(kernel) => Ok(Self::Kernel(kernel, operands()?)),
-            None => batch(expr, schema),
+            None => batch(expr, schema, inputs),
         }
     }
 }
@@ -76,6 +85,14 @@ fn flatten<'e>(expr: &'e Physical, op: Operator, sides: &mut Vec<&'e Physical>) 
     }
 }
 
+/// The kernel for a call of the function [`CAST`], whose constant arguments are then read only once.
+fn conversion(call: &ScalarFunctionExpr) -> Option<Kernel> {
+    let arguments = Some(call.args()).filter(|_| call.name() == CAST)?;
+    let text = |at: usize| arguments.get(at)?.downcast_ref::<Literal>()?.value().try_as_str()?;
+    let [from, to] = [1, 2].map(|at| PgType::from_text(text(at)?).ok());
+    Some(Kernel::Convert(from?, to?, SessionFormat::parse(text(3)?).ok()?))
+}
+
 /// The kernel for the root of an expression, whose operands are its children.
 fn kernel(expr: &Physical, schema: &Schema) -> Result<Option<Kernel>> {
     use Operator::{Divide, Eq, Gt, GtEq, Lt, LtEq, Minus, Multiply, NotEq, Plus};
@@ -83,9 +100,11 @@ fn kernel(expr: &Physical, schema: &Schema) -> Result<Option<Kernel>> {
         let (op, own) = (*binary.op(), binary.left().data_type(schema)?);
         let is_integer = matches!(own, DataType::Int16 | DataType::Int32 | DataType::Int64);
         return Ok(match op {
+            Plus | Minus | Multiply if own.is_decimal() => Some(Kernel::Decimal(op)),
             _ if own != binary.right().data_type(schema)? => None,
             Eq | NotEq | Lt | LtEq | Gt | GtEq if is_ordered(&own) => Some(Kernel::Compare(op)),
             Plus | Minus | Multiply | Divide if is_integer => Some(Kernel::Arithmetic(op)),
+            Operator::StringConcat if own == DataType::Utf8 => Some(Kernel::Concat),
             _ => None,
         });
     }
@@ -98,6 +117,9 @@ fn kernel(expr: &Physical, schema: &Schema) -> Result<Option<Kernel>> {
             options: Arc::new(call.config_options().clone()),
         }))));
     }
+    if let Some(cast) = expr.downcast_ref::<CastExpr>().filter(|it| !it.cast_type().is_nested()) {
+        return Ok(Some(Kernel::Cast(cast.cast_type().clone())));
+    }
     if expr.is::<IsNullExpr>() || expr.is::<IsNotNullExpr>() {
         return Ok(Some(Kernel::IsNull(expr.is::<IsNullExpr>())));
     }
@@ -105,7 +127,7 @@ fn kernel(expr: &Physical, schema: &Schema) -> Result<Option<Kernel>> {
 }
 
 /// Leaves the root of an expression to DataFusion. Its children become columns, except constants.
-fn batch(expr: &Physical, schema: &Schema) -> Result<RowExpr> {
+fn batch(expr: &Physical, schema: &Schema, inputs: &[Input]) -> Result<RowExpr> {
     let (mut operands, mut fields) = (Vec::new(), Vec::new());
     let root = Arc::clone(expr).map_children(|child| {
         if child.is::<Literal>() {
@@ -113,7 +135,7 @@ fn batch(expr: &Physical, schema: &Schema) -> Result<RowExpr> {
         }
         let column: Physical = Arc::new(Column::new("operand", operands.len()));
         fields.push(Field::clone(child.return_field(schema)?.as_ref()).with_nullable(true));
-        operands.push(RowExpr::lower(&child, schema)?);
+        operands.push(RowExpr::lower(&child, schema, inputs)?);
         Ok(Transformed::new(column, true, TreeNodeRecursion::Continue))
     })?;
     let fields: Vec<_> = fields.into_iter().map(|field| field.with_name("operand")).collect();

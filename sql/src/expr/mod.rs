@@ -3,12 +3,17 @@
 //! A [`RowExpr`] is lowered from one of DataFusion's physical expressions, in which all casts and
 //! overloads are explicit. Lowering therefore makes no decision about types.
 
+mod inputs;
 mod kernel;
 mod lower;
+mod lowered;
 pub(crate) mod routine;
 mod row;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use inputs::{Input, Inputs};
+pub(crate) use kernel::CAST;
+pub(crate) use lowered::{Lowered, MANY_ROWS};
 pub(crate) use routine::{Request, Routine, Routines};
-pub(crate) use row::{RowExpr, column_of, value_at};
+pub(crate) use row::{Row, RowExpr, column_of, value_at};

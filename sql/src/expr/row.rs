@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::{Array, ArrayRef, AsArray, new_empty_array};
+use datafusion::arrow::array::{Array, ArrayRef, AsArray, MutableArrayData, new_empty_array};
 use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::{Result, ScalarValue};
@@ -11,14 +11,20 @@ use datafusion::physical_expr_common::datum::apply_cmp;
 use futures::future::BoxFuture;
 use meridian_sql_types::error::external;
 
-use super::kernel::Kernel;
-use super::routine::{Request, Routine, Routines};
+use super::inputs::{Input, Inputs};
+use super::kernel::{Kernel, is_ordered};
+use super::routine::{Request, Routine};
+
+/// The values of one row.
+pub(crate) type Row = Vec<ScalarValue>;
 
 /// An expression over the values of one row.
 #[derive(Debug)]
 pub(crate) enum RowExpr {
     Column(usize),
     Constant(ScalarValue),
+    /// A value of the execution, and the type that it has if it is NULL.
+    Input(Input, DataType),
     /// An operation that needs all its operands.
     Kernel(Kernel, Vec<RowExpr>),
     Routine(Routine, Vec<RowExpr>),
@@ -42,45 +48,66 @@ impl RowExpr {
     pub(crate) async fn evaluate(
         &self,
         row: &[ScalarValue],
-        routines: &Routines,
+        inputs: &Inputs,
     ) -> Result<ScalarValue> {
         match self {
             Self::Column(position) => Ok(row[*position].clone()),
             Self::Constant(value) => Ok(value.clone()),
-            _ => self.compute(row, routines).await,
+            Self::Input(input, data_type) => match inputs.get(*input)? {
+                value if value.is_null() => ScalarValue::try_new_null(data_type),
+                value => Ok(value),
+            },
+            _ => self.compute(row, inputs).await,
+        }
+    }
+
+    /// Whether a part of it is left to DataFusion, which needs a batch of one row.
+    pub(crate) fn builds_batches(&self) -> bool {
+        match self {
+            Self::Column(_) | Self::Constant(_) | Self::Input(..) => false,
+            Self::Kernel(Kernel::Batch(..), _) => true,
+            Self::Kernel(_, all) | Self::Routine(_, all) => all.iter().any(Self::builds_batches),
+            Self::Logic { operands, .. } => operands.iter().any(|(it, _)| it.builds_batches()),
+            Self::Case { operand, branches, otherwise } => {
+                let others = operand.iter().chain([otherwise]).map(AsRef::as_ref);
+                branches.iter().flatten().chain(others).any(Self::builds_batches)
+            }
+            Self::Coalesce(both) => both.iter().any(Self::builds_batches),
         }
     }
 
     fn compute<'a>(
         &'a self,
         row: &'a [ScalarValue],
-        routines: &'a Routines,
+        inputs: &'a Inputs,
     ) -> BoxFuture<'a, Result<ScalarValue>> {
         Box::pin(async move {
             match self {
-                Self::Column(_) | Self::Constant(_) => self.evaluate(row, routines).await,
-                Self::Kernel(kernel, operands) => kernel.apply(all(operands, row, routines).await?),
+                Self::Column(_) | Self::Constant(_) | Self::Input(..) => {
+                    self.evaluate(row, inputs).await
+                }
+                Self::Kernel(kernel, operands) => {
+                    kernel.apply(evaluate_all(operands, row, inputs).await?)
+                }
                 Self::Routine(routine, arguments) => {
-                    let call = Request::Call(*routine, all(arguments, row, routines).await?);
-                    routines.ask(call).await.map_err(external)
+                    let call = Request::Call(*routine, evaluate_all(arguments, row, inputs).await?);
+                    inputs.routines.ask(call).await.map_err(external)
                 }
-                Self::Logic { deciding, operands } => {
-                    logic(*deciding, operands, row, routines).await
-                }
+                Self::Logic { deciding, operands } => logic(*deciding, operands, row, inputs).await,
                 Self::Case { operand, branches, otherwise } => {
                     let operand = match operand {
-                        Some(operand) => Some(operand.evaluate(row, routines).await?),
+                        Some(operand) => Some(operand.evaluate(row, inputs).await?),
                         None => None,
                     };
                     for [when, then] in branches {
-                        if is_chosen(operand.as_ref(), when.evaluate(row, routines).await?)? {
-                            return then.evaluate(row, routines).await;
+                        if is_chosen(operand.as_ref(), when.evaluate(row, inputs).await?)? {
+                            return then.evaluate(row, inputs).await;
                         }
                     }
-                    otherwise.evaluate(row, routines).await
+                    otherwise.evaluate(row, inputs).await
                 }
-                Self::Coalesce(operands) => match operands[0].evaluate(row, routines).await? {
-                    first if first.is_null() => operands[1].evaluate(row, routines).await,
+                Self::Coalesce(operands) => match operands[0].evaluate(row, inputs).await? {
+                    first if first.is_null() => operands[1].evaluate(row, inputs).await,
                     first => Ok(first),
                 },
             }
@@ -88,14 +115,15 @@ impl RowExpr {
     }
 }
 
-async fn all(
+/// The values of several expressions for one row.
+pub(crate) async fn evaluate_all(
     operands: &[RowExpr],
     row: &[ScalarValue],
-    routines: &Routines,
+    inputs: &Inputs,
 ) -> Result<Vec<ScalarValue>> {
     let mut values = Vec::with_capacity(operands.len());
     for operand in operands {
-        values.push(operand.evaluate(row, routines).await?);
+        values.push(operand.evaluate(row, inputs).await?);
     }
     Ok(values)
 }
@@ -106,11 +134,11 @@ async fn logic(
     deciding: bool,
     operands: &[(RowExpr, bool)],
     row: &[ScalarValue],
-    routines: &Routines,
+    inputs: &Inputs,
 ) -> Result<ScalarValue> {
     let (mut result, mut postponed) = (Some(!deciding), None);
     for (operand, is_volatile) in operands {
-        match operand.evaluate(row, routines).await {
+        match operand.evaluate(row, inputs).await {
             Ok(ScalarValue::Boolean(Some(value))) if value == deciding => return Ok(value.into()),
             Ok(value) if value.is_null() => result = None,
             Ok(_) => {}
@@ -126,6 +154,9 @@ fn is_chosen(operand: Option<&ScalarValue>, when: ScalarValue) -> Result<bool> {
     if operand.is_null() || when.is_null() {
         return Ok(false);
     }
+    if is_ordered(&when.data_type()) && operand.data_type() == when.data_type() {
+        return Ok(*operand == when);
+    }
     let (operand, when) = (ColumnarValue::Scalar(operand.clone()), ColumnarValue::Scalar(when));
     Ok(apply_cmp(Operator::Eq, &operand, &when)?.into_array(1)?.as_boolean().has_true())
 }
@@ -133,7 +164,14 @@ fn is_chosen(operand: Option<&ScalarValue>, when: ScalarValue) -> Result<bool> {
 /// One element of an array. Unlike DataFusion's conversion, it keeps the type of a list's elements.
 pub(crate) fn value_at(array: &ArrayRef, row: usize) -> Result<ScalarValue> {
     match array.as_list_opt::<i32>() {
-        Some(list) => Ok(ScalarValue::List(Arc::new(list.slice(row, 1)))),
+        Some(list) if list.len() == 1 => Ok(ScalarValue::List(Arc::new(list.clone()))),
+        // A slice would keep the elements of all rows alive, and count them in its size.
+        Some(list) => {
+            let data = list.to_data();
+            let mut own = MutableArrayData::new(vec![&data], false, 1);
+            own.try_extend(0, row, row + 1)?;
+            Ok(ScalarValue::List(Arc::new(own.freeze().into())))
+        }
         None => ScalarValue::try_from_array(array, row),
     }
 }
@@ -142,6 +180,11 @@ pub(crate) fn value_at(array: &ArrayRef, row: usize) -> Result<ScalarValue> {
 pub(crate) fn column_of(values: Vec<ScalarValue>, data_type: &DataType) -> Result<ArrayRef> {
     if values.is_empty() {
         return Ok(new_empty_array(data_type));
+    }
+    if let [only] = &values[..]
+        && only.data_type() == *data_type
+    {
+        return only.to_array();
     }
     let typed = |value: ScalarValue| match value {
         value if value.data_type() == *data_type => Ok(value),

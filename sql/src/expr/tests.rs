@@ -13,11 +13,14 @@ use datafusion::physical_expr::create_physical_expr;
 use futures::FutureExt;
 use meridian_sql_functions::arithmetic::checked::{call, checked};
 use meridian_sql_functions::short_circuit::first_not_null;
+use meridian_sql_types::PgType;
 use proptest::prelude::*;
 
+use super::inputs::Inputs;
 use super::kernel::Kernel;
-use super::{Routines, RowExpr, value_at};
+use super::{RowExpr, value_at};
 use crate::error_mapping::sql_error;
+use crate::plan::analyze;
 
 const COMPARISONS: [Operator; 6] =
     [Operator::Eq, Operator::NotEq, Operator::Lt, Operator::LtEq, Operator::Gt, Operator::GtEq];
@@ -36,8 +39,8 @@ fn agree(expr: &Expr, row: &[ScalarValue; 2]) -> RowExpr {
         value.map(|it| (it.data_type(), it)).map_err(|error| sql_error(&error).sqlstate)
     };
 
-    let lowered = RowExpr::lower(&physical, &schema).unwrap();
-    let by_row = lowered.evaluate(row, &Routines::default()).now_or_never().unwrap();
+    let lowered = RowExpr::lower(&physical, &schema, &[]).unwrap();
+    let by_row = lowered.evaluate(row, &Inputs::default()).now_or_never().unwrap();
     let batch = RecordBatch::try_new(schema, row.iter().map(|it| it.to_array().unwrap()).collect());
     let by_batch = checked(physical).unwrap().evaluate(&batch.unwrap());
     let by_batch = by_batch.and_then(|value| value_at(&value.into_array(1)?, 0));
@@ -70,6 +73,12 @@ fn ordered() -> impl Strategy<Value = [ScalarValue; 2]> {
     let value = || prop::option::of(0..12_i32);
     (types, [value(), value()])
         .prop_map(|(own, values)| values.map(|it| ScalarValue::Int32(it).cast_to(&own).unwrap()))
+}
+
+fn decimal() -> impl Strategy<Value = ScalarValue> {
+    let digits = prop_oneof![-99_999..99_999_i128, Just(10_i128.pow(37))];
+    (prop::option::of(digits), 0..4_i8)
+        .prop_map(|(digits, scale)| ScalarValue::Decimal128(digits, 38, scale))
 }
 
 /// A number and a condition over `a` and `b`, which have the type of `zero`.
@@ -124,6 +133,33 @@ proptest! {
     fn integer_arithmetic_agrees(row in integers()) {
         for op in ARITHMETIC {
             agree(&binary_expr(col("a"), op, col("b")), &row);
+        }
+    }
+
+    #[test]
+    fn decimal_arithmetic_agrees(row in [decimal(), decimal()]) {
+        for op in [Operator::Plus, Operator::Minus, Operator::Multiply] {
+            let lowered = agree(&binary_expr(col("a"), op, col("b")), &row);
+            prop_assert!(matches!(lowered, RowExpr::Kernel(Kernel::Decimal(_), _)));
+        }
+    }
+
+    #[test]
+    fn concatenation_agrees(texts in [prop::option::of(".{0,3}"), prop::option::of(".{0,3}")]) {
+        let expr = binary_expr(col("a"), Operator::StringConcat, col("b"));
+        let lowered = agree(&expr, &texts.map(ScalarValue::Utf8));
+        prop_assert!(matches!(lowered, RowExpr::Kernel(Kernel::Concat, _)));
+    }
+
+    #[test]
+    fn casts_agree(row in prop_oneof![integers(), [decimal(), decimal()]]) {
+        let from = PgType::of_field(&Field::new("", row[0].data_type(), true));
+        let narrow = PgType::Numeric { precision: 5, scale: 1 };
+        for to in [PgType::Int2, PgType::Int8, PgType::Float4, PgType::Text, narrow] {
+            let arrows = agree(&cast(col("a"), to.arrow_type()), &row);
+            prop_assert!(matches!(arrows, RowExpr::Kernel(Kernel::Cast(_), _)) || from == to);
+            let ours = agree(&analyze::cast::converted(col("a"), from, to), &row);
+            prop_assert!(matches!(ours, RowExpr::Kernel(Kernel::Convert(..), _)));
         }
     }
 

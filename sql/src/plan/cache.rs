@@ -1,102 +1,129 @@
-//! The plan cache.
+//! A node's cache of bound statements, and of the tables, expressions and routines that they share.
 
-use std::hash::Hash;
+use std::any::{Any, TypeId};
 use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use datafusion::arrow::datatypes::DataType;
-use datafusion::logical_expr::LogicalPlan;
 use lru::LruCache;
 use meridian_sql_catalog::Lookups;
+use meridian_sql_types::SqlError;
 
 use super::Scope;
+use super::parameters::ParameterType;
 
-/// What a plan depends on.
+const CAPACITY: NonZeroUsize = NonZeroUsize::new(2_048).unwrap();
+/// Longer texts are not cached: they are bulk inserts and the like.
+const LONGEST: usize = 16 << 10;
+
+/// All that a bound value depends on.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct PlanKey<P> {
-    /// The catalog's version.
+pub(crate) struct CacheKey {
+    /// Catalog versions are local to a node, so this is the address of its resources.
+    node: usize,
     catalog: u64,
-    /// The query's text.
-    sql: Arc<str>,
-    /// The parameters' types.
-    parameters: Vec<P>,
-    /// The settings that planning looks at, written out.
+    text: Arc<str>,
+    parameters: Vec<ParameterType>,
+    /// The role and the settings that affect planning.
     settings: Arc<str>,
-    variant: Variant,
-    /// See [`Scope::written`].
-    written: Option<u64>,
+    reads_past: bool,
 }
 
-impl<P> PlanKey<P> {
-    /// Returns `None` in a scope whose plans are valid for one statement only.
-    pub(crate) fn new(scope: &Scope, sql: Arc<str>, parameters: Vec<P>) -> Option<Self> {
-        let (catalog, settings) = (scope.snapshot.version, Arc::clone(&scope.settings));
-        Some(Self {
-            catalog,
-            sql,
+impl CacheKey {
+    /// The key for what is made of a table or a routine.
+    pub(crate) fn of_object(scope: &Scope, id: u64) -> Self {
+        Self::new(scope, id.to_string(), Vec::new())
+    }
+
+    pub(crate) fn new(
+        scope: &Scope,
+        text: impl Into<Arc<str>>,
+        parameters: Vec<ParameterType>,
+    ) -> Self {
+        Self {
+            node: Arc::as_ptr(&scope.resources).addr(),
+            catalog: scope.snapshot.version,
+            text: text.into(),
             parameters,
-            settings,
-            variant: scope.seen?,
-            written: scope.written,
-        })
+            settings: Arc::clone(&scope.settings),
+            reads_past: scope.past.is_some(),
+        }
     }
 }
 
-/// How a query sees its tables.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Variant {
-    /// As they may have been before.
-    pub(crate) past: bool,
-    /// The id of a table whose hidden key is visible.
-    pub(crate) whole: Option<u64>,
+/// A value that can be cached.
+pub(crate) trait Cached: Any + Send + Sync {
+    /// Whether it is valid for later executions, also those of other sessions.
+    fn is_reusable(&self) -> bool {
+        true
+    }
+
+    /// Whether making it takes long enough to let it displace another entry.
+    fn is_costly(&self) -> bool {
+        true
+    }
 }
 
-/// A plan with placeholders for its parameters.
-#[derive(Clone, Debug)]
-pub(crate) struct CachedPlan {
-    pub(crate) plan: Arc<LogicalPlan>,
-    /// Whether it was optimized: not if it calls a function like `now()`, which the optimizer
-    /// replaces by its value.
-    pub(crate) optimized: bool,
-}
-
-/// How many plans are kept.
-const CAPACITY: NonZeroUsize = NonZeroUsize::new(512).unwrap();
-/// Statements longer than this are not kept: they are bulk inserts and the like.
-const LONGEST: usize = 16 << 10;
-
-/// The logical plans of a node. A parameter's type is Arrow's, and the name of PostgreSQL's.
-pub(crate) type PlanCache = Cache<Option<(DataType, Option<String>)>, CachedPlan>;
-
-/// The most recently used values of all sessions of a node, each with the lookups that it was made from.
+/// The most recently used values, each with the catalog lookups that it was made from.
 #[derive(Debug)]
-pub(crate) struct Cache<P: Hash + Eq, V>(Mutex<LruCache<PlanKey<P>, (V, Lookups)>>);
+pub(crate) struct Cache(Mutex<LruCache<(TypeId, CacheKey), (Arc<dyn Any + Send + Sync>, Lookups)>>);
 
-impl<P: Hash + Eq, V> Default for Cache<P, V> {
+impl Default for Cache {
     fn default() -> Self {
         Self(Mutex::new(LruCache::new(CAPACITY)))
     }
 }
 
-impl<P: Hash + Eq, V: Clone> Cache<P, V> {
-    /// Returns a cached value and repeats its lookups. Otherwise `make` gives the value, and whether
-    /// other statements may use it.
-    pub(crate) fn get_or_make<E>(
+impl Scope {
+    /// Returns a cached value and repeats its lookups, or else makes the value.
+    pub(crate) fn cached<T: Cached>(
         &self,
-        scope: &Scope,
-        key: Option<PlanKey<P>>,
-        make: impl FnOnce() -> Result<(V, bool), E>,
-    ) -> Result<V, E> {
-        let entries = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((value, lookups)) = key.as_ref().and_then(|key| entries().get(key).cloned()) {
-            scope.snapshot.repeat(&lookups);
+        key: CacheKey,
+        make: impl FnOnce() -> Result<T, SqlError>,
+    ) -> Result<Arc<T>, SqlError> {
+        let entries = || self.resources.cache.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let key = (key.text.len() <= LONGEST).then_some((TypeId::of::<T>(), key));
+        if let Some((value, lookups)) = key.as_ref().and_then(|key| entries().get(key).cloned())
+            && let Ok(value) = value.downcast()
+        {
+            self.snapshot.repeat(&lookups);
             return Ok(value);
         }
-        let (made, lookups) = scope.snapshot.capture(make);
-        let (value, is_sharable) = made?;
-        if let Some(key) = key.filter(|key| is_sharable && key.sql.len() <= LONGEST) {
-            entries().put(key, (value.clone(), lookups));
+        let (value, lookups) = self.snapshot.capture(make);
+        let value = Arc::new(value?);
+        if let Some(key) = key.filter(|_| value.is_reusable() && value.is_costly()) {
+            entries().put(key, (Arc::clone(&value) as _, lookups));
         }
+        Ok(value)
+    }
+}
+
+/// The value that a prepared statement or an expression of a routine has used last. The cache cannot
+/// evict it.
+#[derive(Debug)]
+pub(crate) struct Pinned<T>(Mutex<Option<(CacheKey, Arc<T>, Lookups)>>);
+
+impl<T> Default for Pinned<T> {
+    fn default() -> Self {
+        Self(Mutex::new(None))
+    }
+}
+
+impl<T: Cached> Pinned<T> {
+    /// As [`Scope::cached`].
+    pub(crate) fn get(
+        &self,
+        scope: &Scope,
+        key: CacheKey,
+        make: impl FnOnce() -> Result<T, SqlError>,
+    ) -> Result<Arc<T>, SqlError> {
+        let last = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, value, lookups)) = last().as_ref().filter(|(known, ..)| *known == key) {
+            scope.snapshot.repeat(lookups);
+            return Ok(Arc::clone(value));
+        }
+        let (value, lookups) = scope.snapshot.capture(|| scope.cached(key.clone(), make));
+        let value = value?;
+        *last() = value.is_reusable().then(|| (key, Arc::clone(&value), lookups));
         Ok(value)
     }
 }

@@ -6,11 +6,10 @@ use datafusion::common::DFSchema;
 use datafusion::logical_expr::utils::split_conjunction_owned;
 use datafusion::logical_expr::{Expr, ExprSchemable};
 use meridian_sql_catalog::TableInfo;
-use meridian_sql_parser::parse_expression;
 use meridian_sql_types::PgType;
 
 use super::Scope;
-use super::compiled::stored::{columns_of, with_default_settings};
+use super::stored::{columns_of, with_default_settings};
 use crate::exec::scan::ComputedIndex;
 use crate::tablets::fragment::strip_qualifiers;
 
@@ -33,7 +32,7 @@ fn bind(
     let computed = scope.snapshot.computed(index.id)?;
     let scope = with_default_settings(scope);
     let planned = |text: &str| -> Option<(Expr, PgType)> {
-        let analyzed = scope.analyzed(parse_expression(text).ok()?, columns, &[]).ok()?;
+        let analyzed = scope.analyzed(scope.snapshot.expression(text).ok()?, columns, &[]).ok()?;
         let pg_type = PgType::of_field(&analyzed.to_field(columns).ok()?.1);
         Some((strip_qualifiers(&scope.simplified(analyzed, columns).ok()?), pg_type))
     };

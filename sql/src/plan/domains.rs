@@ -14,9 +14,8 @@ use datafusion::logical_expr::{
 };
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::sql::sqlparser::ast;
-use meridian_sql_catalog::{Domain, TypeInfo};
+use meridian_sql_catalog::{CatalogSnapshot, Domain, TypeInfo};
 use meridian_sql_functions::arithmetic::checked::checked;
-use meridian_sql_parser::parse_expression;
 use meridian_sql_types::error::external;
 use meridian_sql_types::{PgType, SessionFormat, SqlError, SqlState, assign};
 
@@ -34,6 +33,7 @@ pub(super) fn function_name(domain: &TypeInfo) -> String {
 
 /// The conditions on `VALUE` that a value of a domain must not violate, each with its error.
 pub(crate) fn conditions(
+    snapshot: &CatalogSnapshot,
     name: &str,
     domain: &Domain,
 ) -> Result<Vec<(ast::Expr, SqlError)>, SqlError> {
@@ -48,7 +48,7 @@ pub(crate) fn conditions(
         let message =
             format!("value for domain {name} violates check constraint \"{}\"", check.name);
         let error = SqlError::new(SqlState::CHECK_VIOLATION, message).constraint(&check.name);
-        conditions.push((parse_expression(&check.expression)?, error));
+        conditions.push((snapshot.expression(&check.expression)?, error));
     }
     Ok(conditions)
 }
@@ -76,8 +76,8 @@ pub(super) fn function(scope: &Scope, name: &str) -> Option<Arc<ScalarUDF>> {
         let physical = physical.and_then(|it| checked(scope.physical_expression(&it, &schema)?));
         Ok((physical.map_err(|e| sql_error(&e))?, error))
     };
-    let conditions =
-        conditions(&own.name, domain).and_then(|all| all.into_iter().map(compile).collect());
+    let conditions = conditions(&scope.snapshot, &own.name, domain)
+        .and_then(|all| all.into_iter().map(compile).collect());
     Some(Arc::new(ScalarUDF::from(DomainCheck {
         name: name.to_owned(),
         schema: Arc::clone(schema.inner()),

@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 use datafusion::common::DFSchema;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::logical_expr::Expr;
-use datafusion::sql::sqlparser::ast::{self, CastKind, DataType, Ident, TimezoneInfo, Value};
+use datafusion::sql::sqlparser::ast::{self, DataType, TimezoneInfo, Value};
 use meridian_sql_catalog::codec;
 use meridian_sql_parser::build;
 use meridian_sql_parser::walk::visit_expressions_mut;
@@ -25,7 +25,7 @@ impl Scope {
         expr: &ast::Expr,
         columns: &DFSchema,
     ) -> Result<String, SqlError> {
-        self.frozen(expr, columns).map(|expr| expr.to_string())
+        self.frozen(expr, columns).map(expression_text)
     }
 
     /// The expression that [`Self::stored_text`] prints.
@@ -56,11 +56,7 @@ impl Scope {
                         self.freeze_literal(expr, pg_type);
                     }
                     if let Some(own) = self.user_type(data_type) {
-                        let name = vec![
-                            Ident::new("pg_catalog"),
-                            Ident::with_quote('"', own.oid().to_string()),
-                        ];
-                        *data_type = DataType::Custom(name.into(), Vec::new());
+                        *data_type = build::user_type(own.oid());
                     }
                 }
                 _ => {}
@@ -126,14 +122,8 @@ impl Scope {
                     continue;
                 };
                 let Some(original) = original.get_or_insert_with(|| planned(expr)) else { return };
-                let (plain, kind) = (build::string(&text), CastKind::DoubleColon);
-                let typed = ast::Expr::Cast {
-                    kind,
-                    expr: Box::new(plain.clone()),
-                    data_type,
-                    array: false,
-                    format: None,
-                };
+                let plain = build::string(&text);
+                let typed = build::cast(plain.clone(), data_type);
                 let [typed, plain] = [typed, plain].map(|new| replaced(expr, place, &new));
                 if [&typed, &plain].into_iter().all(|it| planned(it).as_ref() == Some(original)) {
                     *expr = plain;
@@ -142,6 +132,20 @@ impl Scope {
             }
         }
     }
+}
+
+/// The text of an expression whose columns have no qualifiers. sqlparser does not escape a double quote
+/// in a name if it follows another one or a backslash, but leaves escaped ones as they are.
+pub(crate) fn expression_text(mut expr: ast::Expr) -> String {
+    let _: ControlFlow<()> = visit_expressions_mut(&mut expr, |expr| {
+        if let ast::Expr::Identifier(name) = expr
+            && name.quote_style.is_some()
+        {
+            name.value = name.value.replace('"', "\"\"");
+        }
+        ControlFlow::Continue(())
+    });
+    expr.to_string()
 }
 
 /// `timestamptz` comes first, because constants of the other types can be converted to it.

@@ -28,11 +28,6 @@ impl Inference {
         self.types.iter().map(|t| t.map(|t| Arc::new(t.field("", true)))).collect()
     }
 
-    /// Whether no type is left to find out.
-    pub(crate) fn is_complete(&self) -> bool {
-        self.types.iter().all(Option::is_some)
-    }
-
     /// A parameter stands where a value of that type is expected.
     pub(crate) fn expect(&mut self, expr: &ast::Expr, pg_type: PgType) {
         if let Some(position) = placeholder(expr)
@@ -91,17 +86,22 @@ pub(crate) struct Parameters {
 }
 
 impl Parameters {
-    /// The type that a parameter is planned with: a `numeric` has the size of its value.
-    pub(crate) fn planned_type(&self, position: usize) -> Option<(PgType, DataType)> {
-        let (pg_type, value) = (*self.types.get(position)?, self.values.get(position)?);
-        Some((pg_type, if value.is_null() { pg_type.arrow_type() } else { value.data_type() }))
-    }
-
-    /// The fields to plan with.
-    pub(crate) fn fields(&self) -> Vec<Option<FieldRef>> {
-        let field = |(pg_type, data_type): (PgType, DataType)| {
-            Some(Arc::new(pg_type.field("", true).with_data_type(data_type)))
+    /// The types that a statement is bound for.
+    pub(crate) fn planned_types(&self) -> Vec<ParameterType> {
+        let planned = |(pg_type, value): (&PgType, &ScalarValue)| {
+            (*pg_type, if value.is_null() { pg_type.arrow_type() } else { value.data_type() })
         };
-        (0..).map_while(|position| self.planned_type(position)).map(field).collect()
+        self.types.iter().zip(&self.values).map(planned).collect()
     }
+}
+
+/// The declared type of a parameter, and that of its value: a `numeric` has the size of its value.
+pub(crate) type ParameterType = (PgType, DataType);
+
+/// The fields with which DataFusion plans parameters.
+pub(crate) fn fields_of(types: &[ParameterType]) -> Vec<Option<FieldRef>> {
+    let field = |(declared, own): &ParameterType| {
+        Arc::new(declared.field("", true).with_data_type(own.clone()))
+    };
+    types.iter().map(field).map(Some).collect()
 }

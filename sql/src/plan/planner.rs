@@ -2,7 +2,6 @@
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use datafusion::arrow::datatypes::{DataType, FieldRef, SchemaRef};
 use datafusion::catalog::TableFunctionArgs;
@@ -40,8 +39,7 @@ use super::calls::{self, CallPlanner};
 use super::cte::{materialized, recursive};
 use super::normalize::{functional_dependencies, normalize, unions};
 use super::optimizer::simplify::simplify;
-use super::scope::Scope;
-use super::scope::undefined_table;
+use super::scope::{Scope, undefined_table};
 use super::{decorrelate, domains, object_names, user_objects};
 use crate::error_mapping::sql_error;
 use crate::expr::Routine;
@@ -185,7 +183,7 @@ impl Scope {
 
     /// An analyzed expression with its constants folded, which include the transaction's time.
     pub(super) fn simplified(&self, expr: Expr, schema: &DFSchema) -> Result<Expr> {
-        self.resources.plannings.fetch_add(1, Ordering::Relaxed);
+        self.resources.counts().optimizations += 1;
         let context = SimplifyContext::builder()
             .with_schema(Arc::new(schema.clone()))
             .with_config_options(Arc::clone(self.session.config_options()))
@@ -195,14 +193,14 @@ impl Scope {
     }
 
     /// The properties that physical expressions are created with; functions find the time zone there.
-    pub(super) fn properties(&self) -> ExecutionProps {
+    pub(crate) fn properties(&self) -> ExecutionProps {
         let mut properties = ExecutionProps::new();
         properties.config_options = Some(Arc::clone(self.session.config_options()));
         properties
     }
 
     /// DataFusion's physical form of a simplified expression without subqueries.
-    pub(super) fn physical_expression(
+    pub(crate) fn physical_expression(
         &self,
         expr: &Expr,
         schema: &DFSchema,
@@ -226,14 +224,14 @@ impl Scope {
 
     /// Analyzes and optimizes.
     pub(crate) fn optimize(&self, plan: &LogicalPlan) -> Result<LogicalPlan, SqlError> {
-        self.resources.plannings.fetch_add(1, Ordering::Relaxed);
+        self.resources.counts().optimizations += 1;
         self.state().optimize(plan).map_err(|e| sql_error(&e))
     }
 
     /// What runs an optimized plan.
     pub(crate) async fn physical(&self, plan: &LogicalPlan) -> Result<Arc<dyn ExecutionPlan>> {
         let began = self.resources.tablets.env().moment();
-        self.resources.plannings.fetch_add(1, Ordering::Relaxed);
+        self.resources.counts().physical_plans += 1;
         let shared = Arc::new(materialized::SharedPlanner::default());
         let planner =
             DefaultPhysicalPlanner::with_extension_planners(vec![shared, Arc::new(CallPlanner)]);

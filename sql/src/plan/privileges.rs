@@ -1,6 +1,6 @@
 //! Checks privileges while a statement is planned.
 //!
-//! DataFusion gets every relation through [`Scope::readable`], and the fast path is compiled from its plans.
+//! DataFusion gets every relation through [`Scope::readable`], and row plans are lowered from its plans.
 //! The key of a cached plan has the role and the version of its privileges, so a plan is never reused by
 //! another role or after a change. Inside a view, the view's owner is checked.
 
@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use datafusion::catalog::TableProvider;
 use datafusion::common::TableReference;
-use datafusion::datasource::MemTable;
 use meridian_sql_catalog::updatable::written_relation;
 use meridian_sql_catalog::{
     Authority, CatalogSnapshot, PropertyKey, SYSTEM_SCHEMA, Securable, denied, temporary_owner,
@@ -16,6 +15,7 @@ use meridian_sql_catalog::{
 use meridian_sql_types::SqlError;
 
 use super::Scope;
+use super::supplied::{self, Supplied};
 
 /// The relations of the schema `meridian` that show no keys, rows or passwords.
 const PUBLIC_VIEWS: [&str; 4] = ["nodes", "clocks", "links", "replicas"];
@@ -113,6 +113,9 @@ impl Scope {
         &self,
         name: &TableReference,
     ) -> Result<Arc<dyn TableProvider>, SqlError> {
+        if name.schema() == Some(supplied::SCHEMA) {
+            return self.resolve(name);
+        }
         if let Some(schema) = name.schema() {
             self.require_usage(self.schema_meant(schema))?;
         }
@@ -130,7 +133,7 @@ impl Scope {
         // Rows in memory are those that the statement writes.
         match self
             .relation_id(schema, name)
-            .filter(|id| self.written != Some(*id) && !provider.is::<MemTable>())
+            .filter(|id| self.written != Some(*id) && !provider.is::<Supplied>())
         {
             Some(id) => self.require(id, "r").map(|()| provider),
             None => Ok(provider),

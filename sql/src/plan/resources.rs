@@ -1,9 +1,8 @@
 //! What all sessions of a node share: tablets, the catalog cache, plans and DataFusion's state.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::fmt::{self};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use datafusion::catalog::{SchemaProvider, TableProvider};
 use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
@@ -14,23 +13,21 @@ use datafusion::execution::{SessionStateDefaults, TaskContext};
 use datafusion::logical_expr::planner::ExprPlanner;
 use datafusion::prelude::SessionConfig;
 use futures::FutureExt;
-use meridian_sql_catalog as catalog;
 use meridian_sql_catalog::{CatalogSnapshot, ViewInfo};
-use meridian_sql_functions as functions;
 use meridian_sql_functions::arithmetic::{checked, float, numeric};
 use meridian_sql_functions::{aggregates, clock, random};
 use meridian_sql_types::value::NODE_MEMORY;
 use meridian_sql_types::{SessionFormat, SqlError};
 use meridian_truetime::Env;
 use meridian_txn::CommitProtocol;
+use {meridian_sql_catalog as catalog, meridian_sql_functions as functions};
 
 use super::analyze::literals::{PgExprPlanner, PgTypePlanner};
-use super::analyze::{self, comparison, operator_functions};
-use super::cache::PlanCache;
-use super::compiled::CompiledCache;
+use super::analyze::{comparison, operator_functions};
+use super::cache::Cache;
 use super::normalize::functional_dependencies;
-use super::optimizer;
 use super::scope::Relations;
+use super::{analyze, optimizer};
 use crate::cluster_view::ClusterView;
 use crate::error_mapping::sql_error;
 use crate::exec::scan::ranges::MAX_RANGES;
@@ -48,10 +45,8 @@ pub(crate) struct Resources {
     pub(crate) catalog: Arc<CatalogCache>,
     pub(crate) cluster: Arc<dyn ClusterView>,
     pub(crate) runtime: Arc<RuntimeEnv>,
-    pub(crate) plans: PlanCache,
-    pub(crate) compiled: CompiledCache,
-    /// How often the optimizer or the physical planner has run.
-    pub(crate) plannings: AtomicU64,
+    pub(crate) cache: Cache,
+    pub(crate) counts: Mutex<PlanningCounts>,
     /// DataFusion's state, before a session's settings and functions.
     pub(crate) base: SessionState,
     /// How transactions commit, where a session says nothing.
@@ -62,6 +57,20 @@ pub(crate) struct Resources {
     pub(crate) write_counts: WriteCounts,
     /// The functions that a fragment may call.
     pub(crate) functions: Arc<TaskContext>,
+}
+
+/// How much planning a node has done since it started.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PlanningCounts {
+    /// Statements that were bound.
+    pub bindings: u64,
+    /// Plans and single expressions that were optimized.
+    pub optimizations: u64,
+    /// Runs of DataFusion's physical planner.
+    pub physical_plans: u64,
+    /// Row expressions that need a batch of one row for one of their operators.
+    pub batch_expressions: u64,
 }
 
 impl fmt::Debug for Resources {
@@ -85,16 +94,15 @@ impl Resources {
         let base = base_state(Arc::clone(&runtime), tablets.env());
         let functions = base.task_ctx();
         let catalog = Arc::new(CatalogCache::new(Arc::clone(&tablets), !protocol.has_leaders()));
-        let plans = PlanCache::default();
+
         let row_ids = Arc::new(RowIds::new(tablets.env().random()));
         Ok(Arc::new(Self {
             tablets,
             catalog,
             cluster,
             runtime,
-            plans,
-            compiled: CompiledCache::default(),
-            plannings: AtomicU64::default(),
+            cache: Cache::default(),
+            counts: Mutex::default(),
             base,
             protocol,
             row_ids,
@@ -102,6 +110,10 @@ impl Resources {
             write_counts: WriteCounts::default(),
             functions,
         }))
+    }
+
+    pub(crate) fn counts(&self) -> MutexGuard<'_, PlanningCounts> {
+        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The tables of a snapshot, of the schema `meridian` and of PostgreSQL's own schemas.

@@ -22,11 +22,8 @@ use meridian_sql_parser::search_path::with_system;
 use meridian_sql_types::{DateOrder, SessionFormat, SqlError, SqlState};
 use meridian_truetime::Timestamp;
 
-use super::cache::Variant;
-use super::compiled::stored;
-use super::computed_indexes;
 use super::resources::{Resources, expr_planners};
-use super::views;
+use super::{computed_indexes, stored, views};
 use crate::exec::scan::{ReadsAsOf, TabletTable};
 use crate::rewrite::Resolver;
 use crate::system::meridian;
@@ -81,11 +78,10 @@ pub(crate) struct Scope {
     pub(crate) planning: Arc<Spent>,
     /// The earliest time that the statement may read as of, if that isn't now.
     pub(crate) past: Option<Timestamp>,
-    /// How it sees its tables; `None` if something else stands in the place of one.
-    pub(crate) seen: Option<Variant>,
+
     /// Whatever it comes to must depend on the data alone, for other nodes do the same.
     pub(crate) deterministic: bool,
-    /// Whether statements may take the [fast path](super::compiled).
+    /// Whether statements may run as [row plans](crate::row_plan).
     pub(crate) fast_path: bool,
 }
 
@@ -178,7 +174,7 @@ impl Scope {
     pub(crate) fn placing(&self, (schema, name): (&str, &str), by: Arc<dyn TableProvider>) -> Self {
         let (others, schema) = (Arc::clone(&self.relations), schema.to_owned());
         let relations = Arc::new(Replaced { others, schema, name: name.to_owned(), by });
-        Self { relations, seen: None, ..self.clone() }
+        Self { relations, ..self.clone() }
     }
 
     /// The same, for a statement that needs a table's hidden key.
@@ -186,8 +182,7 @@ impl Scope {
         let found = self.relations.table(&table.schema, &table.name);
         match found.as_deref().and_then(|found| found.downcast_ref::<TabletTable>()) {
             Some(found) if table.shown() < table.columns.len() => {
-                let seen = self.seen.map(|seen| Variant { whole: Some(table.id), ..seen });
-                Cow::Owned(Self { seen, ..self.replacing(table, Arc::new(found.whole())) })
+                Cow::Owned(self.replacing(table, Arc::new(found.whole())))
             }
             _ => Cow::Borrowed(self),
         }
@@ -200,14 +195,14 @@ impl Scope {
             return Cow::Borrowed(self);
         }
         let format = self.format.clone().with_date_order(DateOrder::Mdy);
-        Cow::Owned(Self { planners: expr_planners(&format), format, seen: None, ..self.clone() })
+        Cow::Owned(Self { planners: expr_planners(&format), format, ..self.clone() })
     }
 
     /// The same, for a statement that reads as of a time, or a later one.
     pub(crate) fn reading_as_of(mut self, at: Timestamp) -> Self {
         self.relations = Arc::new(Then(self.relations));
         self.past = Some(at);
-        self.seen = self.seen.map(|seen| Variant { past: true, ..seen });
+
         self.own = OnceLock::new();
         self
     }

@@ -3,73 +3,70 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
+use datafusion::arrow::datatypes::FieldRef;
 use datafusion::common::metadata::{FieldMetadata, ScalarAndMetadata};
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{ParamValues, Result, ScalarValue};
 use datafusion::logical_expr::simplify::SimplifyContext;
 use datafusion::logical_expr::{EmptyRelation, Expr, FetchType, LogicalPlan, Volatility};
 use datafusion::sql::sqlparser::ast;
-use meridian_sql_types::{ColumnDescription, PG_TYPE_KEY, PgType, SqlError};
+use meridian_sql_types::{ColumnDescription, PgType, SqlError};
 
-use super::cache::{CachedPlan, PlanKey};
 use super::optimizer::simplify::{input_schema, simplify};
 use super::origin::origin;
-use super::parameters::{Inference, Parameters};
 use super::scope::Scope;
 use super::{domains, object_names};
 use crate::error_mapping::sql_error;
-use crate::exec::scan::tablet_provider;
 use crate::expr::Routine;
 use crate::rewrite::output_names::shown;
 use crate::rewrite::rewritten;
 
-/// A query's optimized plan with its parameters in place.
-pub(crate) fn plan(
-    scope: &Scope,
-    sql: Option<Arc<str>>,
-    query: &ast::Query,
-    parameters: &Parameters,
-) -> Result<LogicalPlan, SqlError> {
-    let began = scope.resources.tablets.env().moment();
-    let CachedPlan { plan, optimized } = template(scope, sql, query, &parameters.fields())?;
-    let plan = bind(LogicalPlan::clone(&plan), &parameters.values)?;
-    let plan = match optimized {
-        true if parameters.values.is_empty() => Ok(plan),
-        true => simplify_bound(scope, plan).map_err(|e| sql_error(&e)),
-        false => scope.optimize(&plan),
-    };
-    scope.spent_since(began);
-    plan
+/// The logical plan of a query, with placeholders for its parameters.
+#[derive(Debug)]
+pub(crate) struct Template {
+    pub(crate) plan: LogicalPlan,
+    /// False if it calls a stable function such as `now()`, which the optimizer replaces by its value.
+    pub(crate) is_optimized: bool,
 }
 
-/// A query's plan with placeholders. With a text that says all of it, it is kept for the next time.
-pub(crate) fn template(
-    scope: &Scope,
-    sql: Option<Arc<str>>,
-    query: &ast::Query,
-    fields: &[Option<FieldRef>],
-) -> Result<CachedPlan, SqlError> {
-    let plans = &scope.resources.plans;
-    let types = fields.iter().map(|field| field.as_deref().map(typed)).collect();
-    let key = sql.and_then(|sql| PlanKey::new(scope, sql, types));
-    plans.get_or_make(scope, key, || {
+impl Template {
+    pub(crate) fn new(
+        scope: &Scope,
+        query: &ast::Query,
+        fields: &[Option<FieldRef>],
+    ) -> Result<Self, SqlError> {
         let plan = scope.plan_query(rewritten(query)?, fields)?;
         let plan = object_names::in_result(scope, plan).map_err(|e| sql_error(&e))?;
-        // What the optimizer would replace by its value must be optimized at each execution.
-        let optimized = !calls_stable(&plan)?;
-        let plan = Arc::new(if optimized { scope.optimize(&plan)? } else { plan });
-        let is_sharable = sharable(scope, &plan)?;
-        Ok((CachedPlan { plan, optimized }, is_sharable))
-    })
-}
+        let is_optimized = !has_expression(
+            &plan,
+            |expr| matches!(expr, Expr::ScalarFunction(it) if it.func.signature().volatility == Volatility::Stable),
+        );
+        Ok(Self { plan: if is_optimized { scope.optimize(&plan)? } else { plan }, is_optimized })
+    }
 
-fn typed(field: &Field) -> (DataType, Option<String>) {
-    (field.data_type().clone(), field.metadata().get(PG_TYPE_KEY).cloned())
+    /// The optimized plan of one execution.
+    pub(crate) fn instantiate(
+        &self,
+        scope: &Scope,
+        values: &[ScalarValue],
+    ) -> Result<LogicalPlan, SqlError> {
+        let began = scope.resources.tablets.env().moment();
+        let plan = with_values(self.plan.clone(), values)?;
+        let plan = match self.is_optimized {
+            true if values.is_empty() => Ok(plan),
+            true => simplify_bound(scope, plan).map_err(|e| sql_error(&e)),
+            false => scope.optimize(&plan),
+        };
+        scope.spent_since(began);
+        plan
+    }
 }
 
 /// Puts the parameters' values in place.
-pub(crate) fn bind(plan: LogicalPlan, values: &[ScalarValue]) -> Result<LogicalPlan, SqlError> {
+pub(crate) fn with_values(
+    plan: LogicalPlan,
+    values: &[ScalarValue],
+) -> Result<LogicalPlan, SqlError> {
     if values.is_empty() {
         return Ok(plan);
     }
@@ -117,7 +114,7 @@ fn simplify_bound(scope: &Scope, plan: LogicalPlan) -> Result<LogicalPlan> {
 }
 
 /// Whether simplifying cannot improve a condition. Most statements have only such conditions.
-pub(super) fn is_simplified(condition: &Expr) -> bool {
+pub(crate) fn is_simplified(condition: &Expr) -> bool {
     let is_exact = |value: &ScalarValue| !value.is_null() && !value.data_type().is_floating();
     match condition {
         Expr::BinaryExpr(it) => {
@@ -127,54 +124,17 @@ pub(super) fn is_simplified(condition: &Expr) -> bool {
     }
 }
 
-/// Whether the plan calls functions whose value is the statement's.
-fn calls_stable(plan: &LogicalPlan) -> Result<bool, SqlError> {
-    let is_stable = |expr: &Expr| match expr {
-        Expr::ScalarFunction(call) => call.func.signature().volatility == Volatility::Stable,
-        _ => false,
+/// Whether a plan or one of its subqueries has such an expression.
+pub(crate) fn has_expression(plan: &LogicalPlan, is_it: impl Fn(&Expr) -> bool) -> bool {
+    let stop = |expr: &Expr| {
+        Ok(if is_it(expr) { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
     };
-    let mut found = false;
-    plan.apply_with_subqueries(|node| {
-        node.apply_expressions(|expr| {
-            found |= expr.exists(|e| Ok(is_stable(e)))?;
-            Ok(TreeNodeRecursion::Continue)
-        })
-    })
-    .map_err(|e| sql_error(&e))?;
-    Ok(found)
-}
-
-/// Whether other sessions may use the plan: it reads tables only, with functions that all have.
-fn sharable(scope: &Scope, plan: &LogicalPlan) -> Result<bool, SqlError> {
-    let mut only_tables = true;
-    plan.apply_with_subqueries(|node| {
-        if let LogicalPlan::TableScan(scan) = node {
-            only_tables &= tablet_provider(&scan.source).is_some();
-        }
-        Ok(TreeNodeRecursion::Continue)
-    })
-    .map_err(|e| sql_error(&e))?;
-    Ok(only_tables && calls_only_shared_functions(scope, plan)?)
-}
-
-/// Whether none of a plan's functions is bound to the session.
-pub(super) fn calls_only_shared_functions(
-    scope: &Scope,
-    plan: &LogicalPlan,
-) -> Result<bool, SqlError> {
-    let mut sharable = true;
-    plan.apply_with_subqueries(|node| {
-        node.apply_expressions(|expr| {
-            sharable &= !expr.exists(|expr| Ok(!is_shared(scope, expr)))?;
-            Ok(TreeNodeRecursion::Continue)
-        })
-    })
-    .map_err(|e| sql_error(&e))?;
-    Ok(sharable)
+    let walked = plan.apply_with_subqueries(|node| node.apply_expressions(|expr| expr.apply(stop)));
+    !matches!(walked, Ok(TreeNodeRecursion::Continue))
 }
 
 /// Whether the root of an expression holds nothing of a session.
-pub(super) fn is_shared(scope: &Scope, expr: &Expr) -> bool {
+pub(crate) fn is_shared(scope: &Scope, expr: &Expr) -> bool {
     let Expr::ScalarFunction(call) = expr else { return true };
     scope.resources.base.scalar_functions().get(call.func.name()) == Some(&call.func)
         || Routine::of(&call.func).is_some()
@@ -192,24 +152,4 @@ pub(crate) fn result_columns(plan: &LogicalPlan) -> Arc<[ColumnDescription]> {
         }
     };
     plan.schema().fields().iter().enumerate().map(describe).collect()
-}
-
-/// The columns of a query's result. Parameters whose type nothing determines become `text`.
-pub(crate) fn describe_query(
-    scope: &Scope,
-    sql: Option<Arc<str>>,
-    query: &ast::Query,
-    inference: &mut Inference,
-) -> Result<Arc<[ColumnDescription]>, SqlError> {
-    if !inference.is_complete() {
-        let plan = scope.plan_query(rewritten(query)?, &inference.fields())?;
-        inference.learn(&plan)?;
-        for slot in &mut inference.types {
-            slot.get_or_insert(PgType::Text);
-        }
-    }
-    let CachedPlan { plan, optimized } = template(scope, sql, query, &inference.fields())?;
-    // Analysis settles the types.
-    let plan = if optimized { plan } else { Arc::new(scope.optimize(&plan)?) };
-    Ok(result_columns(&plan))
 }

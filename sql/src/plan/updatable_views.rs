@@ -14,7 +14,6 @@ use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::updatable::{Updatable, items, source};
 use meridian_sql_catalog::{ViewInfo, ViewSource};
 use meridian_sql_parser::inspect::has_subquery;
-use meridian_sql_parser::parse_query;
 use meridian_sql_types::SqlError;
 
 use super::scope::Scope;
@@ -59,7 +58,7 @@ fn provider(
     sight: Sight,
 ) -> Result<(Arc<dyn TableProvider>, usize), SqlError> {
     let gone = || SqlError::internal("a view can't be written to any more");
-    let mut query = parse_query(&view.query)?;
+    let mut query = scope.snapshot.query(&view.query)?;
     let ast::SetExpr::Select(select) = query.body.as_mut() else { return Err(gone()) };
     let source = source(view, select).ok_or_else(gone)?;
     let (below, mut conditions) = match scope.snapshot.view_by_id(source.relation) {

@@ -3,12 +3,13 @@
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    self, DataType, Expr, FunctionArg, FunctionArgExpr, Ident, ObjectName, Visit, VisitMut,
+    self, DataType, Expr, FunctionArg, FunctionArgExpr, Ident, ObjectName, TableFactor, Visit,
+    VisitMut, Visitor,
 };
 use meridian_sql_catalog::lookup::{function_named, split, user_type};
 use meridian_sql_catalog::{CatalogSnapshot, FunctionInfo, TypeInfo};
-use meridian_sql_parser::walk::{visit_expressions, visit_expressions_mut};
-use meridian_sql_parser::{build, fold, parse_expression};
+use meridian_sql_parser::walk::{Walk, visit_expressions, visit_expressions_mut};
+use meridian_sql_parser::{build, fold};
 use meridian_sql_types::{PgType, SqlError, SqlState};
 
 use super::{Scope, domains};
@@ -57,19 +58,60 @@ impl Scope {
         function_named(&self.snapshot, &self.search_path, name)
     }
 
+    /// Whether a piece of syntax calls a routine, a function that knows the session, or one outside of
+    /// `pg_catalog`.
+    pub(crate) fn needs_session(&self, syntax: &impl Visit) -> bool {
+        let is_common = |name: String| {
+            self.session.scalar_functions().get(&name)
+                == self.resources.base.scalar_functions().get(&name)
+        };
+        let is_special = |name: &ObjectName| {
+            self.routine_named(name).is_some() || !built_in_name(name).is_some_and(is_common)
+        };
+        syntax.walk(&mut FindCall(is_special)).is_break()
+    }
+
+    fn routine_named(&self, name: &ObjectName) -> Option<Routine> {
+        match self.user_function(name) {
+            Some(function) => Some(Routine::of_function(function)),
+            None => Some(Routine::built_in(&built_in_name(name)?)?.0),
+        }
+    }
+
     /// The routines that a piece of syntax calls, outside of the views that it reads.
     pub(crate) fn routines_in(&self, syntax: &impl Visit) -> Vec<Routine> {
         let mut found = Vec::new();
         let _: ControlFlow<()> = visit_expressions(syntax, |expr| {
             let Expr::Function(call) = expr else { return ControlFlow::Continue(()) };
-            let routine = match self.user_function(&call.name) {
-                Some(function) => Some(Routine::of_function(function)),
-                None => built_in_name(&call.name).and_then(|it| Some(Routine::built_in(&it)?.0)),
-            };
-            found.extend(routine.filter(|routine| !found.contains(routine)));
+            found.extend(self.routine_named(&call.name).filter(|routine| !found.contains(routine)));
             ControlFlow::Continue(())
         });
         found
+    }
+}
+
+/// Stops at a call, in an expression or in FROM, whose function's name it accepts.
+struct FindCall<F>(F);
+
+impl<F: Fn(&ObjectName) -> bool> Visitor for FindCall<F> {
+    type Break = ();
+
+    fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
+        match expr {
+            Expr::Function(call) if self.0(&call.name) => ControlFlow::Break(()),
+            _ => ControlFlow::Continue(()),
+        }
+    }
+
+    fn pre_visit_table_factor(&mut self, factor: &TableFactor) -> ControlFlow<()> {
+        match factor {
+            TableFactor::Table { name, args: Some(_), .. } | TableFactor::Function { name, .. }
+                if self.0(name) =>
+            {
+                ControlFlow::Break(())
+            }
+            _ => ControlFlow::Continue(()),
+        }
     }
 }
 
@@ -166,14 +208,14 @@ fn complete_call(scope: &Scope, expr: &mut Expr) -> Result<(), SqlError> {
         let value = match given {
             Some(value) => value,
             None => {
-                let mut value = parse_expression(default.ok_or_else(missing)?)?;
+                let mut value = scope.snapshot.expression(default.ok_or_else(missing)?)?;
                 rewrite_expression(&mut value);
                 value
             }
         };
         arguments.push(match pg_type {
             PgType::Unknown => value,
-            _ => with_value(parse_expression(&format!("VALUE::{pg_type}"))?, &value),
+            _ => build::cast(value, build::data_type(pg_type)),
         });
     }
     *expr = build::call(&name, arguments);

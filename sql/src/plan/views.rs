@@ -13,7 +13,6 @@ use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder};
 use datafusion::sql::sqlparser::ast;
 use meridian_sql_catalog::{CatalogSnapshot, ColumnInfo, ViewInfo, ViewSource, denied};
 use meridian_sql_parser::limits::syntax;
-use meridian_sql_parser::parse_query;
 use meridian_sql_types::{SessionFormat, SqlError, SqlState};
 
 use super::resources::expr_planners;
@@ -130,7 +129,7 @@ impl Relations for AsThen {
 
 /// The plan of a view's query, as it was written.
 pub(crate) fn plan(scope: &Scope, view: &ViewInfo) -> Result<LogicalPlan, SqlError> {
-    let query = parse_query(&view.query)?;
+    let query = scope.snapshot.query(&view.query)?;
     within(scope, view, &query)?.plan_query(rewritten(&query)?, &[])
 }
 

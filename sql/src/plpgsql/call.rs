@@ -1,5 +1,6 @@
 //! CALL: evaluates the arguments, runs the procedure, and retries it after conflicts.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -11,16 +12,17 @@ use futures::StreamExt;
 use meridian_sql_catalog::{Argument, ProcedureInfo};
 use meridian_sql_parser::parameters::{parameter_count, placeholder};
 use meridian_sql_parser::statement::definition::Mode;
-use meridian_sql_parser::{fold, parse_expression};
+use meridian_sql_parser::{build, fold};
 use meridian_sql_types::{ColumnDescription, PgType, SqlError, SqlState};
 
 use super::reexecution::{Answer, SequencedCall, pack};
+use super::routing::needs_gateway;
 use super::{Executor, WANDERS, compiled, interpreter, named};
 use crate::context::SessionParameters;
-use crate::dml;
 use crate::error_mapping::{sql_error, txn_error};
 use crate::outcome::Outcome;
 use crate::plan::{Parameters, Scope};
+use crate::query;
 use crate::tablets::backoff::Backoff;
 use crate::tablets::serialization::{decode, encode};
 
@@ -70,6 +72,25 @@ fn given<'c>(
         return Err(none());
     }
     Ok(given)
+}
+
+/// The expression and the type of each argument. Those that are only outputs are NULL.
+pub(super) fn arguments<'c>(
+    scope: &Scope,
+    procedure: &ProcedureInfo,
+    call: &'c ast::Function,
+) -> Result<Vec<(Cow<'c, ast::Expr>, PgType)>, SqlError> {
+    let complete = |(given, own): (Option<&'c ast::Expr>, &Argument)| {
+        let expr = match (given, &own.default) {
+            (Some(given), _) if own.mode != Mode::Out => Cow::Borrowed(given),
+            (_, Some(default)) if own.mode != Mode::Out => {
+                Cow::Owned(scope.snapshot.expression(default)?)
+            }
+            _ => Cow::Owned(build::null()),
+        };
+        Ok((expr, own.pg_type))
+    };
+    given(procedure, call)?.into_iter().zip(&procedure.arguments).map(complete).collect()
 }
 
 fn results(procedure: &ProcedureInfo) -> Option<Arc<[ColumnDescription]>> {
@@ -191,20 +212,21 @@ async fn attempt(
         executor.context().catalog().procedure(&name).cloned().ok_or_else(|| missing(&name))?;
     let program = compiled(&*executor, &procedure)?;
     let (mut values, calls) = (Vec::new(), executor.context().function_calls());
-    for (value, argument) in given(&procedure, call)?.into_iter().zip(&procedure.arguments) {
-        let default = argument.default.as_deref().map(parse_expression).transpose()?;
-        let pg_type = argument.pg_type;
-        values.push(match value.or(default.as_ref()).filter(|_| argument.mode != Mode::Out) {
-            Some(value) => {
-                dml::evaluate(executor.context_mut(), value, parameters, pg_type).await?
-            }
-            None => interpreter::null(pg_type)?,
-        });
+    let scope = executor.context().scope();
+    let arguments = arguments(&scope, &procedure, call)?;
+    if executor.is_guest()
+        && (!program.is_portable(&scope)
+            || arguments.iter().any(|(it, _)| scope.needs_session(it.as_ref())))
+    {
+        return Err(needs_gateway());
+    }
+    for (expr, pg_type) in arguments {
+        values.push(query::evaluate(executor.context_mut(), &expr, parameters, pg_type).await?);
     }
     let repeats = repeats
         && executor.context().temporary_schema().is_none()
         && !executor.context().resources().protocol.has_leaders()
-        && program.is_closed(&executor.context().scope())
+        && program.is_closed(&scope)
         // A re-execution would not repeat what a function in an argument has read or written.
         && executor.context().function_calls() == calls
         && !program.wanders();

@@ -3,7 +3,7 @@
 //! A function is compiled like a procedure, with one more variable for its result. The statements of a
 //! function in SQL become steps, the last of which selects into that variable.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
 use meridian_sql_catalog::FunctionInfo;
@@ -12,8 +12,9 @@ use meridian_sql_types::{PgType, SqlError, SqlState};
 
 use super::interpreter::{Run, null};
 use super::program::Program;
-use super::{Executor, Programs, read_function};
+use super::{Executor, read_function};
 use crate::plan::Scope;
+use crate::plan::cache::CacheKey;
 
 fn function(scope: &Scope, id: u64) -> Result<&FunctionInfo, SqlError> {
     scope.snapshot.function_by_id(id).ok_or_else(|| {
@@ -21,23 +22,14 @@ fn function(scope: &Scope, id: u64) -> Result<&FunctionInfo, SqlError> {
     })
 }
 
-fn program(
-    scope: &Scope,
-    programs: &Mutex<Programs>,
-    function: &FunctionInfo,
-) -> Result<Arc<Program>, SqlError> {
-    let mut programs = programs.lock().unwrap_or_else(PoisonError::into_inner);
-    programs.get(scope, function.routine.id, || read_function(scope, function))
+fn program(scope: &Scope, function: &FunctionInfo) -> Result<Arc<Program>, SqlError> {
+    scope.cached(CacheKey::of_object(scope, function.routine.id), || read_function(scope, function))
 }
 
 /// Whether a function names a relation or calls another user function.
-pub(crate) fn uses_tables(
-    scope: &Scope,
-    programs: &Mutex<Programs>,
-    id: u64,
-) -> Result<bool, SqlError> {
+pub(crate) fn uses_tables(scope: &Scope, id: u64) -> Result<bool, SqlError> {
     // An error in its text is reported if it is called.
-    let program = program(scope, programs, function(scope, id)?);
+    let program = program(scope, function(scope, id)?);
     Ok(program.is_ok_and(|it| it.calls_functions || !it.relations.is_empty()))
 }
 
@@ -53,7 +45,7 @@ pub(crate) async fn call_function(
     if function.traits.strict && arguments.iter().any(ScalarValue::is_null) {
         return null(function.returns);
     }
-    let program = program(&scope, executor.programs(), function)?;
+    let program = program(&scope, function)?;
     match Run::new(&function.routine, &program, arguments, None)?.result(executor).await? {
         _ if function.returns == PgType::Void => Ok(ScalarValue::from("")),
         Some(value) if value.data_type() == function.returns.arrow_type() => Ok(value),

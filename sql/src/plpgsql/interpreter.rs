@@ -20,12 +20,12 @@ use super::budget::Budget;
 use super::program::{
     Calculation, Expression, FOUND, Kept, Kind, Over, Part, Program, Raise, Sql, Step, Use, What,
 };
-use crate::dml;
+use crate::bind::Unbound;
 use crate::error_mapping::sql_error;
-use crate::expr::Routines;
 use crate::outcome::Outcome;
-use crate::plan::Parameters;
-use crate::plan::compiled::{Formula, Inputs};
+use crate::plan::cache::{CacheKey, Pinned};
+use crate::plan::scalar::{Evaluator, Scalar, ScalarSyntax};
+use crate::plan::{Parameters, Scope, fields_of};
 use crate::prepared::Prepared;
 
 /// After so many steps others have a turn.
@@ -193,7 +193,7 @@ impl<'r> Run<'r> {
                 let answer = self.answer(executor, sql, if into.is_some() { 2 } else { 0 }).await?;
                 self.note(answer.count.max(answer.rows.len() as u64));
                 if let Some((targets, strict)) = into {
-                    let writes = dml::Dml::of(&sql.statement).is_some_and(|it| !it.is_select());
+                    let writes = Unbound::of(&sql.statement).is_some_and(|it| !it.is_select());
                     if answer.rows.len() > 1 && (*strict || writes) {
                         let message = "query returned more than one row";
                         return Err(SqlError::new(SqlState::TOO_MANY_ROWS, message)
@@ -563,7 +563,7 @@ impl<'r> Run<'r> {
         element.map(Some).map_err(|error| sql_error(&error))
     }
 
-    fn parameters(&self, uses: &[Use]) -> Result<Parameters, SqlError> {
+    pub(super) fn parameters(&self, uses: &[Use]) -> Result<Parameters, SqlError> {
         let typed: Result<Vec<_>, _> = uses.iter().map(|own| self.typed(own)).collect();
         let (types, values) = typed?.into_iter().unzip();
         Ok(Parameters { types, values })
@@ -576,9 +576,15 @@ impl<'r> Run<'r> {
         pg_type: PgType,
     ) -> Result<ScalarValue, SqlError> {
         let (statement, kept) = match &expression.of {
-            Calculation::Alone(expr, text) => {
+            Calculation::Alone(expr, text, bound) => {
                 let parameters = self.parameters(&expression.uses)?;
-                return calculate(executor, (expr, text), &parameters, pg_type).await;
+                return calculate(
+                    &executor.context().scope(),
+                    (expr, text, bound),
+                    &parameters,
+                    pg_type,
+                )
+                .await;
             }
             Calculation::Query(statement, kept) => (statement, kept),
         };
@@ -653,25 +659,30 @@ impl<'r> Run<'r> {
 
 /// The value of an expression without subqueries and routines.
 async fn calculate(
-    executor: &mut dyn Executor,
-    (expr, text): (&ast::Expr, &Arc<str>),
+    scope: &Scope,
+    (expr, text, bound): (&ast::Expr, &Arc<str>, &Pinned<Scalar>),
     parameters: &Parameters,
     pg_type: PgType,
 ) -> Result<ScalarValue, SqlError> {
+    let evaluator = Evaluator::new(scope, parameters, &Arc::default());
     if let ast::Expr::Value(_) = expr {
-        return dml::evaluate(executor.context_mut(), expr, parameters, pg_type).await;
+        return evaluator.argument(expr, pg_type).await;
     }
-    let scope = executor.context().scope();
-    let formula = Formula::of(&scope, (expr, text), parameters)?;
-    let value = formula.evaluate(&Inputs::new(&scope, parameters), &Routines::default()).await?;
-    match formula.pg_type {
-        own if own == pg_type && value.data_type() == pg_type.arrow_type() => Ok(value),
-        own => assign(&value, own, pg_type, "value", &scope.format),
-    }
+    let key = CacheKey::new(scope, Arc::clone(text), parameters.planned_types());
+    let scalar = bound.get(scope, key, || {
+        Scalar::new(scope, ScalarSyntax::alone(expr), &fields_of(&parameters.planned_types()))
+    })?;
+    assign(
+        &evaluator.evaluate(&scalar, &[]).await?,
+        scalar.pg_type,
+        pg_type,
+        "value",
+        &scope.format,
+    )
 }
 
 /// The statement with the types that its parameters have this time.
-async fn prepare(
+pub(super) async fn prepare(
     executor: &dyn Executor,
     statement: &Arc<ast::Statement>,
     types: Vec<PgType>,

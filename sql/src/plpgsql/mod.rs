@@ -37,19 +37,20 @@ mod names;
 mod parser;
 mod program;
 mod reexecution;
+mod routing;
 
 pub(crate) use call::{call, describe};
 pub(crate) use function::{call_function, uses_tables};
-pub(crate) use reexecution::reexecute;
+pub(crate) use reexecution::{SentNotice, reexecute};
+pub(crate) use routing::{needs_gateway, route};
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
 
 use datafusion::common::ScalarValue;
 use datafusion::sql::sqlparser::ast;
 use futures::future::BoxFuture;
-use meridian_sql_catalog::{FunctionInfo, Lookups, PUBLIC, ProcedureInfo};
+use meridian_sql_catalog::{FunctionInfo, PUBLIC, ProcedureInfo};
 use meridian_sql_parser::{Statement, fold};
 use meridian_sql_types::{PgType, SqlError};
 
@@ -57,36 +58,10 @@ use self::program::Program;
 use crate::context::StatementContext;
 use crate::outcome::Outcome;
 use crate::plan::Scope;
+use crate::plan::cache::{CacheKey, Cached};
 use crate::prepared::Prepared;
 
-/// The programs that were run, by their procedures' ids, each as of a catalog and a session's settings.
-#[derive(Debug, Default)]
-pub(crate) struct Programs(BTreeMap<u64, (u64, Arc<str>, Arc<Program>, Lookups)>);
-
-impl Programs {
-    fn get(
-        &mut self,
-        scope: &Scope,
-        id: u64,
-        read: impl FnOnce() -> Result<Program, SqlError>,
-    ) -> Result<Arc<Program>, SqlError> {
-        let version = scope.snapshot.version;
-        if let Some((known, settings, program, lookups)) = self.0.get(&id)
-            && (*known, settings) == (version, &scope.settings)
-        {
-            scope.snapshot.repeat(lookups);
-            return Ok(Arc::clone(program));
-        }
-        let (program, lookups) = scope.snapshot.capture(read);
-        let (program, catalog) = (Arc::new(program?), scope.snapshot.unrecorded());
-        self.0.retain(|id, _| {
-            catalog.procedures().values().any(|own| own.id == *id)
-                || catalog.function_by_id(*id).is_some()
-        });
-        self.0.insert(id, (version, Arc::clone(&scope.settings), Arc::clone(&program), lookups));
-        Ok(program)
-    }
-}
+impl Cached for Program {}
 
 /// Reads a procedure's text.
 ///
@@ -136,8 +111,10 @@ pub(crate) trait Executor: Send + Sync {
 
     fn context_mut(&mut self) -> &mut StatementContext;
 
-    /// The cache of compiled procedures.
-    fn programs(&self) -> &Mutex<Programs>;
+    /// Whether it runs a statement that another node has forwarded.
+    fn is_guest(&self) -> bool {
+        false
+    }
 
     fn prepare<'a>(
         &'a self,
@@ -158,9 +135,5 @@ fn compiled(executor: &dyn Executor, of: &ProcedureInfo) -> Result<Arc<Program>,
     let scope = executor.context().scope();
     scope.require_usage(PUBLIC)?;
     scope.require_execute(of.id, ("procedure", &of.name))?;
-    executor
-        .programs()
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .get(&scope, of.id, || read(&scope, of))
+    scope.cached(CacheKey::of_object(&scope, of.id), || read(&scope, of))
 }

@@ -3,10 +3,12 @@
 use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex};
 
-use datafusion::sql::sqlparser::ast;
+use datafusion::sql::sqlparser::ast::{self};
 use meridian_sql_types::{PgType, SqlState};
 
 use super::deterministic::Operations;
+use crate::plan::cache::Pinned;
+use crate::plan::scalar::Scalar;
 use crate::prepared::Prepared;
 
 /// A procedure, ready to run.
@@ -19,6 +21,8 @@ pub(crate) struct Program {
     pub(super) relations: Vec<ast::ObjectName>,
     /// Whether it calls user functions.
     pub(super) calls_functions: bool,
+    /// See [`Scope::needs_session`](crate::plan::Scope::needs_session).
+    pub(super) needs_session: bool,
     pub(super) operations: Operations,
     /// For how many more calls re-execution is skipped, because it would probably write rows that
     /// are not locked for it.
@@ -68,8 +72,8 @@ pub(super) struct Expression {
 
 #[derive(Debug)]
 pub(super) enum Calculation {
-    /// An expression of variables and constants, and its text.
-    Alone(Box<ast::Expr>, Arc<str>),
+    /// An expression of variables and constants, its text, and its bound form.
+    Alone(Box<ast::Expr>, Arc<str>, Box<Pinned<Scalar>>),
     /// With whatever it reads: the only value of a query.
     Query(Arc<ast::Statement>, Kept),
 }

@@ -38,28 +38,40 @@ pub(super) struct SequencedCall {
 /// The levels of RAISE that are no errors.
 pub(super) const SEVERITIES: [&str; 5] = ["DEBUG", "LOG", "INFO", "NOTICE", "WARNING"];
 
+/// A notice on its way to another node: its severity, code, message and detail.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct SentNotice(String, SqlState, String, Option<String>);
+
+impl From<Notice> for SentNotice {
+    fn from(notice: Notice) -> Self {
+        Self(notice.severity.to_owned(), notice.sqlstate, notice.message, notice.detail)
+    }
+}
+
+impl From<SentNotice> for Notice {
+    fn from(SentNotice(severity, sqlstate, message, detail): SentNotice) -> Self {
+        let severity = SEVERITIES.into_iter().find(|it| *it == severity).unwrap_or("NOTICE");
+        Self { severity, sqlstate, message, detail }
+    }
+}
+
 /// The result of a re-execution.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Answer {
-    /// Each with its severity, message and detail.
-    notices: Vec<(String, SqlState, String, Option<String>)>,
+    notices: Vec<SentNotice>,
     /// Its arguments, as they are then.
     values: Result<Vec<u8>, SqlError>,
 }
 
 impl Answer {
     fn new(notices: Vec<Notice>, values: Result<Vec<u8>, SqlError>) -> Self {
-        let parts = |it: Notice| (it.severity.to_owned(), it.sqlstate, it.message, it.detail);
-        Self { notices: notices.into_iter().map(parts).collect(), values }
+        Self { notices: notices.into_iter().map(Into::into).collect(), values }
     }
 
     /// Puts its notices in place of those of the first run.
     pub(super) fn tell(self, executor: &mut dyn Executor) -> Result<Vec<ScalarValue>, SqlError> {
         executor.context_mut().take_notices();
-        for (severity, sqlstate, message, detail) in self.notices {
-            let severity = SEVERITIES.into_iter().find(|it| *it == severity).unwrap_or("NOTICE");
-            executor.context_mut().notice(Notice { severity, sqlstate, message, detail });
-        }
+        self.notices.into_iter().for_each(|it| executor.context_mut().notice(it.into()));
         unpack(&self.values?)
     }
 }

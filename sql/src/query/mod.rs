@@ -1,50 +1,48 @@
 //! Runs SELECT, and the source queries of writes.
 
-mod locking;
+mod planned;
+pub(crate) mod routing;
 mod rows;
 pub(crate) mod single_table;
 mod skip_locked;
 
-pub(crate) use locking::Locking;
-pub(crate) use rows::{Reading, physical, start};
+pub(crate) use planned::{Planned, logical};
+pub(crate) use rows::{physical, start};
+pub(crate) use skip_locked::locked_reads;
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
-use datafusion::common::DataFusionError;
-use datafusion::common::tree_node::TreeNodeRecursion;
-use datafusion::logical_expr::LogicalPlan;
+use datafusion::common::{DataFusionError, ScalarValue};
 use datafusion::sql::sqlparser::ast;
 use futures::stream::{StreamExt, TryStreamExt};
-use meridian_sql_parser::parse_query;
-use meridian_sql_types::{ColumnDescription, SqlError, SqlState};
+use meridian_sql_types::{ColumnDescription, PgType, SqlError, SqlState};
 use meridian_truetime::Timestamp;
 
-use crate::context::{Execution, Requests, StatementContext, Survey};
+use crate::bind::{BoundQuery, Shape, Shown, Source, Unbound};
+use crate::context::{Execution, Requests, StatementContext};
 use crate::error_mapping::{QueryError, Staleness, panicked, sql_error};
 use crate::exec::scan::operator::Batches;
-use crate::exec::scan::tablet_provider;
+use crate::exec::scan::{Reads, ScanContext};
 use crate::expr::Routine;
 use crate::outcome::Outcome;
-use crate::plan::compiled::{CompiledQuery, Inputs, Located};
-use crate::plan::template::plan;
-use crate::plan::{Parameters, result_columns};
-use crate::system::meridian;
+use crate::plan::Parameters;
+use crate::plan::scalar::Evaluator;
+use crate::plan::supplied::Supplies;
 use crate::tablets::backoff::Backoff;
 
 /// How often a query is planned again because its tablets or its snapshot had gone.
 const ATTEMPTS: usize = 4;
 
-/// Runs a query. With its text, its plan is cached.
+/// Runs a query.
 pub(crate) async fn select(
     context: &mut StatementContext,
-    sql: Option<Arc<str>>,
-    query: &ast::Query,
+    query: &Unbound<'_>,
     parameters: &Parameters,
 ) -> Result<Outcome, SqlError> {
-    match with_retries(context, sql.clone(), query, parameters).await? {
+    match with_retries(context, query, parameters).await? {
         Some(outcome) => Ok(outcome),
-        None => Box::pin(in_own_block(context, sql, query, parameters)).await,
+        None => Box::pin(in_own_block(context, query, parameters)).await,
     }
 }
 
@@ -52,15 +50,14 @@ pub(crate) async fn select(
 /// committed before its rows are sent, and retried after a conflict.
 async fn in_own_block(
     context: &mut StatementContext,
-    sql: Option<Arc<str>>,
-    query: &ast::Query,
+    query: &Unbound<'_>,
     parameters: &Parameters,
 ) -> Result<Outcome, SqlError> {
     let (mut again, began) = (Backoff::new(context.tablets().as_ref()), context.checkpoint());
     loop {
         context.open_series();
         context.use_block().await?;
-        let error = match with_retries(context, sql.clone(), query, parameters).await {
+        let error = match with_retries(context, query, parameters).await {
             Ok(Some(outcome)) => match context.confirm_catalog().await {
                 Ok(()) => match context.finish().await {
                     Ok(()) => return Ok(outcome),
@@ -86,13 +83,12 @@ async fn in_own_block(
 /// Returns `None` if the query needs a transaction block and has none.
 async fn with_retries(
     context: &mut StatementContext,
-    sql: Option<Arc<str>>,
-    query: &ast::Query,
+    query: &Unbound<'_>,
     parameters: &Parameters,
 ) -> Result<Option<Outcome>, SqlError> {
     let (mut attempt, began) = (1, context.checkpoint());
     loop {
-        let error = match try_select(context, sql.clone(), query, parameters).await {
+        let error = match try_select(context, query, parameters).await {
             Ok(outcome) => return Ok(outcome),
             Err(error) => error,
         };
@@ -111,68 +107,80 @@ async fn with_retries(
     }
 }
 
-/// Runs a query of the server's own, as part of what the session does.
-pub(crate) async fn read(context: &mut StatementContext, sql: &str) -> Result<Outcome, SqlError> {
-    let none = Parameters::default();
-    select(context, None, &parse_query(sql)?, &none).await
-}
-
 async fn try_select(
     context: &mut StatementContext,
-    sql: Option<Arc<str>>,
-    query: &ast::Query,
+    query: &Unbound<'_>,
     parameters: &Parameters,
 ) -> Result<Option<Outcome>, QueryError> {
     let mut scope = context.scope();
-    let locking = Locking::of(context, &scope, query)?;
-    if let Some((sql, (modes, wait))) = sql.as_ref().zip(locking.unless_skipping())
-        && let Some(compiled) = CompiledQuery::of(&scope, (sql, parameters), || {
-            Ok((ast::Query::clone(&locking.query), Arc::clone(sql)))
-        })
-        && let inputs = Inputs::new(&scope, parameters)
-        && let Some(located) = compiled.locate(&scope, &inputs).await?
-    {
-        let survey = || match &located {
-            Located::Key(scan) => Survey::of_parts(&scan.parts),
-            Located::Ranges(scan) => Survey::of(scan.as_ref()),
-        };
-        let statement = context.reading(survey, modes, wait).await?;
-        let batches = compiled.run(&scope, (located, &inputs), statement)?;
-        return answered(Arc::clone(&compiled.columns), batches).await.map(Some);
-    }
-    scope = locking.scope(scope);
-    let query = locking.query.as_ref();
-    let mut planned = plan(&scope, sql.clone(), query, parameters)?;
-    let fresh = match catalog_shown(&planned)? {
+    let mut bound = query.bind(&scope, parameters)?;
+    let fresh = match bound.query()?.source.shows {
         Shown::Nothing => None,
         Shown::Names => Some(Box::pin(context.refresh_for_diagnosis()).await?),
         // The catalog version does not cover statistics and temporary tables.
         Shown::Catalog => Some(context.refresh(Timestamp::MIN).await?),
     };
     if fresh.is_some_and(|fresh| fresh.version != scope.snapshot.version) {
-        scope = locking.scope(context.scope());
-        planned = plan(&scope, sql, query, parameters)?;
+        scope = context.scope();
+        bound = query.bind(&scope, parameters)?;
     }
-    let routines = Routine::all_in(&planned);
+    let query = bound.query()?;
+    let Source { routines, scans, .. } = &query.source;
     // A lone `set_config` needs no transaction, so it works on a node that reaches no other.
     let sets_beside_reads =
-        routines.contains(&Routine::SetConfig) && (routines.len() > 1 || has_scan(&planned));
+        routines.contains(&Routine::SetConfig) && (routines.len() > 1 || *scans > 0);
     if !context.in_block() && (sets_beside_reads || routines.iter().any(|it| it.is_function())) {
         return Ok(None);
     }
-    let (execution, mut requests) = execution_calling(context, &routines);
-    let physical = context.serve(&mut requests, physical(&execution, &scope, &planned)).await?;
-    let scans = locking
-        .reading(context, (&execution, &mut requests), &scope, parameters, physical.as_ref())
-        .await?;
-    // The scans keep a snapshot of the transaction's writes, which a function's write must copy.
-    let scans = Some(scans).filter(|_| routines.is_empty() || has_scan(&planned));
-    let mut batches = start(&execution, &scope, physical, scans)?;
+    let (scope, (execution, mut requests)) =
+        (query.locking.scope(&scope), execution_calling(context, routines));
+    let evaluator = Evaluator::new(&scope, parameters, &execution.routines);
+    let (planned, scans) = open(context, query, (&execution, &mut requests), &evaluator).await?;
+    let Shape { columns, schema } = planned.shape.clone();
+    let mut batches = planned.start(&execution, &evaluator, || scans)?.into_batches(&schema);
     if !routines.is_empty() {
         // The session answers calls only while it runs the statement.
         batches = context.serve(&mut requests, rows::buffered(&execution, batches)).await?;
     }
-    answered(result_columns(&planned), batches).await.map(Some)
+    answered(columns, batches).await.map(Some)
+}
+
+/// Plans one execution of a query, and chooses its timestamp or its locks.
+pub(crate) async fn open<'q>(
+    context: &mut StatementContext,
+    BoundQuery { source, locking }: &'q BoundQuery,
+    (execution, requests): (&Execution, &mut Requests),
+    evaluator: &Evaluator<'_>,
+) -> Result<(Planned<'q>, Arc<ScanContext>), QueryError> {
+    if let Some(clause) = locking.clause {
+        context.check_may_write(&format!("SELECT {clause}"))?;
+    }
+    let none = Supplies::new();
+    let planned = context.serve(requests, Planned::new(source, evaluator, &none)).await?;
+    if locking.skips.is_none() {
+        let survey = planned.survey();
+        return Ok((
+            planned,
+            context.reading(survey, locking.modes.clone(), locking.wait(execution.wait)).await?,
+        ));
+    }
+    // An autocommit query holds its locks until its rows are read.
+    let txn = context.block_txn().cloned().unwrap_or_else(|| context.begin_alone(None));
+    let under =
+        context.serve(requests, locked_reads(locking, execution, evaluator, &none, &txn)).await?;
+    Ok((planned, execution.scans(Reads::Under(under))))
+}
+
+/// The value of an argument: an expression without columns and subqueries, converted to a type.
+pub(crate) async fn evaluate(
+    context: &mut StatementContext,
+    expr: &ast::Expr,
+    parameters: &Parameters,
+    pg_type: PgType,
+) -> Result<ScalarValue, SqlError> {
+    let (scope, (execution, mut requests)) = (context.scope(), context.execution());
+    let evaluator = Evaluator::new(&scope, parameters, &execution.routines);
+    context.serve(&mut requests, evaluator.argument(expr, pg_type)).await
 }
 
 /// Begins the execution of a query that calls these routines.
@@ -187,14 +195,6 @@ pub(crate) fn execution_calling(
     (execution, requests)
 }
 
-fn has_scan(plan: &LogicalPlan) -> bool {
-    let stop_at_scan = |node: &LogicalPlan| match node {
-        LogicalPlan::TableScan(_) => Ok(TreeNodeRecursion::Stop),
-        _ => Ok(TreeNodeRecursion::Continue),
-    };
-    !matches!(plan.apply_with_subqueries(stop_at_scan), Ok(TreeNodeRecursion::Continue))
-}
-
 /// Rows on their way to a client.
 async fn answered(
     columns: Arc<[ColumnDescription]>,
@@ -206,31 +206,4 @@ async fn answered(
     let rest = AssertUnwindSafe(rest.map_err(|e: DataFusionError| sql_error(&e))).catch_unwind();
     let batches = rest.map(|batch| batch.unwrap_or_else(|panic| Err(panicked(&*panic)))).boxed();
     Ok(Outcome::Rows { columns, batches, tag: "SELECT", counted: true })
-}
-
-/// How much of the catalog a query's rows show.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Shown {
-    Nothing,
-    /// The names of tables in a view of the cluster, which must work during an outage.
-    Names,
-    Catalog,
-}
-
-fn catalog_shown(plan: &LogicalPlan) -> Result<Shown, SqlError> {
-    let mut shown = Shown::Nothing;
-    plan.apply_with_subqueries(|node| {
-        if let LogicalPlan::TableScan(scan) = node
-            && tablet_provider(&scan.source).is_none()
-        {
-            shown = shown.max(match meridian::shows_names(&scan.source) {
-                Some(false) => Shown::Nothing,
-                Some(true) => Shown::Names,
-                None => Shown::Catalog,
-            });
-        }
-        Ok(TreeNodeRecursion::Continue)
-    })
-    .map_err(|e| sql_error(&e))?;
-    Ok(shown)
 }

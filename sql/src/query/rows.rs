@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::common::Result;
 use datafusion::common::tree_node::TreeNode;
 use datafusion::execution::TaskContext;
@@ -15,24 +14,22 @@ use datafusion::physical_plan::placeholder_row::PlaceholderRowExec;
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use futures::stream::{StreamExt, TryStreamExt};
-use meridian_sql_types::{SqlError, SqlState};
 
 use crate::context::Execution;
-use crate::error_mapping::QueryError;
 use crate::exec::call::CallExec;
 use crate::exec::scan::operator::Batches;
-use crate::exec::scan::{Reads, ScanContext, ScanExec, Under};
+use crate::exec::scan::{ScanContext, ScanExec};
 use crate::exec::{compute_task, memory};
 use crate::plan::Scope;
 use crate::plan::calls::with_constants;
+use crate::plan::scalar::Evaluator;
 
 /// The physical plan of one execution, for which the calls that bound a scan are made first.
 pub(crate) async fn physical(
-    execution: &Execution,
-    scope: &Scope,
+    Evaluator { scope, inputs, .. }: &Evaluator<'_>,
     plan: &LogicalPlan,
 ) -> Result<Arc<dyn ExecutionPlan>> {
-    let bounded = Box::pin(with_constants(scope, plan, &execution.routines)).await?;
+    let bounded = Box::pin(with_constants(scope, plan, inputs)).await?;
     scope.physical(bounded.as_ref().unwrap_or(plan)).await
 }
 
@@ -83,68 +80,4 @@ pub(super) async fn buffered(execution: &Execution, mut batches: Batches) -> Res
         all.push((batch, reserved.split(size)));
     }
     Ok(futures::stream::iter(all).map(|(batch, _reserved)| Ok(batch)).boxed())
-}
-
-/// A running query that belongs to a write.
-pub(crate) struct Reading {
-    batches: Batches,
-    /// How many more bytes it may return.
-    room: usize,
-}
-
-impl Reading {
-    /// It may return as many bytes as a transaction may write.
-    pub(crate) fn new(execution: &Execution, batches: Batches) -> Self {
-        Self { batches, room: execution.max_transaction_size }
-    }
-
-    pub(crate) async fn start(
-        execution: &Execution,
-        scope: &Scope,
-        plan: &LogicalPlan,
-        under: Under,
-    ) -> Result<Self> {
-        Self::of(execution, scope, physical(execution, scope, plan).await?, under)
-    }
-
-    /// Starts a physical plan.
-    pub(crate) fn of(
-        execution: &Execution,
-        scope: &Scope,
-        physical: Arc<dyn ExecutionPlan>,
-        under: Under,
-    ) -> Result<Self> {
-        if let Some(watch) = &execution.watch {
-            watch.reads(&physical);
-        }
-        let scans = execution.scans(Reads::Under(under));
-        Ok(Self::new(execution, start(execution, scope, physical, Some(scans))?))
-    }
-
-    pub(crate) fn up_to(self, bytes: usize) -> Self {
-        Self { room: bytes, ..self }
-    }
-
-    pub(crate) async fn next(&mut self) -> Result<Option<RecordBatch>, QueryError> {
-        let Some(batch) = self.batches.try_next().await? else { return Ok(None) };
-        let size = match batch.num_rows() {
-            // A row of a lazy operator shares its buffers with the other rows.
-            1 => memory::size_of_rows(&batch),
-            _ => batch.get_array_memory_size(),
-        };
-        self.room = self.room.checked_sub(size).ok_or_else(|| {
-            let message = "the statement reads more data than a transaction may write";
-            SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
-                .hint("Split the statement into several.")
-        })?;
-        Ok(Some(batch))
-    }
-
-    pub(crate) async fn all(mut self) -> Result<Vec<RecordBatch>, QueryError> {
-        let mut batches = Vec::new();
-        while let Some(batch) = self.next().await? {
-            batches.push(batch);
-        }
-        Ok(batches)
-    }
 }

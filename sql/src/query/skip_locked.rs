@@ -14,52 +14,57 @@ use std::time::Duration;
 use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::logical_expr::{FetchType, LogicalPlan, LogicalPlanBuilder, SkipType};
 use datafusion::physical_plan::ExecutionPlan;
-use datafusion::sql::sqlparser::ast;
-use futures::stream::{self, StreamExt, TryStreamExt};
+use futures::stream;
+use futures::stream::{StreamExt, TryStreamExt};
 use meridian_sql_catalog::{TableInfo, codec};
 use meridian_sql_types::SqlError;
-use meridian_txn::{Mode, TxnError, Wait};
+use meridian_txn::{TxnError, Wait};
 
+use super::planned::logical;
 use super::{physical, start};
+use crate::bind::{Locking, SkipLocked, Skipping};
 use crate::context::Execution;
 use crate::error_mapping::QueryError;
 use crate::exec::scan::{Keys, Reads, ScanExec, Under};
 use crate::expr::Routine;
-use crate::plan::template::{bind, plan};
-use crate::plan::{Parameters, Scope};
-use crate::rewrite::rewritten;
+use crate::plan::Scope;
+use crate::plan::scalar::Evaluator;
+use crate::plan::supplied::Supplies;
+use crate::plan::template::with_values;
+use crate::tablets::Transaction;
 
 /// How many rows are asked for at a time, where many are wanted.
 const AT_ONCE: usize = 16;
 
-/// A table whose locked rows are skipped.
-#[derive(Clone, Debug)]
-pub(crate) struct Skipping {
-    pub(crate) table: Arc<TableInfo>,
-    /// The name that it goes by in the query.
-    pub(crate) alias: String,
-    pub(crate) mode: Mode,
-}
-
 /// A row of the table with that place in the list, by its key.
 type Place = (usize, Vec<u8>);
 
-/// Locks the rows that the query is to return; their keys.
-pub(super) async fn lock(
+/// How a query reads in a transaction. One that skips locked rows chooses and locks its rows here.
+pub(crate) async fn locked_reads(
+    locking: &Locking,
     execution: &Execution,
-    scope: &Scope,
-    query: &ast::Query,
-    parameters: &Parameters,
-    skipping: &[Skipping],
+    evaluator: &Evaluator<'_>,
+    supplies: &Supplies,
+    txn: &Arc<dyn Transaction>,
+) -> Result<Under, QueryError> {
+    let under = execution.under(txn, locking.modes.clone(), locking.wait(execution.wait));
+    let Some(skips) = &locking.skips else { return Ok(under) };
+    let locked = Box::pin(lock(skips, execution, evaluator, supplies, &under)).await?;
+    Ok(under.only(locked))
+}
+
+/// Locks the rows that the query is to return, and returns their keys.
+async fn lock(
+    skips: &SkipLocked,
+    execution: &Execution,
+    evaluator: &Evaluator<'_>,
+    supplies: &Supplies,
     Under { txn, own, .. }: &Under,
 ) -> Result<Keys, QueryError> {
-    // The optimizer would hide the limit in what is below.
-    let whole = scope.plan_query(rewritten(query)?, &parameters.fields())?;
-    let mut wanted = limit(&bind(whole, &parameters.values)?);
-    let whole = |scope: Scope, of: &Skipping| scope.with_key(&of.table).into_owned();
-    let scope = &skipping.iter().fold(scope.clone(), whole);
-    let columns = plan(scope, None, &with_keys(query, skipping)?, parameters)?;
-    let physical = physical(execution, scope, &only_keys(scope, columns, skipping)?).await?;
+    let (scope, skipping) = (evaluator.scope, skips.tables.as_slice());
+    let mut wanted = limit(&with_values(skips.unoptimized.clone(), &evaluator.parameters.values)?);
+    let candidates = only_keys(scope, logical(&skips.candidates, evaluator, supplies)?, skipping)?;
+    let physical = physical(evaluator, &candidates).await?;
     if skipping.iter().any(|of| scans(physical.as_ref(), &of.table) > 1) {
         let message = "SKIP LOCKED of a table that is read twice is not supported";
         return Err(SqlError::unsupported(message).into());
@@ -110,25 +115,6 @@ fn limit(plan: &LogicalPlan) -> usize {
         },
         _ => usize::MAX,
     }
-}
-
-/// The query with the columns of the tables' keys behind its own, and no limit.
-fn with_keys(query: &ast::Query, skipping: &[Skipping]) -> Result<ast::Query, SqlError> {
-    let mut query = query.clone();
-    query.limit_clause = None;
-    query.fetch = None;
-    let ast::SetExpr::Select(select) = query.body.as_mut() else {
-        return Err(SqlError::internal("rows of something else are locked"));
-    };
-    let columns = skipping.iter().flat_map(|of| of.table.key_columns().map(|c| (&of.alias, c)));
-    for (place, (alias, column)) in columns.enumerate() {
-        let name = [alias, &column.name].map(|name| ast::Ident::with_quote('"', name));
-        select.projection.push(ast::SelectItem::ExprWithAlias {
-            expr: ast::Expr::CompoundIdentifier(name.into()),
-            alias: ast::Ident::with_quote('"', format!("?key{place}")),
-        });
-    }
-    Ok(query)
 }
 
 /// Drops the select list in front of the keys if it calls routines, which only the second run may do.

@@ -1,6 +1,6 @@
 //! Runs the [routines](crate::expr::routine) that a session's statements call.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use datafusion::common::ScalarValue::{self, Boolean, Float64, Int64, Utf8};
@@ -16,7 +16,7 @@ use super::nested::Nested;
 use crate::context::{Host, StatementContext};
 use crate::expr::Routine;
 use crate::plan::Scope;
-use crate::plpgsql::{self, Programs};
+use crate::plpgsql;
 use crate::tablets::advisory_locks::Hold;
 
 /// The longest time that a statement sleeps, in seconds.
@@ -25,8 +25,6 @@ const MAX_SLEEP: f64 = 1e9;
 /// The parts of a session that routines use besides its context.
 #[derive(Debug)]
 pub(super) struct SessionHost {
-    /// Compiled routines, which may be shared with other sessions.
-    pub(super) programs: Arc<Mutex<Programs>>,
     pub(super) holdings: HoldingsSlot,
 }
 
@@ -39,7 +37,7 @@ impl Host for SessionHost {
     ) -> BoxFuture<'a, Result<ScalarValue, SqlError>> {
         match routine {
             Routine::Function { id, .. } => Box::pin(async move {
-                let mut nested = Nested { context, programs: &self.programs };
+                let mut nested = Nested { context };
                 plpgsql::call_function(&mut nested, id, arguments).await
             }),
             _ => Box::pin(async move { self.built_in(context, routine, &arguments).await }),
@@ -47,7 +45,7 @@ impl Host for SessionHost {
     }
 
     fn uses_tables(&self, context: &StatementContext, function: u64) -> Result<bool, SqlError> {
-        plpgsql::uses_tables(&context.scope(), &self.programs, function)
+        plpgsql::uses_tables(&context.scope(), function)
     }
 }
 

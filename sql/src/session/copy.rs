@@ -20,12 +20,13 @@ use meridian_sql_parser::statement::copy::{Copying, Source};
 use meridian_sql_types::{SqlError, SqlState};
 
 use super::Session;
+use crate::bind::copy::{copied_columns, readable_columns};
 use crate::copy::binary::BinaryReader;
 use crate::copy::options::{Format, Options};
 use crate::copy::reader::Reader;
 use crate::copy::{Copied, CopyWriter, Record, options_of};
-use crate::dml;
 use crate::outcome::Outcome;
+use crate::write;
 
 /// So many rows, or bytes of them, go to the transaction at a time.
 const GROUP: (usize, usize) = (1_000, 1 << 20);
@@ -103,10 +104,10 @@ impl CopyIn {
             return Ok(());
         }
         if self.batch.is_none() && self.taken >= MANY && !self.locked {
-            dml::lock_copied(&session.context, &self.rows).await?;
+            write::lock_copied(&session.context, &self.rows).await?;
             self.locked = true;
         }
-        let added = dml::copy(&mut session.context, &self.rows, self.batch.is_some()).await;
+        let added = write::copy(&mut session.context, &self.rows, self.batch.is_some()).await;
         self.count += added.map_err(|error| self.so_far(error))?;
         self.taken += self.rows.rows.len() as u64;
         self.rows.rows.clear();
@@ -150,7 +151,7 @@ impl<'a> Copy<'a> {
         };
         let filter = self.copying.filter.clone();
         let scope = session.context.scope();
-        let (info, names) = dml::copied_columns(&scope, table, columns, filter.as_deref())?;
+        let (info, names) = copied_columns(&scope, table, columns, filter.as_deref())?;
         let all: Vec<String> = info.columns.iter().map(|column| column.name.clone()).collect();
         self.options.check_columns(&names, Some((&info.name, &all[..info.shown()])))?;
         let (width, batch) = (names.len(), self.options.batch);
@@ -175,8 +176,7 @@ impl<'a> Copy<'a> {
         let statement = match &self.copying.source {
             Source::Statement(statement) => ast::Statement::clone(statement),
             Source::Table(table, columns) => {
-                let (info, names) =
-                    dml::readable_columns(&session.context.scope(), table, columns)?;
+                let (info, names) = readable_columns(&session.context.scope(), table, columns)?;
                 self.options
                     .check_columns(&names, info.as_ref().map(|(t, a)| (t.as_str(), &a[..])))?;
                 let column = |name| ast::Expr::Identifier(ast::Ident::with_quote('"', name));

@@ -8,6 +8,7 @@ use meridian_sql_parser::statement::cursor::{CursorStatement, Declare, Scroll};
 use meridian_sql_types::{ColumnDescription, SqlError, SqlState};
 
 use super::Session;
+use crate::bind::Unbound;
 use crate::context::Series;
 use crate::outcome::Outcome;
 use crate::plan::Parameters;
@@ -132,7 +133,7 @@ impl Session {
         }
         self.context.use_block().await?;
 
-        let outcome = query::select(&mut self.context, None, query, parameters).await?;
+        let outcome = query::select(&mut self.context, &Unbound::query(query), parameters).await?;
         let Outcome::Rows { columns, batches, .. } = outcome else {
             return Err(SqlError::internal("a query without rows"));
         };

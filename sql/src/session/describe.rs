@@ -7,14 +7,15 @@ use meridian_sql_parser::parameters::parameter_count;
 use meridian_sql_types::{ColumnDescription, PgType, SqlError, SqlState};
 
 use crate::admin::cluster_call;
-use crate::dml::Dml;
+use crate::bind::Unbound;
 use crate::explain;
-use crate::plan::{Inference, Scope, describe_query};
+use crate::plan::{Inference, Scope};
+use crate::prepared::PreparedInner;
 
-/// The types of the parameters and the columns of the result.
+/// The types of the parameters and the columns of the result. `prepared` keeps the bound statement.
 pub(super) fn describe(
     scope: &Scope,
-    sql: Option<Arc<str>>,
+    prepared: Option<&PreparedInner>,
     statement: &ast::Statement,
     given: &[Option<PgType>],
 ) -> Result<(Vec<PgType>, Option<Arc<[ColumnDescription]>>), SqlError> {
@@ -22,20 +23,17 @@ pub(super) fn describe(
     let given =
         |position: usize| given.get(position).copied().flatten().filter(|t| *t != PgType::Unknown);
     let types: Vec<_> = (0..count).map(given).collect();
-    let mut inference = Inference::new(types.clone());
-    if let Some(write) = Dml::of(statement) {
-        let columns = write.describe(scope, &mut inference)?;
-        return Ok((inference.finish(), columns));
+    let unbound = prepared
+        .map_or_else(|| Unbound::of(statement), |it| Unbound::prepared(&it.statement, &it.bound));
+    if let Some(unbound) = unbound {
+        let Some(call) = unbound.as_query().and_then(cluster_call) else {
+            return unbound.describe(scope, types);
+        };
+        let mut inference = Inference::new(types);
+        let columns = call.describe(scope, &mut inference)?;
+        return Ok((inference.finish(), Some(columns)));
     }
     match statement {
-        ast::Statement::Query(query) => {
-            if let Some(call) = cluster_call(query) {
-                let columns = call.describe(scope, &mut inference)?;
-                return Ok((inference.finish(), Some(columns)));
-            }
-            let columns = describe_query(scope, sql, query, &mut inference)?;
-            Ok((inference.finish(), Some(columns)))
-        }
         ast::Statement::Explain { statement: explained, .. } => {
             let (types, _) = describe(scope, None, explained, &types)?;
             Ok((types, Some(explain::columns(statement)?)))

@@ -1,4 +1,4 @@
-//! Statement forwarding: an autocommit UPDATE or DELETE runs on the node that leads its tablets.
+//! Statement forwarding: an autocommit UPDATE, DELETE or CALL runs on the node that leads its tablets.
 //!
 //! An autocommit INSERT needs one trip to its tablet's leader. An UPDATE or DELETE must read first,
 //! so a gateway that runs it needs two.
@@ -10,10 +10,13 @@
 //!           ◀────── done ───────                       ◀── done, rows ─────
 //! ```
 //!
-//! If another node leads all its tablets ([`dml::only_leader`]), the gateway sends it the
+//! If another node leads all its tablets ([`Route`]), the gateway sends it the
 //! statement, as on the right. That node runs it in a session with the same user, settings and
 //! high-water mark, so errors, locks and retries are the same. Locks are not held during a network
 //! round trip, which shortens the wait of other writers.
+//!
+//! The gateway sends the client's own text. The other node binds it under its own catalog, and refuses
+//! a procedure that was replaced by one which needs the client's session.
 //!
 //! # At most once
 //!
@@ -39,28 +42,31 @@ use std::time::Duration;
 use bytes::Bytes;
 use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::common::ScalarValue;
+use datafusion::sql::sqlparser::ast;
 use futures::future::{BoxFuture, Either, select};
 use futures::{StreamExt, TryStreamExt};
 use meridian_replication::net::{
     Incoming, Outgoing, STREAM_WINDOW, Service, ServiceError, ServiceName,
 };
-use meridian_sql_parser::parse_one;
-use meridian_sql_types::{ColumnDescription, PgType, SqlError, SqlState};
+use meridian_sql_parser::{Statement, parse_one};
+use meridian_sql_types::{ColumnDescription, Notice, PgType, SqlError, SqlState};
 use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_truetime::{EnvironmentExt, Timestamp};
-use meridian_txn::{CatalogVersion, Node, TxnError};
+use meridian_txn::{Node, TxnError};
 use serde::{Deserialize, Serialize};
 
 use super::Session;
-use crate::context::{LastCommit, Series, SessionParameters};
-use crate::dml::{self, Dml};
+use crate::context::{LastCommit, Series, SessionParameters, StatementContext};
 use crate::error_mapping::{sql_error, txn_error};
+use crate::expr::value_at;
 use crate::outcome::Outcome;
 use crate::plan::{Parameters, Resources};
+use crate::plpgsql::{SentNotice, needs_gateway};
 use crate::prepared::{Original, Prepared, PreparedInner};
+use crate::query::routing::Route;
 use crate::system::pg_catalog::Backend;
-use crate::tablets::Tablets;
-use crate::tablets::serialization::{self, decode, encode, read_batch, write_batch};
+use crate::tablets::serialization::{decode, encode, read_batch, write_batch};
+use crate::tablets::{Tablets, serialization};
 
 /// The name of the service that runs forwarded statements.
 pub(crate) const FORWARD: ServiceName = "statement";
@@ -76,9 +82,8 @@ const CANCEL: Duration = Duration::from_secs(2);
 struct Request {
     /// A node that does not lead these tablets, with these keys, refuses.
     tablets: Vec<(TabletId, KeyRange)>,
+    /// The statement, or the PREPARE that has defined it.
     sql: String,
-    /// Its text with the constants that became parameters, and the catalog that gave their types.
-    original: Option<(String, Option<CatalogVersion>)>,
     types: Vec<PgType>,
     /// Its parameters as a row, if it has any.
     values: Option<Vec<u8>>,
@@ -89,12 +94,13 @@ struct Request {
     seen: Timestamp,
 }
 
-/// What the gateway hears: some [`Answer::Busy`], then rows, then one of the others.
+/// What the gateway hears: some [`Answer::Busy`], then notices and rows, then one of the others.
 #[derive(Debug, Serialize, Deserialize)]
 enum Answer {
-    /// The node doesn't lead the tablets. It has done nothing.
+    /// The node does not lead the tablets, or lacks the session. It has done nothing.
     Refused,
     Busy,
+    Notice(SentNotice),
     /// Of RETURNING, after the commit.
     Rows(Vec<u8>),
     Done(Box<Done>),
@@ -129,7 +135,8 @@ impl Forwarded {
     pub(super) async fn cancel(self, tablets: &dyn Tablets) -> bool {
         let Self { outgoing, mut incoming } = self;
         drop(outgoing);
-        match tablets.env().timeout(CANCEL, outcome(tablets, &mut incoming)).await {
+        match tablets.env().timeout(CANCEL, outcome(tablets, &mut incoming, &mut Vec::new())).await
+        {
             Ok(Ok(None)) => true,
             Ok(Err(error)) => !is_unknown(&error),
             Ok(Ok(Some(_))) | Err(_) => false,
@@ -141,6 +148,7 @@ impl Forwarded {
 async fn outcome(
     tablets: &dyn Tablets,
     incoming: &mut Incoming,
+    notices: &mut Vec<Notice>,
 ) -> Result<Option<(Vec<RecordBatch>, Done)>, SqlError> {
     let mut rows = Vec::new();
     loop {
@@ -158,6 +166,7 @@ async fn outcome(
         match decode(&answer).map_err(unknown)? {
             Answer::Refused => return Ok(None),
             Answer::Busy => {}
+            Answer::Notice(notice) => notices.push(notice.into()),
             Answer::Rows(batch) => rows.push(read_batch(&batch).map_err(unknown)?),
             Answer::Done(done) => return Ok(Some((rows, *done))),
             Answer::Failed(error) => return Err(error),
@@ -180,31 +189,26 @@ fn is_unknown(error: &SqlError) -> bool {
 }
 
 impl Session {
-    /// Has a statement that comes alone carried out by the node that leads all that it concerns; `None` if this
-    /// one is to run it.
+    /// Whether the current statement is a transaction of its own, which another node could run.
+    pub(super) fn may_forward(&self) -> bool {
+        !self.is_guest && !self.context.in_block() && self.context.temporary_schema().is_none()
+    }
+
+    /// Runs a statement at another node. Returns `None` if this node has to run it.
     pub(super) async fn forward(
         &mut self,
         prepared: &Prepared,
-        write: &Dml<'_>,
         parameters: &Parameters,
+        Route { leader, tablets: concerned }: Route,
     ) -> Result<Option<Outcome>, SqlError> {
-        if self.is_guest || self.context.in_block() || self.context.temporary_schema().is_some() {
-            return Ok(None);
-        }
-        let Some((concerned, leader)) = dml::only_leader(&self.context, write, parameters).await
-        else {
-            return Ok(None);
-        };
-        let statement = prepared.statement();
-        // The text of a PREPARE statement was regenerated, so check that it parses to the same.
-        let again = parse_one(statement.sql());
-        let calls_session = statement
-            .ast()
-            .is_some_and(|ast| !self.context.scope().routines_in(ast.as_ref()).is_empty());
-        if calls_session || !again.is_ok_and(|again| again.ast() == statement.ast()) {
-            return Ok(None);
-        }
-        let request = self.request(&concerned, prepared, parameters)?;
+        let Some(text) = &prepared.inner.client_text else { return Ok(None) };
+        // Automatic parameters are constants of that text.
+        let none = Parameters::default();
+        let request = self.request(
+            &concerned,
+            text,
+            if prepared.inner.original.is_some() { &none } else { parameters },
+        )?;
         let tablets = Arc::clone(self.context.tablets());
         self.context.monitor.begin();
         let (env, began) = (tablets.env(), tablets.env().moment());
@@ -218,7 +222,9 @@ impl Session {
         self.context.monitor.send_commit();
         // A caller that drops this future must ask for its outcome ([`Session::interrupted`]).
         let Forwarded { incoming, .. } = self.forwarded.insert(Forwarded { outgoing, incoming });
-        let outcome = outcome(&*tablets, incoming).await;
+        let mut notices = Vec::new();
+        let outcome = outcome(&*tablets, incoming, &mut notices).await;
+        notices.into_iter().for_each(|notice| self.context.notice(notice));
         self.forwarded = None;
         if outcome.as_ref().is_err_and(is_unknown) {
             concerned.iter().for_each(|(tablet, _)| tablets.forget_leader(*tablet));
@@ -235,8 +241,8 @@ impl Session {
             Some(columns) => Outcome::Rows {
                 columns: columns.into(),
                 batches: futures::stream::iter(rows.into_iter().map(Ok)).boxed(),
-                tag: write.verb(),
-                counted: true,
+                tag: prepared.unbound().map_or("CALL", |write| write.verb()),
+                counted: prepared.unbound().is_some(),
             },
         }))
     }
@@ -244,7 +250,7 @@ impl Session {
     fn request(
         &self,
         tablets: &[(TabletId, KeyRange)],
-        prepared: &Prepared,
+        text: &str,
         parameters: &Parameters,
     ) -> Result<Bytes, SqlError> {
         let all = self
@@ -257,12 +263,7 @@ impl Session {
         settings.remove("statement_timeout");
         let request = Request {
             tablets: tablets.to_vec(),
-            sql: prepared.statement().sql().to_owned(),
-            original: prepared
-                .inner
-                .original
-                .as_ref()
-                .map(|it| (it.sql.to_string(), self.context.catalog_version())),
+            sql: text.to_owned(),
             types: parameters.types.clone(),
             values: row_of(&parameters.values)?,
             user: self.context.resolved_user(),
@@ -289,7 +290,7 @@ fn row_of(values: &[ScalarValue]) -> Result<Option<Vec<u8>>, SqlError> {
 fn values_of(row: Option<&[u8]>) -> Result<Vec<ScalarValue>, SqlError> {
     let Some(row) = row else { return Ok(Vec::new()) };
     let row = read_batch(serialization::verify(row)?)?;
-    let values = row.columns().iter().map(|column| ScalarValue::try_from_array(column, 0));
+    let values = row.columns().iter().map(|column| value_at(column, 0));
     values.collect::<Result<_, _>>().map_err(|error| sql_error(&error))
 }
 
@@ -373,23 +374,23 @@ async fn run(
 ) -> Result<Vec<Answer>, SqlError> {
     let env = resources.tablets.env();
     let began = env.moment();
-    let Request { sql, original, types, values, user, database, settings: options, seen, .. } =
-        request;
+    let Request { sql, types, values, user, database, settings: options, seen, .. } = request;
     let values = values_of(values.as_deref())?;
-    let statement = parse_one(&sql)?;
+    let mut statement = parse_one(&sql)?;
+    if let Some(ast::Statement::Prepare { statement: inner, .. }) =
+        statement.ast().map(AsRef::as_ref)
+    {
+        statement = Statement::of(Arc::from(inner.clone()));
+    }
     let backend = Backend::default();
     let parameters = SessionParameters { user, database, backend, options };
-    let mut session = Session::open(Arc::clone(resources), parameters)?;
+    let mut session = Session::new(StatementContext::new(Arc::clone(resources), parameters)?);
     session.is_guest = true;
     session.context.monitor.set_guest();
     session.context.high_water().raise(seen);
-    let original = original.map(|(sql, version)| {
-        let is_same = version == session.context.catalog_version();
-        Original {
-            sql: sql.into(),
-            catalog: if is_same { session.context.catalog().version } else { u64::MAX },
-        }
-    });
+    // No catalog has this version, so the execution chooses its automatic parameters.
+    let original =
+        types.is_empty().then(|| Original { statement: statement.clone(), catalog: u64::MAX });
     let inner = PreparedInner { parameters: types, original, ..PreparedInner::of(statement) };
     let prepared = Prepared { inner: Arc::new(inner) };
     let busy = encode(&Answer::Busy).map_err(|error| txn_error(&error))?;
@@ -403,21 +404,31 @@ async fn run(
         let (beats, end) = (pin!(beats), pin!(incoming.next()));
         let run = pin!(session.execute(&prepared, values, Series::Alone));
         match select(run, select(beats, end)).await {
-            Either::Left((outcome, _)) => Some(outcome?),
+            Either::Left((outcome, _)) => Some(outcome),
             Either::Right(_) => None,
         }
     };
+    let outcome = match outcome {
+        Some(outcome) => outcome,
+        None => Err(session.interrupted("canceling statement due to user request").await),
+    };
+    let mut answers: Vec<_> =
+        session.take_notices().into_iter().map(|it| Answer::Notice(it.into())).collect();
     let (tag, columns, rows) = match outcome {
-        None => return Err(session.interrupted("canceling statement due to user request").await),
-        Some(Outcome::Rows { columns, batches, .. }) => {
+        Err(error) if error == needs_gateway() => return Ok(vec![Answer::Refused]),
+        Err(error) => {
+            answers.push(Answer::Failed(error));
+            return Ok(answers);
+        }
+        Ok(Outcome::Rows { columns, batches, .. }) => {
             let rows: Vec<RecordBatch> = batches.try_collect().await.map_err(unknown)?;
             (String::new(), Some(columns.to_vec()), rows)
         }
-        Some(Outcome::Done { tag }) => (tag, None, Vec::new()),
-        Some(_) => return Err(unknown("the statement was none that writes")),
+        Ok(Outcome::Done { tag }) => (tag, None, Vec::new()),
+        Ok(_) => return Err(unknown("the statement was none that writes")),
     };
     let report = session.context.commit_report();
-    let mut answers = Vec::new();
+
     for piece in rows.iter().flat_map(pieces) {
         answers.push(Answer::Rows(write_batch(&piece).map_err(unknown)?));
     }

@@ -22,7 +22,7 @@ pub(crate) use forward::{FORWARD, ForwardService};
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
 use datafusion::sql::planner::object_name_to_table_reference;
@@ -42,14 +42,15 @@ use self::forward::Forwarded;
 use self::holdings::HoldingsSlot;
 use self::prepare::same_columns;
 use crate::admin::cluster_call;
+use crate::bind::Unbound;
 use crate::context::{Series, SessionParameters, StatementContext};
-use crate::dml::{self, Dml};
 use crate::error_mapping::{panicked, sql_error};
 use crate::outcome::Outcome;
 use crate::plan::{Parameters, Resources};
-use crate::plpgsql::{self, Programs};
+
 use crate::prepared::Prepared;
-use crate::{ddl, explain, query};
+use crate::query::routing::Route;
+use crate::{ddl, explain, plpgsql, query, write};
 
 /// One client's session.
 #[derive(Debug)]
@@ -73,12 +74,11 @@ impl Session {
         resources: Arc<Resources>,
         parameters: SessionParameters,
     ) -> Result<Self, SqlError> {
-        Ok(Self::new(StatementContext::new(resources, parameters)?, Arc::default()))
+        Ok(Self::new(StatementContext::new(resources, parameters)?))
     }
 
-    /// `programs` caches compiled procedures, and may be shared with other sessions.
-    pub(crate) fn new(mut context: StatementContext, programs: Arc<Mutex<Programs>>) -> Self {
-        let host = Arc::new(SessionHost { programs, holdings: HoldingsSlot::default() });
+    pub(crate) fn new(mut context: StatementContext) -> Self {
+        let host = Arc::new(SessionHost { holdings: HoldingsSlot::default() });
         context.host = Some(Arc::clone(&host) as _);
         Self {
             context,
@@ -209,6 +209,12 @@ impl Session {
                 same_columns(prepared, &outcome)?;
                 Ok(outcome)
             }
+            Kind::Definition(_) if !prepared.statement().steps().is_empty() => {
+                self.context.check_may_write("ALTER TABLE")?;
+                let alone = series == Series::Alone && !self.context.in_block();
+                Box::pin(ddl::run_steps(&mut self.context, prepared.statement().steps(), alone))
+                    .await
+            }
             Kind::Definition(own) => Box::pin(self.run_definition(own, series)).await,
             Kind::Empty => Ok(Outcome::Empty),
         }
@@ -250,7 +256,7 @@ impl Session {
     async fn run_write(
         &mut self,
         prepared: &Prepared,
-        write: &Dml<'_>,
+        write: &Unbound<'_>,
         parameters: &Parameters,
         series: Series,
     ) -> Result<Outcome, SqlError> {
@@ -259,10 +265,59 @@ impl Session {
             self.context.open_series();
         }
         self.context.use_block().await?;
-        if let Some(outcome) = Box::pin(self.forward(prepared, write, parameters)).await? {
+        if self.may_forward()
+            && let Some(route) =
+                Box::pin(Route::of_write(&self.context.scope(), write, parameters)).await
+            && let Some(outcome) = Box::pin(self.forward(prepared, parameters, route)).await?
+        {
             return Ok(outcome);
         }
-        dml::run(&mut self.context, write, parameters).await
+        write::run(&mut self.context, write, parameters).await
+    }
+
+    async fn run_query(
+        &mut self,
+        prepared: &Prepared,
+        (statement, query): (&Unbound<'_>, &ast::Query),
+        parameters: &Parameters,
+        series: Series,
+    ) -> Result<Outcome, SqlError> {
+        if let Some(call) = cluster_call(query) {
+            self.context.require_superuser("change the cluster")?;
+            return call.run(&mut self.context, parameters).await;
+        }
+        let past = self.context.begin_in_the_past(prepared.statement()).await?;
+        if !past && (series == Series::Part || !query.locks.is_empty()) {
+            self.context.open_series();
+        }
+        self.context.use_block().await?;
+        let outcome = query::select(&mut self.context, statement, parameters).await;
+        if past {
+            self.context.end_in_the_past();
+        }
+        outcome
+    }
+
+    async fn run_call(
+        &mut self,
+        prepared: &Prepared,
+        call: &ast::Function,
+        parameters: &Parameters,
+        series: Series,
+    ) -> Result<Outcome, SqlError> {
+        let alone = series == Series::Alone && !self.context.in_block();
+        if alone && self.may_forward() {
+            let attempt = self.context.begin_attempt();
+            let route = Box::pin(plpgsql::route(self, call, parameters)).await;
+            // No result depends on the prediction.
+            self.context.forget_lookups(attempt);
+            if let Some(route) = route
+                && let Some(outcome) = Box::pin(self.forward(prepared, parameters, route)).await?
+            {
+                return Ok(outcome);
+            }
+        }
+        plpgsql::call(self, call, parameters, alone).await
     }
 
     async fn run(
@@ -272,34 +327,16 @@ impl Session {
         parameters: &Parameters,
         series: Series,
     ) -> Result<Outcome, SqlError> {
-        if let Some(write) = Dml::of(ast) {
-            let text = prepared.statement().shared_sql();
-            let write = write.with_text(&text);
-            let outcome = self.run_write(prepared, &write, parameters, series).await?;
-            same_columns(prepared, &outcome)?;
-            return Ok(outcome);
+        if let Some(statement) = prepared.unbound() {
+            let outcome = match statement.as_query() {
+                Some(query) => {
+                    self.run_query(prepared, (&statement, query), parameters, series).await?
+                }
+                None => self.run_write(prepared, &statement, parameters, series).await?,
+            };
+            return same_columns(prepared, &outcome).map(|()| outcome);
         }
         match ast {
-            ast::Statement::Query(query) => {
-                if let Some(call) = cluster_call(query) {
-                    self.context.require_superuser("change the cluster")?;
-                    return call.run(&mut self.context, parameters).await;
-                }
-                let past = self.context.begin_in_the_past(prepared.statement()).await?;
-                if !past && (series == Series::Part || !query.locks.is_empty()) {
-                    self.context.open_series();
-                }
-                self.context.use_block().await?;
-                let sql = prepared.inner.statement.shared_sql();
-                let outcome = query::select(&mut self.context, Some(sql), query, parameters).await;
-                if past {
-                    self.context.end_in_the_past();
-                }
-                let outcome = outcome?;
-                same_columns(prepared, &outcome)?;
-
-                Ok(outcome)
-            }
             ast::Statement::AlterTable(alter)
                 if alter.operations.iter().any(|operation| {
                     matches!(operation, ast::AlterTableOperation::SetOptionsParens { .. })
@@ -331,11 +368,10 @@ impl Session {
             },
             ast::Statement::Prepare { .. }
             | ast::Statement::Execute { .. }
-            | ast::Statement::Deallocate { .. } => self.run_kept(ast, series).await,
-            ast::Statement::Call(call) => {
-                let alone = series == Series::Alone && !self.context.in_block();
-                plpgsql::call(self, call, parameters, alone).await
+            | ast::Statement::Deallocate { .. } => {
+                self.run_kept(prepared.inner.client_text.clone(), ast, series).await
             }
+            ast::Statement::Call(call) => self.run_call(prepared, call, parameters, series).await,
             other => {
                 if series == Series::Part {
                     self.context.open_series();
@@ -397,15 +433,13 @@ impl Session {
         }
         let (statement, writer) = copy.out(self)?;
         let none = Parameters::default();
-        let outcome = match (Dml::of(&statement), &statement) {
-            (Some(write), _) => {
+        let outcome = match Unbound::of(&statement) {
+            Some(write) if write.writes() => {
                 self.context.check_may_write(write.verb())?;
-                dml::run(&mut self.context, &write, &none).await?
+                write::run(&mut self.context, &write, &none).await?
             }
-            (None, ast::Statement::Query(query)) => {
-                query::select(&mut self.context, None, query, &none).await?
-            }
-            _ => return Err(SqlError::syntax("COPY ... TO takes a query in parentheses")),
+            Some(query) => query::select(&mut self.context, &query, &none).await?,
+            None => return Err(SqlError::syntax("COPY ... TO takes a query in parentheses")),
         };
         match outcome {
             Outcome::Rows { columns, batches, .. } => {

@@ -8,11 +8,13 @@ use meridian_sql_parser::{Statement, fold};
 use meridian_sql_types::{PgType, SqlError, SqlState};
 
 use super::Session;
+use crate::bind::Unbound;
 use crate::context::Series;
-use crate::dml::{self, Dml};
 use crate::outcome::Outcome;
 use crate::plan::{Parameters, domains};
 use crate::prepared::Prepared;
+use crate::query;
+use crate::system::pg_catalog::NamedStatement;
 
 /// How many a session may keep.
 const MOST: usize = 10_000;
@@ -31,6 +33,17 @@ impl Session {
             let message = format!("a session can keep at most {MOST} prepared statements");
             return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
                 .hint("Close those that are no longer needed."));
+        }
+        if !name.is_empty() {
+            let written =
+                statement.inner.original.as_ref().map_or(statement.statement(), |it| &it.statement);
+            let listed = NamedStatement {
+                text: statement.inner.client_text.clone().unwrap_or_else(|| written.shared_sql()),
+                prepared_at: self.context.tablets().now().middle(),
+                parameters: statement.parameters().to_vec(),
+                from_sql: false,
+            };
+            self.context.statements.all().insert(name.clone(), listed);
         }
         self.kept.insert(name, statement);
         Ok(())
@@ -54,6 +67,12 @@ impl Session {
     /// Forgets the statement of that name, if there is one.
     pub fn forget(&mut self, name: &str) {
         self.kept.remove(name);
+        self.context.statements.all().remove(name);
+    }
+
+    pub(super) fn forget_all(&mut self) {
+        self.kept.clear();
+        self.context.statements.all().clear();
     }
 
     /// The statement that an EXECUTE runs, and the values of its parameters.
@@ -76,7 +95,7 @@ impl Session {
         let (none, mut values) = (Parameters::default(), Vec::new());
         for (place, (expr, pg_type)) in parameters.iter().zip(types).enumerate() {
             let pg_type = self.context.catalog().current_type(*pg_type);
-            let value = dml::evaluate(&mut self.context, expr, &none, pg_type).await?;
+            let value = query::evaluate(&mut self.context, expr, &none, pg_type).await?;
             if let Some(domain) = prepared.inner.domains.get(&place) {
                 domains::check(&self.context.scope(), *domain, &value)?;
             }
@@ -101,20 +120,20 @@ impl Session {
         if let ast::Statement::Explain { statement, .. } = explain.as_mut() {
             (**statement).clone_from(own);
         }
-        Ok(Some((explain, prepared.bind(values))))
+        Ok(Some((explain, prepared.arguments(values))))
     }
 
     /// PREPARE, EXECUTE and DEALLOCATE.
     pub(super) async fn run_kept(
         &mut self,
+        client_text: Option<Arc<str>>,
         statement: &ast::Statement,
         series: Series,
     ) -> Result<Outcome, SqlError> {
         let done = |tag: &str| Ok(Outcome::Done { tag: tag.to_owned() });
         match statement {
             ast::Statement::Prepare { name, data_types, statement } => {
-                if !matches!(**statement, ast::Statement::Query(_)) && Dml::of(statement).is_none()
-                {
+                if Unbound::of(statement).is_none() {
                     let what = statement.to_string();
                     let word = what.split_whitespace().next().unwrap_or_default();
                     return Err(SqlError::syntax(format!("syntax error at or near \"{word}\""))
@@ -133,9 +152,11 @@ impl Session {
                 };
                 let domains = data_types.iter().enumerate().filter_map(domain).collect();
                 let mut prepared = self.prepare(&statement, &types).await?;
-                Arc::make_mut(&mut prepared.inner).domains = domains;
+                let inner = Arc::make_mut(&mut prepared.inner);
+                (inner.domains, inner.client_text) = (domains, client_text);
                 self.context.confirm_catalog().await?;
                 self.keep(fold(name), prepared)?;
+                self.context.statements.all().entry(fold(name)).and_modify(|it| it.from_sql = true);
                 done("PREPARE")
             }
             ast::Statement::Execute { .. } => {
@@ -144,7 +165,7 @@ impl Session {
             }
             ast::Statement::Deallocate { name, .. } => {
                 if name.quote_style.is_none() && name.value.eq_ignore_ascii_case("all") {
-                    self.kept.clear();
+                    self.forget_all();
                     return done("DEALLOCATE ALL");
                 }
                 let name = fold(name);

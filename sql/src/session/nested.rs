@@ -1,6 +1,6 @@
 //! Runs the statements of a user function inside the statement that calls it.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
 use datafusion::sql::sqlparser::ast;
@@ -11,17 +11,15 @@ use meridian_sql_types::{PgType, SqlError};
 use super::describe::describe;
 use crate::admin::cluster_call;
 use crate::context::StatementContext;
-use crate::dml::{self, Dml};
 use crate::outcome::Outcome;
-use crate::plpgsql::{Executor, Programs};
+use crate::plpgsql::Executor;
 use crate::prepared::{Prepared, PreparedInner};
-use crate::query;
+use crate::{query, write};
 
 /// The calling statement has opened the transaction block. It also confirms the catalog lookups,
 /// enforces the timeout and handles errors.
 pub(super) struct Nested<'c> {
     pub(super) context: &'c mut StatementContext,
-    pub(super) programs: &'c Mutex<Programs>,
 }
 
 fn syntax(statement: &Statement) -> Result<&ast::Statement, SqlError> {
@@ -41,19 +39,15 @@ impl Executor for Nested<'_> {
         self.context
     }
 
-    fn programs(&self) -> &Mutex<Programs> {
-        self.programs
-    }
-
     fn prepare<'a>(
         &'a self,
         statement: &'a Statement,
         types: &'a [Option<PgType>],
     ) -> BoxFuture<'a, Result<Prepared, SqlError>> {
         Box::pin(async move {
-            let (scope, text) = (self.context.scope(), statement.shared_sql());
-            let (parameters, _) = describe(&scope, Some(text), syntax(statement)?, types)?;
-            let inner = PreparedInner { parameters, ..PreparedInner::of(statement.clone()) };
+            let mut inner = PreparedInner::of(statement.clone());
+            inner.parameters =
+                describe(&self.context.scope(), Some(&inner), syntax(statement)?, types)?.0;
             Ok(Prepared { inner: Arc::new(inner) })
         })
     }
@@ -64,21 +58,18 @@ impl Executor for Nested<'_> {
         values: Vec<ScalarValue>,
     ) -> BoxFuture<'a, Result<Outcome, SqlError>> {
         Box::pin(async move {
-            let (parameters, text) = (prepared.bind(values), prepared.statement().shared_sql());
-            let statement = syntax(prepared.statement())?;
-            match (Dml::of(statement), statement) {
-                (Some(write), _) => {
-                    self.context.check_may_write(write.verb())?;
-                    Box::pin(dml::run(self.context, &write.with_text(&text), &parameters)).await
+            let (parameters, statement) =
+                (prepared.arguments(values), prepared.unbound().ok_or_else(not_in_function)?);
+            match statement.as_query().map(cluster_call) {
+                None => {
+                    self.context.check_may_write(statement.verb())?;
+                    Box::pin(write::run(self.context, &statement, &parameters)).await
                 }
-                (None, ast::Statement::Query(query)) => match cluster_call(query) {
-                    Some(call) => {
-                        self.context.require_superuser("change the cluster")?;
-                        Box::pin(call.run(self.context, &parameters)).await
-                    }
-                    None => query::select(self.context, Some(text), query, &parameters).await,
-                },
-                _ => Err(not_in_function()),
+                Some(Some(call)) => {
+                    self.context.require_superuser("change the cluster")?;
+                    Box::pin(call.run(self.context, &parameters)).await
+                }
+                Some(None) => query::select(self.context, &statement, &parameters).await,
             }
         })
     }

@@ -94,10 +94,7 @@ impl Session {
         let scope = self.context.scope();
         let inner = match given.is_empty().then(|| self.parameterize(&scope, statement)).flatten() {
             Some(inner) => inner,
-            None => {
-                let (parameters, columns) = self.describe(&scope, statement, given)?;
-                PreparedInner { parameters, columns, ..PreparedInner::of(statement.clone()) }
-            }
+            None => self.describe(&scope, statement.clone(), given)?,
         };
         Ok(Prepared { inner: Arc::new(inner) })
     }
@@ -106,36 +103,40 @@ impl Session {
     fn parameterize(&self, scope: &Scope, written: &Statement) -> Option<PreparedInner> {
         let Parameterized { statement, constants } = Parameterized::of(scope, written)?;
         let types: Vec<_> = constants.types.iter().copied().map(Some).collect();
-        let (_, columns) = self.describe(scope, &statement, &types).ok()?;
+        let general = self.describe(scope, statement, &types).ok()?;
         let original =
-            Some(Original { sql: written.shared_sql(), catalog: scope.snapshot.version });
-        Some(PreparedInner { columns, constants, original, ..PreparedInner::of(statement) })
+            Some(Original { statement: written.clone(), catalog: scope.snapshot.version });
+        let client_text = written.is_verbatim().then(|| written.shared_sql());
+        Some(PreparedInner { parameters: Vec::new(), constants, original, client_text, ..general })
     }
 
     /// Repeats that under the current catalog. The client still expects the columns of `old`.
     pub(super) fn parameterize_again(&self, old: &Prepared, written: Statement) -> Prepared {
         let inner = self.parameterize(&self.context.scope(), &written);
         let inner = inner.unwrap_or_else(|| PreparedInner::of(written));
-        Prepared { inner: Arc::new(PreparedInner { columns: old.columns().cloned(), ..inner }) }
+        let (columns, client_text) = (old.columns().cloned(), old.inner.client_text.clone());
+        Prepared { inner: Arc::new(PreparedInner { columns, client_text, ..inner }) }
     }
 
     /// A defect of a library must cost a statement, not the connection.
     fn describe(
         &self,
         scope: &Scope,
-        statement: &Statement,
+        statement: Statement,
         given: &[Option<PgType>],
-    ) -> Result<(Vec<PgType>, Option<Arc<[ColumnDescription]>>), SqlError> {
+    ) -> Result<PreparedInner, SqlError> {
+        let prepared = PreparedInner::of(statement);
         let described = std::panic::catch_unwind(AssertUnwindSafe(|| {
-            self.describe_unguarded(scope, statement, given)
+            self.describe_unguarded(scope, &prepared, given)
         }));
-        described.unwrap_or_else(|panic| Err(panicked(&*panic)))
+        let (parameters, columns) = described.unwrap_or_else(|panic| Err(panicked(&*panic)))?;
+        Ok(PreparedInner { parameters, columns, ..prepared })
     }
 
     fn describe_unguarded(
         &self,
         scope: &Scope,
-        statement: &Statement,
+        prepared @ PreparedInner { statement, .. }: &PreparedInner,
         given: &[Option<PgType>],
     ) -> Result<(Vec<PgType>, Option<Arc<[ColumnDescription]>>), SqlError> {
         if let Kind::Cursor(cursor) = statement.kind() {
@@ -156,7 +157,7 @@ impl Session {
         if let Some(columns) = utility::columns(self, ast)? {
             return Ok((Vec::new(), columns));
         }
-        describe::describe(scope, Some(statement.shared_sql()), ast, given)
+        describe::describe(scope, Some(prepared), ast, given)
     }
 }
 

@@ -4,7 +4,7 @@
 //! anything itself.
 
 use datafusion::common::ScalarValue;
-use meridian_sql_parser::{Kind, parse_one};
+use meridian_sql_parser::Kind;
 use meridian_sql_types::{PgType, SqlError};
 
 use super::Session;
@@ -52,10 +52,9 @@ impl Session {
         // Automatic parameters have the types that the columns had when the statement was prepared.
         let original = prepared.inner.original.as_ref();
         let outdated = original.filter(|it| it.catalog != self.context.catalog().version);
-        let as_written = outdated.map(|it| parse_one(&it.sql)).transpose()?;
-        let as_written = as_written.map(|it| self.parameterize_again(prepared, it));
+        let as_written = outdated.map(|it| self.parameterize_again(prepared, it.statement.clone()));
         let (prepared, values) = as_written.as_ref().map_or((prepared, values), |it| (it, &[]));
-        let mut parameters = prepared.bind(values.to_vec());
+        let mut parameters = prepared.arguments(values.to_vec());
         for own in parameters.types.iter_mut().filter(|own| matches!(own, PgType::Enum(_))) {
             *own = self.context.catalog().current_type(*own);
         }

@@ -1,6 +1,5 @@
 //! The state of a session as the wire protocol sees it, and as procedures use it.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
 use datafusion::common::ScalarValue;
@@ -12,7 +11,7 @@ use super::Session;
 use crate::context::{Series, StatementContext};
 use crate::ddl;
 use crate::outcome::{Outcome, TransactionStatus};
-use crate::plpgsql::{Executor, Programs};
+use crate::plpgsql::Executor;
 use crate::prepared::Prepared;
 
 impl Session {
@@ -149,8 +148,8 @@ impl Executor for Session {
         &mut self.context
     }
 
-    fn programs(&self) -> &Mutex<Programs> {
-        &self.host.programs
+    fn is_guest(&self) -> bool {
+        self.is_guest
     }
 
     fn prepare<'a>(

@@ -81,7 +81,7 @@ pub(super) fn run(session: &mut Session, statement: &ast::Statement) -> Result<O
                 session.context.settings_mut().reset("role")?;
                 let changes = session.context.settings_mut().reset_all();
                 session.context.settings_changed(changes);
-                session.kept.clear();
+                session.forget_all();
                 session.context.cursors().all().clear();
             }
             if matches!(object_type, ast::DiscardObject::ALL | ast::DiscardObject::SEQUENCES) {

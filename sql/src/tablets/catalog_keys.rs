@@ -40,6 +40,16 @@ impl Transaction for InDatabase {
         Ok(rows.map(|(row, key)| row.map(|row| Row { key, ..row })).collect())
     }
 
+    async fn row_for_update(
+        &self,
+        tablet: TabletId,
+        planned: (u64, u64),
+        key: &KeyRange,
+        wait: Wait,
+    ) -> Result<Option<(Timestamp, Option<Row>)>, ReadError> {
+        self.inner.row_for_update(tablet, planned, key, wait).await
+    }
+
     fn insert(&self, key: Vec<u8>, value: Vec<u8>) -> Result<(), TxnError> {
         self.inner.insert(stored_key(self.database, key), value)
     }

@@ -184,6 +184,19 @@ pub trait Transaction: Debug + Send + Sync {
         wait: Wait,
     ) -> Result<FragmentRead, ReadError>;
 
+    /// Locks one key for update, and returns the read timestamp and the stored row, without the
+    /// transaction's own change. `planned` is the table's id and version. `None` means that the caller
+    /// must use [`Self::fragment`].
+    async fn row_for_update(
+        &self,
+        _tablet: TabletId,
+        _planned: (u64, u64),
+        _key: &KeyRange,
+        _wait: Wait,
+    ) -> Result<Option<(Timestamp, Option<Row>)>, ReadError> {
+        Ok(None)
+    }
+
     /// Adds a row. If there is one already when it commits, that fails.
     ///
     /// # Errors

@@ -175,8 +175,13 @@ fn the_rows_that_a_plan_reads_do_not_grow_with_the_table() {
             bench.tablets.reads.store(0, Ordering::Relaxed);
             let found = bench.ok(sql).await.lines().count() - 1;
             let read = bench.tablets.reads.load(Ordering::Relaxed);
-            if found != rows || read > most {
-                wrong.push(format!("{sql}: {found} rows, {read} read"));
+            let explained = bench.ok(&format!("explain analyze {sql}")).await;
+            let reported =
+                explained.lines().filter_map(|line| line.trim().strip_prefix("Rows Read: "));
+            let reported: usize =
+                reported.map(|count| count.parse::<usize>().expect("a count")).sum();
+            if found != rows || read > most || !(rows..=most).contains(&reported) {
+                wrong.push(format!("{sql}: {found} rows, {read} read, {reported} reported"));
             }
         }
         assert!(wrong.is_empty(), "{}", wrong.join("\n"));

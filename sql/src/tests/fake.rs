@@ -393,6 +393,22 @@ impl Transaction for FakeTransaction {
         self.tablets.read(tablet, fragment)
     }
 
+    async fn row_for_update(
+        &self,
+        tablet: TabletId,
+        (table, version): (u64, u64),
+        key: &KeyRange,
+        _: Wait,
+    ) -> Result<Option<(Timestamp, Option<Row>)>, ReadError> {
+        let state = self.tablets.lock();
+        state.check(tablet, key)?;
+        let at = state.at(ReadAt::Unconfirmed);
+        state.check_schema(table, version, at)?;
+        let row = state.visible(key, at).pop();
+        self.tablets.reads.fetch_add(usize::from(row.is_some()), Ordering::Relaxed);
+        Ok(Some((at, row)))
+    }
+
     fn insert(&self, key: Vec<u8>, value: Vec<u8>) -> Result<(), TxnError> {
         self.buffer().insert(key, value)
     }

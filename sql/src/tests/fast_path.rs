@@ -1,7 +1,5 @@
 //! The fast path: it answers as the general path does, and plans nothing twice.
 
-use std::sync::atomic::Ordering;
-
 use meridian_truetime::EnvironmentExt;
 
 use super::*;
@@ -11,10 +9,11 @@ const TABLES: &str = "\
         e numeric(6, 2), at date default now(), primary key (a, b)); \
     create index on t (n, e); \
     insert into t values (1, 'x', 7, 'seven', 1.5), (1, 'y', null, null, null), (2, 'x', 7, '', 0); \
-    create table keyless (v int); insert into keyless values (1), (2)";
+    create table keyless (v int); insert into keyless values (1), (2); \
+    create view sevens as select * from t where n = 7 with check option";
 
 /// Statements whose `$1` is an integer.
-const COMPILED: [&str; 18] = [
+const COMPILED: [&str; 25] = [
     "select * from t where a = $1 and b = 'x'",
     "select n, n, n + $1 as m from t as u where 'y' = u.b and $1 = a",
     "select b from t where a = $1 and b = 'x' and n = 8",
@@ -33,10 +32,18 @@ const COMPILED: [&str; 18] = [
     "delete from keyless where v > $1",
     "insert into t (a, b, n) values ($1 + 10, 'z', $1 * 2) returning n, d, at = current_date",
     "insert into keyless values (abs($1)) returning v + $1",
+    "select $1 + 1, now() is null",
+    "select k.v, t.n from keyless k join t on t.a = k.v and t.b = 'x' where k.v <= $1",
+    "select u.a, t.b from t u join t on u.a = t.n and u.b = t.b where t.a = $1",
+    "select count(distinct u.n), sum(u.e) from t join t u on u.a = t.a and u.b = 'x' and u.n > t.a where t.a <= $1",
+    "insert into t (a, b, n) values ($1, 'x', 3) on conflict (a, b) do update set n = t.n + excluded.n returning n",
+    "with gone as (delete from t where a = $1 returning a, n) insert into keyless select a + n from gone",
+    "update sevens set e = e + $1 where a = $1 and b = 'x' returning e",
 ];
 
 fn plannings(bench: &Bench) -> u64 {
-    bench.session.context.resources().plannings.load(Ordering::Relaxed)
+    let counts = bench.engine.planning_counts();
+    counts.optimizations + counts.physical_plans
 }
 
 /// What a statement answers and leaves behind, in a transaction that is then rolled back.
@@ -53,6 +60,7 @@ fn both_paths_give_the_same_rows_errors_and_changes() {
     in_world(|world| async move {
         let mut bench = Bench::new(&world);
         bench.ok(TABLES).await;
+        bench.ok("analyze").await;
         let parameters = [
             (PgType::Int4, ScalarValue::Int32(Some(1))),
             (PgType::Int4, ScalarValue::Int32(Some(2))),
@@ -78,6 +86,7 @@ fn a_prepared_statement_is_planned_only_for_its_first_execution() {
     in_world(|world| async move {
         let mut bench = Bench::new(&world);
         bench.ok(TABLES).await;
+        bench.ok("analyze").await;
         for sql in COMPILED {
             let statement = bench.session.parse_one(sql).expect("it parses");
             let prepared = bench.session.prepare(&statement, &[Some(PgType::Int4)]).await;
@@ -87,7 +96,7 @@ fn a_prepared_statement_is_planned_only_for_its_first_execution() {
                 let outcome = bench.session.execute(&prepared, vec![1.into()], Series::Alone).await;
                 collect(outcome, &mut Vec::new()).await;
                 bench.ok("rollback").await;
-                counts.push(plannings(&bench));
+                counts.push(bench.engine.planning_counts());
             }
             assert_eq!(counts[0], counts[1], "{sql}");
         }
@@ -127,5 +136,84 @@ fn a_compiled_statement_follows_the_schema_the_clock_and_the_settings() {
         assert_eq!(bench.ok(hour).await, "[h]\n0");
         bench.ok("set timezone = 'Asia/Tokyo'").await;
         assert_eq!(bench.ok(hour).await, "[h]\n9");
+    });
+}
+
+#[test]
+fn a_statement_that_datafusion_runs_is_bound_once_for_all_sessions() {
+    with_bench(|mut bench| async move {
+        bench.ok(TABLES).await;
+        let sql = "update t set n = (select max(v) from keyless) from keyless k where k.v = t.a returning k.v, (select count(*) from t)";
+        let answer = bench.ok(sql).await;
+        let before = bench.engine.planning_counts();
+        assert_eq!(run(&mut session(&bench.engine), sql).await, answer);
+        let after = bench.engine.planning_counts();
+        assert_eq!((after.bindings, after.optimizations), (before.bindings, before.optimizations));
+    });
+}
+
+#[test]
+fn a_shared_statement_calls_the_functions_of_the_session_that_runs_it() {
+    with_bench(|mut bench| async move {
+        bench.ok("create table log (k int primary key, a text default current_setting('application_name'), b text)").await;
+        let sql = "insert into log (k, b) values (1, current_setting('application_name')) on conflict (k) \
+do update set a = excluded.a, b = excluded.b || current_setting('application_name') returning a, b";
+        for (name, expected) in [("x", "x|x"), ("y", "y|yy"), ("z", "z|zz")] {
+            bench.session = session(&bench.engine);
+            bench.ok(&format!("set application_name = {name}")).await;
+            assert_eq!(bench.ok(sql).await, format!("[a|b]\n{expected}"));
+        }
+    });
+}
+
+/// Only fragments and RETURNING build batches.
+#[test]
+fn a_keyed_write_reads_its_row_without_a_fragment() {
+    with_bench(|mut bench| async move {
+        bench.ok(TABLES).await;
+        bench.tablets.take_fragments();
+        let update = "update t set n = n + 1 where a = 1 and b = 'x'";
+        let sql = format!(
+            "{update}; {update}; delete from t where a = 1 and b = 'x' returning n; {update}"
+        );
+        assert_eq!(bench.ok(&sql).await, "UPDATE 1\nUPDATE 1\n[n]\n9\nUPDATE 0");
+        assert!(bench.tablets.take_fragments().is_empty());
+    });
+}
+
+#[test]
+fn a_join_looks_up_200_keys_of_a_tablet_with_one_request() {
+    with_bench(|mut bench| async move {
+        bench.ok("create table line (cart int, item int, primary key (cart, item)); create table item (id int primary key, price int)").await;
+        bench.ok("insert into item select n, 2 from generate_series(1, 500) n").await;
+        bench.ok("insert into line select 1, 2 * n from generate_series(1, 200) n").await;
+        bench.tablets.take_fragments();
+        let before = bench.engine.planning_counts().physical_plans;
+        assert_eq!(
+            bench.ok("select sum(price) from line join item on id = item where cart = 1").await,
+            "[sum]\n400"
+        );
+        let requests = bench.tablets.take_fragments();
+        let requests: Vec<_> =
+            requests.iter().map(|it| (it.table.name.as_str(), it.ranges.len())).collect();
+        assert_eq!(requests, [("line", 1), ("item", 200)]);
+        assert_eq!(bench.engine.planning_counts().physical_plans, before);
+    });
+}
+
+#[test]
+fn a_narrow_range_of_a_large_table_is_joined_by_lookups() {
+    with_bench(|mut bench| async move {
+        bench.ok("create table t (k int primary key, next int)").await;
+        bench.ok("insert into t select k, k + 1 from generate_series(1, 10000) k").await;
+        bench.ok("analyze").await;
+        for (end, plans) in [(20, 0), (9000, 1)] {
+            let before = bench.engine.planning_counts().physical_plans;
+            let sql = format!(
+                "select count(*) from t join t u on u.k = t.next where t.k > 0 and t.k <= {end}"
+            );
+            assert!(bench.ok(&sql).await.lines().any(|line| line == end.to_string()));
+            assert_eq!(bench.engine.planning_counts().physical_plans - before, plans, "{sql}");
+        }
     });
 }

@@ -94,7 +94,7 @@ fn one_tablet_is_read_as_its_leader_likes_and_several_at_one_timestamp() {
         assert_eq!(fragments.len(), 2);
         assert!(matches!(fragments[0].access, Access::At(ReadAt::Exact(_))));
         assert_eq!(fragments[0].access, fragments[1].access);
-        b.ok("update t set a = a where a = 1").await;
+        b.ok("update t set a = a where a <= 1").await;
         assert_eq!(b.tablets.take_fragments()[0].access, Access::At(ReadAt::Unconfirmed));
     });
 }
@@ -187,5 +187,27 @@ fn deeper_statements_are_refused() {
                 assert!(output.starts_with("ERROR 54001"), "{}...\n{output}", &sql[..60]);
             }
         });
+    });
+}
+
+#[test]
+fn statements_that_would_give_wrong_rows_are_refused() {
+    with_bench(|mut b| async move {
+        b.ok("create table p (a int primary key); insert into p values (10)").await;
+        b.ok("create table g (a int, b int generated always as (a * 2) stored \
+              references p on update cascade on delete set null); insert into g values (5)")
+            .await;
+        for (sql, code) in [
+            ("update p set a = 11", "0A000"),
+            ("delete from p", "0A000"),
+            ("copy g from stdin where b <> 10", "42P10"),
+            ("create table v (a varchar(2)[][])", "0A000"),
+            ("select a x, a y from p group by x, rollup (y)", "0A000"),
+            ("select a x, a y from p group by grouping sets (x, y)", "0A000"),
+            ("create view v as select sum(a) over (rows 1 preceding exclude ties) from p", "0A000"),
+        ] {
+            let answer = b.run(sql).await;
+            assert!(answer.starts_with(&format!("ERROR {code}")), "{sql}: {answer}");
+        }
     });
 }

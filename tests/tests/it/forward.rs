@@ -21,6 +21,14 @@ const TRIP: Duration = Duration::from_millis(64);
 const WEST_TO_EAST: Duration = Duration::from_millis(66);
 const WEST_TO_EUROPE: Duration = Duration::from_millis(146);
 
+const BUMP: &str = "CREATE PROCEDURE bump(k int, INOUT amount int) LANGUAGE plpgsql AS $$ BEGIN
+    RAISE NOTICE 'adding %', amount;
+    UPDATE t SET n = n + amount WHERE id = k;
+    UPDATE t SET n = n + amount WHERE id = k + 1;
+    UPDATE t SET n = n + amount WHERE id = k + 2;
+    UPDATE t SET n = n + amount WHERE id = k + 3 RETURNING n INTO amount;
+END $$";
+
 fn run<F: Future<Output = ()>>(test: impl FnOnce(Arc<Cluster>, Env) -> F) {
     World::run_virtual(7, CostModel::default(), |world| async move {
         let cluster = start(world, "us-eu-3", Duration::ZERO).await;
@@ -32,6 +40,7 @@ fn run<F: Future<Output = ()>>(test: impl FnOnce(Arc<Cluster>, Env) -> F) {
             "CREATE TABLE indexed (id int PRIMARY KEY, n int, s text)",
             "CREATE INDEX ON indexed (n)",
             "INSERT INTO indexed VALUES (1, 0, 'a')",
+            BUMP,
         ] {
             ok(&mut client, sql).await;
         }
@@ -238,5 +247,87 @@ fn a_leader_that_is_cut_off_costs_one_statement() {
         ok(&mut west, "SELECT meridian.heal()").await;
         env.sleep(Duration::from_secs(10)).await;
         assert_eq!(value(&mut client, "SELECT n FROM t WHERE id = 1").await, "1");
+    });
+}
+
+#[test]
+fn a_call_runs_at_the_leader_of_its_rows() {
+    run(|cluster, env| async move {
+        let mut client = session(&cluster, GATEWAY);
+        ok(&mut client, "CALL bump(1, 1)").await;
+        take(&mut client, &env, [("CALL bump(1, 2)", "CALL", TRIP * 2)]).await;
+        assert_eq!(value(&mut client, "CALL bump(1, 4)").await, "7");
+
+        let mut own =
+            cluster.engine(GATEWAY).unwrap().session(SessionParameters::default()).unwrap();
+        let prepared = own.prepare(&own.parse_one("CALL bump(1, $1)").unwrap(), &[]).await.unwrap();
+        for (amount, error) in [(1, None), (100, Some("23514"))] {
+            let outcome =
+                own.execute(&prepared, vec![ScalarValue::from(amount)], Series::Alone).await;
+            assert_eq!(outcome.err().map(|it| it.sqlstate.code().to_owned()).as_deref(), error);
+            let notices: Vec<_> = own.take_notices().into_iter().map(|it| it.message).collect();
+            assert_eq!(notices, [format!("adding {amount}")]);
+        }
+        assert_eq!(value(&mut client, "SELECT sum(n) FROM t").await, "32");
+    });
+}
+
+#[test]
+fn a_call_that_needs_its_session_stays_there_even_if_it_was_just_replaced() {
+    run(|cluster, _| async move {
+        let (mut client, mut near) = (session(&cluster, GATEWAY), session(&cluster, LEADER));
+        ok(&mut near, "CREATE TABLE numbered (id serial PRIMARY KEY)").await;
+        let with = |step: &str| {
+            BUMP.replace("CREATE", "CREATE OR REPLACE").replace("END", &format!("{step}; END"))
+        };
+        for (step, probe, expected) in [
+            ("INSERT INTO numbered DEFAULT VALUES", "SELECT lastval()", "1"),
+            ("PERFORM set_config('application_name', 'p', false)", "SHOW application_name", "p"),
+            ("PERFORM pg_advisory_lock(1)", "SELECT pg_advisory_unlock(1)", "t"),
+        ] {
+            ok(&mut client, &with("NULL")).await;
+            ok(&mut near, &with(step)).await;
+            ok(&mut client, "CALL bump(1, 1)").await;
+            assert_eq!(value(&mut client, probe).await, expected, "{step}");
+        }
+        assert_eq!(value(&mut client, "SELECT sum(n) FROM t").await, "12");
+    });
+}
+
+#[test]
+fn a_call_whose_answer_is_lost_is_not_repeated() {
+    run(|cluster, env| async move {
+        let (mut client, mut west) = (session(&cluster, GATEWAY), session(&cluster, WEST));
+        ok(&mut client, "CALL bump(1, 0)").await;
+        let cut = async {
+            env.sleep(TRIP / 2 + Duration::from_millis(5)).await;
+            ok(&mut west, "SELECT meridian.partition('us-east', 'eu-west')").await;
+        };
+        let (error, ()) = futures::join!(fails(&mut client, "CALL bump(1, 1)"), cut);
+        assert_eq!(error.sqlstate, "08007", "{error}");
+        ok(&mut west, "SELECT meridian.heal()").await;
+        env.sleep(Duration::from_secs(10)).await;
+        assert_eq!(value(&mut client, "SELECT sum(n) FROM t").await, "4");
+    });
+}
+
+#[test]
+fn explain_analyze_counts_the_rows_that_another_node_has_read() {
+    run(|cluster, _| async move {
+        for (query, read) in [
+            ("* FROM t WHERE n = 5", 9),
+            ("count(*) FROM t WHERE id > 4", 5),
+            ("* FROM t WHERE id = 2", 1),
+        ] {
+            let plan =
+                ok(&mut session(&cluster, GATEWAY), &format!("EXPLAIN ANALYZE SELECT {query}"))
+                    .await
+                    .rows;
+            let expected = format!("Rows Read: {read}");
+            assert!(
+                plan.iter().flatten().flatten().any(|line| line.trim() == expected),
+                "{plan:?}"
+            );
+        }
     });
 }

@@ -135,6 +135,17 @@ fn nothing_below_the_session_uses_it() {
 }
 
 #[test]
+fn writes_and_row_plans_see_no_syntax() {
+    let mut sources = BTreeMap::new();
+    for module in ["write", "row_plan", "expr"] {
+        collect(&workspace().join("sql/src").join(module), &mut sources);
+    }
+    assert!(sources.len() > 3);
+    sources.retain(|_, text| text.contains("sqlparser") || text.contains("meridian_sql_parser"));
+    assert!(sources.is_empty(), "{:?}", sources.keys());
+}
+
+#[test]
 fn engines_do_not_use_each_other_and_only_the_assembly_chooses_one() {
     let graph = module_graph("txn");
     for engine in ["spanner", "calvin"] {

@@ -30,6 +30,7 @@ mod nodes;
 mod online_changes;
 mod operations;
 mod parameters;
+mod planning;
 mod procedures;
 mod processes;
 mod protocol;

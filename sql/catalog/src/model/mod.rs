@@ -4,6 +4,7 @@
 pub(crate) mod access;
 pub(crate) mod authority;
 pub(crate) mod comment;
+mod definitions;
 pub(crate) mod difference;
 pub(crate) mod guards;
 pub(crate) mod procedure;

@@ -38,6 +38,7 @@ pub struct CatalogSnapshot {
     pub(super) names: Arc<BTreeMap<String, BTreeMap<String, u64>>>,
     pub(super) links: Arc<Links>,
     pub(super) recorder: Recorder,
+    pub(super) parsed: super::definitions::Parsed,
 }
 
 /// How the tables of a snapshot refer to each other.

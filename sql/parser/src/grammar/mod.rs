@@ -10,6 +10,7 @@
 //! `CREATE INDEX ... (...), INTERLEAVE IN t` become options, as if they stood in WITH (...).
 
 pub(crate) mod conflict_target;
+pub mod frame_exclusion;
 mod operands;
 pub mod overriding;
 mod precedence;
@@ -29,8 +30,8 @@ use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 use meridian_sql_types::SqlError;
 
-pub(crate) use self::operands::is_printable;
 use self::operands::{begins_query, in_list, padded_string, precise_interval};
+pub(crate) use self::operands::{cast_frame_offsets, is_printable};
 use crate::limits;
 
 const INNER: PostgreSqlDialect = PostgreSqlDialect {};

@@ -3,8 +3,9 @@
 use datafusion::sql::sqlparser::ast::{CastKind, DataType, Expr, Ident, TypedString, Value};
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
-use datafusion::sql::sqlparser::tokenizer::Token;
+use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 
+use super::overriding::is;
 use crate::limits::MAX_RECURSION;
 
 /// The words with which a query goes on after a part of it in parentheses.
@@ -139,4 +140,24 @@ pub(super) fn padded_string(parser: &mut Parser) -> Option<Result<Expr, ParserEr
 /// Whether sqlparser prints a quoted string with this value correctly.
 pub(crate) fn is_printable(text: &str) -> bool {
     !(text.contains("''") || text.contains("\\'"))
+}
+
+/// Puts parentheses around the literal of `'1 day'::interval PRECEDING`. sqlparser takes any frame offset
+/// that starts with a string for an interval without a cast.
+pub(crate) fn cast_frame_offsets(tokens: &mut Vec<TokenWithSpan>) {
+    for end in (0..tokens.len()).rev() {
+        if !(is(&tokens[end], "preceding") || is(&tokens[end], "following")) {
+            continue;
+        }
+        let mut before =
+            (0..end).rev().filter(|at| !matches!(tokens[*at].token, Token::Whitespace(_)));
+        if before.nth(1).is_some_and(|at| tokens[at].token == Token::DoubleColon)
+            && let Some(at) = before.next()
+            && matches!(tokens[at].token, Token::SingleQuotedString(_))
+        {
+            let span = tokens[at].span;
+            tokens.insert(at + 1, TokenWithSpan::new(Token::RParen, span));
+            tokens.insert(at, TokenWithSpan::new(Token::LParen, span));
+        }
+    }
 }

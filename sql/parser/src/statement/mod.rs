@@ -1,5 +1,6 @@
 //! A parsed statement, and the kinds of statement that sqlparser does not parse.
 
+pub(crate) mod alter_table;
 pub mod control;
 pub mod copy;
 pub mod cursor;
@@ -27,6 +28,7 @@ pub struct Statement {
     /// So many characters stood before it in what the client sent, if it is the client's own text.
     pub(crate) before: Option<usize>,
     pub(crate) kind: Kind,
+    pub(crate) steps: Vec<Kind>,
     /// AS OF SYSTEM TIME.
     pub(crate) as_of: Option<Arc<str>>,
 }
@@ -58,7 +60,13 @@ impl Statement {
     /// One that stood within another.
     #[must_use]
     pub fn of(ast: Arc<ast::Statement>) -> Self {
-        Self { sql: Arc::from(ast.to_string()), before: None, kind: Kind::Sql(ast), as_of: None }
+        Self {
+            sql: Arc::from(ast.to_string()),
+            before: None,
+            kind: Kind::Sql(ast),
+            steps: Vec::new(),
+            as_of: None,
+        }
     }
 
     /// An error with the place of what it is about, where PostgreSQL tells it: not of what is dropped or altered.
@@ -81,10 +89,23 @@ impl Statement {
         error
     }
 
+    /// Whether its text is the one that was parsed, and was not printed from its syntax.
+    #[must_use]
+    pub fn is_verbatim(&self) -> bool {
+        self.before.is_some()
+    }
+
     /// What was parsed.
     #[must_use]
     pub fn kind(&self) -> &Kind {
         &self.kind
+    }
+
+    /// The steps of a schema change that no single [`Kind`] can express, in the order in which they run.
+    /// Its kind is then an unsupported statement. All other statements have no steps.
+    #[must_use]
+    pub fn steps(&self) -> &[Kind] {
+        &self.steps
     }
 
     /// What sqlparser made of it, if it did.

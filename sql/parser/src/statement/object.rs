@@ -404,7 +404,7 @@ fn sequence_clauses(
 }
 
 /// `ALTER [COLUMN] c`, if a change of its identity follows.
-fn identity(
+pub(super) fn identity(
     parser: &mut Parser<'_>,
     table: ObjectName,
 ) -> Result<Option<ObjectStatement>, ParserError> {
@@ -446,12 +446,6 @@ fn identity(
     } else {
         return Ok(None);
     };
-    if parser.peek_token_ref().token == Token::Comma {
-        return Ok(Some(unsupported(
-            parser,
-            "ALTER TABLE that changes an identity beside other clauses",
-        )));
-    }
     Ok(Some(ObjectStatement::Identity { table, column, change }))
 }
 

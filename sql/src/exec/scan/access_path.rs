@@ -2,7 +2,8 @@
 //!
 //! The path with the fewest estimated rows wins ([`expected`]). The estimate starts from ANALYZE's
 //! row count. Each key column that the filters fix divides it by the column's number of distinct
-//! values, and bounds on the next column divide it by four. Statistics of very small tables
+//! values, and bounds on the next column divide it by four, or by more if only a few of its values fit
+//! between two integers. Statistics of very small tables
 //! ([`FEW`]) are ignored. A row fetched through an index counts three times, and the primary key
 //! wins a tie. Joins use the same estimate ([`Paths::rows`]).
 //!
@@ -13,9 +14,10 @@
 use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 
+use datafusion::common::ScalarValue;
 use datafusion::execution::TaskContext;
-use datafusion::logical_expr::Expr;
 use datafusion::logical_expr::utils::split_conjunction;
+use datafusion::logical_expr::{Expr, Operator};
 use meridian_sql_catalog::{Statistics, TableInfo};
 use meridian_truetime::Timestamp;
 use meridian_txn::TxnError;
@@ -98,7 +100,7 @@ impl Paths {
     ) -> Result<Self, TxnError> {
         let whole = 2 * table.primary_key.len();
         let counted = ways.counted.as_deref();
-        let rows = expected((table, own), whole, counted);
+        let rows = expected((table, own), filters, whole, counted);
         let (mut best, mut cost, mut all) = (None, rows, Vec::new());
         // Nothing leads to fewer rows than a whole key.
         let mut candidates = Vec::new();
@@ -122,7 +124,7 @@ impl Paths {
             let whole = if is_unique { 2 * info.indexed } else { usize::MAX };
             let is_partial = !predicate.is_empty();
             let share = if is_partial && entries.told < whole { PARTIAL } else { 1 };
-            let found = expected((index, &entries), whole, counted).div_ceil(share);
+            let found = expected((index, &entries), &in_its_terms, whole, counted).div_ceil(share);
             let told = entries.told;
             let parts = locate(tablets, entries.ranges).await?;
             let path = Path { index: Arc::clone(index), parts, predicate };
@@ -168,6 +170,7 @@ fn size(count: u64) -> usize {
 /// How many rows come by way of a key, of which there is one where `whole` is told.
 fn expected(
     (key, found): (&TableInfo, &Narrowed),
+    filters: &[Expr],
     whole: usize,
     counted: Option<&Statistics>,
 ) -> usize {
@@ -182,6 +185,29 @@ fn expected(
     let rows = counted.map_or(ROWS, |counted| size(counted.rows.max(FEW)));
     let fixed = key.key_columns().take(found.told / 2);
     let rest = fixed.fold(rows, |rows, column| rows / distinct(column.id));
-    let rest = if found.told % 2 == 1 { rest / 4 } else { rest };
+    let bounded = key.key_columns().nth(found.told / 2).filter(|_| found.told % 2 == 1);
+    let rest = bounded.map_or(rest, |column| {
+        let values = integers_between(&column.name, filters).unwrap_or(usize::MAX);
+        (rest / 4).min(rest.div_ceil(distinct(column.id)).saturating_mul(values))
+    });
     rest.max(1).saturating_mul(found.ranges.len())
+}
+
+/// About how many integers lie between the bounds of a column, if it has two.
+fn integers_between(column: &str, filters: &[Expr]) -> Option<usize> {
+    let bound = |operators: [Operator; 2]| {
+        filters.iter().flat_map(split_conjunction).find_map(|filter| {
+            let Expr::BinaryExpr(it) = filter else { return None };
+            it.left.try_as_col().filter(|own| own.name == column && operators.contains(&it.op))?;
+            match *it.right.as_literal()? {
+                ScalarValue::Int16(value) => value.map(i64::from),
+                ScalarValue::Int32(value) => value.map(i64::from),
+                ScalarValue::Int64(value) => value,
+                _ => None,
+            }
+        })
+    };
+    let (low, high) =
+        (bound([Operator::Gt, Operator::GtEq])?, bound([Operator::Lt, Operator::LtEq])?);
+    Some(size(high.abs_diff(low)))
 }

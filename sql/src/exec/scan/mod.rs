@@ -10,6 +10,7 @@ mod index_order;
 mod index_scan;
 mod join_bounds;
 pub(crate) mod operator;
+pub(crate) mod point;
 pub(crate) mod provider;
 pub(crate) mod ranges;
 mod read_your_writes;

@@ -35,8 +35,8 @@ use datafusion::physical_plan::{
 };
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{BoxStream, StreamExt, TryStreamExt};
-use meridian_sql_catalog::codec::whole_table;
-use meridian_sql_catalog::{TableInfo, codec};
+use meridian_sql_catalog::TableInfo;
+use meridian_sql_catalog::codec::{self, whole_table};
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_storage::{KeyRange, Order, TabletId};
 use meridian_truetime::Timestamp;
@@ -53,6 +53,7 @@ use super::ranges::narrowed;
 use super::read_your_writes::Own;
 use crate::error_mapping::ReadError;
 use crate::tablets::fragment::partial_aggregate::Partial;
+use crate::tablets::fragment::rows_read::RowsRead;
 use crate::tablets::fragment::{Access, Fragment};
 use crate::tablets::{FragmentRead, Tablets, Visit};
 
@@ -93,8 +94,14 @@ pub(crate) struct ScanExec {
     probes: Option<Probes>,
 }
 
-/// The tablets that were visited so far, and what it took.
-pub(crate) type Visits = Arc<Mutex<Vec<(TabletId, Visit)>>>;
+/// What a scan has done so far.
+pub(crate) type Visits = Arc<ScanLog>;
+
+#[derive(Debug, Default)]
+pub(crate) struct ScanLog {
+    tablets: Mutex<Vec<(TabletId, Visit)>>,
+    rows_read: RowsRead,
+}
 
 impl ScanExec {
     pub(super) fn new(scan: Scan, paths: Paths, tablets: Arc<dyn Tablets>) -> Self {
@@ -252,7 +259,12 @@ impl ScanExec {
     }
 
     pub(crate) fn visits(&self) -> Vec<(TabletId, Visit)> {
-        self.visits.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.visits.tablets.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The rows and index entries that it has read since the last call, before any filter.
+    pub(crate) fn take_rows_read(&self) -> u64 {
+        self.visits.rows_read.take()
     }
 
     pub(crate) fn scan(&self) -> &Scan {
@@ -398,6 +410,7 @@ impl Opening {
     /// Opens a part at the tablets that hold its keys now, which a split or merge may have changed.
     /// `lost` counts the readers that failed before sending anything.
     fn open(self, part: Part, mut reads: Reads, lost: u32) -> BoxFuture<'static, Result<Batches>> {
+        let rows_read = self.visits.rows_read.clone();
         let opened = async move {
             if let Reads::Under(under) = &reads
                 && self.statement.reserves.contains(self.scan.table.id)
@@ -436,12 +449,12 @@ impl Opening {
                 };
                 self.statement.saw(self.scan.table.id, read.at);
                 let visit = (part.tablet.id, read.visit);
-                self.visits.lock().unwrap_or_else(PoisonError::into_inner).push(visit);
+                self.visits.tablets.lock().unwrap_or_else(PoisonError::into_inner).push(visit);
                 opened.push(self.clone().followed(part, &reads, read, lost));
             }
             Ok(futures::stream::iter(opened).flatten().boxed())
         };
-        opened.boxed()
+        rows_read.of(opened).boxed()
     }
 
     /// The rows of a part. If the reading node fails, another continues at the same timestamp. That

@@ -22,7 +22,7 @@ use meridian_sql_types::{
 
 use super::operators::category;
 
-pub(crate) const NAME: &str = "meridian_cast";
+pub(crate) const NAME: &str = crate::expr::CAST;
 /// How a statement's constants are read, and how it reads and writes everything else.
 pub(crate) type Formats<'f> = (&'f SessionFormat, &'f SessionFormat);
 
@@ -156,7 +156,7 @@ pub(crate) fn itself(expr: Expr, pg_type: PgType) -> Expr {
 }
 
 /// A cast that does not depend on the session's settings.
-pub(super) fn converted(expr: Expr, from: PgType, target: PgType) -> Expr {
+pub(crate) fn converted(expr: Expr, from: PgType, target: PgType) -> Expr {
     let zone = Expr::Literal(ScalarValue::from("UTC"), None);
     let arguments = vec![expr, named(from), named(target), zone];
     Expr::ScalarFunction(ScalarFunction::new_udf(function(), arguments))

@@ -153,6 +153,13 @@ fn settle_offsets(
             )));
         }
     };
+    if own == PgType::Date
+        && offsets.iter().any(|it| it.to_string().parse::<u64>().is_ok_and(|number| number > 0))
+    {
+        return Err(unsupported(
+            "RANGE with offset PRECEDING/FOLLOWING is not supported for column type date and offset type integer",
+        ));
+    }
     let (mut months, mut days) = (false, false);
     for offset in &mut offsets {
         **offset = text::parse(offset_type, &offset.to_string(), formats.0).map_err(external)?;

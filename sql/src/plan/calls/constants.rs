@@ -8,7 +8,7 @@ use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan};
 use meridian_sql_types::error::external;
 
 use crate::exec::needs_whole_plan;
-use crate::expr::{Routine, Routines, RowExpr};
+use crate::expr::{Inputs, Routine, RowExpr};
 use crate::plan::Scope;
 use crate::plan::analyze::comparison::compares;
 
@@ -53,7 +53,7 @@ fn unguarded(node: &LogicalPlan) -> Vec<&Expr> {
 pub(crate) async fn with_constants(
     scope: &Scope,
     plan: &LogicalPlan,
-    routines: &Routines,
+    inputs: &Inputs,
 ) -> Result<Option<LogicalPlan>> {
     let mut calls: Vec<Expr> = Vec::new();
     plan.apply_with_subqueries(|node| {
@@ -69,10 +69,11 @@ pub(crate) async fn with_constants(
     }
     let (none, mut results) = (DFSchema::empty(), Vec::new());
     for call in &calls {
-        let lowered = RowExpr::lower(&scope.physical_expression(call, &none)?, none.as_arrow())?;
+        let lowered =
+            RowExpr::lower(&scope.physical_expression(call, &none)?, none.as_arrow(), &[])?;
         let field = call.to_field(&none)?.1;
         let metadata = (!field.metadata().is_empty()).then(|| FieldMetadata::from(field.as_ref()));
-        results.push(Expr::Literal(lowered.evaluate(&[], routines).await?, metadata));
+        results.push(Expr::Literal(lowered.evaluate(&[], inputs).await?, metadata));
     }
     let replace = |expr: Expr| match calls.iter().position(|call| *call == expr) {
         Some(place) => Ok(Transformed::yes(results[place].clone())),

@@ -134,7 +134,7 @@ impl ExtensionPlanner for CallPlanner {
                     .iter()
                     .map(datafusion::physical_expr::expressions::Column::index),
             );
-            RowExpr::lower(&physical, &below)
+            RowExpr::lower(&physical, &below, &[])
         };
         let filter = call.filter.as_ref().map(&mut lower).transpose()?;
         let computed = call.computed.iter().map(|(_, expr)| lower(expr)).collect::<Result<_>>()?;

@@ -22,8 +22,9 @@ mod checked_arithmetic;
 mod cross_joins;
 mod duplicate_names;
 mod dynamic_filters;
+mod frame_exclusion;
 mod ordering;
-pub(super) mod simplify;
+pub(crate) mod simplify;
 mod subtotals;
 mod union_order;
 mod volatile_filters;
@@ -51,6 +52,7 @@ pub(super) fn logical_rules() -> Vec<LogicalRule> {
     vec![
         Arc::new(logical::optimize_unions::OptimizeUnions::new()),
         Arc::new(simplify::Simplify),
+        Arc::new(frame_exclusion::ExcludeRows),
         Arc::new(logical::replace_distinct_aggregate::ReplaceDistinctWithAggregate::new()),
         // It would let NULL equal NULL in the keys that it adds.
         except(logical::extract_equijoin_predicate::ExtractEquijoinPredicate::new(), equates_nulls),

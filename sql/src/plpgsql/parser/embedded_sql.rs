@@ -9,15 +9,14 @@ use meridian_sql_parser::inspect::has_subquery;
 use meridian_sql_parser::parameters::parameter_count;
 use meridian_sql_parser::parse::{expression, parse_part, parse_tokens};
 use meridian_sql_parser::walk::{WalkMut, visit_relations};
-use meridian_sql_parser::{fold, parse_one};
+use meridian_sql_parser::{build, fold};
 use meridian_sql_types::{SqlError, SqlState};
 
-use crate::dml::Dml;
+use super::{Reader, is, missing, near, takes_numbers, unsupported};
+use crate::bind::Unbound;
 use crate::expr::Routine;
 use crate::plpgsql::names::Names;
 use crate::plpgsql::program::{Calculation, Expression, Kept, Sql, Use, What};
-
-use super::{Reader, is, missing, near, takes_numbers, unsupported};
 
 impl Reader<'_> {
     /// A statement, perhaps with INTO.
@@ -49,10 +48,7 @@ impl Reader<'_> {
             kept.push(token.clone());
         }
         let sql = self.sql(&kept)?;
-        let answers = match Dml::of(&sql.statement) {
-            Some(write) => write.is_select(),
-            None => matches!(*sql.statement, ast::Statement::Query(_)),
-        };
+        let answers = Unbound::of(&sql.statement).is_some_and(|it| it.is_select());
         if answers && into.is_none() {
             return Err(SqlError::syntax("query has no destination for result data")
                 .hint("If you want to discard the results of a SELECT, use PERFORM instead."));
@@ -88,15 +84,14 @@ impl Reader<'_> {
         if statement.as_of().is_some() {
             return Err(unsupported("AS OF SYSTEM TIME"));
         }
-        let ast = statement.ast().filter(|ast| {
-            Dml::of(ast).is_some() || matches!(ast.as_ref(), ast::Statement::Query(_))
-        });
+        let ast = statement.ast().filter(|ast| Unbound::of(ast).is_some());
         let Some(ast) = ast else {
             let word: String = statement.sql().split_whitespace().take(1).collect();
             return Err(unsupported(&word.to_uppercase()));
         };
         let mut ast = ast::Statement::clone(ast);
-        if Dml::of(&ast).is_some() && self.function.is_some_and(|own| own.traits.volatility != 'v')
+        if Unbound::of(&ast).is_some_and(|it| it.writes())
+            && self.function.is_some_and(|own| own.traits.volatility != 'v')
         {
             return Err(SqlError::unsupported(
                 "a statement that writes is not allowed in a non-volatile function",
@@ -123,16 +118,15 @@ impl Reader<'_> {
     pub(super) fn expression_of(&mut self, mut expr: ast::Expr) -> Result<Expression, SqlError> {
         if has_subquery(&expr) || takes_numbers(&expr) || !self.scope.routines_in(&expr).is_empty()
         {
-            let statement = parse_one(&format!("SELECT {expr}"))?;
-            let statement = statement.ast().ok_or_else(|| SqlError::internal("not a query"))?;
-            let mut statement = ast::Statement::clone(statement);
+            let query = build::select(vec![ast::SelectItem::UnnamedExpr(expr)], Vec::new(), None);
+            let mut statement = ast::Statement::Query(Box::new(query));
             let uses = self.resolve(&mut statement)?;
             let of = Calculation::Query(Arc::new(statement), self.keep());
             return Ok(Expression { of, uses });
         }
         let uses = self.resolve(&mut expr)?;
         let text = expr.to_string().into();
-        Ok(Expression { of: Calculation::Alone(Box::new(expr), text), uses })
+        Ok(Expression { of: Calculation::Alone(Box::new(expr), text, Box::default()), uses })
     }
 
     /// Puts parameters in place of variables.
@@ -147,6 +141,7 @@ impl Reader<'_> {
             ControlFlow::Continue(())
         });
         self.operations.note(part);
+        self.needs_session |= self.scope.needs_session(part);
         self.calls_functions |= self.scope.routines_in(part).into_iter().any(Routine::is_function);
         let given = parameter_count(part)?;
         if given > self.arguments {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
 use datafusion::sql::planner::object_name_to_table_reference;
-use datafusion::sql::sqlparser::ast::{self};
+use datafusion::sql::sqlparser::ast;
 use datafusion::sql::sqlparser::parser::Parser;
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use meridian_sql_catalog::{FunctionInfo, ProcedureInfo, TableInfo};
@@ -23,7 +23,7 @@ use meridian_sql_types::{PgType, SqlError, SqlState};
 use super::deterministic::Operations;
 use super::program::{Kind, Over, Program, Raise, Sql, Step, Variable, What};
 use super::reexecution::SEVERITIES;
-use crate::dml::Dml;
+use crate::bind::Unbound;
 use crate::error_mapping::is_of_the_server;
 use crate::plan::Scope;
 
@@ -50,6 +50,7 @@ pub(super) fn read(
         frames: vec![BTreeMap::new()],
         relations: Vec::new(),
         calls_functions: false,
+        needs_session: false,
         operations: Operations::default(),
         numbered: 0,
         depth: 0,
@@ -74,12 +75,13 @@ pub(super) fn read(
         None => {}
         Some(token) => return Err(near(token)),
     }
-    let Reader { variables, relations, calls_functions, operations, .. } = reader;
+    let Reader { variables, relations, calls_functions, needs_session, operations, .. } = reader;
     Ok(Program {
         variables,
         steps,
         relations,
         calls_functions,
+        needs_session,
         operations,
         wanders: AtomicU32::default(),
     })
@@ -103,6 +105,7 @@ struct Reader<'t> {
     frames: Vec<BTreeMap<String, usize>>,
     relations: Vec<ast::ObjectName>,
     calls_functions: bool,
+    needs_session: bool,
     operations: Operations,
     /// How many SQL statements were read.
     numbered: u32,
@@ -172,7 +175,7 @@ impl Reader<'_> {
         self.at = self.tokens.len();
         if let Some(result) = self.result() {
             let answers =
-                |sql: &Sql| Dml::of(&sql.statement).is_none_or(|write| write.returns_rows());
+                |sql: &Sql| Unbound::of(&sql.statement).is_none_or(|write| write.returns_rows());
             match steps.pop().map(|step| step.what) {
                 Some(What::Perform(sql)) if answers(&sql) => {
                     steps.push(Step { line, what: What::Sql(sql, Some((vec![result], false))) });

@@ -1,6 +1,6 @@
 //! Clauses of a query that DataFusion would ignore, refuse, or read differently.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
@@ -171,8 +171,8 @@ pub(super) fn in_dependency_order(tables: &mut Vec<Cte>) -> Result<(), SqlError>
 }
 
 /// Parentheses in GROUP BY, `GROUP BY ()`, and HAVING without GROUP BY, which makes one group of all rows.
-pub(super) fn grouping(select: &mut Select) {
-    let GroupByExpr::Expressions(groups, _) = &mut select.group_by else { return };
+pub(super) fn grouping(select: &mut Select) -> Result<(), SqlError> {
+    let GroupByExpr::Expressions(groups, _) = &mut select.group_by else { return Ok(()) };
     let written = groups.len();
     let items = |group| match group {
         Expr::Tuple(items) => items,
@@ -187,6 +187,10 @@ pub(super) fn grouping(select: &mut Select) {
         _ => None,
     });
     let in_sets: Vec<_> = sets.flatten().filter_map(|it| build::column_name(&it)).collect();
+    if !in_sets.is_empty() {
+        let names = groups.iter().filter_map(build::column_name).chain(in_sets.iter().cloned());
+        refuse_synonyms(&select.projection, &names.collect::<Vec<_>>())?;
+    }
     groups.sort_by_key(|group| build::column_name(group).is_none_or(|it| !in_sets.contains(&it)));
     if groups.is_empty() && (written > 0 || select.having.is_some()) {
         let (left, right) = (Box::new(build::count()), Box::new(build::number(0)));
@@ -198,6 +202,24 @@ pub(super) fn grouping(select: &mut Select) {
         };
         select.having = Some(select.having.take().into_iter().fold(always, and));
     }
+    Ok(())
+}
+
+/// DataFusion would take two names of one expression for one grouping column.
+fn refuse_synonyms(items: &[SelectItem], grouped: &[String]) -> Result<(), SqlError> {
+    let mut names = BTreeMap::new();
+    for item in items {
+        if let SelectItem::ExprWithAlias { expr, alias } = item
+            && grouped.contains(&fold(alias))
+            && names.insert(expr.to_string(), fold(alias)).is_some_and(|other| other != fold(alias))
+        {
+            return Err(SqlError::unsupported(
+                "grouping sets with two names for one expression are not supported",
+            )
+            .hint("Give it these names in a subquery."));
+        }
+    }
+    Ok(())
 }
 
 /// A quoted literal where a condition is expected is a boolean.

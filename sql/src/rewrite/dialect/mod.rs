@@ -214,7 +214,7 @@ impl VisitorMut for Expressions {
             clauses::condition(condition);
             rows::in_subqueries(condition);
         }
-        clauses::grouping(select);
+        stop_on(clauses::grouping(select))?;
         stop_on(windows::Named::of(select).and_then(|mut named| {
             select.named_window.clear();
             named.write_out(&mut select.distinct)?;

@@ -21,7 +21,7 @@ use meridian_sql_catalog::admin_functions::check;
 use meridian_sql_functions::rows_of;
 use meridian_sql_parser::inspect::visit_own_expressions;
 use meridian_sql_parser::walk::{Walk, WalkMut};
-use meridian_sql_parser::{build, fold, parse_query};
+use meridian_sql_parser::{build, fold};
 use meridian_sql_types::PgType;
 
 use super::{cast_to, is_called, rows};
@@ -220,12 +220,16 @@ fn check_call(factor: &TableFactor) -> Option<TableFactor> {
         }
         _ => None,
     };
-    let mut query = parse_query(&check::query()).ok()?;
-    match (&mut selected(&mut query)?.selection, argument) {
-        (Some(Expr::BinaryOp { right, .. }), Some(argument)) => **right = argument.clone(),
-        // The scan reports that it has no argument.
-        (selection, _) => *selection = None,
-    }
+    let column = |name| Expr::Identifier(build::quoted(name));
+    let items = check::COLUMNS.map(|(name, _)| SelectItem::UnnamedExpr(column(name))).to_vec();
+    // Without a condition, the scan reports that it has no argument.
+    let condition =
+        argument.map(|it| build::binary(column(check::ARGUMENT), BinaryOperator::Eq, it.clone()));
+    let query = build::select(
+        items,
+        vec![build::relation(build::name([SYSTEM_SCHEMA, check::NAME]), None)],
+        condition,
+    );
     let (name, arguments) = (check::NAME.to_owned(), argument.into_iter().cloned().collect());
     Some(Called { name, arguments, alias: alias.clone(), with_ordinality: false }.derived(query))
 }
@@ -416,13 +420,6 @@ impl Called {
 
 fn item(expr: Expr, name: &str) -> SelectItem {
     SelectItem::ExprWithAlias { expr, alias: Ident::with_quote('"', name) }
-}
-
-fn selected(query: &mut Query) -> Option<&mut Select> {
-    match query.body.as_mut() {
-        SetExpr::Select(select) => Some(select),
-        _ => None,
-    }
 }
 
 fn integer(expr: &Expr) -> Option<i64> {

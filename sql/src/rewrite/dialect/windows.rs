@@ -10,6 +10,7 @@ use datafusion::sql::sqlparser::ast::{
     Value, VisitMut, VisitorMut, WindowFrameBound, WindowSpec, WindowType,
 };
 use meridian_sql_parser::fold;
+use meridian_sql_parser::grammar::frame_exclusion::Exclusion;
 use meridian_sql_parser::walk::WalkMut;
 use meridian_sql_types::{SqlError, SqlState};
 
@@ -57,7 +58,9 @@ impl Named {
     fn extended(&self, mut window: WindowSpec) -> Result<WindowSpec, SqlError> {
         let Some(name) = window.window_name.take() else { return Ok(window) };
         let (base, name) = (self.find(&name)?, fold(&name));
-        if !window.partition_by.is_empty() {
+        let is_exclusion =
+            |key| constant_text(key).is_some_and(|it| Exclusion::of_key(&it).is_some());
+        if !window.partition_by.iter().all(is_exclusion) {
             return Err(invalid(format!(
                 "cannot override PARTITION BY clause of window \"{name}\""
             )));
@@ -69,7 +72,7 @@ impl Named {
             let message = format!("cannot copy window \"{name}\" because it has a frame clause");
             return Err(invalid(message));
         }
-        window.partition_by.clone_from(&base.partition_by);
+        window.partition_by.extend_from_slice(&base.partition_by);
         window.order_by.extend_from_slice(&base.order_by);
         Ok(window)
     }

@@ -56,7 +56,7 @@ impl Listing {
             _ => rows::of(definition.name),
         };
         let rows = match make {
-            Some(make) if definition.name != "pg_cursors" => {
+            Some(make) if !matches!(definition.name, "pg_cursors" | "pg_prepared_statements") => {
                 return self.read_repeatably(state, make);
             }
             Some(make) => make(state, definition),

@@ -30,6 +30,7 @@ mod types;
 mod user_types;
 mod viewdef;
 
+pub(crate) use rows::prepared::{NamedStatement, NamedStatements};
 pub use state::{Backend, SessionInfo, SessionNumbers, SystemView};
 
 use std::sync::Arc;
@@ -76,6 +77,14 @@ impl PgCatalog {
     pub(crate) fn with_changes(mut self, changes: &CatalogChanges) -> Self {
         if let Some(world) = Arc::get_mut(&mut self.world) {
             world.changes = Arc::new(changes.clone());
+        }
+        self
+    }
+
+    /// The same with the session's prepared statements.
+    pub(crate) fn with_statements(mut self, statements: &NamedStatements) -> Self {
+        if let Some(world) = Arc::get_mut(&mut self.world) {
+            world.statements = statements.clone();
         }
         self
     }

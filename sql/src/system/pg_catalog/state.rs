@@ -15,7 +15,7 @@ use meridian_sql_parser::search_path::{schemas_of, with_system};
 use meridian_sql_types::PgType;
 
 use super::definition::{self, Definition};
-use super::viewdef;
+use super::{NamedStatements, viewdef};
 use crate::exec::cursors::Cursors;
 use crate::tablets::Tablets;
 use crate::tablets::sequences::Numbers;
@@ -141,6 +141,7 @@ pub(crate) struct CatalogState {
     pub(super) authority: Option<Arc<Authority>>,
     /// The uncommitted changes that the snapshot includes.
     pub(super) changes: Arc<CatalogChanges>,
+    pub(super) statements: NamedStatements,
     namespaces: OnceLock<Vec<(u32, String)>>,
     search_path: OnceLock<(Vec<String>, Lookups)>,
 }
@@ -205,6 +206,7 @@ impl CatalogState {
             temporary_schema: None,
             authority: None,
             changes: Arc::default(),
+            statements: NamedStatements::default(),
             namespaces,
             search_path,
         }

@@ -7,7 +7,7 @@ use meridian_sql_catalog::{
     CheckInfo, ColumnInfo, ForeignKey, OnDelete, OwnedBy, ReferentialAction, Subject, TableInfo,
     TypeInfo, check_oid,
 };
-use meridian_sql_parser::{parse_expression, quote_identifier};
+use meridian_sql_parser::quote_identifier;
 use meridian_storage::Order;
 
 use super::state::{CatalogState, Relation};
@@ -61,7 +61,7 @@ impl CatalogState {
             .iter()
             .find(|(id, _)| *id == column.id)?;
         let shown = self.default_text(text);
-        Some(if matches!(parse_expression(text), Ok(Expr::Function(_))) {
+        Some(if matches!(self.snapshot.expression(text), Ok(Expr::Function(_))) {
             shown
         } else {
             format!("({shown})")

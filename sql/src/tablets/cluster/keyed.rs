@@ -3,9 +3,11 @@
 //! A fragment would open a stream, carry the table's definition, and come back with an Arrow schema.
 //! For one key, a call fetches the stored row, and the gateway runs the fragment over it.
 
-use std::sync::{Arc, Weak};
+use std::sync::Weak;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
+use futures::StreamExt;
 use futures::future::BoxFuture;
 use meridian_replication::Uncertainty;
 use meridian_replication::net::ServiceError;
@@ -17,9 +19,14 @@ use serde::{Deserialize, Serialize};
 use super::{HEADER, Opened, SERVICE, open_view};
 use crate::tablets::fragment::{Access, Fragment, RowView};
 use crate::tablets::serialization::{decode, encode};
+use crate::tablets::{FragmentRead, ReadError};
 
 /// A larger row is read by a fragment, which sends only the columns that are needed.
-const MOST_BYTES: usize = 16 << 10;
+pub(super) const MOST_BYTES: usize = 16 << 10;
+/// The same limit for a row that is about to be rewritten, which needs all its columns.
+const MOST_BYTES_FOR_UPDATE: usize = 256 << 10;
+
+const TIMED_OUT: &str = "its leader did not answer in time";
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Request {
@@ -28,14 +35,15 @@ pub(super) struct Request {
     planned: (u64, u64),
     key: KeyRange,
     access: Access,
+    most_bytes: usize,
 }
 
 /// The row with the key, if there is one.
 #[derive(Debug, Serialize, Deserialize)]
-struct Fetched(Option<Row>);
+pub(super) struct Fetched(pub(super) Option<Row>);
 
-/// `None` if the row is too large.
-type Answer = Result<Option<(Opened, Fetched)>, TxnError>;
+/// Has `None` if the row is too large.
+type Answer = Result<(Opened, Option<Fetched>), TxnError>;
 
 impl Request {
     /// The request for a fragment that reads one key.
@@ -47,33 +55,60 @@ impl Request {
             planned,
             key: key.clone(),
             access,
+            most_bytes: MOST_BYTES,
         })
     }
 
-    /// Returns a view of the row, unless it is too large.
-    pub(super) async fn ask(
-        &self,
+    pub(super) fn for_update(
+        tablet: TabletId,
+        planned: (u64, u64),
+        key: KeyRange,
+        access: Access,
+    ) -> Self {
+        Self { tablet, planned, key, access, most_bytes: MOST_BYTES_FOR_UPDATE }
+    }
+
+    /// Reads the row at the tablet's leader. The read has no batches.
+    pub(super) async fn at_leader(
+        self,
         node: &Node,
-        to: NodeId,
-    ) -> Result<Option<(Opened, Arc<dyn RowView>)>, TxnError> {
-        let lost = |reason: String| TxnError::Unavailable { tablet: self.tablet, reason };
+    ) -> Result<(FragmentRead, Option<Fetched>), ReadError> {
+        let (request, trips) = (&self, &AtomicU32::default());
+        let attempt = |leader| async move {
+            let (opened, row) = if leader == node.id() {
+                let answer =
+                    node.uncertainty().timeout(HEADER, Box::pin(request.answer(node))).await;
+                answer.map_err(|_| request.lost(TIMED_OUT))??
+            } else {
+                trips.fetch_add(1, Ordering::Relaxed);
+                request.ask(node, leader).await?
+            };
+            Ok((opened.read(leader, trips, futures::stream::empty().boxed()).0, row))
+        };
+        Ok(node.at_leader(self.tablet, attempt).await?)
+    }
+
+    fn lost(&self, reason: impl ToString) -> TxnError {
+        TxnError::Unavailable { tablet: self.tablet, reason: reason.to_string() }
+    }
+
+    pub(super) async fn ask(&self, node: &Node, to: NodeId) -> Answer {
         let latest = HEADER + Uncertainty::MAX_ALLOWANCE;
         let call = node.transport().call(to, SERVICE, encode(self)?, latest);
         let answer = node.uncertainty().timeout(HEADER, call).await;
-        let answer = answer.map_err(|_| lost("its leader did not answer in time".to_owned()))?;
-        let answer = decode::<Answer>(&answer.map_err(|error| lost(error.to_string()))?)??;
-        Ok(answer.map(|(opened, row)| (opened, Arc::new(row) as Arc<dyn RowView>)))
+        let answer = answer.map_err(|_| self.lost(TIMED_OUT))?;
+        decode::<Answer>(&answer.map_err(|error| self.lost(error))?)?
     }
 
     async fn answer(&self, node: &Node) -> Answer {
-        let Self { tablet, planned, key, access } = self;
+        let Self { tablet, planned, key, access, most_bytes } = self;
         let (opened, view) =
             open_view(node, *tablet, *planned, *access, std::slice::from_ref(key)).await?;
         let row = view.snapshot.get(&key.start, view.at)?.and_then(|version| {
             Some(Row { key: key.start.clone(), ts: version.ts, value: version.value? })
         });
-        let is_small = row.as_ref().is_none_or(|row| row.value.len() <= MOST_BYTES);
-        Ok(is_small.then_some((opened, Fetched(row))))
+        let is_small = row.as_ref().is_none_or(|row| row.value.len() <= *most_bytes);
+        Ok((opened, is_small.then_some(Fetched(row))))
     }
 }
 

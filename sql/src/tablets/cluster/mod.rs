@@ -23,7 +23,8 @@ use bytes::Bytes;
 use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::execution::TaskContext;
 use futures::future::BoxFuture;
-use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use futures::stream;
+use futures::stream::{BoxStream, StreamExt, TryStreamExt};
 use meridian_replication::Uncertainty;
 use meridian_replication::net::{Incoming, NetError, Outgoing, Service, ServiceError, ServiceName};
 use meridian_sql_types::SqlError;
@@ -38,9 +39,10 @@ use meridian_txn::{
 use serde::{Deserialize, Serialize};
 
 use self::transaction::ClusterTransaction;
-use super::fragment::{self, Access, Fragment, Place, Placed, RowView, first_rows};
+use super::fragment::rows_read::RowsRead;
+use super::fragment::{Access, Fragment, Place, Placed, RowView, first_rows};
 use super::serialization::{decode, encode, read_batch, write_batch};
-use super::{FragmentRead, Tablets, Transaction, Visit};
+use super::{FragmentRead, Tablets, Transaction, Visit, fragment};
 use crate::error_mapping::{ReadError, txn_error};
 
 /// The name of the service that runs fragments.
@@ -107,8 +109,9 @@ impl ClusterTablets {
         }
         if let Some(request) = keyed::Request::of(tablet, fragment) {
             trips.fetch_add(1, Ordering::Relaxed);
-            if let Some((opened, view)) = request.ask(&self.node, leader).await? {
-                let batches = fragment::run_placed(fragment.clone(), view, Arc::clone(self.env()));
+            if let (opened, Some(row)) = request.ask(&self.node, leader).await? {
+                let batches =
+                    fragment::run_placed(fragment.clone(), Arc::new(row), Arc::clone(self.env()));
                 let read = batches.map(|it| opened.read(leader, trips, noted(it, noting())));
                 return Ok(read.map_err(ReadError::from));
             }
@@ -169,6 +172,7 @@ impl Opened {
     }
 }
 
+/// Each is sent with the number of rows that were read for it.
 #[derive(Serialize, Deserialize)]
 enum Message {
     Batch(Vec<u8>, Option<Place>),
@@ -186,13 +190,16 @@ struct Receiving {
     reverse: bool,
     /// How far they are read, once a batch has come.
     place: Option<Place>,
+    rows_read: RowsRead,
 }
 
 impl Receiving {
     async fn next(&mut self) -> Result<Option<(RecordBatch, Option<Place>)>, ReadError> {
         let reason = match self.incoming.next().await {
             Some(Ok(message)) => {
-                return match decode::<Message>(&message)? {
+                let (message, read) = decode(&message)?;
+                self.rows_read.add(read);
+                return match message {
                     Message::Failed(error) => Err(error),
                     Message::End => Ok(None),
                     Message::Batch(bytes, place) => {
@@ -298,7 +305,14 @@ fn receive(
     noting: Option<Noting>,
 ) -> Batches {
     let (ranges, reverse) = (fragment.ranges.clone(), fragment.reverse);
-    let receiving = Receiving { _outgoing: outgoing, incoming, ranges, reverse, place: None };
+    let receiving = Receiving {
+        _outgoing: outgoing,
+        incoming,
+        ranges,
+        reverse,
+        place: None,
+        rows_read: RowsRead::current(),
+    };
     let batches = stream::try_unfold(receiving, |mut receiving| async {
         Ok(receiving.next().await?.map(|batch| (batch, receiving)))
     });
@@ -652,7 +666,8 @@ impl FragmentService {
             let Some(Ok(request)) = incoming.next().await else {
                 return Ok(());
             };
-            let (header, batches): (Header, _) = match self.open(&request).await {
+            let rows_read = RowsRead::default();
+            let (header, batches): (Header, _) = match rows_read.of(self.open(&request)).await {
                 Ok((opened, batches)) => (Ok(opened), Some(batches)),
                 Err(error) => (Err(error), None),
             };
@@ -674,7 +689,7 @@ impl FragmentService {
                     Some(Err(error)) => Message::Failed(error),
                 };
                 let last = !matches!(message, Message::Batch(..));
-                let bytes = encode(&message).map_err(ServiceError::new)?;
+                let bytes = encode(&(message, rows_read.take())).map_err(ServiceError::new)?;
                 if let Some(node) = self.node.upgrade() {
                     node.uncertainty().expect_transfer(bytes.len());
                 }

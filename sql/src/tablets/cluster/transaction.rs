@@ -11,10 +11,10 @@ use meridian_txn::{
     OwnWrites, Row, Savepoint, TxnError, Visits, Wait,
 };
 
-use super::ClusterTablets;
+use super::{ClusterTablets, keyed};
 use crate::error_mapping::ReadError;
 use crate::tablets::fragment::{Access, Fragment};
-use crate::tablets::{FragmentRead, Tablets, Transaction, Visit};
+use crate::tablets::{FragmentRead, Transaction, Visit};
 
 /// A transaction over the tablets of a cluster.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ impl ClusterTransaction {
     fn read_locked(
         &self,
         tablet: TabletId,
-        mut fragment: Fragment,
+        fragment: Fragment,
         mode: Mode,
         wait: Wait,
     ) -> BoxFuture<'_, Result<FragmentRead, ReadError>> {
@@ -41,36 +41,53 @@ impl ClusterTransaction {
                 self.inner.check_leased_reads().await?;
                 return Ok(read);
             }
-            let locking = self.inner.locking(tablet, mode, wait)?;
-            if let Some(read) = self.inner.read_ranges() {
-                fragment.access = Access::Locked(locking.lock());
-                let read = self.tablets.fragment_noted(tablet, &fragment, Some(&read)).await;
-                let read = read.map_err(|error| match error {
+            let noted = &self.inner.read_ranges();
+            let read = |access| {
+                let fragment = Fragment { access, ..fragment.clone() };
+                async move {
+                    Ok((self.tablets.fragment_noted(tablet, &fragment, noted.as_ref()).await?, ()))
+                }
+            };
+            Ok(self.under_lock(tablet, mode, wait, read).await?.0)
+        })
+    }
+
+    /// Repeats a read until the tablet grants its locks, and records them.
+    async fn under_lock<T, F: Future<Output = Result<(FragmentRead, T), ReadError>>>(
+        &self,
+        tablet: TabletId,
+        mode: Mode,
+        wait: Wait,
+        attempt: impl Fn(Access) -> F,
+    ) -> Result<(FragmentRead, T), ReadError> {
+        let locking = self.inner.locking(tablet, mode, wait)?;
+        if self.inner.read_ranges().is_some() {
+            // A sequenced transaction reads a snapshot, and waits for no lock.
+            let (read, found) =
+                attempt(Access::Locked(locking.lock())).await.map_err(|error| match error {
                     ReadError::Txn(error) => ReadError::Txn(self.inner.read_error(error)),
                     error => error,
                 })?;
-                self.inner.granted(&locking, read.at, read.hold)?;
-                return Ok(read);
-            }
-            loop {
-                // What went by before was spent waiting, and asking again.
-                let waited = locking.waited();
-                fragment.access = Access::Locked(locking.lock());
-                match self.tablets.fragment(tablet, fragment.clone()).await {
-                    Err(ReadError::Txn(error)) if locking.goes_on(&error) => {}
-                    Err(error) => return Err(error),
-                    Ok(mut read) => {
-                        read.visit.lock_wait += waited;
-                        let Visit { node, round_trips, lock_wait } = read.visit;
-                        self.inner.visited(tablet, node, round_trips);
-                        self.inner.waited(lock_wait);
-                        self.inner.granted(&locking, read.at, read.hold)?;
-                        self.inner.check_leased_reads().await?;
-                        return Ok(read);
-                    }
+            self.inner.granted(&locking, read.at, read.hold)?;
+            return Ok((read, found));
+        }
+        loop {
+            // The earlier attempts count as time spent waiting.
+            let waited = locking.waited();
+            match attempt(Access::Locked(locking.lock())).await {
+                Err(ReadError::Txn(error)) if locking.goes_on(&error) => {}
+                Err(error) => return Err(error),
+                Ok((mut read, found)) => {
+                    read.visit.lock_wait += waited;
+                    let Visit { node, round_trips, lock_wait } = read.visit;
+                    self.inner.visited(tablet, node, round_trips);
+                    self.inner.waited(lock_wait);
+                    self.inner.granted(&locking, read.at, read.hold)?;
+                    self.inner.check_leased_reads().await?;
+                    return Ok((read, found));
                 }
             }
-        })
+        }
     }
 }
 
@@ -190,6 +207,27 @@ impl Transaction for ClusterTransaction {
         wait: Wait,
     ) -> BoxFuture<'f, Result<FragmentRead, ReadError>> {
         self.read_locked(tablet, fragment, mode, wait)
+    }
+
+    async fn row_for_update(
+        &self,
+        tablet: TabletId,
+        planned: (u64, u64),
+        key: &KeyRange,
+        wait: Wait,
+    ) -> Result<Option<(Timestamp, Option<Row>)>, ReadError> {
+        if key.start.len() > keyed::MOST_BYTES {
+            return Ok(None);
+        }
+        let read = |access| {
+            keyed::Request::for_update(tablet, planned, key.clone(), access)
+                .at_leader(&self.tablets.node)
+        };
+        let (read, row) = self.under_lock(tablet, Mode::Update, wait, read).await?;
+        if let Some(noted) = self.inner.read_ranges() {
+            noted.add([key.clone()]);
+        }
+        Ok(row.map(|row| (read.at, row.0)))
     }
 
     fn insert(&self, key: Vec<u8>, value: Vec<u8>) -> Result<(), TxnError> {

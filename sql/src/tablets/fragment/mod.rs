@@ -12,6 +12,7 @@
 
 pub(crate) mod filters;
 pub(crate) mod partial_aggregate;
+pub(crate) mod rows_read;
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -30,7 +31,8 @@ use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext
 use datafusion::logical_expr::utils::conjunction;
 use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
 use datafusion::prelude::Column;
-use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use futures::stream;
+use futures::stream::{BoxStream, StreamExt, TryStreamExt};
 use meridian_sql_catalog::{TableInfo, codec};
 use meridian_sql_functions::arithmetic::checked;
 use meridian_sql_types::SqlError;
@@ -41,6 +43,7 @@ use meridian_txn::{ReadAt, Row, TxnLock};
 use serde::{Deserialize, Serialize};
 
 use self::partial_aggregate::Partial;
+use self::rows_read::RowsRead;
 use crate::error_mapping::{ReadError, panicked, sql_error};
 
 /// The most rows read from the snapshot before a batch is sent or another task may run.
@@ -276,6 +279,7 @@ struct Run {
     window: usize,
     /// How many are read before they are filtered: few at first where few are wanted.
     chunk: usize,
+    rows_read: RowsRead,
 }
 
 impl Run {
@@ -314,7 +318,19 @@ impl Run {
         }
         let (owned, window) = (codec.owned(fragment.reverse), CHUNK_ROWS);
         let chunk = left.clamp(1, CHUNK_ROWS);
-        Ok(Self { fragment, view, codec, columns, filter, output, left, owned, window, chunk })
+        Ok(Self {
+            fragment,
+            view,
+            codec,
+            columns,
+            filter,
+            output,
+            left,
+            owned,
+            window,
+            chunk,
+            rows_read: RowsRead::current(),
+        })
     }
 
     fn place(&self) -> Place {
@@ -370,6 +386,7 @@ impl Run {
                 self.fragment.ranges.pop();
             }
         }
+        self.rows_read.add(decoder.len() as u64);
         let batch = self.finish(decoder.finish()?)?;
         self.left -= batch.num_rows();
         Ok((batch, count as u64))

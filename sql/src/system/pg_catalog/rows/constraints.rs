@@ -5,8 +5,8 @@ use std::ops::ControlFlow;
 use meridian_sql_catalog::{
     CheckInfo, ForeignKey, IndexInfo, OnDelete, ReferentialAction, Subject, TableInfo,
 };
+use meridian_sql_parser::build;
 use meridian_sql_parser::walk::visit_expressions;
-use meridian_sql_parser::{build, parse_expression};
 use meridian_sql_types::Value;
 
 use super::{Row, key_numbers, positions, user_tables};
@@ -14,16 +14,17 @@ use crate::system::pg_catalog::definition::Definition;
 use crate::system::pg_catalog::state::CatalogState;
 
 /// The numbers of the columns that a check mentions.
-fn checked_columns(table: &TableInfo, check: &CheckInfo) -> Value {
+fn checked_columns(world: &CatalogState, table: &TableInfo, check: &CheckInfo) -> Value {
     let mut numbers = Vec::new();
-    let _: ControlFlow<()> = visit_expressions(&parse_expression(&check.expression).ok(), |expr| {
-        numbers.extend(
-            build::column_name(expr)
-                .and_then(|name| Some(table.position(&name)? + 1))
-                .filter(|number| !numbers.contains(number)),
-        );
-        ControlFlow::Continue(())
-    });
+    let _: ControlFlow<()> =
+        visit_expressions(&world.snapshot.expression(&check.expression).ok(), |expr| {
+            numbers.extend(
+                build::column_name(expr)
+                    .and_then(|name| Some(table.position(&name)? + 1))
+                    .filter(|number| !numbers.contains(number)),
+            );
+            ControlFlow::Continue(())
+        });
     numbers.into_iter().collect()
 }
 
@@ -32,7 +33,7 @@ fn checks(world: &CatalogState, definition: &Definition, table: &TableInfo) -> V
         definition.row([
             ("oid", table.check_oid(place).into()),
             ("conname", check.name.clone().into()),
-            ("conkey", checked_columns(table, check)),
+            ("conkey", checked_columns(world, table, check)),
             ("conbin", world.default_text(&check.expression).into()),
             ("connamespace", world.namespace_oid(&table.schema).into()),
             ("contype", 'c'.into()),

@@ -4,6 +4,7 @@ mod constraints;
 mod dependencies;
 mod fixed;
 pub(crate) mod labels;
+pub(super) mod prepared;
 mod roles;
 mod routines;
 mod user_types;
@@ -41,6 +42,7 @@ pub(crate) fn of(name: &str) -> Option<Rows> {
         "pg_collation" => fixed::collations,
         "pg_constraint" => constraints::rows,
         "pg_cursors" => fixed::cursors,
+        "pg_prepared_statements" => prepared::rows,
         "pg_database" => fixed::databases,
         "pg_depend" => dependencies::rows,
         "pg_enum" => user_types::labels,

@@ -19,8 +19,8 @@ use meridian_sql_catalog::ViewInfo;
 use meridian_sql_catalog::lookup::{function_named, functions_in, split, types_in, user_type};
 use meridian_sql_parser::identifier::identifiers;
 use meridian_sql_parser::inspect::names_of_with;
+use meridian_sql_parser::quote_identifier;
 use meridian_sql_parser::walk::{visit_expressions_mut, visit_relations_mut};
-use meridian_sql_parser::{parse_query, quote_identifier};
 use meridian_sql_types::SessionFormat;
 
 use self::names::Names;
@@ -45,7 +45,7 @@ fn read(world: &CatalogState, view: &ViewInfo) -> Result<Vec<text::Part>, Unknow
     let now = world.session.settings.get("timezone").map_or("UTC", String::as_str);
     let then = zone(&view.time_zone).map_err(|_| Unknown)?;
     let formats = Formats { then, now: zone(now).map_err(|_| Unknown)? };
-    let query = parse_query(&view.query).map_err(|_| Unknown)?;
+    let query = world.snapshot.query(&view.query).map_err(|_| Unknown)?;
     let has_enum = view.sources.iter().any(|source| {
         world
             .snapshot
@@ -102,7 +102,7 @@ fn as_written(world: &CatalogState, view: &ViewInfo) -> String {
 
 /// The query with schemas for the types, functions and `hidden` relations that the session would not find.
 fn qualified(world: &CatalogState, view: &ViewInfo, hidden: &[(&str, String)]) -> Option<String> {
-    let (mut query, path) = (parse_query(&view.query).ok()?, &view.search_path);
+    let (mut query, path) = (world.snapshot.query(&view.query).ok()?, &view.search_path);
     let parsed = |name: &str| {
         identifiers(name).ok().map(|parts| {
             parts

@@ -1,0 +1,192 @@
+//! Binding: turns the syntax of a query or a write into a [`Bound`] statement.
+//!
+//! A bound statement has its names resolved, its privileges checked and its queries planned. It is
+//! immutable, and valid for one catalog version, role, set of planning settings and list of parameter
+//! types. Describe, EXPLAIN, forwarding and execution all work from it.
+//!
+//! Names and types are resolved by [`plan`](crate::plan). This module only decides which queries and
+//! expressions a statement consists of.
+
+mod arbiters;
+mod binder;
+pub(crate) mod copy;
+pub(crate) mod defaults;
+mod insert;
+mod locking;
+mod operand;
+mod privileges;
+mod returning;
+mod source;
+mod table;
+mod target;
+mod unbound;
+mod update;
+mod with;
+
+pub(crate) use locking::{Locking, SkipLocked, Skipping};
+pub(crate) use operand::{Operand, is_literal};
+pub(crate) use source::{Shape, Shown, Source};
+pub(crate) use table::{BoundTable, Check, Reference, RowEntries, RowRules};
+pub(crate) use unbound::Unbound;
+
+use std::sync::Arc;
+
+use datafusion::arrow::datatypes::SchemaRef;
+use meridian_sql_types::SqlError;
+
+use crate::expr::Routine;
+use crate::plan::cache::Cached;
+use crate::plan::scalar::Scalar;
+
+/// A query or a write, ready to run.
+#[derive(Debug)]
+pub(crate) struct Bound {
+    /// In the order in which they run. Only a statement with a WITH has several.
+    pub(crate) parts: Vec<Part>,
+    /// The part whose result goes to the client.
+    main: usize,
+    pub(crate) effects: Effects,
+}
+
+/// What running a statement involves, in all its queries, views and expressions.
+#[derive(Debug, Default)]
+pub(crate) struct Effects {
+    pub(crate) routines: Vec<Routine>,
+    /// Whether it calls a routine or a function that knows the session, or takes values of a sequence.
+    pub(crate) needs_session: bool,
+    /// Whether a plan holds functions or system tables of the session that has bound it.
+    holds_session: bool,
+    /// How many scans of tables its plans have.
+    pub(crate) scans: usize,
+    plans: usize,
+}
+
+#[derive(Debug)]
+pub(crate) struct Part {
+    pub(crate) kind: BoundKind,
+    /// The slot in which later parts find its result. The main part has none.
+    pub(crate) slot: Option<usize>,
+}
+
+#[derive(Debug)]
+pub(crate) enum BoundKind {
+    Query(Box<BoundQuery>),
+    Write(Box<BoundWrite>),
+}
+
+#[derive(Debug)]
+pub(crate) struct BoundQuery {
+    pub(crate) source: Source,
+    pub(crate) locking: Locking,
+}
+
+/// A write to one table.
+#[derive(Debug)]
+pub(crate) struct BoundWrite {
+    pub(crate) table: Arc<BoundTable>,
+    /// The rows that the action is applied to. Without a source, that is one row with no columns, or
+    /// the rows of a COPY.
+    pub(crate) source: Option<Source>,
+    pub(crate) action: Action,
+    /// A deletion has no rules.
+    pub(crate) rules: Arc<RowRules>,
+    pub(crate) view_check: Option<ViewCheck>,
+    /// A query over the written rows.
+    pub(crate) returning: Option<Source>,
+    /// A written row has the table's columns, and then those of FROM or USING that RETURNING can name.
+    pub(crate) written: SchemaRef,
+}
+
+/// The values of some columns, by their positions.
+pub(crate) type Assignments = Vec<(usize, Operand)>;
+
+#[derive(Debug)]
+pub(crate) enum Action {
+    Insert(Insertion),
+    /// The source gives the written row with its old values, and then the computed new values.
+    Update {
+        assignments: Assignments,
+        is_joined: bool,
+    },
+    /// The source gives the written row, or only its primary key.
+    Delete {
+        reads_keys: bool,
+        is_joined: bool,
+        is_truncate: bool,
+    },
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Insertion {
+    /// The rows that each row of the source proposes.
+    pub(crate) rows: Vec<Assignments>,
+    /// The columns that they omit.
+    pub(crate) defaults: Assignments,
+    /// The WHERE of a COPY.
+    pub(crate) filter: Option<Arc<Scalar>>,
+    pub(crate) on_conflict: Option<OnConflict>,
+}
+
+#[derive(Debug)]
+pub(crate) struct OnConflict {
+    pub(crate) arbiters: Vec<Arbiter>,
+    /// SET and WHERE of DO UPDATE, over the existing row followed by the proposed one.
+    pub(crate) update: Option<(Assignments, Option<Arc<Scalar>>)>,
+}
+
+/// A unique key whose conflicts ON CONFLICT handles.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Arbiter {
+    PrimaryKey,
+    Index(u64),
+}
+
+/// WITH CHECK OPTION.
+#[derive(Debug)]
+pub(crate) struct ViewCheck {
+    /// A query over the written rows, with one boolean for each view.
+    pub(crate) conditions: Source,
+    pub(crate) views: Vec<String>,
+}
+
+impl Bound {
+    pub(crate) fn main(&self) -> &BoundKind {
+        &self.parts[self.main].kind
+    }
+
+    /// The query of a statement that writes nothing.
+    pub(crate) fn query(&self) -> Result<&BoundQuery, SqlError> {
+        match self.main() {
+            BoundKind::Query(query) if self.parts.len() == 1 => Ok(query),
+            _ => Err(SqlError::unsupported("a statement that writes is not supported here")),
+        }
+    }
+}
+
+impl BoundKind {
+    /// The query that computes its result, if it has one.
+    pub(crate) fn result(&self) -> Option<&Source> {
+        match self {
+            Self::Query(query) => Some(&query.source),
+            Self::Write(write) => write.returning.as_ref(),
+        }
+    }
+
+    /// The query that finds its rows, if it has one.
+    pub(crate) fn source(&self) -> Option<&Source> {
+        match self {
+            Self::Query(query) => Some(&query.source),
+            Self::Write(write) => write.source.as_ref(),
+        }
+    }
+}
+
+impl Cached for Bound {
+    fn is_reusable(&self) -> bool {
+        !self.effects.holds_session
+    }
+
+    fn is_costly(&self) -> bool {
+        self.effects.plans > 0
+    }
+}

@@ -1,0 +1,315 @@
+//! Turns the rows of a write's source into inserted, updated and deleted rows.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use datafusion::common::ScalarValue;
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt, stream};
+use meridian_sql_types::assign::assign_array;
+use meridian_sql_types::error::external;
+use meridian_sql_types::{SqlError, SqlState};
+use meridian_txn::OwnWrites;
+
+use super::copy_from::CopiedRows;
+use super::upsert::Upsert;
+use super::work::{Work, Written};
+use super::writer::TableWriter;
+use crate::bind::{Action, Assignments, BoundTable, Insertion, Operand};
+use crate::error_mapping::QueryError;
+use crate::exec::rows::set_column;
+use crate::expr::{MANY_ROWS, Row};
+
+/// Rows are taken from the source in chunks of this size, for which sequences and conflicts are looked
+/// up together.
+const CHUNK_ROWS: usize = 2_048;
+const CHUNK_BYTES: usize = 1 << 20;
+
+/// How many new rows are completed together.
+const GROUP_ROWS: usize = 256;
+
+/// The rows that a write is applied to.
+struct SourceRows<'r> {
+    rows: BoxStream<'r, datafusion::common::Result<Row>>,
+    most: usize,
+}
+
+impl SourceRows<'_> {
+    async fn next_chunk(&mut self) -> Result<Option<Vec<Row>>, QueryError> {
+        let (mut chunk, mut bytes) = (Vec::new(), 0);
+        while chunk.len() < self.most
+            && bytes < CHUNK_BYTES
+            && let Some(row) = self.rows.try_next().await?
+        {
+            bytes += row.iter().map(ScalarValue::size).sum::<usize>();
+            chunk.push(row);
+        }
+        Ok(Some(chunk).filter(|it| !it.is_empty()))
+    }
+}
+
+/// Decides which of the rows that a source has found may be changed. As in PostgreSQL, a statement
+/// changes no row twice.
+pub(super) struct ChangeGuard {
+    /// The keys found so far, if a join can find a row again.
+    found: Option<BTreeSet<Vec<u8>>>,
+    /// The transaction's writes as the source sees them, if the statement is staged.
+    seen: Option<OwnWrites>,
+}
+
+impl ChangeGuard {
+    pub(super) fn new(is_joined: bool, seen: Option<OwnWrites>) -> Self {
+        Self { found: is_joined.then(BTreeSet::new), seen }
+    }
+
+    /// # Errors
+    /// `27000` if a function has changed the row since it was read.
+    pub(super) fn admits(
+        &mut self,
+        work: &Work<'_>,
+        key: &[u8],
+        verb: &str,
+    ) -> Result<bool, SqlError> {
+        if self.found.as_mut().is_some_and(|found| !found.insert(key.to_vec())) {
+            return Ok(false);
+        }
+        match &self.seen {
+            Some(_) if work.staged().rows.contains(key) => Ok(false),
+            Some(seen) if seen.get(key) != work.txn.own_writes().get(key) => {
+                let message = format!(
+                    "tuple to be {verb} was already modified by an operation triggered by the current command"
+                );
+                Err(SqlError::new(SqlState::TRIGGERED_DATA_CHANGE_VIOLATION, message))
+            }
+            _ => Ok(true),
+        }
+    }
+}
+
+impl TableWriter<'_> {
+    /// Runs the whole write.
+    pub(super) async fn run(
+        mut self,
+        copied: Option<CopiedRows<'_>>,
+    ) -> Result<Written, QueryError> {
+        let (work, write) = (self.work, self.write);
+        let under = write.source.as_ref().filter(|it| it.scans > 0).map(|_| self.under());
+        let seen = under.as_ref().filter(|_| work.is_staged).map(|it| it.own.clone());
+        let rows = match (&write.source, copied, &write.action) {
+            (Some(source), ..) => self.start(source, under).await?.1.into_rows(),
+            (_, Some(copied), Action::Insert(insertion)) => {
+                stream::iter(copied.parsed(&write.table.info, insertion, &work.scope.format))
+                    .map_err(external)
+                    .boxed()
+            }
+            _ => stream::iter([Ok(Row::new())]).boxed(),
+        };
+        let source = SourceRows {
+            rows: rows.fuse().boxed(),
+            most: if work.is_row_by_row { 1 } else { CHUNK_ROWS },
+        };
+        let guard = move |is_joined| ChangeGuard::new(is_joined, seen);
+        match &write.action {
+            Action::Insert(insertion) => self.insert_all(source, insertion).await?,
+            Action::Update { assignments, is_joined } => {
+                self.update_all(source, guard(*is_joined), assignments).await?;
+            }
+            Action::Delete { reads_keys, is_joined, .. } => {
+                self.delete_all(source, guard(*is_joined), *reads_keys).await?;
+            }
+        }
+        let written = self.finish().await?;
+        // Other statements lock each row, so spilling would only leave the leader's memory unbounded.
+        if copied.is_some() && !work.is_autocommit {
+            work.txn.spill(work.execution.max_transaction_size)?;
+        }
+        Ok(written)
+    }
+
+    async fn insert_all(
+        &mut self,
+        mut source: SourceRows<'_>,
+        insertion: &Insertion,
+    ) -> Result<(), QueryError> {
+        let (work, table) = (self.work, &self.write.table.info);
+        let mut upsert = insertion.on_conflict.as_ref().map(Upsert::new);
+        if let Some((assignments, _)) =
+            insertion.on_conflict.as_ref().and_then(|it| it.update.as_ref())
+        {
+            self.check_constants(assignments).await?;
+        }
+        while let Some(mut chunk) = source.next_chunk().await? {
+            let lists = self.convert_columns(&insertion.rows, &mut chunk)?;
+            let count = chunk.len() * lists.len();
+            for group in self.groups(count) {
+                let (mut rows, ends_chunk) = (Vec::with_capacity(group.len()), group.end == count);
+                let computed = async {
+                    for place in group {
+                        let (from, given) =
+                            (&chunk[place / lists.len()], &lists[place % lists.len()]);
+                        let mut row = vec![ScalarValue::Null; table.columns.len()];
+                        self.assign(given, from, &mut row, count - place).await?;
+                        self.assign(&insertion.defaults, from, &mut row, count - place).await?;
+                        if work.evaluator.accepts(insertion.filter.as_ref(), &row).await? {
+                            rows.push(row);
+                        }
+                    }
+                    Ok::<_, SqlError>(())
+                }
+                .await;
+                let are_complete =
+                    work.complete_many(table, &self.write.rules, &mut rows).is_some();
+                if are_complete && upsert.is_none() {
+                    self.insert_many(std::mem::take(&mut rows)).await?;
+                }
+                for (following, mut row) in (0..rows.len()).rev().zip(rows) {
+                    if !are_complete {
+                        work.complete(table, &self.write.rules, &mut row).await?;
+                    }
+                    match &mut upsert {
+                        Some(upsert) => {
+                            Box::pin(upsert.propose(self, row, ends_chunk && following == 0))
+                                .await?;
+                        }
+                        None => self.insert(row).await?,
+                    }
+                }
+                computed?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn update_all(
+        &mut self,
+        mut source: SourceRows<'_>,
+        mut guard: ChangeGuard,
+        assignments: &Assignments,
+    ) -> Result<(), QueryError> {
+        let (table, width) = (&self.write.table, self.write.table.info.columns.len());
+        self.check_constants(assignments).await?;
+        while let Some(mut chunk) = source.next_chunk().await? {
+            let lists = self.convert_columns(std::slice::from_ref(assignments), &mut chunk)?;
+            for group in self.groups(chunk.len()) {
+                let (mut old, mut new) = (Vec::new(), Vec::new());
+                let computed = async {
+                    for place in group {
+                        let found = &chunk[place];
+                        let key = table.codec.key_of_row(&found[..width])?;
+                        if guard.admits(self.work, &key, "updated")? {
+                            let mut row = found[..self.write.written.fields().len()].to_vec();
+                            self.assign(&lists[0], found, &mut row, chunk.len() - place).await?;
+                            old.push((key, &found[..width]));
+                            new.push(row);
+                        }
+                    }
+                    Ok::<_, SqlError>(())
+                }
+                .await;
+                let are_complete =
+                    self.work.complete_many(&table.info, &self.write.rules, &mut new).is_some();
+                for (old, mut new) in old.into_iter().zip(new) {
+                    if !are_complete {
+                        self.work
+                            .complete(&table.info, &self.write.rules, &mut new[..width])
+                            .await?;
+                    }
+                    self.update(old, new).await?;
+                }
+                computed?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn delete_all(
+        &mut self,
+        mut source: SourceRows<'_>,
+        mut guard: ChangeGuard,
+        reads_keys: bool,
+    ) -> Result<(), QueryError> {
+        let BoundTable { codec, info, .. } = self.write.table.as_ref();
+        while let Some(found) = source.rows.try_next().await? {
+            let key = if reads_keys {
+                codec.key_of(&found)?
+            } else {
+                codec.key_of_row(&found[..info.columns.len()])?
+            };
+            if guard.admits(self.work, &key, "deleted")? {
+                self.delete(key, found).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Divides new rows into the groups that are completed together. If the values of a row cannot be
+    /// computed, the earlier rows of its group are still written first, so that their errors take precedence.
+    fn groups(&self, rows: usize) -> impl Iterator<Item = Range<usize>> + use<> {
+        let is_singly =
+            rows < MANY_ROWS || self.work.is_row_by_row || self.write.rules.needs_session();
+        let size = if is_singly { 1 } else { GROUP_ROWS };
+        (0..rows).step_by(size).map(move |start| start..rows.min(start + size))
+    }
+
+    /// Converts whole columns of a large chunk to the types that they are assigned to, and returns the
+    /// assignments for the result. A column with an error is left to the conversion of single rows.
+    fn convert_columns<'a>(
+        &self,
+        lists: &'a [Assignments],
+        chunk: &mut [Row],
+    ) -> Result<Cow<'a, [Assignments]>, QueryError> {
+        if chunk.len() < MANY_ROWS {
+            return Ok(Cow::Borrowed(lists));
+        }
+        let mut lists = lists.to_vec();
+        for (position, operand) in lists.iter_mut().flatten() {
+            let to = self.write.table.info.columns[*position].pg_type;
+            if let Operand::Column(place, from) = operand
+                && *from != to
+                && let Ok(values) =
+                    ScalarValue::iter_to_array(chunk.iter().map(|row| row[*place].clone()))
+                && let Ok(values) = assign_array(&values, *from, to, "", &self.work.scope.format)
+            {
+                set_column(chunk, *place, &values)?;
+                *from = to;
+            }
+        }
+        Ok(Cow::Owned(lists))
+    }
+
+    /// A wrong constant or parameter in SET is an error even if no row is updated. The privilege on a
+    /// default's sequence is needed only for a row.
+    async fn check_constants(&self, assignments: &Assignments) -> Result<(), SqlError> {
+        for (position, operand) in assignments {
+            match operand {
+                Operand::Invalid(error) if error.sqlstate != SqlState::INSUFFICIENT_PRIVILEGE => {
+                    return Err(error.clone());
+                }
+                Operand::Parameter(_) => {
+                    self.work
+                        .evaluator
+                        .value(operand, &self.write.table.info.columns[*position], &[], 1)
+                        .await?;
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Sets columns of a new row. `rows` counts this row and those that are known to follow.
+    pub(super) async fn assign(
+        &self,
+        assignments: &Assignments,
+        from: &[ScalarValue],
+        row: &mut [ScalarValue],
+        rows: usize,
+    ) -> Result<(), SqlError> {
+        for (position, operand) in assignments {
+            let column = &self.write.table.info.columns[*position];
+            row[*position] = self.work.evaluator.value(operand, column, from, rows).await?;
+        }
+        Ok(())
+    }
+}

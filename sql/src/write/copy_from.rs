@@ -1,0 +1,160 @@
+//! Inserts the rows of COPY FROM.
+
+use std::sync::Arc;
+
+use datafusion::common::ScalarValue;
+use meridian_sql_catalog::TableInfo;
+use meridian_sql_catalog::codec::{display, whole_table};
+use meridian_sql_types::{PgType, SessionFormat, SqlError, SqlState, binary, text};
+
+use super::run::{Invocation, block_txn, run_alone, run_in};
+use crate::bind::copy::copied_table;
+use crate::bind::{Insertion, Unbound};
+use crate::context::StatementContext;
+use crate::copy::{Copied, Field as Given, Record};
+use crate::error_mapping::{sql_error, txn_error};
+use crate::expr::Row;
+use crate::plan::Parameters;
+use crate::tablets::Transaction;
+
+/// Some of the rows of a COPY.
+#[derive(Clone, Copy)]
+pub(super) struct CopiedRows<'a>(&'a Copied, &'a [Record]);
+
+impl<'a> CopiedRows<'a> {
+    /// The rows with values of their columns' types.
+    pub(super) fn parsed(
+        self,
+        table: &TableInfo,
+        insertion: &Insertion,
+        format: &'a SessionFormat,
+    ) -> impl Iterator<Item = Result<Row, SqlError>> + use<'a> {
+        let types: Vec<_> =
+            insertion.rows.iter().flatten().map(|(at, _)| table.columns[*at].pg_type).collect();
+        self.1.iter().map(move |record| parse(self.0, record, &types, format))
+    }
+}
+
+fn parse(
+    copied: &Copied,
+    record: &Record,
+    types: &[PgType],
+    format: &SessionFormat,
+) -> Result<Row, SqlError> {
+    let malformed =
+        |message| copied.blame(record, SqlError::new(SqlState::BAD_COPY_FILE_FORMAT, message));
+    if record.fields.len() > types.len() {
+        return Err(malformed("extra data after last expected column".to_owned()));
+    }
+    let value = |(place, &pg_type): (usize, &PgType)| {
+        let value = match record.fields.get(place) {
+            Some(Given::Text(value)) => text::parse_stored(pg_type, value, format),
+            Some(Given::Binary(value)) => match binary::decode(pg_type, value) {
+                // A number keeps its scale, as it does in a text.
+                Ok(value) if pg_type == PgType::UnboundedNumeric || pg_type.is_array() => {
+                    text::parse_stored(pg_type, &display(&value, pg_type), format)
+                }
+                value => value,
+            },
+            Some(Given::Null) => {
+                ScalarValue::try_new_null(&pg_type.arrow_type()).map_err(|e| sql_error(&e))
+            }
+            None => {
+                let column = copied.names.get(place).map_or("", String::as_str);
+                return Err(malformed(format!("missing data for column \"{column}\"")));
+            }
+        };
+        value.map_err(|error| error.context(copied.place(record, place)))
+    };
+    types.iter().enumerate().map(value).collect()
+}
+
+/// Keeps others out of a table of which very many rows are added: one lock in place of theirs.
+pub(crate) async fn lock_copied(
+    context: &StatementContext,
+    copied: &Copied,
+) -> Result<(), SqlError> {
+    let table = copied_table(&context.scope(), &copied.table)?;
+    let Some(txn) = context.block_txn() else { return Ok(()) };
+    let locked = txn.lock(&whole_table(&table), context.lock_wait()).await;
+    locked.map_err(|error| txn_error(&error))
+}
+
+fn adding<'a>(copied: &'a Copied, rows: &'a [Record]) -> Invocation<'a> {
+    static NONE: Parameters = Parameters { types: Vec::new(), values: Vec::new() };
+    Invocation {
+        statement: Unbound::copy(copied),
+        parameters: &NONE,
+        copied: Some(CopiedRows(copied, rows)),
+    }
+}
+
+/// Adds rows that a client copies, in the session's transaction or in one of their own; how many there are.
+pub(crate) async fn copy(
+    context: &mut StatementContext,
+    copied: &Copied,
+    alone: bool,
+) -> Result<u64, SqlError> {
+    let copy = adding(copied, &copied.rows);
+    if !alone {
+        let txn = block_txn(context)?;
+        let writes = txn.write_count();
+        return match run_in(context, &txn, &copy).await {
+            Ok(written) => Ok(written.count),
+            // A function in WHERE has made it write row by row, so the rows cannot be tried again.
+            Err(error) if copied.filter.is_some() && txn.write_count() != writes => Err(error),
+            Err(error) => Err(first_wrong(context, &txn, copied, error).await),
+        };
+    }
+    let written = loop {
+        let attempt = context.begin_attempt();
+        let written = match run_alone(context, &copy).await {
+            Err(error) => Err(context.confirm_error(error).await),
+            written => written,
+        };
+        if written.is_ok() || !context.replan(attempt) {
+            break written;
+        }
+    };
+    match written {
+        Ok(written) => Ok(written.count),
+        Err(error) => {
+            let txn = context.begin_alone(None);
+            let error = first_wrong(context, &txn, copied, error).await;
+            txn.roll_back();
+            context.leave_own_block();
+            Err(error)
+        }
+    }
+}
+
+/// What is wrong with the first row that can't be added, after all together have failed with that error.
+async fn first_wrong(
+    context: &mut StatementContext,
+    txn: &Arc<dyn Transaction>,
+    copied: &Copied,
+    error: SqlError,
+) -> SqlError {
+    let for_a_row = |error: &SqlError| {
+        ["0A", "22", "23"].iter().any(|class| error.sqlstate.code().starts_with(class))
+    };
+    let (mut rest, mut size) = (copied.rows.as_slice(), copied.rows.len());
+    if !for_a_row(&error) {
+        return error;
+    }
+    while !rest.is_empty() {
+        let (rows, behind) = rest.split_at(size.clamp(1, rest.len()));
+        let writes = txn.write_count();
+        match run_in(context, txn, &adding(copied, rows)).await {
+            Ok(_) => rest = behind,
+            Err(error) if rows.len() == 1 => return copied.blame(&rows[0], error),
+            Err(error)
+                if !for_a_row(&error) || copied.filter.is_some() && txn.write_count() != writes =>
+            {
+                return error;
+            }
+            Err(_) => size = rows.len() / 2,
+        }
+    }
+    error
+}

@@ -1,0 +1,142 @@
+//! Enforces FOREIGN KEY constraints.
+//!
+//! A statement that inserts a row, or changes its reference, reads the referenced row under a
+//! shared lock. One that deletes a row, or changes its key, looks for referencing rows under range
+//! locks. Each conflicts with the other's locks, so one goes first and the other sees its effect.
+//! Schema versions ensure that both know the constraint (see [`crate::ddl`]).
+//!
+//! Constraints are checked at the end of the statement, so a row may refer to another of the same
+//! statement. [Referential actions](super::referential_actions) can cascade.
+//!
+//! Without an index on the referencing columns their whole table is read, as in PostgreSQL.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use datafusion::arrow::record_batch::RecordBatch;
+use datafusion::common::{Column, ScalarValue};
+use datafusion::logical_expr::utils::{conjunction, disjunction};
+use datafusion::logical_expr::{Expr, col, lit};
+use futures::StreamExt;
+use meridian_sql_catalog::{ForeignKey, Subject, TableInfo};
+use meridian_sql_types::SqlError;
+use meridian_txn::Mode;
+
+use super::changes::{Changes, Need};
+use super::referential_actions;
+use super::violations::not_present;
+use super::work::{LOOKUPS, Work, collect};
+use crate::bind::Reference;
+use crate::error_mapping::QueryError;
+use crate::exec::rows::rows_of;
+use crate::exec::scan::TabletTable;
+use crate::exec::scan::ranges::MAX_BRANCHES;
+
+/// Runs the referential actions for a statement's changes, and checks all references.
+pub(super) async fn enforce(work: &Work<'_>, changes: &mut Changes) -> Result<(), QueryError> {
+    if changes.has_lost_keys() {
+        Box::pin(referential_actions::run(work, changes)).await?;
+    }
+    let (mut keys, mut needs) = (Vec::new(), Vec::new());
+    for (key, need) in changes.needs() {
+        match changes.holds(&need.0.relation, key) {
+            Some(true) => {}
+            Some(false) => require(work, changes, need, key).await?,
+            None => {
+                keys.push(key.clone());
+                needs.push(need);
+            }
+        }
+    }
+    for (keys, needs) in keys.chunks(LOOKUPS).zip(needs.chunks(LOOKUPS)) {
+        for ((key, need), found) in keys.iter().zip(needs).zip(work.get(keys, Mode::Shared).await?)
+        {
+            if found.is_none() {
+                require(work, changes, need, key).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Fails, or defers the check, if the statement leaves a row that refers to a missing key.
+async fn require(
+    work: &Work<'_>,
+    changes: &Changes,
+    (reference, wanted): &Need,
+    key: &[u8],
+) -> Result<(), QueryError> {
+    let (constraint, values) =
+        (Subject::constraint(reference.child.id, &reference.key.name), vec![wanted.clone()]);
+    if work.defers(&constraint) {
+        return Ok(work.defer(constraint, values)?);
+    }
+    let child = work.table(&reference.child)?;
+    let mut is_needed = false;
+    if changes.follows_writes {
+        let stored =
+            Box::pin(rows_with(work, &child.info, &reference.key.columns, &values, false)).await?;
+        is_needed = !changes.untouched(&child, stored)?.is_empty();
+    }
+    if is_needed
+        || !changes
+            .written(&child, |_, row| Ok(reference.key_of(row)?.as_deref() == Some(key)))?
+            .is_empty()
+    {
+        return Err(not_present(reference, wanted).into());
+    }
+    Ok(())
+}
+
+/// Checks that stored rows refer to rows that exist.
+pub(super) async fn check_rows(
+    work: &Work<'_>,
+    child: &Arc<TableInfo>,
+    key: &ForeignKey,
+    rows: Vec<RecordBatch>,
+) -> Result<(), QueryError> {
+    let (reference, mut keys) =
+        (Reference::new(&work.scope.snapshot, child, key)?, BTreeMap::new());
+    for row in rows.into_iter().flat_map(rows_of) {
+        let values = reference.values_of(&row?);
+        keys.extend(reference.key_for(&values)?.zip(Some(values)));
+    }
+    work.table(child)?;
+    for some in keys.keys().cloned().collect::<Vec<_>>().chunks(LOOKUPS) {
+        if let Some(missing) = work.get(some, Mode::Shared).await?.iter().position(Option::is_none)
+        {
+            return Err(not_present(&reference, &keys[&some[missing]]).into());
+        }
+    }
+    Ok(())
+}
+
+/// The stored rows of a table that have one of these lists of values in the columns with these ids.
+pub(super) async fn rows_with(
+    work: &Work<'_>,
+    table: &Arc<TableInfo>,
+    ids: &[u32],
+    values: &[Vec<ScalarValue>],
+    for_update: bool,
+) -> Result<Vec<RecordBatch>, QueryError> {
+    let equal = |values: &Vec<ScalarValue>| {
+        let equal = table.positions_of(ids).zip(values).map(|(position, value)| {
+            let column = &table.columns[position];
+            // No row has a value that its column cannot hold.
+            let value = value.cast_to(&column.pg_type.arrow_type()).ok()?;
+            Some(col(Column::from_name(&column.name)).eq(lit(value)))
+        });
+        conjunction(equal.collect::<Option<Vec<_>>>()?)
+    };
+    let conditions: Vec<Expr> = values.iter().filter_map(equal).collect();
+    let provider = work.scope.relations.table(&table.schema, &table.name);
+    let provider = provider.as_deref().and_then(|found| found.downcast_ref::<TabletTable>());
+    let provider = provider.ok_or_else(|| SqlError::internal("a table without tablets"))?.whole();
+    let mut rows = Vec::new();
+    for condition in conditions.chunks(MAX_BRANCHES).filter_map(|some| disjunction(some.to_vec())) {
+        let scan = provider.read(None, &[condition], None, work.scope.past).await?;
+        let batches = scan.cooperatively(scan.batches(work.scans(table, for_update))?).boxed();
+        rows.extend(collect(batches, work.execution.max_transaction_size).await?);
+    }
+    Ok(rows)
+}

@@ -1,0 +1,221 @@
+//! Finds the rows that refer to deleted or changed keys, and applies ON DELETE and ON UPDATE to them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use meridian_sql_catalog::ReferentialAction::{Cascade, NoAction, Restrict, SetDefault};
+use meridian_sql_catalog::{ForeignKey, ReferentialAction, Subject};
+use meridian_sql_types::SqlError;
+use meridian_txn::Mode;
+
+use super::changes::{Changes, Lost};
+use super::foreign_keys::rows_with;
+use super::interleave::Place;
+use super::violations::still_referenced;
+use super::work::Work;
+use crate::bind::defaults::default_of;
+use crate::bind::{BoundTable, Operand, Reference, RowRules};
+use crate::error_mapping::QueryError;
+use crate::exec::rows::RowSet;
+use crate::expr::Row;
+
+/// Handles all lost keys, including those that the actions themselves cause.
+pub(super) async fn run(work: &Work<'_>, changes: &mut Changes) -> Result<(), QueryError> {
+    // Other actions of the statement may still remove the rows that these find.
+    let mut forbidden = Vec::new();
+    while let Some(lost) = changes.next_lost() {
+        for (child, key) in work.scope.snapshot.keys_to(lost.table.info.id) {
+            let Some(mut orphans) = Orphans::new(work, child, key, &lost)? else { continue };
+            // A new row with the key of a deleted one satisfies only NO ACTION.
+            if orphans.action == NoAction {
+                orphans.forget_replaced(work, changes).await?;
+            }
+            let constraint = Subject::constraint(child, &key.name);
+            match orphans.action {
+                NoAction if work.defers(&constraint) => {
+                    work.defer(constraint, orphans.lost_values(changes))?;
+                }
+                NoAction | Restrict => forbidden.push(orphans),
+                SetDefault => {
+                    orphans.act(work, changes).await?;
+                    // The default may be the lost key itself.
+                    orphans.action = NoAction;
+                    orphans.forget_replaced(work, changes).await?;
+                    forbidden.push(orphans);
+                }
+                _ => orphans.act(work, changes).await?,
+            }
+        }
+    }
+    for orphans in forbidden {
+        let (stored, written) = orphans.find(work, changes, false).await?;
+        if let Some(row) = stored.into_rows().chain(written.into_rows()).next() {
+            let values = orphans.reference.values_of(&row?);
+            return Err(still_referenced(&orphans.reference, &values).into());
+        }
+    }
+    Ok(())
+}
+
+/// The rows that refer to lost keys through one foreign key.
+struct Orphans {
+    child: Arc<BoundTable>,
+    reference: Reference,
+    action: ReferentialAction,
+    is_update: bool,
+    /// By lost key, the old and new values of the referenced columns.
+    lost: BTreeMap<Vec<u8>, [Row; 2]>,
+}
+
+impl Orphans {
+    /// Returns `None` if the referenced columns are unchanged. The statement then does not depend on
+    /// the referencing table.
+    fn new(
+        work: &Work<'_>,
+        child: u64,
+        key: &ForeignKey,
+        lost: &Lost,
+    ) -> Result<Option<Self>, QueryError> {
+        let place = |id| lost.table.referenced.iter().position(|it| it == id);
+        let referenced = |row: &Row| -> Row {
+            key.parent_columns.iter().filter_map(|id| row.get(place(id)?).cloned()).collect()
+        };
+        let mut changed = lost
+            .rows
+            .iter()
+            .map(|both| both.each_ref().map(referenced))
+            .filter(|[old, new]| old != new)
+            .peekable();
+        if changed.peek().is_none() {
+            return Ok(None);
+        }
+        let snapshot = &work.scope.snapshot;
+        let child = snapshot
+            .table_by_id(child)
+            .ok_or_else(|| SqlError::internal("a foreign key has no table"))?;
+        let (reference, is_update) = (Reference::new(snapshot, child, key)?, lost.is_update);
+        let action = if is_update { key.on_update } else { key.on_delete };
+        let mut lost = BTreeMap::new();
+        for [old, new] in changed {
+            let before = reference.key_for(&old)?;
+            // A change to an equal value, such as from -0 to 0, leaves the references valid.
+            if !is_update || action != NoAction || before != reference.key_for(&new)? {
+                lost.extend(before.zip(Some([old, new])));
+            }
+        }
+
+        Ok(Some(Self { child: work.table(child)?, reference, action, is_update, lost }))
+    }
+
+    /// Whether a key is lost. If an update gives it to another row, only NO ACTION is satisfied.
+    fn is_lost(&self, key: &[u8], changes: &Changes) -> bool {
+        let may_stay = !self.is_update || self.action == NoAction;
+        self.lost.contains_key(key)
+            && !(may_stay && changes.holds(&self.reference.relation, key) == Some(true))
+    }
+
+    /// Forgets the lost keys that a staged statement has given to other rows since.
+    async fn forget_replaced(
+        &mut self,
+        work: &Work<'_>,
+        changes: &Changes,
+    ) -> Result<(), QueryError> {
+        let is_open = |key: &&Vec<u8>| {
+            changes.follows_writes && changes.holds(&self.reference.relation, key).is_none()
+        };
+        let keys: Vec<_> = self.lost.keys().filter(is_open).cloned().collect();
+        for row in work.get(&keys, Mode::Shared).await?.into_iter().flatten() {
+            self.lost.remove(&row.key);
+        }
+        Ok(())
+    }
+
+    fn lost_values(&self, changes: &Changes) -> Vec<Row> {
+        self.lost
+            .iter()
+            .filter(|(key, _)| self.is_lost(key, changes))
+            .map(|(_, [old, _])| old.clone())
+            .collect()
+    }
+
+    /// The stored rows that the statement has not changed, and the rows that it has written.
+    async fn find(
+        &self,
+        work: &Work<'_>,
+        changes: &Changes,
+        for_update: bool,
+    ) -> Result<(RowSet, RowSet), QueryError> {
+        let Self { child, reference, .. } = self;
+        let stored = rows_with(
+            work,
+            &child.info,
+            &reference.key.columns,
+            &self.lost_values(changes),
+            for_update,
+        )
+        .await?;
+        let written = changes.written(child, |_, row| {
+            Ok(reference.key_of(row)?.is_some_and(|key| self.is_lost(&key, changes)))
+        })?;
+        Ok((changes.untouched(child, stored)?, written))
+    }
+
+    async fn act(&self, work: &Work<'_>, changes: &mut Changes) -> Result<(), QueryError> {
+        let (child, deletes) = (&self.child, self.action == Cascade && !self.is_update);
+        let (stored, written) = self.find(work, changes, true).await?;
+        let rules = if deletes { Arc::default() } else { RowRules::of(work.scope, &child.info)? };
+        // The rows may exchange their keys, so all give them up first.
+        for row in written.clone().into_rows() {
+            changes.withdraw(child, &row?)?;
+        }
+        let (mut before, mut after) = (BTreeSet::new(), BTreeSet::new());
+        for (rows, is_withdrawn) in [(stored, false), (written, true)] {
+            for row in rows.into_rows() {
+                let old = row?;
+                let new =
+                    if deletes { None } else { Some(self.changed(work, &rules, &old).await?) };
+                let key = child.codec.key_of_row(&old)?;
+                before.insert(key.clone());
+                after.extend(new.as_ref().map(|new| child.codec.key_of_row(new)).transpose()?);
+                match is_withdrawn {
+                    true => changes.rewrite(child, &old, new.as_deref())?,
+                    false => changes.write(child, Some((key, &old)), new.as_deref())?,
+                }
+            }
+        }
+        let (added, gone) = (Vec::from_iter(&after - &before), Vec::from_iter(&before - &after));
+        Place { work, snapshot: &work.scope.snapshot, table: &child.info }
+            .look_at(&added, &gone, deletes, changes)
+            .await
+    }
+
+    /// A referencing row after the action.
+    async fn changed(&self, work: &Work<'_>, rules: &RowRules, row: &Row) -> Result<Row, SqlError> {
+        let Reference { key, child, parent, .. } = &self.reference;
+        let referenced = self.reference.key_of(row)?.and_then(|key| self.lost.get(&key));
+        let Some([_, values]) = referenced else { return Ok(row.clone()) };
+        let (mut new, types): (_, Vec<_>) = (
+            row.clone(),
+            parent.positions_of(&key.parent_columns).map(|at| parent.columns[at].pg_type).collect(),
+        );
+        for (place, position) in
+            child.positions_of(&key.columns).collect::<Vec<_>>().into_iter().enumerate()
+        {
+            let column = &child.columns[position];
+            if rules.generated.iter().any(|(at, _)| *at == position) {
+                return Err(SqlError::unsupported(format!(
+                    "foreign key constraint \"{}\" cannot change generated column \"{}\"",
+                    key.name, column.name
+                )));
+            }
+            let operand = match self.action {
+                Cascade => Operand::Column(place, types[place]),
+                SetDefault => default_of(work.scope, child, position)?,
+                _ => Operand::null(column)?,
+            };
+            new[position] = work.evaluator.value(&operand, column, values, 1).await?;
+        }
+        work.complete(child, rules, &mut new).await?;
+        Ok(new)
+    }
+}

@@ -1,0 +1,197 @@
+//! Runs a write in a transaction, and again after a conflict or a schema change.
+
+use std::sync::Arc;
+
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use meridian_sql_types::{SqlError, SqlState};
+use meridian_truetime::Timestamp;
+use meridian_txn::TxnError;
+
+use super::copy_from::CopiedRows;
+use super::violations::duplicate;
+use super::work::{Work, Written};
+use crate::bind::{Shape, Unbound};
+use crate::context::StatementContext;
+use crate::error_mapping::{QueryError, Staleness, depends_on_rows};
+use crate::expr::Routine;
+use crate::outcome::Outcome;
+use crate::plan::Parameters;
+use crate::tablets::Transaction;
+use crate::tablets::backoff::Backoff;
+
+/// How often a statement of a block is planned again because its tablets had gone.
+const PLANS: u32 = 4;
+
+/// A write with its arguments. Each attempt binds it, because the catalog may have changed.
+#[derive(Clone, Copy)]
+pub(super) struct Invocation<'a> {
+    pub(super) statement: Unbound<'a>,
+    pub(super) parameters: &'a Parameters,
+    pub(super) copied: Option<CopiedRows<'a>>,
+}
+
+/// Runs a statement, in the session's block if there is one.
+pub(crate) async fn run(
+    context: &mut StatementContext,
+    statement: &Unbound<'_>,
+    parameters: &Parameters,
+) -> Result<Outcome, SqlError> {
+    let written =
+        write(context, &Invocation { statement: *statement, parameters, copied: None }).await?;
+    let tag = Some(statement.verb()).filter(|it| *it != "INSERT").unwrap_or("INSERT 0");
+    Ok(match written.returned {
+        None => Outcome::Done { tag: format!("{tag} {}", written.count) },
+        Some((Shape { columns, .. }, batches)) => {
+            let batches = futures::stream::iter(batches.into_iter().map(Ok)).boxed();
+            Outcome::Rows { columns, batches, tag, counted: true }
+        }
+    })
+}
+
+/// The same for EXPLAIN ANALYZE and schema changes. Returns how many rows were written.
+pub(crate) async fn count(
+    context: &mut StatementContext,
+    statement: Unbound<'_>,
+    parameters: &Parameters,
+) -> Result<u64, SqlError> {
+    write(context, &Invocation { statement, parameters, copied: None }).await.map(|it| it.count)
+}
+
+async fn write(context: &mut StatementContext, call: &Invocation<'_>) -> Result<Written, SqlError> {
+    match context.block_txn().cloned() {
+        Some(txn) => run_in(context, &txn, call).await,
+        None => run_alone(context, call).await,
+    }
+}
+
+pub(super) fn block_txn(context: &StatementContext) -> Result<Arc<dyn Transaction>, SqlError> {
+    context.block_txn().cloned().ok_or_else(|| SqlError::internal("in no transaction"))
+}
+
+/// Runs a statement as part of a transaction.
+pub(super) async fn run_in(
+    context: &mut StatementContext,
+    txn: &Arc<dyn Transaction>,
+    call: &Invocation<'_>,
+) -> Result<Written, SqlError> {
+    let (mut plans, began) = (1, context.checkpoint());
+    loop {
+        let error = match attempt(context, txn, call, false).await {
+            Ok(written) => return Ok(watched(context, txn, written)),
+            Err(error) => error,
+        };
+        plans += 1;
+        match error.staleness {
+            Staleness::Certain(at) if plans <= PLANS => context.revalidate(at).await?,
+            _ => return Err(error.sql),
+        }
+        if !context.restart(began) {
+            return Err(error.sql);
+        }
+    }
+}
+
+/// Runs a statement as a transaction of its own, and retries it after conflicts.
+pub(super) async fn run_alone(
+    context: &mut StatementContext,
+    call: &Invocation<'_>,
+) -> Result<Written, SqlError> {
+    let (mut again, began) = (Backoff::new(context.tablets().as_ref()), context.checkpoint());
+    let mut age = None;
+    loop {
+        context.monitor.begin();
+        let txn = context.begin_alone(age);
+        age = Some(txn.age());
+        let error = match attempt(context, &txn, call, true).await {
+            Ok(written) => match commit(context, &txn).await? {
+                Ok(()) => return Ok(watched(context, &txn, written)),
+                Err(error) => error,
+            },
+            Err(error) => {
+                txn.roll_back();
+                context.leave_own_block();
+                error
+            }
+        };
+        match error.staleness {
+            Staleness::Certain(at) => context.revalidate(at).await?,
+            Staleness::No
+                if error.sql.sqlstate == SqlState::SERIALIZATION_FAILURE
+                    && !context.is_catalog_outdated() => {}
+            Staleness::No => return Err(error.sql),
+        }
+        if !(context.restart(began) && again.pause().await) {
+            return Err(error.sql);
+        }
+        context.count_retry();
+    }
+}
+
+/// Commits the transaction of an autocommit statement. Only the inner error may be retried.
+async fn commit(
+    context: &mut StatementContext,
+    txn: &Arc<dyn Transaction>,
+) -> Result<Result<(), QueryError>, SqlError> {
+    if context.in_block() {
+        // A user function has made it a block, which may have deferred constraints.
+        let committed = context.finish().await;
+        return Ok(committed.map_err(QueryError::from));
+    }
+    match context.commit_txn(txn).await? {
+        Err(TxnError::DuplicateKey { key }) => {
+            let error = context.redact(duplicate(&context.catalog(), &key));
+            if !context.has_leaders() {
+                // Calvin has validated the lookups before it found the key.
+                context.reset_catalog();
+            }
+            Err(error)
+        }
+        committed => Ok(committed.map_err(QueryError::from)),
+    }
+}
+
+/// Reports the end of a statement to EXPLAIN ANALYZE, if it is watching.
+fn watched(context: &StatementContext, txn: &Arc<dyn Transaction>, written: Written) -> Written {
+    if let Some(watch) = &context.watch {
+        watch.ends(txn);
+    }
+    written
+}
+
+/// Computes what a statement changes, and hands it to the transaction.
+///
+/// An error that depends on rows counts only if the transaction still has all its locks. Splits and
+/// changes of leaders take them away, and then its reads may not have held at one time.
+async fn attempt(
+    context: &mut StatementContext,
+    txn: &Arc<dyn Transaction>,
+    call: &Invocation<'_>,
+    is_autocommit: bool,
+) -> Result<Written, QueryError> {
+    if let Some(watch) = &context.watch {
+        watch.begins(txn);
+    }
+    let (scope, (mut execution, mut requests)) = (context.scope(), context.execution());
+    if is_autocommit {
+        let micros = u64::try_from(scope.now.timestamp_micros()).unwrap_or_default();
+        requests.run_in(txn, Timestamp::from_nanos(micros * 1_000));
+    }
+    let bound = call.statement.bind(&scope, call.parameters)?;
+    let (routines, reads_late) =
+        (&bound.effects.routines, bound.main().result().is_some_and(|it| it.scans > 0));
+    let may_write = routines.iter().any(|it| it.is_function() && !it.is_stable());
+    if bound.parts.len() > 1 || Routine::mix_volatility(routines) || may_write && reads_late {
+        execution.hide_later_writes(&mut requests, txn.as_ref());
+    }
+    let mut work = Work::new(&execution, &scope, call.parameters, txn);
+    work.is_autocommit = is_autocommit;
+    let written: BoxFuture<'_, _> = Box::pin(work.run(&bound, call.copied));
+    let written = context.serve(&mut requests, written).await;
+    if let Err(error) = &written
+        && (depends_on_rows(&error.sql) || execution.routines.needs_block())
+    {
+        txn.check_locks().await.map_err(QueryError::from)?;
+    }
+    written.map_err(|error| QueryError { sql: context.redact(error.sql), ..error })
+}

@@ -1,0 +1,264 @@
+//! What the parts of one write statement share.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use datafusion::arrow::array::AsArray;
+use datafusion::arrow::record_batch::RecordBatch;
+use datafusion::common::ScalarValue;
+use futures::TryStreamExt;
+use meridian_sql_catalog::TableInfo;
+use meridian_sql_types::SqlError;
+use meridian_txn::Mode;
+
+use super::changes::Changes;
+use super::copy_from::CopiedRows;
+use super::violations::{failing_row, reads_too_much};
+use super::writer::{TableWriter, finish_staged};
+use crate::bind::{Bound, BoundKind, BoundQuery, BoundTable, Check, RowRules, Shape};
+use crate::context::Execution;
+use crate::error_mapping::QueryError;
+use crate::exec::memory::size_of_rows;
+use crate::exec::rows::{RowSet, set_column};
+use crate::exec::scan::operator::Batches;
+use crate::exec::scan::{Modes, Reads, ScanContext, Under};
+use crate::expr::{MANY_ROWS, Request, Routine, Row};
+use crate::plan::scalar::Evaluator;
+use crate::plan::supplied::Supplies;
+use crate::plan::{Parameters, Scope};
+use crate::query::{Planned, locked_reads};
+use crate::tablets::Transaction;
+
+/// How many keys are looked up with one request.
+pub(super) const LOOKUPS: usize = 1_000;
+
+/// One attempt at a statement.
+///
+/// Most statements hand their changes to the transaction once, at their end. One that is *staged* does
+/// it several times: after each part of a WITH, or after each row, so that a volatile function sees
+/// the earlier rows.
+pub(super) struct Work<'w> {
+    pub(super) execution: &'w Execution,
+    pub(super) scope: &'w Scope,
+    pub(super) evaluator: Evaluator<'w>,
+    pub(super) txn: &'w Arc<dyn Transaction>,
+    /// Whether the statement is a transaction of its own.
+    pub(super) is_autocommit: bool,
+    pub(super) is_staged: bool,
+    pub(super) is_row_by_row: bool,
+    staged: Mutex<Staged>,
+}
+
+#[derive(Default)]
+pub(super) struct Staged {
+    /// The keys of the rows that were inserted, updated or deleted.
+    pub(super) rows: BTreeSet<Vec<u8>>,
+    /// What foreign keys and deferrable constraints require at the end of the statement.
+    pub(super) unchecked: Option<Changes>,
+}
+
+/// The result of a statement, or of one of its parts.
+#[derive(Default)]
+pub(super) struct Written {
+    /// Rows, as the command tag counts them.
+    pub(super) count: u64,
+    pub(super) returned: Option<(Shape, Vec<RecordBatch>)>,
+}
+
+impl<'w> Work<'w> {
+    pub(super) fn new(
+        execution: &'w Execution,
+        scope: &'w Scope,
+        parameters: &'w Parameters,
+        txn: &'w Arc<dyn Transaction>,
+    ) -> Self {
+        let (evaluator, staged) =
+            (Evaluator::new(scope, parameters, &execution.routines), Mutex::default());
+        Self {
+            execution,
+            scope,
+            evaluator,
+            txn,
+            is_autocommit: false,
+            is_staged: false,
+            is_row_by_row: false,
+            staged,
+        }
+    }
+
+    /// Runs all parts of a statement. As in PostgreSQL, no part's query sees the changes of another.
+    pub(super) async fn run(
+        &mut self,
+        bound: &Bound,
+        copied: Option<CopiedRows<'_>>,
+    ) -> Result<Written, QueryError> {
+        for routine in &bound.effects.routines {
+            if let Routine::Function { id, volatile } = *routine {
+                let uses_tables =
+                    self.execution.routines.ask(Request::UsesTables(id)).await? == true.into();
+                self.is_row_by_row |= uses_tables && volatile;
+            }
+        }
+        self.is_staged = self.is_row_by_row || bound.parts.len() > 1;
+        let (mut supplies, mut result) = (Supplies::new(), Written::default());
+        for part in &bound.parts {
+            let written = match &part.kind {
+                BoundKind::Query(query) => Box::pin(self.select(query, &supplies)).await?,
+                BoundKind::Write(write) => {
+                    TableWriter::new(self, write, &mut supplies)?.run(copied).await?
+                }
+            };
+            match part.slot {
+                Some(slot) => supplies.extend(
+                    written
+                        .returned
+                        .map(|(shape, batches)| (slot, RowSet::of(&shape.schema, batches))),
+                ),
+                None => result = written,
+            }
+        }
+        let unchecked = self.staged().unchecked.take();
+        if let Some(changes) = unchecked {
+            Box::pin(finish_staged(self, changes)).await?;
+        }
+        Ok(result)
+    }
+
+    /// Runs a part that only reads.
+    async fn select(&self, query: &BoundQuery, supplies: &Supplies) -> Result<Written, QueryError> {
+        let (execution, scope) = (self.execution, query.locking.scope(self.scope));
+        let evaluator = Evaluator::new(&scope, self.evaluator.parameters, &execution.routines);
+        let under = locked_reads(&query.locking, execution, &evaluator, supplies, self.txn).await?;
+        let planned = Planned::new(&query.source, &evaluator, supplies).await?;
+        let shape = planned.shape.clone();
+        let output =
+            planned.start(execution, &evaluator, || execution.scans(Reads::Under(under)))?;
+        let batches =
+            collect(output.into_batches(&shape.schema), execution.max_query_memory).await?;
+        Ok(Written { count: 0, returned: Some((shape, batches)) })
+    }
+
+    pub(super) fn staged(&self) -> MutexGuard<'_, Staged> {
+        self.staged.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether the commit follows at once, and can check that the inserted keys are new.
+    pub(super) fn commits_at_once(&self) -> bool {
+        self.is_autocommit && !self.is_staged && !self.execution.routines.needs_block()
+    }
+
+    /// Locks keys and returns their rows, with all changes that have reached the transaction.
+    pub(super) async fn get(
+        &self,
+        keys: &[Vec<u8>],
+        mode: Mode,
+    ) -> Result<Vec<Option<meridian_txn::Row>>, QueryError> {
+        let mut rows = Vec::with_capacity(keys.len());
+        for keys in keys.chunks(LOOKUPS) {
+            rows.extend(self.txn.get(keys.to_vec(), mode, self.execution.wait).await?);
+        }
+        Ok(rows)
+    }
+
+    /// How a constraint scans a table. Unlike the statement's queries, it sees all writes.
+    pub(super) fn scans(&self, table: &TableInfo, for_update: bool) -> Arc<ScanContext> {
+        let modes = if for_update { for_writing(table) } else { Modes::default() };
+        self.execution.scans(Reads::Under(Under::new(self.txn, modes, self.execution.wait)))
+    }
+
+    pub(super) fn planned_under(&self, table: &TableInfo) -> Result<(), QueryError> {
+        self.txn.planned_under(table.id, table.version).map_err(QueryError::from)
+    }
+
+    /// No changes yet.
+    pub(super) fn changes(&self) -> Changes {
+        Changes::new(&self.scope.snapshot, self.execution.max_transaction_size)
+    }
+
+    /// Another table than the target, which a constraint reads or writes.
+    pub(super) fn table(&self, table: &Arc<TableInfo>) -> Result<Arc<BoundTable>, QueryError> {
+        let table = BoundTable::of(self.scope, table)?;
+        table.relations().try_for_each(|relation| self.planned_under(relation))?;
+        Ok(table)
+    }
+
+    /// Computes the generated columns of a new row, and checks its domains, NOT NULL and CHECK.
+    pub(super) async fn complete(
+        &self,
+        table: &TableInfo,
+        rules: &RowRules,
+        row: &mut [ScalarValue],
+    ) -> Result<(), SqlError> {
+        for (position, generated) in &rules.generated {
+            row[*position] = generated.value(row)?;
+        }
+        self.verify(&rules.domains, row).await?.map_or(Ok(()), Err)?;
+        let null = table
+            .columns
+            .iter()
+            .zip(&*row)
+            .find(|(column, value)| !column.nullable && value.is_null());
+        let violation = match null {
+            Some((column, _)) => Some(SqlError::not_null(&table.schema, &table.name, &column.name)),
+            None => self.verify(&rules.checks, row).await?,
+        };
+        violation.map_or(Ok(()), |error| Err(error.detail(failing_row(table, row))))
+    }
+
+    /// Completes many rows at once. If it returns `None`, each must go through [`Self::complete`], which
+    /// finds the first error.
+    pub(super) fn complete_many(
+        &self,
+        table: &TableInfo,
+        rules: &RowRules,
+        rows: &mut [Row],
+    ) -> Option<()> {
+        if rows.len() < MANY_ROWS {
+            return None;
+        }
+        for (position, generated) in &rules.generated {
+            set_column(rows, *position, &generated.of_rows(rows)?).ok()?;
+        }
+        for check in rules.domains.iter().chain(&rules.checks) {
+            self.evaluator
+                .of_rows(&check.condition, rows)?
+                .as_boolean_opt()
+                .filter(|it| it.false_count() == 0)?;
+        }
+        let mut required = (0..table.columns.len()).filter(|at| !table.columns[*at].nullable);
+        required.all(|at| rows.iter().all(|row| !row[at].is_null())).then_some(())
+    }
+
+    /// The error of the first check that a row violates.
+    async fn verify(
+        &self,
+        checks: &[Check],
+        row: &[ScalarValue],
+    ) -> Result<Option<SqlError>, SqlError> {
+        for check in checks {
+            if self.evaluator.evaluate(&check.condition, row).await? == false.into() {
+                return Ok(Some(check.violation.clone()));
+            }
+        }
+        Ok(None)
+    }
+}
+
+pub(super) fn for_writing(table: &TableInfo) -> Modes {
+    let mut modes = Modes::default();
+    modes.set(table.id, Mode::Update);
+    modes
+}
+
+/// Runs a query to its end, unless it returns more than `room` bytes.
+pub(super) async fn collect(
+    mut batches: Batches,
+    mut room: usize,
+) -> Result<Vec<RecordBatch>, QueryError> {
+    let mut all = Vec::new();
+    while let Some(batch) = batches.try_next().await? {
+        room = room.checked_sub(size_of_rows(&batch)).ok_or_else(reads_too_much)?;
+        all.push(batch);
+    }
+    Ok(all)
+}

@@ -1,0 +1,306 @@
+//! Collects the rows that a part of a statement changes, and hands them to the transaction.
+//!
+//! Before rows reach the transaction, the writer checks view options, interleaved rows and uniqueness,
+//! with batched reads. Foreign keys and deferrable constraints are enforced at the end of the whole
+//! statement, which for a [staged](Work) one is [`finish_staged`].
+
+use std::sync::Arc;
+
+use datafusion::common::ScalarValue;
+use futures::TryStreamExt;
+use meridian_sql_catalog::TableInfo;
+use meridian_sql_types::{SqlError, SqlState};
+use meridian_txn::{Mode, Mutation};
+
+use super::changes::Changes;
+use super::violations::{duplicate, failing_row, reads_too_much, too_large};
+use super::work::{LOOKUPS, Work, Written, collect, for_writing};
+use super::{deferred, foreign_keys, interleave};
+use crate::bind::{Action, BoundWrite, Shape, Source, ViewCheck};
+use crate::context::StatementContext;
+use crate::error_mapping::{QueryError, txn_error};
+use crate::exec::rows::{Output, RowSet};
+use crate::exec::scan::{Reads, Under};
+use crate::expr::{Request, Row};
+use crate::plan::supplied::{Supplies, WRITTEN};
+use crate::query::Planned;
+use crate::tablets::Transaction;
+
+/// Writes the rows of one INSERT, UPDATE, DELETE or COPY.
+pub(super) struct TableWriter<'w> {
+    pub(super) work: &'w Work<'w>,
+    pub(super) write: &'w BoundWrite,
+    supplies: &'w mut Supplies,
+    /// The changes that have not reached the transaction.
+    changes: Changes,
+    /// The rows that the view's check option has not seen.
+    unchecked: RowSet,
+    /// The rows that RETURNING has not seen.
+    unreturned: RowSet,
+    written: Written,
+}
+
+impl<'w> TableWriter<'w> {
+    pub(super) fn new(
+        work: &'w Work<'w>,
+        write: &'w BoundWrite,
+        supplies: &'w mut Supplies,
+    ) -> Result<Self, QueryError> {
+        write.table.relations().try_for_each(|relation| work.planned_under(relation))?;
+        let (unchecked, unreturned) = (RowSet::new(&write.written), RowSet::new(&write.written));
+        Ok(Self {
+            work,
+            write,
+            supplies,
+            changes: work.changes(),
+            unchecked,
+            unreturned,
+            written: Written::default(),
+        })
+    }
+
+    /// Adds a row that was [completed](Work::complete).
+    pub(super) async fn insert(&mut self, row: Row) -> Result<(), QueryError> {
+        self.changes.write(&self.write.table, None, Some(&row))?;
+        self.note(row).await
+    }
+
+    /// The same for many rows, whose index expressions are computed together.
+    pub(super) async fn insert_many(&mut self, rows: Vec<Row>) -> Result<(), QueryError> {
+        let table = &self.write.table;
+        let mut entries = table.entries_of(&rows).into_iter().flatten();
+        for row in rows {
+            match entries.next() {
+                Some(entries) => self.changes.insert(table, &row, entries)?,
+                None => self.changes.write(table, None, Some(&row))?,
+            }
+            self.note(row).await?;
+        }
+        Ok(())
+    }
+
+    /// Replaces a row by a completed one, which the joined columns follow.
+    pub(super) async fn update(
+        &mut self,
+        old: (Vec<u8>, &[ScalarValue]),
+        new: Row,
+    ) -> Result<(), QueryError> {
+        let own = &new[..old.1.len()];
+        self.changes.write(&self.write.table, Some(old), Some(own))?;
+        self.note(new).await
+    }
+
+    pub(super) async fn delete(&mut self, key: Vec<u8>, row: Row) -> Result<(), QueryError> {
+        self.changes.write(&self.write.table, Some((key, &row)), None)?;
+        self.note(row).await
+    }
+
+    async fn note(&mut self, row: Row) -> Result<(), QueryError> {
+        self.written.count += 1;
+        if self.write.view_check.is_some() {
+            self.unchecked.push(row.clone())?;
+        }
+        if self.write.returning.is_some() {
+            self.unreturned.push(row)?;
+        }
+        if self.unreturned.bytes() > self.work.execution.max_transaction_size {
+            return Err(reads_too_much().into());
+        }
+        if self.work.is_row_by_row { Box::pin(self.flush()).await } else { Ok(()) }
+    }
+
+    /// How the statement's queries read. They do not see what it has written.
+    pub(super) fn under(&self) -> Under {
+        let Work { execution, txn, .. } = self.work;
+        execution.under(txn, for_writing(&self.write.table.info), execution.wait)
+    }
+
+    pub(super) async fn start(
+        &self,
+        source: &Source,
+        under: Option<Under>,
+    ) -> Result<(Shape, Output), QueryError> {
+        let Work { execution, evaluator, .. } = self.work;
+        let planned = Planned::new(source, evaluator, self.supplies).await?;
+        let scans = || execution.scans(Reads::Under(under.unwrap_or_else(|| self.under())));
+        Ok((planned.shape.clone(), planned.start(execution, evaluator, scans)?))
+    }
+
+    pub(super) async fn finish(mut self) -> Result<Written, QueryError> {
+        self.flush().await?;
+        if self.written.returned.is_none() || !self.unreturned.is_empty() {
+            self.compute_returning().await?;
+        }
+        self.work
+            .execution
+            .resources
+            .write_counts
+            .add(self.write.table.info.id, self.written.count);
+        Ok(self.written)
+    }
+
+    async fn flush(&mut self) -> Result<(), QueryError> {
+        let (work, write, writes) = (self.work, self.write, self.work.txn.write_count());
+        let mut changes = std::mem::replace(&mut self.changes, work.changes());
+        // Futures that are seldom needed take no room on the stack.
+        if let Some(check) = write.view_check.as_ref().filter(|_| !self.unchecked.is_empty()) {
+            Box::pin(self.check_views(check)).await?;
+        }
+        if work.txn.write_count() != writes {
+            let message = "a function that writes is not supported in a view's check option";
+            return Err(SqlError::unsupported(message).into());
+        }
+        if !matches!(write.action, Action::Delete { is_truncate: true, .. }) {
+            let is_delete = matches!(write.action, Action::Delete { .. });
+            Box::pin(check_related(work, &write.table.info, &mut changes, is_delete)).await?;
+        }
+        let commits_at_once = work.commits_at_once();
+        check_keys(work, &mut changes).await?;
+        if !work.is_row_by_row {
+            // If it fails, nothing was written. Its subqueries do not see the statement's rows.
+            self.compute_returning().await?;
+        }
+        if commits_at_once && !work.commits_at_once() {
+            check_new(work, &changes).await?;
+        }
+        if work.is_staged {
+            let mut staged = work.staged();
+            staged.rows.extend(changes.row_keys().cloned());
+            staged.unchecked.get_or_insert_with(|| work.changes()).take_unchecked(&mut changes);
+        }
+        apply(work, changes).await?;
+        // The user functions of RETURNING run before the next row is written.
+        let has_calls =
+            write.returning.iter().flat_map(|it| &it.routines).any(|it| it.is_function());
+        if has_calls && !self.unreturned.is_empty() {
+            self.compute_returning().await?;
+        }
+        Ok(())
+    }
+
+    /// Refuses rows that a view WITH CHECK OPTION would not show.
+    async fn check_views(&mut self, check: &ViewCheck) -> Result<(), QueryError> {
+        self.supplies.insert(WRITTEN, self.unchecked.clone());
+        let mut results = self.start(&check.conditions, None).await?.1.into_rows();
+        for row in self.unchecked.take().into_rows() {
+            let met = results.try_next().await?.unwrap_or_default();
+            if let Some((view, _)) =
+                check.views.iter().zip(met).find(|(_, met)| *met != true.into())
+            {
+                let message = format!("new row violates check option for view \"{view}\"");
+                let error = SqlError::new(SqlState::WITH_CHECK_OPTION_VIOLATION, message);
+                return Err(error.detail(failing_row(&self.write.table.info, &row?)).into());
+            }
+        }
+        Ok(())
+    }
+
+    async fn compute_returning(&mut self) -> Result<(), QueryError> {
+        let Some(returning) = &self.write.returning else { return Ok(()) };
+        self.supplies.insert(WRITTEN, self.unreturned.take());
+        let (shape, output) = Box::pin(self.start(returning, None)).await?;
+        let batches =
+            collect(output.into_batches(&shape.schema), self.work.execution.max_transaction_size)
+                .await?;
+        self.written.returned.get_or_insert((shape, Vec::new())).1.extend(batches);
+        Ok(())
+    }
+}
+
+/// Enforces the foreign keys and deferrable constraints for all that a staged statement has written.
+pub(super) async fn finish_staged(work: &Work<'_>, mut changes: Changes) -> Result<(), QueryError> {
+    foreign_keys::enforce(work, &mut changes).await?;
+    check_keys(work, &mut changes).await?;
+    apply(work, changes).await
+}
+
+/// Checks the parent and child rows of interleaved tables, and the foreign keys unless that must wait.
+async fn check_related(
+    work: &Work<'_>,
+    table: &Arc<TableInfo>,
+    changes: &mut Changes,
+    cascade: bool,
+) -> Result<(), QueryError> {
+    let place = interleave::Place { work, snapshot: &work.scope.snapshot, table };
+    interleave::look(&place, changes, cascade).await?;
+    if work.is_staged {
+        return Ok(());
+    }
+
+    let enforced = foreign_keys::enforce(work, changes).await;
+    // A duplicate key is reported before a missing reference.
+    if let Err(error) = &enforced
+        && error.sql.sqlstate == SqlState::FOREIGN_KEY_VIOLATION
+    {
+        check_new(work, changes).await?;
+    }
+    enforced
+}
+
+/// Checks uniqueness, unless the commit does, and the size of the transaction.
+async fn check_keys(work: &Work<'_>, changes: &mut Changes) -> Result<(), QueryError> {
+    for row in work.get(&changes.doubtful(), Mode::Update).await?.into_iter().flatten() {
+        changes.settle(&row.key, &row.value);
+    }
+    if !work.commits_at_once() {
+        check_new(work, changes).await?;
+    }
+    let limit = work.execution.max_transaction_size;
+    if work.txn.size() + changes.bytes() > limit {
+        return Err(too_large(limit).into());
+    }
+    Ok(())
+}
+
+/// Checks that the added rows are new, and their entries in unique indexes.
+async fn check_new(work: &Work<'_>, changes: &Changes) -> Result<(), QueryError> {
+    let table = |id| work.scope.snapshot.table_by_id(id);
+    let is_numbered = |id| table(id).is_some_and(|table| table.shown() < table.columns.len());
+    let added: Vec<_> = changes.must_be_free(is_numbered).cloned().collect();
+    for keys in added.chunks(LOOKUPS) {
+        if let Some(row) = work.get(keys, Mode::Update).await?.into_iter().flatten().next() {
+            return Err(duplicate(&work.scope.snapshot, &row.key).into());
+        }
+    }
+    Ok(())
+}
+
+/// Hands changes to the transaction, and checks the deferrable UNIQUE constraints against it.
+async fn apply(work: &Work<'_>, mut changes: Changes) -> Result<(), QueryError> {
+    let txn = work.txn;
+    if !work.is_autocommit {
+        // Once a statement of a block has written, it cannot be planned again.
+        work.execution.routines.ask(Request::ConfirmCatalog).await?;
+    }
+    let unchecked = std::mem::take(&mut changes.unchecked);
+    let savepoint = (!unchecked.is_empty()).then(|| txn.savepoint());
+    for mutation in changes.finish() {
+        match mutation {
+            Mutation::Insert { key, value } => {
+                txn.insert(key.clone(), value)
+                    .map_err(|_| duplicate(&work.scope.snapshot, &key))?;
+            }
+            Mutation::Put { key, value } => txn.put(key, value),
+            Mutation::Delete { key } => txn.delete(key),
+        }
+    }
+    if let Some(savepoint) = savepoint {
+        Box::pin(deferred::check_entries(work, unchecked))
+            .await
+            .inspect_err(|_| txn.roll_back_to(savepoint))?;
+    }
+    Ok(())
+}
+
+/// Lets a transaction that goes on writing spill its changes, and refuses one that keeps too many in
+/// memory.
+pub(crate) fn limit_memory(
+    context: &StatementContext,
+    txn: &dyn Transaction,
+) -> Result<(), SqlError> {
+    let limit = context.max_transaction_size();
+    if txn.size() > limit {
+        return Err(too_large(limit));
+    }
+    txn.spill(limit).map_err(|error| txn_error(&error))
+}
