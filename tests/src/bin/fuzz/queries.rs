@@ -31,8 +31,9 @@ const VOLATILE: &[&str] = &[
 impl Author<'_> {
     /// A query of any sort.
     pub fn query(&mut self) -> String {
-        match self.chance.below(56) {
-            0..8 | 43.. => self.call(),
+        match self.chance.below(60) {
+            0..8 | 47.. => self.call(),
+            43..47 => self.lookup_join(),
             40 | 41 => self.combined(),
             42 => format!("SELECT {}", self.one_of(ARRAYS, 0)),
             8..20 => self.rows(),
@@ -66,6 +67,31 @@ impl Author<'_> {
         });
         let (form, kind) = *self.chance.pick(&calls.collect::<Vec<_>>());
         format!("SELECT {}{from}", self.fill(form, kind, 0))
+    }
+
+    /// A join of a few rows with those whose primary keys they determine, which has a row plan.
+    fn lookup_join(&mut self) -> String {
+        let mut from = self.table();
+        let mut condition = format!(
+            "s{}.k {} {}",
+            self.names,
+            self.chance.pick(&["=", "<", ">="]),
+            self.chance.below(10)
+        );
+        for _ in 0..=self.chance.below(2) {
+            let (table, same) = self.other();
+            from += &format!(" JOIN {table} ON {same}");
+        }
+        if self.chance.one_in(2) {
+            condition += &format!(" AND ({})", self.expression("boolean", 1));
+        }
+        let column = self.column("int").unwrap_or_default();
+        let list = match self.chance.below(3) {
+            0 => "*".to_owned(),
+            1 => format!("count(*), count(DISTINCT {column}), sum({column}), max({column})"),
+            _ => self.anything(1),
+        };
+        format!("SELECT {list} FROM {from} WHERE {condition}")
     }
 
     /// Two conditions on one column, as a value or as a filter.

@@ -161,6 +161,12 @@ impl Author<'_> {
                     false => (start + self.chance.below(BOUNDS.len() - start)).max(1),
                 };
                 window += &format!(" {unit} BETWEEN {} AND {}", BOUNDS[start], BOUNDS[end]);
+                if self.chance.one_in(3) {
+                    window += &format!(
+                        " EXCLUDE {}",
+                        self.chance.pick(&["CURRENT ROW", "GROUP", "TIES", "NO OTHERS"])
+                    );
+                }
             }
         }
         format!("{function} OVER ({window})")

@@ -156,7 +156,7 @@ impl Author<'_> {
     }
 
     /// Another table with at most one row for each of the first one's, and the condition for that.
-    fn other(&mut self) -> (String, String) {
+    pub fn other(&mut self) -> (String, String) {
         let table = self.chance.pick(self.tables);
         let name = self.name("s");
         let same = table.key().into_iter().map(|key| {
