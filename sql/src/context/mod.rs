@@ -125,6 +125,8 @@ pub(crate) struct StatementContext {
     prepared_state: Mutex<Option<PreparedState>>,
     cursors: Cursors,
     pub(crate) statements: NamedStatements,
+    /// By procedure, how many more calls Calvin does not re-execute.
+    pub(crate) skipped_reexecutions: BTreeMap<u64, u32>,
     /// The index that the current statement backfills.
     pub(crate) backfilling: Option<u64>,
     /// The values of sequences that the session has taken.
@@ -231,6 +233,7 @@ impl StatementContext {
             watch: None,
             cursors: Cursors::default(),
             statements: NamedStatements::default(),
+            skipped_reexecutions: BTreeMap::new(),
             backfilling: None,
             prepared_state: Mutex::default(),
         })

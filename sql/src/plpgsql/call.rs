@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use datafusion::arrow::datatypes::Schema;
 use datafusion::arrow::record_batch::RecordBatch;
@@ -17,8 +16,8 @@ use meridian_sql_types::{ColumnDescription, PgType, SqlError, SqlState};
 
 use super::reexecution::{Answer, SequencedCall, pack};
 use super::routing::needs_gateway;
-use super::{Executor, WANDERS, compiled, interpreter, named};
-use crate::context::SessionParameters;
+use super::{Executor, compiled, interpreter, named};
+use crate::context::{SessionParameters, StatementContext};
 use crate::error_mapping::{sql_error, txn_error};
 use crate::outcome::Outcome;
 use crate::plan::{Parameters, Scope};
@@ -159,10 +158,11 @@ pub(crate) async fn call(
             Ok(done) => match executor.context_mut().finish().await {
                 Ok(()) => Ok(done),
                 Err(error) => {
-                    if error.sqlstate == SqlState::SERIALIZATION_FAILURE
-                        && let Ok(program) = compiled(&*executor, &done.0)
-                    {
-                        program.wanders.store(WANDERS, Ordering::Relaxed);
+                    if error.sqlstate == SqlState::SERIALIZATION_FAILURE {
+                        executor
+                            .context_mut()
+                            .skipped_reexecutions
+                            .insert(done.0.id, SKIPPED_REEXECUTIONS);
                     }
                     Err(error)
                 }
@@ -229,7 +229,7 @@ async fn attempt(
         && program.is_closed(&scope)
         // A re-execution would not repeat what a function in an argument has read or written.
         && executor.context().function_calls() == calls
-        && !program.wanders();
+        && !skips_reexecution(executor.context_mut(), procedure.id);
     let arguments = repeats.then(|| pack(&procedure, &values)).transpose()?;
     let done = interpreter::Run::new(&procedure, &program, values, None)?.all(executor).await;
     let (values, trail) = done?;
@@ -243,4 +243,17 @@ async fn attempt(
         txn.repeats(encode(&call).map_err(|error| txn_error(&error))?.to_vec());
     }
     Ok((procedure, values))
+}
+
+/// After a failed re-execution, this many of the session's calls of the procedure are not re-executed.
+/// They would probably write rows that are not locked for them.
+const SKIPPED_REEXECUTIONS: u32 = 100;
+
+/// Whether this call is one of them.
+fn skips_reexecution(context: &mut StatementContext, procedure: u64) -> bool {
+    let Some(left) = context.skipped_reexecutions.remove(&procedure) else { return false };
+    if left > 1 {
+        context.skipped_reexecutions.insert(procedure, left - 1);
+    }
+    true
 }

@@ -45,7 +45,6 @@ pub(crate) use reexecution::{SentNotice, reexecute};
 pub(crate) use routing::{needs_gateway, route};
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use datafusion::common::ScalarValue;
 use datafusion::sql::sqlparser::ast;
@@ -80,17 +79,6 @@ pub(crate) fn read_function(scope: &Scope, function: &FunctionInfo) -> Result<Pr
 fn without_position(mut error: SqlError) -> SqlError {
     error.position = None;
     error
-}
-
-/// After a failed re-execution, this many calls of the procedure are not re-executed.
-const WANDERS: u32 = 100;
-
-impl Program {
-    /// Whether a recent re-execution has failed.
-    fn wanders(&self) -> bool {
-        let one_less = |left: u32| left.checked_sub(1);
-        self.wanders.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less).is_ok()
-    }
 }
 
 /// The name of a procedure, which is in `public`.

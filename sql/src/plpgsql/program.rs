@@ -1,6 +1,5 @@
 //! The compiled form of a procedure.
 
-use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex};
 
 use datafusion::sql::sqlparser::ast::{self};
@@ -24,9 +23,6 @@ pub(crate) struct Program {
     /// See [`Scope::needs_session`](crate::plan::Scope::needs_session).
     pub(super) needs_session: bool,
     pub(super) operations: Operations,
-    /// For how many more calls re-execution is skipped, because it would probably write rows that
-    /// are not locked for it.
-    pub(super) wanders: AtomicU32,
 }
 
 /// The variable that says whether the last statement has found anything.

@@ -6,7 +6,6 @@ mod tokens;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU32;
 
 use datafusion::sql::planner::object_name_to_table_reference;
 use datafusion::sql::sqlparser::ast;
@@ -76,15 +75,7 @@ pub(super) fn read(
         Some(token) => return Err(near(token)),
     }
     let Reader { variables, relations, calls_functions, needs_session, operations, .. } = reader;
-    Ok(Program {
-        variables,
-        steps,
-        relations,
-        calls_functions,
-        needs_session,
-        operations,
-        wanders: AtomicU32::default(),
-    })
+    Ok(Program { variables, steps, relations, calls_functions, needs_session, operations })
 }
 
 /// How deep blocks, loops and conditions may nest.
