@@ -176,6 +176,7 @@ impl Scope {
         let analyzer = self.session.analyzer();
         let plan = Projection::try_new(vec![planned.alias("\u{1}value")], row)
             .and_then(|plan| coerce(LogicalPlan::Projection(plan), &self.format, &self.format))
+            .and_then(|plan| object_names::in_casts(self, plan))
             .and_then(|plan| analyzer.execute_and_check(plan, self.options(), |_, _| {}))
             .map_err(|e| sql_error(&e))?;
         Ok(plan.expressions().swap_remove(0).unalias())
