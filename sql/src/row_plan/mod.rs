@@ -98,13 +98,21 @@ impl RowPlan {
         supplies: &Supplies,
     ) -> Result<Option<Located>> {
         Ok(match &self.leaf {
-            Leaf::Unit => Some(Located::InMemory(Output::Rows(stream::iter([Ok(Row::new())]).boxed()))),
+            Leaf::Unit => {
+                Some(Located::InMemory(Output::Rows(stream::iter([Ok(Row::new())]).boxed())))
+            }
             Leaf::Supplied(slot, columns) => {
                 let rows = supplies.get(slot).cloned().map(RowSet::into_output).transpose()?;
-rows.map(|rows| Located::InMemory(only(rows, Arc::clone(columns)))) }
-Leaf::Table(read) => read.locate(scope, inputs).await?.filter(|located| {
-                !matches!(located, Located::Ranges(scan) if self.has_lookups() && scan.expected_rows() > MOST_OUTER_ROWS)
-            }),
+                rows.map(|rows| Located::InMemory(only(rows, Arc::clone(columns))))
+            }
+            Leaf::Table(read) => {
+                read.locate(scope, inputs).await?.filter(|located| match located {
+                    Located::Ranges(scan) if self.has_lookups() => {
+                        scan.expected_rows() <= MOST_OUTER_ROWS
+                    }
+                    _ => true,
+                })
+            }
         })
     }
 

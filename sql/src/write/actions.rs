@@ -7,7 +7,7 @@ use std::ops::Range;
 use datafusion::common::ScalarValue;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
-use meridian_sql_types::assign::assign_array;
+use meridian_sql_types::assign::{assign_array, is_unchanged};
 use meridian_sql_types::error::external;
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_txn::OwnWrites;
@@ -244,7 +244,7 @@ impl TableWriter<'_> {
     }
 
     /// Divides new rows into the groups that are completed together. If the values of a row cannot be
-    /// computed, the earlier rows of its group are still written first, so that their errors take precedence.
+    /// computed, the earlier rows of its group are still checked first, so that their errors take precedence.
     fn groups(&self, rows: usize) -> impl Iterator<Item = Range<usize>> + use<> {
         let is_singly =
             rows < MANY_ROWS || self.work.is_row_by_row || self.write.rules.needs_session();
@@ -308,7 +308,12 @@ impl TableWriter<'_> {
     ) -> Result<(), SqlError> {
         for (position, operand) in assignments {
             let column = &self.write.table.info.columns[*position];
-            row[*position] = self.work.evaluator.value(operand, column, from, rows).await?;
+            row[*position] = match operand {
+                Operand::Column(at, of) if is_unchanged(&from[*at], *of, column.pg_type) => {
+                    from[*at].clone()
+                }
+                _ => self.work.evaluator.value(operand, column, from, rows).await?,
+            };
         }
         Ok(())
     }
