@@ -284,13 +284,14 @@ fn a_call_that_needs_its_session_stays_there_even_if_it_was_just_replaced() {
             ("INSERT INTO numbered DEFAULT VALUES", "SELECT lastval()", "1"),
             ("PERFORM set_config('application_name', 'p', false)", "SHOW application_name", "p"),
             ("PERFORM pg_advisory_lock(1)", "SELECT pg_advisory_unlock(1)", "t"),
+            ("PERFORM * FROM nextval('numbered_id_seq')", "SELECT lastval()", "2"),
         ] {
             ok(&mut client, &with("NULL")).await;
             ok(&mut near, &with(step)).await;
             ok(&mut client, "CALL bump(1, 1)").await;
             assert_eq!(value(&mut client, probe).await, expected, "{step}");
         }
-        assert_eq!(value(&mut client, "SELECT sum(n) FROM t").await, "12");
+        assert_eq!(value(&mut client, "SELECT sum(n) FROM t").await, "16");
     });
 }
 
