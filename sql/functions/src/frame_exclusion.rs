@@ -1,4 +1,4 @@
-//! Window functions over frames with an EXCLUDE clause. As in PostgreSQL, an aggregate is computed anew
+//! Window functions over frames with an EXCLUDE clause. As in PostgreSQL, an aggregate is recomputed
 //! for each row.
 
 use std::ops::Range;
