@@ -304,7 +304,9 @@ impl TabletMap {
         let all = self.all();
         let mut found: Vec<TabletDescriptor> = Vec::new();
         let mut next = Some(range.start.clone());
-        for descriptor in all.iter() {
+        // The tablets are sorted and disjoint, so earlier ones cannot contain the range's start.
+        let first = all.partition_point(|it| it.range.start <= range.start).saturating_sub(1);
+        for descriptor in &all[first..] {
             let Some(start) = &next else { break };
             if range.end.as_ref().is_some_and(|end| start >= end) {
                 break;

@@ -22,6 +22,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
+use meridian_replication::TabletDescriptor;
 use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::{Env, Moment, Timestamp};
 
@@ -512,9 +513,13 @@ impl Transaction {
         }
         for _ in 0..ROUTES {
             let mut by_tablet: BTreeMap<TabletId, Vec<Vec<u8>>> = BTreeMap::new();
+            let mut previous: Option<TabletDescriptor> = None;
             for key in keys.iter().filter(|key| !found.contains_key(*key)) {
-                let tablet = self.node.tablet_of(key).await?.id;
-                by_tablet.entry(tablet).or_default().push(key.clone());
+                let tablet = match &previous {
+                    Some(tablet) if tablet.range.contains(key) => tablet,
+                    _ => previous.insert(self.node.tablet_of(key).await?),
+                };
+                by_tablet.entry(tablet.id).or_default().push(key.clone());
             }
             if by_tablet.is_empty() {
                 self.check_leased_reads().await?;
