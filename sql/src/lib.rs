@@ -31,6 +31,7 @@ mod system;
 pub mod tablets;
 #[cfg(test)]
 mod tests;
+mod tree;
 mod write;
 
 #[doc(hidden)]

@@ -32,6 +32,7 @@ pub(crate) fn short_circuit(binary: &BinaryExpr) -> Option<Arc<dyn PhysicalExpr>
             || expr.is::<ShortCircuit>())
     };
     let sides = [binary.left(), binary.right()];
+    #[expect(clippy::disallowed_methods, reason = "the only search in this crate")]
     if !op.is_logic_operator() || !sides.iter().any(|side| side.exists(fails).unwrap_or(true)) {
         return None;
     }

@@ -4,6 +4,7 @@
 //! empty; nothing is spilled to disk. Each query has a pool of its own that draws on the node's.
 //! DataFusion's window operators reserve nothing, so [`meter_windows`] does it for them.
 
+use crate::tree::Tree;
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use datafusion::arrow::array::Array;
 use datafusion::arrow::record_batch::RecordBatch;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{Result, internal_err};
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool, MemoryReservation};
 use datafusion::execution::runtime_env::RuntimeEnv;
@@ -101,7 +102,7 @@ pub(crate) fn meter_windows(
         let inputs = inputs.map(|input| meter(input, Side::Input)).collect();
         Ok(Transformed::yes(meter(replace_children_if_necessary(plan, inputs)?, Side::Output)))
     };
-    plan.transform_up(meter).data()
+    plan.rewrite_up(meter).data()
 }
 
 /// The batches inside a window operator, which returns one row for each that it reads.

@@ -13,7 +13,7 @@ use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::arrow::row::{RowConverter, SortField};
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{Result, internal_err, project_schema};
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
@@ -34,6 +34,7 @@ use meridian_truetime_macros::async_impl;
 
 use super::memory::size_of_rows;
 use super::single_partition;
+use crate::tree::Tree;
 
 /// The rows of the previous step of a recursive query.
 #[derive(Debug)]
@@ -128,7 +129,7 @@ impl PhysicalOptimizerRule for Recursion {
         plan: Arc<dyn ExecutionPlan>,
         _: &ConfigOptions,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        plan.transform_up(|plan| {
+        plan.rewrite_up(|plan| {
             let Some(query) = plan.downcast_ref::<RecursiveQueryExec>() else {
                 return Ok(Transformed::no(plan));
             };

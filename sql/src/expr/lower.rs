@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, Schema};
-use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::Operator;
 use datafusion::physical_expr::expressions::{
@@ -19,6 +19,7 @@ use super::inputs::Input;
 use super::kernel::{CAST, Function, Kernel, is_ordered};
 use super::routine::Routine;
 use super::row::RowExpr;
+use crate::tree::Tree;
 
 type Physical = Arc<dyn PhysicalExpr>;
 
@@ -129,7 +130,7 @@ fn kernel(expr: &Physical, schema: &Schema) -> Result<Option<Kernel>> {
 /// Leaves the root of an expression to DataFusion. Its children become columns, except constants.
 fn batch(expr: &Physical, schema: &Schema, inputs: &[Input]) -> Result<RowExpr> {
     let (mut operands, mut fields) = (Vec::new(), Vec::new());
-    let root = Arc::clone(expr).map_children(|child| {
+    let root = Arc::clone(expr).rewrite_children(|child| {
         if child.is::<Literal>() {
             return Ok(Transformed::no(child));
         }

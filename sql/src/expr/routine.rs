@@ -20,6 +20,7 @@ use meridian_sql_types::error::external;
 use meridian_sql_types::{PgType, SqlError};
 
 use crate::tablets::advisory_locks::Hold;
+use crate::tree::Tree;
 
 /// The start of the names under which user functions are planned; the id follows.
 pub(crate) const USER_FUNCTION: &str = "meridian_function_";
@@ -99,7 +100,7 @@ impl Routine {
 
     /// Whether an expression calls a routine outside of its subqueries.
     pub(crate) fn is_in(expr: &Expr) -> bool {
-        expr.exists(|expr| Ok(Self::called_by(expr).is_some())).unwrap_or(true)
+        expr.any_node(|expr| Ok(Self::called_by(expr).is_some())).unwrap_or(true)
     }
 
     /// The routines that a plan calls, in its subqueries too.

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrayRef, AsArray, RecordBatch};
 use datafusion::arrow::datatypes::{DataType, FieldRef, Schema, SchemaRef};
-use datafusion::common::tree_node::TreeNode;
 use datafusion::common::{DFSchema, Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
@@ -22,6 +21,7 @@ use meridian_sql_types::{PgType, SessionFormat, SqlError, SqlState, assign};
 use super::Scope;
 use crate::error_mapping::sql_error;
 use crate::expr::column_of;
+use crate::tree::Tree;
 
 /// The start of the name of a domain's function; the domain's object id follows.
 const PREFIX: &str = "meridian_domain_";
@@ -66,7 +66,7 @@ pub(super) fn function(scope: &Scope, name: &str) -> Option<Arc<ScalarUDF>> {
     let mut volatility = Volatility::Immutable;
     let compile = |(condition, error)| {
         let condition = scope.analyzed(condition, &schema, &[])?;
-        let _ = condition.exists(|expr| {
+        let _ = condition.any_node(|expr| {
             if let Expr::ScalarFunction(call) = expr {
                 volatility = volatility.max(call.func.signature().volatility);
             }

@@ -6,7 +6,7 @@
 use std::ops::ControlFlow;
 
 use datafusion::common::DFSchema;
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::Transformed;
 use datafusion::logical_expr::Expr;
 use datafusion::sql::sqlparser::ast::{self, DataType, TimezoneInfo, Value};
 use meridian_sql_catalog::codec;
@@ -17,6 +17,7 @@ use meridian_sql_types::{BaseType, PgType, SqlError, text};
 use super::Scope;
 use super::analyze::cast;
 use crate::expr::Routine;
+use crate::tree::Tree;
 
 impl Scope {
     /// The stored text of an expression over these columns, which lose their qualifiers.
@@ -109,7 +110,7 @@ impl Scope {
         };
         let planned = |expr: &ast::Expr| -> Option<Expr> {
             let analyzed = self.analyzed(expr.clone(), columns, &[]).ok()?;
-            Some(analyzed.transform_up(fold_cast).ok()?.data)
+            Some(analyzed.rewrite_up(fold_cast).ok()?.data)
         };
         let mut literals = Vec::new();
         for_each_untyped(expr, |literal| literals.push(literal.clone()));

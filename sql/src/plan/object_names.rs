@@ -9,7 +9,7 @@ use datafusion::arrow::array::ListArray;
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::common::cast::as_list_array;
 use datafusion::common::metadata::FieldMetadata;
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
@@ -21,6 +21,7 @@ use datafusion::logical_expr::{
 use meridian_sql_types::PgType;
 
 use super::Scope;
+use crate::tree::{PlanTree, Tree};
 
 fn may_have_ids(field: &Field) -> bool {
     match field.data_type() {
@@ -105,23 +106,27 @@ fn prints(expr: &Expr) -> bool {
 
 /// Rewrites the casts to strings, and the arguments of functions that print them.
 pub(super) fn in_casts(scope: &Scope, plan: LogicalPlan) -> Result<LogicalPlan> {
-    let rewritten = plan.transform_up_with_subqueries(|node| {
+    let rewritten = plan.rewrite_all_up(|node| {
         if !node
             .expressions()
             .iter()
-            .any(|expr| expr.exists(|expr| Ok(prints(expr))).unwrap_or_default())
+            .any(|expr| expr.any_node(|expr| Ok(prints(expr))).unwrap_or_default())
         {
             return Ok(Transformed::no(node));
         }
         let (schema, names) = (merge_schema(&node.inputs()), NamePreserver::new(&node));
-        node.map_expressions(|expr| {
+        node.rewrite_expressions(|expr| {
             let name = names.save(&expr);
             let replace = |it: Expr| {
                 Ok(name_of(scope, &it, &schema)
                     .map_or(Transformed::no(it), |(name, _)| Transformed::yes(name)))
             };
-            let named = expr.transform_up(|expr| {
-                if prints(&expr) { expr.map_children(replace) } else { Ok(Transformed::no(expr)) }
+            let named = expr.rewrite_up(|expr| {
+                if prints(&expr) {
+                    expr.rewrite_children(replace)
+                } else {
+                    Ok(Transformed::no(expr))
+                }
             })?;
             Ok(if named.transformed { named.update_data(|expr| name.restore(expr)) } else { named })
         })

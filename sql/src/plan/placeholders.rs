@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 
 use datafusion::arrow::datatypes::{Field, Schema};
 use datafusion::common::metadata::FieldMetadata;
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::Transformed;
 use datafusion::common::{Column, DFSchema, Result, ScalarValue, internal_datafusion_err};
 use datafusion::execution::SessionStateDefaults;
 use datafusion::logical_expr::expr::Placeholder;
@@ -19,6 +19,7 @@ use meridian_sql_types::error::external;
 use super::Scope;
 use crate::exec::needs_whole_plan;
 use crate::expr::{Input, Inputs, Lowered};
+use crate::tree::{PlanTree, Tree};
 
 /// The start of the names of placeholders that stand for clock functions; the type follows.
 const CLOCK: &str = "$clock ";
@@ -34,7 +35,7 @@ pub(crate) fn input_of(Placeholder { id, .. }: &Placeholder) -> Result<Input> {
 
 /// Replaces the placeholders of an expression by constants.
 pub(crate) fn with_inputs(expr: Expr, inputs: &Inputs) -> Result<Expr> {
-    let replaced = expr.transform_up(|expr| {
+    let replaced = expr.rewrite_up(|expr| {
         let Expr::Placeholder(placeholder) = &expr else { return Ok(Transformed::no(expr)) };
         let value = inputs.get(input_of(placeholder)?)?;
         // A text that stands for a `jsonb` or a `char(n)` must stay one.
@@ -57,11 +58,11 @@ pub(super) fn with_clock_placeholder(expr: Expr) -> Transformed<Expr> {
 /// The same for all such calls of a plan.
 pub(crate) fn with_clock_placeholders(plan: LogicalPlan) -> Result<LogicalPlan> {
     let replace = |expr| Ok(with_clock_placeholder(expr));
-    let replaced = plan.transform_up(|node| {
+    let replaced = plan.rewrite_up(|node| {
         let names = NamePreserver::new(&node);
-        node.map_expressions(|expr| {
+        node.rewrite_expressions(|expr| {
             let name = names.save(&expr);
-            Ok(expr.transform_up(replace)?.update_data(|expr| name.restore(expr)))
+            Ok(expr.rewrite_up(replace)?.update_data(|expr| name.restore(expr)))
         })
     })?;
     Ok(replaced.data)
@@ -72,7 +73,7 @@ impl Scope {
     pub(crate) fn lower(&self, expr: Expr, schema: &DFSchema) -> Result<Lowered> {
         // DataFusion has no physical placeholders, so they become columns.
         let (mut inputs, mut fields) = (Vec::new(), Vec::new());
-        let expr = expr.transform_up(|expr| {
+        let expr = expr.rewrite_up(|expr| {
             let Expr::Placeholder(own @ Placeholder { field: Some(field), .. }) = &expr else {
                 return Ok(Transformed::no(expr));
             };
@@ -100,7 +101,7 @@ impl Scope {
 pub(crate) fn needs_general_path(expr: &Expr) -> bool {
     static BUILT_IN: LazyLock<Vec<Arc<ScalarUDF>>> =
         LazyLock::new(SessionStateDefaults::default_scalar_functions);
-    let has = |expr: &Expr, is: fn(&Expr) -> bool| expr.exists(|it| Ok(is(it))).unwrap_or(true);
+    let has = |expr: &Expr, is: fn(&Expr) -> bool| expr.any_node(|it| Ok(is(it))).unwrap_or(true);
     let has_input = |expr: &Expr| has(expr, |it| matches!(it, Expr::Placeholder(_)));
     match expr {
         _ if needs_whole_plan(expr) => true,

@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use datafusion::arrow::array::ArrayRef;
 use datafusion::arrow::datatypes::FieldRef;
-use datafusion::common::tree_node::TreeNode;
 use datafusion::common::{DFSchema, Result, ScalarValue, TableReference};
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan};
 use datafusion::sql::planner::ContextProvider;
@@ -28,6 +27,7 @@ use crate::error_mapping::sql_error;
 use crate::exec::rows::nullable;
 use crate::expr::{Inputs, Lowered, Routine, Routines, Row};
 use crate::rewrite::rewritten;
+use crate::tree::Tree;
 
 /// An expression without subqueries, and what its names refer to.
 #[derive(Clone, Debug)]
@@ -154,11 +154,11 @@ impl Scalar {
         let (analyzed, schema) = syntax.analyzed(scope, fields)?;
         let pg_type = PgType::of_field(&analyzed.to_field(&schema).map_err(|e| sql_error(&e))?.1);
         let routines = scope.routines_in(&syntax.expr);
-        let knows_session = analyzed.exists(|it| Ok(!is_shared(scope, it))).unwrap_or(true);
+        let knows_session = analyzed.any_node(|it| Ok(!is_shared(scope, it))).unwrap_or(true);
         let lower = || {
-            let general = analyzed.transform_up(|it| Ok(with_clock_placeholder(it))).ok()?.data;
+            let general = analyzed.rewrite_up(|it| Ok(with_clock_placeholder(it))).ok()?.data;
             let general = scope.simplified(general, &schema).ok()?;
-            let is_general = !general.exists(|it| Ok(needs_general_path(it))).ok()?;
+            let is_general = !general.any_node(|it| Ok(needs_general_path(it))).ok()?;
             is_general.then(|| scope.lower(general, &schema).ok())?
         };
         let form = (!knows_session)

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use datafusion::arrow::array::{Array, ArrayRef, AsArray};
 use datafusion::arrow::compute::nullif;
-use datafusion::common::tree_node::TreeNode;
 use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::logical_expr::{Expr, ExprSchemable, Volatility};
 use datafusion::sql::sqlparser::ast;
@@ -26,6 +25,7 @@ use super::scalar::{Scalar, ScalarSyntax};
 use crate::error_mapping::sql_error;
 use crate::expr::routine::no_session;
 use crate::expr::{Inputs, Lowered, Row, column_of, value_at};
+use crate::tree::Tree;
 
 pub(crate) fn with_default_settings(scope: &Scope) -> Scope {
     let format = SessionFormat::default();
@@ -63,7 +63,7 @@ pub(crate) fn stored_type(
             _ => false,
         })
     };
-    if planned.exists(varies).unwrap_or(true) {
+    if planned.any_node(varies).unwrap_or(true) {
         let message = if what.starts_with("index") {
             format!("functions in {what} must be marked IMMUTABLE")
         } else {

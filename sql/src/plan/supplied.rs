@@ -22,6 +22,7 @@ use meridian_sql_parser::walk::visit_expressions_mut;
 
 use super::Scope;
 use crate::exec::rows::{RowSet, batch_of, nullable};
+use crate::tree::PlanTree;
 
 /// The schema in which these tables are found.
 pub(super) const SCHEMA: &str = "\u{1}supplied";
@@ -91,7 +92,7 @@ impl Supplied {
 
 /// A plan that reads the rows of one execution.
 pub(crate) fn with_supplies(plan: LogicalPlan, supplies: &Supplies) -> Result<LogicalPlan> {
-    let filled = plan.transform_up_with_subqueries(|mut node| {
+    let filled = plan.rewrite_all_up(|mut node| {
         if let LogicalPlan::TableScan(scan) = &mut node
             && let Some(table) = Supplied::behind(&scan.source)
         {

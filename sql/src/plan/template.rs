@@ -20,6 +20,7 @@ use crate::error_mapping::sql_error;
 use crate::expr::Routine;
 use crate::rewrite::output_names::shown;
 use crate::rewrite::rewritten;
+use crate::tree::PlanTree;
 
 /// The logical plan of a query, with placeholders for its parameters.
 #[derive(Debug)]
@@ -86,7 +87,7 @@ pub(crate) fn with_values(
 /// Simplifies the conditions and limits of an optimized plan again, now that its parameters are
 /// constants. A scan is narrowed only by a column that is compared with a plain constant.
 fn simplify_bound(scope: &Scope, plan: LogicalPlan) -> Result<LogicalPlan> {
-    let simplified = plan.transform_up_with_subqueries(|node| {
+    let simplified = plan.rewrite_all_up(|node| {
         let wanted = match &node {
             LogicalPlan::TableScan(scan) => !scan.filters.iter().all(is_simplified),
             LogicalPlan::Filter(_) | LogicalPlan::Limit(_) => true,
@@ -99,7 +100,7 @@ fn simplify_bound(scope: &Scope, plan: LogicalPlan) -> Result<LogicalPlan> {
             .with_schema(Arc::new(input_schema(&node)?))
             .with_config_options(Arc::clone(scope.session.config_options()))
             .build();
-        node.map_expressions(|expr| simplify(expr, &context))?.map_data(|node| match &node {
+        node.rewrite_expressions(|expr| simplify(expr, &context))?.map_data(|node| match &node {
             // A sort cannot be limited to no rows.
             LogicalPlan::Limit(limit)
                 if matches!(limit.get_fetch_type()?, FetchType::Literal(Some(0))) =>

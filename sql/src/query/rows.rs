@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use datafusion::common::Result;
-use datafusion::common::tree_node::TreeNode;
 use datafusion::execution::TaskContext;
 use datafusion::execution::memory_pool::MemoryConsumer;
 use datafusion::logical_expr::LogicalPlan;
@@ -23,6 +22,7 @@ use crate::exec::{compute_task, memory};
 use crate::plan::Scope;
 use crate::plan::calls::with_constants;
 use crate::plan::scalar::Evaluator;
+use crate::tree::Tree;
 
 /// The physical plan of one execution, for which the calls that bound a scan are made first.
 pub(crate) async fn physical(
@@ -53,7 +53,7 @@ pub(crate) fn start(
     if !computes(physical.as_ref()) {
         return Ok(batches.boxed());
     }
-    let has_calls = physical.exists(|it| Ok(it.is::<CallExec>()))?;
+    let has_calls = physical.any_node(|it| Ok(it.is::<CallExec>()))?;
     Ok(compute_task::stream(execution.tablets().env(), batches, has_calls))
 }
 

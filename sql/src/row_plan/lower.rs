@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, JoinType, NullEquality};
 use datafusion::logical_expr::utils::conjunction;
 use datafusion::logical_expr::{
@@ -22,6 +22,7 @@ use crate::plan::placeholders::{needs_general_path, with_clock_placeholders};
 use crate::plan::supplied::Supplied;
 use crate::plan::template::has_expression;
 use crate::plan::{Scope, Template};
+use crate::tree::Tree;
 
 impl RowPlan {
     /// The row plan of a template, and the logical plan that it was lowered from. An error is left for
@@ -49,7 +50,8 @@ impl RowPlan {
                 ),
             })
         };
-        if template.plan.exists(is_other).ok()? || has_expression(&template.plan, needs_whole_plan)
+        if template.plan.any_node(is_other).ok()?
+            || has_expression(&template.plan, needs_whole_plan)
         {
             return None;
         }
@@ -60,7 +62,7 @@ impl RowPlan {
             ),
         };
         let sorted_early = LogicalPlan::clone(&plan)
-            .transform_down(|node| Ok(sort_before_projecting(node)))
+            .rewrite_down(|node| Ok(sort_before_projecting(node)))
             .ok()?
             .data;
         let lowered = lower(scope, &sorted_early)?;
@@ -136,7 +138,7 @@ fn lower(scope: &Scope, plan: &LogicalPlan) -> Option<RowPlan> {
 }
 
 fn expression(scope: &Scope, expr: &Expr, schema: &DFSchema) -> Option<Lowered> {
-    let is_general = !expr.exists(|it| Ok(needs_general_path(it))).ok()?;
+    let is_general = !expr.any_node(|it| Ok(needs_general_path(it))).ok()?;
     is_general.then(|| scope.lower(expr.clone(), schema).ok())?
 }
 

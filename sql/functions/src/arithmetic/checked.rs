@@ -26,6 +26,7 @@ use crate::short_circuit::short_circuit;
 ///
 /// # Errors
 /// When DataFusion cannot rebuild the expression.
+#[expect(clippy::disallowed_methods, reason = "the only rewrite in this crate")]
 pub fn checked(expression: Arc<dyn PhysicalExpr>) -> Result<Arc<dyn PhysicalExpr>> {
     expression
         .transform_up(|expression| {

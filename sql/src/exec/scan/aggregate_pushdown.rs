@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use datafusion::common::Result;
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::logical_expr::Volatility;
 use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
@@ -17,6 +17,7 @@ use datafusion::physical_plan::sorts::sort::SortExec;
 use super::extremes::Extremes;
 use super::operator::ScanExec;
 use crate::tablets::fragment::partial_aggregate::Partial;
+use crate::tree::Tree;
 
 /// Divides the aggregates that lie right over a table's scan.
 #[derive(Debug)]
@@ -43,7 +44,7 @@ impl PhysicalOptimizerRule for DividedAggregates {
                 None => Transformed::no(plan),
             })
         };
-        plan.transform_up(divide).data()
+        plan.rewrite_up(divide).data()
     }
 
     fn name(&self) -> &'static str {
@@ -59,7 +60,7 @@ impl PhysicalOptimizerRule for DividedAggregates {
 fn needs_session(expr: &Arc<dyn PhysicalExpr>) -> bool {
     let varies =
         |call: &ScalarFunctionExpr| call.fun().signature().volatility != Volatility::Immutable;
-    expr.exists(|part| Ok(part.downcast_ref().is_some_and(varies))).unwrap_or(true)
+    expr.any_node(|part| Ok(part.downcast_ref().is_some_and(varies))).unwrap_or(true)
 }
 
 fn divided(

@@ -6,13 +6,14 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::Transformed;
 use datafusion::common::{Column, ScalarValue};
 use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{BinaryExpr, Expr, Operator};
 use meridian_sql_catalog::TableInfo;
 
 use crate::tablets::fragment::strip_qualifiers;
+use crate::tree::Tree;
 
 /// An index with its predicate and its expressions, over the unqualified columns of its table.
 #[derive(Debug)]
@@ -39,7 +40,7 @@ impl ComputedIndex {
                 None => Transformed::no(expr),
             })
         };
-        filters.into_iter().map(|filter| Some(filter.transform_down(column).ok()?.data)).collect()
+        filters.into_iter().map(|filter| Some(filter.rewrite_down(column).ok()?.data)).collect()
     }
 }
 

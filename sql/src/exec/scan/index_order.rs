@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use datafusion::common::Result;
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::sorts::sort::SortExec;
 
 use super::operator::ScanExec;
+use crate::tree::Tree;
 
 /// So many rows are looked up one by one rather than sorting all of them.
 const FEW: usize = 1_000;
@@ -38,7 +39,7 @@ impl PhysicalOptimizerRule for FirstByIndex {
                 None => Transformed::no(plan),
             })
         };
-        plan.transform_up(first).data()
+        plan.rewrite_up(first).data()
     }
 
     fn name(&self) -> &'static str {

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{JoinSide, JoinType, NullEquality, Result, ScalarValue, internal_err};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::logical_expr::utils::{conjunction, disjunction};
@@ -31,6 +31,7 @@ use futures::{StreamExt, future, stream};
 
 use super::dynamic_filter::key_column;
 use super::operator::ScanExec;
+use crate::tree::Tree;
 
 type Plan = Arc<dyn ExecutionPlan>;
 type Physical = Arc<dyn PhysicalExpr>;
@@ -134,7 +135,7 @@ pub(crate) struct JoinBounds;
 
 impl PhysicalOptimizerRule for JoinBounds {
     fn optimize(&self, plan: Plan, _: &ConfigOptions) -> Result<Plan> {
-        plan.transform_up(|plan| {
+        plan.rewrite_up(|plan| {
             let Some((comparisons, [build, probe])) =
                 comparisons(plan.as_ref()).zip(<[_; 2]>::try_from(plan.children()).ok())
             else {
@@ -219,7 +220,7 @@ fn on_side(expr: &Physical, filter: &JoinFilter, side: JoinSide) -> Option<Physi
             None => Transformed::no(expr),
         })
     };
-    Arc::clone(expr).transform_up(own).data().ok()
+    Arc::clone(expr).rewrite_up(own).data().ok()
 }
 
 /// The probe side with a scan that expects bounds, if an inequality can narrow one of its keys.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::catalog::{Session, TableProvider};
-use datafusion::common::tree_node::TreeNode;
 use datafusion::common::{Constraint, Constraints, Result};
 use datafusion::datasource::source_as_provider;
 use datafusion::logical_expr::{
@@ -24,6 +23,7 @@ use super::operator::{Part, Scan, ScanExec};
 use crate::exec::needs_whole_plan;
 use crate::tablets::Tablets;
 use crate::tablets::fragment::filters::has_shallow_types;
+use crate::tree::Tree;
 
 /// A table of the catalog over its tablets.
 #[derive(Debug)]
@@ -198,7 +198,7 @@ impl TabletTable {
     /// Whether a leader can evaluate the filter: no subqueries, and only functions that every node
     /// has (some are bound to a session).
     fn runs_at_leader(&self, filter: &Expr) -> bool {
-        let foreign = filter.exists(|expr| {
+        let foreign = filter.any_node(|expr| {
             Ok(match expr {
                 Expr::ScalarFunction(call) => {
                     let known = self.ways.functions.scalar_functions().get(call.func.name());

@@ -2,13 +2,13 @@
 //! rejects.
 
 use datafusion::common::DFSchema;
-use datafusion::common::tree_node::TreeNode;
 use datafusion::logical_expr::expr::Case;
 use datafusion::logical_expr::{Expr, ExprSchemable};
 use meridian_sql_types::PgType;
 
 use super::cast;
 use crate::expr::Routine;
+use crate::tree::Tree;
 
 /// Whether computing an expression can raise an error.
 pub(crate) fn can_fail(expr: &Expr) -> bool {
@@ -17,7 +17,7 @@ pub(crate) fn can_fail(expr: &Expr) -> bool {
         Expr::Cast(_) | Expr::ScalarFunction(_) => true,
         _ => false,
     };
-    expr.exists(|expr| Ok(fails(expr))).unwrap_or(true)
+    expr.any_node(|expr| Ok(fails(expr))).unwrap_or(true)
 }
 
 /// Keeps the arguments of an aggregate from being computed for rows that its FILTER rejects.

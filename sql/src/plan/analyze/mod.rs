@@ -29,6 +29,7 @@ use meridian_sql_types::{PgType, SessionFormat, SqlError, SqlState};
 use self::literals::type_of;
 use self::outer_columns::{OuterColumns, has_lateral};
 use super::cte::recursive;
+use crate::tree::{PlanTree, Tree};
 
 /// Settles quoted literals and casts everywhere in a fresh plan. Constants are read in a format of their own:
 /// a view's are those of when it was made.
@@ -48,7 +49,7 @@ fn coerce_plan(
 ) -> Result<LogicalPlan> {
     let mut is_lateral = matches!(&node, LogicalPlan::Join(join) if has_lateral(&join.right));
     let depth = outer.depth();
-    let node = node.map_children(|input| {
+    let node = node.rewrite_children(|input| {
         let input = coerce_plan(input, outer, formats)?;
         if std::mem::take(&mut is_lateral) {
             outer.push(Arc::clone(input.schema()));
@@ -66,7 +67,8 @@ fn coerce_plan(
     };
     let schema = Arc::new(merge_schema(&node.inputs()));
     outer.push(Arc::clone(&schema));
-    let node = node.map_subqueries(|it| coerce_plan(it, outer, formats).map(Transformed::yes))?;
+    let node =
+        node.rewrite_subqueries(|it| coerce_plan(it, outer, formats).map(Transformed::yes))?;
     outer.truncate(depth);
     coerce_node(node.data, &schema, outer, formats)
 }
@@ -90,8 +92,8 @@ fn coerce_node(
         }
         Ok(Transformed::yes(name.restore(expr)))
     };
-    let node = node.map_expressions(|expr| match expr {
-        Expr::GroupingSet(_) => expr.map_children(settled),
+    let node = node.rewrite_expressions(|expr| match expr {
+        Expr::GroupingSet(_) => expr.rewrite_children(settled),
         _ if limits => settled(operators::cast(expr, PgType::Int8)),
         _ => settled(expr),
     })?;

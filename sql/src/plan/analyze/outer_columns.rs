@@ -3,10 +3,11 @@
 //! DataFusion records the type of an outer column while it plans the subquery. Analysis may then
 //! change that type, for example to the common type of a UNION, or to that of a quotient.
 
+use crate::tree::Tree;
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::FieldRef;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{Column, DFSchemaRef, Result};
 use datafusion::logical_expr::{Expr, LogicalPlan};
 
@@ -32,7 +33,7 @@ impl OuterColumns {
         if self.0.is_empty() {
             return Ok(expr);
         }
-        expr.transform_up(|expr| match expr {
+        expr.rewrite_up(|expr| match expr {
             Expr::OuterReferenceColumn(planned, column) => {
                 let field = self.field(&column).map_or(planned, Arc::clone);
                 Ok(Transformed::yes(Expr::OuterReferenceColumn(field, column)))

@@ -1,7 +1,7 @@
 //! Runs the calls that have one result for a whole statement, so that it can bound a scan.
 
 use datafusion::common::metadata::FieldMetadata;
-use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan};
@@ -11,6 +11,7 @@ use crate::exec::needs_whole_plan;
 use crate::expr::{Inputs, Routine, RowExpr};
 use crate::plan::Scope;
 use crate::plan::analyze::comparison::compares;
+use crate::tree::{PlanTree, Tree};
 
 /// Whether an expression calls routines, and has the same value for all rows.
 fn is_constant_call(expr: &Expr) -> bool {
@@ -22,7 +23,7 @@ fn is_constant_call(expr: &Expr) -> bool {
             }
         })
     };
-    Routine::is_in(expr) && !expr.exists(varies).unwrap_or(true)
+    Routine::is_in(expr) && !expr.any_node(varies).unwrap_or(true)
 }
 
 /// The constant calls that a condition compares with, or that are a limit. CASE and OR guard none.
@@ -79,9 +80,9 @@ pub(crate) async fn with_constants(
         Some(place) => Ok(Transformed::yes(results[place].clone())),
         None => Ok(Transformed::no(expr)),
     };
-    let plan = plan.clone().transform_up_with_subqueries(|node| match node {
+    let plan = plan.clone().rewrite_all_up(|node| match node {
         LogicalPlan::Filter(_) | LogicalPlan::Limit(_) => {
-            node.map_expressions(|expr| expr.transform_down(replace))
+            node.rewrite_expressions(|expr| expr.rewrite_down(replace))
         }
         other => Ok(Transformed::no(other)),
     })?;

@@ -13,7 +13,7 @@ pub(super) use node::CallPlanner;
 
 use std::sync::Arc;
 
-use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema, DFSchemaRef, Result};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::{conjunction, merge_schema, split_conjunction_owned};
@@ -24,12 +24,13 @@ use datafusion::logical_expr::{
 use self::node::Call;
 use super::analyze::guards;
 use crate::expr::Routine;
+use crate::tree::{PlanTree, Tree};
 
 /// The same plan with all calls of routines in [`Call`] nodes.
 pub(super) fn lift(plan: LogicalPlan) -> Result<LogicalPlan> {
-    let plan = plan.transform_down_with_subqueries(call_after_sorting)?.data;
+    let plan = plan.rewrite_all_down(call_after_sorting)?.data;
     let mut lifter = Lifter::default();
-    Ok(plan.transform_up_with_subqueries(|node| lifter.node(node))?.data)
+    Ok(plan.rewrite_all_up(|node| lifter.node(node))?.data)
 }
 
 /// Moves a select list that calls routines above its ORDER BY, unless a sort key is volatile. As in
@@ -51,7 +52,7 @@ fn call_after_sorting(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
             }
             other => Ok(Transformed::no(other)),
         };
-        key.expr = std::mem::take(&mut key.expr).transform_up(selected)?.data;
+        key.expr = std::mem::take(&mut key.expr).rewrite_up(selected)?.data;
     }
     if keys.iter().any(|key| key.expr.is_volatile()) {
         return Ok(Transformed::no(plan));
@@ -103,9 +104,9 @@ impl Lifter {
     fn filters(&mut self, node: LogicalPlan) -> Result<LogicalPlan> {
         let (names, mut computed) = (NamePreserver::new(&node), Vec::new());
         let schema = merge_schema(&node.inputs());
-        let node = node.map_expressions(|expr| {
+        let node = node.rewrite_expressions(|expr| {
             let name = names.save(&expr);
-            let lifted = expr.transform_down(|mut expr| {
+            let lifted = expr.rewrite_down(|mut expr| {
                 let (arguments, filter) = match &mut expr {
                     Expr::AggregateFunction(call) => {
                         (&mut call.params.args, &mut call.params.filter)
@@ -124,7 +125,7 @@ impl Lifter {
             Ok(lifted.update_data(|expr| name.restore(expr)))
         })?;
         let below = |input| Call::over(input, None, computed.clone()).map(Transformed::yes);
-        Ok(node.data.map_children(below)?.data)
+        Ok(node.data.rewrite_children(below)?.data)
     }
 
     /// Lifts the expressions of a node with one input. Other volatile expressions go along, because
@@ -133,7 +134,7 @@ impl Lifter {
         let (names, mut computed) = (NamePreserver::new(&node), Vec::new());
         let mut lift = |expr: Expr, is_key: bool| {
             let name = names.save(&expr);
-            let lifted = expr.transform_down(|expr| match expr {
+            let lifted = expr.rewrite_down(|expr| match expr {
                 Expr::Alias(_) | Expr::AggregateFunction(_) | Expr::WindowFunction(_) => {
                     Ok(Transformed::no(expr))
                 }
@@ -146,13 +147,13 @@ impl Lifter {
             Ok(lifted.update_data(|expr| name.restore(expr)))
         };
         let is_window = matches!(node, LogicalPlan::Window(_));
-        let node = node.map_expressions(|expr| match expr {
-            Expr::GroupingSet(_) => expr.map_children(|key| lift(key, true)),
+        let node = node.rewrite_expressions(|expr| match expr {
+            Expr::GroupingSet(_) => expr.rewrite_children(|key| lift(key, true)),
             // The functions of one window must keep the same keys.
             expr => lift(expr, is_window),
         })?;
         let below = |input| Call::over(input, None, computed.clone()).map(Transformed::yes);
-        Ok(node.data.map_children(below)?.data)
+        Ok(node.data.rewrite_children(below)?.data)
     }
 
     /// The column for an expression that is added to `computed`. Equal keys share one column.

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{Field, Schema};
 use datafusion::catalog::Session;
-use datafusion::common::tree_node::TreeNode;
 use datafusion::common::{DFSchema, DFSchemaRef, Result, internal_err};
 use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
 use datafusion::logical_expr::{
@@ -20,6 +19,7 @@ use meridian_truetime_macros::async_impl;
 
 use crate::exec::call::{CallExec, Calls};
 use crate::expr::{Routine, RowExpr};
+use crate::tree::Tree;
 
 /// The rows of its input that pass a filter, with more columns.
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -59,7 +59,8 @@ impl Call {
                 .is_some_and(|it| !it.is_stable() && it != Routine::NextValue))
         };
         let expressions = UserDefinedLogicalNodeCore::expressions(self);
-        self.filter.is_some() || expressions.iter().any(|it| it.exists(has_effect).unwrap_or(true))
+        self.filter.is_some()
+            || expressions.iter().any(|it| it.any_node(has_effect).unwrap_or(true))
     }
 
     fn title(&self) -> String {

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use datafusion::arrow::array::RecordBatch;
 use datafusion::catalog::Session;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{DFSchemaRef, DataFusionError, Result, TableReference, internal_err};
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
@@ -41,6 +41,7 @@ use crate::exec::memory::size_of_rows;
 use crate::exec::single_partition;
 use crate::plan::decorrelate::is_correlated;
 use crate::plan::scope::Scope;
+use crate::tree::{PlanTree, Tree};
 
 /// The aliases that mark a WITH query, followed by its number.
 const MATERIALIZED: &str = "\u{6}materialized";
@@ -122,7 +123,7 @@ impl ast::VisitorMut for Marker<'_> {
 /// Shares the copies of the queries that [`mark`] has marked.
 pub(crate) fn share_marked(plan: LogicalPlan) -> Result<LogicalPlan> {
     let mut identities: BTreeMap<String, Identity> = BTreeMap::new();
-    plan.transform_up_with_subqueries(|node| {
+    plan.rewrite_all_up(|node| {
         let LogicalPlan::SubqueryAlias(SubqueryAlias { input, alias, .. }) = &node else {
             return Ok(Transformed::no(node));
         };
@@ -145,7 +146,7 @@ pub(crate) fn share_marked(plan: LogicalPlan) -> Result<LogicalPlan> {
 /// Shares the subqueries in FROM that change a sequence. They must do so even if nothing reads that
 /// column, and the optimizer removes no column of a shared query.
 fn keep_effects(plan: LogicalPlan) -> Result<LogicalPlan> {
-    let kept = plan.transform_down_with_subqueries(|node| match node {
+    let kept = plan.rewrite_all_down(|node| match node {
         LogicalPlan::SubqueryAlias(derived)
             if changes_sequence(&derived.input) && can_share(&derived.input) =>
         {
@@ -167,7 +168,7 @@ fn changes_sequence(query: &LogicalPlan) -> bool {
     };
     match query {
         LogicalPlan::Projection(select) => {
-            select.expr.iter().any(|expr| expr.exists(changes).unwrap_or(false))
+            select.expr.iter().any(|expr| expr.any_node(changes).unwrap_or(false))
                 || changes_sequence(&select.input)
         }
         LogicalPlan::Sort(sort) => changes_sequence(&sort.input),

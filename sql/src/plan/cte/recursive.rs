@@ -19,6 +19,7 @@ use meridian_sql_types::{PgType, SqlError, SqlState};
 use crate::exec::recursion::WorkTable;
 use crate::plan::analyze::cast::{self, Formats};
 use crate::plan::analyze::common_type::common_type;
+use crate::tree::PlanTree;
 
 /// The work table for a non-recursive term with these columns. Later steps may give a `numeric`
 /// more digits.
@@ -195,7 +196,7 @@ pub(crate) fn with_plain_text(plan: &LogicalPlan) -> Result<Option<LogicalPlan>>
         Projection::try_new(columns.collect(), Arc::clone(&term))
             .map(|projection| Arc::new(LogicalPlan::Projection(projection)))
     };
-    let plan = plan.clone().transform_up_with_subqueries(|node| {
+    let plan = plan.clone().rewrite_all_up(|node| {
         let LogicalPlan::RecursiveQuery(query) = node else { return Ok(Transformed::no(node)) };
         let (first, later) = (plain(query.static_term)?, plain(query.recursive_term)?);
         let query = RecursiveQuery::try_new(query.name, first, later, query.is_distinct)?;

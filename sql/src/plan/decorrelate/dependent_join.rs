@@ -28,6 +28,7 @@ use crate::plan::analyze::guards;
 use crate::plan::cte::{materialized, recursive};
 use crate::plan::decorrelate;
 use crate::plan::normalize::grouping_sets;
+use crate::tree::Tree;
 
 /// The outer columns that a correlated query names, and their distinct combinations.
 pub(super) struct DependentJoin<'u, 'f> {
@@ -95,7 +96,7 @@ fn node_can_fail(plan: &LogicalPlan) -> bool {
 
 /// Whether running a plan can raise an error.
 pub(super) fn can_fail(plan: &LogicalPlan) -> bool {
-    plan.exists(|node| Ok(node_can_fail(node))).unwrap_or(true)
+    plan.any_node(|node| Ok(node_can_fail(node))).unwrap_or(true)
 }
 
 impl<'u, 'f> DependentJoin<'u, 'f> {
@@ -177,7 +178,7 @@ impl<'u, 'f> DependentJoin<'u, 'f> {
     }
 
     fn is_named_in(&self, expr: &Expr) -> bool {
-        let found = expr.exists(|expr| {
+        let found = expr.any_node(|expr| {
             Ok(matches!(expr, Expr::OuterReferenceColumn(_, column) if self.columns.contains(column)))
         });
         found.unwrap_or(true)
@@ -227,7 +228,7 @@ impl<'u, 'f> DependentJoin<'u, 'f> {
     /// An expression with columns in place of those outside, and the name that it had.
     fn expression(&self, expr: &Expr, own: &[Expr]) -> Result<Expr> {
         let name = NamePreserver::new_for_projection().save(expr);
-        let inside = expr.clone().transform_up(|expr| {
+        let inside = expr.clone().rewrite_up(|expr| {
             let Expr::OuterReferenceColumn(field, column) = &expr else {
                 return Ok(Transformed::no(expr));
             };
@@ -410,7 +411,7 @@ impl<'u, 'f> DependentJoin<'u, 'f> {
         let own = self.own(&input);
         let apart = |expr: &Expr| {
             let name = NamePreserver::new_for_projection().save(expr);
-            let expr = self.expression(expr, &own)?.transform_up(|expr| {
+            let expr = self.expression(expr, &own)?.rewrite_up(|expr| {
                 Ok(match expr {
                     Expr::WindowFunction(call) => {
                         let mut call: WindowFunction = *call;
@@ -490,7 +491,7 @@ impl<'u, 'f> DependentJoin<'u, 'f> {
 /// An aggregate of those rows that are there.
 fn of_rows(call: Expr, there: &Expr) -> Result<Expr> {
     let name = NamePreserver::new_for_projection().save(&call);
-    let counted = call.transform_up(|expr| {
+    let counted = call.rewrite_up(|expr| {
         Ok(match expr {
             Expr::AggregateFunction(mut call) => {
                 let filter = match call.params.filter.take() {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::Transformed;
 use datafusion::common::{Column, ExprSchema, JoinType, Result, ScalarValue};
 use datafusion::functions::core::expr_fn::coalesce;
 use datafusion::functions_aggregate::expr_fn::count;
@@ -24,6 +24,7 @@ use super::{Unnesting, contains_subquery, filtered, joined, same, subquery_of};
 use crate::plan::analyze::cast::{itself, told};
 use crate::plan::analyze::comparison;
 use crate::plan::cte::materialized;
+use crate::tree::Tree;
 
 /// An aggregate of all rows.
 fn aggregated(plan: LogicalPlan, value: Expr) -> Result<LogicalPlan> {
@@ -38,7 +39,7 @@ fn value_of(query: &LogicalPlan) -> Column {
 /// An expression over the columns around a subquery, as it is written within.
 fn from_outside(expr: Expr, around: &LogicalPlan) -> Result<Expr> {
     let schema = around.schema();
-    let moved = expr.transform_up(|expr| {
+    let moved = expr.rewrite_up(|expr| {
         Ok(match expr {
             Expr::Column(column) => {
                 let field = Arc::clone(schema.field_from_column(&column)?);
@@ -67,7 +68,7 @@ fn tie(condition: &Expr) -> Option<(Expr, Expr)> {
 /// The outer expression over the columns of the plan around; nothing if it names others.
 fn into_outside(expr: Expr, around: &LogicalPlan) -> Result<Option<Expr>> {
     let schema = around.schema();
-    let moved = expr.transform_up(|expr| {
+    let moved = expr.rewrite_up(|expr| {
         Ok(match expr {
             Expr::OuterReferenceColumn(_, column) if schema.has_column(&column) => {
                 Transformed::yes(Expr::Column(column))
@@ -90,7 +91,7 @@ impl Unnesting<'_> {
                 return self.coalesce(call, input);
             }
             other => {
-                other.map_children(|it| self.expression(it, input).map(Transformed::yes))?.data
+                other.rewrite_children(|it| self.expression(it, input).map(Transformed::yes))?.data
             }
         };
         match expr {
@@ -240,7 +241,7 @@ impl Unnesting<'_> {
         }
         // What an equality says of an outer column holds everywhere within.
         let known = |expr: Expr| -> Result<Expr> {
-            let known = expr.transform_up(|expr| {
+            let known = expr.rewrite_up(|expr| {
                 let Expr::OuterReferenceColumn(_, column) = &expr else {
                     return Ok(Transformed::no(expr));
                 };

@@ -54,6 +54,7 @@ use self::predicate_pull_up::{has_outer_reference, pull_up};
 use super::analyze::cast::Formats;
 use super::analyze::comparison;
 use crate::plan;
+use crate::tree::Tree;
 
 /// Rewrites a new plan so that no subquery in it is correlated.
 ///
@@ -77,7 +78,7 @@ fn is_subquery(expr: &Expr) -> bool {
 
 fn contains_subquery(expr: &Expr) -> bool {
     // The closure never fails.
-    expr.exists(|expr| Ok(is_subquery(expr))).unwrap_or(true)
+    expr.any_node(|expr| Ok(is_subquery(expr))).unwrap_or(true)
 }
 
 /// Whether an expression has a subquery or a column of an outer query.
@@ -95,7 +96,7 @@ pub(super) fn is_correlated(plan: &LogicalPlan) -> bool {
 }
 
 fn provides(plan: &LogicalPlan, column: &Column) -> bool {
-    plan.exists(|node| Ok(node.schema().has_column(column))).unwrap_or(false)
+    plan.any_node(|node| Ok(node.schema().has_column(column))).unwrap_or(false)
 }
 
 fn holds_subquery(node: &LogicalPlan) -> bool {
@@ -200,7 +201,7 @@ impl Unnesting<'_> {
 
     fn plan(&mut self, plan: LogicalPlan) -> Result<LogicalPlan> {
         let guard = self.guard.take();
-        let plan = plan.transform_up(|node| self.node(node).map(Transformed::yes))?.data;
+        let plan = plan.rewrite_up(|node| self.node(node).map(Transformed::yes))?.data;
         self.guard = guard;
         Ok(plan)
     }
@@ -274,7 +275,7 @@ impl Unnesting<'_> {
         let (found, names) = self.named(filtered(peeled.from, plain)?, columns)?;
         let around = input.schema().columns();
         let moved = |expr: Expr| {
-            expr.transform_up(|expr| {
+            expr.rewrite_up(|expr| {
                 Ok(match expr {
                     Expr::Column(column) => {
                         let place = used.iter().position(|used| *used == column);

@@ -1,6 +1,7 @@
 //! Predicate pull-up: separates a subquery from its correlated conditions.
 
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use crate::tree::Tree;
+use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{Distinct, Expr, FetchType, LogicalPlan, SkipType};
@@ -20,7 +21,7 @@ pub(super) fn has_outer_reference(plan: &LogicalPlan) -> bool {
 
 /// An expression over a node's columns, as one over those of its input.
 pub(crate) fn through(expr: Expr, schema: &DFSchema, columns: &[Expr]) -> Result<Expr> {
-    let inlined = expr.transform_up(|expr| {
+    let inlined = expr.rewrite_up(|expr| {
         Ok(match &expr {
             Expr::Column(column) => match schema.maybe_index_of_column(column) {
                 Some(place) => Transformed::yes(columns[place].clone().unalias()),

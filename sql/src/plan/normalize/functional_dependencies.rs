@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock};
 
 use datafusion::arrow::datatypes::{DataType, FieldRef};
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{Result, internal_err};
 use datafusion::datasource::provider_as_source;
 use datafusion::logical_expr::expr::ScalarFunction;
@@ -30,6 +30,7 @@ use datafusion::sql::sqlparser::ast::TableFactor;
 
 use crate::exec::scan::tablet_provider;
 use crate::rewrite::tags::SAME;
+use crate::tree::{PlanTree, Tree};
 
 /// The plan of a query, with tables that have no keys if it joins or multiplies their rows.
 pub(crate) fn forgotten(plan: LogicalPlan) -> Result<LogicalPlan> {
@@ -41,7 +42,7 @@ pub(crate) fn forgotten(plan: LogicalPlan) -> Result<LogicalPlan> {
     if !joins {
         return Ok(plan);
     }
-    plan.transform_up_with_subqueries(|node| {
+    plan.rewrite_all_up(|node| {
         let node = match node {
             LogicalPlan::TableScan(scan) => match tablet_provider(&scan.source) {
                 Some(table) => {
@@ -90,7 +91,7 @@ impl RelationPlanner for UnnestedRelations {
         HANDED_BACK.set(true);
         let mut plan = context.plan(relation)?;
         if !plan.schema().functional_dependencies().is_empty()
-            && plan.exists(|node| Ok(matches!(node, LogicalPlan::Unnest(_))))?
+            && plan.any_node(|node| Ok(matches!(node, LogicalPlan::Unnest(_))))?
         {
             plan = without_keys(plan)?;
         }
@@ -123,7 +124,7 @@ pub(crate) fn hidden(plan: LogicalPlan, grouped: bool) -> Result<LogicalPlan> {
         LogicalPlan::Join(_) => grouped,
         _ => false,
     };
-    let plan = plan.map_children(|child| {
+    let plan = plan.rewrite_children(|child| {
         let child = hidden(child, grouped)?;
         if !repeats || child.schema().functional_dependencies().is_empty() {
             return Ok(Transformed::no(child));
@@ -131,7 +132,7 @@ pub(crate) fn hidden(plan: LogicalPlan, grouped: bool) -> Result<LogicalPlan> {
         without_keys(child).map(Transformed::yes)
     })?;
     let plan = plan.map_data(LogicalPlan::recompute_schema)?;
-    plan.data.map_subqueries(|query| hidden(query, false).map(Transformed::yes)).data()
+    plan.data.rewrite_subqueries(|query| hidden(query, false).map(Transformed::yes)).data()
 }
 
 fn without_keys(plan: LogicalPlan) -> Result<LogicalPlan> {

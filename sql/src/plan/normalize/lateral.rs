@@ -4,9 +4,10 @@
 //! starts from one empty row. Replacing that row by the rows of `t`, and carrying their columns
 //! along, gives the join.
 
+use crate::tree::Tree;
 use std::sync::Arc;
 
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{NullHandling, Result, ScalarValue};
 use datafusion::logical_expr::{
     Expr, Join, JoinType, LogicalPlan, LogicalPlanBuilder, Projection, Subquery, SubqueryAlias,
@@ -43,7 +44,7 @@ fn columns_of(plan: &LogicalPlan) -> Vec<Expr> {
 
 /// The expression where the columns outside are at hand.
 fn inside(expr: Expr, left: &LogicalPlan) -> Result<Expr> {
-    expr.transform(|expr| {
+    expr.rewrite_up(|expr| {
         Ok(match expr {
             Expr::OuterReferenceColumn(_, column) if left.schema().has_column(&column) => {
                 Transformed::yes(Expr::Column(column))

@@ -7,7 +7,7 @@ pub(super) mod unions;
 
 use std::sync::Arc;
 
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{Column, DataFusionError, Result};
 use datafusion::functions_window::expr_fn::row_number;
 use datafusion::logical_expr::{
@@ -19,9 +19,10 @@ use meridian_sql_types::{SqlError, SqlState};
 
 use super::cte::recursive;
 use super::decorrelate::{depends_on_query, named_columns, through};
+use crate::tree::{PlanTree, Tree};
 
 pub(super) fn normalize(plan: LogicalPlan) -> Result<LogicalPlan> {
-    plan.transform_up_with_subqueries(|node| {
+    plan.rewrite_all_up(|node| {
         let rewritten = match &node {
             LogicalPlan::Join(join) => lateral::flatten(join)?,
             LogicalPlan::Distinct(Distinct::On(on)) => Some(distinct_on(on)?),
@@ -119,7 +120,7 @@ fn unnested_first(select: &Projection) -> Result<Option<LogicalPlan>> {
             kept.push(expr.clone());
             continue;
         }
-        let call = expr.clone().unalias().transform_up(|part| {
+        let call = expr.clone().unalias().rewrite_up(|part| {
             let Expr::Column(_) = part else { return Ok(Transformed::no(part)) };
             let carried = Column::new_unqualified(format!("__carried_{}", kept.len()));
             kept.push(part.alias(&carried.name));
@@ -158,7 +159,7 @@ fn distinct_on(on: &DistinctOn) -> Result<LogicalPlan> {
     // Each ON expression is computed once, also where it is selected or sorted by.
     let name = |place: usize| Column::new_unqualified(format!("__distinct_{place}"));
     let computed = |expr: Expr| {
-        let replaced = expr.transform_down(|part| {
+        let replaced = expr.rewrite_down(|part| {
             Ok(match on.on_expr.iter().position(|key| *key == part) {
                 Some(place) => Transformed::new(name(place).into(), true, TreeNodeRecursion::Jump),
                 None => Transformed::no(part),

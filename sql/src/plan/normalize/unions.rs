@@ -3,6 +3,7 @@
 //! DataFusion does the same from the bottom up and revisits all branches at each level, which takes
 //! seconds for a few hundred of them.
 
+use crate::tree::PlanTree;
 use std::sync::Arc;
 
 use datafusion::common::Result;
@@ -14,7 +15,7 @@ pub(crate) const SHALLOW: usize = 16;
 
 /// Flattens the chains whose branches have the same column types.
 pub(crate) fn flatten(plan: LogicalPlan) -> Result<LogicalPlan> {
-    let flattened = plan.transform_down_with_subqueries(|node| {
+    let flattened = plan.rewrite_all_down(|node| {
         let flat = match &node {
             LogicalPlan::Union(union) => flat(union, false),
             node => distinct_union(node)

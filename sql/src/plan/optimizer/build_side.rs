@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use datafusion::common::Result;
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::aggregates::AggregateExec;
@@ -16,6 +16,7 @@ use datafusion::physical_plan::placeholder_row::PlaceholderRowExec;
 use datafusion::physical_plan::unnest::UnnestExec;
 
 use crate::exec::scan::ScanExec;
+use crate::tree::Tree;
 
 /// How many elements an array is expected to have, as in PostgreSQL.
 const ELEMENTS: usize = 10;
@@ -29,7 +30,7 @@ impl PhysicalOptimizerRule for BuildOnUnnest {
         plan: Arc<dyn ExecutionPlan>,
         _: &ConfigOptions,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        plan.transform_up(|plan| match plan.downcast_ref::<HashJoinExec>() {
+        plan.rewrite_up(|plan| match plan.downcast_ref::<HashJoinExec>() {
             Some(join) if should_swap(join) => {
                 join.swap_inputs(*join.partition_mode()).map(Transformed::yes)
             }
@@ -48,7 +49,7 @@ impl PhysicalOptimizerRule for BuildOnUnnest {
 }
 
 fn should_swap(join: &HashJoinExec) -> bool {
-    let unnests = join.right().exists(|plan| Ok(plan.is::<UnnestExec>())).unwrap_or(false);
+    let unnests = join.right().any_node(|plan| Ok(plan.is::<UnnestExec>())).unwrap_or(false);
     let sizes = rows(join.left().as_ref()).zip(rows(join.right().as_ref()));
     unnests
         && !join.null_aware

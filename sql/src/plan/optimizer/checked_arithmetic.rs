@@ -1,11 +1,12 @@
 //! The rules that make arithmetic fail on overflow.
 
+use crate::tree::{PlanTree, Tree};
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::Result;
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan};
@@ -27,7 +28,7 @@ impl PhysicalOptimizerRule for CheckedArithmetic {
         plan: Arc<dyn ExecutionPlan>,
         _: &ConfigOptions,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        plan.transform_up(|plan| {
+        plan.rewrite_up(|plan| {
             if let Some(projection) = plan.downcast_ref::<ProjectionExec>() {
                 let expressions: Result<Vec<_>> = projection
                     .expr()
@@ -98,10 +99,10 @@ impl OptimizerRule for CheckedOperands {
         };
         let rewrite = |expr: Expr| {
             let name = names.save(&expr);
-            Ok(expr.transform_up(replace)?.update_data(|expr| name.restore(expr)))
+            Ok(expr.rewrite_up(replace)?.update_data(|expr| name.restore(expr)))
         };
-        plan.map_expressions(|expr| match expr {
-            Expr::GroupingSet(_) => expr.map_children(rewrite),
+        plan.rewrite_expressions(|expr| match expr {
+            Expr::GroupingSet(_) => expr.rewrite_children(rewrite),
             _ => rewrite(expr),
         })
     }

@@ -6,13 +6,14 @@
 use std::fmt;
 use std::sync::Arc;
 
-use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
 use datafusion::common::{DFSchemaRef, JoinType, Result};
 use datafusion::logical_expr::{Expr, Extension, LogicalPlan, UserDefinedLogicalNodeCore};
 use datafusion::optimizer::eliminate_cross_join::EliminateCrossJoin;
 use datafusion::optimizer::{OptimizerConfig, OptimizerRule};
 
 use super::equates_nulls;
+use crate::tree::{PlanTree, Tree};
 
 #[derive(Debug)]
 pub(super) struct OrderJoins;
@@ -35,15 +36,15 @@ impl OptimizerRule for OrderJoins {
         if !has_fixed {
             return EliminateCrossJoin::new().rewrite(plan, config);
         }
-        let hidden = plan.transform_down_with_subqueries(|node| {
+        let hidden = plan.rewrite_all_down(|node| {
             if !is_fixed(&node) {
                 return Ok(Transformed::no(node));
             }
-            let join = node.map_children(|input| self.rewrite(input, config))?.data;
+            let join = node.rewrite_children(|input| self.rewrite(input, config))?.data;
             Ok(Transformed::yes(LogicalPlan::Extension(Extension { node: Arc::new(Hidden(join)) })))
         })?;
         let ordered = EliminateCrossJoin::new().rewrite(hidden.data, config)?;
-        ordered.data.transform_up_with_subqueries(|node| {
+        ordered.data.rewrite_all_up(|node| {
             let LogicalPlan::Extension(extension) = &node else { return Ok(Transformed::no(node)) };
             Ok(match extension.node.as_any().downcast_ref::<Hidden>() {
                 Some(Hidden(join)) => Transformed::yes(join.clone()),

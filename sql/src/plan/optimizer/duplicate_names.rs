@@ -6,12 +6,13 @@
 //!
 //! Source: `FilterRemapper` in `datafusion-physical-plan`.
 
+use crate::tree::Tree;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use datafusion::common::Result;
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::physical_expr::expressions::{DynamicFilterPhysicalExpr, lit};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::ExecutionPlan;
@@ -27,7 +28,7 @@ impl PhysicalOptimizerRule for Homonyms {
         plan: Arc<dyn ExecutionPlan>,
         _: &ConfigOptions,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        plan.transform_up(|plan| {
+        plan.rewrite_up(|plan| {
             let join = plan.downcast_ref::<HashJoinExec>();
             let Some(join) = join.filter(|join| is_ambiguous(join.right())) else {
                 return Ok(Transformed::no(plan));

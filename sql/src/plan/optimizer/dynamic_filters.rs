@@ -4,11 +4,12 @@
 //! Above a sort or a union, DataFusion evaluates that filter itself. Its bounds and comparisons drop
 //! rows whose keys are arrays, so such a filter is removed; the join checks every row anyway.
 
+use crate::tree::Tree;
 use std::sync::Arc;
 
 use datafusion::common::Result;
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::physical_expr::expressions::DynamicFilterPhysicalExpr;
 use datafusion::physical_expr::split_conjunction;
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
@@ -24,7 +25,7 @@ impl PhysicalOptimizerRule for OnlyInScans {
         plan: Arc<dyn ExecutionPlan>,
         _: &ConfigOptions,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        plan.transform_up(|plan| {
+        plan.rewrite_up(|plan| {
             Ok(match plan.downcast_ref::<FilterExec>() {
                 Some(filter) if is_dynamic(filter) => Transformed::yes(Arc::clone(filter.input())),
                 _ => Transformed::no(plan),

@@ -1,7 +1,8 @@
 //! Applies the EXCLUDE clauses of window frames, once the calls have their final types.
 
+use crate::tree::{PlanTree, Tree};
 use datafusion::common::Result;
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::Transformed;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan};
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
@@ -48,9 +49,9 @@ impl OptimizerRule for ExcludeRows {
             frame_exclusion::apply(&mut call, excluded, expr.to_field(&schema)?.1);
             Ok(Transformed::yes(Expr::WindowFunction(call)))
         };
-        plan.map_expressions(|expr| {
+        plan.rewrite_expressions(|expr| {
             let name = names.save(&expr);
-            Ok(expr.transform_up(apply)?.update_data(|expr| name.restore(expr)))
+            Ok(expr.rewrite_up(apply)?.update_data(|expr| name.restore(expr)))
         })
     }
 }

@@ -6,11 +6,12 @@
 //! sort that it removes, or moves it below an aggregate. While it runs, each sort therefore lies under
 //! a fence, and a fence takes the place of each limit. `LimitPushdown` merges them into sorts later.
 
+use crate::tree::Tree;
 use std::fmt;
 use std::sync::Arc;
 
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{Result, internal_err};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::{LexOrdering, OrderingRequirements, PhysicalExpr};
@@ -29,7 +30,7 @@ impl PhysicalOptimizerRule for SeparateLimits {
         plan: Arc<dyn ExecutionPlan>,
         _: &ConfigOptions,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        plan.transform_up(|plan| {
+        plan.rewrite_up(|plan| {
             Ok(match plan.downcast_ref::<SortExec>().filter(|sort| sort.fetch().is_some()) {
                 Some(sort) => {
                     let all = SortExec::new(sort.expr().clone(), Arc::clone(sort.input()));
@@ -61,7 +62,7 @@ impl<R: PhysicalOptimizerRule> PhysicalOptimizerRule for KeepOrder<R> {
         plan: Arc<dyn ExecutionPlan>,
         config: &ConfigOptions,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let fenced = plan.transform_up(|plan| {
+        let fenced = plan.rewrite_up(|plan| {
             let fence = if let Some(sort) = plan.downcast_ref::<SortExec>() {
                 Fence { order: Some(sort.expr().clone()), input: plan, limit: None }
             } else if let Some(limit) = plan.downcast_ref::<GlobalLimitExec>() {
@@ -76,7 +77,7 @@ impl<R: PhysicalOptimizerRule> PhysicalOptimizerRule for KeepOrder<R> {
         if !fenced.transformed {
             return Ok(plan);
         }
-        plan.transform_up(|plan| {
+        plan.rewrite_up(|plan| {
             Ok(match plan.downcast_ref::<Fence>() {
                 Some(Fence { input, limit: Some((skip, fetch)), .. }) => {
                     let limit = GlobalLimitExec::new(Arc::clone(input), *skip, *fetch);

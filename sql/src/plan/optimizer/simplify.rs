@@ -23,7 +23,7 @@ use std::sync::{Arc, LazyLock};
 use datafusion::arrow::array::{Array, RecordBatch, RecordBatchOptions};
 use datafusion::arrow::datatypes::{DataType, Schema};
 use datafusion::common::metadata::FieldMetadata;
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::execution::context::ExecutionProps;
 use datafusion::logical_expr::expr::{Case, InList, ScalarFunction};
@@ -44,6 +44,7 @@ use meridian_sql_types::order::{holds_jsonb, key_type};
 
 use crate::plan::analyze::cast::told_as;
 use crate::plan::analyze::comparison::compares;
+use crate::tree::{PlanTree, Tree};
 
 /// The rule that simplifies the expressions of each node.
 #[derive(Debug)]
@@ -73,8 +74,8 @@ impl OptimizerRule for Simplify {
             let name = names.save(&expr);
             Ok(simplify(expr, &context)?.update_data(|expr| name.restore(expr)))
         };
-        plan.map_expressions(|expr| match expr {
-            Expr::GroupingSet(_) => expr.map_children(rewrite),
+        plan.rewrite_expressions(|expr| match expr {
+            Expr::GroupingSet(_) => expr.rewrite_children(rewrite),
             _ => rewrite(expr),
         })
     }
@@ -92,7 +93,7 @@ pub(crate) fn input_schema(plan: &LogicalPlan) -> Result<DFSchema> {
 
 /// Simplifies an expression whose operands have been coerced.
 pub(crate) fn simplify(expr: Expr, context: &SimplifyContext) -> Result<Transformed<Expr>> {
-    expr.transform_up(|expr| {
+    expr.rewrite_up(|expr| {
         let schema = context.schema();
         let simplified = match expr {
             Expr::BinaryExpr(binary) if compares(binary.op) => comparison(binary, schema),
@@ -141,7 +142,7 @@ fn folded(expr: &Expr, context: &SimplifyContext) -> Option<Expr> {
     };
     let varies =
         |operand: &Expr| Ok(!std::ptr::eq(operand, expr) && operand.as_literal().is_none());
-    if !computes || expr.exists(varies).ok()? {
+    if !computes || expr.any_node(varies).ok()? {
         return None;
     }
     let mut props = ExecutionProps::new();

@@ -3,11 +3,12 @@
 //! It assumes that a column which is constant, or equal to another, in the input of an aggregate is
 //! so in its output. A subtotal has NULL there, so a sort by that column would wrongly be skipped.
 
+use crate::tree::Tree;
 use std::fmt;
 use std::sync::Arc;
 
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{Result, internal_err};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr};
@@ -24,7 +25,7 @@ impl PhysicalOptimizerRule for Subtotals {
         plan: Arc<dyn ExecutionPlan>,
         _: &ConfigOptions,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        plan.transform_up(|plan| {
+        plan.rewrite_up(|plan| {
             let aggregate = plan.downcast_ref::<AggregateExec>();
             Ok(match aggregate.is_some_and(|aggregate| !aggregate.group_expr().is_single()) {
                 true => Transformed::yes(SubtotalsExec::over(plan)),

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::stats::Precision;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{Result, Statistics};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::PhysicalExpr;
@@ -33,6 +33,7 @@ use datafusion::physical_plan::{
 use futures::StreamExt;
 
 use crate::exec::single_partition;
+use crate::tree::Tree;
 
 /// So many parts are begun before the rows of the first one are read.
 const AT_ONCE: usize = 16;
@@ -56,7 +57,7 @@ impl PhysicalOptimizerRule for Appended {
                 None => forgetting(plan)?,
             })
         };
-        plan.transform_up(append).data()
+        plan.rewrite_up(append).data()
     }
 
     fn name(&self) -> &'static str {

@@ -14,6 +14,7 @@ use datafusion_proto::bytes::Serializeable;
 use meridian_sql_types::error::external;
 
 use crate::tablets::serialization;
+use crate::tree::Tree;
 
 /// The most levels of an expression in one piece.
 const PIECE_DEPTH: usize = 16;
@@ -34,7 +35,7 @@ pub(super) fn encode(filter: &Expr) -> Result<Vec<Vec<u8>>> {
 /// Moves deep operands to `pieces`; returns what is left, and its depth.
 fn cut(expr: Expr, pieces: &mut Vec<Vec<u8>>) -> Result<(Expr, usize)> {
     let mut deepest = 0;
-    let expr = expr.map_children(|operand| {
+    let expr = expr.rewrite_children(|operand| {
         let (mut operand, mut depth) = cut(operand, pieces)?;
         if depth == PIECE_DEPTH {
             let id = format!("{PIECE}{}", pieces.len());
@@ -53,7 +54,7 @@ pub(super) fn decode(pieces: &[Vec<u8>], functions: &TaskContext) -> Result<Expr
     let mut decoded: Vec<Option<Expr>> = Vec::with_capacity(pieces.len());
     for piece in pieces {
         let piece = serialization::verify(piece).map_err(external)?;
-        let whole = Expr::from_bytes_with_ctx(piece, functions)?.transform_up(|expr| {
+        let whole = Expr::from_bytes_with_ctx(piece, functions)?.rewrite_up(|expr| {
             let Expr::Placeholder(Placeholder { id, .. }) = &expr else {
                 return Ok(Transformed::no(expr));
             };

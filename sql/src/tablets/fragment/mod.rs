@@ -23,7 +23,7 @@ use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::common::DFSchema;
 use datafusion::common::cast::as_boolean_array;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::execution::TaskContext;
 use datafusion::execution::context::ExecutionProps;
 use datafusion::logical_expr::Expr;
@@ -45,6 +45,7 @@ use serde::{Deserialize, Serialize};
 use self::partial_aggregate::Partial;
 use self::rows_read::RowsRead;
 use crate::error_mapping::{ReadError, panicked, sql_error};
+use crate::tree::Tree;
 
 /// The most rows read from the snapshot before a batch is sent or another task may run.
 const CHUNK_ROWS: usize = 2_048;
@@ -414,7 +415,7 @@ impl Run {
 
 /// The expression with columns named without their tables.
 pub(crate) fn strip_qualifiers(expr: &Expr) -> Expr {
-    let stripped = expr.clone().transform(|expr| {
+    let stripped = expr.clone().rewrite_up(|expr| {
         Ok(match expr {
             Expr::Column(column) if column.relation.is_some() => {
                 Transformed::yes(Expr::Column(Column::new_unqualified(column.name)))

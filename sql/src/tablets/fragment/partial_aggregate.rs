@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::arrow::record_batch::RecordBatch;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{DataFusionError, Result};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_plan::ExecutionPlan;
@@ -26,6 +26,7 @@ use meridian_sql_types::SqlError;
 
 use crate::error_mapping::{ReadError, sql_error, txn_cause};
 use crate::tablets::serialization;
+use crate::tree::Tree;
 
 type Batches = BoxStream<'static, Result<RecordBatch, ReadError>>;
 
@@ -70,7 +71,7 @@ impl Partial {
     /// When the plan isn't one over rows like these.
     pub(crate) fn of(&self, batches: Batches) -> Result<Batches, SqlError> {
         let mut rows = Some(batches);
-        let plan = Arc::clone(&self.plan).transform_up(|plan| {
+        let plan = Arc::clone(&self.plan).rewrite_up(|plan| {
             if !plan.is::<EmptyExec>() {
                 return Ok(Transformed::no(plan));
             }
