@@ -17,7 +17,9 @@
 //! `docs/topologies.md` lists the accepted forms. The shipped files are in
 //! `replication/topologies`, with their sources.
 
+mod json;
 mod layout;
+mod markdown;
 mod matrix;
 mod names;
 mod pairs;
@@ -81,7 +83,7 @@ pub enum TopologyError {
 }
 
 /// A mistake in a file.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Problem {
     /// Counted from 1.
     line: usize,
@@ -96,6 +98,12 @@ impl Problem {
     fn in_file(self, name: &str) -> TopologyError {
         TopologyError::Malformed { name: name.to_owned(), line: self.line, problem: self.message }
     }
+}
+
+/// Reads the text of a topology file in any format.
+fn read(text: &str) -> Result<Table, Problem> {
+    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
+    json::read(&text).or_else(|| markdown::read(&text)).unwrap_or_else(|| layout::read(&text))
 }
 
 /// Regions and the round-trip times between them.
@@ -147,7 +155,7 @@ impl Topology {
     }
 
     fn parse_only(name: &str, text: &str, only: &[String]) -> Result<Self, TopologyError> {
-        let table = layout::read(text).map_err(|problem| problem.in_file(name))?;
+        let table = read(text).map_err(|problem| problem.in_file(name))?;
         let chosen = names::choose(table.regions(), only)?;
         let measured = table.matrix(&chosen).map_err(|problem| problem.in_file(name))?;
         let regions = chosen.iter().map(|region| table.regions()[*region].clone()).collect();
@@ -180,7 +188,7 @@ impl Topology {
     /// # Errors
     /// If there is no such region.
     pub fn region(&self, name: &str) -> Result<usize, TopologyError> {
-        names::find(&self.regions, name).ok_or_else(|| names::unknown(&self.regions, name))
+        names::typed(&self.regions, name).ok_or_else(|| names::unknown(&self.regions, name))
     }
 
     /// The round trip between two nodes, one in each region (which may be the same one).

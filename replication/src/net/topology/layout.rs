@@ -44,7 +44,7 @@ pub(super) struct Sheet {
 }
 
 impl Sheet {
-    fn split(text: &str, delimiter: u8) -> Self {
+    pub(super) fn split(text: &str, delimiter: u8) -> Self {
         let mut reader = csv::ReaderBuilder::new();
         reader.has_headers(false).flexible(true).delimiter(delimiter);
         let mut records = Vec::new();
@@ -63,6 +63,35 @@ impl Sheet {
         Self { delimiter, records }
     }
 
+    /// Splits at white space. A unit stays with its number.
+    fn of_words(text: &str) -> Self {
+        let record = |(line, text): (usize, &str)| {
+            if text.trim_start().starts_with('#') {
+                return Record { line, cells: vec![clean(text)] };
+            }
+            let mut cells: Vec<String> = Vec::new();
+            for word in text.split_whitespace() {
+                match cells.last_mut() {
+                    Some(last) if times::is_number(last) && times::unit(word).is_some() => {
+                        *last += word;
+                    }
+                    Some(last) if word.starts_with(['(', '[']) => *last += &format!(" {word}"),
+                    _ => cells.push(clean(word)),
+                }
+            }
+            Record { line, cells }
+        };
+        Self {
+            delimiter: b' ',
+            records: (1..).zip(text.lines()).map(record).filter(|it| it.filled() > 0).collect(),
+        }
+    }
+
+    /// Adds a text from around the table, which may state the unit.
+    pub(super) fn add_note(&mut self, line: usize, text: &str) {
+        self.records.push(Record { line, cells: vec![format!("# {text}")] });
+    }
+
     /// How well the delimiter fits: how many cells are numbers, then how many rows it splits.
     fn fit(&self) -> (usize, usize) {
         let cells = self.records.iter().flat_map(|record| &record.cells);
@@ -77,18 +106,32 @@ impl Sheet {
     pub(super) fn unit(&self, header: usize, heading: &str) -> Result<Option<f64>, Problem> {
         let (titles, rest) = self.records.split_at(header);
         let remarks = titles.iter().chain(rest.iter().filter(|record| record.is_remark()));
-        let remarks = remarks.flat_map(|it| it.cells.iter().map(|cell| (it.line, cell.as_str())));
-        let texts: Vec<_> = std::iter::once((rest[0].line, heading)).chain(remarks).collect();
+        let remarks = remarks.map(|it| {
+            (
+                it.line,
+                if self.delimiter == b' ' { vec![it.cells.join(" ")] } else { it.cells.clone() },
+            )
+        });
+        let remarks =
+            remarks.flat_map(|(line, cells)| cells.into_iter().map(move |cell| (line, cell)));
+        let texts: Vec<_> =
+            std::iter::once((rest[0].line, heading.to_owned())).chain(remarks).collect();
         // "Round trips, not one-way" is no objection.
         let is_one_way = |text: &str| {
             let text = names::folded(text);
             text.contains("oneway") && !text.contains("roundtrip") && !text.contains("rtt")
         };
         if let Some((line, text)) = texts.iter().find(|(_, text)| is_one_way(text)) {
+            let text = text.trim_start_matches(['#', ' ']);
             let message = format!("{text:?} means one-way times; a topology needs round trips");
             return Err(Problem::new(*line, message));
         }
         Ok(texts.iter().find_map(|(_, text)| times::stated_unit(text)))
+    }
+
+    /// Reads the table, if it has a known layout.
+    pub(super) fn table(&self) -> Option<Result<Table, Problem>> {
+        self.read().or_else(|| Some(Matrix::without_matching_rows(self)?.read(self)))
     }
 
     /// Reads the table, if some record is evidently its start.
@@ -109,19 +152,20 @@ fn clean(cell: &str) -> String {
     unquoted.unwrap_or(cell).trim().replace(['\n', '\u{a0}'], " ")
 }
 
-/// Reads the text of a topology file.
+/// Reads a file that is one table.
 pub(super) fn read(text: &str) -> Result<Table, Problem> {
-    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
-    let sheets = DELIMITERS.map(|delimiter| Sheet::split(&text, delimiter));
+    let sheets = DELIMITERS.map(|delimiter| Sheet::split(text, delimiter));
     let sheet = sheets.iter().max_by_key(|sheet| sheet.fit()).unwrap_or(&sheets[0]);
-    let table = sheet.read().or_else(|| Some(Matrix::without_matching_rows(sheet)?.read(sheet)));
+    // Names may have spaces, so those separate fields only if no other delimiter finds a number.
+    let words = Some(Sheet::of_words(text)).filter(|_| sheet.fit().0 == 0);
+    let table = sheet.table().or_else(|| words?.read());
     table.unwrap_or_else(|| {
         Err(match sheet.records.first() {
             None => Problem::new(1, "the file is empty"),
             Some(first) => Problem::new(
                 first.line,
                 "expected a matrix whose first row and first column name the regions, or rows of \
-                 src,dst,rtt; fields are separated by commas, semicolons or tabs",
+                 src,dst,rtt; fields are separated by commas, semicolons, tabs or spaces",
             ),
         })
     })

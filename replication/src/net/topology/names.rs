@@ -31,6 +31,20 @@ pub(super) fn find(regions: &[String], name: &str) -> Option<usize> {
     })
 }
 
+/// Like [`find`], but a user may also type a word that only one label has, such as a region's code.
+pub(super) fn typed(regions: &[String], name: &str) -> Option<usize> {
+    find(regions, name).or_else(|| {
+        let name = Some(folded(name)).filter(|it| !it.is_empty())?;
+        let has_word = |at: &usize| {
+            regions[*at]
+                .split([' ', '(', ')', '[', ']', ',', ':', '/'])
+                .any(|word| folded(word) == name)
+        };
+        let mut alike = (0..regions.len()).filter(has_word);
+        alike.next().filter(|_| alike.next().is_none())
+    })
+}
+
 pub(super) fn unknown(regions: &[String], name: &str) -> TopologyError {
     TopologyError::NoSuchRegion { region: name.to_owned(), regions: regions.to_vec() }
 }
@@ -47,7 +61,7 @@ pub(super) fn choose(regions: &[String], only: &[String]) -> Result<Vec<usize>, 
     let mut chosen = Vec::new();
     while let Some(name) = pieces.next() {
         let joined = pieces.peek().and_then(|next| find(regions, &format!("{name},{next}")));
-        chosen.push(match (find(regions, name), joined) {
+        chosen.push(match (typed(regions, name), joined) {
             (Some(region), None) => region,
             (_, Some(region)) => {
                 pieces.next();

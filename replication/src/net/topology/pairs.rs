@@ -1,5 +1,8 @@
 //! Reads a list with one pair of regions in each row, such as `src,dst,mean,std`.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use super::layout::{Record, Sheet};
 use super::times::{self, Notation};
 use super::{Problem, Table, names};
@@ -47,6 +50,14 @@ const OTHER: &[&str] = &[
     "id",
     "timestamp",
 ];
+
+/// Words in the name of a column that tells the samples of one pair apart.
+const SAMPLE: &[&str] = &["timestamp", "date", "datetime", "ts", "sample", "seq", "run", "trial"];
+
+/// Whether a heading names another statistic or quantity than the typical round trip.
+pub(super) fn is_other_quantity(heading: &str) -> bool {
+    has_word(heading, OTHER) && !STATISTICS.iter().any(|words| has_word(heading, words))
+}
 
 /// The words of a column name, in lower case: `srcRegion_name` has `src`, `region` and `name`.
 fn words(name: &str) -> Vec<String> {
@@ -99,7 +110,13 @@ pub(super) fn read_at(sheet: &Sheet, start: usize) -> Option<Result<Table, Probl
         let notation = Notation::of(rows.iter().map(|row| row.cell(column)), sheet.delimiter, unit);
         let is_units = |name: &String| ["unit", "units"].contains(&name.to_lowercase().as_str());
         let units = header.and_then(|header| header.cells.iter().position(is_units));
-        read(&rows, first.cells.len(), ends, (column, units), notation)
+        let is_stamp = |at: &usize| {
+            *at != column
+                && (has_word(first.cell(*at), SAMPLE) || words(first.cell(*at)) == ["time"])
+        };
+        let stamps: Vec<usize> =
+            (0..header.map_or(0, |it| it.cells.len())).filter(is_stamp).collect();
+        read(&rows, first.cells.len(), ends, (column, units), &stamps, notation)
     }))
 }
 
@@ -135,9 +152,14 @@ fn time_column(
     let named = |columns: &[usize], wanted: &[&str]| -> Vec<usize> {
         columns.iter().copied().filter(|column| has_word(name(*column), wanted)).collect()
     };
-    let evident: Vec<usize> = numeric.iter().copied().filter(|it| is_time(name(*it))).collect();
+    let mut evident: Vec<usize> = numeric.iter().copied().filter(|it| is_time(name(*it))).collect();
+    // Beside a column of values, `time` may be when they were measured.
+    if matches!(evident[..], [only] if words(name(only)) == ["time"]) {
+        evident.extend(named(&numeric, &["value"]));
+    }
     let mut choices = STATISTICS.map(|statistic| named(&evident, statistic)).to_vec();
-    choices.extend([evident, numeric]);
+    let unstamped = numeric.iter().copied().filter(|it| !has_word(name(*it), SAMPLE)).collect();
+    choices.extend([evident, unstamped, numeric]);
     let message = match &choices.into_iter().find(|it| !it.is_empty()).unwrap_or_default()[..] {
         [column] => return Ok(*column),
         [] => "no column holds round-trip times; name one `rtt` or `mean`".to_owned(),
@@ -161,14 +183,16 @@ fn is_time(name: &str) -> bool {
     has_word(name, ROUND_TRIP) || !name.is_empty() && words(name).iter().all(is_plain)
 }
 
+/// The rows of a pair that differ in the columns `stamps` are samples, whose mean is taken.
 fn read(
     rows: &[&Record],
     width: usize,
     (source, destination): (usize, usize),
     (column, units): (usize, Option<usize>),
+    stamps: &[usize],
     notation: Notation,
 ) -> Result<Table, Problem> {
-    let mut table = Table::default();
+    let (mut table, mut samples) = (Table::default(), BTreeMap::<_, BTreeMap<_, _>>::new());
     for row in rows {
         if row.cells.iter().skip(width).any(|cell| !cell.is_empty()) {
             let message = format!(
@@ -186,8 +210,18 @@ fn read(
         let unit = units.filter(|_| times::is_number(row.cell(column)));
         let cell = format!("{}{}", row.cell(column), unit.map_or("", |units| row.cell(units)));
         if let Some(time) = notation.time(&cell, row.line)? {
-            table.insert((from, to), time, row.line)?;
+            let stamp: Vec<&str> = stamps.iter().map(|at| row.cell(*at)).collect();
+            let first =
+                *samples.entry((from, to)).or_default().entry(stamp).or_insert((time, row.line));
+            table.check_same((from, to), first, (time, row.line))?;
         }
+    }
+    for (pair, samples) in samples {
+        // A sample of zero is a failed probe.
+        let times = samples.values().map(|(time, _)| time.as_micros()).filter(|it| *it > 0);
+        let mean = times.clone().sum::<u128>() / times.count().max(1) as u128;
+        let line = samples.values().map(|(_, line)| *line).min().unwrap_or(1);
+        table.insert(pair, Duration::from_micros(u64::try_from(mean).unwrap_or(u64::MAX)), line)?;
     }
     Ok(table)
 }

@@ -16,6 +16,8 @@ pub(super) struct Table {
     lines: Vec<usize>,
     /// Each round trip, and its line.
     round_trips: BTreeMap<(usize, usize), (Duration, usize)>,
+    /// The directions for which two tables of a page disagree.
+    conflicts: BTreeMap<(usize, usize), Problem>,
 }
 
 impl Table {
@@ -59,7 +61,17 @@ impl Table {
         round_trip: Duration,
         line: usize,
     ) -> Result<(), Problem> {
-        let (first, first_line) = *self.round_trips.entry((from, to)).or_insert((round_trip, line));
+        let first = *self.round_trips.entry((from, to)).or_insert((round_trip, line));
+        self.check_same((from, to), first, (round_trip, line))
+    }
+
+    /// Refuses two different figures for one direction. Each comes with its line.
+    pub(super) fn check_same(
+        &self,
+        (from, to): (usize, usize),
+        (first, first_line): (Duration, usize),
+        (round_trip, line): (Duration, usize),
+    ) -> Result<(), Problem> {
         if first == round_trip {
             return Ok(());
         }
@@ -71,6 +83,20 @@ impl Table {
         Err(Problem::new(line, message))
     }
 
+    /// Adds another table of the same page. A disagreement is an error only between chosen regions.
+    pub(super) fn merge(&mut self, other: Self) -> Result<(), Problem> {
+        let regions =
+            other.regions.iter().zip(other.lines).map(|(name, line)| self.region(name, line));
+        let regions = regions.collect::<Result<Vec<_>, _>>()?;
+        for ((from, to), (time, line)) in other.round_trips {
+            let pair = (regions[from], regions[to]);
+            if let Err(problem) = self.insert(pair, time, line) {
+                self.conflicts.insert(pair, problem);
+            }
+        }
+        Ok(())
+    }
+
     /// The complete matrix of the chosen regions.
     pub(super) fn matrix(&self, chosen: &[usize]) -> Result<Vec<Vec<Duration>>, Problem> {
         let no_latency = self.round_trips.values().all(|(time, _)| time.is_zero());
@@ -80,6 +106,9 @@ impl Table {
             if chosen[..index].contains(&from) {
                 let message = format!("region {:?} is chosen twice", self.regions[from]);
                 return Err(Problem::new(self.lines[from], message));
+            }
+            if let Some(problem) = chosen.iter().find_map(|to| self.conflicts.get(&(from, *to))) {
+                return Err(problem.clone());
             }
             let row = chosen.iter().map(|&to| match self.measured(from, to) {
                 None | Some(Duration::ZERO) if from == to => Ok(within_region),

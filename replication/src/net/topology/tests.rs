@@ -163,9 +163,8 @@ fn only_picks_regions_in_order_and_ignores_gaps_elsewhere() {
     let gap = "x, line 3: there is no round trip between \"Washington, DC\" and \"N. Virginia\"";
     assert!(error("Washington, DC,N. Virginia").starts_with(gap));
     assert!(error("a,A").ends_with("region \"a\" is chosen twice"));
-    for typed in ["N. Virgina", "virginia"] {
-        assert!(error(typed).contains("did you mean \"N. Virginia\"?"), "{}", error(typed));
-    }
+    assert!(error("N. Virgina").contains("did you mean \"N. Virginia\"?"));
+    assert_eq!(only(text, "virginia").expect("a word of one label").regions(), ["N. Virginia"]);
     assert!(!error("Tokyo").contains("did you mean"));
 }
 
@@ -222,4 +221,54 @@ fn a_file_loads_by_its_path() {
     std::fs::write(&path, text.flat_map(u16::to_le_bytes).collect::<Vec<u8>>()).expect("written");
     let topology = Topology::load(path.to_str().expect("UTF-8")).expect("fine");
     assert_eq!(topology.round_trip(1, 0), Duration::from_millis(5));
+}
+
+#[test]
+fn json_markdown_samples_and_spaces_give_the_same_topology() {
+    for text in [
+        r#"{"meta": {"year": 2025}, "data": {"east": {"west": 66.5, "eu": 64}, "west": {"eu": "146 ms"}}}"#,
+        r#"{"unit": "us", "east": {"west": {"avg": 66500, "max": 1}, "eu": {"avg": 64000}}, "west": {"eu": {"avg": 146000}}}"#,
+        r#"{"regions": ["east", "west", "eu"], "p50": [[0, 66.5, 64], [66.5, 0, 146], [64, 146, 0]], "p99": [[1], [2], [3]]}"#,
+        r#"{"from": "east", "to": "west", "ms": 66.5} {"from": "east", "to": "eu", "ms": 64} {"from": "west", "to": "eu", "ms": 146}"#,
+        "# pings\neast  west 66.5 ms\neast eu 64ms\nwest eu 0.146 s\n",
+        "Round trips in seconds\n     east west eu\neast 0 0.0665 0.064\nwest 0.0665 0 0.146\neu 0.064 0.146 0\n",
+        "src,dst,date,rtt\neast,west,May 1,66\neast,west,May 2,67\neast,west,May 3,0\neast,eu,May 1,64\nwest,eu,May 1,146\n",
+        "# America\n\n| from | east | west |\n|-|-|-|\n| east | | 66.5 |\n\n# Europe\n\n| from | eu |\n|-|-|\n| `east` | 64 |\n| `west` | 146 |\n\n\
+         # p99\n\n| from | east | west |\n|-|-|-|\n| east | | 99 |\n",
+    ] {
+        assert_eq!(parse(text), parse(PLAIN), "{text}");
+    }
+}
+
+#[test]
+fn an_ambiguous_page_or_document_is_refused_with_the_cause() {
+    for (text, cause) in [
+        (
+            r#"{"may": {"a": {"b": 1}, "b": {}}, "june": {"a": {"b": 2}, "b": {}}}"#,
+            r#"each of "june", "may""#,
+        ),
+        ("{\"a\":\n{\"b\": 1,}}", "line 2: invalid JSON"),
+        (r#"{"a": {"b": 1, "b": 2}, "b": {}}"#, "key \"b\" twice"),
+        (r#"{"one_way": true, "a": {"b": 1}, "b": {}}"#, "one_way"),
+        (r#"{"regions": ["a", "b"], "mbps": [[0, 9], [9, 0]]}"#, "the name \"mbps\""),
+        ("time,src,dst,value\n1,a,b,66\n", "each of columns 1, 4"),
+        (r#"{"kind": "one-way", "a": {"b": 1}, "b": {}}"#, "one-way"),
+        (
+            "| x | a | b |\n|-|-|-|\n| a | 0 | 1 |\n\n| x | a | b |\n|-|-|-|\n| a | 0 | 2 |\n",
+            "2ms here but 1ms in line 3",
+        ),
+        ("src,dst,date,kind,rtt\na,b,May,tcp,1\na,b,May,icmp,2\n", "2ms here but 1ms in line 2"),
+    ] {
+        let error = only(text, "a,b").expect_err(text);
+        assert!(error.contains(cause), "{error}");
+    }
+}
+
+#[test]
+fn a_word_that_only_one_label_has_chooses_it() {
+    let text = "src,dst,rtt\nUS (Ohio) us-2,US (Utah) us-21,9\n";
+    let chosen = only(text, "us-21,ohio").expect("unique words");
+    assert_eq!(chosen.regions(), ["US (Utah) us-21", "US (Ohio) us-2"]);
+    assert_eq!(chosen.region("us-2").ok(), Some(1));
+    assert!(only(text, "US").is_err());
 }
