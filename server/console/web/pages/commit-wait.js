@@ -9,9 +9,6 @@ import { longestRoundTrip } from "../topology.js";
 
 /** @import { App, Component, Load, Page } from "../types" */
 
-/** A sample in which ε moved by more than this share of the slider is not plotted against ε. */
-const MAX_SLIDE = 0.25;
-
 /** Sets ε on all nodes while it is dragged. @type {(app: App) => Component & { input: HTMLInputElement }} */
 const epsilonSlider = (app) => {
   const input = html("input", {
@@ -90,7 +87,7 @@ const comparison = (protocol, wait, replication) => {
   return [bars, html("p", {}, verdict(protocol, wait, replication))];
 };
 
-/** Plots each sample's median latency at the mean of ε before and after it. @type {(app: App, slider: HTMLInputElement) => Component} */
+/** Plots the median latency of the samples during which no setting changed. @type {(app: App, slider: HTMLInputElement) => Component} */
 const latencyByEpsilon = (app, slider) => {
   const chart = new Chart({
     title: "Median latency against ε",
@@ -118,14 +115,15 @@ const latencyByEpsilon = (app, slider) => {
     update({ load, demo }) {
       const last = load?.samples.at(-1);
       if (!load || !demo || !last) return;
-      const conditions = JSON.stringify([demo.protocol, demo.workload, demo.is_running]);
+      const { epsilon_ms: epsilon, latency } = last;
+      const settings = [demo.protocol, demo.workload, demo.is_running, epsilon, slider.value];
+      const conditions = JSON.stringify(settings);
       if (conditions !== steady.conditions) steady = { conditions, since: last.time };
-      // The first samples may have the table's creation, or commits under the other protocol.
-      const isSteady =
-        demo.workload === "updates" && demo.is_running && last.time > steady.since + 1.5;
-      const [before, after] = [load.samples.at(-2)?.epsilon_ms ?? NaN, last.epsilon_ms ?? NaN];
-      if (isSteady && last.latency && Math.abs(after - before) <= MAX_SLIDE * Number(slider.max)) {
-        points[protocols.indexOf(demo.protocol)]?.set((before + after) / 2, last.latency.p50_ms);
+      // The first samples may have the table's creation, or commits that began under other settings.
+      const settled = steady.since + 1.5 + (latency?.p50_ms ?? 0) / 1000;
+      const isSteady = demo.workload === "updates" && demo.is_running && last.time > settled;
+      if (isSteady && latency && typeof epsilon === "number") {
+        points[protocols.indexOf(demo.protocol)]?.set(epsilon, latency.p50_ms);
         replication = replicationTime(load);
       }
       const [end, floor] = [Number(slider.max), replication];
@@ -157,7 +155,7 @@ export const commitWaitPage = (app) => {
       note("Four clients each update a row of their own."),
       workload.element,
     ),
-    card("2. Slowly drag the uncertainty up", slider.element, result),
+    card("2. Raise ε in steps, 3 s apart", slider.element, result),
     card("3. Compare", protocol.element),
   );
   const charts = html(
