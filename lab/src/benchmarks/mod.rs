@@ -168,6 +168,11 @@ pub trait Benchmark: Send + Sync {
     /// Draws the next transaction of somebody; nothing, if there is nothing to do for them at the moment.
     fn draw(&self, seat: &Seat, environment: &dyn Environment) -> Option<Job>;
 
+    /// Warnings about its own configuration.
+    fn notes(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// What its rows contradict, in words: nothing, if they are as its transactions must leave them.
     ///
     /// # Errors

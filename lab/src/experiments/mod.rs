@@ -18,6 +18,7 @@
 //! Whatever is wrong with a file is found before anything runs, and told with its line.
 
 mod bandwidth;
+pub(crate) mod effects;
 mod limits;
 pub mod outcome;
 mod settings;

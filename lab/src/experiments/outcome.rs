@@ -31,6 +31,16 @@ pub struct Outcome {
     pub notes: Vec<String>,
 }
 
+/// What was read back from the cluster of a run, before its clients started.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ClusterState {
+    /// A line for each group of tablets or sequencers with the same replicas.
+    pub placement: Vec<String>,
+    /// A line for each group of regions with the same clocks.
+    pub clocks: Vec<String>,
+}
+
 /// A run and its results.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Run {

@@ -29,6 +29,10 @@ fn one_or_many<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Err
     })
 }
 
+fn lines<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
+    Ok(Some(one_or_many(from)?).filter(|all| !all.is_empty()).map(|all| all.join("\n")))
+}
+
 /// The workload of a run. Each kind has parameters of its own.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
@@ -104,8 +108,8 @@ pub struct Load {
     /// `tpcc`: the terminals of each warehouse.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub terminals: Option<u64>,
-    /// `script`: the SQL file that creates and fills the tables.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// `script`: the SQL files that create and fill the tables, one path on each line.
+    #[serde(deserialize_with = "lines", skip_serializing_if = "Option::is_none")]
     pub setup: Option<String>,
     /// `script`: the pgbench scripts, each as `FILE` or `FILE@WEIGHT`.
     #[serde(deserialize_with = "one_or_many", skip_serializing_if = "Vec::is_empty")]
@@ -126,6 +130,11 @@ impl Load {
     #[must_use]
     pub fn clients_per_region(&self) -> u64 {
         self.clients.unwrap_or(if self.rate.is_some() { OPEN_LOOP_SESSIONS } else { 1 })
+    }
+
+    /// The setup files, in the order in which they run.
+    pub fn setup_files(&self) -> impl Iterator<Item = &str> {
+        self.setup.iter().flat_map(|all| all.split('\n'))
     }
 
     /// Whether TPC-C's terminals have keying and think times. Arrivals at a rate replace them.

@@ -1,5 +1,6 @@
 //! Results as people and programs read them: tables, plots, and a page with both.
 
+mod caveats;
 #[cfg(test)]
 mod fixtures;
 mod interval;
@@ -11,7 +12,7 @@ mod tables;
 mod timeline;
 mod warnings;
 
-pub use page::page;
+pub use page::{page, page_with_clusters};
 pub use plots::{Plot, plots};
 pub use rows::{COLUMNS, Row, csv, records, rows};
 pub use summary::{SummaryRow, summary_csv, summary_rows};

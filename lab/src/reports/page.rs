@@ -1,9 +1,12 @@
 //! The report page: findings, plots, tables, and how to repeat the experiment.
 
+use std::collections::BTreeSet;
+
 use super::plots::{findings, headline_count};
 use super::summary::cells;
-use super::{Plot, escaped, tables, warnings};
-use crate::experiments::outcome::{Results, Run};
+use super::warnings::runs_where;
+use super::{Plot, distinct, escaped, tables, warnings};
+use crate::experiments::outcome::{ClusterState, Results, Run};
 
 const STYLE: &str = "\
 body { font: 16px/1.5 system-ui, sans-serif; max-width: 60rem; margin: 2rem auto; padding: 0 1rem; color: #1a1a1a; background: white }
@@ -18,6 +21,7 @@ pre { background: #f3f3f3; padding: .8rem; overflow-x: auto }
 .unexpected { border-color: #b00020; background: #fdecee }
 .scroll { overflow: auto; max-height: 36rem }
 details { margin: 1rem 0 }
+dt { margin-top: .5rem; font-weight: 600 }
 summary { cursor: pointer; font-weight: 600 }
 table { border-collapse: collapse; font-size: .8rem; font-variant-numeric: tabular-nums }
 th, td { padding: .25rem .35rem; border-bottom: 1px solid #ddd; text-align: right; white-space: nowrap }
@@ -31,6 +35,12 @@ const MAX_VIOLATIONS: usize = 20;
 /// The page, as one HTML file without external resources.
 #[must_use]
 pub fn page(results: &Results, plots: &[Plot]) -> String {
+    page_with_clusters(results, plots, &[])
+}
+
+/// The same, with the state of each run's cluster.
+#[must_use]
+pub fn page_with_clusters(results: &Results, plots: &[Plot], clusters: &[ClusterState]) -> String {
     let settings = results.runs.first().map(|run| &run.settings);
     let title = settings.map(|settings| settings.title.as_str()).filter(|title| !title.is_empty());
     let title = escaped(title.unwrap_or(&results.name));
@@ -68,6 +78,7 @@ pub fn page(results: &Results, plots: &[Plot]) -> String {
                  Percentiles come from the merged histograms.";
     }
     page += &format!("</p>\n{}", tables::summary(results, &cells));
+    page += &measured_clusters(results, clusters);
     if !others.is_empty() {
         page += "<h2>More plots</h2>\n";
         page.extend(others.iter().map(figure));
@@ -81,6 +92,27 @@ pub fn page(results: &Results, plots: &[Plot]) -> String {
         escaped(&results.version),
         escaped(&results.text)
     )
+}
+
+/// Each placement and each setting of the clocks, with the runs that had it.
+fn measured_clusters(results: &Results, clusters: &[ClusterState]) -> String {
+    let parts: [(&str, fn(&ClusterState) -> &Vec<String>); 2] =
+        [("Placement", |it| &it.placement), ("Clocks", |it| &it.clocks)];
+    let mut html = String::new();
+    for (title, of) in parts {
+        for lines in distinct(clusters.iter().map(of)).into_iter().filter(|it| !it.is_empty()) {
+            let own = results.runs.iter().zip(clusters).filter(|(_, it)| of(it) == lines);
+            let own: BTreeSet<_> = own.map(|(run, _)| &run.values).collect();
+            let runs = runs_where(results, |run| own.contains(&run.values)).unwrap_or_default();
+            html += &format!("<dt>{title}{}</dt>\n", escaped(&runs));
+            html.extend(lines.iter().map(|line| format!("<dd>{}</dd>\n", escaped(line))));
+        }
+    }
+    if html.is_empty() {
+        html
+    } else {
+        format!("<h2>The measured cluster</h2>\n<dl class=\"scroll\">\n{html}</dl>\n")
+    }
 }
 
 fn figure(plot: &Plot) -> String {

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use super::caveats::{lacks_sessions, starved};
 use super::rows::Scope;
 use super::summary::configurations;
 use super::{distinct, enumerated, is_pairs};
 use crate::benchmarks::Done;
+use crate::experiments::effects;
 use crate::experiments::outcome::{Results, Run};
 
 /// The samples that a percentile needs so that five of them lie above it.
@@ -21,7 +23,19 @@ const MAX_NOTES: usize = 8;
 /// Warnings about the results, each a sentence without a prefix or a final period.
 #[must_use]
 pub fn warnings(results: &Results) -> Vec<String> {
-    let mut warnings = Vec::new();
+    let mut warnings = effects::warnings(results.runs.iter().map(|run| &run.settings));
+    if let Some(runs) = runs_where(results, |run| !starved(run).is_empty()) {
+        let regions = enumerated(&distinct(results.runs.iter().flat_map(starved)));
+        warnings.push(format!(
+            "clients in {regions} starved{runs}; the totals there describe only the other regions"
+        ));
+    }
+    if let Some(runs) = runs_where(results, lacks_sessions) {
+        warnings.push(format!(
+        "arrivals waited because all sessions of their region were busy{runs}; raise clients to \
+             see whether that limit of the driver or the cluster caps the throughput"
+    ));
+    }
     let count =
         |run: &Run, of: fn(&Done) -> u64| run.outcome.measured.done.iter().map(of).sum::<u64>();
     // The warnings below explain the runs whose transactions failed or did not finish.
@@ -35,7 +49,9 @@ pub fn warnings(results: &Results) -> Vec<String> {
             results.runs.len()
         ));
     }
-    if let Some(runs) = runs_where(results, |run| run.outcome.measured.is_saturated()) {
+    if let Some(runs) =
+        runs_where(results, |run| run.outcome.measured.is_saturated() && !lacks_sessions(run))
+    {
         warnings.push(format!(
             "the offered load saturated the cluster{runs}; latency under saturation grows with the duration"
         ));
@@ -75,7 +91,7 @@ fn most_frequent_error<'a>(runs: impl Iterator<Item = &'a Run>) -> Option<String
 }
 
 /// A phrase such as " in 2 of 6 runs (calvin, 400; calvin, 800)"; `None` if no run matches.
-fn runs_where(results: &Results, matches: impl Fn(&Run) -> bool) -> Option<String> {
+pub(super) fn runs_where(results: &Results, matches: impl Fn(&Run) -> bool) -> Option<String> {
     let runs: Vec<&Run> = results.runs.iter().filter(|run| matches(run)).collect();
     let (count, all) = (runs.len(), results.runs.len());
     if count == 0 {

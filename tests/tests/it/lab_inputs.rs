@@ -156,3 +156,62 @@ async fn the_script_example_of_the_readme_runs() {
     let results = read(out.join("results.csv"));
     assert!(results.contains(",pay,"), "{results}");
 }
+
+const BRIEFLY: &str =
+    "lab compare --epsilon 1ms --protocol commit_wait --warm-up 1s --duration 200ms";
+
+fn folder_with(files: &[(&str, &str)]) -> tempfile::TempDir {
+    let home = tempfile::tempdir().expect("a folder");
+    fs::create_dir(home.path().join("sql")).expect("a folder");
+    for (name, text) in files {
+        fs::write(home.path().join(name), text).expect("a file");
+    }
+    home
+}
+
+#[tokio::test]
+async fn setup_files_place_their_tables_and_are_kept_with_the_results() {
+    let home = folder_with(&[
+        ("map", "a b 5\na c 50\na d 60\nb c 55\nb d 45\nc d 5\n"),
+        (
+            "sql/schema.sql",
+            "CREATE TABLE t (k int PRIMARY KEY);\nCREATE TABLE u (k int) WITH (leader_region = 'd', regions = '{a,b,d}');",
+        ),
+        ("sql/main.sql", "\\ir schema.sql\n\\copy t from rows.csv csv"),
+        ("sql/rows.csv", "1\n"),
+        ("sql/place.sql", "SELECT meridian.place('t', leader_region => 'd');"),
+        ("read", "SELECT k FROM t \\gset"),
+    ]);
+    let command = format!(
+        "{BRIEFLY} --topology map --setup sql/main.sql --setup sql/place.sql --script read --from a --out first"
+    );
+    let first = succeeds(home.path(), &command.split(' ').collect::<Vec<_>>()).await;
+    let report = read(home.path().join("first/report.html"));
+    for line in [
+        "1 tablet: leader in d; voters in b, c, d",
+        "1 tablet: leader in d; voters in a, b, d",
+        "a, b, c, d: ε = 1ms",
+    ] {
+        assert!(
+            report.contains(line),
+            "{line}: {}",
+            report.split("<dl").last().unwrap_or_default()
+        );
+    }
+    fs::remove_dir_all(home.path().join("sql")).expect("removed");
+    assert_eq!(succeeds(home.path(), &["lab", "run", "first/experiment.toml"]).await, first);
+}
+
+#[tokio::test]
+async fn a_setup_that_cannot_take_effect_is_refused() {
+    for (setup, cause) in [
+        ("SELECT meridian.set_clock(1, epsilon => '9ms')", "set_clock in a setup file"),
+        ("SELECT meridian.set_latency('us-east', 'us-west', rtt => '9ms')", "set_latency"),
+        ("\\i setup", "--setup: setup:1: files include each other"),
+    ] {
+        let home = folder_with(&[("setup", setup), ("read", "SELECT 1")]);
+        let command = format!("{BRIEFLY} --setup setup --script read");
+        let (code, _, errors) = run_in(home.path(), &command.split(' ').collect::<Vec<_>>()).await;
+        assert!(code != Some(0) && errors.contains(cause), "{errors}");
+    }
+}

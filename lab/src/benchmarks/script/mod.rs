@@ -20,6 +20,7 @@ mod random;
 mod reader;
 mod setup;
 mod source;
+mod standard;
 mod statement;
 #[cfg(test)]
 mod tests;
@@ -31,6 +32,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use async_trait::async_trait;
 
+use super::tpcb::Tpcb;
 use super::{Benchmark, Crowd, Ended, Job, Seat, Task, Terminal};
 use crate::client::{ClientError, Environment, Outcome};
 use crate::rng::Chance;
@@ -40,7 +42,9 @@ use random::Generator;
 use setup::Setup;
 use value::{Value, Variable, Variables, check_name};
 
+pub use setup::{Reference, SetupFile};
 pub use source::{ScriptError, Source, parse_define, split_weight};
+pub use standard::built_in_script;
 
 /// How often [`Scripts::try_each`] runs a script that fails because of the data.
 const TRIAL_ATTEMPTS: usize = 5;
@@ -48,7 +52,10 @@ const TRIAL_ATTEMPTS: usize = 5;
 /// The benchmark. It holds the clients' variables, so each run needs its own.
 #[derive(Debug)]
 pub struct Scripts {
-    setup: Option<Setup>,
+    /// pgbench's tables, if the scripts use them and no setup file creates them.
+    standard_tables: Option<Tpcb>,
+    setup: Vec<Setup>,
+    notes: Vec<String>,
     /// Each script with its weight.
     programs: Vec<(Arc<Program>, u64)>,
     total_weight: u64,
@@ -76,8 +83,49 @@ impl Scripts {
         crowd: Crowd,
         seed: u64,
     ) -> Result<Self, ScriptError> {
+        let made = Self::with_setup(
+            setup.map(SetupFile::new).as_slice(),
+            scripts,
+            defines,
+            regions,
+            crowd,
+            seed,
+        )?;
+        Ok(Self { standard_tables: None, ..made })
+    }
+
+    /// Like [`Self::new`], with any number of setup files. It also loads pgbench's tables, if the scripts
+    /// use them and no setup file creates them.
+    ///
+    /// # Errors
+    /// The first mistake that can be found without a database.
+    pub fn with_setup(
+        files: &[SetupFile],
+        scripts: Vec<(Source, u64)>,
+        defines: &[(String, String)],
+        regions: &[String],
+        crowd: Crowd,
+        seed: u64,
+    ) -> Result<Self, ScriptError> {
         let presets = presets(defines, seed)?;
-        let setup = setup.map(|source| Setup::parse(&source, &presets)).transpose()?;
+        let mut parser = setup::Parser::default();
+        parser.known.extend(presets.keys().cloned());
+        let setup = files.iter().map(|file| parser.parse(file)).collect::<Result<_, _>>()?;
+        let needs_tables = !parser.creates_standard_tables
+            && scripts.iter().any(|(it, _)| standard::uses_table(it));
+        let standard_tables = needs_tables.then(|| standard::tables(&presets)).transpose()?;
+        let is_used = |name: &str| {
+            name == "default_seed"
+                || name == "scale" && needs_tables
+                || files.iter().any(|it| it.mentions(name))
+                || scripts.iter().any(|(it, _)| it.mentions(name))
+        };
+        let unused = defines.iter().filter(|(name, _)| !is_used(name));
+        parser
+            .notes
+            .extend(unused.map(|(name, _)| {
+                format!("define has no effect: no file uses the variable {name}")
+            }));
         let total_weight = total_weight(&scripts)?;
         let mut programs = Vec::new();
         for (source, weight) in &scripts {
@@ -90,7 +138,9 @@ impl Scripts {
             program.check_variables(&known)?;
         }
         Ok(Self {
+            standard_tables,
             setup,
+            notes: parser.notes,
             programs,
             total_weight,
             kinds: intern(kind_names(&scripts)),
@@ -178,9 +228,13 @@ impl Benchmark for Scripts {
         Vec::new()
     }
 
-    /// None: the setup file runs in `load`, where an error can name its line.
+    /// The setup files run in `load`, where an error can name its line.
     fn schema(&self) -> Vec<String> {
-        Vec::new()
+        self.standard_tables.iter().flat_map(Tpcb::schema).collect()
+    }
+
+    fn notes(&self) -> Vec<String> {
+        self.notes.clone()
     }
 
     fn placement(&self, _: &[String]) -> Vec<String> {
@@ -188,14 +242,16 @@ impl Benchmark for Scripts {
     }
 
     fn parts(&self) -> u64 {
-        self.setup.is_some().into()
+        (self.standard_tables.is_some() || !self.setup.is_empty()).into()
     }
 
     async fn load(&self, _: u64, terminal: &mut dyn Terminal) -> Result<(), ClientError> {
-        match &self.setup {
-            Some(setup) => setup.run(terminal).await,
-            None => Ok(()),
+        if let Some(tables) = &self.standard_tables {
+            for part in 0..tables.parts() {
+                tables.load(part, terminal).await?;
+            }
         }
+        setup::run(&self.setup, &self.presets, terminal).await
     }
 
     fn draw(&self, seat: &Seat, environment: &dyn Environment) -> Option<Job> {

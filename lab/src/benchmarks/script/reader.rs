@@ -110,8 +110,13 @@ impl<'a> Reader<'a> {
         if !Lexer::new(self.lexer.take_line().unwrap_or_default()).all(|token| token.is_blank()) {
             return Err(self.error(line, "COPY FROM STDIN must be the last command on its line"));
         }
+        Ok(self.copy_rows())
+    }
+
+    /// The next lines, up to `\.` or the end of the file.
+    pub fn copy_rows(&mut self) -> String {
         let lines = std::iter::from_fn(|| self.lexer.take_line());
-        Ok(lines.take_while(|row| row.trim_end_matches(['\r', '\n']) != "\\.").collect())
+        lines.take_while(|row| row.trim_end_matches(['\r', '\n']) != "\\.").collect()
     }
 
     fn error(&self, line: usize, problem: impl Into<String>) -> ScriptError {

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::value::check_name;
+use super::value::{check_name, name_length};
 use crate::client::ClientError;
 
 /// A script or a setup file.
@@ -12,6 +12,15 @@ pub struct Source {
     pub file: String,
     /// Its content.
     pub text: String,
+}
+
+impl Source {
+    /// Whether the text refers to a variable.
+    pub(super) fn mentions(&self, variable: &str) -> bool {
+        let mut references =
+            self.text.split(':').skip(1).map(|it| it.trim_start_matches(['\'', '"', '{', '?']));
+        references.any(|it| it[..name_length(it)] == *variable)
+    }
 }
 
 /// A mistake that is found before anything runs.

@@ -93,6 +93,11 @@ impl Statement {
 
     /// The text to send. A reference to a variable that is not set stays as it is.
     pub fn render(&self, variables: &Variables) -> String {
+        self.render_with(variables, variables)
+    }
+
+    /// The same, with other variables for the references inside of quotes.
+    pub fn render_with(&self, variables: &Variables, quoted: &Variables) -> String {
         let mut sql = String::new();
         for piece in &self.pieces {
             match piece {
@@ -101,7 +106,7 @@ impl Statement {
                     Some(variable) => substitute(&mut sql, reference, variable),
                     None => sql.push_str(reference),
                 },
-                Piece::Quoted(name, quote) => sql.push_str(&match variables.get(name) {
+                Piece::Quoted(name, quote) => sql.push_str(&match quoted.get(name) {
                     Some(variable) if *quote == '$' => variable.to_string(),
                     Some(variable) => {
                         variable.to_string().replace(*quote, &format!("{quote}{quote}"))

@@ -9,10 +9,8 @@ use super::sweep::{Axis, MEDIAN, Measure, REVERSED};
 use crate::experiments::Protocol;
 use crate::experiments::outcome::Results;
 use crate::reports::summary::{Cell, keys};
-use crate::reports::{distinct, enumerated, is_pairs, millis, protocol_label, rounded};
-
-/// More client regions are pooled.
-const MAX_REGIONS: usize = 4;
+use crate::reports::warnings::LEAST_SAMPLES;
+use crate::reports::{caveats, distinct, enumerated, is_pairs, millis, protocol_label, rounded};
 
 /// An experiment that sweeps both ε and the protocol.
 pub(super) struct Comparison<'a> {
@@ -58,12 +56,7 @@ impl<'a> Comparison<'a> {
             cells.iter().partition(|cell| is_pairs(&cell.runs[0]));
         Axis::named(keys, &cells, "protocol")?;
         let axis = Axis::named(keys, &cells, "epsilon")?;
-        let regions =
-            distinct(cells.iter().filter(|cell| !cell.scope.is_total).map(|cell| &cell.row.region));
-        let latency = match regions.len() > MAX_REGIONS {
-            true => Facets::new(keys, &cells, Some(axis.at), Detail::Transaction),
-            false => Facets::regional(keys, &cells, Some(axis.at)),
-        };
+        let latency = Facets::regional(keys, &cells, Some(axis.at));
         let pairs = Facets::new(keys, &pair_cells, Some(axis.at), Detail::Configuration);
         Some(Self { axis, latency, pairs, pair_cells })
     }
@@ -194,6 +187,49 @@ impl<'a> Comparison<'a> {
         ))
     }
 
+    /// The sentence that replaces those about latency, if the runs do not support them.
+    fn objection(&self, results: &Results) -> Option<String> {
+        let mut reasons = caveats::of(results.runs.iter());
+        if self
+            .series()
+            .flatten()
+            .any(|cell| cell.scope.latencies(cell.runs).count() < LEAST_SAMPLES[0].1)
+        {
+            reasons.push("medians rest on too few samples".to_owned());
+        }
+        (!reasons.is_empty())
+            .then(|| format!("No verdict on latency: in some runs, {}.", enumerated(&reasons)))
+    }
+
+    /// Names the protocols whose medians look different, but are within each other's intervals.
+    fn overlaps(&self) -> Option<String> {
+        let mut pairs = Vec::new();
+        for facet in &self.latency.shown {
+            let measured = |cell: &&Cell<'_>| {
+                Some((
+                    cell.protocol(),
+                    cell.runs[0].settings.epsilon,
+                    cell.number(MEDIAN.column)?,
+                    cell.ci95(MEDIAN.column)?,
+                ))
+            };
+            let all: Vec<_> = facet.series.values().flatten().filter_map(measured).collect();
+            for (one, epsilon, median, error) in &all {
+                let close = all.iter().filter(|(other, at, y, margin)| {
+                    one < other
+                        && at == epsilon
+                        && rounded(*y) != rounded(*median)
+                        && (y - median).abs() <= error + margin
+                });
+                pairs.extend(close.map(|(other, ..)| {
+                    format!("{} and {}", protocol_label(*one), protocol_label(*other))
+                }));
+            }
+        }
+        let pairs = distinct(pairs).join(", and of ");
+        (!pairs.is_empty()).then(|| format!("At some points the confidence intervals of {pairs} overlap, so neither is shown to be faster there."))
+    }
+
     fn benefit(&self) -> Option<String> {
         let (mut wrong, mut right) = (Vec::new(), Vec::new());
         for protocol in distinct(self.pair_cells.iter().map(|cell| cell.protocol())) {
@@ -228,13 +264,14 @@ impl<'a> Comparison<'a> {
     }
 }
 
-/// Up to three sentences that state the comparison over ε; none for other experiments.
+/// The sentences that state the comparison over ε; none for other experiments.
 pub(in crate::reports) fn findings<'a>(results: &Results, cells: &'a [Cell<'a>]) -> Vec<String> {
     let Some(comparison) = Comparison::of(keys(results), cells) else { return Vec::new() };
-    [comparison.cost(), comparison.latencies(), comparison.benefit()]
-        .into_iter()
-        .flatten()
-        .collect()
+    let latency = match comparison.objection(results) {
+        None => vec![comparison.cost(), comparison.latencies(), comparison.overlaps()],
+        objection => vec![objection],
+    };
+    latency.into_iter().chain([comparison.benefit()]).flatten().collect()
 }
 
 #[cfg(test)]
@@ -274,7 +311,7 @@ mod tests {
                 Protocol::TwoPhase => 64.0,
                 Protocol::Calvin => 90.0,
             };
-            vec![done(0, 0, &[latency]), done(0, 1, &[latency + 60.0])]
+            vec![done(0, 0, &[latency; 20]), done(0, 1, &[latency + 60.0; 20])]
         });
         for run in results.runs.iter_mut().filter(|run| is_pairs(run)) {
             run.settings.skew.0 = 2 * run.settings.epsilon.0;

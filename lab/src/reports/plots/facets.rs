@@ -8,13 +8,14 @@ use std::collections::BTreeMap;
 
 use super::figure::{OTHER_STYLES, Panel, Style, Symbol};
 use crate::experiments::Span;
+use crate::reports::interval::mean;
 use crate::reports::summary::Cell;
-use crate::reports::{distinct, millis, protocol_label};
+use crate::reports::{caveats, distinct, enumerated, millis, protocol_label};
 
 /// Further panels are left out.
 pub(super) const MAX_PANELS: usize = 24;
 
-/// Regions are pooled if separating them takes more panels.
+/// If all regions need more panels, only the fastest and the slowest are shown.
 const MAX_REGIONAL_PANELS: usize = 12;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +49,7 @@ pub(super) struct Facets<'a> {
     pub columns: usize,
     /// The number of panels, with those left out.
     pub wanted: usize,
-    /// What was pooled or left out.
+    /// What was wrong with the runs, and what was pooled or left out.
     pub notes: Vec<String>,
 }
 
@@ -98,11 +99,34 @@ impl Dimension {
 }
 
 impl<'a> Facets<'a> {
-    /// Separates the regions if that takes few panels, and pools them otherwise.
+    /// Separates the regions, whose latencies must not be pooled.
     pub fn regional(keys: &[String], cells: &[&'a Cell<'a>], axis: Option<usize>) -> Self {
-        Some(Self::new(keys, cells, axis, Detail::Region))
-            .filter(|facets| facets.wanted <= MAX_REGIONAL_PANELS)
-            .unwrap_or_else(|| Self::new(keys, cells, axis, Detail::Transaction))
+        let all = Self::new(keys, cells, axis, Detail::Region);
+        let mut medians: BTreeMap<&str, Vec<f64>> = BTreeMap::new();
+        for cell in cells.iter().filter(|cell| !cell.scope.is_total) {
+            medians
+                .entry(&cell.row.region)
+                .or_default()
+                .push(cell.number("p50_ms").unwrap_or(f64::INFINITY));
+        }
+        let mut regions: Vec<_> =
+            medians.iter().map(|(name, all)| (mean(all).unwrap_or(0.0), *name)).collect();
+        regions.sort_by(|one, other| one.0.total_cmp(&other.0));
+        let ([(_, fastest), _, .., (_, slowest)], true) =
+            (&regions[..], all.wanted > MAX_REGIONAL_PANELS)
+        else {
+            return all;
+        };
+        let mut cells = cells.to_vec();
+        cells.retain(|cell| {
+            cell.scope.is_total || [*fastest, *slowest].contains(&cell.row.region.as_str())
+        });
+        let mut ends = Self::new(keys, &cells, axis, Detail::Region);
+        ends.notes.push(format!(
+            "Only the fastest and the slowest of {} regions are shown.",
+            regions.len()
+        ));
+        ends
     }
 
     pub fn new(
@@ -111,6 +135,10 @@ impl<'a> Facets<'a> {
         axis: Option<usize>,
         detail: Detail,
     ) -> Self {
+        let caveats =
+            caveats::of(cells.iter().filter(|cell| cell.scope.is_first).flat_map(|cell| cell.runs));
+        let caution =
+            (!caveats.is_empty()).then(|| format!("In some runs, {}.", enumerated(&caveats)));
         let has_regions = cells.iter().any(|cell| !cell.scope.is_total);
         let by_region = detail == Detail::Region && has_regions;
         let mut cells = cells.to_vec();
@@ -171,7 +199,7 @@ impl<'a> Facets<'a> {
         }
 
         let wanted = facets.len();
-        let mut notes = Vec::new();
+        let mut notes = Vec::from_iter(caution);
         if let (Some(_), [protocol]) = (other, &protocols[..]) {
             notes.push(format!("The protocol is {}.", protocol_label(*protocol)));
         }

@@ -222,7 +222,7 @@ pub(super) fn against_throughput<'a>(
     rate: &Axis,
     measure: Measure,
 ) -> Figure {
-    let facets = Facets::new(keys, cells, Some(rate.at), Detail::Transaction);
+    let facets = Facets::regional(keys, cells, Some(rate.at));
     let panels = facets.panels(|panel, at, cells| {
         let point = |cell: &Cell<'_>| {
             let achieved: Vec<f64> =
@@ -236,7 +236,7 @@ pub(super) fn against_throughput<'a>(
     let (x, y) = extent(&panels);
     let grid = Grid {
         heading: String::new(),
-        x: Scale::linear("achieved throughput of all transaction types (per second)", &x),
+        x: Scale::linear("achieved throughput of the whole cluster (per second)", &x),
         y: Scale::fitting(measure.label, &y, 10.0),
         columns: facets.columns,
         height: facets.height(),

@@ -18,7 +18,8 @@ impl Testbed<'_> {
         network.set_bandwidth(bandwidth.map(|bandwidth| bandwidth.bytes));
         for link in network.links() {
             network.update_link(link.from, link.to, |link| {
-                (link.jitter, link.loss) = (jitter.0, *loss);
+                // In real time, a setup file may have impaired the link already.
+                (link.jitter, link.loss) = (link.jitter.max(jitter.0), link.loss.max(*loss));
             });
         }
     }

@@ -1,6 +1,7 @@
 //! Experiments: runs of a benchmark on a configured cluster.
 
 pub mod cluster_copy;
+mod cluster_state;
 mod faults;
 pub mod inputs;
 mod lower_bounds;

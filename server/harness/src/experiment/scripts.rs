@@ -1,21 +1,13 @@
 //! Reads the files of the user's own workload.
 
-use std::path::Path;
-
 use meridian_lab::benchmarks::Crowd;
-use meridian_lab::benchmarks::script::{ScriptError, Scripts, Source, parse_define, split_weight};
+use meridian_lab::benchmarks::script::{ScriptError, Scripts, parse_define, split_weight};
 use meridian_lab::experiments::Settings;
-use meridian_replication::text_file;
 
-use super::inputs::original_name;
+use super::inputs::{built_in, read, read_setup};
 
-fn invalid(file: &str, problem: &impl ToString) -> ScriptError {
-    ScriptError { file: file.to_owned(), line: 0, problem: problem.to_string() }
-}
-
-fn read(path: &str) -> Result<Source, ScriptError> {
-    let text = text_file::read(Path::new(path)).map_err(|error| invalid(path, &error))?;
-    Ok(Source { file: original_name(path), text })
+fn invalid(problem: String) -> ScriptError {
+    ScriptError { file: String::new(), line: 0, problem }
 }
 
 /// Reads and parses the setup file and the scripts.
@@ -27,11 +19,11 @@ pub(super) fn scripts(
     let load = &settings.workload;
     let mut scripts = Vec::new();
     for script in &load.script {
-        let (file, weight) = split_weight(script).map_err(|problem| invalid("", &problem))?;
-        scripts.push((read(file)?, weight));
+        let (file, weight) = split_weight(script).map_err(invalid)?;
+        scripts.push((built_in(file).map_or_else(|| read(file), Ok)?, weight));
     }
     let defines = load.define.iter().map(|define| parse_define(define));
-    let defines: Vec<_> = defines.collect::<Result<_, _>>().map_err(|it| invalid("", &it))?;
-    let setup = load.setup.as_deref().map(read).transpose()?;
-    Scripts::new(setup, scripts, &defines, regions, crowd, settings.seed)
+    let defines: Vec<_> = defines.collect::<Result<_, _>>().map_err(invalid)?;
+    let setup = load.setup_files().map(read_setup).collect::<Result<Vec<_>, _>>()?;
+    Scripts::with_setup(&setup, scripts, &defines, regions, crowd, settings.seed)
 }

@@ -16,7 +16,7 @@ use meridian_lab::benchmarks::script::ScriptError;
 use meridian_lab::benchmarks::{
     Arrivals, Benchmark, Measured, Tally, Terminals, Window, drive, drive_at_rate, tpcc,
 };
-use meridian_lab::experiments::outcome::Outcome;
+use meridian_lab::experiments::outcome::{ClusterState, Outcome};
 use meridian_lab::experiments::{Protocol, Service, Settings};
 use meridian_lab::workloads::recorder::Pace;
 use meridian_lab::workloads::trial::Trial;
@@ -104,7 +104,14 @@ pub fn failed(what: &str) -> impl Fn(ClientError) -> TestbedError {
 pub fn load(settings: &Settings, folder: &Path) -> Result<(), TestbedError> {
     World::run_virtual(LOADING, CostModel::default(), |world| async move {
         let testbed = Testbed::build(world.clone(), settings, DataPlace::Memory).await?;
+        let before = testbed.unsaved();
         testbed.load().await?;
+        if let Some((change, keys)) = before.changed_by(&testbed.unsaved()) {
+            let problem = format!(
+                "{change} in a setup file has no effect in virtual time, where runs start from the saved tables; use {keys}, or --real"
+            );
+            return Err(ScriptError { file: String::new(), line: 0, problem }.into());
+        }
         testbed.converge().await?;
         let until = world.true_time();
         testbed.cluster.shutdown().await;
@@ -120,6 +127,17 @@ pub fn load(settings: &Settings, folder: &Path) -> Result<(), TestbedError> {
 /// # Errors
 /// When the inputs cannot be read, or the run cannot be set up.
 pub fn play(settings: &Settings, folder: &Path) -> Result<Outcome, TestbedError> {
+    Ok(measure(settings, folder)?.0)
+}
+
+/// Like [`play`], and also reads back the state of the cluster.
+///
+/// # Errors
+/// As [`play`].
+pub fn measure(
+    settings: &Settings,
+    folder: &Path,
+) -> Result<(Outcome, ClusterState), TestbedError> {
     let costs = match settings.service {
         Service::Free => CostModel::default(),
         Service::Measured => {
@@ -163,6 +181,17 @@ fn on_loaded_tables<T>(
 /// # Errors
 /// When the run cannot be set up.
 pub async fn play_real(settings: &Settings, folder: &Path) -> Result<Outcome, TestbedError> {
+    Ok(measure_real(settings, folder).await?.0)
+}
+
+/// Like [`play_real`], and also reads back the state of the cluster.
+///
+/// # Errors
+/// As [`play_real`].
+pub async fn measure_real(
+    settings: &Settings,
+    folder: &Path,
+) -> Result<(Outcome, ClusterState), TestbedError> {
     let world = World::real(settings.seed);
     let testbed = Testbed::build(world, settings, DataPlace::Folder(folder.to_owned())).await?;
     testbed.load().await?;
@@ -244,7 +273,9 @@ impl<'a> Testbed<'a> {
         for sql in self.benchmark.schema().iter().chain(&self.benchmark.placement(regions)) {
             first.execute(sql).await.map_err(failed(sql))?;
         }
-        self.place_voters_near_leaders().await?;
+        if self.settings.workload.setup.is_none() {
+            self.place_voters_near_leaders().await?;
+        }
         for part in 0..self.benchmark.parts() {
             let loaded = self.benchmark.load(part, &mut *first).await;
             loaded.map_err(|error| match self.settings.workload.name.as_str() {
@@ -252,27 +283,46 @@ impl<'a> Testbed<'a> {
                 _ => failed("loading")(error),
             })?;
         }
+        // A setup file places its tables itself.
+        if self.settings.workload.setup.is_some() {
+            self.place_voters_near_leaders().await?;
+        }
         Ok(())
     }
 
     /// Gives each tablet the voters nearest to its leader, as Calvin's sequencers have. A tablet keeps its
-    /// voters when another region is to lead it, and they may be far from there.
+    /// voters when another region is to lead it, and they may be far from there. Regions that the
+    /// user has named are kept.
     async fn place_voters_near_leaders(&self) -> Result<(), TestbedError> {
-        let (regions, voters) = (self.topology.regions(), usize::from(self.settings.replicas));
+        let regions = self.topology.regions();
         let Some(node) = running_nodes(&self.cluster).into_iter().next() else { return Ok(()) };
-        if self.settings.protocol == Protocol::Calvin || voters >= regions.len() {
+        let has_choice = |voters: u8| usize::from(voters) < regions.len();
+        let mut tablets = user_tablets(&self.cluster).into_values();
+        if self.settings.protocol == Protocol::Calvin
+            || !(has_choice(self.settings.replicas)
+                || tablets.any(|it| has_choice(it[0].descriptor.placement.voters)))
+        {
             return Ok(());
         }
         self.converge().await?;
         for replicas in user_tablets(&self.cluster).into_values() {
             let TabletDescriptor { range, placement, .. } = &replicas[0].descriptor;
-            let Some(leader) = &placement.leader_region else { continue };
+            let is_open = placement.regions.is_empty() && has_choice(placement.voters);
+            let Some(leader) = placement.leader_region.as_ref().filter(|_| is_open) else {
+                continue;
+            };
             let leader = self.topology.region(leader)?;
             let mut nearest: Vec<usize> = (0..regions.len()).collect();
             nearest.sort_by_key(|it| {
-                (*it != leader, self.topology.round_trip(leader, *it), &regions[*it])
+                (
+                    *it != leader,
+                    placement.read_only.contains(&regions[*it]),
+                    self.topology.round_trip(leader, *it),
+                    &regions[*it],
+                )
             });
-            let nearest = nearest[..voters].iter().map(|it| regions[*it].clone()).collect();
+            let nearest =
+                nearest[..placement.voters.into()].iter().map(|it| regions[*it].clone()).collect();
             let change = PlacementChange { regions: Some(nearest), ..PlacementChange::default() };
             let placed = node.place(range, change).await;
             placed.map_err(|error| TestbedError::Unsettled(error.to_string()))?;
@@ -355,12 +405,18 @@ impl<'a> Testbed<'a> {
         common::digest(&self.cluster)
     }
 
-    async fn perform(&self) -> Result<Outcome, TestbedError> {
+    async fn perform(&self) -> Result<(Outcome, ClusterState), TestbedError> {
         self.skew()?;
         self.impair_network();
-        if self.settings.workload.name == "pairs" {
-            return pairs::perform(self).await;
-        }
+        let state = self.cluster_state();
+        let outcome = match self.settings.workload.name.as_str() {
+            "pairs" => pairs::perform(self).await?,
+            _ => self.run_benchmark().await?,
+        };
+        Ok((outcome, state))
+    }
+
+    async fn run_benchmark(&self) -> Result<Outcome, TestbedError> {
         let floors = self.lower_bounds()?;
         let trial = self.checkers().await?;
         let before = Traffic::of(&self.cluster);
@@ -442,7 +498,7 @@ impl<'a> Testbed<'a> {
         let load = &self.settings.workload;
         match load.name.as_str() {
             "tpcc" => tpcc::findings(measured, load.has_waits()),
-            _ => Vec::new(),
+            _ => self.benchmark.notes(),
         }
     }
 

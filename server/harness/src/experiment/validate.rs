@@ -10,6 +10,7 @@ use meridian_lab::experiments::{Experiment, ExperimentError, MAX_CLIENTS, MAX_NO
 use meridian_replication::net::{Topology, TopologyError};
 use meridian_server_node::options::check_epsilon;
 
+use super::inputs::original_name;
 use super::scripts::scripts;
 use super::service_times::ServiceTimes;
 use super::setup::{crowd, leader, node_factor, terminals, topology};
@@ -45,7 +46,14 @@ pub fn validate(experiment: &Experiment) -> Result<(), ExperimentError> {
         check_run(settings, topology)?;
         let load = &settings.workload;
         if load.name == "script" && parsed.insert((&load.setup, &load.script, &load.define)) {
-            scripts(settings, topology.regions(), Crowd::default()).map_err(of("script"))?;
+            scripts(settings, topology.regions(), Crowd::default()).map_err(|error| {
+                let is_named = |script: &String| original_name(script).contains(&error.file);
+                of(if load.setup.is_none() || load.script.iter().any(is_named) {
+                    "script"
+                } else {
+                    "setup"
+                })(error)
+            })?;
         }
         Ok(())
     });

@@ -1,17 +1,16 @@
 //! `meridian lab compare`: the standard comparison of protocols, configured by flags.
 
-use std::num::ParseFloatError;
-
 use clap::Args;
 use meridian_lab::experiments::{Experiment, ExperimentError};
 use meridian_replication::net::Topology;
 
+pub use super::load_args::LoadArgs;
 use super::run::{AlsoArgs, OutputArgs, SweepError, perform};
 
 /// The options of `meridian lab compare`. They become a file, which is where they are checked.
 #[derive(Clone, Debug, Args)]
 pub struct CompareArgs {
-    /// Shipped topologies or CSV files
+    /// Shipped topologies, or files of round trips
     #[arg(long, value_name = "NAME|FILE,...", value_delimiter = ',', default_value = "us-eu-3")]
     pub topology: Vec<String>,
     /// Use only these regions of the topology, in this order
@@ -107,43 +106,6 @@ pub struct CompareArgs {
     /// Where the results go, and how it is run.
     #[command(flatten)]
     pub output: OutputArgs,
-}
-
-/// The options for scripts, the kind of load, and the network.
-#[derive(Clone, Debug, Default, Args)]
-pub struct LoadArgs {
-    /// SQL file that creates and fills the tables of the scripts
-    #[arg(long, value_name = "FILE")]
-    pub setup: Option<String>,
-    /// pgbench script to run, with its weight in the mix; may be repeated
-    #[arg(long, value_name = "FILE[@WEIGHT]")]
-    pub script: Vec<String>,
-    /// Variable for the scripts; may be repeated
-    #[arg(long, short = 'D', value_name = "NAME=VALUE")]
-    pub define: Vec<String>,
-    /// Open loop: transactions per second over the whole cluster, with Poisson arrivals
-    #[arg(long, value_name = "RATE,...", value_delimiter = ',')]
-    pub rate: Vec<f64>,
-    /// `tpcc`: terminals of each warehouse [default: 10; 1 with --no-wait]
-    #[arg(long, value_name = "N,...", value_delimiter = ',')]
-    pub terminals: Vec<u64>,
-    /// `micro`: whether a transaction starts in a partition that its region leads [default: true]
-    #[arg(long, value_name = "BOOL,...", value_delimiter = ',')]
-    pub local: Vec<bool>,
-    /// The most by which a message between nodes is delayed at random
-    #[arg(long, value_name = "DURATION,...", value_delimiter = ',')]
-    pub jitter: Vec<String>,
-    /// Share of messages that are lost and sent again, such as 0.01 or 1%
-    #[arg(long, value_name = "SHARE,...", value_delimiter = ',', value_parser = share)]
-    pub loss: Vec<f64>,
-    /// Bandwidth of each direction between two nodes, such as 100Mbit
-    #[arg(long, value_name = "BANDWIDTH,...", value_delimiter = ',')]
-    pub bandwidth: Vec<String>,
-}
-
-fn share(text: &str) -> Result<f64, ParseFloatError> {
-    text.strip_suffix('%')
-        .map_or_else(|| text.parse(), |percent| Ok(percent.parse::<f64>()? / 100.0))
 }
 
 /// A line for what is given; a list if there are several.
@@ -262,7 +224,11 @@ impl CompareArgs {
             }
         };
         line(&mut text, "name", self.workload.as_slice(), quoted);
-        line(&mut text, "setup", load.setup.as_slice(), quoted);
+        line(&mut text, "setup", load.setup.as_slice(), |files| match files.contains('\n') {
+            // A plain list would sweep.
+            true => format!("[{}]", toml::Value::from(files.lines().collect::<Vec<_>>())),
+            false => quoted(files),
+        });
         line(&mut text, "script", &load.script, quoted);
         line(&mut text, "define", &load.define, quoted);
         line(&mut text, "rate", &load.rate, |rate| number(rate).trim_end_matches(".0").to_owned());

@@ -4,5 +4,6 @@ pub mod calibrate;
 pub mod check;
 pub mod compare;
 pub mod list;
+mod load_args;
 pub mod run;
 pub mod trace;

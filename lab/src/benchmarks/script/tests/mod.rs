@@ -3,6 +3,7 @@
 mod expressions;
 mod parsing;
 mod running;
+mod setup;
 
 use std::collections::VecDeque;
 

@@ -166,7 +166,12 @@ fn the_setup_file_runs_statement_by_statement() {
 #[test]
 fn mistakes_in_the_setup_file_name_their_line() {
     for (setup, expected) in [
-        ("SELECT 1;\n\\i other.sql", "setup.sql:2: \\i is not supported"),
+        ("SELECT 1;\n\\! ls", "setup.sql:2: \\! is not supported"),
+        ("\\set now `date`", "setup.sql:1: shell commands"),
+        ("\\echo a \\set b 1", "setup.sql:1: write each backslash command"),
+        ("\\if 1\n\\else\n\\else\n\\endif", "setup.sql:3: \\else has no matching"),
+        ("\n\\if 1", "setup.sql:2: \\if has no"),
+        ("\\copy t to out.csv", "setup.sql:1: \\copy is supported only"),
         ("SELECT 1;\nBEGIN;\nSELECT 2;", "setup.sql:2: the transaction block"),
         ("\nSELECT :n;", "setup.sql:2: variable \"n\" is not set"),
         ("COPY t FROM STDIN; SELECT 1;\n\\.", "setup.sql:1: COPY FROM STDIN must be the last"),

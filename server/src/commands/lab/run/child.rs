@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use clap::Args;
 use meridian_lab::experiments::Settings;
-use meridian_lab::experiments::outcome::Outcome;
+use meridian_lab::experiments::outcome::{ClusterState, Outcome};
 use meridian_server_harness::experiment::testbed;
 use meridian_server_node::console::say;
 
@@ -37,15 +37,15 @@ pub fn one(args: OneArgs) -> Result<(), Box<dyn std::error::Error>> {
     // A new thread, so that the keys of hash maps come from the seed.
     let playing = std::thread::Builder::new().stack_size(meridian_sql::STACK).spawn(move || {
         if args.load {
-            testbed::load(&settings, &args.data).map(|()| Outcome::default())
+            testbed::load(&settings, &args.data).map(|()| Measurement::default())
         } else if args.try_scripts {
-            testbed::try_scripts(&settings, &args.data).map(|()| Outcome::default())
+            testbed::try_scripts(&settings, &args.data).map(|()| Measurement::default())
         } else {
-            testbed::play(&settings, &args.data)
+            testbed::measure(&settings, &args.data)
         }
     })?;
     let outcome = playing.join().map_err(|_| "the simulation has panicked")??;
-    say(&serde_json::to_string(&outcome)?)?;
+    say(&encode(outcome)?)?;
     Ok(())
 }
 
@@ -55,9 +55,31 @@ pub fn one(args: OneArgs) -> Result<(), Box<dyn std::error::Error>> {
 /// If the settings cannot be read, or the run fails.
 pub async fn one_real(args: OneArgs) -> Result<(), Box<dyn std::error::Error>> {
     let settings: Settings = serde_json::from_reader(io::stdin().lock())?;
-    let outcome = testbed::play_real(&settings, &args.data).await?;
-    say(&serde_json::to_string(&outcome)?)?;
+    let outcome = testbed::measure_real(&settings, &args.data).await?;
+    say(&encode(outcome)?)?;
     Ok(())
+}
+
+/// The results of a run, and the cluster that they were measured on.
+pub(super) type Measurement = (Outcome, ClusterState);
+
+/// The outcome, with the further key `cluster`.
+fn encode((outcome, cluster): Measurement) -> serde_json::Result<String> {
+    #[derive(serde::Serialize)]
+    struct Line {
+        #[serde(flatten)]
+        outcome: Outcome,
+        cluster: ClusterState,
+    }
+    serde_json::to_string(&Line { outcome, cluster })
+}
+
+fn decode(line: &str) -> serde_json::Result<Measurement> {
+    #[derive(serde::Deserialize)]
+    struct Rest {
+        cluster: ClusterState,
+    }
+    Ok((serde_json::from_str(line)?, serde_json::from_str::<Rest>(line)?.cluster))
 }
 
 /// The running child processes.
@@ -74,7 +96,7 @@ impl Children {
         settings: &Settings,
         command: &[&str],
         data: &Path,
-    ) -> Result<Outcome, String> {
+    ) -> Result<Measurement, String> {
         let text = |error: io::Error| error.to_string();
         let mut child = Command::new(std::env::current_exe().map_err(text)?)
             .arg("lab")
@@ -121,7 +143,7 @@ impl Children {
             place.map(|place| running.swap_remove(place))
         };
         let status = child.map(|mut child| child.wait()).transpose().map_err(text)?;
-        serde_json::from_str(&outcome).map_err(|_| match status {
+        decode(&outcome).map_err(|_| match status {
             Some(status) => failure_message(status, &errors),
             None => "it was stopped".to_owned(),
         })

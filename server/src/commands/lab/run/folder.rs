@@ -5,8 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use meridian_lab::experiments::Experiment;
-use meridian_lab::experiments::outcome::Results;
-use meridian_lab::reports::{csv, page, plots, summary_csv};
+use meridian_lab::experiments::outcome::{ClusterState, Results};
+use meridian_lab::reports::{csv, page_with_clusters, plots, summary_csv};
 use meridian_server_harness::experiment::inputs;
 use meridian_server_node::options::fresh_seed;
 use meridian_truetime::World;
@@ -59,15 +59,19 @@ pub(super) fn prepare(
 }
 
 /// Writes the tables, the plots and the report.
-pub(super) fn write_results(results: &Results, folder: &Path) -> Result<(), SweepError> {
+pub(super) fn write_results(
+    results: &Results,
+    clusters: &[ClusterState],
+    folder: &Path,
+) -> Result<(), SweepError> {
     let file = |name: &str, text: &str| {
         let path = folder.join(name);
         at(&path, fs::write(&path, text))
     };
     file("results.csv", &csv(results))?;
     file("summary.csv", &summary_csv(results))?;
-    let runs = results.runs.iter().map(|run| {
-        serde_json::json!({ "values": run.values, "settings": run.settings, "outcome": run.outcome })
+    let runs = results.runs.iter().zip(clusters).map(|(run, cluster)| {
+        serde_json::json!({ "values": run.values, "settings": run.settings, "outcome": run.outcome, "cluster": cluster })
     });
     let runs: Vec<_> = runs.collect();
     let json = serde_json::json!({
@@ -78,5 +82,5 @@ pub(super) fn write_results(results: &Results, folder: &Path) -> Result<(), Swee
     for plot in &plots {
         file(&format!("{}.svg", plot.name), &plot.svg)?;
     }
-    file("report.html", &page(results, &plots))
+    file("report.html", &page_with_clusters(results, &plots, clusters))
 }

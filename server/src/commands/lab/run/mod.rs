@@ -119,8 +119,9 @@ pub(super) async fn perform(
     let folder = folder::choose(&experiment, output);
     folder::prepare(&folder, &experiment.text, &files, output.resume)?;
     let outcomes = Sweep::new(&experiment, &folder).run_until_signal(output.jobs)?;
+    let (outcomes, clusters): (Vec<_>, Vec<_>) = outcomes.into_iter().map(Option::unzip).unzip();
     let results = results(&experiment, outcomes, &folder);
-    folder::write_results(&results, &folder)?;
+    folder::write_results(&results, &clusters.into_iter().flatten().collect::<Vec<_>>(), &folder)?;
     say(&summary::text(&results))?;
     let unmet = summary::unmet_expectation(&results).map(str::to_owned);
     for warning in reports::warnings(&results).into_iter().chain(unmet) {

@@ -3,13 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use meridian_lab::experiments::outcome::Outcome;
+use meridian_lab::experiments::outcome::{ClusterState, Outcome};
 use meridian_lab::experiments::{Experiment, Load, Settings};
 use meridian_lab::reports;
 use meridian_server_node::console::StopSignals;
 use serde::{Deserialize, Serialize};
 
-use super::child::Children;
+use super::child::{Children, Measurement};
 use super::progress::Progress;
 use super::{SweepError, version};
 use crate::parallel::in_parallel;
@@ -19,6 +19,7 @@ use crate::parallel::in_parallel;
 struct Kept {
     version: String,
     outcome: Outcome,
+    cluster: ClusterState,
 }
 
 /// The runs of an experiment, some of which may be finished already.
@@ -41,7 +42,7 @@ impl<'a> Sweep<'a> {
     pub(super) fn run_until_signal(
         &self,
         jobs: Option<usize>,
-    ) -> Result<Vec<Option<Outcome>>, SweepError> {
+    ) -> Result<Vec<Option<Measurement>>, SweepError> {
         let mut stop = StopSignals::new()?;
         let (over, ended) = tokio::sync::oneshot::channel::<()>();
         std::thread::scope(|scope| {
@@ -61,10 +62,10 @@ impl<'a> Sweep<'a> {
         })
     }
 
-    fn run(&self, jobs: Option<usize>) -> Result<Vec<Option<Outcome>>, SweepError> {
+    fn run(&self, jobs: Option<usize>) -> Result<Vec<Option<Measurement>>, SweepError> {
         let runs = &self.experiment.runs;
         let count = runs.len();
-        let mut outcomes: Vec<Option<Outcome>> = (0..count).map(|run| self.kept(run)).collect();
+        let mut outcomes: Vec<Option<Measurement>> = (0..count).map(|run| self.kept(run)).collect();
         let open: Vec<usize> = (0..count).filter(|run| outcomes[*run].is_none()).collect();
         let simulated = open.iter().map(|run| &runs[*run].1).filter(|settings| !settings.real);
         let simulated: Vec<&Settings> = simulated.collect();
@@ -94,8 +95,8 @@ impl<'a> Sweep<'a> {
         &self,
         count: usize,
         jobs: Option<usize>,
-        step: impl Fn(usize) -> Result<Outcome, String> + Sync,
-        mut finished: impl FnMut(usize, Outcome) + Send,
+        step: impl Fn(usize) -> Result<Measurement, String> + Sync,
+        mut finished: impl FnMut(usize, Measurement) + Send,
     ) -> Result<(), (usize, String)> {
         if self.children.is_stopped() {
             return Ok(());
@@ -150,9 +151,9 @@ impl<'a> Sweep<'a> {
     }
 
     /// Performs a run and saves its outcome.
-    fn outcome(&self, run: usize) -> Result<Outcome, String> {
+    fn outcome(&self, run: usize) -> Result<Measurement, String> {
         let settings = &self.experiment.runs[run].1;
-        let mut outcome = if settings.real {
+        let (mut outcome, cluster) = if settings.real {
             let scratch = self.folder.join("disks");
             // An interrupted run may have left its disks.
             let _ = fs::remove_dir_all(&scratch);
@@ -168,16 +169,16 @@ impl<'a> Sweep<'a> {
             let path = self.file(run).with_extension("csv");
             fs::write(path, reports::records(&outcome, &records)).map_err(text)?;
         }
-        let kept = Kept { version: version(), outcome };
+        let kept = Kept { version: version(), outcome, cluster };
         let json = serde_json::to_string(&kept).map_err(|error| error.to_string())?;
         fs::write(self.file(run), json).map_err(text)?;
-        Ok(kept.outcome)
+        Ok((kept.outcome, kept.cluster))
     }
 
     /// The saved outcome of a run.
-    fn kept(&self, run: usize) -> Option<Outcome> {
+    fn kept(&self, run: usize) -> Option<Measurement> {
         let kept: Kept = serde_json::from_str(&fs::read_to_string(self.file(run)).ok()?).ok()?;
-        (kept.version == version()).then_some(kept.outcome)
+        (kept.version == version()).then_some((kept.outcome, kept.cluster))
     }
 
     fn file(&self, run: usize) -> PathBuf {
