@@ -24,6 +24,7 @@ mod coercion;
 pub mod frame_exclusion;
 mod function;
 mod library;
+mod pattern_match;
 mod pattern_syntax;
 pub mod random;
 pub mod short_circuit;

@@ -263,13 +263,6 @@ pub(crate) fn similar(pattern: &str, escape: &str) -> Result<String, SqlError> {
     Ok(out + ")$")
 }
 
-/// The same for `substring`. In the crate `regex`, a lazy quantifier after a group does not make
-/// the quantifiers inside it lazy.
-pub(crate) fn similar_with_group(pattern: &str, escape: &str) -> Result<String, SqlError> {
-    let regex = similar(pattern, escape)?;
-    Ok(if regex.contains(FIRST_MARK) { regex.replacen("(?:", "(?U:", 1) } else { regex })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,17 +1,17 @@
 //! Regular expressions, and patterns of SIMILAR TO.
 //!
-//! PostgreSQL's advanced regular expressions are translated into those of the crate `regex`, whose time is linear
-//! in the text. That has no back references and no lookaround, which are refused (`0A000`). One difference is left:
-//! among alternatives the first that fits is taken, where PostgreSQL takes the longest: `substring('ab', 'a|ab')`.
+//! PostgreSQL's advanced regular expressions are translated into those of the crate `regex`.
+//! That has no back references and no lookaround, which are refused (`0A000`).
+//! [`Pattern`] chooses among several possible matches.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 
 use meridian_sql_types::{SqlError, SqlState, Value};
-use regex::{Captures, Regex};
 
 use crate::arguments::Call;
 use crate::function::{Functions, Outcome, of};
+use crate::pattern_match::{Groups, Pattern};
 use crate::pattern_syntax::{self, Options};
 
 fn invalid(message: impl Into<String>) -> SqlError {
@@ -20,16 +20,16 @@ fn invalid(message: impl Into<String>) -> SqlError {
 
 /// The regular expression of a pattern. A row expression makes one call for each row, and compiling
 /// takes far longer than matching, so each thread keeps its most recent ones.
-fn compiled(pattern: &str, options: Options) -> Result<Rc<Regex>, SqlError> {
+fn compiled(pattern: &str, options: Options) -> Result<Rc<Pattern>, SqlError> {
     const KEPT: usize = 8;
     thread_local! {
-    static RECENT: RefCell<Vec<(String, Options, Rc<Regex>)>> = RefCell::default();
+    static RECENT: RefCell<Vec<(String, Options, Rc<Pattern>)>> = RefCell::default();
     }
     RECENT.with_borrow_mut(|recent| {
         if let Some((.., regex)) = recent.iter().find(|it| it.0 == pattern && it.1 == options) {
             return Ok(Rc::clone(regex));
         }
-        let regex = Rc::new(pattern_syntax::compile(pattern, options)?);
+        let regex = Rc::new(Pattern::new(pattern_syntax::compile(pattern, options)?));
         recent.truncate(KEPT - 1);
         recent.insert(0, (pattern.to_owned(), options, Rc::clone(&regex)));
         Ok(regex)
@@ -38,13 +38,13 @@ fn compiled(pattern: &str, options: Options) -> Result<Rc<Regex>, SqlError> {
 
 impl Call<'_> {
     /// The regular expression of the second argument, with the options at `options`.
-    fn pattern(&self, options: usize) -> Result<(Rc<Regex>, Options), SqlError> {
+    fn pattern(&self, options: usize) -> Result<(Rc<Pattern>, Options), SqlError> {
         let options = Options::parse(self.text(options))?;
         Ok((compiled(self.text(1), options)?, options))
     }
 
     /// The same for a function that decides by itself how many matches it uses.
-    fn single_pattern(&self, options: usize) -> Result<Rc<Regex>, SqlError> {
+    fn single_pattern(&self, options: usize) -> Result<Rc<Pattern>, SqlError> {
         match self.pattern(options)? {
             (_, Options { global: true, .. }) => {
                 Err(invalid("this function does not support the \"global\" option"))
@@ -69,29 +69,25 @@ impl Call<'_> {
 }
 
 /// The matches from a character on (from 1).
-fn matches<'t>(regex: &Regex, text: &'t str, start: usize) -> Vec<Captures<'t>> {
+fn matches(regex: &Pattern, text: &str, start: usize) -> Result<Vec<Groups>, SqlError> {
     let mut found = Vec::new();
-    let mut starts = text.char_indices().map(|(at, _)| at).chain([text.len()]);
-    let Some(mut at) = starts.nth(start - 1) else { return found };
-    while let Some(captures) = regex.captures_at(text, at) {
-        let Some(whole) = captures.get(0) else { break };
-        let (range, length) =
-            (whole.range(), text[whole.end()..].chars().next().map(char::len_utf8));
-        found.push(captures);
-        at = range.end;
-        if range.is_empty() {
-            // On from the next character.
-            let Some(length) = length else { break };
-            at += length;
-        }
+    let mut next = text.char_indices().map(|(at, _)| at).chain([text.len()]).nth(start - 1);
+    while let Some(at) = next
+        && let Some(groups) = regex.find(text, at)?
+    {
+        next = groups[0].as_ref().and_then(|whole| match whole.is_empty() {
+            true => text[whole.end..].chars().next().map(|it| whole.end + it.len_utf8()),
+            false => Some(whole.end),
+        });
+        found.push(groups);
     }
-    found
+    Ok(found)
 }
 
-/// What the groups have matched, or all of it if there are none.
-fn groups(captures: &Captures<'_>) -> Value {
-    let from = usize::from(captures.len() > 1);
-    captures.iter().skip(from).map(|group| group.map(|group| group.as_str().to_owned())).collect()
+/// What the groups have matched, or the whole match if there are none.
+fn groups(text: &str, found: Groups) -> impl Iterator<Item = Option<String>> {
+    let from = usize::from(found.len() > 1);
+    found.into_iter().skip(from).map(|group| Some(text[group?].to_owned()))
 }
 
 fn regexp_match(call: &Call<'_>) -> Outcome {
@@ -100,17 +96,21 @@ fn regexp_match(call: &Call<'_>) -> Outcome {
         let message = "regexp_match() does not support the \"global\" option";
         return Err(invalid(message).hint("Use the regexp_matches function instead."));
     }
-    Ok(regex.captures(call.text(0)).map_or(Value::Null, |captures| groups(&captures)))
+    Ok(regex.find(call.text(0), 0)?.map_or(Value::Null, |it| groups(call.text(0), it).collect()))
 }
 
 fn regexp_matches(call: &Call<'_>) -> Outcome {
     let (regex, options) = call.pattern(2)?;
     let most = if options.global { usize::MAX } else { 1 };
-    Ok(matches(&regex, call.text(0), 1).iter().take(most).map(groups).collect())
+    Ok(matches(&regex, call.text(0), 1)?
+        .into_iter()
+        .take(most)
+        .map(|it| groups(call.text(0), it).collect::<Value>())
+        .collect())
 }
 
 /// What a replacement stands for: `\1` for a group, `\&` for the whole match.
-fn expand(replacement: &str, captures: &Captures<'_>, out: &mut String) {
+fn expand(replacement: &str, text: &str, found: &Groups, out: &mut String) {
     let mut rest = replacement;
     while let Some(at) = rest.find('\\') {
         out.push_str(&rest[..at]);
@@ -127,8 +127,8 @@ fn expand(replacement: &str, captures: &Captures<'_>, out: &mut String) {
         };
         match group {
             Some(group) => {
-                let group = captures.get(usize::try_from(group).unwrap_or(0));
-                out.push_str(group.map_or("", |group| group.as_str()));
+                let group = found.get(group as usize).cloned().flatten();
+                out.push_str(group.map_or("", |group| &text[group]));
                 rest = &after[1..];
             }
             None => {
@@ -141,24 +141,24 @@ fn expand(replacement: &str, captures: &Captures<'_>, out: &mut String) {
 }
 
 /// With the `nth` match replaced, or all if that is 0.
-fn replaced(call: &Call<'_>, regex: &Regex, start: usize, nth: usize) -> Value {
+fn replaced(call: &Call<'_>, regex: &Pattern, start: usize, nth: usize) -> Outcome {
     let (text, mut out, mut end) = (call.text(0), String::new(), 0);
-    for (place, captures) in matches(regex, text, start).iter().enumerate() {
+    for (place, found) in matches(regex, text, start)?.iter().enumerate() {
         if nth != 0 && place + 1 != nth {
             continue;
         }
-        if let Some(whole) = captures.get(0) {
-            out.push_str(&text[end..whole.start()]);
-            expand(call.text(2), captures, &mut out);
-            end = whole.end();
+        if let Some(whole) = &found[0] {
+            out.push_str(&text[end..whole.start]);
+            expand(call.text(2), text, found, &mut out);
+            end = whole.end;
         }
     }
-    (out + &text[end..]).into()
+    Ok((out + &text[end..]).into())
 }
 
 fn regexp_replace(call: &Call<'_>) -> Outcome {
     let (regex, options) = call.pattern(3)?;
-    Ok(replaced(call, &regex, 1, usize::from(!options.global)))
+    replaced(call, &regex, 1, usize::from(!options.global))
 }
 
 /// With a start, which match, and options.
@@ -166,20 +166,20 @@ fn regexp_replace_from(call: &Call<'_>) -> Outcome {
     let (regex, options) = call.pattern(5)?;
     let start = call.ordinal(3, "start", 1, 1)?;
     let without = i64::from(!options.global);
-    Ok(replaced(call, &regex, start, call.ordinal(4, "n", 0, without)?))
+    replaced(call, &regex, start, call.ordinal(4, "n", 0, without)?)
 }
 
 /// The parts between the matches, which aren't empty.
 fn parts(call: &Call<'_>) -> Outcome {
     let regex = call.single_pattern(2)?;
     let (text, mut parts, mut end) = (call.text(0), Vec::new(), 0);
-    for found in matches(&regex, text, 1) {
-        if let Some(whole) = found.get(0)
-            && whole.start() < text.len()
-            && whole.end() > end
+    for found in matches(&regex, text, 1)? {
+        if let Some(whole) = &found[0]
+            && whole.start < text.len()
+            && whole.end > end
         {
-            parts.push(text[end..whole.start()].to_owned());
-            end = whole.end();
+            parts.push(text[end..whole.start].to_owned());
+            end = whole.end;
         }
     }
     parts.push(text[end..].to_owned());
@@ -191,8 +191,8 @@ fn chosen(call: &Call<'_>, options: usize) -> Result<Option<std::ops::Range<usiz
     let regex = call.single_pattern(options)?;
     let (start, nth) = (call.ordinal(2, "start", 1, 1)?, call.ordinal(3, "n", 1, 1)?);
     let group = call.ordinal(options + 1, "subexpr", 0, 0)?;
-    let found = matches(&regex, call.text(0), start);
-    Ok(found.get(nth - 1).and_then(|captures| captures.get(group)).map(|group| group.range()))
+    let found = matches(&regex, call.text(0), start)?;
+    Ok(found.get(nth - 1).and_then(|groups| groups.get(group)?.clone()))
 }
 
 fn regexp_instr(call: &Call<'_>) -> Outcome {
@@ -214,9 +214,7 @@ fn regexp_substr(call: &Call<'_>) -> Outcome {
 /// What a regular expression finds: its first group, if it has one.
 fn part(call: &Call<'_>, pattern: &str) -> Outcome {
     let regex = compiled(pattern, Options::default())?;
-    let Some(captures) = regex.captures(call.text(0)) else { return Ok(Value::Null) };
-    let found = captures.get(usize::from(captures.len() > 1));
-    Ok(found.map(|found| found.as_str().to_owned()).into())
+    Ok(regex.find(call.text(0), 0)?.and_then(|it| groups(call.text(0), it).next()?).into())
 }
 
 /// Whether an operator that compares texts with patterns holds.
@@ -269,7 +267,7 @@ pub(super) fn functions() -> Vec<Functions> {
              regexp_count(text, text, int4, text) int4",
             |c| {
                 let regex = c.single_pattern(3)?;
-                Ok(matches(&regex, c.text(0), c.ordinal(2, "start", 1, 1)?).len().into())
+                Ok(matches(&regex, c.text(0), c.ordinal(2, "start", 1, 1)?)?.len().into())
             },
         ),
         of(
@@ -287,7 +285,7 @@ pub(super) fn functions() -> Vec<Functions> {
         ),
         of("substring(text, text) text", |c| part(c, c.text(1))),
         of("substring(text, text, text) text", |c| {
-            part(c, &pattern_syntax::similar_with_group(c.text(1), c.text(2))?)
+            part(c, &pattern_syntax::similar(c.text(1), c.text(2))?)
         }),
         of("similar_to_escape(text) text; similar_to_escape(text, text) text", |c| {
             let escape = if c.len() > 1 { c.text(1) } else { "\\" };
