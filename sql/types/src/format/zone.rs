@@ -26,6 +26,8 @@ enum Rule {
     /// Seconds east of Greenwich.
     Fixed(i32),
     Named(Tz),
+    /// The abbreviation MSK, which has no daylight saving time but has had two offsets.
+    Moscow,
 }
 
 impl PartialEq for TimeZone {
@@ -80,11 +82,13 @@ const ABBREVIATIONS: &[(&str, i32)] = &[
     ("zulu", 0),
 ];
 
+/// When MSK was four hours east, from March 2011 to October 2014, in seconds since 1970.
+const MOSCOW_AT_FOUR: std::ops::Range<i64> = 1_301_180_400..1_414_274_400;
+
 /// The zone of an abbreviation in lower case.
 pub(crate) fn abbreviation(name: &str) -> Option<TimeZone> {
-    // Moscow's standard time has had several offsets.
     if name == "msk" {
-        return known("Europe/Moscow".to_owned());
+        return Some(TimeZone::new("MSK", Rule::Moscow));
     }
     let found = ABBREVIATIONS.iter().find(|(known, _)| *known == name);
     found.map(|(_, offset)| TimeZone::east(*offset))
@@ -196,7 +200,7 @@ impl TimeZone {
     pub fn fixed(&self) -> Option<i32> {
         match self.rule {
             Rule::Fixed(offset) => Some(offset),
-            Rule::Named(_) => None,
+            Rule::Named(_) | Rule::Moscow => None,
         }
     }
 
@@ -205,6 +209,10 @@ impl TimeZone {
     pub fn offset_at(&self, micros: i64) -> i32 {
         match self.rule {
             Rule::Fixed(offset) => offset,
+            Rule::Moscow if MOSCOW_AT_FOUR.contains(&micros.div_euclid(MICROS_PER_SECOND)) => {
+                4 * 3600
+            }
+            Rule::Moscow => 3 * 3600,
             Rule::Named(zone) => {
                 let moment = representable(micros);
                 zone.offset_from_utc_datetime(&moment).fix().local_minus_utc()
@@ -224,7 +232,7 @@ impl TimeZone {
             (Rule::Fixed(_), Some(quoted)) => {
                 quoted.split('>').next().unwrap_or_default().to_owned()
             }
-            (Rule::Fixed(_), None) => {
+            (Rule::Fixed(_), None) | (Rule::Moscow, _) => {
                 self.name.chars().take_while(char::is_ascii_alphabetic).collect()
             }
         }
@@ -235,6 +243,7 @@ impl TimeZone {
     pub(crate) fn offset_at_local(&self, micros: i64) -> i32 {
         match self.rule {
             Rule::Fixed(offset) => offset,
+            Rule::Moscow => self.offset_at(micros.saturating_sub(3 * 3600 * MICROS_PER_SECOND)),
             Rule::Named(zone) => {
                 let mut local = representable(micros);
                 // No change has ever skipped more than a day.

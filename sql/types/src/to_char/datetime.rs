@@ -394,6 +394,20 @@ struct Read {
 }
 
 impl Read {
+    /// The field that a pattern sets, as one of its patterns, and that field's value.
+    fn field(&self, pattern: &str) -> Option<(&'static str, i64)> {
+        Some(match pattern.to_ascii_uppercase().as_str() {
+            "YYYY" | "YY" => ("YYYY", self.year?),
+            "MM" | "MON" | "MONTH" => ("MM", self.month),
+            "DD" => ("DD", self.day),
+            "DDD" => ("DDD", self.day_of_year?),
+            "HH24" | "HH12" | "HH" => ("HH", self.hour),
+            "MI" => ("MI", self.minute),
+            "SS" => ("SS", self.second),
+            _ => return None,
+        })
+    }
+
     /// Takes what a pattern stands for from the beginning of a text.
     fn take(&mut self, rest: &mut &str, pattern: &str, bounded: bool) -> Result<(), SqlError> {
         let number = |rest: &mut &str, width| take_number(rest, pattern, width, bounded);
@@ -505,7 +519,7 @@ pub fn read(text: &str, format: &str) -> Result<(i64, Option<i32>), SqlError> {
         before_christ: false,
         offset: None,
     };
-    let mut rest = text.trim_start();
+    let (mut rest, mut given) = (text.trim_start(), std::collections::BTreeMap::new());
     let pieces = pieces(format);
     for (place, piece) in pieces.iter().enumerate() {
         // What a text doesn't say is as it begins.
@@ -532,6 +546,15 @@ pub fn read(text: &str, format: &str) -> Result<(i64, Option<i32>), SqlError> {
                 let followed =
                     matches!(pieces.get(place + 1), Some(Piece::Field(next, ..)) if !is_word(next));
                 read.take(&mut rest, pattern, followed && !fill && ordinal.is_none())?;
+                if let Some((field, value)) = read.field(pattern)
+                    && given
+                        .insert(field, value)
+                        .is_some_and(|before| before != 0 && before != value)
+                {
+                    let message =
+                        format!("conflicting values for \"{pattern}\" field in formatting string");
+                    return Err(SqlError::new(SqlState::INVALID_DATETIME_FORMAT, message));
+                }
                 if ordinal.is_some() {
                     let length = rest.chars().take(2).map(char::len_utf8).sum();
                     rest = &rest[length..];
