@@ -253,6 +253,11 @@ fn told(element: Field, base: Option<BaseType>) -> Field {
         {
             own.field(element.name(), true)
         }
+        Some(own)
+            if own.is_oid() && own != PgType::Oid && element.data_type() == &DataType::UInt32 =>
+        {
+            own.field(element.name(), true)
+        }
         _ => element,
     }
 }

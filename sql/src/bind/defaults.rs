@@ -99,7 +99,7 @@ pub(crate) fn check_default(
 }
 
 /// The constant first argument of a call of one of these functions.
-fn sequence_argument(expr: &ast::Expr, functions: &[&str]) -> Option<String> {
+pub(crate) fn sequence_argument(expr: &ast::Expr, functions: &[&str]) -> Option<String> {
     let ast::Expr::Function(call) = expr else { return None };
     let ast::FunctionArguments::List(list) = &call.args else { return None };
     let ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(argument)) = list.args.first()? else {

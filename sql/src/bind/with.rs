@@ -19,6 +19,7 @@ use super::unbound::{Clauses, Unbound, Verb};
 use super::{Action, BoundKind, Part};
 use crate::plan::Scope;
 use crate::plan::supplied::{Supplied, WRITTEN};
+use crate::rewrite::dialect::in_dependency_order;
 
 pub(super) fn has_writes(with: &ast::With) -> bool {
     with.cte_tables.iter().any(|own| !Unbound::query(&own.query).is_select())
@@ -87,6 +88,11 @@ impl Binder<'_> {
         let Some(with) = statement.with.filter(|with| has_parts(statement, with)) else {
             return Ok(vec![Part { kind: self.part(scope, statement)?, slot: None }]);
         };
+        let mut with = with.clone();
+        if with.recursive {
+            in_dependency_order(&mut with.cte_tables)?;
+        }
+        let statement = &Unbound::new(Some(&with), statement.verb);
         let mut visible = ast::With { cte_tables: Vec::new(), ..with.clone() };
         let (mut scope, mut parts) = (scope.clone(), Vec::new());
         for (place, own) in with.cte_tables.iter().enumerate() {

@@ -16,12 +16,13 @@ use meridian_sql_types::{Notice, SqlError, SqlState};
 use super::alter::{current, first_row, select_from};
 use super::backfill::add_entries;
 use super::columns::Key;
+use super::dependents::Dependents;
 use super::foreign_keys::{NewReference, is_unique_on, rests_on};
 use super::new_index::NewIndex;
 use super::rebuild::{Rebuild, rebuild};
 use super::{
     change_table, check_name, checks, columns, drop, foreign_keys, index, layout, lock_rows,
-    properties, transaction,
+    properties, transaction, view_dependencies,
 };
 use crate::context::StatementContext;
 
@@ -262,7 +263,22 @@ async fn drop_primary_key(
     let mut how = Rebuild::of(&table);
     how.new.primary_key = vec![table.columns.len()];
     how.new.columns.push(ColumnInfo::row_id());
-    rebuild(context, &table, how).await
+    let id = rebuild(context, &table, how).await?;
+    let views = view_dependencies::on_dropped_key(&context.scope(), id);
+    let all = Dependents::of_views(
+        &context.scope(),
+        format!("constraint {name} on table {}", table.name),
+        views,
+    );
+    if let Some(notice) = all.notice() {
+        if !cascade {
+            return Err(all.refuse());
+        }
+        drop::lock(context, &*txn, &all).await?;
+        drop::take_all(context, &*txn, &all).await?;
+        context.notice(notice);
+    }
+    Ok(id)
 }
 
 /// Drops the foreign keys that rest on a constraint, or refuses to without CASCADE.

@@ -19,6 +19,7 @@ use meridian_sql_types::{Notice, SqlError, SqlState};
 
 use super::foreign_keys::rests_on;
 use super::stored_text::{mentions, of_index};
+use super::view_dependencies;
 use crate::bind::defaults::next_of;
 use crate::plan::Scope;
 
@@ -128,7 +129,7 @@ impl Thing {
             Self::Table(table) => {
                 let children = snapshot.children(table.id).cloned().map(Self::Table);
                 let sequences = snapshot.owned_sequences(table.id);
-                let defaults = sequences.flat_map(|own| defaults_with(scope, own));
+                let defaults = sequences.flat_map(|own| users_of_sequence(scope, own));
                 let keys = keys(table.id).map(|(key, _)| key);
                 children.chain(keys).chain(views(table.id, None)).chain(defaults).collect()
             }
@@ -142,8 +143,8 @@ impl Thing {
                     .filter(|(_, text)| mentions_column(snapshot, text, table, *id));
                 let generated = generated.map(|(id, _)| Self::Column(Arc::clone(table), id));
                 let own_default = Self::Default(Arc::clone(table), *id).id();
-                let defaults =
-                    sequences_of(snapshot, table.id, *id).flat_map(|own| defaults_with(scope, own));
+                let defaults = sequences_of(snapshot, table.id, *id)
+                    .flat_map(|own| users_of_sequence(scope, own));
                 keys.map(|(key, _)| key)
                     .chain(defaults.filter(|default| default.id() != own_default))
                     .chain(views(table.id, Some(*id)))
@@ -151,7 +152,7 @@ impl Thing {
                     .collect()
             }
             Self::View(view) => views(view.id, None).collect(),
-            Self::Sequence(sequence) => defaults_with(scope, sequence),
+            Self::Sequence(sequence) => users_of_sequence(scope, sequence),
             &Self::Type(TypeInfo { id, .. }) => snapshot.search(move |all| users_of_type(all, id)),
             Self::Function(own) => {
                 let own = own.clone();
@@ -259,6 +260,12 @@ fn users_of_type(snapshot: &CatalogSnapshot, id: u64) -> Vec<Thing> {
     found
 }
 
+/// The defaults and views that name a sequence.
+fn users_of_sequence(scope: &Scope, sequence: &Arc<SequenceInfo>) -> Vec<Thing> {
+    let views = view_dependencies::on_sequence(&scope.snapshot, sequence);
+    views.into_iter().map(Thing::View).chain(defaults_with(scope, sequence)).collect()
+}
+
 /// The defaults that take numbers of a sequence.
 fn defaults_with(scope: &Scope, sequence: &SequenceInfo) -> Vec<Thing> {
     let mut found = Vec::new();
@@ -303,14 +310,24 @@ impl Dependents {
         this
     }
 
+    /// Views that depend on something that the caller drops, and their own dependents.
+    pub(super) fn of_views(scope: &Scope, dropped: String, views: Vec<Arc<ViewInfo>>) -> Self {
+        let mut this = Self { named: Vec::new(), first: dropped.clone(), others: Vec::new() };
+        this.add(scope, views.into_iter().map(Thing::View).collect(), &dropped);
+        this.others.reverse();
+        this
+    }
+
     fn follow(&mut self, scope: &Scope, thing: &Thing) {
-        let mut dependents = thing.dependents(scope);
+        self.add(scope, thing.dependents(scope), &thing.describe(scope));
+    }
+
+    fn add(&mut self, scope: &Scope, mut dependents: Vec<Thing>, on: &str) {
         dependents.sort_by_key(|thing| Reverse(thing.id()));
-        let on = thing.describe(scope);
         for dependent in dependents {
             if !self.all().any(|known| known.id() == dependent.id()) {
                 self.follow(scope, &dependent);
-                let lines = [dependent.describe(scope), on.clone()];
+                let lines = [dependent.describe(scope), on.to_owned()];
                 self.others.push((dependent, lines));
             }
         }
@@ -387,7 +404,7 @@ impl Dependents {
     /// `2BP01` for what can't go without them.
     pub(super) fn refuse(&self) -> SqlError {
         let message = match self.named.as_slice() {
-            [_] => format!("cannot drop {} because other objects depend on it", self.first),
+            [] | [_] => format!("cannot drop {} because other objects depend on it", self.first),
             _ => "cannot drop desired object(s) because other objects depend on them".to_owned(),
         };
         let depends = |(_, [what, on]): &(Thing, [String; 2])| format!("{what} depends on {on}");

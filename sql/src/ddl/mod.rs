@@ -71,6 +71,7 @@ mod transaction_statements;
 mod truncate;
 mod user_types;
 mod view;
+mod view_dependencies;
 
 pub(crate) use placement::place_table;
 

@@ -57,8 +57,13 @@ impl Output {
 }
 
 pub(crate) fn rows_of(batch: RecordBatch) -> impl Iterator<Item = Result<Row>> {
-    (0..batch.num_rows())
-        .map(move |row| batch.columns().iter().map(|it| value_at(it, row)).collect())
+    (0..batch.num_rows()).map(move |place| {
+        let mut row = Row::with_capacity(batch.num_columns());
+        for column in batch.columns() {
+            row.push(value_at(column, place)?);
+        }
+        Ok(row)
+    })
 }
 
 /// Replaces one column of some rows.

@@ -58,9 +58,14 @@ pub(crate) fn value_schema(base: PgType) -> Result<DFSchema, SqlError> {
     DFSchema::try_from(Schema::new(vec![base.field("value", true)])).map_err(|e| sql_error(&e))
 }
 
+/// The domain that the function with this name checks.
+pub(super) fn checked_by<'s>(scope: &'s Scope, function: &str) -> Option<&'s TypeInfo> {
+    scope.snapshot.type_by_oid(function.strip_prefix(PREFIX)?.parse().ok()?)
+}
+
 /// The function with this name, if it is that of a domain.
 pub(super) fn function(scope: &Scope, name: &str) -> Option<Arc<ScalarUDF>> {
-    let own = scope.snapshot.type_by_oid(name.strip_prefix(PREFIX)?.parse().ok()?)?;
+    let own = checked_by(scope, name)?;
     let (domain, scope) = (own.domain()?, scope.for_stored_expressions());
     let schema = value_schema(domain.base).ok()?;
     let mut volatility = Volatility::Immutable;

@@ -40,6 +40,7 @@ pub(crate) mod scope;
 pub(crate) mod stored;
 pub(crate) mod supplied;
 pub(crate) mod template;
+mod type_of;
 pub(crate) mod updatable_views;
 pub(crate) mod user_objects;
 pub(crate) mod views;

@@ -5,9 +5,10 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::ListArray;
+use datafusion::arrow::array::{ArrayRef, ListArray, StructArray, new_empty_array};
 use datafusion::arrow::datatypes::{DataType, Field};
-use datafusion::common::cast::as_list_array;
+use datafusion::common::cast::{as_list_array, as_struct_array};
+use datafusion::common::config::ConfigOptions;
 use datafusion::common::metadata::FieldMetadata;
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, Result};
@@ -21,72 +22,128 @@ use datafusion::logical_expr::{
 use meridian_sql_types::PgType;
 
 use super::Scope;
+use super::analyze::cast;
 use crate::tree::{PlanTree, Tree};
 
 fn may_have_ids(field: &Field) -> bool {
     match field.data_type() {
-        DataType::List(element) => *element.data_type() == DataType::UInt32,
+        DataType::List(element) => may_have_ids(element),
+        DataType::Struct(fields) => fields.iter().any(|it| may_have_ids(it)),
         own => *own == DataType::UInt32,
     }
 }
 
-/// The name of an expression's value and its type, if it is such an object id or an array of them.
+/// An expression with names in place of its object ids, and its type; `None` if it has none.
 fn name_of(scope: &Scope, expr: &Expr, schema: &DFSchema) -> Option<(Expr, PgType)> {
     let (_, field) = expr.to_field(schema).ok().filter(|(_, field)| may_have_ids(field))?;
     let own = PgType::of_field(&field);
-    let output = Arc::clone(
-        scope.session.scalar_functions().get(&format!("{}out", own.base().plain().typname()))?,
-    );
-    let output = if own.is_array() {
-        Arc::new(ScalarUDF::from(ElementNames(output, Signature::any(1, Volatility::Stable))))
-    } else {
-        output
+    let output = match Output::of(scope, own, field.data_type())? {
+        Output::Function(function) => function,
+        nested => {
+            Arc::new(ScalarUDF::from(NestedNames(nested, Signature::any(1, Volatility::Stable))))
+        }
     };
     Some((Expr::ScalarFunction(ScalarFunction::new_udf(output, vec![expr.clone()])), own))
 }
 
-/// Applies an output function to the elements of arrays.
+/// Where a value has object ids, and their output functions.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct ElementNames(Arc<ScalarUDF>, Signature);
+enum Output {
+    Function(Arc<ScalarUDF>),
+    Elements(Box<Self>),
+    Fields(Vec<Option<Self>>),
+}
 
-impl ScalarUDFImpl for ElementNames {
+impl Output {
+    fn of(scope: &Scope, own: PgType, data_type: &DataType) -> Option<Self> {
+        match data_type {
+            DataType::UInt32 => {
+                let name = format!("{}out", own.base().plain().typname());
+                scope.session.scalar_functions().get(&name).cloned().map(Self::Function)
+            }
+            DataType::List(element) => {
+                Self::of(scope, own, element.data_type()).map(Box::new).map(Self::Elements)
+            }
+            DataType::Struct(fields) => {
+                let all: Vec<_> = fields
+                    .iter()
+                    .map(|it| Self::of(scope, PgType::of_field(it), it.data_type()))
+                    .collect();
+                all.iter().any(Option::is_some).then_some(Self::Fields(all))
+            }
+            _ => None,
+        }
+    }
+
+    fn apply(&self, values: ArrayRef, options: &Arc<ConfigOptions>) -> Result<ArrayRef> {
+        let field = |name: &str, values: &ArrayRef| {
+            Arc::new(Field::new(name, values.data_type().clone(), true))
+        };
+        Ok(match self {
+            Self::Function(_) if values.is_empty() => new_empty_array(&DataType::Utf8),
+            Self::Function(function) => {
+                let number_rows = values.len();
+                let call = ScalarFunctionArgs {
+                    arg_fields: vec![field("id", &values)],
+                    args: vec![values.into()],
+                    number_rows,
+                    return_field: Arc::new(PgType::Text.field("name", true)),
+                    config_options: Arc::clone(options),
+                };
+                function.invoke_with_args(call)?.into_array(number_rows)?
+            }
+            Self::Elements(output) => {
+                let (element, offsets, ids, nulls) = as_list_array(&values)?.clone().into_parts();
+                let names = output.apply(ids, options)?;
+                Arc::new(ListArray::try_new(field(element.name(), &names), offsets, names, nulls)?)
+            }
+            Self::Fields(outputs) => {
+                let (fields, mut columns, nulls) = as_struct_array(&values)?.clone().into_parts();
+                let mut fields = fields.to_vec();
+                for ((output, own), column) in outputs.iter().zip(&mut fields).zip(&mut columns) {
+                    let Some(output) = output else { continue };
+                    *column = output.apply(Arc::clone(column), options)?;
+                    *own = field(own.name(), column);
+                }
+                Arc::new(StructArray::try_new(fields.into(), columns, nulls)?)
+            }
+        })
+    }
+}
+
+/// Applies output functions inside of arrays and records.
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct NestedNames(Output, Signature);
+
+impl ScalarUDFImpl for NestedNames {
     fn name(&self) -> &'static str {
-        "element_names"
+        "nested_names"
     }
 
     fn signature(&self) -> &Signature {
         &self.1
     }
 
-    fn return_type(&self, _: &[DataType]) -> Result<DataType> {
-        Ok(DataType::new_list(DataType::Utf8, true))
+    fn return_type(&self, given: &[DataType]) -> Result<DataType> {
+        Ok(self.0.apply(new_empty_array(&given[0]), &Arc::default())?.data_type().clone())
     }
 
     fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let (element, offsets, ids, nulls) =
-            as_list_array(&call.args[0].to_array(call.number_rows)?)?.clone().into_parts();
-        let (number_rows, text) =
-            (ids.len(), Arc::new(Field::new_list_field(DataType::Utf8, true)));
-        let names = self.0.invoke_with_args(ScalarFunctionArgs {
-            args: vec![ids.into()],
-            arg_fields: vec![element],
-            number_rows,
-            return_field: Arc::clone(&text),
-            ..call
-        })?;
-        Ok(ColumnarValue::Array(Arc::new(ListArray::try_new(
-            text,
-            offsets,
-            names.into_array(number_rows)?,
-            nulls,
-        )?)))
+        Ok(self.0.apply(call.args[0].to_array(call.number_rows)?, &call.config_options)?.into())
     }
 }
 
 /// Whether an expression uses the text of its operands.
 fn prints(expr: &Expr) -> bool {
+    let has_strings =
+        |own: PgType| own.is_string() || own.is_array() && own.base().plain().is_string();
     match expr {
-        Expr::Cast(cast) => *cast.field.data_type() == DataType::Utf8,
+        Expr::Cast(cast) => {
+            *cast.field.data_type() == DataType::Utf8 || has_strings(PgType::of_field(&cast.field))
+        }
+        Expr::ScalarFunction(call) if call.name() == cast::NAME => {
+            cast::target_of(call).is_some_and(has_strings)
+        }
         Expr::ScalarFunction(call) => {
             call.name().contains("json")
                 || matches!(
@@ -101,6 +158,17 @@ fn prints(expr: &Expr) -> bool {
                 )
         }
         _ => false,
+    }
+}
+
+/// Arrow's cast of a name would ignore the length of its target.
+fn cut_to_length(expr: Expr) -> Expr {
+    let Expr::Cast(own) = expr else { return expr };
+    match PgType::of_field(&own.field) {
+        target @ (PgType::Char(_) | PgType::Varchar(Some(_))) => {
+            cast::converted(*own.expr, PgType::Text, target)
+        }
+        _ => Expr::Cast(own),
     }
 }
 
@@ -123,7 +191,8 @@ pub(super) fn in_casts(scope: &Scope, plan: LogicalPlan) -> Result<LogicalPlan> 
             };
             let named = expr.rewrite_up(|expr| {
                 if prints(&expr) {
-                    expr.rewrite_children(replace)
+                    let named = expr.rewrite_children(replace)?;
+                    Ok(if named.transformed { named.update_data(cut_to_length) } else { named })
                 } else {
                     Ok(Transformed::no(expr))
                 }

@@ -40,7 +40,7 @@ use super::cte::{materialized, recursive};
 use super::normalize::{functional_dependencies, normalize, unions};
 use super::optimizer::simplify::simplify;
 use super::scope::{Scope, undefined_table};
-use super::{decorrelate, domains, object_names, user_objects};
+use super::{decorrelate, domains, object_names, type_of, user_objects};
 use crate::error_mapping::sql_error;
 use crate::expr::Routine;
 use crate::plan;
@@ -107,6 +107,7 @@ impl Scope {
         let plan = self
             .translate(query, parameters)
             .and_then(|plan| plan::limits::check_shape(&plan).map(|_| plan))
+            .and_then(|plan| type_of::name_domains(self, plan))
             .and_then(normalize)
             .and_then(functional_dependencies::forgotten)
             .and_then(|plan| coerce(plan, formats.0, formats.1))

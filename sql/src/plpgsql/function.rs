@@ -47,7 +47,9 @@ pub(crate) async fn call_function(
     }
     let program = program(&scope, function)?;
     match Run::new(&function.routine, &program, arguments, None)?.result(executor).await? {
-        _ if function.returns == PgType::Void => Ok(ScalarValue::from("")),
+        _ if function.returns == PgType::Void => {
+            Ok(ScalarValue::Utf8((!function.traits.is_sql).then(String::new)))
+        }
         Some(value) if value.data_type() == function.returns.arrow_type() => Ok(value),
         Some(value) => assign(&value, function.returns, function.returns, "result", &scope.format),
         None => Err(SqlError::new(

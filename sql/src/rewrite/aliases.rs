@@ -8,11 +8,13 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    Distinct, Expr, OrderByKind, Query, Select, SelectItem, SetExpr, TableFactor, Visit,
+    Distinct, Expr, GroupByExpr, OrderByKind, Query, Select, SelectItem, SetExpr, TableFactor,
+    Visit,
 };
 use meridian_sql_parser::fold;
 use meridian_sql_parser::walk::visit_expressions;
 
+use super::dialect::returns_sets;
 use super::output_names::beside;
 
 /// The items of a FROM clause.
@@ -32,6 +34,12 @@ pub(super) fn unhide(query: &mut Query, columns: impl FnOnce(&Select) -> BTreeSe
     };
     let mut used = BTreeSet::new();
     add_names(&select.having, &mut used);
+    // Below a set-returning function, DataFusion keeps the input columns beside the outputs.
+    if returns_sets(&select.projection)
+        && matches!(&select.group_by, GroupByExpr::Expressions(by, _) if by.is_empty())
+    {
+        add_names(&select.projection, &mut used);
+    }
     for key in keys.iter().filter(|key| !matches!(key, Expr::Identifier(_))) {
         add_names(&**key, &mut used);
     }

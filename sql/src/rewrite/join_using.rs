@@ -4,8 +4,9 @@
 //!
 //! | join | the column |
 //! |---|---|
-//! | inner, left | that of the left side |
-//! | right | that of the right side |
+//! | inner | that of the side with the wider type, or else of the left side |
+//! | left | that of the left side, in the wider type |
+//! | right | that of the right side, in the wider type |
 //! | full | `coalesce` of both |
 //!
 //! DataFusion would take that of the table whose name comes first in the alphabet, also where an outer join has
@@ -21,12 +22,30 @@ use datafusion::sql::sqlparser::ast::{
     JoinConstraint, JoinOperator, ObjectNamePart, Select, SelectItem, TableFactor, TableWithJoins,
     Value, VisitorMut,
 };
-use meridian_sql_parser::walk::WalkMut;
+use meridian_sql_parser::walk::{WalkMut, visit_expressions};
 use meridian_sql_parser::{build, fold, limits};
 use meridian_sql_types::{SqlError, SqlState};
 
 use super::output_names::{beside, shown};
 use super::whole_rows::{Records, alias};
+
+/// The operators that make one column of two, once the planner knows their types: that of an inner
+/// join, and that of a left or right join.
+pub(crate) const EITHER_COLUMN: &str = "or the equal column";
+pub(crate) const FIRST_COLUMN: &str = "merged with";
+
+/// Names a merged column in a select list if it needs a cast. Otherwise it keeps its qualified name.
+pub(crate) const NAMED: &str = "named";
+
+/// The first of the columns that an expression merges, or the expression itself.
+pub(super) fn first_column(mut expr: &Expr) -> &Expr {
+    while let Expr::BinaryOp { left, op: BinaryOperator::Custom(op), .. } = expr
+        && (op == EITHER_COLUMN || op == FIRST_COLUMN || op == NAMED)
+    {
+        expr = left;
+    }
+    expr
+}
 
 /// A column of a join.
 #[derive(Debug)]
@@ -39,6 +58,7 @@ pub(super) struct Column {
 
 #[derive(Clone, Copy, PartialEq)]
 enum Side {
+    Either,
     Left,
     Right,
     Both,
@@ -47,10 +67,12 @@ enum Side {
 /// Whose column a merged one is, and the condition.
 fn constraint(operator: &mut JoinOperator) -> Option<(Side, &mut JoinConstraint)> {
     let (side, constraint) = match operator {
-        JoinOperator::Join(constraint)
-        | JoinOperator::Inner(constraint)
-        | JoinOperator::Left(constraint)
-        | JoinOperator::LeftOuter(constraint) => (Side::Left, constraint),
+        JoinOperator::Join(constraint) | JoinOperator::Inner(constraint) => {
+            (Side::Either, constraint)
+        }
+        JoinOperator::Left(constraint) | JoinOperator::LeftOuter(constraint) => {
+            (Side::Left, constraint)
+        }
         JoinOperator::Right(constraint) | JoinOperator::RightOuter(constraint) => {
             (Side::Right, constraint)
         }
@@ -150,10 +172,15 @@ fn merge(
     for name in names {
         let one = take(&mut left, &name, "left")?.value;
         let other = take(&mut right, &name, "right")?.value;
-        conditions.push(both(one.clone(), BinaryOperator::Eq, other.clone()));
+        conditions.push(both(
+            first_column(&one).clone(),
+            BinaryOperator::Eq,
+            first_column(&other).clone(),
+        ));
         let value = match side {
-            Side::Left => one,
-            Side::Right => other,
+            Side::Either => both(one, BinaryOperator::Custom(EITHER_COLUMN.to_owned()), other),
+            Side::Left => both(one, BinaryOperator::Custom(FIRST_COLUMN.to_owned()), other),
+            Side::Right => both(other, BinaryOperator::Custom(FIRST_COLUMN.to_owned()), one),
             Side::Both => build::call("coalesce", [candidates(one), candidates(other)].concat()),
         };
         columns.push(Column { name, value, merged: true });
@@ -196,6 +223,23 @@ pub(super) fn set_apart(select: &mut Select) {
     }
 }
 
+/// Gives the merged columns that need a cast names that no input column has.
+pub(super) fn rename_converted(select: &mut Select) {
+    for item in &mut select.projection {
+        if let SelectItem::UnnamedExpr(Expr::BinaryOp {
+            left,
+            op: BinaryOperator::Custom(op),
+            right,
+        }) = item
+            && op == NAMED
+            && let Expr::CompoundIdentifier(path) = first_column(left)
+            && let Some(name) = path.last()
+        {
+            **right = build::string(&beside(name).value);
+        }
+    }
+}
+
 /// Writes out the joins of a SELECT; what the names of its merged columns stand for, if there are any.
 pub(super) fn write_out<'r, 's>(
     records: &'r Records<'s>,
@@ -210,7 +254,8 @@ pub(super) fn write_out<'r, 's>(
             let outer = |table: &mut TableWithJoins| {
                 let mut joins = table.joins.iter_mut();
                 joins.any(|join| {
-                    constraint(&mut join.join_operator).is_some_and(|(side, _)| side != Side::Left)
+                    constraint(&mut join.join_operator)
+                        .is_some_and(|(side, _)| matches!(side, Side::Right | Side::Both))
                 })
             };
             if select.from.iter_mut().any(outer) {
@@ -259,9 +304,22 @@ pub(super) fn write_out<'r, 's>(
 
 impl Column {
     fn item(&self) -> SelectItem {
-        match &self.value {
-            Expr::CompoundIdentifier(_) => SelectItem::UnnamedExpr(self.value.clone()),
-            value => SelectItem::ExprWithAlias { expr: value.clone(), alias: self.name.clone() },
+        let expr = self.value.clone();
+        // An inner join may choose the column of either side, so both must be plain.
+        let find_call = |part: &Expr| {
+            if matches!(part, Expr::Function(_)) {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
+        };
+        match visit_expressions(&expr, find_call) {
+            ControlFlow::Continue(()) if self.merged => {
+                let name = build::string(&fold(&self.name));
+                SelectItem::UnnamedExpr(both(expr, BinaryOperator::Custom(NAMED.to_owned()), name))
+            }
+            ControlFlow::Continue(()) => SelectItem::UnnamedExpr(expr),
+            ControlFlow::Break(()) => SelectItem::ExprWithAlias { expr, alias: self.name.clone() },
         }
     }
 }

@@ -7,13 +7,15 @@
 //! | [`dialect::rewrite_expression`] | those for a lone expression, such as a default |
 
 mod aliases;
+mod ambiguity;
 pub(crate) mod catalog_queries;
 pub(crate) mod dialect;
-mod join_using;
+pub(crate) mod join_using;
 pub(crate) mod output_names;
 mod qualify;
 pub(crate) mod tags;
 mod whole_rows;
+mod with_scope;
 
 use std::sync::Arc;
 

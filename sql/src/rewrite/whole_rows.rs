@@ -4,16 +4,16 @@
 //! - An alias that names only the first columns, as in `FROM t AS x (a)`, is completed.
 //! - The same pass applies [`join_using`](super::join_using) and [`aliases`](super::aliases).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use datafusion::common::TableReference;
 use datafusion::sql::sqlparser::ast::helpers::attached_token::AttachedToken;
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, CaseWhen, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments,
-    Ident, ObjectName, ObjectNamePart, Query, Select, SelectItem,
+    AccessExpr, BinaryOperator, CaseWhen, Expr, Function, FunctionArg, FunctionArgExpr,
+    FunctionArguments, Ident, JoinOperator, ObjectName, ObjectNamePart, Query, Select, SelectItem,
     SelectItemQualifiedWildcardKind as Wildcard, SetExpr, TableAlias, TableAliasColumnDef,
-    TableFactor, Value, Visitor, VisitorMut,
+    TableFactor, TableWithJoins, Value, Visitor, VisitorMut,
 };
 use meridian_sql_parser::column_name::name_of;
 use meridian_sql_parser::walk::{Walk, WalkMut};
@@ -22,19 +22,14 @@ use meridian_sql_types::SqlError;
 
 use super::dialect::{by_number, name_fields};
 use super::output_names::{beside, shown};
-use super::{Resolver, aliases, join_using};
+use super::with_scope::WithScope;
+use super::{Resolver, aliases, ambiguity, join_using};
 
 type Columns = Vec<Ident>;
 
 /// Puts records in the place of tables' names, and completes what aliases name.
 pub(super) fn rewrite(resolver: &dyn Resolver, query: &mut Query) -> Result<(), SqlError> {
-    match query.walk_mut(&mut Records {
-        resolver,
-        queries: BTreeMap::new(),
-        outermost: true,
-        around: Vec::new(),
-        hidden: Vec::new(),
-    }) {
+    match query.walk_mut(&mut Records::new(resolver, WithScope::default())) {
         ControlFlow::Continue(()) => Ok(()),
         ControlFlow::Break(error) => Err(error),
     }
@@ -43,10 +38,11 @@ pub(super) fn rewrite(resolver: &dyn Resolver, query: &mut Query) -> Result<(), 
 /// The visitor, which can look up the columns of tables.
 pub(super) struct Records<'s> {
     resolver: &'s dyn Resolver,
-    /// The queries in WITH.
-    queries: BTreeMap<String, Columns>,
+    queries: WithScope,
     /// Whether no query was met yet: the first one is around all others.
     outermost: bool,
+    /// Whether nothing refers to the next query's columns by the names in its select list.
+    may_rename: bool,
     /// The FROM clauses of the SELECTs around the present place.
     around: Vec<Vec<TableFactor>>,
     /// For each subquery in FROM around the present place, the level of that clause in `around`. The
@@ -58,13 +54,17 @@ impl VisitorMut for Records<'_> {
     type Break = SqlError;
 
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<SqlError> {
+        let may_rename =
+            self.queries.enter(query.with.as_ref()) | std::mem::take(&mut self.may_rename);
         for table in query.with.iter_mut().flat_map(|with| &mut with.cte_tables) {
-            if let Some(columns) = self.of_query(&table.query, Some(&table.alias)) {
-                let renamed = self.unhide(&mut table.query, false);
-                complete(&mut table.alias, &columns, renamed);
-                self.queries.insert(fold(&table.alias.name), columns);
+            let columns = self.of_query(&table.query, Some(&table.alias));
+            if let Some(columns) = &columns {
+                let renamed = self.unhide(&mut table.query, false) || merges(&mut table.query);
+                complete(&mut table.alias, columns, renamed);
             }
+            self.queries.define(fold(&table.alias.name), columns);
         }
+        ambiguity::check(self, &query.body)?;
         let outermost = std::mem::take(&mut self.outermost);
         if outermost {
             self.unhide(query, false);
@@ -76,6 +76,9 @@ impl VisitorMut for Records<'_> {
                     if outermost {
                         join_using::set_apart(select);
                     }
+                    if may_rename {
+                        join_using::rename_converted(select);
+                    }
                     // What `*` stands for has names now.
                     by_number(query)?;
                     let _: ControlFlow<()> = query.order_by.walk_mut(&mut merged);
@@ -86,15 +89,23 @@ impl VisitorMut for Records<'_> {
         ControlFlow::Continue(())
     }
 
+    fn post_visit_query(&mut self, _: &mut Query) -> ControlFlow<SqlError> {
+        self.queries.leave();
+        ControlFlow::Continue(())
+    }
+
     fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<SqlError> {
         let is_derived = matches!(factor, TableFactor::Derived { .. });
         if named_columns(factor).is_some_and(|alias| is_derived || !alias.columns.is_empty())
             && let Some(columns) = self.columns(factor)
         {
             let renamed = match factor {
-                TableFactor::Derived { subquery, .. } => self.unhide(subquery, false),
+                TableFactor::Derived { subquery, .. } => {
+                    self.unhide(subquery, false) || merges(subquery)
+                }
                 _ => false,
             };
+            self.may_rename = renamed;
             named_columns(factor).into_iter().for_each(|alias| complete(alias, &columns, renamed));
         }
         if let TableFactor::Derived { lateral, .. } = factor {
@@ -117,6 +128,7 @@ impl VisitorMut for Records<'_> {
         | Expr::Exists { subquery, .. } = expr
         {
             self.unhide(subquery, true);
+            self.may_rename = true;
         }
         ControlFlow::Continue(())
     }
@@ -149,7 +161,8 @@ impl VisitorMut for Records<'_> {
             .into_iter()
             .filter_map(|(name, factor)| Some((name, self.columns(factor)?)))
             .collect();
-        let (joined, records, inside) = (factors.len() > 1, &*self, Vec::new());
+        let (joined, records, inside) =
+            (select.from.iter().any(has_outer_join), &*self, Vec::new());
         let outside = self.outer_columns();
         for item in &mut select.projection {
             if let SelectItem::UnnamedExpr(expr @ Expr::Identifier(name)) = &*item
@@ -163,6 +176,16 @@ impl VisitorMut for Records<'_> {
             select.walk_mut(&mut Whole { tables, joined, records, inside, outside });
         ControlFlow::Continue(())
     }
+}
+
+fn merges(query: &mut Query) -> bool {
+    let SetExpr::Select(select) = query.body.as_mut() else { return false };
+    select.from.iter_mut().any(join_using::merges)
+}
+
+fn has_outer_join(table: &TableWithJoins) -> bool {
+    use JoinOperator::{CrossJoin, Inner, Join};
+    !table.joins.iter().all(|it| matches!(it.join_operator, Join(_) | Inner(_) | CrossJoin(_)))
 }
 
 /// Gives `t.*` the schema with which FROM names `t`. DataFusion finds the table only by that name.
@@ -196,7 +219,7 @@ pub(super) fn alias(factor: &TableFactor) -> Option<Ident> {
     }
 }
 
-fn renamed(columns: Columns, alias: Option<&TableAlias>) -> Columns {
+pub(super) fn renamed(columns: Columns, alias: Option<&TableAlias>) -> Columns {
     let given = alias.map(|alias| alias.columns.as_slice()).unwrap_or_default();
     let name =
         |(at, column): (usize, Ident)| given.get(at).map_or(column, |given| given.name.clone());
@@ -229,7 +252,18 @@ fn complete(alias: &mut TableAlias, columns: &[Ident], renamed: bool) {
     alias.columns.extend(others);
 }
 
-impl Records<'_> {
+impl<'s> Records<'s> {
+    fn new(resolver: &'s dyn Resolver, queries: WithScope) -> Self {
+        Self {
+            resolver,
+            queries,
+            outermost: true,
+            may_rename: true,
+            around: Vec::new(),
+            hidden: Vec::new(),
+        }
+    }
+
     /// See [`unhide`](super::aliases::unhide). A `correlated` query also sees the columns of those around it.
     fn unhide(&self, query: &mut Query, correlated: bool) -> bool {
         aliases::unhide(query, |select| {
@@ -237,6 +271,21 @@ impl Records<'_> {
             let columns = aliases::factors(select).chain(outer).filter_map(|it| self.columns(it));
             columns.flatten().map(|name| fold(&name)).collect()
         })
+    }
+
+    /// Whether a name in FROM is that of a WITH query.
+    pub(super) fn is_with_query(&self, name: &ObjectName) -> bool {
+        name.0.len() == 1 && last(name).is_some_and(|it| self.queries.contains(&fold(it)))
+    }
+
+    /// The columns of the table or view with this alias. Its row type ignores the aliases of columns.
+    fn declared_columns(&self, table: &Ident) -> Option<Columns> {
+        match self.around.last()?.iter().find(|it| alias(it).as_ref() == Some(table))? {
+            TableFactor::Table { name, args: None, .. } if !self.is_with_query(name) => {
+                self.columns(&build::table(name.clone(), None, None))
+            }
+            _ => None,
+        }
     }
 
     /// The columns of outer queries that the innermost SELECT can name.
@@ -255,7 +304,15 @@ impl Records<'_> {
 
     /// The columns of a query, if they can be told from its text.
     fn of_query(&self, query: &Query, alias: Option<&TableAlias>) -> Option<Columns> {
-        Some(renamed(self.of_body(&query.body)?, alias))
+        let Some(with) = &query.with else {
+            return Some(renamed(self.of_body(&query.body)?, alias));
+        };
+        let mut inner = Records::new(self.resolver, self.queries.clone());
+        for table in &with.cte_tables {
+            let columns = inner.of_query(&table.query, Some(&table.alias));
+            inner.queries.define(fold(&table.alias.name), columns);
+        }
+        Some(renamed(inner.of_body(&query.body)?, alias))
     }
 
     fn of_body(&self, body: &SetExpr) -> Option<Columns> {
@@ -264,7 +321,7 @@ impl Records<'_> {
                 let columns = select.projection.iter().map(|item| self.of_item(select, item));
                 Some(columns.collect::<Option<Vec<_>>>()?.concat())
             }
-            SetExpr::Query(query) => self.of_body(&query.body),
+            SetExpr::Query(query) => self.of_query(query, None),
             SetExpr::SetOperation { left, .. } => self.of_body(left),
             SetExpr::Values(values) => {
                 let columns = 1..=values.rows.first()?.content.len();
@@ -276,7 +333,9 @@ impl Records<'_> {
 
     fn of_item(&self, select: &Select, item: &SelectItem) -> Option<Columns> {
         match item {
-            SelectItem::UnnamedExpr(expr) => Some(vec![Ident::with_quote('"', name_of(expr, 0)?)]),
+            SelectItem::UnnamedExpr(expr) => {
+                Some(vec![Ident::with_quote('"', name_of(join_using::first_column(expr), 0)?)])
+            }
             SelectItem::ExprWithAlias { alias, .. } => Some(vec![alias.clone()]),
             SelectItem::Wildcard(_) => {
                 let mut names = Vec::new();
@@ -303,8 +362,8 @@ impl Records<'_> {
                 let parts: Option<Vec<String>> =
                     name.0.iter().map(|part| part.as_ident().map(fold)).collect();
                 let name = match parts?.as_slice() {
-                    [table] if self.queries.contains_key(table) => {
-                        return Some(renamed(self.queries.get(table)?.clone(), alias.as_ref()));
+                    [table] if self.queries.contains(table) => {
+                        return Some(renamed(self.queries.columns(table)?, alias.as_ref()));
                     }
                     [table] => TableReference::bare(table.clone()),
                     [schema, table] => TableReference::partial(schema.clone(), table.clone()),
@@ -375,7 +434,7 @@ fn last(name: &ObjectName) -> Option<&Ident> {
 
 struct Whole<'r, 's> {
     tables: Vec<(Ident, Columns)>,
-    /// With others, of which an outer join may leave nothing but NULLs.
+    /// Whether FROM has an outer join, which may fill a table's columns with NULLs.
     joined: bool,
     records: &'r Records<'s>,
     /// The SELECTs around the present place, from the table's own inwards.
@@ -425,14 +484,37 @@ impl Whole<'_, '_> {
         columns.iter().map(|it| FunctionArg::Unnamed(FunctionArgExpr::Expr(value(it)))).collect()
     }
 
+    /// Whether a column or an inner table has the name of a table.
+    fn is_hidden(&self, table: &str) -> bool {
+        let mut taken = self.inside.iter().flat_map(|level| [&level.columns, &level.tables]);
+        self.outside.contains(table) || taken.any(|names| names.contains(table))
+    }
+
+    /// `(t).c` is `t.c`, also where `c` is an alias that the row type does not have.
+    fn selected_column(&self, expr: &Expr) -> Option<Expr> {
+        let Expr::CompoundFieldAccess { root, access_chain } = expr else { return None };
+        let (Expr::Nested(row), [AccessExpr::Dot(Expr::Value(field))]) =
+            (&**root, &access_chain[..])
+        else {
+            return None;
+        };
+        let Expr::Identifier(name) = &**row else { return None };
+        let (name, field) = (fold(name), field.value.clone().into_string()?);
+        let (table, columns) = self.tables.iter().find(|(table, _)| fold(table) == name)?;
+        let column = columns.iter().find(|it| fold(it) == field)?;
+        (!self.is_hidden(&name))
+            .then(|| Expr::CompoundIdentifier(vec![table.clone(), column.clone()]))
+    }
+
     fn record(&self, name: &Ident) -> Option<Expr> {
         let (table, columns) = self.tables.iter().find(|(table, _)| fold(table) == fold(name))?;
         let value = |column: &Ident| Expr::CompoundIdentifier(vec![table.clone(), column.clone()]);
-        let pair = |column: &Ident| {
-            let name = Value::SingleQuotedString(shown(&fold(column)).to_owned());
+        let fields = self.records.declared_columns(table).unwrap_or_else(|| columns.clone());
+        let pair = |(field, column): (&Ident, &Ident)| {
+            let name = Value::SingleQuotedString(shown(&fold(field)).to_owned());
             [Expr::value(name), value(column)]
         };
-        let record = build::call("record_of", columns.iter().flat_map(pair).collect());
+        let record = build::call("record_of", fields.iter().zip(columns).flat_map(pair).collect());
         if !self.joined {
             return Some(record);
         }
@@ -469,13 +551,17 @@ impl VisitorMut for Whole<'_, '_> {
         ControlFlow::Continue(())
     }
 
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+        if let Some(column) = self.selected_column(expr) {
+            *expr = column;
+        }
+        ControlFlow::Continue(())
+    }
+
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
         match expr {
             Expr::Identifier(name) => {
-                let mut taken =
-                    self.inside.iter().flat_map(|level| [&level.columns, &level.tables]);
-                if !self.outside.contains(&fold(name))
-                    && !taken.any(|names| names.contains(&fold(name)))
+                if !self.is_hidden(&fold(name))
                     && let Some(record) = self.record(name)
                 {
                     *expr = record;

@@ -282,7 +282,7 @@ const REMEMBERED: usize = 65_536;
 /// The numbers that a session has taken.
 #[derive(Debug)]
 pub struct Numbers {
-    shared: Arc<Sequences>,
+    pub(crate) shared: Arc<Sequences>,
     state: Mutex<State>,
 }
 

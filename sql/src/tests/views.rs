@@ -65,3 +65,40 @@ fn views_nest_only_so_deep() {
         });
     });
 }
+
+#[test]
+fn a_printed_definition_keeps_its_meaning_when_tables_change() {
+    let views = [
+        "as select * from l where e = 'x'",
+        "(p, q) as select a, e from public.l",
+        "(p, q) as select public.l.a as n, e from public.l order by n",
+        "as select * from l natural full join r",
+        "as select to_json(l) from l",
+        "as select e, b from l, r",
+        "as select b from l cross join r join r as o (j, b2) on true join (select 3 b) s using (b)",
+        "as with l as materialized (select * from l) select * from l",
+        "as select 2 = any ((select array[k] from r)::int[]) as found",
+    ];
+    let changes = [
+        "select 1",
+        "alter table l add b int",
+        "alter table l rename a to z",
+        "alter table l rename to m",
+    ];
+    with_bench(|mut b| async move {
+        b.ok("create type e as enum ('x'); create table l (a int, k int, e e); create table r (k int, b int)").await;
+        b.ok("insert into l values (1, 2, 'x'); insert into r values (2, 3)").await;
+        for (number, view) in views.iter().enumerate() {
+            b.ok(&format!("create view v{number} {view}")).await;
+        }
+        for change in changes {
+            b.ok(change).await;
+            for number in 0..views.len() {
+                let printed = b.ok(&format!("select pg_get_viewdef('v{number}')")).await;
+                let (_, query) = printed.split_once('\n').expect("a header");
+                let expected = b.ok(&format!("select * from v{number}")).await;
+                assert_eq!(b.ok(query).await, expected, "{change}: {query}");
+            }
+        }
+    });
+}

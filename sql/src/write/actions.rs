@@ -111,7 +111,9 @@ impl TableWriter<'_> {
         };
         let guard = move |is_joined| ChangeGuard::new(is_joined, seen);
         match &write.action {
-            Action::Insert(insertion) => self.insert_all(source, insertion).await?,
+            Action::Insert(insertion) => {
+                self.insert_all(source, insertion, copied.is_some()).await?;
+            }
             Action::Update { assignments, is_joined } => {
                 self.update_all(source, guard(*is_joined), assignments).await?;
             }
@@ -131,6 +133,7 @@ impl TableWriter<'_> {
         &mut self,
         mut source: SourceRows<'_>,
         insertion: &Insertion,
+        is_copy: bool,
     ) -> Result<(), QueryError> {
         let (work, table) = (self.work, &self.write.table.info);
         let mut upsert = insertion.on_conflict.as_ref().map(Upsert::new);
@@ -147,9 +150,16 @@ impl TableWriter<'_> {
                 let computed = async {
                     for place in group {
                         let (from, given) =
-                            (&chunk[place / lists.len()], &lists[place % lists.len()]);
+                            (&mut chunk[place / lists.len()], &lists[place % lists.len()]);
                         let mut row = vec![ScalarValue::Null; table.columns.len()];
-                        self.assign(given, from, &mut row, count - place).await?;
+                        if is_copy {
+                            // COPY has parsed each value as the type of its column.
+                            for ((position, _), value) in given.iter().zip(from.drain(..)) {
+                                row[*position] = value;
+                            }
+                        } else {
+                            self.assign(given, from, &mut row, count - place).await?;
+                        }
                         self.assign(&insertion.defaults, from, &mut row, count - place).await?;
                         if work.evaluator.accepts(insertion.filter.as_ref(), &row).await? {
                             rows.push(row);

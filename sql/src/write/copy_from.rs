@@ -5,6 +5,7 @@ use std::sync::Arc;
 use datafusion::common::ScalarValue;
 use meridian_sql_catalog::TableInfo;
 use meridian_sql_catalog::codec::{display, whole_table};
+use meridian_sql_types::assign::assign;
 use meridian_sql_types::{PgType, SessionFormat, SqlError, SqlState, binary, text};
 
 use super::run::{Invocation, block_txn, run_alone, run_in};
@@ -46,7 +47,8 @@ fn parse(
     if record.fields.len() > types.len() {
         return Err(malformed("extra data after last expected column".to_owned()));
     }
-    let value = |(place, &pg_type): (usize, &PgType)| {
+    let value = |place: usize| {
+        let pg_type = types[place];
         let value = match record.fields.get(place) {
             Some(Given::Text(value)) => text::parse_stored(pg_type, value, format),
             Some(Given::Binary(value)) => match binary::decode(pg_type, value) {
@@ -54,7 +56,7 @@ fn parse(
                 Ok(value) if pg_type == PgType::UnboundedNumeric || pg_type.is_array() => {
                     text::parse_stored(pg_type, &display(&value, pg_type), format)
                 }
-                value => value,
+                value => value.and_then(|it| assign(&it, pg_type, pg_type, "", format)),
             },
             Some(Given::Null) => {
                 ScalarValue::try_new_null(&pg_type.arrow_type()).map_err(|e| sql_error(&e))
@@ -66,7 +68,11 @@ fn parse(
         };
         value.map_err(|error| error.context(copied.place(record, place)))
     };
-    types.iter().enumerate().map(value).collect()
+    let mut row = Row::with_capacity(types.len());
+    for place in 0..types.len() {
+        row.push(value(place)?);
+    }
+    Ok(row)
 }
 
 /// Keeps others out of a table of which very many rows are added: one lock in place of theirs.

@@ -3,7 +3,8 @@
 use std::cmp::Ordering;
 
 use bigdecimal::BigDecimal;
-use meridian_sql_types::{BaseType, SqlError, SqlState, Value};
+use datafusion::common::ScalarValue;
+use meridian_sql_types::{BaseType, PgType, SessionFormat, SqlError, SqlState, Value, assign};
 
 use super::{intervals, patterns};
 use crate::arguments::Call;
@@ -274,6 +275,23 @@ fn comparisons() -> Vec<Functions> {
     ]
 }
 
+/// Applies the length or the precision of a type to all elements, as an explicit cast does.
+fn limited(value: Value, to: PgType, format: &SessionFormat) -> Outcome {
+    let cast = |text: String| assign::cast(&text.into(), PgType::Unknown, to, format);
+    let value = match value {
+        Value::List(items) => return items.into_iter().map(|it| limited(it, to, format)).collect(),
+        Value::Text(text) => cast(text.into_owned())?,
+        Value::Number(number) => cast(number.to_plain_string())?,
+        other => return Ok(other),
+    };
+    Ok(match value {
+        ScalarValue::Decimal128(Some(digits), _, scale) => {
+            Value::Number(BigDecimal::new(digits.into(), scale.into()))
+        }
+        text => text.to_string().into(),
+    })
+}
+
 pub(super) fn functions() -> Vec<Functions> {
     let mut functions = comparisons();
     functions.extend([
@@ -281,6 +299,13 @@ pub(super) fn functions() -> Vec<Functions> {
             Ok(length(c).into())
         }),
         of("array_lower(array, int4) int4", |c| Ok(length(c).map(|_| 1).into())),
+        of("limit_elements(array, text) array", |c| {
+            limited(c.value(0), PgType::from_text(c.text(1))?, c.format)
+        }),
+        // The third argument is a number of the target type, so that the result can have its scale.
+        of("limit_elements(array, text, element) array", |c| {
+            limited(c.value(0), PgType::from_text(c.text(1))?, c.format)
+        }),
         of("cardinality(array) int4", |c| Ok(elements(c, 0).len().into())),
         of("array_ndims(array) int4", |c| {
             let dimensions = dimensions(&c.value(0)).len();

@@ -44,6 +44,7 @@ static ALL: LazyLock<Vec<Arc<ScalarUDF>>> = LazyLock::new(|| {
         ordered_set::functions(),
         json::functions(),
         system::functions(),
+        records::null_tests(),
     ];
     let functions = bound(themes.into_iter().flatten().collect());
     functions.into_iter().chain([records::function()]).map(Arc::new).collect()

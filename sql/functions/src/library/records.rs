@@ -9,6 +9,23 @@ use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
     Volatility,
 };
+use meridian_sql_types::Value;
+
+use crate::function::{Functions, of};
+
+/// IS NULL and IS NOT NULL of a record test all its fields, so neither may be true.
+pub(super) fn null_tests() -> Vec<Functions> {
+    vec![
+        of("record_is_null(any) bool", |c| {
+            Ok(c.list(0).iter().all(|it| *it == Value::Null).into())
+        })
+        .lenient(),
+        of("record_is_not_null(any) bool", |c| {
+            Ok((!c.is_null(0) && !c.list(0).contains(&Value::Null)).into())
+        })
+        .lenient(),
+    ]
+}
 
 const NAME: &str = "record_of";
 

@@ -77,6 +77,7 @@ pub(super) fn functions() -> Vec<Functions> {
         of("pg_column_size(any) int4", column_size),
         of("num_nulls(any...) int4", |c| Ok(nulls(c).into())).lenient(),
         of("num_nonnulls(any...) int4", |c| Ok((c.len() - nulls(c)).into())).lenient(),
+        of("domain_typeof(any, text) regtype", |c| Ok(c.value(1))).lenient(),
         of("pg_typeof(any) regtype", |c| Ok(c.given_type(0).display_name().into())).lenient(),
     ]
 }

@@ -199,6 +199,11 @@ pub(crate) fn depends_on_time_zone(call: &ScalarFunction) -> bool {
         .any(|(one, other)| one == PgType::Timestamptz || is_date(one) && other.is_string())
 }
 
+/// The type that a call of [`function`] casts to.
+pub(crate) fn target_of(call: &ScalarFunction) -> Option<PgType> {
+    type_argument(call.args.get(2)?.as_literal()).ok()
+}
+
 /// The function that casts.
 pub(crate) fn function() -> Arc<ScalarUDF> {
     let signature = Signature::any(4, Volatility::Immutable);

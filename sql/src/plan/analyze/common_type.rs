@@ -97,7 +97,30 @@ pub(crate) fn typed(mut expr: Expr, schema: &DFSchema) -> Expr {
         };
         expr = functions::call(check, vec![expr]).unwrap_or_default();
     }
-    cast::told(expr, result.unwrap_or(PgType::Unknown))
+    let result = result.unwrap_or(PgType::Unknown);
+    // Otherwise a `regclass` would become an `oid`. The result of `pg_typeof` is a name already.
+    let is_named_id = result.base().plain().is_oid()
+        && result.base() != BaseType::Oid
+        && expr.get_type(schema).is_ok_and(|own| own == result.arrow_type_like(&own));
+    if is_named_id { cast::itself(expr, result) } else { cast::told(expr, result) }
+}
+
+/// The column that USING makes of two, which has their common type. In an inner join it is the one
+/// that has that type already.
+pub(super) fn merged(chosen: Expr, other: Expr, is_inner: bool, schema: &DFSchema) -> Expr {
+    let Some(((own, _), (others, _))) = known(&chosen, schema).zip(known(&other, schema)) else {
+        return chosen;
+    };
+    if category(own) != category(others) || rank(own) >= rank(others) {
+        return chosen;
+    }
+    let target = others.without_modifier();
+    if is_inner && others == target {
+        return other;
+    }
+    // DataFusion identifies expressions by name, and names a plain cast after its operand.
+
+    cast::itself(operators::cast(chosen, target), target)
 }
 
 /// The one type of all, if they have one, but for lengths.

@@ -14,6 +14,7 @@ mod windows;
 
 use std::sync::Arc;
 
+use datafusion::arrow::datatypes::DataType;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::expr::Placeholder;
@@ -130,6 +131,14 @@ fn with_float_constant(mut expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
     Transformed::no(expr)
 }
 
+fn is_record(expr: &Expr, schema: &DFSchema) -> bool {
+    matches!(expr.get_type(schema), Ok(DataType::Struct(_)))
+}
+
+fn called(function: &str, argument: Expr) -> Transformed<Expr> {
+    Transformed::yes(functions::call(function, vec![argument]).unwrap_or_default())
+}
+
 fn coerce_expr(
     expr: Expr,
     schema: &DFSchema,
@@ -142,6 +151,8 @@ fn coerce_expr(
         Expr::Between(between) => {
             comparison::between(between, schema, (constants, format)).map(Transformed::yes)
         }
+        Expr::IsNull(row) if is_record(&row, schema) => Ok(called("record_is_null", *row)),
+        Expr::IsNotNull(row) if is_record(&row, schema) => Ok(called("record_is_not_null", *row)),
         // A pattern sees the blanks of a `char(n)`.
         Expr::Like(mut like) if matches!(type_of(&like.expr, schema), Some(PgType::Char(_))) => {
             *like.expr = functions::call("with_padding", vec![*like.expr]).unwrap_or_default();

@@ -17,7 +17,8 @@ use meridian_sql_parser::build::TYPED;
 use meridian_sql_types::PgType;
 use meridian_sql_types::error::external;
 
-use super::common_type::typed;
+use super::common_type::{merged, typed};
+use crate::rewrite::join_using::{EITHER_COLUMN, FIRST_COLUMN, NAMED};
 
 #[derive(Debug)]
 struct Operators;
@@ -109,6 +110,24 @@ impl ExprPlanner for Operators {
     ) -> Result<PlannerResult<RawBinaryExpr>> {
         if matches!(&expr.op, BinaryOperator::Custom(op) if op == TYPED) {
             return Ok(PlannerResult::Planned(typed(expr.left, schema)));
+        }
+        if let BinaryOperator::Custom(op) = &expr.op
+            && (op == EITHER_COLUMN || op == FIRST_COLUMN)
+        {
+            return Ok(PlannerResult::Planned(merged(
+                expr.left,
+                expr.right,
+                op == EITHER_COLUMN,
+                schema,
+            )));
+        }
+        if matches!(&expr.op, BinaryOperator::Custom(op) if op == NAMED) {
+            return Ok(PlannerResult::Planned(match (expr.left, expr.right) {
+                (converted @ Expr::ScalarFunction(_), Expr::Literal(name, _)) => {
+                    converted.alias(name.to_string())
+                }
+                (column, _) => column,
+            }));
         }
         let Some(symbol) = function(&expr.op) else { return Ok(PlannerResult::Original(expr)) };
         let operands = (given(&expr.left, schema), given(&expr.right, schema));

@@ -10,6 +10,7 @@ use meridian_sql_parser::build;
 
 use super::catalog_name;
 use super::subqueries::{aggregates, decorrelate, is_grouped, only_select, with_body};
+use crate::rewrite::dialect::returns_sets;
 use crate::system::pg_catalog::definition;
 
 /// `ARRAY(SELECT x FROM ... ORDER BY y)` as `(SELECT array_agg(x ORDER BY y) FROM ...)`, or an empty
@@ -30,7 +31,7 @@ pub(super) fn array_of(query: &Query) -> Option<Expr> {
     else {
         return None;
     };
-    if is_grouped(&select) || aggregates(item) {
+    if is_grouped(&select) || aggregates(item) || returns_sets(&select.projection) {
         return None;
     }
     if let Some(array) = each_of(&select, item).filter(|_| order.is_empty()) {
@@ -51,7 +52,7 @@ pub(super) fn array_of(query: &Query) -> Option<Expr> {
         if order.is_empty() { vec![] } else { vec![FunctionArgumentClause::OrderBy(order)] };
     let args = vec![FunctionArg::Unnamed(FunctionArgExpr::Expr(item))];
     let list = FunctionArgumentList { duplicate_treatment, args, clauses };
-    select.projection = vec![SelectItem::UnnamedExpr(build::function("array_agg", list))];
+    select.projection = vec![SelectItem::UnnamedExpr(typed(build::function("array_agg", list)))];
     let query = with_body(&plain, select);
     let aggregate = decorrelate(&query).unwrap_or_else(|| Expr::Subquery(Box::new(query)));
     Some(or_empty(aggregate))
@@ -61,7 +62,8 @@ pub(super) fn array_of(query: &Query) -> Option<Expr> {
 pub(super) fn array_of_any(query: &Query) -> Expr {
     let item = Ident::new("item");
     let items = build::derived(query.clone(), build::alias(Ident::new("items"), [item.clone()]));
-    let all = SelectItem::UnnamedExpr(build::call("array_agg", vec![Expr::Identifier(item)]));
+    let all =
+        SelectItem::UnnamedExpr(typed(build::call("array_agg", vec![Expr::Identifier(item)])));
     or_empty(Expr::Subquery(Box::new(build::select(vec![all], build::from(items), None))))
 }
 
@@ -102,9 +104,13 @@ fn each_of(select: &Select, item: &Expr) -> Option<Expr> {
 }
 
 /// An array, empty for NULL.
-fn or_empty(mut array: Expr) -> Expr {
-    build::typed(&mut array);
-    build::call("coalesce", vec![array, build::call("make_array", vec![])])
+fn or_empty(array: Expr) -> Expr {
+    typed(build::call("coalesce", vec![array, build::call("make_array", vec![])]))
+}
+
+fn typed(mut expr: Expr) -> Expr {
+    build::typed(&mut expr);
+    expr
 }
 
 /// `generate_subscripts(x, 1)` as `array_subscripts(x, 1, first)`. Arrays count from 1, but

@@ -141,7 +141,7 @@ fn is_cast(expr: &Expr) -> bool {
 
 /// Moves each query of WITH RECURSIVE behind those that it reads. DataFusion knows only the earlier
 /// ones, and would read a table of the same name.
-pub(super) fn in_dependency_order(tables: &mut Vec<Cte>) -> Result<(), SqlError> {
+pub(crate) fn in_dependency_order(tables: &mut Vec<Cte>) -> Result<(), SqlError> {
     let reads = |table: Cte| {
         let mut names = BTreeSet::new();
         let _: ControlFlow<()> = visit_relations(&table.query, |relation| {

@@ -3,6 +3,7 @@
 mod averages;
 mod calls;
 mod clauses;
+mod modifiers;
 mod numbers;
 mod order;
 mod rows;
@@ -10,16 +11,17 @@ mod table_functions;
 mod values;
 mod windows;
 
+pub(crate) use clauses::in_dependency_order;
 pub(super) use order::by_number;
 pub(super) use rows::name_fields;
+pub(super) use table_functions::returns_sets;
 
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     AccessExpr, Array, BinaryOperator, CastKind, DataType, Expr, Fetch, FunctionArg,
     FunctionArgExpr, FunctionArguments, GroupByExpr, Ident, Interval, LimitClause, ObjectName,
-    Query, Select, SelectItem, SetExpr, Subscript, TableFactor, TypedString, UnaryOperator,
-    VisitorMut,
+    Query, Select, SelectItem, SetExpr, Subscript, TableFactor, UnaryOperator, VisitorMut,
 };
 use meridian_sql_parser::build::{self, typed};
 use meridian_sql_parser::column_name::name_of;
@@ -131,28 +133,6 @@ fn name_sorted_value(query: &mut Query) {
     }
 }
 
-/// `x::timestamp(3)` rounds a value of the type without a precision.
-fn round_cast(expr: &mut Expr) {
-    let precision = match expr {
-        Expr::Cast { data_type, .. } | Expr::TypedString(TypedString { data_type, .. }) => {
-            match data_type {
-                DataType::Time(precision, _)
-                | DataType::Timestamp(precision, _)
-                | DataType::Interval { precision, .. } => precision.take(),
-                DataType::Custom(name, modifiers) if is_called(name, "timestamptz") => {
-                    let digits = modifiers.first().and_then(|digits| digits.parse().ok());
-                    digits.inspect(|_| modifiers.clear())
-                }
-                _ => None,
-            }
-        }
-        _ => None,
-    };
-    if let Some(digits @ ..6) = precision.and_then(|digits| u32::try_from(digits).ok()) {
-        *expr = build::call("round_seconds", vec![build::take(expr), build::number(digits)]);
-    }
-}
-
 /// Rewrites the clauses of a query that involve its SELECT.
 fn rewrite_clauses(query: &mut Query) -> Result<(), SqlError> {
     if let Some(with) = query.with.as_mut().filter(|with| with.recursive) {
@@ -161,7 +141,7 @@ fn rewrite_clauses(query: &mut Query) -> Result<(), SqlError> {
             type_values(&mut table.query.body);
             clauses::recursive(table)?;
         }
-        clauses::in_dependency_order(&mut with.cte_tables)?;
+        in_dependency_order(&mut with.cte_tables)?;
     }
     if let SetExpr::Select(select) = query.body.as_ref() {
         windows::Named::of(select)?.write_out(&mut query.order_by)?;
@@ -249,7 +229,8 @@ impl VisitorMut for Expressions {
             Expr::AnyOp { compare_op: BinaryOperator::Eq, right, .. }
             | Expr::AllOp { compare_op: BinaryOperator::NotEq, right, .. }
                 if build::list_literal(right).is_some() => {}
-            Expr::Cast { .. } | Expr::TypedString(_) => round_cast(expr),
+            Expr::Cast { data_type: DataType::Array(_), .. } => modifiers::limit_elements(expr),
+            Expr::Cast { .. } | Expr::TypedString(_) => modifiers::round_cast(expr),
             Expr::Array(array) if !array.elem.is_empty() => typed(expr),
             Expr::InSubquery { expr: row, subquery, negated } => {
                 if let Some(found) = rows::in_subquery(row, subquery, *negated) {
@@ -308,9 +289,6 @@ impl VisitorMut for Expressions {
                 if let Some(other) = binary(left, op, right) {
                     *expr = other;
                 }
-            }
-            Expr::IsNull(inner) | Expr::IsNotNull(inner) if rows::is_row(inner) => {
-                rows::tested(expr);
             }
             Expr::InList { expr: inner, list, negated } => {
                 if let Some(found) = rows::in_list(inner, list, *negated) {

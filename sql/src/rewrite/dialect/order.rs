@@ -12,6 +12,7 @@ use datafusion::sql::sqlparser::ast::{
 use meridian_sql_parser::{build, fold};
 use meridian_sql_types::{SqlError, SqlState};
 
+use crate::rewrite::join_using::first_column;
 use crate::rewrite::output_names::shown;
 
 /// The name and the expression of a column of the result.
@@ -19,7 +20,7 @@ fn column(item: &SelectItem) -> Option<(String, &Expr)> {
     match item {
         SelectItem::ExprWithAlias { expr, alias } => Some((shown(&fold(alias)).to_owned(), expr)),
         SelectItem::UnnamedExpr(expr) => {
-            let name = match expr {
+            let name = match first_column(expr) {
                 Expr::Identifier(name) => fold(name),
                 Expr::CompoundIdentifier(names) => fold(names.last()?),
                 _ => String::new(),
@@ -73,7 +74,9 @@ pub(crate) fn by_number(query: &mut Query) -> ControlFlow<SqlError> {
                 let mut all = columns.iter().enumerate().filter(|(_, column)| column.0 == name);
                 let first = all.next();
                 // The same column twice is no question.
-                if first.is_some_and(|(_, first)| all.any(|(_, other)| other.1 != first.1)) {
+                if first.is_some_and(|(_, first)| {
+                    all.any(|(_, other)| first_column(other.1) != first_column(first.1))
+                }) {
                     let message = format!("ORDER BY \"{name}\" is ambiguous");
                     return ControlFlow::Break(SqlError::new(SqlState::AMBIGUOUS_COLUMN, message));
                 }
@@ -82,7 +85,9 @@ pub(crate) fn by_number(query: &mut Query) -> ControlFlow<SqlError> {
             _ => None,
         };
         let found = named
-            .or_else(|| columns.iter().enumerate().find(|(_, column)| *column.1 == by.expr))
+            .or_else(|| {
+                columns.iter().enumerate().find(|(_, column)| *first_column(column.1) == by.expr)
+            })
             .map(|(place, _)| place + 1);
         if let Some(place) = found {
             by.expr = Expr::value(Value::Number(place.to_string(), true));

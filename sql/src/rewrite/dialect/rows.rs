@@ -87,20 +87,6 @@ pub(super) fn compared(left: &Expr, op: &BinaryOperator, right: &Expr) -> Option
     }
 }
 
-/// `(a, b) IS NULL`: each of them is; `IS NOT NULL`: none is.
-pub(super) fn tested(expr: &mut Expr) {
-    let (inner, null) = match expr {
-        Expr::IsNull(inner) => (inner, true),
-        Expr::IsNotNull(inner) => (inner, false),
-        _ => return,
-    };
-    let test = |item| if null { Expr::IsNull(item) } else { Expr::IsNotNull(item) };
-    let tests = items(inner).unwrap_or_default().into_iter().map(|item| test(Box::new(item)));
-    if let Some(all) = joined(tests.collect(), &BinaryOperator::And) {
-        *expr = all;
-    }
-}
-
 /// `(a, b) IN ((1, 2), (3, 4))`
 pub(super) fn in_list(row: &Expr, list: &[Expr], negated: bool) -> Option<Expr> {
     let each = list.iter().map(|other| compared(row, &BinaryOperator::Eq, other));

@@ -195,7 +195,7 @@ fn sort_sets(query: &mut Query) -> Option<()> {
 }
 
 /// Whether a select list calls a set-returning function outside of its subqueries.
-fn returns_sets(items: &[SelectItem]) -> bool {
+pub(crate) fn returns_sets(items: &[SelectItem]) -> bool {
     let find = |expr: &Expr| match expr {
         Expr::Function(call) if is_called(&call.name, "unnest") => ControlFlow::Break(()),
         _ => ControlFlow::Continue(()),

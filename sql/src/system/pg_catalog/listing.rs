@@ -8,6 +8,7 @@ use datafusion::arrow::compute::filter_record_batch;
 use datafusion::arrow::compute::kernels::cmp::eq;
 use datafusion::common::{DataFusionError, Result, ScalarValue};
 use datafusion::logical_expr::{BinaryExpr, Expr, Operator};
+use meridian_sql_catalog::SequenceInfo;
 use meridian_sql_types::error::external;
 use meridian_sql_types::value;
 
@@ -56,6 +57,19 @@ impl Listing {
             _ => rows::of(definition.name),
         };
         let rows = match make {
+            Some(make) if definition.name == "pg_sequences" && self.needs("last_value") => {
+                let mut rows = make(state, definition);
+                for (row, sequence) in rows.iter_mut().zip(state.snapshot.sequences()) {
+                    // Each value is a request to the system tablet.
+                    if self.select(std::slice::from_ref(row))?.num_rows() > 0
+                        || self.has_condition("last_value")
+                    {
+                        definition
+                            .set(row, [("last_value", last_value(state, sequence).await?.into())]);
+                    }
+                }
+                rows
+            }
             Some(make) if !matches!(definition.name, "pg_cursors" | "pg_prepared_statements") => {
                 return self.read_repeatably(state, make);
             }
@@ -66,6 +80,16 @@ impl Listing {
             None => Vec::new(),
         };
         self.select(&rows)
+    }
+
+    fn has_condition(&self, column: &str) -> bool {
+        self.conditions.iter().any(|(at, _)| self.definition.columns[*at].name == column)
+    }
+
+    fn needs(&self, column: &str) -> bool {
+        self.projection
+            .as_ref()
+            .is_none_or(|all| all.iter().any(|at| self.definition.columns[*at].name == column))
     }
 
     /// Leaves the listing in the read set, which repeats it when the catalog changes.
@@ -105,4 +129,18 @@ impl Listing {
             None => Ok(batch),
         }
     }
+}
+
+/// The last value that a sequence has given, if the role may know it.
+async fn last_value(state: &CatalogState, sequence: &SequenceInfo) -> Result<Option<i64>> {
+    let is_allowed =
+        state.authority.iter().all(|it| it.require_on_sequence(sequence, "Ur").is_ok());
+    let (Some(tablets), Some(numbers), true) =
+        (&state.tablets, &state.session.numbers.0, is_allowed)
+    else {
+        return Ok(None);
+    };
+    let sequence = (sequence, state.snapshot.sequence_generation(sequence.id));
+    let position = numbers.shared.position(tablets.as_ref(), sequence).await.map_err(external)?;
+    Ok(position.taken.then_some(position.last))
 }

@@ -92,7 +92,9 @@ fn compare_errors(statement: &Statement, found: &Outcome, right: &Outcome) -> Ve
     }
     // SQL leaves open which expressions are evaluated, and for which rows.
     let [failed, other] = if is_data_fault(found) { [found, right] } else { [right, found] };
-    let evaluated = is_data_fault(failed) && !code(failed).starts_with("23");
+    // That includes casts to domains, but not the constraints of tables.
+    let is_cast = failed.error.iter().any(|error| error.1.starts_with("value for domain"));
+    let evaluated = is_data_fault(failed) && (is_cast || !code(failed).starts_with("23"));
     // PostgreSQL evaluates constants even if there is no row.
     let no_rows = other.error.is_none() && other.rows.iter().flatten().all(Option::is_none);
     if evaluated && !reads_one_row && (!statement.certainty.strict || no_rows) {

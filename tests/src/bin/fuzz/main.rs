@@ -11,6 +11,7 @@ mod compare;
 mod expressions;
 mod forms;
 mod messages;
+mod patterns;
 mod precedence;
 mod queries;
 mod schema;

@@ -20,6 +20,14 @@ const ARRAYS: &str = "ARRAY[$any]; ARRAY[$like, $like]; pg_typeof(ARRAY[$any])::
     ARRAY[[$text, $text], [$text, $text]]; ARRAY[[$int], [$int]]::text[]; \
     '{{a,b},{c,NULL}}'::text[]";
 
+/// Records, merged columns, and the types of values inside of other values.
+const COMPOSITES: &str = "r IS NULL, r IS NOT NULL FROM (SELECT $any AS a, $int AS b) AS r; \
+    ROW($int, ROW($text)) IS NULL; ARRAY[$text, $text]::varchar(2)[]; \
+    ARRAY[$numeric]::numeric(30, 1)[]; to_json(ROW($int, ARRAY['t0'::regclass])); \
+    pg_typeof(coalesce(a, a))::text FROM (SELECT 1::some_int AS a) AS d; \
+    k / 2 FROM t0 LEFT JOIN (SELECT $numeric AS k) AS n USING (k); \
+    k FROM t0 JOIN (SELECT $bigint AS k) AS n USING (k); k FROM (SELECT *, $int AS k FROM t0) AS s";
+
 /// Queries that count the rows for which two uses of a volatile value agree.
 const VOLATILE: &[&str] = &[
     "WITH r AS (SELECT k, random() AS v FROM #) SELECT count(*) FROM r, r AS o WHERE r.v = o.v",
@@ -32,7 +40,9 @@ impl Author<'_> {
     /// A query of any sort.
     pub fn query(&mut self) -> String {
         match self.chance.below(60) {
-            0..8 | 47.. => self.call(),
+            0..8 | 47..56 => self.call(),
+            56 | 57 => self.pattern_match(),
+            58.. => format!("SELECT {}", self.one_of(COMPOSITES, 0)),
             43..47 => self.lookup_join(),
             40 | 41 => self.combined(),
             42 => format!("SELECT {}", self.one_of(ARRAYS, 0)),

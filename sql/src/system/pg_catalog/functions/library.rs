@@ -14,7 +14,7 @@ use super::names::{
     regclass_in, regclass_out, regnamespace_in, regnamespace_out, regproc_in, regproc_out,
     regrole_in, regtype_in, regtype_out,
 };
-use super::{Body, SessionFunction, text_of};
+use super::{Body, SessionFunction, definitions, text_of};
 use crate::expr::routine::no_session;
 use crate::system::pg_catalog::state::{
     CatalogState, FUNCTIONS as FIRST_FUNCTION, Relation, SessionInfo, UTF8,
@@ -76,6 +76,8 @@ pub(super) fn all() -> Vec<SessionFunction> {
                 .or_else(|| function_of(args).map(|function| function.returns.to_string()))
                 .into())
         }),
+        strict("pg_get_functiondef", 1..=1, PgType::Text, definitions::of_routine),
+        strict("pg_get_ruledef", 1..=2, PgType::Text, definitions::of_rule),
         strict("pg_get_indexdef", 1..=3, PgType::Text, index_definition),
         strict("pg_get_viewdef", 1..=2, PgType::Text, |world, args| {
             let view = regclass_in(world, args)?.as_oid();
@@ -263,10 +265,8 @@ fn visible_everywhere() -> impl Iterator<Item = SessionFunction> {
 fn without_answer() -> impl Iterator<Item = SessionFunction> {
     let texts = [
         "pg_get_function_sqlbody",
-        "pg_get_functiondef",
         "pg_get_partition_constraintdef",
         "pg_get_partkeydef",
-        "pg_get_ruledef",
         "pg_get_statisticsobjdef",
         "pg_get_statisticsobjdef_columns",
         "pg_get_triggerdef",

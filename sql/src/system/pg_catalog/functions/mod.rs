@@ -1,5 +1,7 @@
 //! The functions over the catalogs and the session. They expect catalogs of a few hundred rows.
 
+#[allow(clippy::unnecessary_wraps, reason = "it is the signature of all functions")]
+mod definitions;
 #[allow(clippy::unnecessary_wraps, reason = "every function has the one shape that they share")]
 mod library;
 #[allow(clippy::unnecessary_wraps, reason = "as above")]

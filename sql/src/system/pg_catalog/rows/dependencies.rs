@@ -25,7 +25,7 @@ fn constraint(oid: u32) -> Object {
     ("pg_constraint", oid)
 }
 
-fn rule_oid(view: &ViewInfo) -> u32 {
+pub(crate) fn rule_oid(view: &ViewInfo) -> u32 {
     view.oid() + 1
 }
 

@@ -1,7 +1,7 @@
 //! The rows of the relations in `pg_catalog`. A relation without a function here is always empty.
 
 mod constraints;
-mod dependencies;
+pub(super) mod dependencies;
 mod fixed;
 pub(crate) mod labels;
 pub(super) mod prepared;

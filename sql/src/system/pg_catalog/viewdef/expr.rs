@@ -371,6 +371,14 @@ impl Reader<'_> {
         right: &Expr,
         which: &str,
     ) -> Result<Typed, Unknown> {
+        // Without its cast, a subquery that returns an array would be compared row by row.
+        let mut operand = right;
+        while let Expr::Cast { expr, .. } | Expr::Nested(expr) = operand {
+            operand = expr;
+        }
+        if matches!(operand, Expr::Subquery(_)) {
+            return Err(Unknown);
+        }
         let (left, right) = (self.expr(left)?, self.expr(right)?);
         let Some(PgType::Array(element)) = right.of else { return Err(Unknown) };
         if left.of.map(PgType::base) != Some(element)

@@ -1,14 +1,17 @@
 //! Deparses FROM, and finds the names that it brings into scope.
 
+use std::collections::BTreeSet;
+
 use datafusion::sql::sqlparser::ast::{
     self, FunctionArg, FunctionArgExpr, JoinConstraint, JoinOperator, ObjectName, ObjectNamePart,
     TableAlias, TableFactor, TableWithJoins,
 };
 use meridian_sql_parser::{fold, quote_identifier};
+use meridian_sql_types::PgType;
 
 use super::Unknown;
 use super::expr::list;
-use super::names::{Column, Level, Range, relation};
+use super::names::{Column, Level, Range, added_columns, relation};
 use super::query::Reader;
 use super::text::{MORE, Part, STEP};
 use super::typed::common;
@@ -97,6 +100,15 @@ fn sight(ranges: &[Range], table: &TableWithJoins, next: &mut usize) -> Result<S
         let from = if prefers_right { &right } else { &seen };
         let mut merged = Seen::new();
         for name in &shared {
+            // A merged column of two types is neither of the two columns.
+            let mut types = seen
+                .iter()
+                .chain(&right)
+                .filter(|at| then(ranges, **at) == name)
+                .map(|(range, at)| ranges[*range].columns[*at].of.map(PgType::base));
+            if types.next() != types.next() {
+                return Err(Unknown);
+            }
             merged.push(*from.iter().find(|at| then(ranges, **at) == name).ok_or(Unknown)?);
         }
         let is_shared = |at: &&(usize, usize)| shared.iter().any(|name| name == then(ranges, **at));
@@ -141,9 +153,7 @@ impl Reader<'_> {
         let mut next = 0;
         let seen = from.iter().map(|table| sight(&ranges, table, &mut next));
         let seen: Vec<Seen> = seen.collect::<Result<_, _>>()?;
-        let (seen, all) = (seen.concat(), ranges.iter().map(|range| range.columns.len()));
-        let merged = seen.len() < all.sum::<usize>();
-        self.names.levels.push(Level { ranges, seen, merged });
+        self.names.levels.push(Level { ranges, seen: seen.concat() });
         let (mut texts, mut next) = (texts.into_iter(), 0);
         from.iter().map(|table| self.joined(table, &mut texts, &mut next)).collect()
     }
@@ -263,6 +273,7 @@ impl Reader<'_> {
             let (word, constraint, _) = kind(&join.join_operator)?;
             let middle = *next;
             parts.insert(0, Part::Plain("("));
+            let keyword = parts.len();
             parts.push(Part::Line(word, [-STEP, STEP, MORE]));
             parts.extend(one(&join.relation, next)?);
             let all = |from: usize, to: usize| -> Seen {
@@ -272,7 +283,19 @@ impl Reader<'_> {
                     .collect()
             };
             let (left, right) = (all(begin, middle), all(middle, *next));
-            let shared = shared(&level.ranges, (&left, &right), constraint)?;
+            let mut shared = shared(&level.ranges, (&left, &right), constraint)?;
+            let mut seen = BTreeSet::new();
+            shared.retain(|name| seen.insert(name.clone()));
+            // USING would be ambiguous if one side has gained a column of the same name.
+            if self
+                .view
+                .sources
+                .iter()
+                .flat_map(|it| added_columns(self.world, it))
+                .any(|it| seen.contains(&it))
+            {
+                return Err(Unknown);
+            }
             if let JoinConstraint::On(condition) = constraint {
                 let condition = self.condition(condition)?;
                 parts.extend([Part::Text(" ON ".to_owned()), Part::Plain("(")]);
@@ -293,6 +316,10 @@ impl Reader<'_> {
                 };
                 let names = shared.iter().map(now).collect::<Result<Vec<_>, _>>()?;
                 parts.push(Part::Text(format!(" USING ({})", names.join(", "))));
+            } else if matches!(word, " JOIN " | " CROSS JOIN ") {
+                parts[keyword] = Part::Line(" CROSS JOIN ", [-STEP, STEP, MORE]);
+            } else {
+                parts.push(Part::Text(" ON TRUE".to_owned()));
             }
             parts.push(Part::Plain(")"));
         }

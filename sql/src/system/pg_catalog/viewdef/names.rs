@@ -53,8 +53,6 @@ pub(super) struct Level {
     /// What `*` stands for, and an unqualified name: the place of the range, and that of the column there. Those
     /// that USING names are there once.
     pub(super) seen: Vec<(usize, usize)>,
-    /// Whether USING or NATURAL names some.
-    pub(super) merged: bool,
 }
 
 /// All levels around a place in the query, the innermost last.
@@ -121,21 +119,41 @@ impl Names {
     }
 }
 
+/// The table or view that a name stood for when the view was created.
+pub(super) fn source_named<'v>(view: &'v ViewInfo, name: &ObjectName) -> Option<&'v ViewSource> {
+    let mut parts = name.0.iter().rev().filter_map(|it| it.as_ident().map(fold));
+    let (name, schema) = (parts.next()?, parts.next());
+    let named = view
+        .sources
+        .iter()
+        .filter(|it| it.name == name && schema.as_ref().is_none_or(|own| *own == it.schema));
+    named.min_by_key(|it| view.search_path.iter().take_while(|own| **own != it.schema).count())
+}
+
+/// The columns that a relation has gained since the view was created.
+pub(super) fn added_columns(world: &CatalogState, source: &ViewSource) -> Vec<String> {
+    let table = world.snapshot.table_by_id(source.relation).map(|it| &it.columns[..it.shown()]);
+    let columns = table.or_else(|| Some(&world.snapshot.view_by_id(source.relation)?.columns));
+    let added = columns
+        .into_iter()
+        .flatten()
+        .filter(|now| source.columns.iter().all(|then| then.id != now.id));
+    added.map(|it| it.name.clone()).collect()
+}
+
 /// A relation that a query names: how it is written, its own name, and its columns.
 pub(super) fn relation(
     world: &CatalogState,
     view: &ViewInfo,
     name: &ObjectName,
 ) -> Result<(String, String, Vec<Column>), Unknown> {
+    let source = source_named(view, name);
     let parts: Option<Vec<String>> = name.0.iter().map(|part| part.as_ident().map(fold)).collect();
     let parts = parts.ok_or(Unknown)?;
     let (name, schema) = parts.split_last().ok_or(Unknown)?;
     let schema = schema.last();
-    let is_it = |source: &&ViewSource| {
-        source.name == *name && schema.is_none_or(|schema| *schema == source.schema)
-    };
     let system = || world.find_relation(schema.map(String::as_str), name);
-    let Some(source) = view.sources.iter().find(is_it) else {
+    let Some(source) = source else {
         return match system() {
             Some(found @ Relation::System(own)) => {
                 let column = |column: &definition::Column| {

@@ -235,8 +235,6 @@ impl Reader<'_> {
                 SelectItem::ExprWithAlias { expr, alias } => {
                     all.push(Item { typed: self.expr(expr)?, name: fold(alias) });
                 }
-                // Their order isn't always PostgreSQL's.
-                SelectItem::Wildcard(_) if level.merged => return Err(Unknown),
                 SelectItem::Wildcard(_) => all.extend(level.seen.iter().copied().map(column)),
                 SelectItem::QualifiedWildcard(
                     SelectItemQualifiedWildcardKind::ObjectName(name),
@@ -330,10 +328,17 @@ impl Reader<'_> {
                 WindowFrameUnits::Groups => "GROUPS",
             };
             let bound = |bound: &WindowFrameBound| match bound {
-                WindowFrameBound::CurrentRow => Ok("CURRENT ROW"),
-                WindowFrameBound::Preceding(None) => Ok("UNBOUNDED PRECEDING"),
-                WindowFrameBound::Following(None) => Ok("UNBOUNDED FOLLOWING"),
-                _ => Err(Unknown),
+                WindowFrameBound::CurrentRow => Ok("CURRENT ROW".to_owned()),
+                WindowFrameBound::Preceding(offset) | WindowFrameBound::Following(offset) => {
+                    match offset.as_deref() {
+                        None => Ok(bound.to_string()),
+                        // The offset of RANGE may need a cast.
+                        Some(Expr::Value(_)) if frame.units != WindowFrameUnits::Range => {
+                            Ok(bound.to_string())
+                        }
+                        _ => Err(Unknown),
+                    }
+                }
             };
             let start = bound(&frame.start_bound)?;
             clauses.push(vec![text(match &frame.end_bound {

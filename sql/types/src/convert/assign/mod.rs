@@ -123,6 +123,12 @@ pub fn assign(
     if is_unchanged(value, source, target) {
         return Ok(value.clone());
     }
+    // Each value of a `serial` column comes this way.
+    if let (ScalarValue::Int64(Some(number)), PgType::Int8, PgType::Int4) = (value, source, target)
+        && let Ok(number) = i32::try_from(*number)
+    {
+        return Ok(number.into());
+    }
     scalar(value, |values| assign_array(values, source, target, column, session))
 }
 

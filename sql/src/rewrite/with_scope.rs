@@ -1,0 +1,58 @@
+//! Tracks which WITH queries are in scope while a visitor walks a statement.
+
+use std::ops::Range;
+
+use datafusion::sql::sqlparser::ast::{Ident, With};
+
+/// The name of a WITH query, and its columns if they can be told from its text.
+type Definition = (String, Option<Vec<Ident>>);
+
+#[derive(Clone, Default)]
+pub(super) struct WithScope {
+    /// Inner definitions come last.
+    visible: Vec<Definition>,
+    levels: Vec<Level>,
+}
+
+/// A query that the visitor has entered.
+#[derive(Clone)]
+struct Level {
+    /// How many definitions it inherits.
+    inherited: usize,
+    /// Without RECURSIVE, a WITH query sees neither itself nor the ones that follow it.
+    hidden: Vec<Definition>,
+    /// The positions of its own definitions whose bodies the visitor has yet to enter.
+    unvisited: Range<usize>,
+}
+
+impl WithScope {
+    /// Enters a query. The caller then defines each of its WITH queries, in order.
+    /// Returns whether the query is the body of a WITH query whose columns are known.
+    pub(super) fn enter(&mut self, with: Option<&With>) -> bool {
+        let position = self.levels.last_mut().and_then(|outer| outer.unvisited.next());
+        let inherited = position.unwrap_or(self.visible.len());
+        let count = with.filter(|it| !it.recursive).map_or(0, |it| it.cte_tables.len());
+        let hidden = self.visible.split_off(inherited);
+        let is_known = matches!(hidden.first(), Some((_, Some(_))));
+        self.levels.push(Level { inherited, hidden, unvisited: inherited..inherited + count });
+        is_known
+    }
+
+    pub(super) fn leave(&mut self) {
+        if let Some(level) = self.levels.pop() {
+            self.visible.splice(level.inherited.., level.hidden);
+        }
+    }
+
+    pub(super) fn define(&mut self, name: String, columns: Option<Vec<Ident>>) {
+        self.visible.push((name, columns));
+    }
+
+    pub(super) fn contains(&self, name: &str) -> bool {
+        self.visible.iter().any(|(own, _)| own == name)
+    }
+
+    pub(super) fn columns(&self, name: &str) -> Option<Vec<Ident>> {
+        self.visible.iter().rfind(|(own, _)| own == name)?.1.clone()
+    }
+}
