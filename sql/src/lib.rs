@@ -26,6 +26,7 @@ mod prepared;
 mod query;
 mod rewrite;
 mod row_plan;
+mod sequence_references;
 mod session;
 mod system;
 pub mod tablets;

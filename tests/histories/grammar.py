@@ -287,6 +287,12 @@ KINDS = (
         "ALTER SEQUENCE <sequence> [RENAME TO <new sequence>|INCREMENT <n>]",
         "ALTER SEQUENCE <sequence> OWNED BY [NONE|<table>.<column>]",
     ),
+    kind(
+        "sequence_view",
+        "sequences views",
+        "change",
+        "CREATE OR REPLACE VIEW v4 AS SELECT <nextval> AS x",
+    ),
     kind("drop_sequence", "sequences", "change", "DROP SEQUENCE <if_exists><sequence><cascade>"),
     kind(
         "serial",

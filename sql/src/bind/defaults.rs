@@ -14,6 +14,7 @@ use super::operand::Operand;
 use crate::plan::cache::CacheKey;
 use crate::plan::scalar::{Evaluator, Scalar, ScalarSyntax};
 use crate::plan::{Parameters, Scope};
+use crate::sequence_references::sequence_argument;
 
 /// The default of a column or of its domain; NULL if there is none.
 pub(crate) fn default_of(
@@ -68,18 +69,7 @@ pub(crate) fn check_default(
     if next_of(scope, None, expr).is_some() {
         return assign::check(PgType::Int8, column.pg_type, &column.name);
     }
-    // The default depends on the sequences that it names, so they must exist.
-    let missing =
-        visit_expressions(expr, |call| match sequence_argument(call, &["nextval", "setval"]) {
-            Some(name) if scope.sequence_in_text(&name).is_none() => ControlFlow::Break(name),
-            _ => ControlFlow::Continue(()),
-        });
-    if let ControlFlow::Break(name) = missing {
-        return Err(SqlError::new(
-            SqlState::UNDEFINED_TABLE,
-            format!("relation \"{name}\" does not exist"),
-        ));
-    }
+    require_sequences(scope, expr, &["nextval", "setval"])?;
     let operand = match Operand::simple(expr, column, &scope.format) {
         Some(constant) => constant,
         None => match Scalar::new(scope, ScalarSyntax::alone(expr), &[])? {
@@ -98,23 +88,23 @@ pub(crate) fn check_default(
     }
 }
 
-/// The constant first argument of a call of one of these functions.
-pub(crate) fn sequence_argument(expr: &ast::Expr, functions: &[&str]) -> Option<String> {
-    let ast::Expr::Function(call) = expr else { return None };
-    let ast::FunctionArguments::List(list) = &call.args else { return None };
-    let ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(argument)) = list.args.first()? else {
-        return None;
-    };
-    let argument = match argument {
-        ast::Expr::Cast { expr, .. } => expr.as_ref(),
-        other => other,
-    };
-    let ast::Expr::Value(value) = argument else { return None };
-    let name = call.name.to_string();
-    let name = name.strip_prefix("pg_catalog.").unwrap_or(&name);
-    let is_called = functions.iter().any(|function| name.eq_ignore_ascii_case(function));
-    let has_arity = list.args.len() == 1 || !name.eq_ignore_ascii_case("nextval");
-    value.value.clone().into_string().filter(|_| is_called && has_arity)
+/// Looks up the sequences that a new definition passes to these functions, because it depends on them.
+pub(crate) fn require_sequences(
+    scope: &Scope,
+    syntax: &impl ast::Visit,
+    functions: &[&str],
+) -> Result<(), SqlError> {
+    let missing = visit_expressions(syntax, |call| match sequence_argument(call, functions) {
+        Some(name) if scope.sequence_in_text(&name).is_none() => ControlFlow::Break(name),
+        _ => ControlFlow::Continue(()),
+    });
+    if let ControlFlow::Break(name) = missing {
+        return Err(SqlError::new(
+            SqlState::UNDEFINED_TABLE,
+            format!("relation \"{name}\" does not exist"),
+        ));
+    }
+    Ok(())
 }
 
 /// The sequence of an expression that is `nextval('s')` and nothing else. That of a table's column may also lie

@@ -19,9 +19,9 @@ use meridian_sql_types::{Notice, SqlError, SqlState};
 
 use super::foreign_keys::rests_on;
 use super::stored_text::{mentions, of_index};
-use super::view_dependencies;
 use crate::bind::defaults::next_of;
 use crate::plan::Scope;
+use crate::sequence_references;
 
 /// Something that others may depend on.
 #[derive(Clone, Debug, PartialEq)]
@@ -262,7 +262,7 @@ fn users_of_type(snapshot: &CatalogSnapshot, id: u64) -> Vec<Thing> {
 
 /// The defaults and views that name a sequence.
 fn users_of_sequence(scope: &Scope, sequence: &Arc<SequenceInfo>) -> Vec<Thing> {
-    let views = view_dependencies::on_sequence(&scope.snapshot, sequence);
+    let views = sequence_references::on_sequence(&scope.snapshot, sequence.id);
     views.into_iter().map(Thing::View).chain(defaults_with(scope, sequence)).collect()
 }
 

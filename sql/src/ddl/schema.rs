@@ -214,15 +214,17 @@ pub(super) async fn rename(
     change(context, &*txn, to, Some(id))?;
     let (tables, mut sequences, views) = snapshot.relations_in(from);
     sequences.retain(|own| own.owner.is_none());
+    // Views come first, because moving a sequence changes those that name it.
+    for view in &views {
+        move_view(context, &*txn, view, to).await?;
+    }
     for table in &tables {
         move_table(context, &*txn, table, to).await?;
     }
     for sequence in &sequences {
         move_sequence(context, &*txn, sequence, to).await?;
     }
-    for view in &views {
-        move_view(context, &*txn, view, to).await?;
-    }
+
     change(context, &*txn, from, None)?;
     if let Some(said) = said {
         comment::set(context, &*txn, Subject::schema(to), Some(&said))?;

@@ -16,6 +16,7 @@ use super::{lock_free_name, new_id, no_table, properties, temporary, transaction
 use crate::context::StatementContext;
 use crate::error_mapping::txn_error;
 use crate::outcome::Outcome;
+use crate::sequence_references::{following, on_sequence};
 use crate::tablets::Transaction;
 
 /// What is said of a sequence that is to be made.
@@ -223,6 +224,12 @@ pub(super) fn replace(
     old: &SequenceInfo,
     new: SequenceInfo,
 ) -> Result<(), SqlError> {
+    if (&old.schema, &old.name) != (&new.schema, &new.name) {
+        let snapshot = context.catalog();
+        for user in on_sequence(&snapshot, old.id) {
+            super::view::enter(context, txn, Some(&user), following(&snapshot, &user, &new)?)?;
+        }
+    }
     for (key, _) in sequence_rows(old)? {
         txn.delete(key);
     }

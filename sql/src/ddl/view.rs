@@ -18,7 +18,9 @@ use super::{
     check_name, lock_free_name, lock_rows, lock_values, new_id, no_table, properties, reference,
     temporary, transaction,
 };
+use crate::bind::defaults::require_sequences;
 use crate::context::StatementContext;
+use crate::sequence_references::SEQUENCE_FUNCTIONS;
 
 use crate::outcome::Outcome;
 use crate::plan::views;
@@ -120,6 +122,7 @@ fn describe(
     if parameter_count(create.query.as_ref())? > 0 {
         return Err(SqlError::new(SqlState::UNDEFINED_PARAMETER, "there is no parameter $1"));
     }
+    require_sequences(&scope, &create.query, SEQUENCE_FUNCTIONS)?;
     let query = create.query.to_string();
     if query.len() > MAX_QUERY {
         let message = format!("the query of a view is longer than {} MiB", MAX_QUERY >> 20);

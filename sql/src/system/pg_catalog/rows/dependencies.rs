@@ -6,6 +6,7 @@ use meridian_sql_catalog::admin_functions::FUNCTIONS;
 use meridian_sql_catalog::{OwnedBy, SYSTEM_SCHEMA, ViewInfo, relation_oid};
 
 use super::{Row, catalog_oid, default_oid, positions, user_tables};
+use crate::sequence_references::sequences_of;
 use crate::system::pg_catalog::definition::Definition;
 use crate::system::pg_catalog::state::{self, CatalogState, MERIDIAN, OWNER, PG_CATALOG, Relation};
 
@@ -128,6 +129,8 @@ fn of_views(world: &CatalogState, all: &mut Vec<Dependency>) {
     for view in world.snapshot.views() {
         let own = ("pg_rewrite", rule_oid(view));
         all.push((own, class(view.oid()), None, 'i'));
+        let sequences = sequences_of(&world.snapshot, view).into_iter();
+        all.extend(sequences.map(|id| (own, class(relation_oid(id)), None, 'n')));
         for source in &view.sources {
             all.push((own, class(relation_oid(source.relation)), None, 'n'));
             if let Some(table) = world.snapshot.table_by_id(source.relation)
