@@ -13,7 +13,7 @@ use meridian_sql_parser::identifier::identifiers;
 use meridian_sql_parser::inspect::names_of_with;
 use meridian_sql_parser::walk::{visit_expressions, visit_expressions_mut, visit_relations};
 use meridian_sql_parser::{build, quote_identifier};
-use meridian_sql_types::SqlError;
+use meridian_sql_types::{PgType, SqlError};
 
 pub(crate) const SEQUENCE_FUNCTIONS: &[&str] = &["nextval", "currval", "setval"];
 
@@ -34,6 +34,19 @@ pub(crate) fn sequence_argument(expr: &Expr, functions: &[&str]) -> Option<Strin
     let is_called = functions.iter().any(|function| name.eq_ignore_ascii_case(function));
     let has_arity = list.args.len() == 1 || !name.eq_ignore_ascii_case("nextval");
     value.value.clone().into_string().filter(|_| is_called && has_arity)
+}
+
+/// Whether a call casts its first argument to a string, which defers the lookup to each execution.
+pub(crate) fn is_late_bound(call: &Expr) -> bool {
+    let Expr::Function(Function { args: FunctionArguments::List(list), .. }) = call else {
+        return false;
+    };
+    let Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Cast { data_type, .. }))) =
+        list.args.first()
+    else {
+        return false;
+    };
+    PgType::from_sql(data_type).is_ok_and(PgType::is_string)
 }
 
 /// The views that read a sequence, or pass its name to a sequence function.
@@ -79,7 +92,9 @@ fn resolve(
 
 /// The sequence of a call of a sequence function.
 fn called_on(snapshot: &CatalogSnapshot, view: &ViewInfo, expr: &Expr) -> Option<u64> {
-    let parts = identifiers(&sequence_argument(expr, SEQUENCE_FUNCTIONS)?).ok()?;
+    let parts =
+        identifiers(&sequence_argument(expr, SEQUENCE_FUNCTIONS).filter(|_| !is_late_bound(expr))?)
+            .ok()?;
     resolve(snapshot, view, parts.iter().nth_back(1), parts.last()?)
 }
 

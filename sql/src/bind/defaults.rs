@@ -14,7 +14,7 @@ use super::operand::Operand;
 use crate::plan::cache::CacheKey;
 use crate::plan::scalar::{Evaluator, Scalar, ScalarSyntax};
 use crate::plan::{Parameters, Scope};
-use crate::sequence_references::sequence_argument;
+use crate::sequence_references::{is_late_bound, sequence_argument};
 
 /// The default of a column or of its domain; NULL if there is none.
 pub(crate) fn default_of(
@@ -95,7 +95,9 @@ pub(crate) fn require_sequences(
     functions: &[&str],
 ) -> Result<(), SqlError> {
     let missing = visit_expressions(syntax, |call| match sequence_argument(call, functions) {
-        Some(name) if scope.sequence_in_text(&name).is_none() => ControlFlow::Break(name),
+        Some(name) if !is_late_bound(call) && scope.sequence_in_text(&name).is_none() => {
+            ControlFlow::Break(name)
+        }
         _ => ControlFlow::Continue(()),
     });
     if let ControlFlow::Break(name) = missing {
