@@ -118,10 +118,19 @@ impl Node {
                         | TxnError::Damaged(_)),
                     ) => failed = error,
                     Err(TxnError::Moved { tablet, known }) => {
-                        // Nobody reads what this node hasn't executed. So it knows, and has only to look.
-                        let before = self.tablet_map().get(tablet);
+                        // Another request may have refreshed the map since this one was routed, so a
+                        // map that agrees with the answer counts like one that changes now.
+                        let map = self.tablet_map();
+                        let before = map.get(tablet);
                         Box::pin(self.refresh_directory()).await?;
-                        if self.tablet_map().get(tablet) != before {
+                        let has_taken_over = |other: &TabletDescriptor| {
+                            other.id != tablet
+                                && map.get(other.id).is_some_and(|it| it.range == other.range)
+                        };
+                        if before.is_none()
+                            || map.get(tablet) != before
+                            || known.iter().any(has_taken_over)
+                        {
                             return Err(TxnError::Moved { tablet, known });
                         }
                         // Others may still have what this one has removed.

@@ -282,7 +282,14 @@ fn partitions_agree_on_each_transaction() {
         let rows = KeyRange::new(key(0), Some(key(100)));
         let here = [1, 2, 3, 4, 5, 6].map(|node| cluster.versions(node, &rows));
         assert!(here.iter().all(|rows| (10..=13).contains(rows)), "{here:?}: half of them each");
-        nodes[3].merge(meridian_storage::TabletId::new(2)).await.expect("merged");
+        // A read that was routed before its gateway learned of the split is routed again at once.
+        let (first, now) = (meridian_storage::TabletId::new(2), meridian_txn::ReadAt::Unconfirmed);
+        let (took, read) = cluster.time(nodes[0].get(first, vec![key(11)], now)).await;
+        assert!(
+            matches!(read, Err(TxnError::Moved { .. })) && took < EPOCH,
+            "{read:?} after {took:?}"
+        );
+        nodes[3].merge(first).await.expect("merged");
         assert!(second > meridian_storage::TabletId::new(2));
         for node in &nodes {
             assert_eq!(all(node).await.len(), 20);
