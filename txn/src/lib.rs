@@ -7,6 +7,7 @@
 //!
 //! | module | contents |
 //! |---|---|
+//! | [`waits`] | measures what a statement waits for |
 //! | `api` | requests, results and errors |
 //! | `tablets` | the membership, the tablet map, placement, balancing, split and merge policy, protected timestamps |
 //! | `gateway` | [`Node`], [`Transaction`], routing, and the `Engine` trait |
@@ -27,6 +28,7 @@ mod operation;
 pub mod rebuild;
 mod spanner;
 mod tablets;
+pub mod waits;
 
 pub use api::{
     Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, CommitPath, CommitProtocol,

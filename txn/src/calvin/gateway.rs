@@ -26,6 +26,7 @@ use crate::api::{Hold, Phases, TabletRead, TxnError, TxnId};
 use crate::gateway::Node;
 use crate::gateway::routing::PATIENCE;
 use crate::gateway::rpc::Effect;
+use crate::waits::{self, Cause, Span, WaitTimes};
 
 /// An input that isn't in an epoch by then has no effect.
 const EXPIRES: Duration = Duration::from_secs(2);
@@ -119,6 +120,7 @@ impl Calvin {
             if *visible.borrow() >= at {
                 return Ok(self.visible());
             }
+            let _span = Span::of(Cause::Replication);
             let strides = self.progress().strides;
             let shown = Box::pin(visible.wait_for(|visible| *visible >= at));
             let is_late = self.uncertainty.timeout(READ, shown).await.is_err();
@@ -227,6 +229,7 @@ impl Node {
                 self.ask_to_close(at, None);
                 let _ = calvin.events.send(Event::Wanted(at));
             }
+            let _span = Span::of(Cause::Replication);
             let pause = if ahead.is_zero() { ASK_AGAIN } else { ahead.min(ASK_AGAIN) };
             let mut visible = calvin.visible.subscribe();
             let shown = Box::pin(visible.wait_for(|visible| *visible >= at));
@@ -248,6 +251,22 @@ impl Node {
 
     /// Has something sequenced, and executed.
     pub(super) async fn sequence(&self, task: Task) -> Result<Sequenced, TxnError> {
+        // Every region has a sequencer that must close the epoch. A refused input has no phases.
+        let region = &self.own_record().region;
+        let span = Span::replication(self.current_members().iter().any(|it| it.region != *region));
+        let sequenced = waits::ignore(self.send_to_sequencer(task)).await?;
+        let Phases { epoch, replicate, schedule, remote, .. } = sequenced.phases;
+        span.end_with(
+            WaitTimes::default()
+                .with(Cause::Epoch, epoch)
+                .with(Cause::Replication, replicate)
+                .with(Cause::Lock, schedule)
+                .with(Cause::Network, remote),
+        );
+        Ok(sequenced)
+    }
+
+    async fn send_to_sequencer(&self, task: Task) -> Result<Sequenced, TxnError> {
         let calvin = self.calvin_or_else()?;
         let began = self.env().moment();
         let give_up = self.retry_deadline(PATIENCE);
@@ -453,6 +472,7 @@ impl Node {
             }
             Ask::Close(epoch) => drop(known.wishes.send(Wish::Close(epoch))),
             Ask::Last => {
+                let _span = self.majority_span(&known.wanted().voters);
                 known.replica.confirm().await.map_err(|error| match error {
                     ConfirmError::NotLeader { leader } => not_leader(leader),
                     ConfirmError::Unavailable(reason) => {

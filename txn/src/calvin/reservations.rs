@@ -21,6 +21,7 @@ use super::node::Calvin;
 use super::requests::{BROADCAST, Request};
 use crate::api::{Changes, TxnError, TxnId, changes_within};
 use crate::gateway::{Node, Transaction};
+use crate::waits::{Cause, Span};
 
 /// How long a reservation lasts without a renewal.
 const TERM: Duration = Duration::from_secs(3);
@@ -153,6 +154,7 @@ impl Transaction {
                 return Err(TxnError::Locked);
             }
             let until = deadline.map_or(expires, |deadline| deadline.min(expires));
+            let _span = Span::of(Cause::Lock);
             let _ = env.timeout(until.since(now), Box::pin(changes.changed())).await;
             self.waited(env.moment().since(now));
         }

@@ -124,6 +124,11 @@ impl Node {
         self.current_members().iter().find(|member| member.id == id).cloned()
     }
 
+    /// Whether a member is in another region than this node.
+    pub(crate) fn is_remote(&self, id: NodeId) -> bool {
+        self.current_members().iter().any(|it| it.id == id && it.region != self.own_record().region)
+    }
+
     /// The round trip to a member.
     pub(crate) fn distance(&self, id: NodeId) -> Option<Duration> {
         self.current_members().iter().find(|member| member.id == id).map(|it| it.round_trip)

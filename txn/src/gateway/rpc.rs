@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::Node;
 use super::deduplication::{RequestId, Turn};
 use crate::api::{TxnError, decode, encode, not_executed};
+use crate::waits::{Span, Tracker};
 use meridian_replication::net::NetError;
 use meridian_truetime::Elapsed;
 use std::fmt::Debug;
@@ -71,11 +72,12 @@ struct RpcService<R>(Weak<Node>, PhantomData<R>);
 
 #[async_impl]
 impl<R: Rpc> Service for RpcService<R> {
-    async fn call(&self, _: NodeId, request: Bytes) -> Result<Bytes, ServiceError> {
+    async fn call(&self, from: NodeId, request: Bytes) -> Result<Bytes, ServiceError> {
         let Some(node) = self.0.upgrade() else {
             return Err(ServiceError::new("the node has stopped"));
         };
         let Message::<R> { id, request } = decode(&request).map_err(ServiceError::new)?;
+        let tracker = node.track_request(from);
         node.env().work(Work::Request).await;
         let late = || ServiceError::new("not served in time");
         let turn = id.map(|id| node.deduplicator.begin(id, node.env().moment()));
@@ -88,8 +90,9 @@ impl<R: Rpc> Service for RpcService<R> {
                 return answer.clone().ok_or_else(late);
             }
         };
-        let answer = node.uncertainty().timeout(SERVE, request.serve(&node)).await;
-        let answer = answer.map_err(|_| late())?;
+        let answer = node.uncertainty().timeout(SERVE, tracker.track(request.serve(&node))).await;
+        let answer = postcard::to_extend(&tracker.served(), Vec::from(answer.map_err(|_| late())?));
+        let answer = Bytes::from(answer.map_err(ServiceError::new)?);
         node.uncertainty().expect_transfer(answer.len());
         if let Some(tell) = tell {
             tell.send_replace(Some(answer.clone()));
@@ -104,7 +107,30 @@ pub(crate) fn answer<T: Serialize>(result: Result<T, TxnError>) -> Bytes {
     encoded.unwrap_or_default().into()
 }
 
+/// Decodes an answer. That of another node ends with the waits there, which end the request's `span`.
+fn read_answer<T: DeserializeOwned>(answer: &[u8], span: Option<Span>) -> Result<T, TxnError> {
+    let (result, rest) =
+        postcard::take_from_bytes(answer).map_err(|error| TxnError::Internal(error.to_string()))?;
+    if let Some(span) = span {
+        span.answered(decode(rest)?);
+    }
+    result
+}
+
 impl Node {
+    /// A tracker for the waits of another node's request, which has just arrived.
+    #[must_use]
+    pub fn track_request(&self, from: NodeId) -> Tracker {
+        Tracker::of_request(self.env(), self.is_remote(from))
+    }
+
+    /// Begins to wait for the answers of a majority of these voters.
+    pub(crate) fn majority_span(&self, voters: &[NodeId]) -> Span {
+        Span::replication(
+            voters.iter().filter(|it| !self.is_remote(**it)).count() <= voters.len() / 2,
+        )
+    }
+
     /// One request to one node. What is harmless to ask again never ends with an unknown outcome.
     pub(crate) async fn ask<T: DeserializeOwned>(
         &self,
@@ -113,8 +139,9 @@ impl Node {
         request: impl Rpc,
         effect: Effect,
     ) -> Result<T, TxnError> {
+        let span = (node != self.id()).then(Span::begin);
         let answer = self.ask_once(node, tablet, request, effect).await;
-        match answer.and_then(|answer| decode::<Result<T, TxnError>>(&answer)?) {
+        match answer.and_then(|answer| read_answer(&answer, span)) {
             Err(TxnError::Unknown { reason }) if effect == Effect::Repeatable => {
                 Err(TxnError::Unavailable { tablet, reason })
             }

@@ -15,6 +15,7 @@ use crate::api::{Grant, Leased, Mode, TxnError, TxnLock};
 use crate::failpoints;
 use crate::gateway::rpc::Effect;
 use crate::gateway::{Node, Transaction};
+use crate::waits::{Cause, Span};
 
 /// A commit relies on a lease only if it has this much time left.
 const MARGIN: Duration = Duration::from_millis(500);
@@ -29,6 +30,7 @@ impl Transaction {
             self.ask::<Timestamp>(tablet, Request::PauseReadLeases { tablet }, Effect::Repeatable)
         };
         if let Some((end, _)) = try_join_all(global.map(pause)).await?.into_iter().max() {
+            let _span = Span::of(Cause::Lock);
             node.env().sleep(end.since(node.clock().now().latest)).await;
         }
         Ok(())

@@ -14,6 +14,7 @@ use crate::api::{Committed, TxnError};
 use crate::gateway::Node;
 use crate::gateway::rpc::{Rpc, answer};
 use crate::tablets::map::SYSTEM_TABLET;
+use crate::waits::{self, Tracker};
 
 impl Rpc for Request {
     const SERVICE: &'static str = "spanner";
@@ -196,12 +197,16 @@ impl Node {
             self.tablet(prepare.coordinator).is_ok_and(|it| it.replica().leads().is_some());
         let node = self.this()?;
         self.env().spawn(async move {
+            let tracker = Tracker::new(node.env());
             node.env().work(Work::Write(prepare.part.mutations.len() as u64)).await;
             let (coordinator, by) = (prepare.coordinator, prepare.part.tablet);
             let txn = prepare.part.txn.id;
-            let ballot = tablet.prepare(prepare).await;
+            let ballot = tracker.track(tablet.prepare(prepare)).await;
             drop(admitted);
-            if let Some(ballot) = ballot {
+            if let Some(mut ballot) = ballot {
+                if let Ok(vote) = &mut ballot.0 {
+                    vote.voter = Some((node.id(), tracker.served()));
+                }
                 // If it doesn't arrive, the transaction is aborted after a while.
                 let _ = node.send_vote(coordinator, txn, by, ballot).await;
             }
@@ -226,11 +231,11 @@ impl Node {
         let (tell, decided) = oneshot::channel();
         let (done, outcome) = oneshot::channel();
         let coordinator = tablet.clone();
-        self.env().spawn(async move {
+        self.env().spawn(waits::inherit(async move {
             node.env().work(Work::Write(commit.part.mutations.len() as u64)).await;
             let _ = done.send(coordinator.coordinate(&node, commit, tell).await);
             drop(admitted);
-        });
+        }));
         let node = self.this()?;
         self.env().spawn(async move {
             // Else the outcome isn't known here.

@@ -13,13 +13,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use meridian_storage::TabletId;
+use meridian_storage::{NodeId, TabletId};
 use meridian_truetime::{Moment, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::carried::Carried;
 use super::{Decided, Interval, Vote};
 use crate::api::{TxnError, TxnId};
+use crate::waits::Served;
 
 /// Nobody asks for a commit any more so long after it could first have been asked for: the gateway's
 /// patience is over, and copies on the network are gone.
@@ -75,6 +76,8 @@ struct Open {
     /// See [`Contention`].
     blocks_older: bool,
     waits_in: BTreeSet<TabletId>,
+    /// See [`Interval::voter`].
+    last_voter: Option<(NodeId, Served)>,
     asked: Option<Asked>,
 }
 
@@ -99,7 +102,7 @@ struct Untold {
 impl Open {
     fn new(since: Moment) -> Self {
         let (votes, carried, pressed, blocks_older, waits_in, asked) = Default::default();
-        Self { since, votes, carried, pressed, blocks_older, waits_in, asked }
+        Self { since, votes, carried, pressed, blocks_older, waits_in, last_voter: None, asked }
     }
 
     /// What comes of it so far.
@@ -107,7 +110,7 @@ impl Open {
         let asked = self.asked.as_mut().filter(|asked| !asked.said)?;
         let refusal = self.votes.values().find_map(|vote| vote.as_ref().err().cloned());
         let (min, until, lock_wait) = (Timestamp::MIN, Timestamp::MAX, Duration::ZERO);
-        let mut agreed = Interval { min, until, lock_wait };
+        let mut agreed = Interval { min, until, lock_wait, voter: self.last_voter };
         let mut all = asked.locked;
         for participant in &asked.participants {
             match self.votes.get(participant) {
@@ -181,7 +184,9 @@ impl Coordinator {
         vote: Vote,
         now: Moment,
     ) -> Option<Effect> {
-        self.open(txn, now).votes.entry(by).or_insert(vote);
+        let open = self.open(txn, now);
+        open.last_voter =
+            open.votes.entry(by).or_insert(vote).as_ref().ok().and_then(|it| it.voter);
         self.say(txn)
     }
 

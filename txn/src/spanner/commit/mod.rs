@@ -46,13 +46,14 @@ mod tests;
 
 use std::time::Duration;
 
-use meridian_storage::{KeyRange, TabletId};
+use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use self::staging::Ahead;
 use super::catalog::Window;
 use crate::api::{CommitProtocol, Hold, Mode, Mutation, Stamp, TxnError, TxnId};
+use crate::waits::Served;
 
 /// A transaction's part in one tablet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -121,12 +122,14 @@ pub(crate) struct Interval {
     pub(crate) until: Timestamp,
     /// How long it has waited for its locks.
     pub(crate) lock_wait: Duration,
+    /// The node that has voted, and its waits. Of several votes, those of the last to arrive.
+    pub(crate) voter: Option<(NodeId, Served)>,
 }
 
 impl Interval {
     /// That of a participant that has yet to say how far it goes, or needn't any more.
     pub(crate) fn unsaid(min: Timestamp) -> Self {
-        Self { min, until: Timestamp::MIN, lock_wait: Duration::ZERO }
+        Self { min, until: Timestamp::MIN, lock_wait: Duration::ZERO, voter: None }
     }
 }
 

@@ -90,7 +90,7 @@ impl Script {
             "vote" => {
                 let by = TabletId::new(named(args, "by")?);
                 let (min, until) = (at(named(args, "min")?), at(named(args, "until")?));
-                let vote = Interval { min, until, lock_wait: Duration::ZERO };
+                let vote = Interval { min, until, lock_wait: Duration::ZERO, voter: None };
                 self.coordinator.vote(txn, by, Ok(vote), now)
             }
             "inquire" => {
@@ -129,7 +129,7 @@ impl Script {
                         _ => Writes::Keys(keys.iter().map(|key| key.as_bytes().to_vec()).collect()),
                     };
                     let (min, until) = (at(named(args, "min")?), Timestamp::MAX);
-                    let vote = Interval { min, until, lock_wait: Duration::ZERO };
+                    let vote = Interval { min, until, lock_wait: Duration::ZERO, voter: None };
                     let (coordinator, anchor) = (TabletId::new(9), b"anchor".to_vec());
                     let since = self.moment();
                     let logged = !writes.is_empty();

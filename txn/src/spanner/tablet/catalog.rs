@@ -17,6 +17,7 @@ use crate::spanner::catalog::grants::{Granted, Grants, Reply, Step};
 use crate::spanner::catalog::{HolderId, Window};
 use crate::spanner::commit::participant::Writes;
 use crate::spanner::requests::{CatalogRequest, Request};
+use crate::waits::{Cause, Span};
 
 /// A holder is silent if it has not answered in this time plus two round trips.
 const ANSWER: Duration = Duration::from_millis(500);
@@ -131,6 +132,7 @@ impl Tablet {
     ) -> Result<(Grant, CatalogVersion), TxnError> {
         let (env, wait) = (&self.inner.env, lock.wait);
         let (leadership, asked) = (self.leadership().await?, env.moment());
+        let _span = Span::of(Cause::Lock);
         let locked = async {
             if !writes.is_empty() {
                 let exclusive = TxnLock { mode: Mode::Exclusive, ..lock };

@@ -30,6 +30,7 @@ use crate::spanner::commit::{
 };
 use crate::spanner::locks::Patience;
 use crate::spanner::timestamp_policy;
+use crate::waits::{Cause, Served, Span};
 
 /// Transactions whose gateway is silent for so long are over; it is heard of four times as often
 /// (`crate::spanner::recovery`).
@@ -317,7 +318,7 @@ impl Tablet {
                 // What it has read stays as it is until then, under a leader that takes over, too.
                 self.take(leadership, until.prev()).await?;
             }
-            let vote = Interval { min, until, lock_wait };
+            let vote = Interval { min, until, lock_wait, voter: None };
             guard(&leadership.participant).votes(txn.id, vote);
             if !logged {
                 return Ok((vote, None));
@@ -472,17 +473,61 @@ impl Tablet {
         outcome
     }
 
+    /// Takes the coordinator's own locks, and waits until all participants have agreed.
+    async fn collect_votes(
+        &self,
+        node: &Node,
+        leadership: &Leadership,
+        Part { txn, held, mutations, .. }: &Part,
+        mut verdict: oneshot::Receiver<Vote>,
+    ) -> Result<(OwnedRwLockReadGuard<()>, Interval, Phases), TxnError> {
+        let inner = &self.inner;
+        let (began, span) = (inner.env.moment(), Span::begin());
+        let hold = {
+            let locks =
+                self.lock_all(leadership, *txn, *held, Vec::new(), mutations, Patience::Wait);
+            let locks = on_wait(locks, || self.report_waiting(txn.id, inner.id));
+            match select(std::pin::pin!(locks), &mut verdict).await {
+                Either::Left((locked, _)) => locked?,
+                Either::Right((refused, _)) => return Err(refused_by(refused)),
+            }
+        };
+        let open = Arc::clone(&leadership.gate).read_owned().await;
+        if !leadership.locks.pin(txn.id, hold) {
+            return Err(TxnError::Conflict);
+        }
+        let comes = guard(&leadership.coordinator).locked(txn.id);
+        leadership.say(comes);
+        let (locked, lacks_votes) = (inner.env.moment(), verdict.is_empty());
+        let agreed = match verdict.await {
+            Ok(Ok(agreed)) => agreed,
+            refused => return Err(refused_by(refused)),
+        };
+        match agreed.voter.filter(|_| lacks_votes) {
+            Some((voter, served)) if voter == node.id() => span.end_with(served.waits),
+            Some((voter, Served { took, waits })) => {
+                span.answered(Served { took, waits: waits.with_round_trip(node.is_remote(voter)) });
+            }
+            None => {}
+        }
+        inner.env.reach(failpoints::AGREED).await;
+        let (locks, prepare) = (locked.since(began), inner.env.moment().since(locked));
+        Ok((open, agreed, Phases { locks, prepare, ..Phases::default() }))
+    }
+
     async fn decide(
         &self,
         node: &Node,
         leadership: &Leadership,
         commit: Commit,
         asked: TtInterval,
-        mut verdict: oneshot::Receiver<Vote>,
+        verdict: oneshot::Receiver<Vote>,
         tell: &mut Option<oneshot::Sender<Decision>>,
     ) -> Result<Committed, TxnError> {
         let inner = &self.inner;
-        let mut phases = Phases::default();
+        let (open, agreed, mut phases) =
+            self.collect_votes(node, leadership, &commit.part, verdict).await?;
+        let mut open = Some(open);
         let mut last = inner.env.moment();
         let mut lap = || {
             let now = inner.env.moment();
@@ -490,29 +535,7 @@ impl Tablet {
         };
         let Commit { part, anchor, mut participants, protocol, after, latest, window, expires } =
             commit;
-        let Part { txn, held, schema, mutations, ahead, alters, .. } = part;
-        let hold = {
-            let (shared, wait) = (Vec::new(), Patience::Wait);
-            let locks = self.lock_all(leadership, txn, held, shared, &mutations, wait);
-            let locks = on_wait(locks, || self.report_waiting(txn.id, inner.id));
-            match select(std::pin::pin!(locks), &mut verdict).await {
-                Either::Left((locked, _)) => locked?,
-                Either::Right((refused, _)) => return Err(refused_by(refused)),
-            }
-        };
-        let mut open = Some(Arc::clone(&leadership.gate).read_owned().await);
-        if !leadership.locks.pin(txn.id, hold) {
-            return Err(TxnError::Conflict);
-        }
-        let comes = guard(&leadership.coordinator).locked(txn.id);
-        leadership.say(comes);
-        phases.locks = lap();
-        let agreed = match verdict.await {
-            Ok(Ok(agreed)) => agreed,
-            refused => return Err(refused_by(refused)),
-        };
-        inner.env.reach(failpoints::AGREED).await;
-        phases.prepare = lap();
+        let Part { txn, schema, mutations, ahead, alters, .. } = part;
         let carried = guard(&leadership.coordinator).take_carried(txn.id);
         let carried_for: Vec<TabletId> = carried.iter().map(|it| it.tablet).collect();
         let (at, memory, submitted) = {
@@ -563,6 +586,7 @@ impl Tablet {
                     let _ = tell.send(Decision { commit: Some(first), carried_for });
                 }
                 guard(&leadership.coordinator).remember(memory, true);
+                let _span = Span::of(Cause::CommitWait);
                 self.wait_out(at.max(first), protocol).await;
                 leadership.release(at);
                 self.wait(leadership, |allocator| allocator.visible() >= at).await;

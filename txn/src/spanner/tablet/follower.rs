@@ -11,6 +11,7 @@ use super::leader::Tablet;
 use super::leadership::guard;
 use crate::api::{SOON, TabletRead, TxnError};
 use crate::spanner::safe_time::Closed;
+use crate::waits::{Cause, Span};
 
 impl Tablet {
     /// Closes a timestamp no higher than `at_most`, which has certainly passed, if this replica leads
@@ -43,6 +44,7 @@ impl Tablet {
             return Err(TxnError::TooFresh { tablet: inner.id, safe, leader });
         }
         self.meter().count(|| range.clone());
+        let _span = Span::of(Cause::CommitWait);
         wait_until_after(&*inner.env, &*inner.clock, at).await;
         let snapshot = inner.data.snapshot()?;
         inner.machine.check_view(&snapshot, range, at)?;

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::{Either, select};
 use meridian_replication::{
     ConfirmError, Generation, ProposeError, Replica, Submitted, TabletDescriptor, Uncertainty,
@@ -28,6 +29,7 @@ use crate::spanner::command::{Absorb, Command, Outcome};
 use crate::spanner::timestamps::TabletTimestamps;
 use crate::tablets::autosplit::Standing;
 use crate::tablets::autosplit::load::Meter;
+use crate::waits::{Cause, Span};
 
 /// How often a new tablet's first leader stands, and the pause between: its followers may not have
 /// applied the split yet.
@@ -326,6 +328,7 @@ impl Tablet {
             if current != Some(leadership.term) {
                 return false;
             }
+            let _span = Span::of(Cause::Lock);
             let release = std::pin::pin!(released.changed());
             let change = std::pin::pin!(leaderships.changed());
             select(release, change).await;
@@ -428,6 +431,7 @@ impl Tablet {
     /// Whether this replica leads and a majority agrees.
     pub(crate) async fn confirm(&self) -> Result<(), TxnError> {
         self.leadership().await?;
+        let _span = self.majority_span();
         self.inner.replica.confirm().await.map(drop).map_err(|error| self.unconfirmed(error))
     }
 
@@ -601,17 +605,27 @@ impl Tablet {
         self.answered(leadership, submitted).await
     }
 
+    /// Waits until an entry is applied, and returns its encoded outcome.
+    pub(super) async fn replicated(
+        &self,
+        submitted: Result<Submitted, ProposeError>,
+    ) -> Result<Bytes, ProposeError> {
+        let (submitted, _span) = (submitted?, self.majority_span());
+        submitted.outcome().await
+    }
+
+    fn majority_span(&self) -> Option<Span> {
+        let node = self.inner.node.upgrade()?;
+        self.inner.machine.with_voters(|voters| node.majority_span(voters))
+    }
+
     /// Waits until a command is applied.
     pub(super) async fn answered(
         &self,
         leadership: &Leadership,
         submitted: Result<Submitted, ProposeError>,
     ) -> Outcome {
-        let answer = match submitted {
-            Ok(submitted) => submitted.outcome().await,
-            Err(error) => Err(error),
-        };
-        match answer {
+        match self.replicated(submitted).await {
             Ok(answer) => decode::<Outcome>(&answer)?,
             Err(ProposeError::NotLeader { leader }) => Err(self.not_leader(leader)),
             Err(ProposeError::Unknown(reason)) => Err(self.unanswered(leadership.term, reason)),

@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 
 use crate::api::{Hold, Lock, Mode, Stamp, TxnError, TxnId};
 use crate::spanner::locks::{Effect, LockTable, Patience, RequestId};
+use crate::waits::{Cause, Span};
 
 /// A vote is logged with so many locks at most.
 const MOST_LOGGED: usize = 1_000;
@@ -158,6 +159,7 @@ impl Locks {
             (request, hold, granted, state.waiting.contains_key(&request).then_some(now))
         };
         let _waiting = Waiting { locks: self, request, blocked };
+        let _span = blocked.map(|_| Span::of(Cause::Lock));
         granted.await.map_err(|_| TxnError::Conflict)?;
         let now = self.env.moment();
         if let Some(heard) = self.lock().heard.get_mut(&stamp.id) {

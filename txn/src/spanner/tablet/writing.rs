@@ -18,6 +18,7 @@ use crate::failpoints;
 use crate::spanner::command::{Command, Outcome};
 use crate::spanner::commit::participant::Writes;
 use crate::spanner::timestamp_policy;
+use crate::waits::{self, Cause, Span};
 
 fn stopped() -> TxnError {
     TxnError::Unknown { reason: "the leader has stopped".into() }
@@ -48,9 +49,9 @@ impl Tablet {
         work: impl Future<Output = Result<T, TxnError>> + Send + 'static,
     ) -> Result<T, TxnError> {
         let (done, outcome) = oneshot::channel();
-        self.inner.env.spawn(async move {
+        self.inner.env.spawn(waits::inherit(async move {
             let _ = done.send(work.await);
-        });
+        }));
         outcome.await.unwrap_or_else(|_| Err(stopped()))
     }
 
@@ -151,11 +152,7 @@ impl Tablet {
     ) -> Outcome {
         let inner = &self.inner;
         let began = inner.env.moment();
-        let answer = match submitted {
-            Ok(submitted) => submitted.outcome().await,
-            Err(error) => Err(error),
-        };
-        let outcome = match answer {
+        let outcome = match self.replicated(submitted).await {
             Ok(answer) => decode::<Outcome>(&answer)?,
             Err(ProposeError::NotLeader { leader }) => {
                 leadership.release(at);
@@ -173,6 +170,7 @@ impl Tablet {
         if mutants::is("visible-early") {
             leadership.release(at);
         }
+        let _span = Span::of(Cause::CommitWait);
         if outcome.is_ok() {
             self.wait_out(at, protocol).await;
         }

@@ -20,7 +20,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use meridian_replication::{Generation, Members, Position, StateMachine};
-use meridian_storage::{DataSnapshot, KeyRange, StorageError, TabletId, WriteBatch};
+use meridian_storage::{DataSnapshot, KeyRange, NodeId, StorageError, TabletId, WriteBatch};
 use meridian_truetime::Timestamp;
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -140,6 +140,11 @@ impl TabletMachine {
     /// Whether the tablet belongs to a global table.
     pub(crate) fn is_global(&self) -> bool {
         self.lock().committed.as_ref().is_some_and(|state| state.descriptor.placement.is_global())
+    }
+
+    /// Reads the voters without copying the descriptor.
+    pub(crate) fn with_voters<T>(&self, read: impl FnOnce(&[NodeId]) -> T) -> Option<T> {
+        self.lock().committed.as_ref().map(|state| read(&state.descriptor.voters))
     }
 
     /// The oldest timestamp that can be read.
