@@ -28,6 +28,7 @@ mod rewrite;
 mod row_plan;
 mod sequence_references;
 mod session;
+mod statement_statistics;
 mod system;
 pub mod tablets;
 #[cfg(test)]

@@ -84,6 +84,11 @@ impl Prepared {
         }
     }
 
+    /// The statement with the constants that the client wrote.
+    pub(crate) fn written(&self) -> &Statement {
+        self.inner.original.as_ref().map_or(&self.inner.statement, |it| &it.statement)
+    }
+
     /// What binds it, if it is a query or a write.
     pub(crate) fn unbound(&self) -> Option<Unbound<'_>> {
         Unbound::prepared(&self.inner.statement, &self.inner.bound)

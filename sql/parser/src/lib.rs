@@ -9,6 +9,7 @@ pub mod grammar;
 pub mod identifier;
 pub mod inspect;
 pub mod limits;
+mod normalize;
 pub mod parameters;
 pub mod parse;
 pub mod search_path;

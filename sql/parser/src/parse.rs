@@ -13,6 +13,7 @@ use crate::grammar::{
     plain_quantified_operators, plain_table, split_signs, substring_similar,
 };
 use crate::limits::{self, MAX_RECURSION};
+use crate::normalize;
 use crate::statement::{Kind, Statement, alter_table, control, copy, cursor, definition};
 use crate::tokens::{Offsets, syntax_error, tokenize};
 
@@ -47,6 +48,7 @@ pub fn parse_one(sql: &str) -> Result<Statement, SqlError> {
         kind: Kind::Empty,
         steps: Vec::new(),
         as_of: None,
+        fingerprint: None,
     }))
 }
 
@@ -186,7 +188,8 @@ fn parse_piece(
         ));
     }
     let before = Some(offsets.character(sql, first.span.start) - 1);
-    Ok(Some(Statement { sql: Arc::from(text), before, kind, steps, as_of }))
+    let fingerprint = Some(normalize::fingerprint(tokens));
+    Ok(Some(Statement { sql: Arc::from(text), before, kind, steps, as_of, fingerprint }))
 }
 
 fn parse_kind(parser: &mut Parser<'_>) -> Result<Kind, ParserError> {

@@ -349,7 +349,7 @@ impl StatementContext {
             PgCatalog::new(Arc::clone(snapshot), meridian::views(), Arc::new(self.info()))
                 .in_cluster(self.tablets(), self.temporary_schema.clone(), authority.clone())
                 .with_changes(self.catalog_changes())
-                .with_statements(&self.statements);
+                .with_statements(&self.statements, &self.resources.statistics);
         let mut state = self.resources.base.clone();
         for function in postgres.functions() {
             register(&mut state, function);

@@ -189,6 +189,13 @@ const SETTINGS: &[Setting] = &[
         "Whether simple statements run as row plans, without physical planning.",
     ),
     setting(
+        "meridian.gateway_region",
+        "",
+        Kind::ReadOnly,
+        false,
+        "The region of the node that the session is connected to.",
+    ),
+    setting(
         "meridian.last_commit",
         "",
         Kind::ReadOnly,
@@ -222,6 +229,13 @@ const SETTINGS: &[Setting] = &[
         Kind::Staleness,
         false,
         "How stale read-only statements may be: strong, exact 10s, max 10s.",
+    ),
+    setting(
+        "meridian.report_waits",
+        "off",
+        Kind::Bool,
+        false,
+        "Whether a notice after each statement says what it has waited for.",
     ),
     setting(
         "password_encryption",

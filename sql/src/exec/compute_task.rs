@@ -16,6 +16,7 @@ use futures::future::{AbortHandle, abortable};
 use futures::stream::{self, BoxStream, StreamExt};
 use meridian_sql_types::{SqlError, SqlState};
 use meridian_truetime::{Env, EnvironmentExt};
+use meridian_txn::waits;
 use tokio::sync::{Notify, mpsc};
 
 use crate::error_mapping::panicked;
@@ -61,7 +62,7 @@ pub(crate) fn stream(
             }
         }
     });
-    env.compute(task.map(|_| ()));
+    env.compute(waits::inherit(task.map(|_| ())));
     let state = Some((receiver, Task { abort, wanted }));
     stream::unfold(state, |state| async move {
         let (mut receiver, task) = state?;

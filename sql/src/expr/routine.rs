@@ -40,6 +40,7 @@ pub(crate) enum Routine {
     TryLock(Hold),
     Unlock(Hold),
     UnlockAll,
+    ResetStatistics,
 }
 
 /// The parameter lists of a built-in routine. `Unknown` accepts any type.
@@ -57,6 +58,7 @@ impl Routine {
             ("set_config", _) => (Self::SetConfig, &[&[Text, Text, Bool]], Text),
             (CURRENT_SETTING, _) => (Self::CurrentSetting, &[&[Text], &[Text, Bool]], Text),
             ("pg_sleep", _) => (Self::Sleep, &[&[Float8]], Void),
+            ("pg_stat_statements_reset", _) => (Self::ResetStatistics, &[&[]], Void),
             ("pg_advisory_unlock_all", _) => (Self::UnlockAll, &[&[]], Void),
             (_, "pg_advisory_lock" | "pg_advisory_xact_lock") => (Self::Lock(hold), KEYS, Void),
             (_, "pg_try_advisory_lock" | "pg_try_advisory_xact_lock") => {

@@ -32,6 +32,7 @@ use crate::cluster_view::ClusterView;
 use crate::error_mapping::sql_error;
 use crate::exec::scan::ranges::MAX_RANGES;
 use crate::exec::scan::{TabletTable, Ways};
+use crate::statement_statistics::StatementStatistics;
 use crate::system::{meridian, sequence};
 use crate::tablets::Tablets;
 use crate::tablets::catalog_cache::CatalogCache;
@@ -55,6 +56,7 @@ pub(crate) struct Resources {
     pub(crate) row_ids: Arc<RowIds>,
     pub(crate) sequences: Arc<Sequences>,
     pub(crate) write_counts: WriteCounts,
+    pub(crate) statistics: StatementStatistics,
     /// The functions that a fragment may call.
     pub(crate) functions: Arc<TaskContext>,
 }
@@ -108,6 +110,7 @@ impl Resources {
             row_ids,
             sequences: Arc::default(),
             write_counts: WriteCounts::default(),
+            statistics: StatementStatistics::default(),
             functions,
         }))
     }

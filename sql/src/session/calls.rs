@@ -10,6 +10,7 @@ use meridian_sql_catalog::SequenceInfo;
 use meridian_sql_parser::identifier::identifiers;
 use meridian_sql_types::{Notice, SqlError, SqlState};
 use meridian_truetime::EnvironmentExt;
+use meridian_txn::waits::{Cause, Span};
 
 use super::holdings::HoldingsSlot;
 use super::nested::Nested;
@@ -97,6 +98,12 @@ impl SessionHost {
                 context.tablets().env().sleep(duration.unwrap_or_default()).await;
                 Ok(void())
             }
+            (Routine::ResetStatistics, []) => {
+                context.require_superuser("reset pg_stat_statements")?;
+                context.before_irreversible_call().await?;
+                context.resources().statistics.reset();
+                Ok(void())
+            }
             (Routine::UnlockAll, []) => {
                 context.before_irreversible_call().await?;
                 if let Some(held) = self.holdings.get() {
@@ -125,6 +132,7 @@ impl SessionHost {
         let (mut locks, timeout) = (shared.locks().await?, context.settings().lock_timeout());
         match routine {
             Routine::Lock(_) => {
+                let _span = Span::of(Cause::Lock);
                 locks.lock(&shared.lease, lock, hold, timeout).await.map(|()| void())
             }
             Routine::TryLock(_) => locks.try_lock(&shared.lease, lock, hold).await.map(Into::into),

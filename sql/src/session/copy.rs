@@ -19,7 +19,7 @@ use meridian_sql_parser::build;
 use meridian_sql_parser::statement::copy::{Copying, Source};
 use meridian_sql_types::{SqlError, SqlState};
 
-use super::Session;
+use super::{Session, timing};
 use crate::bind::copy::{copied_columns, readable_columns};
 use crate::copy::binary::BinaryReader;
 use crate::copy::options::{Format, Options};
@@ -215,7 +215,7 @@ impl Session {
                 AnyReader::Lines(reader) => reader.add(data),
                 AnyReader::Binary(reader) => reader.add(data),
             }
-            copying.take(self, false).await?;
+            timing::resume(self.timing.current(), Box::pin(copying.take(self, false))).await?;
             self.copying = Some(copying);
             Ok(())
         })
@@ -230,7 +230,8 @@ impl Session {
             let Some(mut copying) = self.copying.take() else {
                 return Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, "no COPY in progress"));
             };
-            copying.take(self, true).await?;
+            timing::resume(self.timing.current(), Box::pin(copying.take(self, true))).await?;
+            self.timing.add_rows(copying.count);
             Ok(format!("COPY {}", copying.count))
         })
     }

@@ -52,6 +52,7 @@ use meridian_sql_parser::{Statement, parse_one};
 use meridian_sql_types::{ColumnDescription, Notice, PgType, SqlError, SqlState};
 use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_truetime::{EnvironmentExt, Timestamp};
+use meridian_txn::waits::{Served, Span, Tracker};
 use meridian_txn::{Node, TxnError};
 use serde::{Deserialize, Serialize};
 
@@ -95,6 +96,7 @@ struct Request {
 }
 
 /// What the gateway hears: some [`Answer::Busy`], then notices and rows, then one of the others.
+/// Each is sent with the waits so far.
 #[derive(Debug, Serialize, Deserialize)]
 enum Answer {
     /// The node does not lead the tablets, or lacks the session. It has done nothing.
@@ -150,7 +152,7 @@ async fn outcome(
     incoming: &mut Incoming,
     notices: &mut Vec<Notice>,
 ) -> Result<Option<(Vec<RecordBatch>, Done)>, SqlError> {
-    let mut rows = Vec::new();
+    let (mut rows, mut span) = (Vec::new(), Some(Span::begin()));
     loop {
         let answer = match tablets.uncertainty() {
             Some(uncertainty) => uncertainty.timeout(SILENCE, incoming.next()).await,
@@ -163,9 +165,14 @@ async fn outcome(
             Ok(None) => return Err(unknown("the leader ended the stream")),
             Err(_) => return Err(unknown("the leader does not respond")),
         };
-        match decode(&answer).map_err(unknown)? {
+        let (answer, served) = decode(&answer).map_err(unknown)?;
+        if let Some(span) = span.take_if(|_| !matches!(answer, Answer::Busy)) {
+            span.answered(served);
+        }
+        match answer {
             Answer::Refused => return Ok(None),
             Answer::Busy => {}
+
             Answer::Notice(notice) => notices.push(notice.into()),
             Answer::Rows(batch) => rows.push(read_batch(&batch).map_err(unknown)?),
             Answer::Done(done) => return Ok(Some((rows, *done))),
@@ -316,6 +323,7 @@ impl ForwardService {
 
     fn serve(
         &self,
+        from: NodeId,
         mut incoming: Incoming,
         outgoing: Outgoing,
     ) -> BoxFuture<'_, Result<(), ServiceError>> {
@@ -324,15 +332,17 @@ impl ForwardService {
                 return Ok(());
             };
             let request: Request = decode(&request).map_err(ServiceError::new)?;
+            let tracker = self.node.upgrade().map(|node| node.track_request(from));
             let resources = self.resources_at(&request.tablets).await;
-            let answers = match &resources {
+            let answers = match resources.as_ref().zip(tracker.as_ref()) {
                 None => Ok(vec![Answer::Refused]),
-                Some(resources) => {
-                    Box::pin(run(resources, request, &mut incoming, &outgoing)).await
+                Some((resources, tracker)) => {
+                    tracker.track(Box::pin(run(resources, request, &mut incoming, &outgoing))).await
                 }
             };
+            let served = tracker.as_ref().map(Tracker::served).unwrap_or_default();
             for answer in answers.unwrap_or_else(|error| vec![Answer::Failed(error)]) {
-                let answer = encode(&answer).map_err(ServiceError::new)?;
+                let answer = encode(&(answer, served)).map_err(ServiceError::new)?;
                 if let Some(resources) = &resources {
                     expect_transfer(&*resources.tablets, &answer);
                 }
@@ -357,11 +367,11 @@ impl Service for ForwardService {
 
     fn stream<'s: 'f, 'f>(
         &'s self,
-        _: NodeId,
+        from: NodeId,
         incoming: Incoming,
         outgoing: Outgoing,
     ) -> BoxFuture<'f, Result<(), ServiceError>> {
-        self.serve(incoming, outgoing)
+        self.serve(from, incoming, outgoing)
     }
 }
 
@@ -393,7 +403,7 @@ async fn run(
         types.is_empty().then(|| Original { statement: statement.clone(), catalog: u64::MAX });
     let inner = PreparedInner { parameters: types, original, ..PreparedInner::of(statement) };
     let prepared = Prepared { inner: Arc::new(inner) };
-    let busy = encode(&Answer::Busy).map_err(|error| txn_error(&error))?;
+    let busy = encode(&(Answer::Busy, Served::default())).map_err(|error| txn_error(&error))?;
     let outcome = {
         let beats = async {
             env.sleep(BEAT).await;
@@ -402,7 +412,7 @@ async fn run(
             }
         };
         let (beats, end) = (pin!(beats), pin!(incoming.next()));
-        let run = pin!(session.execute(&prepared, values, Series::Alone));
+        let run = pin!(session.execute_untimed(&prepared, values, Series::Alone));
         match select(run, select(beats, end)).await {
             Either::Left((outcome, _)) => Some(outcome),
             Either::Right(_) => None,

@@ -16,6 +16,7 @@ mod nested;
 mod prepare;
 mod replan;
 mod state;
+mod timing;
 mod utility;
 
 pub(crate) use forward::{FORWARD, ForwardService};
@@ -41,6 +42,7 @@ use self::copy::{Copy, CopyIn};
 use self::forward::Forwarded;
 use self::holdings::HoldingsSlot;
 use self::prepare::same_columns;
+use self::timing::Timing;
 use crate::admin::cluster_call;
 use crate::bind::Unbound;
 use crate::context::{Series, SessionParameters, StatementContext};
@@ -67,6 +69,7 @@ pub struct Session {
     host: Arc<SessionHost>,
     /// Whether the settings of its role and database are in effect.
     has_started: bool,
+    timing: Timing,
 }
 
 impl Session {
@@ -88,6 +91,7 @@ impl Session {
             kept: BTreeMap::new(),
             host,
             has_started: false,
+            timing: Timing::default(),
         }
     }
 
@@ -113,6 +117,20 @@ impl Session {
     /// # Errors
     /// Whatever is wrong with it. An error can also come from the stream of its rows.
     pub fn execute<'a>(
+        &'a mut self,
+        prepared: &'a Prepared,
+        parameters: Vec<ScalarValue>,
+        series: Series,
+    ) -> BoxFuture<'a, Result<Outcome, SqlError>> {
+        Box::pin(async move {
+            let timer = self.start_timer(prepared);
+            let outcome = timer.time(self.execute_untimed(prepared, parameters, series)).await?;
+            Ok(timer.follow(outcome))
+        })
+    }
+
+    /// Runs a statement that is part of a client's: of a CALL, of EXECUTE, or of another node's statement.
+    fn execute_untimed<'a>(
         &'a mut self,
         prepared: &'a Prepared,
         parameters: Vec<ScalarValue>,

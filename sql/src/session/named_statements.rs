@@ -151,7 +151,7 @@ impl Session {
                     Some((place, own.oid()))
                 };
                 let domains = data_types.iter().enumerate().filter_map(domain).collect();
-                let mut prepared = self.prepare(&statement, &types).await?;
+                let mut prepared = self.prepare_untimed(&statement, &types, true).await?;
                 let inner = Arc::make_mut(&mut prepared.inner);
                 (inner.domains, inner.client_text) = (domains, client_text);
                 self.context.confirm_catalog().await?;
@@ -161,7 +161,7 @@ impl Session {
             }
             ast::Statement::Execute { .. } => {
                 let (prepared, values) = Box::pin(self.bound(statement)).await?;
-                self.execute(&prepared, values, series).await
+                self.execute_untimed(&prepared, values, series).await
             }
             ast::Statement::Deallocate { name, .. } => {
                 if name.quote_style.is_none() && name.value.eq_ignore_ascii_case("all") {

@@ -28,10 +28,7 @@ impl Session {
         statement: &'a Statement,
         parameter_types: &'a [Option<PgType>],
     ) -> BoxFuture<'a, Result<Prepared, SqlError>> {
-        Box::pin(async move {
-            let prepared = self.prepare_confirmed(statement, parameter_types, true).await;
-            prepared.map_err(|error| statement.locate(error))
-        })
+        Box::pin(self.time_preparation(self.prepare_untimed(statement, parameter_types, true)))
     }
 
     /// The same for a client that is not told the result's columns in advance ([`Prepared::untold`]).
@@ -44,9 +41,20 @@ impl Session {
         statement: &'a Statement,
         parameter_types: &'a [Option<PgType>],
     ) -> BoxFuture<'a, Result<Prepared, SqlError>> {
+        Box::pin(self.time_preparation(self.prepare_untimed(statement, parameter_types, false)))
+    }
+
+    /// Prepares a statement that is part of a client's.
+    pub(super) fn prepare_untimed<'a>(
+        &'a self,
+        statement: &'a Statement,
+        parameter_types: &'a [Option<PgType>],
+        is_told: bool,
+    ) -> BoxFuture<'a, Result<Prepared, SqlError>> {
         Box::pin(async move {
-            let prepared = self.prepare_confirmed(statement, parameter_types, false).await;
-            prepared.map(Prepared::untold).map_err(|error| statement.locate(error))
+            let prepared = self.prepare_confirmed(statement, parameter_types, is_told).await;
+            let prepared = prepared.map_err(|error| statement.locate(error))?;
+            Ok(if is_told { prepared } else { prepared.untold() })
         })
     }
 

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use meridian_sql_parser::Statement;
 use meridian_sql_types::{Notice, PgType, SessionFormat, SqlError, SqlState};
 
-use super::Session;
+use super::{Session, timing};
 use crate::context::{Series, StatementContext};
 use crate::ddl;
 use crate::outcome::{Outcome, TransactionStatus};
@@ -73,6 +73,7 @@ impl Session {
     /// everything, unless it has a savepoint to go back to.
     pub fn fail(&mut self, error: &SqlError) {
         self.copying = None;
+        self.end_timing(false);
         self.context.fail(error);
         self.end_transaction_locks();
     }
@@ -82,13 +83,10 @@ impl Session {
     /// # Errors
     /// As COMMIT.
     pub fn finish(&mut self) -> BoxFuture<'_, Result<(), SqlError>> {
-        if self.host.holdings.get().is_none() {
-            return self.context.finish();
-        }
         Box::pin(async {
-            let finished = self.context.finish().await;
+            let finished = timing::resume(self.timing.current(), self.context.finish()).await;
             self.release_transaction_locks().await;
-            finished
+            finished.map(|()| self.end_timing(true))
         })
     }
 
@@ -157,7 +155,7 @@ impl Executor for Session {
         statement: &'a Statement,
         types: &'a [Option<PgType>],
     ) -> BoxFuture<'a, Result<Prepared, SqlError>> {
-        Self::prepare_untold(self, statement, types)
+        self.prepare_untimed(statement, types, false)
     }
 
     fn execute<'a>(
@@ -165,6 +163,6 @@ impl Executor for Session {
         prepared: &'a Prepared,
         parameters: Vec<ScalarValue>,
     ) -> BoxFuture<'a, Result<Outcome, SqlError>> {
-        Self::execute(self, prepared, parameters, Series::Part)
+        self.execute_untimed(prepared, parameters, Series::Part)
     }
 }

@@ -62,6 +62,7 @@ pub(super) fn run(session: &mut Session, statement: &ast::Statement) -> Result<O
             let (name, mut value) = session.context.settings().get(&shown_name(variable))?;
             let shown = match name {
                 "meridian.min_read_timestamp" => Some(session.context.has_seen()),
+                "meridian.gateway_region" => session.context.tablets().own_region(),
                 "meridian.last_commit" => Some(session.context.shown_commit()),
                 _ => None,
             };
@@ -72,6 +73,12 @@ pub(super) fn run(session: &mut Session, statement: &ast::Statement) -> Result<O
             let columns = vec![ColumnDescription::new(name, PgType::Text)];
             let value: ArrayRef = Arc::new(StringArray::from(vec![value]));
             result_rows(columns, vec![value], "SHOW", false)
+        }
+        Statement::CreateExtension(extension) if fold(&extension.name) == "pg_stat_statements" => {
+            session
+                .context
+                .notice(Notice::remark("extension \"pg_stat_statements\" is built in, skipping"));
+            done("CREATE EXTENSION")
         }
         // There is no LISTEN, so a session never has a channel to leave.
         Statement::UNLISTEN { .. } => done("UNLISTEN"),

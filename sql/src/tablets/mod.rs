@@ -467,6 +467,11 @@ pub trait Tablets: Debug + Send + Sync {
 
     /// Where a node is.
     fn region(&self, node: NodeId) -> Option<String>;
+
+    /// The region of this node.
+    fn own_region(&self) -> Option<String> {
+        None
+    }
 }
 
 fn no_nodes() -> TxnError {

@@ -19,7 +19,8 @@ use self::control::Control;
 use self::copy::Copying;
 use self::cursor::CursorStatement;
 use self::definition::Definition;
-use crate::error_position;
+use crate::tokens::tokenize;
+use crate::{error_position, normalize};
 
 /// One statement, parsed.
 #[derive(Clone, Debug)]
@@ -31,6 +32,8 @@ pub struct Statement {
     pub(crate) steps: Vec<Kind>,
     /// AS OF SYSTEM TIME.
     pub(crate) as_of: Option<Arc<str>>,
+    /// Known if the statement was parsed from its text.
+    pub(crate) fingerprint: Option<u64>,
 }
 
 /// What a statement is.
@@ -66,6 +69,7 @@ impl Statement {
             kind: Kind::Sql(ast),
             steps: Vec::new(),
             as_of: None,
+            fingerprint: None,
         }
     }
 
@@ -93,6 +97,19 @@ impl Statement {
     #[must_use]
     pub fn is_verbatim(&self) -> bool {
         self.before.is_some()
+    }
+
+    /// Equal for statements that differ only in constants, layout and the case of unquoted words.
+    #[must_use]
+    pub fn fingerprint(&self) -> u64 {
+        self.fingerprint
+            .unwrap_or_else(|| normalize::fingerprint(&tokenize(&self.sql).unwrap_or_default()))
+    }
+
+    /// The first 4 kB of its text, with parameters in place of constants.
+    #[must_use]
+    pub fn normalized(&self) -> String {
+        normalize::text(&self.sql)
     }
 
     /// What was parsed.

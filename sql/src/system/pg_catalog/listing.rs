@@ -70,7 +70,12 @@ impl Listing {
                 }
                 rows
             }
-            Some(make) if !matches!(definition.name, "pg_cursors" | "pg_prepared_statements") => {
+            Some(make)
+                if !matches!(
+                    definition.name,
+                    "pg_cursors" | "pg_prepared_statements" | "pg_stat_statements"
+                ) =>
+            {
                 return self.read_repeatably(state, make);
             }
             Some(make) => make(state, definition),

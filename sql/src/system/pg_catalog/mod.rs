@@ -40,6 +40,7 @@ use datafusion::logical_expr::ScalarUDF;
 use meridian_sql_catalog::{Authority, CatalogChanges, CatalogSnapshot};
 
 use self::state::CatalogState;
+use crate::statement_statistics::StatementStatistics;
 use crate::tablets::Tablets;
 
 /// The catalogs as one session sees them with one snapshot. Cheap to make and to clone.
@@ -81,10 +82,14 @@ impl PgCatalog {
         self
     }
 
-    /// The same with the session's prepared statements.
-    pub(crate) fn with_statements(mut self, statements: &NamedStatements) -> Self {
+    /// The same with the session's prepared statements, and the node's statistics.
+    pub(crate) fn with_statements(
+        mut self,
+        statements: &NamedStatements,
+        statistics: &StatementStatistics,
+    ) -> Self {
         if let Some(world) = Arc::get_mut(&mut self.world) {
-            world.statements = statements.clone();
+            (world.statements, world.statistics) = (statements.clone(), statistics.clone());
         }
         self
     }

@@ -17,6 +17,7 @@ use meridian_sql_types::PgType;
 use super::definition::{self, Definition};
 use super::{NamedStatements, viewdef};
 use crate::exec::cursors::Cursors;
+use crate::statement_statistics::StatementStatistics;
 use crate::tablets::Tablets;
 use crate::tablets::sequences::Numbers;
 
@@ -142,6 +143,7 @@ pub(crate) struct CatalogState {
     /// The uncommitted changes that the snapshot includes.
     pub(super) changes: Arc<CatalogChanges>,
     pub(super) statements: NamedStatements,
+    pub(super) statistics: StatementStatistics,
     namespaces: OnceLock<Vec<(u32, String)>>,
     search_path: OnceLock<(Vec<String>, Lookups)>,
 }
@@ -207,6 +209,7 @@ impl CatalogState {
             authority: None,
             changes: Arc::default(),
             statements: NamedStatements::default(),
+            statistics: StatementStatistics::default(),
             namespaces,
             search_path,
         }

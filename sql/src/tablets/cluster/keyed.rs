@@ -13,6 +13,7 @@ use meridian_replication::Uncertainty;
 use meridian_replication::net::ServiceError;
 use meridian_sql_types::SqlError;
 use meridian_storage::{KeyRange, NodeId, TabletId};
+use meridian_txn::waits::Span;
 use meridian_txn::{Node, Row, TxnError};
 use serde::{Deserialize, Serialize};
 
@@ -93,11 +94,14 @@ impl Request {
     }
 
     pub(super) async fn ask(&self, node: &Node, to: NodeId) -> Answer {
+        let span = Span::begin();
         let latest = HEADER + Uncertainty::MAX_ALLOWANCE;
         let call = node.transport().call(to, SERVICE, encode(self)?, latest);
         let answer = node.uncertainty().timeout(HEADER, call).await;
         let answer = answer.map_err(|_| self.lost(TIMED_OUT))?;
-        decode::<Answer>(&answer.map_err(|error| self.lost(error))?)?
+        let (answer, served) = decode(&answer.map_err(|error| self.lost(error))?)?;
+        span.answered(served);
+        answer
     }
 
     async fn answer(&self, node: &Node) -> Answer {
@@ -127,11 +131,14 @@ impl RowView for Fetched {
 /// Answers another node's request.
 pub(super) fn serve(
     node: Weak<Node>,
+    from: NodeId,
     request: Bytes,
 ) -> BoxFuture<'static, Result<Bytes, ServiceError>> {
     Box::pin(async move {
         let request: Request = decode(&request).map_err(ServiceError::new)?;
         let node = node.upgrade().ok_or_else(|| ServiceError::new("the node is stopping"))?;
-        encode(&request.answer(&node).await).map_err(ServiceError::new)
+        let tracker = node.track_request(from);
+        let answer = tracker.track(request.answer(&node)).await;
+        encode(&(answer, tracker.served())).map_err(ServiceError::new)
     })
 }

@@ -31,6 +31,7 @@ use meridian_sql_types::SqlError;
 use meridian_storage::{DataSnapshot, Direction, KeyRange, KeyType, NodeId, Order, TabletId};
 use meridian_truetime::{Env, Moment, Timestamp, TtInterval};
 use meridian_truetime_macros::async_impl;
+use meridian_txn::waits::Span;
 use meridian_txn::{
     Age, CatalogVersion, CommitProtocol, Hold, LeasedRead, LostGroup, Node, PlacementChange,
     ReadAt, ReadRanges, Readers, ReplicaCheck, Row, ScanRequest, ScanResult, TabletDescriptor,
@@ -121,6 +122,7 @@ impl ClusterTablets {
             Err(error) => return Ok(Err(error.into())),
         };
         trips.fetch_add(1, Ordering::Relaxed);
+        let span = Span::begin();
         let failed = |error: &NetError| lost(&error.to_string());
         let (outgoing, mut incoming) =
             self.node.transport().open(leader, SERVICE).await.map_err(|e| failed(&e))?;
@@ -128,12 +130,13 @@ impl ClusterTablets {
         uncertainty.expect_transfer(request.len());
         outgoing.send(request).await.map_err(|e| failed(&e))?;
         let header = uncertainty.timeout(HEADER, incoming.next()).await;
-        let header = match header {
+        let (header, served) = match header {
             Err(_) => return Err(lost("its leader did not answer in time")),
             Ok(None) => return Err(lost("its leader ended the stream")),
             Ok(Some(Err(error))) => return Err(failed(&error)),
-            Ok(Some(Ok(header))) => decode::<Header>(&header)?,
+            Ok(Some(Ok(header))) => decode::<(Header, _)>(&header)?,
         };
+        span.answered(served);
         match header {
             Ok(opened) => {
                 let batches = receive(outgoing, incoming, fragment, noting());
@@ -631,6 +634,10 @@ impl Tablets for ClusterTablets {
         self.node.transport().open(node, service).await
     }
 
+    fn own_region(&self) -> Option<String> {
+        self.region(self.node.id())
+    }
+
     fn region(&self, node: NodeId) -> Option<String> {
         self.node.member(node).map(|member| member.region)
     }
@@ -659,6 +666,7 @@ impl FragmentService {
 
     fn serve(
         &self,
+        from: NodeId,
         mut incoming: Incoming,
         outgoing: Outgoing,
     ) -> BoxFuture<'_, Result<(), ServiceError>> {
@@ -666,12 +674,15 @@ impl FragmentService {
             let Some(Ok(request)) = incoming.next().await else {
                 return Ok(());
             };
+            let tracker = self.node.upgrade().map(|node| node.track_request(from));
+            let tracker = tracker.ok_or_else(|| ServiceError::new("the node is stopping"))?;
             let rows_read = RowsRead::default();
-            let (header, batches): (Header, _) = match rows_read.of(self.open(&request)).await {
+            let opened = tracker.track(rows_read.of(self.open(&request))).await;
+            let (header, batches): (Header, _) = match opened {
                 Ok((opened, batches)) => (Ok(opened), Some(batches)),
                 Err(error) => (Err(error), None),
             };
-            let message = encode(&header).map_err(ServiceError::new)?;
+            let message = encode(&(header, tracker.served())).map_err(ServiceError::new)?;
             // This fails only when the gateway is gone.
             if outgoing.send(message).await.is_err() {
                 return Ok(());
@@ -704,18 +715,18 @@ impl FragmentService {
 impl Service for FragmentService {
     fn call<'s: 'f, 'f>(
         &'s self,
-        _: NodeId,
+        from: NodeId,
         request: Bytes,
     ) -> BoxFuture<'f, Result<Bytes, ServiceError>> {
-        keyed::serve(Weak::clone(&self.node), request)
+        keyed::serve(Weak::clone(&self.node), from, request)
     }
 
     fn stream<'s: 'f, 'f>(
         &'s self,
-        _: NodeId,
+        from: NodeId,
         incoming: Incoming,
         outgoing: Outgoing,
     ) -> BoxFuture<'f, Result<(), ServiceError>> {
-        self.serve(incoming, outgoing)
+        self.serve(from, incoming, outgoing)
     }
 }

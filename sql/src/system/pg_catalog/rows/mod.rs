@@ -7,6 +7,7 @@ pub(crate) mod labels;
 pub(super) mod prepared;
 mod roles;
 mod routines;
+mod statistics;
 mod user_types;
 
 pub(super) use constraints::referred_index;
@@ -43,6 +44,7 @@ pub(crate) fn of(name: &str) -> Option<Rows> {
         "pg_constraint" => constraints::rows,
         "pg_cursors" => fixed::cursors,
         "pg_prepared_statements" => prepared::rows,
+        "pg_stat_statements" => statistics::rows,
         "pg_database" => fixed::databases,
         "pg_depend" => dependencies::rows,
         "pg_enum" => user_types::labels,
