@@ -29,6 +29,7 @@ const FILES: &[(&str, &str)] = files![
     "pages/commit-wait.js",
     "pages/load.js",
     "pages/locks.js",
+    "pages/statements.js",
     "pages/transaction.js",
     "statement-log.js",
     "style.css",

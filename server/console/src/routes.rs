@@ -49,6 +49,7 @@ pub(crate) fn router(shared: Shared, demo: Option<Arc<Demo>>, guard: Guard) -> R
         .route("/api/cluster", get(cluster))
         .route("/api/tablets", get(tablets))
         .route("/api/locks", get(locks))
+        .route("/api/statements", get(statements))
         .route("/api/load", get(load))
         .merge(controls)
         .route_layer(from_fn_with_state(Arc::clone(&shared), login::require))
@@ -106,6 +107,13 @@ async fn tablets(
 
 async fn locks(State(shared): State<Arc<Shared>>, Extension(user): Extension<User>) -> Json<Value> {
     Json(views::locks(&shared, &user).await)
+}
+
+async fn statements(
+    State(shared): State<Arc<Shared>>,
+    Extension(user): Extension<User>,
+) -> Json<Value> {
+    Json(views::statements(&shared, &user).await)
 }
 
 async fn load(State(shared): State<Arc<Shared>>) -> Json<Load> {

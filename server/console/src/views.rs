@@ -1,13 +1,15 @@
-//! Reads the views of the schema `meridian` for the page.
+//! Reads the views of the schema `meridian`, and `pg_stat_statements`, for the page.
 //!
 //! Each view is read in a session of its own and has its own error, so that the page still shows the
 //! nodes when the user may not read the tablets, or when a query cannot finish.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
 use meridian_lab::Client;
 use meridian_server_node::monitoring::LocalNodes;
+use meridian_sql::Engine;
 use meridian_truetime::EnvironmentExt;
 use serde_json::{Map, Value, json};
 
@@ -38,19 +40,19 @@ struct View {
 
 const CLUSTER: [View; 3] = [
     View {
-        name: "nodes",
+        name: "meridian.nodes",
         columns: &[("node", Number), ("region", Text), ("sql_address", Text), ("state", Text)],
         clauses: "",
         limit: 100,
     },
     View {
-        name: "clocks",
+        name: "meridian.clocks",
         columns: &[("node", Number), ("epsilon_ms", Number), ("offset_ms", Number)],
         clauses: "",
         limit: 100,
     },
     View {
-        name: "links",
+        name: "meridian.links",
         columns: &[
             ("from_node", Number),
             ("to_node", Number),
@@ -65,7 +67,7 @@ const CLUSTER: [View; 3] = [
 
 const TABLETS: [View; 2] = [
     View {
-        name: "tablets",
+        name: "meridian.tablets",
         columns: &[
             ("tablet", Number),
             ("table_name", Text),
@@ -80,7 +82,7 @@ const TABLETS: [View; 2] = [
         limit: 500,
     },
     View {
-        name: "replicas",
+        name: "meridian.replicas",
         columns: &[("tablet", Number), ("node", Number), ("lag", Number)],
         clauses: "WHERE lag > 0 ORDER BY lag DESC",
         limit: 500,
@@ -89,7 +91,7 @@ const TABLETS: [View; 2] = [
 
 const LOCKS: [View; 2] = [
     View {
-        name: "transactions",
+        name: "meridian.transactions",
         columns: &[
             ("transaction", Text),
             ("gateway", Number),
@@ -103,7 +105,7 @@ const LOCKS: [View; 2] = [
         limit: 200,
     },
     View {
-        name: "locks",
+        name: "meridian.locks",
         columns: &[
             ("transaction", Text),
             ("table_name", Text),
@@ -117,6 +119,23 @@ const LOCKS: [View; 2] = [
         limit: 200,
     },
 ];
+
+const STATEMENTS: View = View {
+    name: "pg_catalog.pg_stat_statements",
+    columns: &[
+        ("query", Text),
+        ("calls", Number),
+        ("mean_exec_time", Number),
+        ("network_time", Number),
+        ("lock_wait_time", Number),
+        ("replication_time", Number),
+        ("commit_wait_time", Number),
+        ("epoch_wait_time", Number),
+        ("cross_region_round_trips", Number),
+    ],
+    clauses: "ORDER BY total_exec_time DESC",
+    limit: 50,
+};
 
 /// Nodes, clocks, links, sequencers and safe times, none of which needs a majority.
 pub(crate) async fn cluster(shared: &Shared, user: &User) -> Value {
@@ -136,37 +155,51 @@ pub(crate) async fn locks(shared: &Shared, user: &User) -> Value {
     read_all(shared, user, &LOCKS).await.into()
 }
 
+/// The statements of each local node's clients.
+pub(crate) async fn statements(shared: &Shared, user: &User) -> Value {
+    let serving = shared.nodes.local_nodes().into_iter().filter_map(|it| it.serving);
+    let reads = serving.map(|(node, engine)| {
+        let (number, region) = (node.id().get(), node.member(node.id()).map(|it| it.region));
+        async move {
+            let statements = read_one(shared, user, &STATEMENTS, Some(engine)).await;
+            json!({ "node": number, "region": region, "statements": statements })
+        }
+    });
+    join_all(reads).await.into()
+}
+
 async fn read_all(shared: &Shared, user: &User, views: &[View]) -> Map<String, Value> {
     let reads = views.iter().map(|view| async move {
-        let rows = shared.env.timeout(TIMEOUT, read(shared, user, view)).await;
-        let result = match rows.unwrap_or_else(|_| Err("the query timed out".to_owned())) {
-            Ok(mut rows) => {
-                let is_truncated = rows.len() > view.limit;
-                rows.truncate(view.limit);
-                json!({ "rows": rows, "is_truncated": is_truncated })
-            }
-            Err(error) => json!({ "rows": [], "error": error }),
-        };
-        (view.name.to_owned(), result)
+        let result = read_one(shared, user, view, gateway(&*shared.nodes, None)).await;
+        (view.name.trim_start_matches("meridian.").to_owned(), result)
     });
     join_all(reads).await.into_iter().collect()
 }
 
+async fn read_one(shared: &Shared, user: &User, view: &View, engine: Option<Arc<Engine>>) -> Value {
+    let rows = shared.env.timeout(TIMEOUT, read(engine, user, view)).await;
+    match rows.unwrap_or_else(|_| Err("the query timed out".to_owned())) {
+        Ok(mut rows) => {
+            let is_truncated = rows.len() > view.limit;
+            rows.truncate(view.limit);
+            json!({ "rows": rows, "is_truncated": is_truncated })
+        }
+        Err(error) => json!({ "rows": [], "error": error }),
+    }
+}
+
 fn read<'a>(
-    shared: &'a Shared,
+    engine: Option<Arc<Engine>>,
     user: &'a User,
     view: &'a View,
 ) -> BoxFuture<'a, Result<Vec<Map<String, Value>>, String>> {
     Box::pin(async move {
         let View { name, columns, clauses, limit } = view;
-        let engine = gateway(&*shared.nodes, None).ok_or("no node is running")?;
+        let engine = engine.ok_or("no node is running")?;
         let mut session = user.session(engine).await.map_err(|error| error.message.clone())?;
+        session.exclude_from_statistics();
         let names: Vec<_> = columns.iter().map(|(name, _)| format!("\"{name}\"")).collect();
-        let sql = format!(
-            "SELECT {} FROM meridian.{name} {clauses} LIMIT {}",
-            names.join(", "),
-            limit + 1
-        );
+        let sql = format!("SELECT {} FROM {name} {clauses} LIMIT {}", names.join(", "), limit + 1);
         let reply = session.execute(&sql).await.map_err(|error| error.message)?;
         let object = |row: Vec<Option<String>>| {
             let cells = columns.iter().zip(row);

@@ -41,6 +41,13 @@ test("commit wait rises with ε, and another node takes over from a stopped lead
   await shows(page, "SET meridian.commit_protocol = 'two_phase'");
   await eventually("no wait under plain 2PC", async () => (await legend(page, "commit wait")) < 5);
 
+  await operate(page, "link", "Statements");
+  await shows(page, "Clients of node 3 (eu-west)");
+  await page
+    .getByRole("row", { name: /console_demo.counters.*\$1/ })
+    .first()
+    .waitFor();
+
   await operate(page, "link", "Cluster");
   const leader = page.getByRole("row", { name: "console_demo.counters" }).locator(".chip.leader");
   const first = await leader.innerText();

@@ -8,6 +8,7 @@ import { clusterPage } from "./pages/cluster.js";
 import { commitWaitPage } from "./pages/commit-wait.js";
 import { loadPage } from "./pages/load.js";
 import { locksPage } from "./pages/locks.js";
+import { statementsPage } from "./pages/statements.js";
 import { transactionPage } from "./pages/transaction.js";
 import { statementLog } from "./statement-log.js";
 
@@ -20,6 +21,7 @@ const PAGES = [
   { id: "cluster", title: "Cluster", create: clusterPage },
   { id: "clocks", title: "Clocks", create: clocksPage },
   { id: "load", title: "Load", create: loadPage },
+  { id: "statements", title: "Statements", create: statementsPage },
   { id: "transaction", title: "Transaction", create: transactionPage, needsDemo: true },
   { id: "locks", title: "Locks", create: locksPage },
 ];

@@ -80,6 +80,23 @@ export interface Locks {
   locks: View<LockRow>;
 }
 
+export interface StatementRow {
+  query: string;
+  calls: number;
+  mean_exec_time: number;
+  network_time: number;
+  lock_wait_time: number;
+  replication_time: number;
+  commit_wait_time: number;
+  epoch_wait_time: number;
+  cross_region_round_trips: number;
+}
+export interface NodeStatements {
+  node: number;
+  region: string;
+  statements: View<StatementRow>;
+}
+
 export interface Sample {
   time: number;
   commits_per_second: number;
@@ -157,6 +174,7 @@ export interface State {
   cluster?: Cluster;
   tablets?: Tablets;
   locks?: Locks;
+  statements?: NodeStatements[];
   load?: Load;
   demo?: Demo;
 }
