@@ -103,6 +103,22 @@ fn cell(value: &Value) -> Option<String> {
     }
 }
 
+/// `{"region": "a", "times": [{"to": "b", "rtt": 40}]}` gives a record for each item of its list.
+fn unnested(object: &Map<String, Value>) -> Vec<Map<String, Value>> {
+    let lists = object.values().filter_map(Value::as_array);
+    let lists: Vec<_> = lists.filter(|it| it.iter().all(Value::is_object)).collect();
+    let ([items], false) = (&lists[..], object.values().any(Value::is_number)) else {
+        return vec![object.clone()];
+    };
+    let record = |item: &Map<String, Value>| {
+        let outer = object.iter().filter(|(_, it)| it.is_string()).map(|(key, text)| {
+            (if item.contains_key(key) { format!("src {key}") } else { key.clone() }, text.clone())
+        });
+        outer.chain(item.clone()).collect()
+    };
+    items.iter().filter_map(Value::as_object).map(record).collect()
+}
+
 #[derive(Default)]
 struct Search<'t> {
     /// Where each string first occurs. Regions keep the order of the file.
@@ -123,6 +139,8 @@ impl Search<'_> {
             Value::Bool(true) => self.notes.push(path.to_owned()),
             Value::Array(items) => {
                 let objects: Option<Vec<_>> = items.iter().map(Value::as_object).collect();
+                let objects =
+                    objects.map(|all| all.into_iter().flat_map(unnested).collect::<Vec<_>>());
                 self.add(path, objects.map(|all| self.records(&all)));
             }
             Value::Object(members) => {
@@ -151,7 +169,7 @@ impl Search<'_> {
     }
 
     /// A header with all keys, and a row for each object.
-    fn records(&self, objects: &[&Map<String, Value>]) -> Rows {
+    fn records(&self, objects: &[Map<String, Value>]) -> Rows {
         let keys: Map<_, _> =
             objects.iter().flat_map(|it| it.keys()).map(|key| (key.clone(), Value::Null)).collect();
         let header: Vec<String> =
@@ -181,7 +199,7 @@ impl Search<'_> {
                 pairs.push(pair);
             }
         }
-        is_linked.then(|| self.records(&pairs.iter().collect::<Vec<_>>()))
+        is_linked.then(|| self.records(&pairs))
     }
 }
 

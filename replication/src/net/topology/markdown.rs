@@ -10,6 +10,18 @@ fn is_rule(line: &str) -> bool {
     line.contains('|') && line.contains('-') && line.chars().all(|c| "|-: \t".contains(c))
 }
 
+/// A row without the marks of code and the targets of links.
+fn plain(row: &str) -> String {
+    let mut row = row.replace('`', "");
+    while let Some((head, tail)) = row.split_once("](")
+        && let (Some((before, label)), Some((_, after))) =
+            (head.rsplit_once('['), tail.split_once(')'))
+    {
+        row = [before, label, after].concat();
+    }
+    row
+}
+
 /// The round trips of all tables; `None` if the text is not such a page.
 pub(super) fn read(text: &str) -> Option<Result<Table, Problem>> {
     let lines: Vec<Line<'_>> = (1..).zip(text.lines()).collect();
@@ -26,9 +38,7 @@ pub(super) fn read(text: &str) -> Option<Result<Table, Problem>> {
     }
     let (introduction, mut all) = (&tables.first()?.0, None::<Table>);
     for (above, rows) in &tables {
-        let text = rows
-            .iter()
-            .map(|(_, row)| row.trim().strip_prefix('|').unwrap_or(row).replace('`', ""));
+        let text = rows.iter().map(|(_, row)| plain(row.trim().strip_prefix('|').unwrap_or(row)));
         let mut sheet = Sheet::split(&text.collect::<Vec<_>>().join("\n"), b'|');
         sheet.records.iter_mut().for_each(|record| record.line += rows[0].0 - 1);
         let heading =

@@ -213,7 +213,10 @@ fn read(
             let stamp: Vec<&str> = stamps.iter().map(|at| row.cell(*at)).collect();
             let first =
                 *samples.entry((from, to)).or_default().entry(stamp).or_insert((time, row.line));
-            table.check_same((from, to), first, (time, row.line))?;
+            table.check_same((from, to), first, (time, row.line)).map_err(|mut problem| {
+problem.message += "; samples are averaged if a column such as `sample` or `timestamp` tells them apart";
+problem
+})?;
         }
     }
     for (pair, samples) in samples {

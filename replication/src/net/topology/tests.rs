@@ -230,10 +230,12 @@ fn json_markdown_samples_and_spaces_give_the_same_topology() {
         r#"{"unit": "us", "east": {"west": {"avg": 66500, "max": 1}, "eu": {"avg": 64000}}, "west": {"eu": {"avg": 146000}}}"#,
         r#"{"regions": ["east", "west", "eu"], "p50": [[0, 66.5, 64], [66.5, 0, 146], [64, 146, 0]], "p99": [[1], [2], [3]]}"#,
         r#"{"from": "east", "to": "west", "ms": 66.5} {"from": "east", "to": "eu", "ms": 64} {"from": "west", "to": "eu", "ms": 146}"#,
+        r#"[{"region": "east", "averages": [{"regionTo": "west", "average": 66.5}, {"regionTo": "eu", "average": 64}]},
+            {"region": "west", "averages": [{"regionTo": "eu", "average": 146}]}]"#,
         "# pings\neast  west 66.5 ms\neast eu 64ms\nwest eu 0.146 s\n",
         "Round trips in seconds\n     east west eu\neast 0 0.0665 0.064\nwest 0.0665 0 0.146\neu 0.064 0.146 0\n",
         "src,dst,date,rtt\neast,west,May 1,66\neast,west,May 2,67\neast,west,May 3,0\neast,eu,May 1,64\nwest,eu,May 1,146\n",
-        "# America\n\n| from | east | west |\n|-|-|-|\n| east | | 66.5 |\n\n# Europe\n\n| from | eu |\n|-|-|\n| `east` | 64 |\n| `west` | 146 |\n\n\
+        "# America\n\n| from | east | west |\n|-|-|-|\n| east | | 66.5 |\n\n# Europe\n\n| from | eu |\n|-|-|\n| `east` | 64 |\n| [west](#west) | 146 |\n\n\
          # p99\n\n| from | east | west |\n|-|-|-|\n| east | | 99 |\n",
     ] {
         assert_eq!(parse(text), parse(PLAIN), "{text}");
