@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::parser::ValueSource;
 use clap::{Arg, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use futures::future::Either;
 
@@ -11,7 +12,7 @@ use crate::commands::decommission::DecommissionArgs;
 pub use crate::commands::demo::args::DemoArgs;
 use crate::commands::lab::calibrate::CalibrateArgs;
 use crate::commands::lab::check::CheckArgs;
-use crate::commands::lab::compare::CompareArgs;
+use crate::commands::lab::compare::{ClientArgs, CompareArgs};
 use crate::commands::lab::run::{OneArgs, RunArgs};
 use crate::commands::lab::trace::TraceArgs;
 use crate::commands::recover::RepairCommand;
@@ -109,7 +110,7 @@ pub enum LabCommand {
     List,
     /// Run a shipped experiment or one from a file, in virtual time
     Run(RunArgs),
-    /// Compare protocols, clocks and topologies, in virtual time
+    /// Compare protocols, clocks and topologies in virtual time, or running servers
     Compare(Box<CompareArgs>),
     /// Run one transaction in virtual time and draw its messages
     Trace(TraceArgs),
@@ -151,6 +152,8 @@ pub struct Invocation {
     pub command: Either<Command, RepairCommand>,
     /// `--clock-offset` of `start`.
     pub clock_offset: Duration,
+    /// The further options of `lab compare`.
+    pub clients: ClientArgs,
 }
 
 impl Invocation {
@@ -171,7 +174,25 @@ impl Invocation {
         let matches = Cli::command()
             .mut_subcommand("node", with_repairs)
             .mut_subcommand("start", |start| start.arg(offset))
+            .mut_subcommand("lab", |lab| {
+                lab.mut_subcommands(|it| {
+                    if it.get_name() == "compare" { ClientArgs::augment_args(it) } else { it }
+                })
+            })
             .get_matches();
+        let compare =
+            matches.subcommand_matches("lab").and_then(|lab| lab.subcommand_matches("compare"));
+        let clients = compare.map(|compare| {
+            let defaulted = compare
+                .ids()
+                .map(ToString::to_string)
+                .filter(|id| compare.value_source(id) == Some(ValueSource::DefaultValue))
+                .collect();
+            ClientArgs {
+                defaulted,
+                ..ClientArgs::from_arg_matches(compare).unwrap_or_else(|error| error.exit())
+            }
+        });
         let repair = matches
             .subcommand_matches("node")
             .filter(|node| node.subcommand_name().is_some_and(RepairCommand::has_subcommand));
@@ -184,6 +205,7 @@ impl Invocation {
         Self {
             command: command.unwrap_or_else(|error| error.exit()),
             clock_offset: clock_offset.copied().unwrap_or_default(),
+            clients: clients.unwrap_or_default(),
         }
     }
 }

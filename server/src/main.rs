@@ -31,9 +31,9 @@ use tracing_subscriber::EnvFilter;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let Invocation { command, clock_offset, .. } = Invocation::parse();
+    let Invocation { command, clock_offset, clients, .. } = Invocation::parse();
     let done = match command {
-        Either::Left(command) => run_command(command, clock_offset),
+        Either::Left(command) => run_command(command, clock_offset, clients),
         Either::Right(repair) => run_node_command(recover::run(repair)),
     };
     match done {
@@ -48,7 +48,11 @@ fn main() -> ExitCode {
     }
 }
 
-fn run_command(command: Command, clock_offset: Duration) -> Result<(), Failure> {
+fn run_command(
+    command: Command,
+    clock_offset: Duration,
+    clients: compare::ClientArgs,
+) -> Result<(), Failure> {
     match command {
         Command::Demo(args) => run_demo(*args),
         Command::Init(args) => {
@@ -66,7 +70,7 @@ fn run_command(command: Command, clock_offset: Duration) -> Result<(), Failure> 
             list::list().map_err(|error| Failure::new(error, None::<String>))
         }
         Command::Lab(LabCommand::Run(args)) => run_sweep(run::run(args)),
-        Command::Lab(LabCommand::Compare(args)) => run_sweep(compare::run(*args)),
+        Command::Lab(LabCommand::Compare(args)) => run_sweep(compare::run_with(*args, clients)),
         Command::Lab(LabCommand::Trace(args)) => run_trace(move || trace::run(&args)),
         Command::Lab(LabCommand::TraceCopy) => run_trace(trace::run_on_copy),
         Command::Lab(LabCommand::Calibrate(args)) => run_calibrate(args),

@@ -108,6 +108,18 @@ impl Storage {
         migrate(disk, &FormatFile::open(disk)?, &mut progress).map(drop)
     }
 
+    /// Compacts the files of a closed storage if that is worthwhile, as [`Storage::open`] does.
+    ///
+    /// # Errors
+    /// As for [`Storage::open`].
+    pub fn compact(disk: &dyn Disk) -> Result<(), StorageError> {
+        Self::migrate(disk, |_| {})?;
+        let cache = StorageOptions::default().data_cache;
+        [LOG_FILE, DATA_FILE]
+            .iter()
+            .try_for_each(|name| open_compacted(disk, name, cache, &Health::default()).map(drop))
+    }
+
     /// Opens only the logs, of a disk whose data file may be damaged.
     ///
     /// # Errors

@@ -23,10 +23,26 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// # Errors
 /// Why it isn't, when it wasn't in time.
 pub async fn wait(nodes: &[Arc<Node>], patience: Duration) -> Result<(), String> {
+    wait_until(nodes, patience, true).await
+}
+
+/// Waits until all replicas are in place and have applied their logs. Unlike [`wait`], it reads no rows.
+///
+/// # Errors
+/// What is still missing when the time is over.
+pub async fn wait_for_logs(nodes: &[Arc<Node>], patience: Duration) -> Result<(), String> {
+    wait_until(nodes, patience, false).await
+}
+
+async fn wait_until(
+    nodes: &[Arc<Node>],
+    patience: Duration,
+    compares_rows: bool,
+) -> Result<(), String> {
     let Some(first) = nodes.first() else { return Ok(()) };
     let give_up = first.env().moment().plus(patience);
     loop {
-        let why = match check(nodes).await {
+        let why = match check(nodes, compares_rows).await {
             Ok(()) => return Ok(()),
             Err(why) => why,
         };
@@ -51,7 +67,7 @@ pub fn replicas(nodes: &[Arc<Node>]) -> Result<BTreeMap<TabletId, Vec<TabletStat
     Ok(found)
 }
 
-async fn check(nodes: &[Arc<Node>]) -> Result<(), String> {
+async fn check(nodes: &[Arc<Node>], compares_rows: bool) -> Result<(), String> {
     let text = |error: TxnError| error.to_string();
     let Some(first) = nodes.first() else { return Ok(()) };
     let mut known = Vec::new();
@@ -70,10 +86,15 @@ async fn check(nodes: &[Arc<Node>]) -> Result<(), String> {
     first.engine().check_converged(nodes)?;
     let mut held = replicas(nodes).map_err(text)?;
     if let Some(system) = held.remove(&SYSTEM_TABLET) {
-        compare(nodes, &system[0].descriptor, &system)?;
+        compare(nodes, &system[0].descriptor, &system, compares_rows)?;
     }
     for descriptor in &known {
-        compare(nodes, descriptor, &held.remove(&descriptor.id).unwrap_or_default())?;
+        compare(
+            nodes,
+            descriptor,
+            &held.remove(&descriptor.id).unwrap_or_default(),
+            compares_rows,
+        )?;
     }
     match held.keys().next() {
         Some(stray) => Err(format!("{stray} is not in the tablet map")),
@@ -85,6 +106,7 @@ fn compare(
     nodes: &[Arc<Node>],
     known: &TabletDescriptor,
     held: &[TabletStatus],
+    compares_rows: bool,
 ) -> Result<(), String> {
     let id = known.id;
     let mut wanted: Vec<NodeId> = known.replicas().collect();
@@ -102,6 +124,9 @@ fn compare(
         }
         if status.applied_index < last {
             return Err(format!("{id} lags on {}", status.node));
+        }
+        if !compares_rows {
+            continue;
         }
         let versions = versions(nodes, status.node, known)?;
         match &rows {

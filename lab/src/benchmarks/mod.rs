@@ -23,6 +23,7 @@
 //!   work done after the window closes does not raise it.
 
 mod common;
+mod downtime;
 mod driver;
 pub mod micro;
 mod open_loop;
@@ -30,6 +31,7 @@ pub mod rows;
 pub mod script;
 mod session;
 pub mod smallbank;
+mod statements;
 mod statistics;
 mod stream;
 mod tally;
@@ -45,8 +47,11 @@ use std::time::Duration;
 use crate::client::{Client, ClientError, Environment, Reply};
 
 pub use common::Crowd;
+pub use downtime::Downtime;
 pub use driver::{Window, drive};
 pub use open_loop::{Arrivals, drive_at_rate};
+pub(crate) use statements::add_waits;
+pub use statements::{StatementSample, StatementTotals, Waits};
 pub use statistics::{Done, Latencies, Measured, Phases, Record, Second};
 pub use tally::Tally;
 
@@ -64,6 +69,16 @@ pub trait Terminal: Client {
     /// # Errors
     /// [`ClientError`] as the database reports it.
     async fn copy(&mut self, sql: &str, rows: String) -> Result<u64, ClientError>;
+
+    /// What the last statement has waited for, if the server has said so.
+    fn last_waits(&self) -> Option<Waits> {
+        None
+    }
+
+    /// Whether the next transaction should open another session, because a better server is available.
+    fn should_reconnect(&self) -> bool {
+        false
+    }
 }
 
 /// Where a benchmark's sessions are to be had.
@@ -135,6 +150,11 @@ pub trait Task: Send + Sync {
         _environment: &dyn Environment,
     ) -> Result<Ended, ClientError> {
         self.attempt(terminal).await
+    }
+
+    /// Takes the measurements of the statements of the last attempt.
+    fn take_statements(&self) -> Vec<StatementSample> {
+        Vec::new()
     }
 }
 

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use async_trait::async_trait;
+use futures::lock::Mutex;
+
 use super::tally::Started;
 use super::{Ended, Phases, Tally, Task, Terminal, Terminals};
 use crate::client::{ClientError, Environment, Outcome};
@@ -18,6 +21,36 @@ const LONGEST_BACKOFF: Duration = Duration::from_millis(500);
 pub(super) async fn sleep_about(environment: &dyn Environment, mean: Duration) {
     let micros = u64::try_from(mean.as_micros()).unwrap_or(u64::MAX / 4);
     environment.sleep(Duration::from_micros(below(environment, 2 * micros + 1))).await;
+}
+
+/// The environment of one attempt, which reports its pauses to the tally.
+#[derive(Debug)]
+struct Pauses<'a> {
+    environment: &'a dyn Environment,
+    tally: &'a Tally,
+    started: Mutex<Started>,
+}
+
+#[async_trait]
+impl Environment for Pauses<'_> {
+    fn now(&self) -> Duration {
+        self.environment.now()
+    }
+
+    async fn sleep(&self, duration: Duration) {
+        let mut started = self.started.lock().await;
+        self.tally.paused(*started, self.now());
+        self.environment.sleep(duration).await;
+        *started = self.tally.resumed(*started, self.now());
+    }
+
+    fn random(&self) -> u64 {
+        self.environment.random()
+    }
+
+    fn largest_epsilon(&self) -> Duration {
+        self.environment.largest_epsilon()
+    }
 }
 
 /// A session that connects on first use, and again after its connection breaks.
@@ -48,12 +81,19 @@ impl<'a> Session<'a> {
     pub async fn run(
         &mut self,
         task: &dyn Task,
-        started: Started,
+        mut started: Started,
         environment: &dyn Environment,
     ) -> bool {
         let (mut backoff, mut attempts) = (BACKOFF, 1_u32);
         loop {
-            let error = match self.attempt(task, environment).await {
+            if attempts > 1 {
+                started = self.tally.restarted(started, environment.now());
+            }
+            let pauses = Pauses { environment, tally: self.tally, started: Mutex::new(started) };
+            let result = self.attempt(task, &pauses).await;
+            started = pauses.started.into_inner();
+            self.tally.executed(started, task.take_statements());
+            let error = match result {
                 Ok(ended) => {
                     self.tally.succeeded(started, environment.now(), attempts, ended);
                     if let Some((retries, phases)) = self.new_commit().await {
@@ -86,6 +126,7 @@ impl<'a> Session<'a> {
         task: &dyn Task,
         environment: &dyn Environment,
     ) -> Result<Ended, ClientError> {
+        self.connection.take_if(|it| it.terminal.should_reconnect());
         let connection = match &mut self.connection {
             Some(connection) => connection,
             None => match self.terminals.open(self.region).await {

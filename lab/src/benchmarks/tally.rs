@@ -6,8 +6,13 @@ use std::time::Duration;
 
 use hdrhistogram::Histogram;
 
+use super::downtime::{self, Stalls};
+use super::statements::Statements;
 use super::statistics::{DIGITS, float};
-use super::{Done, Ended, Latencies, Measured, Phases, Record, Seat, Second, Window};
+use super::{
+    Done, Downtime, Ended, Latencies, Measured, Phases, Record, Seat, Second, StatementSample,
+    StatementTotals, Window,
+};
 use crate::client::ClientError;
 
 /// The longest latency in microseconds: an hour.
@@ -19,6 +24,8 @@ pub(super) struct Started {
     kind: usize,
     seat: Seat,
     began: Duration,
+    /// How many pauses the current attempt has made, and when it resumed after the last.
+    step: (usize, Duration),
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -82,11 +89,19 @@ struct State {
     /// The latencies in microseconds of the transactions that ended in each second.
     seconds: Vec<Vec<u64>>,
     records: Vec<Record>,
+    statements: Statements,
+    stalls: BTreeMap<(usize, usize, usize), Stalls>,
+    /// The first error of each SQLSTATE, including those of the warm-up.
+    errors: BTreeMap<String, ClientError>,
 }
 
 impl State {
     fn counts(&mut self, started: Started) -> &mut Counts {
         self.counts.entry((started.kind, started.seat.region)).or_default()
+    }
+
+    fn stalls(&mut self, started: Started) -> &mut Stalls {
+        self.stalls.entry((started.kind, started.step.0, started.seat.region)).or_default()
     }
 
     /// The results by transaction type and region.
@@ -159,7 +174,7 @@ impl Tally {
 
     /// Counts a transaction. It is unfinished until it succeeds or fails.
     pub(super) fn start(&self, kind: usize, seat: Seat, began: Duration) -> Started {
-        let started = Started { kind, seat, began };
+        let started = self.begin_step(Started { kind, seat, began, step: (0, began) });
         self.change_backlog(began, |backlog| *backlog += 1);
         if let Some(mut state) = self.lock_for(started) {
             state.counts(started).started += 1;
@@ -183,10 +198,11 @@ impl Tally {
     }
 
     pub(super) fn succeeded(&self, started: Started, at: Duration, attempts: u32, ended: Ended) {
-        let Started { kind, seat, began } = started;
+        let Started { kind, seat, began, .. } = started;
         self.ended(started, at);
         let micros = u64::try_from(at.saturating_sub(began).as_micros()).unwrap_or(u64::MAX);
         let mut state = self.lock();
+        state.stalls(started).succeed(started.step.1, at, self.window);
         if at < self.window.until {
             let second = usize::try_from(at.saturating_sub(self.began).as_secs()).unwrap_or(0);
             if state.seconds.len() <= second {
@@ -216,7 +232,27 @@ impl Tally {
         }
     }
 
+    /// The transaction pauses, and does not wait for the server until it resumes.
+    pub(super) fn paused(&self, started: Started, at: Duration) {
+        self.lock().stalls(started).succeed(started.step.1, at, self.window);
+    }
+
+    pub(super) fn resumed(&self, started: Started, at: Duration) -> Started {
+        self.begin_step(Started { step: (started.step.0 + 1, at), ..started })
+    }
+
+    pub(super) fn restarted(&self, started: Started, at: Duration) -> Started {
+        self.lock().stalls(started).fail(at);
+        self.begin_step(Started { step: (0, at), ..started })
+    }
+
+    fn begin_step(&self, started: Started) -> Started {
+        self.lock().stalls(started).start(started.step.1, self.window);
+        started
+    }
+
     pub(super) fn failed(&self, started: Started, at: Duration) {
+        self.lock().stalls(started).fail(at);
         self.ended(started, at);
         if let Some(mut state) = self.lock_for(started) {
             state.counts(started).failed += 1;
@@ -224,6 +260,7 @@ impl Tally {
     }
 
     pub(super) fn attempt_failed(&self, started: Started, error: &ClientError) {
+        self.lock().errors.entry(error.sqlstate.clone()).or_insert_with(|| error.clone());
         if let Some(mut state) = self.lock_for(started) {
             *state.failures.entry(error.to_string()).or_default() += 1;
         }
@@ -240,6 +277,32 @@ impl Tally {
             state.counts(started).phases.add(phases);
             state.phases.add(phases);
         }
+    }
+
+    pub(super) fn executed(&self, started: Started, samples: Vec<StatementSample>) {
+        if let Some(mut state) = self.lock_for(started) {
+            for sample in samples {
+                state.statements.add(started.kind, started.seat.region, sample);
+            }
+        }
+    }
+
+    /// The first error of each SQLSTATE so far.
+    #[must_use]
+    pub fn errors(&self) -> Vec<ClientError> {
+        self.lock().errors.values().cloned().collect()
+    }
+
+    /// The results for each statement of the scripts.
+    #[must_use]
+    pub fn statements(&self) -> Vec<StatementTotals> {
+        self.lock().statements.totals()
+    }
+
+    /// The outages of each region, once the drivers have returned.
+    #[must_use]
+    pub fn downtime(&self) -> Vec<Downtime> {
+        downtime::by_region(&self.lock().stalls, self.began, self.window)
     }
 
     /// The results so far.

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Clocks, FaultKind, Load, Protocol, Service, Settings};
+use super::{ClientSettings, Clocks, FaultKind, Load, Protocol, Service, Settings};
 use crate::benchmarks::ycsb::Distribution;
 
 /// A setting that a run has, and why it has no effect there, if so.
@@ -21,6 +21,33 @@ pub(crate) fn warnings<'a>(runs: impl Iterator<Item = &'a Settings>) -> Vec<Stri
     all.into_iter()
         .filter_map(|(setting, reason)| Some(format!("{setting} has no effect: {}", reason?)))
         .collect()
+}
+
+/// A warning, if no run with failover has a reason or a place to fail over.
+pub(super) fn of_failover<'a>(
+    runs: impl Iterator<Item = (&'a Settings, &'a ClientSettings)>,
+) -> Option<String> {
+    let reasons = runs.filter_map(|(settings, ClientSettings { url, failover, in_place: _ })| {
+        let has = |kinds: &[FaultKind]| settings.faults.iter().any(|it| kinds.contains(&it.what));
+        let all_answer =
+            url.is_none() && !has(&[FaultKind::Crash, FaultKind::Stop, FaultKind::Pause]);
+        verdict(
+            "failover",
+            *failover,
+            &[
+                (
+                    url.as_ref().is_some_and(|it| it.matches("://").count() < 2),
+                    "the url names only one node",
+                ),
+                (
+                    all_answer && has(&[FaultKind::Partition]),
+                    "a partition also cuts off the clients of its region",
+                ),
+                (all_answer, "no fault crashes, stops or pauses a region"),
+            ],
+        )
+    });
+    Some(format!("failover has no effect: {}", reasons.map(|(_, reason)| reason).min()??))
 }
 
 /// Each obstacle is a condition under which the setting has no effect, and the reason.

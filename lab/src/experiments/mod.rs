@@ -18,6 +18,7 @@
 //! Whatever is wrong with a file is found before anything runs, and told with its line.
 
 mod bandwidth;
+mod clients;
 pub(crate) mod effects;
 mod limits;
 pub mod outcome;
@@ -29,6 +30,7 @@ use std::fmt;
 
 pub use crate::benchmarks::rows::Operation;
 pub use bandwidth::Bandwidth;
+pub use clients::ClientSettings;
 pub use limits::{MAX_CLIENTS, MAX_NODES};
 pub use settings::{Clocks, Fault, FaultKind, Protocol, Service, Settings, Span, region_list};
 pub use sweep::Experiment;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::Settings;
-use crate::benchmarks::Measured;
+use crate::benchmarks::{Downtime, Measured, StatementTotals, Tally};
 
 /// The results of one run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -39,6 +39,28 @@ pub struct ClusterState {
     pub placement: Vec<String>,
     /// A line for each group of regions with the same clocks.
     pub clocks: Vec<String>,
+    /// Of a running server: its version, its isolation level, and the round trip to each node.
+    pub server: Vec<String>,
+}
+
+/// The results of a run that extend its [`Outcome`], whose released fields cannot grow.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RunDetails {
+    /// The cluster that was measured.
+    pub cluster: ClusterState,
+    /// The statements of the scripts.
+    pub statements: Vec<StatementTotals>,
+    /// The outages of each region that has clients.
+    pub downtime: Vec<Downtime>,
+}
+
+impl RunDetails {
+    /// What the clients have measured, without a cluster.
+    #[must_use]
+    pub fn of(tally: &Tally) -> Self {
+        Self { statements: tally.statements(), downtime: tally.downtime(), ..Self::default() }
+    }
 }
 
 /// A run and its results.

@@ -7,8 +7,9 @@ use serde::Deserialize;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
+use super::clients::{self, server_name};
 use super::limits::{MAX_COMBINATIONS, MAX_RUNS};
-use super::{ExperimentError, Settings};
+use super::{ClientSettings, ExperimentError, Settings, effects};
 
 /// An experiment: its runs, and what tells them apart.
 #[derive(Clone, Debug, PartialEq)]
@@ -23,6 +24,10 @@ pub struct Experiment {
     pub runs: Vec<(Vec<String>, Settings)>,
     /// The line of each key.
     lines: BTreeMap<String, usize>,
+    /// Where the clients of each run connect.
+    clients: Vec<ClientSettings>,
+    /// The keys of a simulated cluster, in an experiment on running servers.
+    ignored: Vec<String>,
 }
 
 /// Where a swept value is: its table, if it is in one, and its key.
@@ -44,7 +49,8 @@ impl Experiment {
             line: line(error.span()),
             problem: error.message().to_owned(),
         };
-        let table = DeTable::parse(text).map_err(failed)?;
+        let mut table = DeTable::parse(text).map_err(failed)?;
+        let (urls, ignored) = prepare_for_servers(table.get_mut());
         let mut lines = BTreeMap::new();
         let mut lists = Vec::new();
         visit(table.get_ref(), None, &mut |(parent, key), value, span| {
@@ -66,7 +72,14 @@ impl Experiment {
             swept: lists.iter().map(|(_, (_, key), _)| key.clone()).collect(),
             runs: Vec::new(),
             lines,
+            clients: Vec::new(),
+            ignored,
         };
+        if let Some(key) =
+            clients::KEYS.iter().find(|it| experiment.lines.contains_key(&format!("workload.{it}")))
+        {
+            return Err(experiment.error(key, &format!("{key} belongs above [workload]")));
+        }
         if let Some((_, (_, key), _)) = lists.iter().find(|(.., values)| *values == 0) {
             return Err(experiment.error(key, "an empty list leaves nothing to run"));
         }
@@ -80,10 +93,16 @@ impl Experiment {
             let (mut table, mut rest, mut values) = (table.clone(), run, Vec::new());
             // The last list changes with every run.
             for (_, place, of) in lists.iter().rev() {
-                values.push(choose(table.get_mut(), place, rest % of));
+                let value = choose(table.get_mut(), place, rest % of);
+                values.push(if place.1 == "url" { server_name(&value, &urls) } else { value });
                 rest /= of;
             }
             values.reverse();
+            let clients = ClientSettings::deserialize(toml::de::Deserializer::from(table.clone()))
+                .map_err(failed)?;
+            for key in clients::KEYS {
+                table.get_mut().remove(key);
+            }
             let settings = Settings::deserialize(toml::de::Deserializer::from(table));
             let mut settings = settings.map_err(failed)?;
             let load = &mut settings.workload;
@@ -96,16 +115,20 @@ impl Experiment {
             if let Some((key, problem)) = settings.problem() {
                 return Err(experiment.error(key, &problem));
             }
-            combinations.push((values, settings));
+            let settings = clients
+                .apply(settings)
+                .map_err(|(key, problem)| experiment.error(key, &problem))?;
+            combinations.push((values, settings, clients));
         }
-        let runs: u64 = combinations.iter().map(|(_, settings)| settings.repetitions).sum();
+        let runs: u64 = combinations.iter().map(|(_, settings, _)| settings.repetitions).sum();
         if runs > MAX_RUNS {
             let problem = format!("the experiment has {runs} runs, but the limit is {MAX_RUNS}");
             return Err(experiment.error("repetitions", &problem));
         }
-        let repeats = combinations.iter().any(|(_, settings)| settings.repetitions > 1);
-        for (values, settings) in &combinations {
-            experiment.repeat(values, settings, repeats);
+        let repeats = combinations.iter().any(|(_, settings, _)| settings.repetitions > 1);
+        for (values, settings, clients) in combinations {
+            experiment.repeat(&values, &settings, repeats);
+            experiment.clients.resize(experiment.runs.len(), clients);
         }
         if repeats {
             experiment.swept.push("repetition".to_owned());
@@ -125,6 +148,23 @@ impl Experiment {
         }
     }
 
+    /// Where the clients of the run with this index connect.
+    #[must_use]
+    pub fn clients(&self, run: usize) -> ClientSettings {
+        self.clients.get(run).cloned().unwrap_or_default()
+    }
+
+    /// A warning for each key that has no effect because of where the clients connect.
+    #[must_use]
+    pub fn notes(&self) -> Vec<String> {
+        let ignored = self
+            .ignored
+            .iter()
+            .map(|key| format!("{key} has no effect: it does not apply to a running server"));
+        let runs = self.runs.iter().map(|(_, settings)| settings).zip(&self.clients);
+        ignored.chain(effects::of_failover(runs)).collect()
+    }
+
     /// What is wrong with the value of a key, which may be one that the file doesn't have.
     #[must_use]
     pub fn error(&self, key: &str, problem: &str) -> ExperimentError {
@@ -142,6 +182,26 @@ impl Experiment {
         let file = self.file.rsplit('/').next().unwrap_or_default();
         named.filter(|name| !name.is_empty()).unwrap_or_else(|| file.trim_end_matches(".toml"))
     }
+}
+
+/// If the file names servers, makes them a sweep, so that every result names its server, and stops the keys of a
+/// simulated cluster from sweeping. Returns the servers and those keys.
+fn prepare_for_servers(table: &mut DeTable<'_>) -> (Vec<String>, Vec<String>) {
+    let Some(url) = table.get_mut("url") else { return Default::default() };
+    if !url.get_ref().is_array() {
+        *url.get_mut() = DeValue::Array([url.clone()].into_iter().collect());
+    }
+    let urls =
+        url.get_ref().as_array().into_iter().flatten().map(|it| written(it.get_ref())).collect();
+    let keys = table.keys().map(|key| key.get_ref().to_string());
+    let applies = |key: &str| {
+        clients::KEYS.contains(&key) || ClientSettings::SHARED_KEYS.contains(&key) || key == "fault"
+    };
+    let ignored: Vec<_> = keys.filter(|key| !applies(key)).collect();
+    for key in &ignored {
+        choose(table, &(None, key.clone()), 0);
+    }
+    (urls, ignored)
 }
 
 /// Whether a list sweeps. Faults, regions, scripts and variables are lists by nature; a list of such

@@ -1,20 +1,26 @@
 //! Results as people and programs read them: tables, plots, and a page with both.
 
 mod caveats;
+mod downtime;
 #[cfg(test)]
 mod fixtures;
 mod interval;
 mod page;
 mod plots;
 mod rows;
+mod sheet;
+mod statements;
 mod summary;
 mod tables;
 mod timeline;
 mod warnings;
 
-pub use page::{page, page_with_clusters};
+pub use downtime::downtime;
+pub use page::{page, page_with_details};
 pub use plots::{Plot, plots};
 pub use rows::{COLUMNS, Row, csv, records, rows};
+pub use sheet::Sheet;
+pub use statements::statements;
 pub use summary::{SummaryRow, summary_csv, summary_rows};
 pub use timeline::{Arrow, Lane, Step, Timeline};
 pub use warnings::warnings;
@@ -40,6 +46,11 @@ impl Protocol {
             Self::Calvin => "strict serializability regardless of clocks",
         }
     }
+}
+
+/// The guarantee of a run's protocol. That of a running server is unknown.
+fn guarantee(run: &Run) -> &'static str {
+    if run.settings.is_on_server() { "" } else { run.settings.protocol.guarantee() }
 }
 
 /// A protocol's name in prose and legends.

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use super::plots::{findings, headline_count};
 use super::summary::cells;
 use super::warnings::runs_where;
-use super::{Plot, distinct, escaped, tables, warnings};
-use crate::experiments::outcome::{ClusterState, Results, Run};
+use super::{Plot, distinct, downtime, escaped, statements, tables, warnings};
+use crate::experiments::Settings;
+use crate::experiments::outcome::{ClusterState, Results, Run, RunDetails};
 
 const STYLE: &str = "\
 body { font: 16px/1.5 system-ui, sans-serif; max-width: 60rem; margin: 2rem auto; padding: 0 1rem; color: #1a1a1a; background: white }
@@ -26,6 +27,10 @@ summary { cursor: pointer; font-weight: 600 }
 table { border-collapse: collapse; font-size: .8rem; font-variant-numeric: tabular-nums }
 th, td { padding: .25rem .35rem; border-bottom: 1px solid #ddd; text-align: right; white-space: nowrap }
 th { position: sticky; top: 0; background: #f3f3f3 }
+.statements { width: 100% }
+.statements th { white-space: normal }
+td.sql { width: 50%; min-width: 16rem; text-align: left; white-space: normal; overflow-wrap: anywhere }
+.bar { display: flex; height: .4rem }
 td i, td small { color: #666 }
 th.text, td.text { text-align: left }";
 
@@ -35,12 +40,12 @@ const MAX_VIOLATIONS: usize = 20;
 /// The page, as one HTML file without external resources.
 #[must_use]
 pub fn page(results: &Results, plots: &[Plot]) -> String {
-    page_with_clusters(results, plots, &[])
+    page_with_details(results, plots, &[])
 }
 
-/// The same, with the state of each run's cluster.
+/// The same, with the details of each run.
 #[must_use]
-pub fn page_with_clusters(results: &Results, plots: &[Plot], clusters: &[ClusterState]) -> String {
+pub fn page_with_details(results: &Results, plots: &[Plot], runs: &[RunDetails]) -> String {
     let settings = results.runs.first().map(|run| &run.settings);
     let title = settings.map(|settings| settings.title.as_str()).filter(|title| !title.is_empty());
     let title = escaped(title.unwrap_or(&results.name));
@@ -65,7 +70,9 @@ pub fn page_with_clusters(results: &Results, plots: &[Plot], clusters: &[Cluster
     );
     let (headlines, others) = plots.split_at(headline_count(plots));
     page.extend(headlines.iter().map(figure));
-    page += &tables::guarantees(results);
+    if !settings.is_some_and(Settings::is_on_server) {
+        page += &tables::guarantees(results);
+    }
     let warnings = warnings(results);
     if !warnings.is_empty() {
         page += "<div class=\"warnings\"><p><strong>Warnings</strong></p>\n<ul>\n";
@@ -78,7 +85,9 @@ pub fn page_with_clusters(results: &Results, plots: &[Plot], clusters: &[Cluster
                  Percentiles come from the merged histograms.";
     }
     page += &format!("</p>\n{}", tables::summary(results, &cells));
-    page += &measured_clusters(results, clusters);
+    page.extend(downtime(results, runs).as_ref().map(downtime::html));
+    page.extend(statements(results, runs).as_ref().map(statements::html));
+    page += &measured_clusters(results, runs);
     if !others.is_empty() {
         page += "<h2>More plots</h2>\n";
         page.extend(others.iter().map(figure));
@@ -94,14 +103,18 @@ pub fn page_with_clusters(results: &Results, plots: &[Plot], clusters: &[Cluster
     )
 }
 
-/// Each placement and each setting of the clocks, with the runs that had it.
-fn measured_clusters(results: &Results, clusters: &[ClusterState]) -> String {
-    let parts: [(&str, fn(&ClusterState) -> &Vec<String>); 2] =
-        [("Placement", |it| &it.placement), ("Clocks", |it| &it.clocks)];
+/// Each server, placement and setting of the clocks, with the runs that had it.
+fn measured_clusters(results: &Results, runs: &[RunDetails]) -> String {
+    let clusters = || runs.iter().map(|it| &it.cluster);
+    let parts: [(&str, fn(&ClusterState) -> &Vec<String>); 3] = [
+        ("Server", |it| &it.server),
+        ("Placement", |it| &it.placement),
+        ("Clocks", |it| &it.clocks),
+    ];
     let mut html = String::new();
     for (title, of) in parts {
-        for lines in distinct(clusters.iter().map(of)).into_iter().filter(|it| !it.is_empty()) {
-            let own = results.runs.iter().zip(clusters).filter(|(_, it)| of(it) == lines);
+        for lines in distinct(clusters().map(of)).into_iter().filter(|it| !it.is_empty()) {
+            let own = results.runs.iter().zip(clusters()).filter(|(_, it)| of(it) == lines);
             let own: BTreeSet<_> = own.map(|(run, _)| &run.values).collect();
             let runs = runs_where(results, |run| own.contains(&run.values)).unwrap_or_default();
             html += &format!("<dt>{title}{}</dt>\n", escaped(&runs));

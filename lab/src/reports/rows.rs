@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use super::{float, millis};
+use super::{float, guarantee, millis};
 use crate::benchmarks::{Done, Latencies, Measured, Phases, Record};
 use crate::experiments::outcome::{Outcome, Results, Run};
 
@@ -232,7 +232,7 @@ pub fn csv(results: &Results) -> String {
         let names = [field(&row.transaction), field(&row.region)];
         let fields =
             [row.run.to_string()].into_iter().chain(values).chain(names).chain(row.shown());
-        let guarantee = field(results.runs[row.run - 1].settings.protocol.guarantee());
+        let guarantee = field(guarantee(&results.runs[row.run - 1]));
         let _ = writeln!(text, "{},{guarantee}", fields.collect::<Vec<_>>().join(","));
     }
     text

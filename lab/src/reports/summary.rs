@@ -1,8 +1,8 @@
 //! One row for each configuration, transaction type and region, over all repetitions.
 
 use super::interval::{ci95, mean};
-use super::millis;
 use super::rows::{COLUMNS, QUANTILES, Scope, column, field, formatted};
+use super::{guarantee, millis};
 use crate::experiments::Protocol;
 use crate::experiments::outcome::{Results, Run};
 
@@ -119,7 +119,7 @@ pub fn summary_csv(results: &Results) -> String {
             // The mean of counts is not an integer.
             fields.extend([row.numbers[at], row.ci95[at]].map(|n| formatted(n, 2.max(*digits))));
         }
-        fields.push(field(cell.protocol().guarantee()));
+        fields.push(field(guarantee(&cell.runs[0])));
         text += &(fields.join(",") + "\n");
     }
     text

@@ -34,7 +34,11 @@ const OMITTED_IF_ZERO: [&str; 5] = ["rolled_back", "retries", "failed", "unfinis
 /// A row's texts, which are not yet escaped, and its numbers as HTML.
 type Line = (Vec<String>, Vec<String>);
 
-fn table(texts: &[&str], numbers: &[&str], lines: impl ExactSizeIterator<Item = Line>) -> String {
+pub(super) fn table(
+    texts: &[&str],
+    numbers: &[&str],
+    lines: impl ExactSizeIterator<Item = Line>,
+) -> String {
     let omitted = lines.len().saturating_sub(MAX_ROWS);
     let mut html = "<div class=\"scroll\"><table>\n<tr>".to_owned();
     html.extend(texts.iter().map(|name| format!("<th class=\"text\">{}</th>", escaped(name))));

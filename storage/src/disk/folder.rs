@@ -20,6 +20,7 @@ const LOCK: &str = "lock";
 #[derive(Debug)]
 pub struct FolderDisk {
     folder: Arc<Folder>,
+    syncs: bool,
 }
 
 #[derive(Debug)]
@@ -69,7 +70,16 @@ impl FolderDisk {
         }
         lock.set_len(0).map_err(failed)?;
         writeln!(lock, "{}", std::process::id()).map_err(failed)?;
-        Ok(Self { folder: Arc::new(Folder { path, open: Mutex::default(), _lock: lock }) })
+        Ok(Self {
+            folder: Arc::new(Folder { path, open: Mutex::default(), _lock: lock }),
+            syncs: true,
+        })
+    }
+
+    /// The same folder, but syncing a file does nothing. It is for data that can be made again.
+    #[must_use]
+    pub fn without_syncs(self) -> Self {
+        Self { syncs: false, ..self }
     }
 }
 
@@ -121,7 +131,7 @@ impl Disk for FolderDisk {
             sync_folder(&self.folder.path).map_err(failed)?;
         }
         let file = FileBackend::new(handle).map_err(|error| StorageError::engine(&place, error))?;
-        Ok(Box::new(FolderFile { file, name }))
+        Ok(Box::new(FolderFile { file, name, syncs: self.syncs }))
     }
 
     fn exists(&self, file: &str) -> Result<bool, StorageError> {
@@ -173,6 +183,7 @@ impl Drop for OpenName {
 struct FolderFile {
     file: FileBackend,
     name: OpenName,
+    syncs: bool,
 }
 
 impl DiskFile for FolderFile {
@@ -193,7 +204,7 @@ impl DiskFile for FolderFile {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.file.sync_data()
+        if self.syncs { self.file.sync_data() } else { Ok(()) }
     }
 
     fn drop_cache(&self) -> io::Result<()> {

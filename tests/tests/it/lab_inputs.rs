@@ -160,7 +160,7 @@ async fn the_script_example_of_the_readme_runs() {
 const BRIEFLY: &str =
     "lab compare --epsilon 1ms --protocol commit_wait --warm-up 1s --duration 200ms";
 
-fn folder_with(files: &[(&str, &str)]) -> tempfile::TempDir {
+pub(crate) fn folder_with(files: &[(&str, &str)]) -> tempfile::TempDir {
     let home = tempfile::tempdir().expect("a folder");
     fs::create_dir(home.path().join("sql")).expect("a folder");
     for (name, text) in files {
@@ -203,15 +203,18 @@ async fn setup_files_place_their_tables_and_are_kept_with_the_results() {
 }
 
 #[tokio::test]
-async fn a_setup_that_cannot_take_effect_is_refused() {
+async fn a_setup_that_cannot_take_effect_is_reported() {
     for (setup, cause) in [
         ("SELECT meridian.set_clock(1, epsilon => '9ms')", "set_clock in a setup file"),
         ("SELECT meridian.set_latency('us-east', 'us-west', rtt => '9ms')", "set_latency"),
         ("\\i setup", "--setup: setup:1: files include each other"),
+        ("\\set AUTOCOMMIT off", "AUTOCOMMIT"),
     ] {
-        let home = folder_with(&[("setup", setup), ("read", "SELECT 1")]);
-        let command = format!("{BRIEFLY} --setup setup --script read");
+        let home = folder_with(&[("setup", setup), ("read", "SELECT 1;\n\\sleep 50 ms")]); let command = format!("{BRIEFLY} --setup setup --script read");
         let (code, _, errors) = run_in(home.path(), &command.split(' ').collect::<Vec<_>>()).await;
-        assert!(code != Some(0) && errors.contains(cause), "{errors}");
+        assert!(
+            errors.contains(cause) && (code == Some(0)) == setup.starts_with("SELECT"),
+            "{errors}"
+        );
     }
 }

@@ -17,6 +17,7 @@ mod hermitage;
 mod interleave;
 mod killed;
 mod lab;
+mod lab_clients;
 mod lab_inputs;
 mod lab_measurement;
 mod latency;

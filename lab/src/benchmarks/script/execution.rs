@@ -1,5 +1,6 @@
 //! One execution of a script.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::evaluate::Evaluator;
@@ -9,7 +10,7 @@ use super::random::Generator;
 use super::source::located;
 use super::statement::{Control, UNFINISHED_BLOCK};
 use super::value::{Value, Variable, Variables};
-use crate::benchmarks::{Ended, Terminal};
+use crate::benchmarks::{Ended, StatementSample, Terminal, Waits, add_waits};
 use crate::client::{ClientError, Environment, Reply};
 
 /// What `\sleep` does.
@@ -49,6 +50,9 @@ pub(super) struct Execution<'a> {
     /// The line at which the open transaction block began.
     block: Option<usize>,
     ended: Ended,
+    /// The waits of the current command.
+    waits: Option<Waits>,
+    pub samples: Vec<StatementSample>,
 }
 
 /// A command that takes time.
@@ -68,6 +72,8 @@ impl<'a> Execution<'a> {
             line: 0,
             block: None,
             ended: Ended::Committed,
+            waits: None,
+            samples: Vec::new(),
         }
     }
 
@@ -104,6 +110,9 @@ impl<'a> Execution<'a> {
     ) -> Result<Ended, Failure> {
         while let Some(wait) = self.next_wait()? {
             match (wait, sleep) {
+                (Wait::Sql(sql), Sleep::In(environment)) => {
+                    self.timed(sql, terminal, environment).await?;
+                }
                 (Wait::Sql(sql), _) => self.sql(sql, terminal).await?,
                 (Wait::Sleep(length), Sleep::In(environment)) => environment.sleep(length).await,
                 (Wait::Sleep(_), Sleep::Skip) => {}
@@ -135,6 +144,25 @@ impl<'a> Execution<'a> {
             }
             _ => None,
         })
+    }
+
+    async fn timed(
+        &mut self,
+        sql: &Sql,
+        terminal: &mut dyn Terminal,
+        environment: &dyn Environment,
+    ) -> Result<(), Failure> {
+        let (began, line) = (environment.now(), self.line);
+        let result = self.sql(sql, terminal).await;
+        self.samples.push(StatementSample {
+            command: self.next - 1,
+            line,
+            text: Arc::clone(&sql.text),
+            took: environment.now().saturating_sub(began),
+            waits: self.waits.take(),
+            has_failed: result.is_err(),
+        });
+        result
     }
 
     async fn sql(&mut self, sql: &Sql, terminal: &mut dyn Terminal) -> Result<(), Failure> {
@@ -178,8 +206,10 @@ impl<'a> Execution<'a> {
         Ok(())
     }
 
-    async fn send(&self, sql: &str, terminal: &mut dyn Terminal) -> Result<Reply, Failure> {
-        terminal.execute(sql).await.map_err(|error| Failure {
+    async fn send(&mut self, sql: &str, terminal: &mut dyn Terminal) -> Result<Reply, Failure> {
+        let reply = terminal.execute(sql).await;
+        add_waits(&mut self.waits, terminal.last_waits());
+        reply.map_err(|error| Failure {
             cause: Cause::Database,
             error: located(error, &self.program.file, self.line),
         })

@@ -33,7 +33,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use async_trait::async_trait;
 
 use super::tpcb::Tpcb;
-use super::{Benchmark, Crowd, Ended, Job, Seat, Task, Terminal};
+use super::{Benchmark, Crowd, Ended, Job, Seat, StatementSample, Task, Terminal};
 use crate::client::{ClientError, Environment, Outcome};
 use crate::rng::Chance;
 use execution::{Cause, Execution, Failure, Sleep};
@@ -45,6 +45,7 @@ use value::{Value, Variable, Variables, check_name};
 pub use setup::{Reference, SetupFile};
 pub use source::{ScriptError, Source, parse_define, split_weight};
 pub use standard::built_in_script;
+pub use statement::{changes_other_databases, places_tablets};
 
 /// How often [`Scripts::try_each`] runs a script that fails because of the data.
 const TRIAL_ATTEMPTS: usize = 5;
@@ -150,6 +151,16 @@ impl Scripts {
             seed,
             clients: Mutex::default(),
         })
+    }
+
+    /// Uses pgbench's tables as they are, if the scripts need them and the database has them.
+    pub async fn keep_existing_tables(&mut self, terminal: &mut dyn Terminal) {
+        let Some(Tpcb { branches, .. }) = self.standard_tables else { return };
+        let reply = terminal.execute("SELECT count(*) FROM pgbench_branches").await;
+        if let Ok(&[[found]]) = reply.and_then(|it| it.numbers::<u64, 1>()).as_deref() {
+            self.standard_tables = None;
+            self.notes.extend((found != branches).then(|| format!("pgbench's tables have the scale {found}, but the scripts use {branches}; define scale={found}")));
+        }
     }
 
     /// Runs every script once without its pauses, to find mistakes before a measurement. A script
@@ -266,7 +277,8 @@ impl Benchmark for Scripts {
         let client = Arc::clone(lock(&self.clients).entry(seat.number).or_insert_with(new_client));
         let program = Arc::clone(&self.programs[kind].0);
         let seed = environment.random();
-        Some(Job::new(kind, think, Transaction { program, client, seed, start: OnceLock::new() }))
+        let (start, samples) = Default::default();
+        Some(Job::new(kind, think, Transaction { program, client, seed, start, samples }))
     }
 }
 
@@ -277,6 +289,7 @@ struct Transaction {
     seed: u64,
     /// The client's variables at the first attempt.
     start: OnceLock<Variables>,
+    samples: Mutex<Vec<StatementSample>>,
 }
 
 impl Transaction {
@@ -304,6 +317,7 @@ impl Transaction {
         if !result.as_ref().is_err_and(|error| error.outcome == Outcome::Retry) {
             lock(&self.client).extend(execution.take_assigned());
         }
+        *lock(&self.samples) = execution.samples;
         result
     }
 }
@@ -320,6 +334,10 @@ impl Task for Transaction {
         environment: &dyn Environment,
     ) -> Result<Ended, ClientError> {
         self.run(terminal, Sleep::In(environment)).await
+    }
+
+    fn take_statements(&self) -> Vec<StatementSample> {
+        std::mem::take(&mut lock(&self.samples))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Compiles a script to a list of commands, in which conditionals are forward jumps.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::columns;
@@ -45,6 +46,8 @@ pub(super) struct Sql {
     pub statements: Vec<(Statement, Vec<String>)>,
     /// Set by `\gset`, which needs exactly one row.
     pub single_row: bool,
+    /// As reports show it, on one line.
+    pub text: Arc<str>,
 }
 
 impl Program {
@@ -203,8 +206,11 @@ impl Compiler {
         if statements.iter().any(|s| is_copy(s, "from", "stdin") || is_copy(s, "to", "stdout")) {
             return Err("COPY from or to the client is not supported in a script".to_owned());
         }
-        let statements = statements.iter().map(|tokens| (Statement::new(tokens), Vec::new()));
-        self.push(line, Action::Sql(Sql { statements: statements.collect(), single_row: false }));
+        let statements: Vec<_> =
+            statements.iter().map(|tokens| (Statement::new(tokens), Vec::new())).collect();
+        let texts: Vec<_> = statements.iter().map(|(it, _)| it.render(&Variables::new())).collect();
+        let text = texts.join("; ").split_whitespace().collect::<Vec<_>>().join(" ").into();
+        self.push(line, Action::Sql(Sql { statements, single_row: false, text }));
         Ok(())
     }
 

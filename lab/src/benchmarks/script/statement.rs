@@ -202,3 +202,27 @@ impl Control {
 
 pub(super) const UNFINISHED_BLOCK: &str =
     "the transaction block that begins here is still open at the end of the file";
+
+/// Whether a text is one statement that splits, merges or places Meridian's tablets.
+#[must_use]
+pub fn places_tablets(sql: &str) -> bool {
+    let words: Vec<_> = Lexer::new(sql).filter(|token| !token.is_blank()).collect();
+    let [verb, schema, _, function, rest @ .., _] = &words[..] else { return false };
+    verb.is("select")
+        && schema.is("meridian")
+        && function.is_any(&["split", "merge", "place"])
+        && rest.iter().all(|it| it.text != ";")
+}
+
+/// Whether a text changes databases, roles or the server as a whole, or switches to another database.
+#[must_use]
+pub fn changes_other_databases(sql: &str) -> bool {
+    let words: Vec<_> = Lexer::new(sql).filter(|token| !token.is_blank()).collect();
+    words.split(|it| it.text == ";").any(|statement| match statement {
+        [verb, object, ..] if verb.is_any(&["create", "drop", "alter", "reassign"]) => {
+            object.is_any(&["database", "system", "tablespace", "role", "user", "group", "owned"])
+        }
+        [verb, object, ..] => verb.is("use") || verb.is("set") && object.is("database"),
+        _ => false,
+    })
+}

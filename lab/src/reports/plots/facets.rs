@@ -64,6 +64,7 @@ pub(super) fn key_label(key: &str) -> &str {
     match key {
         "epsilon" => "ε",
         "name" => "workload",
+        "url" => "server",
         other => other,
     }
 }
@@ -90,7 +91,7 @@ impl Dimension {
             Self::Key(at) => match keys[at].as_str() {
                 "protocol" => protocol_label(cell.protocol()).to_owned(),
                 "topology" => topology_label(value).to_owned(),
-                "name" => value.to_owned(),
+                "name" | "url" => value.to_owned(),
                 "operation" => value.replace('_', " "),
                 key => format!("{} = {value}", key_label(key)),
             },
@@ -139,6 +140,7 @@ impl<'a> Facets<'a> {
             caveats::of(cells.iter().filter(|cell| cell.scope.is_first).flat_map(|cell| cell.runs));
         let caution =
             (!caveats.is_empty()).then(|| format!("In some runs, {}.", enumerated(&caveats)));
+        let is_on_servers = cells.iter().any(|cell| cell.runs[0].settings.is_on_server());
         let has_regions = cells.iter().any(|cell| !cell.scope.is_total);
         let by_region = detail == Detail::Region && has_regions;
         let mut cells = cells.to_vec();
@@ -188,6 +190,7 @@ impl<'a> Facets<'a> {
             let at = index(cell).unwrap_or(0);
             series.entry(at).or_insert_with(|| match other {
                 Some(other) => (OTHER_STYLES[at], other.label(keys, cell)),
+                None if is_on_servers => (OTHER_STYLES[0], "measured".to_owned()),
                 None => (Style::of(cell.protocol()), protocol_label(cell.protocol()).to_owned()),
             });
             let rank = dimensions.iter().zip(&ranks).map(|(of, ranks)| ranks[of.value(cell)]);
@@ -200,7 +203,7 @@ impl<'a> Facets<'a> {
 
         let wanted = facets.len();
         let mut notes = Vec::from_iter(caution);
-        if let (Some(_), [protocol]) = (other, &protocols[..]) {
+        if let (Some(_), [protocol], false) = (other, &protocols[..], is_on_servers) {
             notes.push(format!("The protocol is {}.", protocol_label(*protocol)));
         }
         if has_regions && !by_region {

@@ -73,7 +73,8 @@ fn figures(results: &Results) -> Vec<Figure> {
     let mut figures: Vec<Figure> =
         Comparison::of(keys, &cells).iter().map(Comparison::figure).collect();
     figures.extend(faults::figures(keys, &all));
-    if Axis::choose(keys, &all).is_some_and(|axis| axis.key == "topology") {
+    let is_on_servers = results.runs.iter().any(|run| run.settings.is_on_server());
+    if is_on_servers || Axis::choose(keys, &all).is_some_and(|axis| axis.key == "topology") {
         figures.extend(of_sweep(keys, &all));
         return figures.into_iter().map(Figure::explained).collect();
     }

@@ -6,10 +6,10 @@ use super::tls::TlsOptions;
 use std::fmt;
 
 use meridian_truetime::{Env, EnvironmentExt};
-use tokio_postgres::tls::{MakeTlsConnect, NoTlsStream};
+use tokio_postgres::tls::{MakeTlsConnect, NoTlsStream, TlsStream};
 
 use tokio_postgres::config::SslMode;
-use tokio_postgres::{Client, Config, NoTls};
+use tokio_postgres::{AsyncMessage, Client, Config, Connection, NoTls, Socket};
 
 /// How the variables are used, for the help of a command.
 pub const HELP: &str = "\
@@ -72,6 +72,16 @@ impl Connector {
         env: &Env,
         server: &Config,
     ) -> Result<Client, tokio_postgres::Error> {
+        self.connect_with_notices(env, server, |_| {}).await
+    }
+
+    /// The same. `on_notice` gets the message of each notice, before the statement that causes it ends.
+    pub(super) async fn connect_with_notices(
+        &self,
+        env: &Env,
+        server: &Config,
+        on_notice: impl FnMut(&str) + Send + 'static,
+    ) -> Result<Client, tokio_postgres::Error> {
         let mut server = server.clone();
         if server.get_user().is_none() {
             server.user(self.user.as_deref().unwrap_or(DEFAULT_USER));
@@ -90,14 +100,27 @@ impl Connector {
         match tls {
             Some((mode, tls)) => {
                 let (client, connection) = server.ssl_mode(mode).connect(tls).await?;
-                env.spawn(async move { drop(connection.await) });
+                env.spawn(serve(connection, on_notice));
                 Ok(client)
             }
             None => {
                 let (client, connection) = server.connect(NoTls).await?;
-                env.spawn(async move { drop(connection.await) });
+                env.spawn(serve(connection, on_notice));
                 Ok(client)
             }
+        }
+    }
+}
+
+async fn serve<T: TlsStream + Unpin>(
+    mut connection: Connection<Socket, T>,
+    mut on_notice: impl FnMut(&str),
+) {
+    while let Some(Ok(message)) =
+        std::future::poll_fn(|context| connection.poll_message(context)).await
+    {
+        if let AsyncMessage::Notice(notice) = message {
+            on_notice(notice.message());
         }
     }
 }

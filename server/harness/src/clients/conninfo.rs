@@ -14,7 +14,7 @@ use super::tls::{self, TlsOptions};
 /// # Errors
 /// A message for the user.
 pub fn parse(text: &str) -> Result<Config, String> {
-    let is_url = ["postgres://", "postgresql://"].iter().any(|scheme| text.starts_with(scheme));
+    let is_url = is_url(text);
     let (base, query) =
         if is_url { text.split_once('?').unwrap_or((text, "")) } else { ("", text) };
     let (mut kept, mut own) = (Vec::new(), String::new());
@@ -46,6 +46,58 @@ pub fn parse(text: &str) -> Result<Config, String> {
         options.client().map_err(|error| error.to_string())?;
     }
     Ok(config)
+}
+
+fn is_url(text: &str) -> bool {
+    ["postgres://", "postgresql://"].iter().any(|scheme| text.starts_with(scheme))
+}
+
+/// Splits a list of URLs. A comma that no scheme follows belongs to its URL.
+pub(crate) fn split(list: &str) -> impl Iterator<Item = &str> {
+    let commas =
+        list.match_indices(',').map(|(at, _)| at).filter(|at| is_url(list[at + 1..].trim_start()));
+    commas
+        .chain([list.len()])
+        .scan(0, |start, end| Some(list[std::mem::replace(start, end + 1)..end].trim()))
+}
+
+/// A connection string or a list of URLs without its passwords. One that has none is unchanged.
+///
+/// # Errors
+/// If it is invalid, or the end of a password is unclear. The message quotes no part of it.
+pub fn without_passwords(list: &str) -> Result<String, String> {
+    let others = |all: Vec<Parameter<'_>>, separator| {
+        let is_secret =
+            |key| percent_decode_str(key).decode_utf8_lossy().to_lowercase().ends_with("password");
+        all.iter()
+            .filter(|it| !is_secret(it.key))
+            .map(|it| it.text)
+            .collect::<Vec<_>>()
+            .join(separator)
+    };
+    let strip = |text: &str| {
+        let Some((scheme, rest)) = text.split_once("://").filter(|_| is_url(text)) else {
+            let all = pairs(text);
+            if all.len() < 2 || all.iter().any(|it| it.key.contains([':', '@', ' '])) {
+                return Err("URLs look like postgres://user@host:5432/database".to_owned());
+            }
+            return Ok(others(all, "").trim().to_owned());
+        };
+        let (login, place) = rest.split_once('@').unwrap_or(("", rest));
+        if place.contains('@') || login.contains("password=") {
+            return Err("write an @ within a name or a password as %40".to_owned());
+        }
+        let user = login.split(':').next().filter(|it| !it.is_empty()).map(|it| format!("{it}@"));
+        let (place, query) = place.split_once('?').unwrap_or((place, ""));
+        let url = format!(
+            "{scheme}://{}{place}?{}",
+            user.unwrap_or_default(),
+            others(url_parameters(query), "&")
+        );
+        Ok(url.trim_end_matches('?').to_owned())
+    };
+    let stripped: Vec<_> = split(list).map(strip).collect::<Result<_, _>>()?;
+    Ok(if split(list).eq(&stripped) { list.to_owned() } else { stripped.join(",") })
 }
 
 /// Moves the TLS parameters of a [parsed](parse) string into `options`.
@@ -116,6 +168,26 @@ mod tests {
             take_tls_options(&mut config, &mut tls);
             assert_eq!(config, "host=h port=1 user=u dbname=d options='-c a=b'".parse().unwrap());
             assert!(tls.client().unwrap().is_some());
+        }
+    }
+
+    #[test]
+    fn passwords_are_removed_wherever_they_stand() {
+        for (given, expected) in [
+            ("postgres://u:s,e?c@h/d,postgresql://:sec@i", "postgres://u@h/d,postgresql://i"),
+            (
+                "postgres://h/d?%70assword=sec&sslmode=require&sslpassword=sec",
+                "postgres://h/d?sslmode=require",
+            ),
+            (r"host=h password = 's\'e c' user=u password=sec", "host=h  user=u"),
+            ("postgres://h, postgres://i", "postgres://h, postgres://i"),
+        ] {
+            assert_eq!(without_passwords(given).unwrap(), expected);
+        }
+        for unclear in
+            ["postgres://u:a@sec@h", "postgres://h:1?password=a@sec", "pg://u:sec@h?a=b", ""]
+        {
+            assert!(!without_passwords(unclear).unwrap_err().contains("sec"));
         }
     }
 

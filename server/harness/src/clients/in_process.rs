@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::future::{Either, select};
-use meridian_lab::benchmarks::{Terminal, Terminals};
+use meridian_lab::benchmarks::{Terminal, Terminals, Waits};
 use meridian_lab::{Client, ClientError, Database, Reply, commit};
 use meridian_server_node::cluster::Cluster;
 use meridian_sql::SessionParameters;
@@ -23,7 +23,7 @@ enum Ask {
     Copy(String, String),
 }
 
-type Answer = oneshot::Sender<Result<Reply, ClientError>>;
+type Answer = oneshot::Sender<(Result<Reply, ClientError>, Option<Waits>)>;
 
 /// A client's end of a session. It holds nothing of the node's.
 #[derive(Debug)]
@@ -33,6 +33,7 @@ pub struct InProcessSession {
     patience: Duration,
     /// None after the session has ended.
     asks: Option<mpsc::UnboundedSender<(Ask, Answer)>>,
+    waits: Option<Waits>,
 }
 
 impl InProcessSession {
@@ -47,23 +48,27 @@ impl InProcessSession {
         patience: Duration,
     ) -> Result<Self, ClientError> {
         let found = cluster.engine(node).zip(cluster.env(node));
-        let (engine, home) =
-            found.ok_or_else(|| ClientError::new("57P03", "no node is running"))?;
+        let (engine, home) = found
+            .ok_or_else(|| ClientError::new("57P03", &format!("node {node} is not running")))?;
         let session = engine.session(SessionParameters::default());
         let session =
             session.map_err(|error| ClientError::new(error.sqlstate.code(), &error.message))?;
         let (asks, next) = mpsc::unbounded_channel();
         home.spawn(serve(Arc::clone(&home), SessionClient::new(session), next));
-        Ok(Self { env, patience, asks: Some(asks) })
+        Ok(Self { env, patience, asks: Some(asks), waits: None })
     }
 
     async fn ask(&mut self, ask: Ask) -> Result<Reply, ClientError> {
         let gone = |why: &str| ClientError::new("08006", why);
+        self.waits = None;
         let (answer, hear) = oneshot::channel();
         let sent = self.asks.as_ref().map(|open| open.send((ask, answer)));
         let result = match sent {
             Some(Ok(())) => match self.env.timeout(self.patience, hear).await {
-                Ok(Ok(result)) => result,
+                Ok(Ok((result, waits))) => {
+                    self.waits = waits;
+                    result
+                }
                 Ok(Err(_)) => Err(gone("the node is gone")),
                 Err(_) => Err(gone("the client timed out")),
             },
@@ -91,6 +96,10 @@ impl Terminal for InProcessSession {
 
     async fn copy(&mut self, sql: &str, rows: String) -> Result<u64, ClientError> {
         self.ask(Ask::Copy(sql.to_owned(), rows)).await.map(|reply| copied(&reply.tag))
+    }
+
+    fn last_waits(&self) -> Option<Waits> {
+        self.waits
     }
 }
 
@@ -123,7 +132,7 @@ async fn serve(
                 Either::Right((result, _)) => result,
             }
         };
-        let _ = answer.send(result);
+        let _ = answer.send((result, client.last_waits()));
     }
 }
 

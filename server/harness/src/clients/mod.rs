@@ -2,6 +2,7 @@
 
 pub mod connector;
 pub mod conninfo;
+pub(crate) mod failover;
 pub mod in_process;
 pub mod session;
 mod time;

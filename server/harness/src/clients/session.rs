@@ -5,11 +5,12 @@ use std::fmt;
 
 use futures::StreamExt;
 use futures::future::BoxFuture;
-use meridian_lab::benchmarks::Terminal;
+use meridian_lab::benchmarks::{Terminal, Waits};
 use meridian_lab::{Client, ClientError, Reply};
 use meridian_sql::arrow::array::{Array, RecordBatch};
 use meridian_sql::types::{SessionFormat, text};
 use meridian_sql::{ColumnDescription, Notice, Outcome, Prepared, Series, Session, SqlError};
+use meridian_txn::waits::Cause;
 
 use super::copied;
 
@@ -25,6 +26,11 @@ impl SessionClient {
     #[must_use]
     pub fn new(session: Session) -> Self {
         Self { session, prepared: BTreeMap::new() }
+    }
+
+    /// See [`Session::exclude_from_statistics`].
+    pub fn exclude_from_statistics(&mut self) {
+        self.session.exclude_from_statistics();
     }
 
     /// The notices and warnings since the last call.
@@ -189,5 +195,18 @@ impl Terminal for SessionClient {
         rows: String,
     ) -> BoxFuture<'f, Result<u64, ClientError>> {
         self.rows(sql, rows)
+    }
+
+    fn last_waits(&self) -> Option<Waits> {
+        let (times, mut waits) = (self.session.last_waits(), Waits::default());
+        let millis = |cause| times.of(cause).as_secs_f64() * 1e3;
+        waits.network_ms = millis(Cause::Network);
+        waits.lock_wait_ms = millis(Cause::Lock);
+        waits.replication_ms = millis(Cause::Replication);
+        waits.commit_wait_ms = millis(Cause::CommitWait);
+        waits.epoch_wait_ms = millis(Cause::Epoch);
+        waits.cross_region_round_trips =
+            u32::try_from(times.round_trips()).unwrap_or(u32::MAX).into();
+        Some(waits)
     }
 }

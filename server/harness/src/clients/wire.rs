@@ -6,13 +6,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{Bytes, BytesMut};
 use futures::{SinkExt, TryStreamExt};
-use meridian_lab::benchmarks::{Terminal, Terminals};
+use meridian_lab::benchmarks::{Terminal, Terminals, Waits};
 use meridian_lab::{Client, ClientError, Database, Reply};
 use meridian_sql::PgType;
 use meridian_sql::types::{SessionFormat, binary, text};
 use meridian_truetime::Env;
 use meridian_truetime_macros::async_impl;
 use postgres_types::{Format, FromSql, IsNull, ToSql, Type};
+use tokio::sync::watch;
 use tokio_postgres::{Config, Row, SimpleQueryMessage, Statement};
 
 use super::connector::{Connector, reason};
@@ -46,6 +47,8 @@ struct WireClient {
     connection: tokio_postgres::Client,
     /// Statements that have come before, by their texts.
     prepared: BTreeMap<String, Statement>,
+    /// The last notice of `meridian.report_waits`.
+    waits: watch::Sender<Option<Waits>>,
 }
 
 /// A parameter as text, of whatever type the server takes it for.
@@ -101,10 +104,18 @@ impl WireDatabase {
     async fn session(&self, place: usize) -> Result<WireClient, ClientError> {
         let server = self.servers.get(place % self.servers.len().max(1));
         let server = server.ok_or_else(|| ClientError::new("08001", "there is no server"))?;
-        let client = self.connector.connect(&self.env, server).await.map_err(|error| {
+        let waits = watch::Sender::new(None);
+        let reported = waits.clone();
+        let on_notice = move |message: &str| {
+            if let Some(json) = message.strip_prefix("waits: ") {
+                reported.send_replace(serde_json::from_str(json).ok());
+            }
+        };
+        let client = self.connector.connect_with_notices(&self.env, server, on_notice).await;
+        let client = client.map_err(|error| {
             ClientError::new(error.code().map_or("08006", |code| code.code()), &reason(&error))
         })?;
-        Ok(WireClient { connection: client, prepared: BTreeMap::new() })
+        Ok(WireClient { connection: client, prepared: BTreeMap::new(), waits })
     }
 }
 
@@ -126,6 +137,7 @@ impl Terminals for WireDatabase {
 #[async_impl]
 impl Terminal for WireClient {
     async fn run(&mut self, sql: &str, values: &[String]) -> Result<Reply, ClientError> {
+        self.waits.send_replace(None);
         let run = async {
             let statement = match self.prepared.get(sql) {
                 Some(statement) => statement.clone(),
@@ -149,6 +161,7 @@ impl Terminal for WireClient {
     }
 
     async fn copy(&mut self, sql: &str, rows: String) -> Result<u64, ClientError> {
+        self.waits.send_replace(None);
         let copy = async {
             let to = self.connection.copy_in(sql).await?;
             let mut to = std::pin::pin!(to);
@@ -157,11 +170,16 @@ impl Terminal for WireClient {
         };
         copy.await.map_err(|error| client_error(&error))
     }
+
+    fn last_waits(&self) -> Option<Waits> {
+        *self.waits.borrow()
+    }
 }
 
 #[async_impl]
 impl Client for WireClient {
     async fn execute(&mut self, sql: &str) -> Result<Reply, ClientError> {
+        self.waits.send_replace(None);
         let messages =
             self.connection.simple_query(sql).await.map_err(|error| client_error(&error))?;
         let mut reply = Reply::default();

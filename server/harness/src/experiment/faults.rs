@@ -1,5 +1,6 @@
 //! The imperfections of a run: skewed clocks, a poor network, and injected faults.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_lab::experiments::{Fault, FaultKind, Settings};
@@ -8,6 +9,7 @@ use meridian_truetime::{ClockSettings, EnvironmentExt};
 
 use super::setup::clock;
 use super::testbed::{Testbed, TestbedError};
+use crate::clients::failover::Route;
 
 impl Testbed<'_> {
     /// Gives every link the run's jitter, loss and bandwidth.
@@ -44,6 +46,28 @@ impl Testbed<'_> {
             }
         }
         Ok(())
+    }
+
+    /// The routes of a region's clients, for faults that count from now. A partition cuts them too.
+    pub(super) fn routes(&self, own: usize) -> Arc<[Route]> {
+        let now = self.env.moment();
+        let mut regions: Vec<_> = (0..self.topology.regions().len()).collect();
+        regions.sort_by_key(|it| (*it != own, self.topology.round_trip(own, *it)));
+        let route = |region: usize| {
+            if region == own {
+                return Route::new(&self.env, own, Duration::ZERO, Vec::new());
+            }
+            let cuts = self.settings.faults.iter().filter(|it| {
+                it.what == FaultKind::Partition
+                    && self
+                        .topology
+                        .region(&it.region)
+                        .is_ok_and(|cut| [own, region].contains(&cut))
+            });
+            let cuts = cuts.map(|it| now.plus(it.at.0)..now.plus(it.at.0 + it.lasts.0)).collect();
+            Route::new(&self.env, region, self.topology.round_trip(own, region), cuts)
+        };
+        regions.into_iter().map(route).collect()
     }
 
     /// Injects a fault into a region, and ends it.

@@ -26,7 +26,8 @@ pub fn resolve(experiment: &mut Experiment) -> BTreeMap<String, PathBuf> {
     let (mut found, mut setup_files) = (BTreeMap::new(), BTreeSet::new());
     for (_, settings) in &mut experiment.runs {
         let is_shipped = Topology::shipped().contains(&settings.topology.as_str());
-        let topology = (!is_shipped).then_some(&mut settings.topology);
+        let topology =
+            (!is_shipped && !settings.topology.is_empty()).then_some(&mut settings.topology);
         let service_times = Some(&mut settings.service_times).filter(|path| !path.is_empty());
         let mut located = |path: &str| {
             let place = found.entry(path.to_owned()).or_insert_with(|| locate(folder, path));

@@ -72,10 +72,19 @@ pub(super) fn built_in(
     settings: &Settings,
     topology: &Topology,
 ) -> Result<Arc<dyn Benchmark>, TopologyError> {
+    Ok(built_in_for(settings, topology.regions().len(), crowd(settings, topology)?, true))
+}
+
+/// The same for any server with this many regions.
+pub(super) fn built_in_for(
+    settings: &Settings,
+    regions: usize,
+    crowd: Crowd,
+    is_meridian: bool,
+) -> Arc<dyn Benchmark> {
     let load = &settings.workload;
-    let (regions, crowd) = (topology.regions().len(), crowd(settings, topology)?);
     let partitions = load.partitions.unwrap_or(1);
-    Ok(match load.name.as_str() {
+    match load.name.as_str() {
         "pairs" => Arc::new(pairs::tables()),
         "tpcc" => Arc::new(Tpcc {
             warehouses: load.warehouses.unwrap_or(1).saturating_mul(node_factor(settings)),
@@ -84,7 +93,7 @@ pub(super) fn built_in(
             terminals: terminals(load),
             remote: load.remote.unwrap_or(0.01),
             regions,
-            interleaved: true,
+            interleaved: is_meridian,
             queue: Queue::default(),
             procedures: load.procedures.unwrap_or(false),
         }),
@@ -131,7 +140,7 @@ pub(super) fn built_in(
             crowd,
             inserted: AtomicU64::default(),
         }),
-    })
+    }
 }
 
 /// How clocks behave at first.

@@ -1,6 +1,6 @@
 //! One run of an experiment: a cluster with its tables, clients and injected faults.
 //!
-//! The tables are loaded once, in a separate virtual world, and saved to a folder. A run in virtual
+//! The tables are loaded once, in a separate virtual world, into the files of a folder. A run in virtual
 //! time starts from that folder an hour later by its clocks, and does not modify it. A run in real
 //! time loads its own tables on its own disks.
 
@@ -13,21 +13,21 @@ use std::{fs, io};
 
 use futures::future::{BoxFuture, FutureExt, join_all};
 use meridian_lab::benchmarks::script::ScriptError;
-use meridian_lab::benchmarks::{
-    Arrivals, Benchmark, Measured, Tally, Terminals, Window, drive, drive_at_rate, tpcc,
-};
-use meridian_lab::experiments::outcome::{ClusterState, Outcome};
-use meridian_lab::experiments::{Protocol, Service, Settings};
+use meridian_lab::benchmarks::{Benchmark, Terminals};
+use meridian_lab::experiments::FaultKind;
+use meridian_lab::experiments::outcome::{Outcome, RunDetails};
+use meridian_lab::experiments::{ClientSettings, Protocol, Service, Settings};
 use meridian_lab::workloads::recorder::Pace;
 use meridian_lab::workloads::trial::Trial;
-use meridian_lab::{ClientError, Environment, workloads};
+use meridian_lab::{ClientError, workloads};
 use meridian_replication::net::{Topology, TopologyError};
 use meridian_server_node::cluster::{Cluster, ClusterError};
 use meridian_server_node::options::DataPlace;
-use meridian_storage::NodeId;
+use meridian_storage::{FolderDisk, NodeId, Storage};
 use meridian_truetime::{ClockError, CostModel, Env, EnvironmentExt, Moment, Timestamp, World};
 use meridian_txn::{PlacementChange, TabletDescriptor, TabletStatus, convergence};
 
+use super::load::Load;
 use super::lower_bounds::{Map, Replicas};
 use super::pairs;
 use super::scripts::scripts;
@@ -53,6 +53,8 @@ const CHECKERS: (u32, Duration) = (1, Duration::from_millis(100));
 
 /// The file that tells when the tables were loaded.
 const LOADED: &str = "loaded";
+/// The file with a warning about the setup, if there is one.
+const WARNING: &str = "warning";
 
 /// Why a run has no result.
 #[derive(Debug, thiserror::Error)]
@@ -102,23 +104,30 @@ pub fn failed(what: &str) -> impl Fn(ClientError) -> TestbedError {
 /// # Errors
 /// When the cluster cannot start, load the tables or save them.
 pub fn load(settings: &Settings, folder: &Path) -> Result<(), TestbedError> {
-    World::run_virtual(LOADING, CostModel::default(), |world| async move {
-        let testbed = Testbed::build(world.clone(), settings, DataPlace::Memory).await?;
+    let (until, nodes) = World::run_virtual(LOADING, CostModel::default(), |world| async move {
+        let testbed =
+            Testbed::build(world.clone(), settings, DataPlace::Folder(folder.to_owned())).await?;
         let before = testbed.unsaved();
         testbed.load().await?;
-        if let Some((change, keys)) = before.changed_by(&testbed.unsaved()) {
-            let problem = format!(
-                "{change} in a setup file has no effect in virtual time, where runs start from the saved tables; use {keys}, or --real"
-            );
-            return Err(ScriptError { file: String::new(), line: 0, problem }.into());
+        let warning = before.changed_by(&testbed.unsaved()).map(|(change, keys)| format!(
+"{change} in a setup file has no effect in virtual time, where runs start from the saved tables; use {keys}, or --real"));
+        let converged = testbed.converge().await;
+        if let Some(problem) = warning {
+            fs::write(folder.join(WARNING), &problem)?;
+            converged.map_err(|_| ScriptError { file: String::new(), line: 0, problem })?;
+        } else {
+            converged?;
         }
-        testbed.converge().await?;
         let until = world.true_time();
         testbed.cluster.shutdown().await;
-        testbed.cluster.save(folder)?;
-        fs::write(folder.join(LOADED), until.as_nanos().to_string())?;
-        Ok(())
-    })
+        Ok::<_, TestbedError>((until, testbed.cluster.numbers()))
+    })?;
+    // Otherwise every run would compact the logs when it opens them.
+    for node in nodes {
+        let disk = FolderDisk::open(folder.join(format!("node{node}")));
+        disk.and_then(|it| Storage::compact(&it.without_syncs())).map_err(ClusterError::from)?;
+    }
+    Ok(fs::write(folder.join(LOADED), until.as_nanos().to_string())?)
 }
 
 /// Runs in virtual time, over tables that [`load`] has saved. Call it once in a process, on a new
@@ -127,24 +136,28 @@ pub fn load(settings: &Settings, folder: &Path) -> Result<(), TestbedError> {
 /// # Errors
 /// When the inputs cannot be read, or the run cannot be set up.
 pub fn play(settings: &Settings, folder: &Path) -> Result<Outcome, TestbedError> {
-    Ok(measure(settings, folder)?.0)
+    Ok(measure(settings, &ClientSettings::default(), folder)?.0)
 }
 
-/// Like [`play`], and also reads back the state of the cluster.
+/// Like [`play`], with all settings and results.
 ///
 /// # Errors
 /// As [`play`].
 pub fn measure(
     settings: &Settings,
+    clients: &ClientSettings,
     folder: &Path,
-) -> Result<(Outcome, ClusterState), TestbedError> {
+) -> Result<(Outcome, RunDetails), TestbedError> {
     let costs = match settings.service {
         Service::Free => CostModel::default(),
         Service::Measured => {
             ServiceTimes::load_for(&settings.service_times, settings.protocol)?.into()
         }
     };
-    on_loaded_tables(settings, folder, costs, async |testbed| testbed.perform().await)
+    let (mut outcome, details) =
+        on_loaded_tables(settings, folder, costs, async |testbed| testbed.perform(clients).await)?;
+    outcome.notes.extend(fs::read_to_string(folder.join(WARNING)).ok());
+    Ok((outcome, details))
 }
 
 /// Runs each of the user's scripts once over tables that [`load`] has saved, to find mistakes in their
@@ -181,22 +194,23 @@ fn on_loaded_tables<T>(
 /// # Errors
 /// When the run cannot be set up.
 pub async fn play_real(settings: &Settings, folder: &Path) -> Result<Outcome, TestbedError> {
-    Ok(measure_real(settings, folder).await?.0)
+    Ok(measure_real(settings, &ClientSettings::default(), folder).await?.0)
 }
 
-/// Like [`play_real`], and also reads back the state of the cluster.
+/// Like [`play_real`], with all settings and results.
 ///
 /// # Errors
 /// As [`play_real`].
 pub async fn measure_real(
     settings: &Settings,
+    clients: &ClientSettings,
     folder: &Path,
-) -> Result<(Outcome, ClusterState), TestbedError> {
+) -> Result<(Outcome, RunDetails), TestbedError> {
     let world = World::real(settings.seed);
     let testbed = Testbed::build(world, settings, DataPlace::Folder(folder.to_owned())).await?;
     testbed.load().await?;
     testbed.converge().await?;
-    let outcome = testbed.perform().await;
+    let outcome = testbed.perform(clients).await;
     testbed.cluster.shutdown().await;
     outcome
 }
@@ -371,7 +385,11 @@ impl<'a> Testbed<'a> {
     /// When that takes too long.
     pub async fn converge(&self) -> Result<(), TestbedError> {
         let nodes = running_nodes(&self.cluster);
-        convergence::wait(&nodes, CONVERGENCE_TIMEOUT).await.map_err(TestbedError::Unsettled)?;
+        let converged = match self.settings.check {
+            true => convergence::wait(&nodes, CONVERGENCE_TIMEOUT).await,
+            false => convergence::wait_for_logs(&nodes, CONVERGENCE_TIMEOUT).await,
+        };
+        converged.map_err(TestbedError::Unsettled)?;
         let give_up = self.env.moment().plus(CONVERGENCE_TIMEOUT);
         loop {
             let astray = user_tablets(&self.cluster).into_values().find(|replicas| {
@@ -405,105 +423,64 @@ impl<'a> Testbed<'a> {
         common::digest(&self.cluster)
     }
 
-    async fn perform(&self) -> Result<(Outcome, ClusterState), TestbedError> {
+    async fn perform(
+        &self,
+        clients: &ClientSettings,
+    ) -> Result<(Outcome, RunDetails), TestbedError> {
         self.skew()?;
         self.impair_network();
         let state = self.cluster_state();
-        let outcome = match self.settings.workload.name.as_str() {
-            "pairs" => pairs::perform(self).await?,
-            _ => self.run_benchmark().await?,
+        let (outcome, mut details) = match self.settings.workload.name.as_str() {
+            "pairs" => (pairs::perform(self).await?, RunDetails::default()),
+            _ => self.run_benchmark(clients).await?,
         };
-        Ok((outcome, state))
+        details.cluster = state;
+        Ok((outcome, details))
     }
 
-    async fn run_benchmark(&self) -> Result<Outcome, TestbedError> {
+    async fn run_benchmark(
+        &self,
+        clients: &ClientSettings,
+    ) -> Result<(Outcome, RunDetails), TestbedError> {
         let floors = self.lower_bounds()?;
         let trial = self.checkers().await?;
         let before = Traffic::of(&self.cluster);
         self.env.sleep(IDLE).await;
         let idle = (before, Traffic::of(&self.cluster));
-        let time = NodeTime(Arc::clone(&self.env));
-        let began = time.now();
-        let from = began + self.settings.warm_up.0;
-        let window = Window { from, until: from + self.settings.duration.0 };
-        let tally = Tally::new(began, window, true);
-        let tally = if self.settings.records { tally.with_records() } else { tally };
-        let (regions, terminals) = (self.topology.regions(), self.terminals());
-        let clients = self.clients(&terminals, window, &tally)?;
+        let load = Load::new(self.settings, &*self.benchmark, &self.world);
+        let (regions, terminals, window) = (self.topology.regions(), self.terminals(), load.window);
+        let clients =
+            load.run(&terminals, clients.failover.then_some(|region| self.routes(region)));
         let faults = self.settings.faults.iter().map(|fault| self.inject(fault).boxed());
         let pace = Pace { until: window.until, think: CHECKERS.1, stay: 1_000 };
         let checkers = CHECKERS.0 * u32::try_from(regions.len()).unwrap_or(1);
         let checkers = trial.iter().flat_map(|trial| (0..checkers).map(move |at| (at, trial)));
         let checkers = checkers.map(|(at, trial)| {
-            let (time, terminals) = (self.client_time(u64::MAX / 4 + u64::from(at)), &terminals);
+            let (time, terminals) = (load.client_time(u64::MAX / 4 + u64::from(at)), &terminals);
             async move { trial.client(terminals, &time, pace).await }.boxed()
         });
-        let all: Vec<BoxFuture<'_, ()>> =
-            clients.into_iter().chain(faults).chain(checkers).collect();
+        let all: Vec<BoxFuture<'_, ()>> = faults.chain(checkers).collect();
         let counted = async {
             self.env.sleep_until(Moment::START.plus(window.from)).await;
             let before = Traffic::of(&self.cluster);
             self.env.sleep_until(Moment::START.plus(window.until)).await;
             (before, Traffic::of(&self.cluster))
         };
-        let (_, busy) = futures::future::join(join_all(all), counted).await;
+        let ((), _, busy) = futures::future::join3(clients, join_all(all), counted).await;
         let violations = match &trial {
             Some(trial) => Some(self.violations(&**trial).await?),
             None => None,
         };
-        let measured = tally.measured();
-        let done = measured.completed(None, None);
-        Ok(Outcome {
-            regions: regions.to_vec(),
-            kinds: self.benchmark.kinds().iter().map(ToString::to_string).collect(),
-            floors,
-            costs: costs(busy, idle, self.settings.duration.0, done),
-            violations,
-            digest: self.digest(),
-            notes: self.notes(&measured),
-            measured,
-        })
-    }
-
-    fn client_time(&self, label: u64) -> NodeTime {
-        NodeTime(client_env(&self.world, 1 + label))
-    }
-
-    /// The benchmark's load: an open loop, or a closed one for each seat.
-    fn clients<'c>(
-        &'c self,
-        terminals: &'c RegionalTerminals,
-        window: Window,
-        tally: &'c Tally,
-    ) -> Result<Vec<BoxFuture<'c, ()>>, TestbedError> {
-        let benchmark = &*self.benchmark;
-        if let Some(rate) = self.settings.workload.rate {
-            let sessions = crowd(self.settings, &self.topology)?.clients;
-            let max_sessions_per_region = usize::try_from(sessions).unwrap_or(usize::MAX);
-            let (arrivals, time) =
-                (Arrivals { rate, max_sessions_per_region }, self.client_time(0));
-            let load = async move {
-                drive_at_rate(benchmark, terminals, &time, arrivals, window, tally).await;
-            };
-            return Ok(vec![load.boxed()]);
-        }
-        let client = |(label, seat)| {
-            let time = self.client_time(label);
-            async move { drive(benchmark, terminals, &time, seat, window, tally).await }.boxed()
-        };
-        Ok((0..).zip(benchmark.seats()).map(client).collect())
-    }
-
-    fn notes(&self, measured: &Measured) -> Vec<String> {
-        let load = &self.settings.workload;
-        match load.name.as_str() {
-            "tpcc" => tpcc::findings(measured, load.has_waits()),
-            _ => self.benchmark.notes(),
-        }
+        let (outcome, details) = load.results(regions);
+        let costs =
+            costs(busy, idle, self.settings.duration.0, outcome.measured.completed(None, None));
+        Ok((Outcome { floors, costs, violations, digest: self.digest(), ..outcome }, details))
     }
 
     fn lower_bounds(&self) -> Result<BTreeMap<usize, Duration>, TestbedError> {
-        if self.settings.workload.name != "rows" {
+        // The bound depends on the leaders' regions.
+        let moves_leaders = self.settings.faults.iter().any(|it| it.what != FaultKind::NoMasters);
+        if self.settings.workload.name != "rows" || moves_leaders {
             return Ok(BTreeMap::new());
         }
         let place = |node: NodeId| usize::try_from(node.get() - 1).unwrap_or_default();

@@ -30,23 +30,25 @@ fn of<E: Display>(key: &'static str) -> impl Fn(E) -> Problem {
 pub fn validate(experiment: &Experiment) -> Result<(), ExperimentError> {
     let (mut topologies, mut service_times) = (BTreeMap::new(), BTreeSet::new());
     let mut parsed = BTreeSet::new();
-    let checked = experiment.runs.iter().try_for_each(|(_, settings)| {
+    let checked = experiment.runs.iter().enumerate().try_for_each(|(run, (_, settings))| {
         if service_times.insert(&settings.service_times) {
             ServiceTimes::load(&settings.service_times).map_err(of("service-times"))?;
         }
-        let topology = match topologies.entry((&settings.topology, &settings.only)) {
-            Entry::Occupied(loaded) => loaded.into_mut(),
-            Entry::Vacant(entry) => {
-                entry.insert(topology(settings).map_err(|error| match error {
-                    TopologyError::NoSuchRegion { .. } => of("only")(error),
-                    _ => of("topology")(error),
-                })?)
-            }
-        };
-        check_run(settings, topology)?;
+        if experiment.clients(run).url.is_none() {
+            let topology = match topologies.entry((&settings.topology, &settings.only)) {
+                Entry::Occupied(loaded) => loaded.into_mut(),
+                Entry::Vacant(entry) => {
+                    entry.insert(topology(settings).map_err(|error| match error {
+                        TopologyError::NoSuchRegion { .. } => of("only")(error),
+                        _ => of("topology")(error),
+                    })?)
+                }
+            };
+            check_run(settings, topology)?;
+        }
         let load = &settings.workload;
         if load.name == "script" && parsed.insert((&load.setup, &load.script, &load.define)) {
-            scripts(settings, topology.regions(), Crowd::default()).map_err(|error| {
+            scripts(settings, &[], Crowd::default()).map_err(|error| {
                 let is_named = |script: &String| original_name(script).contains(&error.file);
                 of(if load.setup.is_none() || load.script.iter().any(is_named) {
                     "script"
@@ -79,7 +81,10 @@ fn check_run(settings: &Settings, topology: &Topology) -> Result<(), Problem> {
         ));
     }
     if u64::from(settings.replicas) > nodes {
-        let problem = format!("{} replicas need as many nodes, not {nodes}", settings.replicas);
+        let problem = format!(
+            "{} replicas need as many nodes, not {nodes}; lower replicas, or raise nodes",
+            settings.replicas
+        );
         return Err(("replicas", problem));
     }
     let (key, clients) = match load.name.as_str() {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_lab::benchmarks::Terminal;
 use meridian_lab::{Client, ClientError, Database, Reply};
 use meridian_server_node::cluster::Cluster;
 use meridian_truetime::{Env, EnvironmentExt};
@@ -112,8 +113,13 @@ impl Client for Connection {
         }
         let began = self.env.moment();
         let result = self.session.execute(sql).await;
+        let (took, waits) =
+            (self.env.moment().since(began), self.session.last_waits().unwrap_or_default());
+        assert!(
+            waits.total_ms() < took.as_secs_f64() * 1e3 + 1e-3,
+            "{sql} took {took:?}, but reports {waits:?}"
+        );
         self.events.log(&self.env, || {
-            let took = self.env.moment().since(began);
             let outcome = match &result {
                 Ok(reply) => format!("{}, {} rows", reply.tag, reply.rows.len()),
                 Err(error) => error.to_string(),

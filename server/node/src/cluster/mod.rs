@@ -641,7 +641,9 @@ impl Cluster {
     fn open_disk(&self, number: u64) -> Result<Arc<dyn Disk>, StorageError> {
         Ok(match (&self.options.data, self.disk(number)) {
             (DataPlace::Folder(folder), None) => {
-                Arc::new(FolderDisk::open(folder.join(format!("node{number}")))?)
+                let disk = FolderDisk::open(folder.join(format!("node{number}")))?;
+                // In virtual time, syncs are modelled.
+                Arc::new(if self.env.may_block() { disk } else { disk.without_syncs() })
             }
             (_, disk) => disk.unwrap_or_default(),
         })

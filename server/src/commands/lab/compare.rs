@@ -4,6 +4,7 @@ use clap::Args;
 use meridian_lab::experiments::{Experiment, ExperimentError};
 use meridian_replication::net::Topology;
 
+pub use super::client_args::ClientArgs;
 pub use super::load_args::LoadArgs;
 use super::run::{AlsoArgs, OutputArgs, SweepError, perform};
 
@@ -146,6 +147,18 @@ impl CompareArgs {
         self
     }
 
+    /// The same without the defaults of a simulated cluster, so that only given options are reported as ineffective.
+    fn completed_for_servers(self, defaulted: &[String]) -> Self {
+        let mut args = Self { epsilon: self.epsilon.clone(), ..self.completed() };
+        args.workload.get_or_insert_with(|| "rows".to_owned());
+        for (name, values) in [("topology", &mut args.topology), ("protocol", &mut args.protocol)] {
+            if defaulted.iter().any(|it| it == name) {
+                values.clear();
+            }
+        }
+        args
+    }
+
     /// Names the workload that the other options belong to, if they belong to one.
     fn choose_workload(&mut self) {
         let load = &self.load;
@@ -276,11 +289,24 @@ fn of_option(error: ExperimentError, text: &str) -> ExperimentError {
 /// # Errors
 /// [`SweepError`].
 pub async fn run(args: CompareArgs) -> Result<(), SweepError> {
-    let args = args.completed();
-    let text = args.text();
+    run_with(args, ClientArgs::default()).await
+}
+
+/// The same, with the options that say where clients connect.
+///
+/// # Errors
+/// [`SweepError`].
+pub async fn run_with(args: CompareArgs, clients: ClientArgs) -> Result<(), SweepError> {
+    let args = if clients.url.is_empty() {
+        args.completed()
+    } else {
+        args.completed_for_servers(&clients.defaulted)
+    };
+    let invalid = |problem| ExperimentError { file: "--url".to_owned(), line: None, problem };
+    let text = clients.text().map_err(invalid)? + &args.text();
     let experiment =
         Experiment::read("compare.toml", &text).map_err(|error| of_option(error, &text))?;
-    match perform(experiment, &args.output).await {
+    match perform(experiment, &args.output, &clients.url).await {
         Err(SweepError::Experiment(error)) => Err(of_option(error, &text).into()),
         done => done,
     }

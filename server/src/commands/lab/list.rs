@@ -23,6 +23,7 @@ const SHIPPED: &[(&str, &str)] = &embed![
     "contention",
     "epochs",
     "epsilon",
+    "failover",
     "hundred-nodes",
     "leader-crash",
     "leaders",

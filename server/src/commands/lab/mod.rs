@@ -2,6 +2,7 @@
 
 pub mod calibrate;
 pub mod check;
+mod client_args;
 pub mod compare;
 pub mod list;
 mod load_args;

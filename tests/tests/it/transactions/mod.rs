@@ -7,6 +7,7 @@ mod reports;
 mod spilling;
 mod stale_catalog;
 mod statistics;
+mod waits;
 mod wire;
 
 use std::sync::Arc;

@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use clap::Args;
-use meridian_lab::experiments::Settings;
-use meridian_lab::experiments::outcome::{ClusterState, Outcome};
+use meridian_lab::experiments::outcome::{Outcome, RunDetails};
+use meridian_lab::experiments::{ClientSettings, Settings};
 use meridian_server_harness::experiment::testbed;
 use meridian_server_node::console::say;
 
@@ -33,7 +33,7 @@ pub struct OneArgs {
 /// # Errors
 /// If the settings cannot be read, or the work fails.
 pub fn one(args: OneArgs) -> Result<(), Box<dyn std::error::Error>> {
-    let settings: Settings = serde_json::from_reader(io::stdin().lock())?;
+    let (settings, clients) = read_settings()?;
     // A new thread, so that the keys of hash maps come from the seed.
     let playing = std::thread::Builder::new().stack_size(meridian_sql::STACK).spawn(move || {
         if args.load {
@@ -41,7 +41,7 @@ pub fn one(args: OneArgs) -> Result<(), Box<dyn std::error::Error>> {
         } else if args.try_scripts {
             testbed::try_scripts(&settings, &args.data).map(|()| Measurement::default())
         } else {
-            testbed::measure(&settings, &args.data)
+            testbed::measure(&settings, &clients, &args.data)
         }
     })?;
     let outcome = playing.join().map_err(|_| "the simulation has panicked")??;
@@ -54,32 +54,39 @@ pub fn one(args: OneArgs) -> Result<(), Box<dyn std::error::Error>> {
 /// # Errors
 /// If the settings cannot be read, or the run fails.
 pub async fn one_real(args: OneArgs) -> Result<(), Box<dyn std::error::Error>> {
-    let settings: Settings = serde_json::from_reader(io::stdin().lock())?;
-    let outcome = testbed::measure_real(&settings, &args.data).await?;
+    let (settings, clients) = read_settings()?;
+    let outcome = testbed::measure_real(&settings, &clients, &args.data).await?;
     say(&encode(outcome)?)?;
     Ok(())
 }
 
-/// The results of a run, and the cluster that they were measured on.
-pub(super) type Measurement = (Outcome, ClusterState);
+/// Reads the settings, which those of the clients may follow.
+fn read_settings() -> serde_json::Result<(Settings, ClientSettings)> {
+    let mut input = serde_json::Deserializer::from_reader(io::stdin().lock());
+    let settings = serde::Deserialize::deserialize(&mut input)?;
+    Ok((settings, input.into_iter().next().transpose()?.unwrap_or_default()))
+}
 
-/// The outcome, with the further key `cluster`.
-fn encode((outcome, cluster): Measurement) -> serde_json::Result<String> {
+/// All results of a run.
+pub(super) type Measurement = (Outcome, RunDetails);
+
+/// The outcome, with the further key `details`.
+fn encode((outcome, details): Measurement) -> serde_json::Result<String> {
     #[derive(serde::Serialize)]
     struct Line {
         #[serde(flatten)]
         outcome: Outcome,
-        cluster: ClusterState,
+        details: RunDetails,
     }
-    serde_json::to_string(&Line { outcome, cluster })
+    serde_json::to_string(&Line { outcome, details })
 }
 
 fn decode(line: &str) -> serde_json::Result<Measurement> {
     #[derive(serde::Deserialize)]
     struct Rest {
-        cluster: ClusterState,
+        details: RunDetails,
     }
-    Ok((serde_json::from_str(line)?, serde_json::from_str::<Rest>(line)?.cluster))
+    Ok((serde_json::from_str(line)?, serde_json::from_str::<Rest>(line)?.details))
 }
 
 /// The running child processes.
@@ -94,6 +101,7 @@ impl Children {
     pub(super) fn run(
         &self,
         settings: &Settings,
+        clients: Option<&ClientSettings>,
         command: &[&str],
         data: &Path,
     ) -> Result<Measurement, String> {
@@ -121,7 +129,8 @@ impl Children {
             }
             running.push(child);
         }
-        let settings = serde_json::to_string(settings).map_err(|error| error.to_string())?;
+        let mut settings = serde_json::json!(settings).to_string();
+        settings.extend(clients.map(|it| serde_json::json!(it).to_string()));
         if let Some(mut input) = input {
             // If it has ended already, it says why.
             let _ = input.write_all(settings.as_bytes());

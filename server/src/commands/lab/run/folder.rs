@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use meridian_lab::experiments::Experiment;
-use meridian_lab::experiments::outcome::{ClusterState, Results};
-use meridian_lab::reports::{csv, page_with_clusters, plots, summary_csv};
+use meridian_lab::experiments::outcome::{Results, Run, RunDetails};
+use meridian_lab::experiments::{ClientSettings, Experiment};
+use meridian_lab::reports::{csv, downtime, page_with_details, plots, statements, summary_csv};
 use meridian_server_harness::experiment::inputs;
 use meridian_server_node::options::fresh_seed;
 use meridian_truetime::World;
@@ -61,7 +61,8 @@ pub(super) fn prepare(
 /// Writes the tables, the plots and the report.
 pub(super) fn write_results(
     results: &Results,
-    clusters: &[ClusterState],
+    clients: &[ClientSettings],
+    details: &[RunDetails],
     folder: &Path,
 ) -> Result<(), SweepError> {
     let file = |name: &str, text: &str| {
@@ -70,9 +71,18 @@ pub(super) fn write_results(
     };
     file("results.csv", &csv(results))?;
     file("summary.csv", &summary_csv(results))?;
-    let runs = results.runs.iter().zip(clusters).map(|(run, cluster)| {
-        serde_json::json!({ "values": run.values, "settings": run.settings, "outcome": run.outcome, "cluster": cluster })
-    });
+    for (name, sheet) in [
+        ("statements.csv", statements(results, details)),
+        ("downtime.csv", downtime(results, details)),
+    ] {
+        sheet.map_or(Ok(()), |it| file(name, &it.csv()))?;
+    }
+    let runs = results
+        .runs
+        .iter()
+        .zip(clients)
+        .zip(details)
+        .map(|((run, clients), details)| run_json(run, clients, details));
     let runs: Vec<_> = runs.collect();
     let json = serde_json::json!({
         "name": results.name, "version": results.version, "swept": results.swept, "runs": runs,
@@ -82,5 +92,16 @@ pub(super) fn write_results(
     for plot in &plots {
         file(&format!("{}.svg", plot.name), &plot.svg)?;
     }
-    file("report.html", &page_with_clusters(results, &plots, clusters))
+    file("report.html", &page_with_details(results, &plots, details))
+}
+
+fn run_json(run: &Run, clients: &ClientSettings, details: &RunDetails) -> serde_json::Value {
+    let mut settings = serde_json::json!(run.settings);
+    if let Some(all) = settings.as_object_mut().filter(|_| run.settings.is_on_server()) {
+        all.retain(|key, _| ClientSettings::SHARED_KEYS.contains(&key.as_str()));
+    }
+    serde_json::json!({
+        "values": run.values, "settings": settings, "clients": clients, "outcome": run.outcome,
+        "cluster": details.cluster, "statements": details.statements, "downtime": details.downtime,
+    })
 }

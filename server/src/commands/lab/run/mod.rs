@@ -8,6 +8,7 @@ mod child;
 mod error;
 mod folder;
 mod progress;
+mod servers;
 mod summary;
 mod sweep;
 
@@ -26,6 +27,7 @@ use toml::de::DeTable;
 pub use self::child::{OneArgs, one, one_real};
 pub use self::error::SweepError;
 use self::error::at;
+use self::servers::Servers;
 use self::sweep::Sweep;
 use super::list;
 
@@ -102,27 +104,32 @@ pub async fn run(args: RunArgs) -> Result<(), SweepError> {
     validate(&written)?;
     let experiment = Experiment::read(&name, &args.also.added(text));
     let experiment = experiment.map_err(|error| ExperimentError { line: None, ..error })?;
-    perform(experiment, &args.output).await
+    perform(experiment, &args.output, &[]).await
 }
 
-/// Runs an experiment, writes its results and prints their summary.
+/// Runs an experiment, writes its results and prints their summary. `urls` supply the passwords of its servers.
 ///
 /// # Errors
 /// [`SweepError`].
 pub(super) async fn perform(
     mut experiment: Experiment,
     output: &OutputArgs,
+    urls: &[String],
 ) -> Result<(), SweepError> {
     let files = inputs::resolve(&mut experiment);
     validate(&experiment)?;
+    let servers = Servers::find(&experiment, urls).await?;
     lengthen_for_commit_wait(&mut experiment);
     let folder = folder::choose(&experiment, output);
     folder::prepare(&folder, &experiment.text, &files, output.resume)?;
-    let outcomes = Sweep::new(&experiment, &folder).run_until_signal(output.jobs)?;
-    let (outcomes, clusters): (Vec<_>, Vec<_>) = outcomes.into_iter().map(Option::unzip).unzip();
-    let results = results(&experiment, outcomes, &folder);
-    folder::write_results(&results, &clusters.into_iter().flatten().collect::<Vec<_>>(), &folder)?;
-    say(&summary::text(&results))?;
+    let outcomes = Sweep::new(&experiment, &folder, servers).run_until_signal(output.jobs)?;
+    let finished = (0..).zip(&outcomes).filter(|(_, it)| it.is_some());
+    let clients: Vec<_> = finished.map(|(run, _)| experiment.clients(run)).collect();
+    let (outcomes, details): (Vec<_>, Vec<_>) = outcomes.into_iter().map(Option::unzip).unzip();
+    let (results, details): (_, Vec<_>) =
+        (results(&experiment, outcomes, &folder), details.into_iter().flatten().collect());
+    folder::write_results(&results, &clients, &details, &folder)?;
+    say(&(summary::text(&results) + &summary::details(&results, &details)))?;
     let unmet = summary::unmet_expectation(&results).map(str::to_owned);
     for warning in reports::warnings(&results).into_iter().chain(unmet) {
         eprintln!("warning: {warning}");
@@ -142,8 +149,11 @@ fn version() -> String {
 }
 
 fn results(experiment: &Experiment, outcomes: Vec<Option<Outcome>>, folder: &Path) -> Results {
+    let notes = experiment.notes();
     let runs = experiment.runs.iter().zip(outcomes).filter_map(|((values, settings), outcome)| {
-        Some(Run { values: values.clone(), settings: settings.clone(), outcome: outcome? })
+        let mut outcome = outcome?;
+        outcome.notes.extend_from_slice(&notes);
+        Some(Run { values: values.clone(), settings: settings.clone(), outcome })
     });
     Results {
         name: experiment.name().to_owned(),

@@ -1,8 +1,10 @@
 //! The summary of an experiment for the terminal.
 
 use meridian_lab::experiments::Protocol;
-use meridian_lab::experiments::outcome::{Results, Run};
-use meridian_lab::reports::{COLUMNS, SummaryRow, findings, summary_rows};
+use meridian_lab::experiments::outcome::{Results, Run, RunDetails};
+use meridian_lab::reports::{
+    COLUMNS, Sheet, SummaryRow, downtime, findings, statements, summary_rows,
+};
 
 use crate::table::{right_align, table};
 
@@ -26,6 +28,9 @@ const SHOWN_OF_PAIRS: [&str; 2] = ["reversed", "seen"];
 /// A longer table leaves out single regions, unless it has lower bounds to compare them with.
 const MOST_ROWS: usize = 60;
 
+/// A longer statement is cut off, in characters.
+const LONGEST_TEXT: usize = 40;
+
 /// The most violations that are printed for one run.
 const MOST_VIOLATIONS: usize = 5;
 
@@ -36,7 +41,11 @@ pub(super) fn text(results: &Results) -> String {
         lines.push("± is the 95% confidence interval over the repetitions.".to_owned());
     }
     for protocol in Protocol::ALL {
-        if results.runs.iter().any(|run| run.settings.protocol == protocol) {
+        if results
+            .runs
+            .iter()
+            .any(|run| run.settings.protocol == protocol && !run.settings.is_on_server())
+        {
             lines.push(format!("{}: {}", protocol.name(), protocol.guarantee()));
         }
     }
@@ -49,6 +58,42 @@ pub(super) fn text(results: &Results) -> String {
         lines.push("The checkers found no violation.".to_owned());
     }
     lines.join("\n")
+}
+
+/// The tables of downtime and statements, each after an empty line.
+pub(super) fn details(results: &Results, details: &[RunDetails]) -> String {
+    let sheets = [
+        ("Downtime of each region", "downtime.csv", downtime(results, details)),
+        ("Mean latency of each statement, in ms", "statements.csv", statements(results, details)),
+    ];
+    let texts = sheets.into_iter().filter_map(|(title, file, sheet)| {
+        Some(match sheet? {
+            sheet if sheet.rows.len() > MOST_ROWS => {
+                format!("\n\n{title}: see the report or {file}")
+            }
+            sheet => format!("\n\n{title}:\n{}", sheet_text(&sheet)),
+        })
+    });
+    texts.collect()
+}
+
+fn sheet_text(sheet: &Sheet) -> String {
+    let (names, cells) = sheet.shown(&["p50_ms", "p99_ms"]);
+    let short = |text: &String| match text.char_indices().nth(LONGEST_TEXT) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.clone(),
+    };
+    let mut shown = table();
+    shown.set_header(
+        sheet.texts.iter().cloned().chain(
+            names.iter().map(|it| it.trim_end_matches("_ms").replace("region_", "region\n")),
+        ),
+    );
+    for ((texts, _), cells) in sheet.rows.iter().zip(cells) {
+        shown.add_row(texts.iter().map(short).chain(cells));
+    }
+    right_align(&mut shown, sheet.texts.len()..sheet.texts.len() + names.len());
+    shown.to_string()
 }
 
 fn numbers(results: &Results) -> String {

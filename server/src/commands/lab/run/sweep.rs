@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use meridian_lab::experiments::outcome::{ClusterState, Outcome};
+use meridian_lab::experiments::outcome::{Outcome, RunDetails};
 use meridian_lab::experiments::{Experiment, Load, Settings};
 use meridian_lab::reports;
 use meridian_server_node::console::StopSignals;
@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::child::{Children, Measurement};
 use super::progress::Progress;
+use super::servers::Servers;
 use super::{SweepError, version};
 use crate::parallel::in_parallel;
 
@@ -19,7 +20,7 @@ use crate::parallel::in_parallel;
 struct Kept {
     version: String,
     outcome: Outcome,
-    cluster: ClusterState,
+    details: RunDetails,
 }
 
 /// The runs of an experiment, some of which may be finished already.
@@ -29,13 +30,14 @@ pub(super) struct Sweep<'a> {
     /// The settings of each data set that runs in virtual time start from.
     sets: Vec<Settings>,
     children: Children,
+    servers: Servers,
 }
 
 impl<'a> Sweep<'a> {
-    pub(super) fn new(experiment: &'a Experiment, folder: &'a Path) -> Self {
+    pub(super) fn new(experiment: &'a Experiment, folder: &'a Path, servers: Servers) -> Self {
         let runs = experiment.runs.iter().filter(|(_, settings)| !settings.real);
         let sets = distinct(runs.map(|(_, settings)| settings.data()), Settings::clone);
-        Self { experiment, folder, sets, children: Children::default() }
+        Self { experiment, folder, sets, children: Children::default(), servers }
     }
 
     /// The outcome of each run; `None` for those that a stop signal prevented.
@@ -125,7 +127,7 @@ impl<'a> Sweep<'a> {
             // An interrupted load may have left a part of it.
             let _ = fs::remove_dir_all(&folder);
             fs::create_dir_all(&folder).map_err(|error| error.to_string())?;
-            self.children.run(&runs[at].data(), &["one", "--load"], &folder)
+            self.children.run(&runs[at].data(), None, &["one", "--load"], &folder)
         };
         let mut progress = Progress::new("data sets", count);
         let loaded = |_, _| progress.advance(|_| " data sets are loaded".to_owned());
@@ -145,7 +147,12 @@ impl<'a> Sweep<'a> {
             (self.data_folder(settings), load)
         });
         let trial = |at: usize| {
-            self.children.run(trials[at], &["one", "--try-scripts"], &self.data_folder(trials[at]))
+            self.children.run(
+                trials[at],
+                None,
+                &["one", "--try-scripts"],
+                &self.data_folder(trials[at]),
+            )
         };
         self.each(trials.len(), jobs, trial, |_, _| {}).map_err(|(_, why)| SweepError::Script(why))
     }
@@ -153,15 +160,19 @@ impl<'a> Sweep<'a> {
     /// Performs a run and saves its outcome.
     fn outcome(&self, run: usize) -> Result<Measurement, String> {
         let settings = &self.experiment.runs[run].1;
-        let (mut outcome, cluster) = if settings.real {
+        let clients = self.experiment.clients(run);
+        let on_server = self.servers.run(self.experiment, run, &|| self.children.is_stopped());
+        let (mut outcome, details) = if let Some(measured) = on_server {
+            measured?
+        } else if settings.real {
             let scratch = self.folder.join("disks");
             // An interrupted run may have left its disks.
             let _ = fs::remove_dir_all(&scratch);
-            let done = self.children.run(settings, &["one-real"], &scratch);
+            let done = self.children.run(settings, Some(&clients), &["one-real"], &scratch);
             let _ = fs::remove_dir_all(&scratch);
             done?
         } else {
-            self.children.run(settings, &["one"], &self.data_folder(settings))?
+            self.children.run(settings, Some(&clients), &["one"], &self.data_folder(settings))?
         };
         let text = |error: io::Error| error.to_string();
         let records = std::mem::take(&mut outcome.measured.records);
@@ -169,16 +180,16 @@ impl<'a> Sweep<'a> {
             let path = self.file(run).with_extension("csv");
             fs::write(path, reports::records(&outcome, &records)).map_err(text)?;
         }
-        let kept = Kept { version: version(), outcome, cluster };
+        let kept = Kept { version: version(), outcome, details };
         let json = serde_json::to_string(&kept).map_err(|error| error.to_string())?;
         fs::write(self.file(run), json).map_err(text)?;
-        Ok((kept.outcome, kept.cluster))
+        Ok((kept.outcome, kept.details))
     }
 
     /// The saved outcome of a run.
     fn kept(&self, run: usize) -> Option<Measurement> {
         let kept: Kept = serde_json::from_str(&fs::read_to_string(self.file(run)).ok()?).ok()?;
-        (kept.version == version()).then_some((kept.outcome, kept.cluster))
+        (kept.version == version()).then_some((kept.outcome, kept.details))
     }
 
     fn file(&self, run: usize) -> PathBuf {

@@ -1,5 +1,7 @@
 //! `meridian workload`: benchmarks on any server that speaks PostgreSQL's protocol, in real time.
 
+mod gateways;
+
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -170,9 +172,8 @@ pub enum Isolation {
 #[derive(Clone, Debug, Args)]
 #[command(after_help = connector::HELP)]
 pub struct ServerArgs {
-    /// The server, or the nodes of a cluster; terminals connect to them in turn
-    #[arg(long, value_name = "URL,...", value_delimiter = ',', value_parser = conninfo::parse,
-          default_value = "postgres://127.0.0.1:5433/meridian")]
+    /// The server, or the nodes of a cluster; terminals connect to them in turn [default: the demo on port 5433]
+    #[arg(long, value_name = "URL,...", value_delimiter = ',', value_parser = conninfo::parse)]
     pub url: Vec<Config>,
     /// Isolation level
     #[arg(long, value_name = "LEVEL", value_enum, default_value_t)]
@@ -375,7 +376,8 @@ fn tpcc(warehouses: u64, sizes: Sizes, regions: usize) -> Box<dyn Benchmark> {
 }
 
 fn database(env: &Env, args: &ServerArgs) -> io::Result<WireDatabase> {
-    let servers = args.url.iter().map(|server| {
+    let default = conninfo::parse(gateways::DEFAULT_URL).ok().filter(|_| args.url.is_empty());
+    let servers = args.url.iter().chain(&default).map(|server| {
         let mut server = server.clone();
         if args.isolation == Isolation::Serializable {
             let given = server.get_options().unwrap_or_default();
@@ -523,6 +525,8 @@ async fn run_tpcc(env: &Env, args: RunArgs, terminals: u64) -> Result<(), Worklo
             first.execute(&sql).await.map_err(failed("creating the procedures"))?;
         }
     }
+    let url = gateways::choose(&measuring.server.url, &mut *first, warehouses).await;
+    let server = ServerArgs { url, ..measuring.server };
     let terminals = args.no_wait.map_or(terminals, |clients| clients.div_ceil(warehouses));
     let tpcc = Tpcc {
         warehouses,
@@ -530,7 +534,7 @@ async fn run_tpcc(env: &Env, args: RunArgs, terminals: u64) -> Result<(), Worklo
         waits: args.no_wait.is_none(),
         terminals,
         remote: 0.01,
-        regions: measuring.server.url.len(),
+        regions: server.url.len(),
         interleaved: false,
         queue: Queue::default(),
         procedures: args.procedures,
@@ -544,7 +548,7 @@ async fn run_tpcc(env: &Env, args: RunArgs, terminals: u64) -> Result<(), Worklo
         });
         seats = chosen.map(|at| seats[at]).collect();
     }
-    let measured = measure(env, database(env, &measuring.server)?, measuring, &tpcc, &seats).await;
+    let measured = measure(env, database(env, &server)?, measuring, &tpcc, &seats).await;
     tell(measuring, tpcc.kinds(), &measured, &findings(&measured, tpcc.waits), || {
         let limits = |kind: usize| Some(ResponseTime::of(&measured, kind, tpcc.waits));
         report(&measured, tpcc.kinds(), limits) + &per_minute(&measured, &tpcc)
