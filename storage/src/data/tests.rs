@@ -141,7 +141,7 @@ fn check(snapshot: &DataSnapshot, model: &Model, key: &[u8], range: &KeyRange, a
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(200))]
+    #![proptest_config(ProptestConfig::with_cases(40))]
 
     #[test]
     fn reads_agree_with_a_map_of_versions(

@@ -144,6 +144,7 @@ fn a_missing_file_is_noticed() {
 
 /// The power may fail at any moment of the first start, too.
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_first_start_can_be_interrupted_anywhere() {
     for changes_left in 0..80 {
         for seed in 0..8 {
@@ -267,6 +268,7 @@ fn a_flipped_bit_in_any_page_is_reported_or_harmless() {
 
 /// redb trusts a two-phase commit, and would panic on a page that is presented as empty.
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn damage_after_a_power_loss_is_reported_as_a_wrong_checksum() {
     in_virtual_time(|env, disk| async move {
         let storage = open_on(&env, &disk).expect("new");

@@ -77,8 +77,14 @@ impl Server {
     /// `tester` and `raw`, database `meridian`): how one finds out whether a test expects what
     /// PostgreSQL does.
     pub async fn local() -> Self {
+        Self::local_with(&[]).await
+    }
+
+    /// [`Server::local`] with further options for Meridian.
+    pub async fn local_with(options: &[&str]) -> Self {
         let Ok(port) = std::env::var("MERIDIAN_TEST_POSTGRES") else {
-            return Self::start(&["--topology", "local", "--epsilon", "0ms"]).await;
+            return Self::start(&[&["--topology", "local", "--epsilon", "0ms"], options].concat())
+                .await;
         };
         let folder = Arc::new(TempDir::new().expect("a temporary folder"));
         let port = port.parse().expect("a port");

@@ -139,6 +139,7 @@ fn a_commit_tells_all_its_phases_and_they_add_up() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn only_what_all_nodes_do_alike_is_run_anew() {
     World::run_virtual(5, CostModel::default(), |world| async move {
         let cluster = start(&world, 1).await;
@@ -173,6 +174,7 @@ fn only_what_all_nodes_do_alike_is_run_anew() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_call_that_strays_from_its_first_run_goes_back_to_its_gateway() {
     World::run_virtual(6, CostModel::default(), |world| async move {
         let cluster = start(&world, 1).await;
@@ -205,6 +207,7 @@ fn a_call_that_strays_from_its_first_run_goes_back_to_its_gateway() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_tablet_moves_between_partitions_while_it_is_written() {
     World::run_virtual(7, CostModel::default(), |world| async move {
         let cluster = start(&world, 2).await;

@@ -177,6 +177,7 @@ fn a_stopped_replica_is_unreachable() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn missing_and_surplus_index_entries_are_found() {
     for kind in [CLUSTERS[0], CLUSTERS[3]] {
         run(kind, |cluster, mut client| async move {

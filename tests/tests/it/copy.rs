@@ -217,6 +217,7 @@ async fn a_copy_may_commit_as_it_goes() {
 
 /// Several tablets, many pieces.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: .ci/full runs it"]
 async fn a_large_transaction_is_one_transaction() {
     let server = Server::local().await;
     let client = server.connect(1).await;

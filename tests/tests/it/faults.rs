@@ -382,6 +382,7 @@ fn in_a_fresh_process(seed: u64) -> String {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_pause_is_the_same_again_from_the_same_seed() {
     let first = in_a_fresh_process(1);
     assert_eq!(first, in_a_fresh_process(1), "the same seed");

@@ -209,6 +209,7 @@ async fn anomalies_are_prevented_by_locks() {
 
 /// Nobody waits there: who comes second in the order has to begin anew.
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn anomalies_are_prevented_by_order() {
     scripts("order", "calvin").await;
 }

@@ -57,6 +57,7 @@ pub fn number(row: &Row, column: &str) -> f64 {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn commit_wait_is_free_until_it_is_longer_than_replication() {
     let home = tempfile::tempdir().expect("a folder");
     let changes = [
@@ -93,6 +94,7 @@ async fn commit_wait_is_free_until_it_is_longer_than_replication() {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn without_commit_wait_the_second_may_come_first() {
     let home = tempfile::tempdir().expect("a folder");
     let changes = [("skew", "[\"0ms\", \"36ms\", \"100ms\"]"), ("duration", "\"2s\"")];
@@ -310,6 +312,7 @@ async fn participants_cost_little_and_replicas_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn who_is_far_from_the_leader_pays() {
     let home = tempfile::tempdir().expect("a folder");
     let changes = [("leader", "[\"us-east\", \"eu-west\"]"), ("duration", "\"1s\"")];
@@ -466,6 +469,7 @@ async fn calvin_does_more_with_more_nodes() {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn a_transaction_is_traced() {
     let home = tempfile::tempdir().expect("a folder");
     let out = home.path().display().to_string();

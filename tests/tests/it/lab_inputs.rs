@@ -144,6 +144,7 @@ async fn a_commit_wait_longer_than_the_duration_is_still_measured() {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn the_script_example_of_the_readme_runs() {
     let readme = read(workspace().join("README.md"));
     let command = readme.lines().find(|line| line.contains(" --script ")).expect("an example");
@@ -170,6 +171,7 @@ pub(crate) fn folder_with(files: &[(&str, &str)]) -> tempfile::TempDir {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn setup_files_place_their_tables_and_are_kept_with_the_results() {
     let home = folder_with(&[
         ("map", "a b 5\na c 50\na d 60\nb c 55\nb d 45\nc d 5\n"),
@@ -210,7 +212,8 @@ async fn a_setup_that_cannot_take_effect_is_reported() {
         ("\\i setup", "--setup: setup:1: files include each other"),
         ("\\set AUTOCOMMIT off", "AUTOCOMMIT"),
     ] {
-        let home = folder_with(&[("setup", setup), ("read", "SELECT 1;\n\\sleep 50 ms")]); let command = format!("{BRIEFLY} --setup setup --script read");
+        let home = folder_with(&[("setup", setup), ("read", "SELECT 1;\n\\sleep 50 ms")]);
+        let command = format!("{BRIEFLY} --setup setup --script read");
         let (code, _, errors) = run_in(home.path(), &command.split(' ').collect::<Vec<_>>()).await;
         assert!(
             errors.contains(cause) && (code == Some(0)) == setup.starts_with("SELECT"),

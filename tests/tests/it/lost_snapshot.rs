@@ -48,6 +48,7 @@ async fn outlast_retention(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_read_only_transaction_on_a_paused_gateway_gets_a_serialization_failure() {
     for protocol in [CommitProtocol::CommitWait, CommitProtocol::Calvin] {
         run(protocol, |cluster| async move {

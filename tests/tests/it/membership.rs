@@ -94,6 +94,7 @@ impl Scenario {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn every_first_node_is_lost_and_replaced() {
     for protocol in PROTOCOLS {
         Setup::of(protocol).run(async |it| {
@@ -124,6 +125,7 @@ fn every_first_node_is_lost_and_replaced() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_node_that_slept_through_the_replacement_of_all_others_finds_them() {
     for protocol in PROTOCOLS {
         Setup { nodes: 4, ..Setup::of(protocol) }.run(async |it| {
@@ -165,6 +167,7 @@ fn a_decommission_that_leaves_too_few_nodes_is_refused() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn the_replicas_of_a_node_that_stays_away_are_recreated() {
     let policy = Policy { replace_after: Some(Duration::from_secs(20)), balance: false };
     for protocol in PROTOCOLS {
@@ -188,6 +191,7 @@ fn the_replicas_of_a_node_that_stays_away_are_recreated() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_new_node_takes_the_partition_of_a_lost_one() {
     Setup { nodes: 6, partitions: 2, ..Setup::of(CommitProtocol::Calvin) }.run(async |it| {
         for (old, new, region) in [(4, 7, 0), (5, 8, 1), (6, 9, 2)] {

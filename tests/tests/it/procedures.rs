@@ -37,6 +37,7 @@ const SCHEMA: [&str; 4] = [
 ];
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn calls_that_want_the_same_row_are_all_carried_out_in_one_epoch() {
     World::run_virtual(3, CostModel::default(), |world| async move {
         let protocol = CommitProtocol::Calvin;

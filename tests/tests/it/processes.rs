@@ -181,6 +181,7 @@ async fn refused(cluster: &Processes, name: &str, config: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: .ci/full runs it"]
 async fn who_is_not_who_it_claims_to_be_is_refused() {
     let mut cluster = Processes::start(3).await;
     let client = cluster.connect(1).await;

@@ -83,6 +83,7 @@ fn assert_not_stored(path: &Path, password: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: .ci/full runs it"]
 async fn a_secure_cluster_checks_clients_peers_and_privileges() {
     let cluster = SecureCluster::start("commit_wait").await;
     clients_need_tls_and_a_password(&cluster).await;

@@ -14,6 +14,7 @@ fn digest(summary: &str) -> &str {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full runs it"]
 async fn a_seed_is_the_same_run_each_time() {
     let first = seed(&["--seed", "3"]).await;
     assert_eq!(digest(&first), digest(&seed(&["--seed", "3", "--replay"]).await));

@@ -104,6 +104,12 @@ impl AsyncDB for Database {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn statements_answer_as_in_postgresql() {
+    run_scripts(&Server::local_with(&["--nodes", "1"]).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: .ci/full runs it"]
+async fn statements_answer_the_same_on_three_nodes() {
     run_scripts(&Server::local().await).await;
 }
 

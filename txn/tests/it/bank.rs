@@ -242,6 +242,7 @@ fn expect_external_consistency(counts: &Counts) {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn money_is_moved_and_never_made() {
     seeds::run("bank::money_is_moved_and_never_made", 0..2, |seed| {
         let (hash, counts) = history(seed, 20);

@@ -159,6 +159,7 @@ fn a_node_that_was_away_for_long_or_has_lost_its_disk_begins_with_a_copy() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_new_node_takes_a_copy_and_executes_the_rest() {
     run_setup(Setup { log_keep: Some(50), ..setup("metro-3") }, |cluster| async move {
         cluster.create_tablet(1).await;
@@ -209,6 +210,7 @@ fn commits_and_reads_take_what_their_epochs_and_messages_do() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_large_transaction_goes_in_pieces_and_happens_at_once_or_not_at_all() {
     const ROWS: u64 = 10_000;
     let (retention, sync) = (Duration::from_secs(20), Duration::from_millis(1));

@@ -311,6 +311,7 @@ fn history(seed: u64, seconds: u64) -> (u64, u64, u64) {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn tablets_change_under_faults_and_nothing_is_lost() {
     seeds::run("chaos::tablets_change_under_faults_and_nothing_is_lost", 0..2, |seed| {
         let (hash, writes, reads) = history(seed, 30);

@@ -40,6 +40,7 @@ fn leader_crash(seed: u64) -> (u64, usize) {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn acknowledged_writes_survive_the_leader() {
     for seed in 0..20 {
         let (_, acknowledged) = leader_crash(seed);
@@ -91,6 +92,7 @@ fn acknowledged_writes_survive_the_whole_cluster() {
 
 /// A node that sleeps through more than the log keeps catches up by a snapshot.
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_node_that_missed_much_catches_up() {
     run(5, "local", Duration::ZERO, |cluster| async move {
         cluster.create_tablet(1).await;

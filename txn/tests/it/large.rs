@@ -189,6 +189,7 @@ fn large_transactions_are_there_whole_or_not_at_all() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_leader_that_comes_in_the_middle_goes_on_or_refuses() {
     for pause in (0..60).map(|step| Duration::from_millis(step * 7)) {
         run(3, "metro-3", Duration::from_millis(1), |cluster| async move {

@@ -169,6 +169,7 @@ fn history((setup, protocol): (Setup, CommitProtocol), seconds: u64) -> (usize, 
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn transactions_without_sql_have_an_order() {
     seeds::run("lists::transactions_without_sql_have_an_order", 0..2, |seed| {
         let (happened, hash) = history(setup(seed), 20);

@@ -291,6 +291,7 @@ fn a_replica_that_lags_serves_no_more_than_it_has() {
 
 /// Node 1 leads and is cut off; another one is elected.
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn who_has_no_lease_closes_nothing() {
     for (seed, topology, epsilon) in [(1, "us-eu-3", 0), (2, "metro-3", 40)] {
         let setup =
@@ -323,6 +324,7 @@ fn who_has_no_lease_closes_nothing() {
 
 /// The right tablet is on other nodes than the left one, which takes it in; its replicas go later.
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_tablet_that_is_absorbed_closes_nothing_more() {
     let setup = Setup { topology: "us-eu-3", nodes: 6, epsilon: millis(1), ..Setup::default() };
     run_setup(setup, |cluster| async move {

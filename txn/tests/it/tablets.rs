@@ -132,6 +132,7 @@ fn a_crash_between_a_splits_apply_and_its_durability_loses_nothing() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_crash_between_a_merges_apply_and_its_durability_loses_nothing() {
     for seed in 0..10 {
         run_setup(on(3, seed), |cluster| async move {
@@ -325,6 +326,7 @@ fn two_tablets_of_different_leaders_become_one_again() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_merge_takes_one_neighbour_and_no_more() {
     for seed in 0..12 {
         // Led nearby or far away: who enters what first depends on it.
@@ -377,6 +379,7 @@ fn a_replica_that_slept_through_a_merge_takes_part_again() {
 
 /// The directory may know that a tablet is gone before the node has opened all that its disk has.
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_node_starts_with_replicas_of_tablets_that_are_gone() {
     for seed in 0..4 {
         let setup = Setup { sync: Duration::from_millis(5), ..on(3, seed) };

@@ -147,8 +147,18 @@ impl Simulation {
 
 #[test]
 fn leases_are_disjoint_whatever_the_clocks_say_inside_their_bound() {
+    simulate_leases(100);
+}
+
+#[test]
+#[ignore = "long: .ci/full runs it"]
+fn leases_are_disjoint_with_many_seeds() {
+    simulate_leases(1_000);
+}
+
+fn simulate_leases(seeds: u64) {
     let (mut leaders, mut released, mut resumed) = (0, 0, 0);
-    for seed in 0..1_000 {
+    for seed in 0..seeds {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut simulation = Simulation::new(&mut rng);
         for _ in 0..8_000 {
@@ -160,7 +170,7 @@ fn leases_are_disjoint_whatever_the_clocks_say_inside_their_bound() {
     }
     // Else nothing is shown.
     assert!(
-        leaders > 1_500 && released > 500 && resumed > 500,
+        leaders > seeds * 3 / 2 && released > seeds / 2 && resumed > seeds / 2,
         "{leaders} leaders, {released} released, {resumed} resumed"
     );
 }

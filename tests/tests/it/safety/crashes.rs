@@ -105,6 +105,7 @@ fn crash_at_every(step: usize, protocol: CommitProtocol, node: u64) {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_node_that_catches_up_survives_a_power_loss_at_some_syncs() {
     crash_at_every(11, CommitProtocol::CommitWait, 3);
 }

@@ -119,6 +119,7 @@ fn a_rebuilt_node_does_not_elect_a_replica_that_lacks_what_it_had_acknowledged()
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_node_whose_disk_was_full_says_so_and_comes_back_by_itself() {
     for protocol in [CommitWait, Calvin] {
         World::run_virtual(1, CostModel::default(), |world| async move {

@@ -125,6 +125,7 @@ fn an_old_copy_of_a_folder_does_not_vote_until_it_is_rebuilt() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_node_is_not_ready_before_it_has_caught_up() {
     for protocol in [CommitWait, Calvin] {
         scenario(protocol, 3, Safeguards::Off, async |cluster| {

@@ -19,6 +19,7 @@ async fn crash(cluster: &Cluster, nodes: &[u64]) {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn the_last_node_recovers_the_cluster_and_new_nodes_restore_its_voters() {
     for (protocol, nodes, lost) in
         [(CommitWait, 3, &[1, 2][..]), (Calvin, 3, &[1, 2]), (Calvin, 5, &[1, 2, 3])]

@@ -132,6 +132,7 @@ fn reads_survive_savepoints() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn every_node_sees_an_acknowledged_schema_change() {
     run_file("stale_nodes");
 }
@@ -142,6 +143,7 @@ fn concurrent_schema_changes_are_serializable() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn unrelated_work_continues_beside_schema_changes_and_outages() {
     run_file("progress");
 }

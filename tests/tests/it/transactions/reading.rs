@@ -219,6 +219,7 @@ fn the_past_has_the_tables_of_then() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn what_is_read_for_long_stays_until_then() {
     World::run_virtual(4, CostModel::default(), |world| async move {
         let topology = Topology::load("us-eu-3").expect("a shipped topology");

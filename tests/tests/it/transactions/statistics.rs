@@ -6,6 +6,7 @@ use meridian_txn::CommitProtocol;
 use super::*;
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_table_is_analyzed_after_enough_of_it_has_changed() {
     for protocol in [CommitProtocol::CommitWait, CommitProtocol::Calvin] {
         World::run_virtual(1, CostModel::default(), |world| async move {
