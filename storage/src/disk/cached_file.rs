@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use super::content::Content;
+use super::content::{Content, Tail};
 
 /// The unit of the page cache.
 const PAGE: usize = 4_096;
@@ -34,7 +34,7 @@ pub(super) struct FileState {
 
 enum Change {
     Write { offset: usize, data: Vec<u8>, before: Vec<u8> },
-    Length { length: usize, before: usize, cut: Vec<u8> },
+    Length { length: usize, cut: Tail },
 }
 
 impl FileState {
@@ -112,14 +112,9 @@ impl FileState {
     }
 
     pub(super) fn set_length(&mut self, length: usize) -> io::Result<()> {
-        let before = self.bytes.len();
-        let mut cut = vec![0; before.saturating_sub(length)];
-        if !cut.is_empty() {
-            self.bytes.read(length, &mut cut)?;
-        }
-        self.bytes.resize(length);
+        let cut = self.bytes.resize_reversibly(length)?;
         self.unwritten.split_off(&length.div_ceil(PAGE));
-        self.unsynced.push(Change::Length { length, before, cut });
+        self.unsynced.push(Change::Length { length, cut });
         Ok(())
     }
 
@@ -129,10 +124,7 @@ impl FileState {
                 Change::Write { offset, before, .. } => {
                     self.bytes.write(*offset, before)?;
                 }
-                Change::Length { length, before, cut } => {
-                    self.bytes.resize(*before);
-                    self.bytes.write(*length, cut)?;
-                }
+                Change::Length { cut, .. } => self.bytes.undo_resize(cut)?,
             }
         }
         Ok(())

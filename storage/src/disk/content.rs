@@ -1,17 +1,30 @@
 //! The bytes of a simulated file. Below them may be a file of the operating system, which is read and never written,
 //! so that many simulations can begin with the same data.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 
-/// What is taken from the file below at a time.
-const CHUNK: usize = 1 << 16;
+/// The unit of copy-on-write. It is one page, because a database's writes are scattered over its file.
+const CHUNK: usize = 4_096;
+
+type Chunks = BTreeMap<usize, Box<[u8]>>;
+
+/// The bytes that a truncation has removed. It takes memory only for those that had been written.
+pub(super) struct Tail {
+    old_length: usize,
+    /// The rest of the chunk in which the file now ends.
+    partial: Vec<u8>,
+    chunks: Chunks,
+    /// How much of the underlying file was in use.
+    below: usize,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Content {
     length: usize,
-    /// What was written since, in whole chunks.
-    chunks: Vec<Option<Box<[u8]>>>,
+    /// The chunks that were written, by their numbers.
+    chunks: Chunks,
     /// The file below, and how much of it still counts.
     below: Option<(File, usize)>,
 }
@@ -38,7 +51,7 @@ impl Content {
         while at < end {
             let (chunk, from) = (at / CHUNK, at % CHUNK);
             let (part, rest) = out.split_at_mut((CHUNK - from).min(end - at));
-            match &self.chunks[chunk] {
+            match self.chunks.get(&chunk) {
                 Some(bytes) => part.copy_from_slice(&bytes[from..from + part.len()]),
                 None => self.read_below(at, part)?,
             }
@@ -70,12 +83,12 @@ impl Content {
         while !data.is_empty() {
             let (chunk, from) = (at / CHUNK, at % CHUNK);
             let (part, rest) = data.split_at((CHUNK - from).min(data.len()));
-            if self.chunks[chunk].is_none() {
+            if !self.chunks.contains_key(&chunk) {
                 let mut bytes = vec![0; CHUNK].into_boxed_slice();
                 self.read_below(chunk * CHUNK, &mut bytes)?;
-                self.chunks[chunk] = Some(bytes);
+                self.chunks.insert(chunk, bytes);
             }
-            if let Some(bytes) = &mut self.chunks[chunk] {
+            if let Some(bytes) = self.chunks.get_mut(&chunk) {
                 bytes[from..from + part.len()].copy_from_slice(part);
             }
             at += part.len();
@@ -89,14 +102,35 @@ impl Content {
         if let Some((_, below)) = &mut self.below {
             *below = length.min(*below);
         }
-        self.chunks.resize_with(length.div_ceil(CHUNK), || None);
+        self.chunks.split_off(&length.div_ceil(CHUNK));
         if length < self.length
-            && let Some(Some(last)) = self.chunks.last_mut()
-            && !length.is_multiple_of(CHUNK)
+            && let Some(last) = self.chunks.get_mut(&(length / CHUNK))
         {
             last[length % CHUNK..].fill(0);
         }
         self.length = length;
+    }
+
+    /// Like [`Self::resize`], but returns what [`Self::undo_resize`] needs.
+    pub fn resize_reversibly(&mut self, length: usize) -> io::Result<Tail> {
+        let end = length.next_multiple_of(CHUNK).min(self.length);
+        let mut partial = vec![0; end.saturating_sub(length)];
+        self.read(length.min(end), &mut partial)?;
+        let chunks = self.chunks.split_off(&length.div_ceil(CHUNK));
+        let (old_length, below) = (self.length, self.below.as_ref().map_or(0, |it| it.1));
+        self.resize(length);
+        Ok(Tail { old_length, partial, chunks, below })
+    }
+
+    /// Undoes a change of the length. All later changes must have been undone.
+    pub fn undo_resize(&mut self, tail: &Tail) -> io::Result<()> {
+        let end = self.length;
+        self.resize(tail.old_length);
+        if let Some((_, below)) = &mut self.below {
+            *below = tail.below;
+        }
+        self.chunks.extend(tail.chunks.clone());
+        self.write(end, &tail.partial)
     }
 
     /// All bytes.
@@ -123,6 +157,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_sparse_file_takes_memory_only_for_its_written_pages() {
+        let mut content = Content::default();
+        content.resize(1 << 30);
+        for page in 1..=100 {
+            content.write(page << 20, &[1; 4_096]).expect("written");
+        }
+        let tail = content.resize_reversibly(0).expect("truncated");
+        assert_eq!(tail.partial.len() + tail.chunks.len() * CHUNK, 100 * 4_096);
+    }
+
+    #[test]
     fn it_is_what_a_vector_would_be_and_the_file_below_stays() {
         let home = tempfile::tempdir().expect("a folder");
         let path = home.path().join("below");
@@ -138,6 +183,11 @@ mod tests {
         write(&mut content, CHUNK - 3, &[7; 10]);
         write(&mut content, 2 * CHUNK, &vec![8; CHUNK]);
         for length in [2 * CHUNK + 50, CHUNK / 2, 4 * CHUNK, 0, 10] {
+            let cut = content.resize_reversibly(length).expect("it can be read");
+            let grown = content.resize_reversibly(5 * CHUNK).expect("it can be read");
+            content.write(length, &[0; CHUNK]).expect("it can be read");
+            content.undo_resize(&grown).and_then(|()| content.undo_resize(&cut)).expect("undone");
+            assert_eq!(content.all().expect("it can be read"), expected, "{length} undone");
             content.resize(length);
             expected.resize(length, 0);
             assert_eq!(content.all().expect("it can be read"), expected, "{length}");
