@@ -105,11 +105,22 @@ impl Routine {
         expr.any_node(|expr| Ok(Self::called_by(expr).is_some())).unwrap_or(true)
     }
 
-    /// The routines that a plan calls, in its subqueries too.
+    /// The distinct routines that a plan calls, in its subqueries too.
     pub(crate) fn all_in(plan: &LogicalPlan) -> Vec<Self> {
+        let mut distinct = Vec::new();
+        for routine in Self::calls_in(plan) {
+            if !distinct.contains(&routine) {
+                distinct.push(routine);
+            }
+        }
+        distinct
+    }
+
+    /// The routine of each call in a plan and its subqueries.
+    pub(crate) fn calls_in(plan: &LogicalPlan) -> Vec<Self> {
         let mut found = Vec::new();
         let mut note = |expr: &Expr| {
-            found.extend(Self::called_by(expr).filter(|routine| !found.contains(routine)));
+            found.extend(Self::called_by(expr));
             Ok(TreeNodeRecursion::Continue)
         };
         // The closure never fails.

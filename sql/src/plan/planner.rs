@@ -235,8 +235,10 @@ impl Scope {
         let began = self.resources.tablets.env().moment();
         self.resources.counts().physical_plans += 1;
         let shared = Arc::new(materialized::SharedPlanner::default());
-        let planner =
-            DefaultPhysicalPlanner::with_extension_planners(vec![shared, Arc::new(CallPlanner)]);
+        let planner = DefaultPhysicalPlanner::with_extension_planners(vec![
+            shared,
+            Arc::new(CallPlanner::new(plan)?),
+        ]);
         let plain = recursive::with_plain_text(plan)?;
         let plan = plain.as_ref().unwrap_or(plan);
         let has_calls = !Routine::all_in(plan).is_empty();

@@ -13,6 +13,8 @@ use std::time::Duration;
 
 use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::logical_expr::{FetchType, LogicalPlan, LogicalPlanBuilder, SkipType};
+use datafusion::optimizer::OptimizerRule;
+use datafusion::optimizer::optimize_projections::OptimizeProjections;
 use datafusion::physical_plan::ExecutionPlan;
 use futures::stream;
 use futures::stream::{StreamExt, TryStreamExt};
@@ -128,7 +130,9 @@ fn only_keys(
     }
     let width = plan.schema().fields().len();
     let keys: usize = skipping.iter().map(|of| of.table.primary_key.len()).sum();
-    Ok(scope.optimize(&LogicalPlanBuilder::from(plan).select(width - keys..width)?.build()?)?)
+    let plan = LogicalPlanBuilder::from(plan).select(width - keys..width)?.build()?;
+    // The optimizer itself would keep the calls.
+    Ok(scope.optimize(&OptimizeProjections::new().rewrite(plan, scope.state())?.data)?)
 }
 
 /// Where the rows of a result come from, by the columns that it has for this.

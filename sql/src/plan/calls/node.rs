@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{Field, Schema};
 use datafusion::catalog::Session;
+use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{DFSchema, DFSchemaRef, Result, internal_err};
 use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
 use datafusion::logical_expr::{
@@ -51,12 +52,12 @@ impl Call {
         }))
     }
 
-    /// Whether a call has an effect that must not happen for a row which nothing reads. As in
-    /// PostgreSQL, a sequence may skip values.
-    fn is_lazy(&self) -> bool {
+    /// Whether a call has an effect that must not happen for a row which nothing reads. Without a
+    /// limit, `nextval` is called for whole batches, which is faster.
+    fn is_lazy(&self, is_limited: bool) -> bool {
         let has_effect = |expr: &Expr| {
             Ok(Routine::called_by(expr)
-                .is_some_and(|it| !it.is_stable() && it != Routine::NextValue))
+                .is_some_and(|it| !it.is_stable() && (is_limited || it != Routine::NextValue)))
         };
         let expressions = UserDefinedLogicalNodeCore::expressions(self);
         self.filter.is_some()
@@ -110,7 +111,20 @@ impl UserDefinedLogicalNodeCore for Call {
 }
 
 /// Plans [`Call`] nodes.
-pub(crate) struct CallPlanner;
+pub(crate) struct CallPlanner {
+    /// Whether some part of the plan may stop before the end of its input.
+    is_limited: bool,
+}
+
+impl CallPlanner {
+    pub(crate) fn new(plan: &LogicalPlan) -> Result<Self> {
+        let stop = |node: &LogicalPlan| match node {
+            LogicalPlan::Limit(_) => Ok(TreeNodeRecursion::Stop),
+            _ => Ok(TreeNodeRecursion::Continue),
+        };
+        Ok(Self { is_limited: plan.apply_with_subqueries(stop)? == TreeNodeRecursion::Stop })
+    }
+}
 
 #[async_impl]
 impl ExtensionPlanner for CallPlanner {
@@ -141,7 +155,7 @@ impl ExtensionPlanner for CallPlanner {
         let computed = call.computed.iter().map(|(_, expr)| lower(expr)).collect::<Result<_>>()?;
         let added = &call.schema.fields()[below.fields().len()..];
         let schema = Schema::new([&below.fields()[..], added].concat());
-        let (is_lazy, title) = (call.is_lazy(), call.title());
+        let (is_lazy, title) = (call.is_lazy(self.is_limited), call.title());
         let calls = Calls { used: Vec::from_iter(used), filter, computed, is_lazy, title };
         Ok(Some(Arc::new(CallExec::new(Arc::clone(input), calls, Arc::new(schema)))))
     }

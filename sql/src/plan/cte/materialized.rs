@@ -41,13 +41,11 @@ use crate::exec::memory::size_of_rows;
 use crate::exec::single_partition;
 use crate::plan::decorrelate::is_correlated;
 use crate::plan::scope::Scope;
-use crate::tree::{PlanTree, Tree};
+use crate::tree::PlanTree;
 
 /// The aliases that mark a WITH query, followed by its number.
 const MATERIALIZED: &str = "\u{6}materialized";
 const MAY_BE_VOLATILE: &str = "\u{6}volatile";
-/// The functions that change a sequence.
-const CHANGING: [&str; 2] = ["nextval", "setval"];
 
 /// Marks the WITH queries that may have to be shared, so that their copies can be found in the
 /// plan. Returns whether [`share_marked`] may have work.
@@ -89,13 +87,6 @@ fn dotted(name: &ast::ObjectName) -> String {
 
 impl ast::VisitorMut for Marker<'_> {
     type Break = ();
-
-    fn post_visit_expr(&mut self, expr: &mut ast::Expr) -> ControlFlow<()> {
-        if let ast::Expr::Function(call) = expr {
-            self.marked += usize::from(CHANGING.contains(&dotted(&call.name).as_str()));
-        }
-        ControlFlow::Continue(())
-    }
 
     /// `x AS (body)` becomes `x AS (WITH x AS (body) SELECT * FROM x AS marker)`.
     fn post_visit_query(&mut self, query: &mut ast::Query) -> ControlFlow<()> {
@@ -140,41 +131,6 @@ pub(crate) fn share_marked(plan: LogicalPlan) -> Result<LogicalPlan> {
         Ok(Transformed::yes(LogicalPlan::SubqueryAlias(alias)))
     })
     .data()
-    .and_then(keep_effects)
-}
-
-/// Shares the subqueries in FROM that change a sequence. They must do so even if nothing reads that
-/// column, and the optimizer removes no column of a shared query.
-fn keep_effects(plan: LogicalPlan) -> Result<LogicalPlan> {
-    let kept = plan.rewrite_all_down(|node| match node {
-        LogicalPlan::SubqueryAlias(derived)
-            if changes_sequence(&derived.input) && can_share(&derived.input) =>
-        {
-            let input = Arc::new(share(Arc::unwrap_or_clone(derived.input)));
-            let derived = LogicalPlan::SubqueryAlias(SubqueryAlias::try_new(input, derived.alias)?);
-            Ok(Transformed::new(derived, true, TreeNodeRecursion::Jump))
-        }
-        // The copies of a shared query must stay the same.
-        LogicalPlan::Extension(_) => Ok(Transformed::new(node, false, TreeNodeRecursion::Jump)),
-        node => Ok(Transformed::no(node)),
-    });
-    Ok(kept?.data)
-}
-
-/// Whether the select list of a query calls one of [`CHANGING`].
-fn changes_sequence(query: &LogicalPlan) -> bool {
-    let changes = |expr: &Expr| {
-        Ok(matches!(expr, Expr::ScalarFunction(call) if CHANGING.contains(&call.name())))
-    };
-    match query {
-        LogicalPlan::Projection(select) => {
-            select.expr.iter().any(|expr| expr.any_node(changes).unwrap_or(false))
-                || changes_sequence(&select.input)
-        }
-        LogicalPlan::Sort(sort) => changes_sequence(&sort.input),
-        LogicalPlan::Limit(limit) => changes_sequence(&limit.input),
-        _ => false,
-    }
 }
 
 /// A plan whose copies all return the same rows.

@@ -18,6 +18,7 @@ use meridian_sql_types::PgType;
 use super::dependent_join::{DependentJoin, can_fail};
 use super::predicate_pull_up::{
     always_has_a_row, has_one_row, has_outer_reference, pull_up, through, unlimited,
+    without_volatile_output,
 };
 use super::single_row::single_row;
 use super::{Unnesting, contains_subquery, filtered, joined, same, subquery_of};
@@ -314,7 +315,7 @@ impl Unnesting<'_> {
         negated: bool,
         input: &mut LogicalPlan,
     ) -> Result<Expr> {
-        let query = unlimited(query);
+        let query = without_volatile_output(unlimited(query));
         let rows = match pull_up(&query, true)? {
             Some(peeled) => filtered(peeled.from, peeled.conditions)?,
             None => query,

@@ -88,6 +88,23 @@ pub(super) fn unlimited(query: LogicalPlan) -> LogicalPlan {
     }
 }
 
+/// The query of EXISTS without its select list, if that is volatile. PostgreSQL does not evaluate it either.
+pub(super) fn without_volatile_output(query: LogicalPlan) -> LogicalPlan {
+    let (mut plan, mut is_volatile) = (&query, false);
+    loop {
+        plan = match plan {
+            LogicalPlan::Sort(sort) if sort.fetch.is_none() => &sort.input,
+            LogicalPlan::Distinct(Distinct::All(input)) => input,
+            LogicalPlan::Projection(select) => {
+                is_volatile |= select.expr.iter().any(Expr::is_volatile);
+                &select.input
+            }
+            _ if is_volatile => return plan.clone(),
+            _ => return query,
+        };
+    }
+}
+
 /// Whether the query has one row at the most.
 pub(super) fn has_one_row(plan: &LogicalPlan) -> bool {
     match plan {

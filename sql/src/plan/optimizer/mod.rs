@@ -27,6 +27,7 @@ mod ordering;
 pub(crate) mod simplify;
 mod subtotals;
 mod union_order;
+mod unused_columns;
 mod volatile_filters;
 
 use std::sync::Arc;
@@ -34,7 +35,7 @@ use std::sync::Arc;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{NullEquality, Result};
-use datafusion::logical_expr::{Expr, LogicalPlan};
+use datafusion::logical_expr::{Expr, LogicalPlan, SkipType};
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::ExecutionPlan;
@@ -64,11 +65,11 @@ pub(super) fn logical_rules() -> Vec<LogicalRule> {
         Arc::new(cross_joins::OrderJoins),
         Arc::new(logical::eliminate_limit::EliminateLimit::new()),
         Arc::new(logical::eliminate_outer_join::EliminateOuterJoin::new()),
-        Arc::new(logical::push_down_limit::PushDownLimit::new()),
+        except(logical::push_down_limit::PushDownLimit::new(), skips_calls),
         Arc::new(volatile_filters::SeparateVolatile),
         except(logical::push_down_filter::PushDownFilter::new(), filters_barrier),
         Arc::new(logical::common_subexpr_eliminate::CommonSubexprEliminate::new()),
-        Arc::new(logical::optimize_projections::OptimizeProjections::new()),
+        Arc::new(unused_columns::RemoveUnusedColumns),
         Arc::new(CheckedOperands),
     ]
 }
@@ -105,6 +106,14 @@ pub(super) fn physical_rules() -> Vec<PhysicalRule> {
         Arc::new(JoinBounds),
         Arc::new(DividedAggregates),
     ]
+}
+
+/// Whether an OFFSET lies on a volatile select list, which must also run for the skipped rows.
+fn skips_calls(plan: &LogicalPlan) -> bool {
+    let LogicalPlan::Limit(limit) = plan else { return false };
+    let LogicalPlan::Projection(select) = limit.input.as_ref() else { return false };
+    !matches!(limit.get_skip_type(), Ok(SkipType::Literal(0)))
+        && select.expr.iter().any(Expr::is_volatile)
 }
 
 /// Whether NULL equals NULL in a join.

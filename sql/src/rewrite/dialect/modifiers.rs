@@ -6,11 +6,19 @@ use meridian_sql_types::PgType;
 
 use super::is_called;
 
-/// `x::timestamp(3)` rounds a value of the type without a precision.
+/// The type of an array's elements, or the type itself if it is no array.
+fn element_type(data_type: &mut DataType) -> &mut DataType {
+    match data_type {
+        DataType::Array(ArrayElemTypeDef::SquareBracket(inner, _)) => element_type(inner),
+        other => other,
+    }
+}
+
+/// `x::timestamp(3)` and `x::timestamp(3)[]` round values of the type without a precision.
 pub(super) fn round_cast(expr: &mut Expr) {
     let precision = match expr {
         Expr::Cast { data_type, .. } | Expr::TypedString(TypedString { data_type, .. }) => {
-            match data_type {
+            match element_type(data_type) {
                 DataType::Time(precision, _)
                 | DataType::Timestamp(precision, _)
                 | DataType::Interval { precision, .. } => precision.take(),
@@ -30,11 +38,9 @@ pub(super) fn round_cast(expr: &mut Expr) {
 
 /// `x::varchar(3)[]` and `x::numeric(3, 1)[]` cut or round the elements of an array without a modifier.
 pub(super) fn limit_elements(expr: &mut Expr) {
-    let Expr::Cast { data_type, .. } = &*expr else { return };
-    let mut element = data_type;
-    while let DataType::Array(ArrayElemTypeDef::SquareBracket(inner, _)) = element {
-        element = inner;
-    }
+    round_cast(expr);
+    let Expr::Cast { data_type, .. } = expr else { return };
+    let element = element_type(data_type);
     if let Ok(target) = PgType::from_sql(element)
         && target != target.without_modifier()
     {

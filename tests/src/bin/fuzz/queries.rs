@@ -28,12 +28,15 @@ const COMPOSITES: &str = "r IS NULL, r IS NOT NULL FROM (SELECT $any AS a, $int 
     k / 2 FROM t0 LEFT JOIN (SELECT $numeric AS k) AS n USING (k); \
     k FROM t0 JOIN (SELECT $bigint AS k) AS n USING (k); k FROM (SELECT *, $int AS k FROM t0) AS s";
 
-/// Queries that count the rows for which two uses of a volatile value agree.
+/// Queries that count the rows for which two uses of a volatile value agree, or count the calls of a function.
 const VOLATILE: &[&str] = &[
     "WITH r AS (SELECT k, random() AS v FROM #) SELECT count(*) FROM r, r AS o WHERE r.v = o.v",
     "WITH r AS (SELECT random() AS v FROM #) SELECT count(*) FROM (TABLE r UNION TABLE r) AS u",
     "SELECT count(*) FROM (SELECT random() AS v FROM #) AS r WHERE v = v AND v - v = 0",
     "SELECT count(*) FROM (SELECT random() AS a, random() AS b FROM #) AS r WHERE a = b",
+    "SELECT count(*), nextval('calls') FROM (SELECT nextval('calls') FROM #) AS r",
+    "SELECT count(*), nextval('calls') FROM (SELECT k, nextval('calls') FROM # LIMIT 2) AS r",
+    "SELECT nextval('calls') WHERE EXISTS (SELECT nextval('calls') FROM #)",
 ];
 
 impl Author<'_> {

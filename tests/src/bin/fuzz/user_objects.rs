@@ -23,7 +23,7 @@ const DOMAINS: &[(Kind, &str)] = &[
     ("timestamptz", "CHECK (VALUE <> '2024-06-01 12:00')"),
 ];
 
-/// The statements that replace all functions and domains. The tables must exist.
+/// The statements that replace all functions, domains and sequences. The tables must exist.
 pub fn definitions() -> Vec<String> {
     let functions = FUNCTIONS.iter().map(|(kind, options, body)| {
         let name = types::named(kind).name;
@@ -38,7 +38,8 @@ pub fn definitions() -> Vec<String> {
             format!("CREATE DOMAIN some_{kind} AS {name} {constraint}"),
         ]
     });
-    functions.chain(domains).collect()
+    let counter = ["DROP SEQUENCE IF EXISTS calls", "CREATE SEQUENCE calls"].map(String::from);
+    functions.chain(domains).chain(counter).collect()
 }
 
 impl Author<'_> {

@@ -101,20 +101,24 @@ fn date_part(call: &Call<'_>) -> Outcome {
     Ok(extracted(call, unit, of)?.to_string().parse::<f64>().ok().into())
 }
 
-/// A value rounded to so many digits of a second, as a cast to `timestamp(3)` does.
-fn round_seconds(call: &Call<'_>) -> Outcome {
+/// Rounds a value, or the elements of an array, as a cast to `timestamp(3)` does. The second argument of the call is
+/// the number of digits.
+fn round_seconds(value: Value, call: &Call<'_>) -> Outcome {
     /// PostgreSQL rounds a timestamp away from 2000-01-01.
     const ORIGIN: i64 = 10_957 * MICROS_PER_DAY;
     let unit = 10_i64.pow(u32::try_from(6 - call.int(1).clamp(0, 6)).unwrap_or_default());
     let round =
         |micros: i64| micros.signum() * (micros.abs().saturating_add(unit / 2) / unit * unit);
-    Ok(match call.value(0) {
+    Ok(match value {
+        Value::List(items) => return items.into_iter().map(|it| round_seconds(it, call)).collect(),
         Value::Interval(span) => {
             interval::from_parts(span.months, span.days, round(interval::micros(span)))?.into()
         }
-        Value::Int(micros) if call.pg_type(0) == PgType::Time => round(micros).into(),
+        Value::Int(micros) if call.pg_type(0).base().plain() == PgType::Time => {
+            round(micros).into()
+        }
         Value::Int(micros) if !is_infinite(micros) => (round(micros - ORIGIN) + ORIGIN).into(),
-        infinite => infinite,
+        infinite_or_null => infinite_or_null,
     })
 }
 
@@ -300,8 +304,9 @@ pub(super) fn functions() -> Vec<Functions> {
         of("isfinite(date) bool", |c| Ok((!is_infinite_date(c.int(0))).into())),
         of(
             "round_seconds(timestamp, int4) timestamp; round_seconds(timestamptz, int4) timestamptz; \
-             round_seconds(time, int4) time; round_seconds(interval, int4) interval",
-            round_seconds,
+             round_seconds(time, int4) time; round_seconds(interval, int4) interval; \
+             round_seconds(array, int4) array",
+            |c| round_seconds(c.value(0), c),
         ),
         // The ordering expressions of RANGE frames.
         of("finite_instant(timestamp) timestamp; finite_instant(timestamptz) timestamptz", |c| {
