@@ -12,8 +12,8 @@ use openraft::raft::AppendEntriesRequest;
 use serde::{Deserialize, Serialize};
 
 use super::machine::{log_id, position};
-use super::replica::{NOBODY, Replica};
-use super::types::{Entry, Member, Membership, Vote};
+use super::replica::Replica;
+use super::types::{Entry, Member, Membership, NO_NODE, Vote};
 use crate::state_machine::Position;
 
 /// What a replica's log says about its group.
@@ -31,14 +31,14 @@ pub struct LogSummary {
 }
 
 impl Replica {
-    /// What the log says now.
+    /// Summarizes the replica's log.
     ///
     /// # Errors
     /// When the replica has stopped.
     pub async fn log_summary(&self) -> io::Result<LogSummary> {
-        let last = self.last_log_id().await?;
-        let [last, floor] = [last, self.floor].map(|id| id.as_ref().map(position));
-        Ok(LogSummary { term: self.status().term, last, floor, voters: self.voters() })
+        let last = self.instance.last_log_id().await?;
+        let [last, floor] = [last, self.instance.floor].map(|id| id.as_ref().map(position));
+        Ok(LogSummary { term: self.status().term, last, floor, voters: self.instance.voters() })
     }
 
     /// Makes this replica the only voter, and `learners` the other members. `term` must exceed that of
@@ -47,19 +47,21 @@ impl Replica {
     /// # Errors
     /// When the replica has stopped, has no log, or has seen a later term.
     pub async fn force_sole_voter(&self, term: u64, learners: &[NodeId]) -> io::Result<()> {
-        let last = self.last_log_id().await?.ok_or_else(|| io::Error::other("it has no log"))?;
-        let members = learners.iter().chain([&self.node]).map(|node| (node.get(), Member));
-        let voters = vec![BTreeSet::from([self.node.get()])];
+        let last =
+            self.instance.last_log_id().await?.ok_or_else(|| io::Error::other("it has no log"))?;
+        let members = learners.iter().chain([&self.instance.node]).map(|node| (node.get(), Member));
+        let voters = vec![BTreeSet::from([self.instance.node.get()])];
         let membership = Membership::new(voters, members.collect::<BTreeMap<_, _>>());
-        // The replica takes the entry as if from a leader, and elects itself when that stays silent.
+        // The replica accepts the entry from a fictitious leader, and elects itself when that
+        // leader stays silent.
         let id = log_id(Position { term, index: last.index + 1 });
         let request = AppendEntriesRequest {
-            vote: Vote::new_committed(term, NOBODY),
+            vote: Vote::new_committed(term, NO_NODE),
             prev_log_id: Some(last),
             entries: vec![Entry::new_membership(id, membership.map_err(io::Error::other)?)],
             leader_commit: Some(id),
         };
-        let answer = self.raft.append_entries(request).await.map_err(io::Error::other)?;
+        let answer = self.instance.raft.append_entries(request).await.map_err(io::Error::other)?;
         answer.is_success().then_some(()).ok_or_else(|| io::Error::other("its log has changed"))
     }
 }

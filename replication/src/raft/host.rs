@@ -1,37 +1,40 @@
 //! All groups that a node holds a replica of.
 
-use std::collections::BTreeMap;
 use std::io;
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
+use std::sync::{Arc, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
 use meridian_storage::{LogMeta, NodeId, Storage, TabletId};
 use meridian_truetime::events::{Event, StorageFile};
 use meridian_truetime::{Env, EnvironmentExt, TrueTime};
+use openraft::Raft;
 use openraft::async_runtime::watch::WatchReceiver;
 
-use super::handover::Handing;
-use super::heartbeats::{self, HeartbeatService, Heartbeats};
+use super::failure_detector::FailureDetector;
+use super::group::Group;
+use super::group_lease::GroupLease;
+use super::group_liveness::GroupLiveness;
+use super::heartbeats::{self, Heartbeats, Replicas};
+use super::instance::Instance;
 use super::lease_record::LeaseRecord;
 use super::log::GroupLog;
 use super::log_trimming::IDLE_BYTES;
 use super::machine::{Machine, log_id};
-use super::network::{Network, Opening, SERVICE};
+use super::messages::{SERVICE, StreamHeader};
+use super::mutex::lock;
+use super::network::Network;
+use super::node_leases::NodeLeases;
 use super::peer_stream::PeerStreams;
-use super::pulse::Pulse;
 use super::replica::Replica;
 use super::service::RaftService;
 use super::timing::Timing;
-use super::types::Raft;
+use super::vote_cache::VoteCache;
 use crate::applier::{Applier, flush};
 use crate::codec::encode;
 use crate::net::{Registry, Transport};
 use crate::state_machine::StateMachine;
 use crate::uncertainty::Uncertainty;
 use crate::watchdog::Watchdog;
-
-pub(crate) type Replicas = Mutex<BTreeMap<TabletId, Replica>>;
 
 /// Opens, finds and closes a node's replicas.
 #[derive(Debug)]
@@ -42,37 +45,39 @@ pub struct Host {
     transport: Arc<dyn Transport>,
     peers: Arc<PeerStreams>,
     timing: Timing,
-    /// Held alone while what concerns several groups is applied.
+    /// Locked exclusively for a change that involves several groups, such as a split.
     applying: Arc<RwLock<()>>,
     replicas: Arc<Replicas>,
-    heartbeats: Arc<Heartbeats>,
-    handing: Arc<Handing>,
+    leases: Arc<NodeLeases>,
+    /// Keeps the periodic tasks running.
+    _heartbeats: Arc<Heartbeats>,
     watchdog: Watchdog,
 }
 
 /// Reports the elections that a replica wins, and the end of its Raft instance unless it was closed
 /// or absorbed.
 async fn watch(replica: Replica, replicas: Weak<Replicas>, watchdog: Watchdog) {
-    let mut metrics = replica.raft.server_metrics();
+    let mut metrics = replica.instance.raft.server_metrics();
     let mut last_led = None;
     while metrics.changed().await.is_ok() {
-        let term = replica.leads();
+        let term = replica.leader_term();
         if term > last_led {
             last_led = term;
-            replica.handing.env.report(&Event::Elected);
+            replica.group.env.report(&Event::Elected);
         }
     }
     let is_open = |replicas: Arc<Replicas>| {
-        lock(&replicas).get(&replica.group).is_some_and(|it| Arc::ptr_eq(&it.pulse, &replica.pulse))
+        lock(&replicas)
+            .get(&replica.group())
+            .is_some_and(|it| Arc::ptr_eq(&it.group, &replica.group))
     };
-    if !replica.machine.is_over() && replicas.upgrade().is_some_and(is_open) {
-        let reason = replica.ending().map_or_else(|| "it panicked".into(), |why| why.to_string());
-        watchdog.task_failed(format_args!("the replica of {}", replica.group), reason);
+    if !replica.group.machine.is_over() && replicas.upgrade().is_some_and(is_open) {
+        let reason = replica
+            .instance
+            .stop_reason()
+            .map_or_else(|| "it panicked".into(), |why| why.to_string());
+        watchdog.task_failed(format_args!("the replica of {}", replica.group()), reason);
     }
-}
-
-pub(crate) fn lock(replicas: &Replicas) -> MutexGuard<'_, BTreeMap<TabletId, Replica>> {
-    replicas.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Host {
@@ -89,39 +94,27 @@ impl Host {
     ) -> Self {
         let replicas = Arc::new(Replicas::default());
         let record = LeaseRecord::read(&storage, timing.lease);
-        let heartbeats = Heartbeats::new(
-            node,
-            Arc::clone(&env),
-            clock,
+        let detector = Arc::new(FailureDetector::new(node, &env, timing));
+        let uncertainty = Arc::new(Uncertainty::new(Arc::clone(&env), Arc::clone(&clock)));
+        let promises = record.promises(clock.now(), timing.lease, &uncertainty);
+        let leases =
+            Arc::new(NodeLeases::new(detector, clock, uncertainty, timing.lease, promises));
+        let heartbeats = Arc::new(Heartbeats::new(
             Arc::clone(&transport),
             timing,
             Arc::clone(&replicas),
-            &record,
-        );
-        let heartbeats = Arc::new(heartbeats);
-        let handing = Handing {
-            env: Arc::clone(&env),
-            transport: Arc::clone(&transport),
-            timing,
-            heartbeats: Arc::downgrade(&heartbeats),
-        };
-        let service = RaftService::new(
-            Arc::clone(&replicas),
-            Arc::clone(&heartbeats),
-            Arc::clone(&env),
-            storage.data.spool(),
-        );
+            Arc::clone(&leases),
+        ));
+        let service =
+            RaftService::new(Arc::clone(&replicas), Arc::clone(&env), storage.data.spool());
         registry.register(SERVICE, Arc::new(service));
-        registry.register(heartbeats::SERVICE, Arc::new(HeartbeatService(Arc::clone(&heartbeats))));
+        registry.register(heartbeats::SERVICE, Arc::clone(&heartbeats) as _);
         let watchdog = Watchdog::new(storage.health().clone());
-        let maintain =
-            record.maintain(Arc::downgrade(&heartbeats), Arc::clone(&env), timing.heartbeat);
-        env.spawn(watchdog.vital("the lease record", maintain));
-        env.spawn(
-            watchdog.vital("the election timer", Heartbeats::run(Arc::downgrade(&heartbeats))),
-        );
-        env.spawn(watchdog.vital("the heartbeat", Heartbeats::beats(Arc::downgrade(&heartbeats))));
-        let opening = (SERVICE, encode(&Opening::Appends).unwrap_or_default());
+        let weak = || Arc::downgrade(&heartbeats);
+        env.spawn(watchdog.vital("the lease record", Heartbeats::record_loop(weak(), record)));
+        env.spawn(watchdog.vital("the election timer", Heartbeats::poll_loop(weak())));
+        env.spawn(watchdog.vital("the heartbeat", Heartbeats::send_loop(weak())));
+        let opening = (SERVICE, encode(&StreamHeader::Appends).unwrap_or_default());
         let peers = Arc::new(PeerStreams::new(Arc::clone(&env), Arc::clone(&transport), opening));
         Self {
             node,
@@ -132,14 +125,14 @@ impl Host {
             timing,
             applying: Arc::default(),
             replicas,
-            heartbeats,
-            handing: Arc::new(handing),
+            leases,
+            _heartbeats: heartbeats,
             watchdog,
         }
     }
 
-    /// Starts this node's replica of `group`, new or as its files have it. If it was just split from
-    /// another, it goes on as the replica of that one: bound to the same leader.
+    /// Starts this node's replica of `group` from its stored state, if it has any. The replica of a
+    /// group that was just split off inherits the lease state of its parent's replica.
     ///
     /// # Errors
     /// When the files can't be read.
@@ -154,11 +147,8 @@ impl Host {
         }
         let env = Arc::clone(&self.env);
         let (data, applying) = (self.storage.data.clone(), Arc::clone(&self.applying));
-        let pulse = Arc::new(Pulse::default());
-        if let Some(parent) = split_from.and_then(|parent| self.replica(parent)) {
-            pulse.inherit(&parent.pulse);
-        }
-        let applier = Applier::open(group, data, Arc::clone(&machine), applying)?;
+        let shared = Arc::new(self.new_group(group, Arc::clone(&machine), split_from));
+        let applier = Applier::open(group, data, machine, applying)?;
         let mut log = GroupLog::new(self.storage.logs.clone(), group);
         log.repair(applier.progress().at.map(log_id)).await?;
         let (floor, applied) = (log.floor()?, applier.progress().at);
@@ -172,43 +162,48 @@ impl Host {
             && self.storage.file_size(StorageFile::Log) > Some(2 * IDLE_BYTES)
         {
             // The sizes of the entries from before the start are not known.
-            pulse.bulk.store(IDLE_BYTES + 1, Ordering::Relaxed);
+            shared.applied.add_log_bytes(IDLE_BYTES + 1);
         }
-        let adapter = Machine::new(env, applier, self.storage.logs.clone(), Arc::clone(&pulse));
-        let network = Network {
-            env: Arc::clone(&self.env),
-            group,
-            transport: Arc::clone(&self.transport),
-            peers: Arc::clone(&self.peers),
-            timing: self.timing,
-            heartbeats: Arc::downgrade(&self.heartbeats),
-            pulse: Arc::clone(&pulse),
-            holds_notices: machine.followers_may_lag(),
-            machine: Arc::clone(&machine),
-        };
+        let adapter =
+            Machine::new(env, applier, self.storage.logs.clone(), Arc::clone(&shared.applied));
+        let network = Network { group: Arc::clone(&shared), peers: Arc::clone(&self.peers) };
         let config = self.timing.config(&*self.env).validate().map_err(io::Error::other)?;
-        let patience = Duration::from_millis(self.env.tokio_millis(self.timing.election_max));
+        let quorum_timeout = Duration::from_millis(self.env.tokio_millis(self.timing.election_max));
         let raft = Raft::new(self.node.get(), Arc::new(config), network, log, adapter)
             .await
             .map_err(io::Error::other)?;
-        let replica = Replica {
-            group,
-            node: self.node,
-            raft,
-            machine,
-            pulse,
-            handing: Arc::clone(&self.handing),
-            patience,
-            floor,
-            may_lack_floor,
-        };
+        let instance = Instance { raft, node: self.node, quorum_timeout, floor, may_lack_floor };
+        let replica = Replica::new(shared, instance);
         lock(&self.replicas).insert(group, replica.clone());
         let replicas = Arc::downgrade(&self.replicas);
         self.env.spawn(watch(replica.clone(), replicas, self.watchdog.clone()));
         Ok(replica)
     }
 
-    /// Tells when the node can no longer work.
+    fn new_group(
+        &self,
+        id: TabletId,
+        machine: Arc<dyn StateMachine>,
+        split_from: Option<TabletId>,
+    ) -> Group {
+        let parent = split_from.and_then(|parent| self.replica(parent));
+        let parent_lease = parent.as_ref().map(|it| &it.group.lease);
+        Group {
+            id,
+            env: Arc::clone(&self.env),
+            timing: self.timing,
+            transport: Arc::clone(&self.transport),
+            node_leases: Arc::clone(&self.leases),
+            machine,
+            applied: Arc::default(),
+            lease: GroupLease::new(id, Arc::clone(&self.leases), parent_lease),
+            liveness: GroupLiveness::new(Arc::clone(&self.leases.detector)),
+            votes: VoteCache::default(),
+            has_failed: false.into(),
+        }
+    }
+
+    /// The watchdog that reports failures of the node's storage and vital tasks.
     #[must_use]
     pub fn watchdog(&self) -> &Watchdog {
         &self.watchdog
@@ -217,12 +212,12 @@ impl Host {
     /// The node's estimate of the largest clock uncertainty in the cluster.
     #[must_use]
     pub fn uncertainty(&self) -> &Arc<Uncertainty> {
-        self.heartbeats.uncertainty()
+        &self.leases.uncertainty
     }
 
-    /// Keeps everything from being applied on this node while `change` runs.
-    pub fn alone<T>(&self, change: impl FnOnce() -> T) -> T {
-        let _alone = self.applying.write().unwrap_or_else(PoisonError::into_inner);
+    /// Runs `change` while no replica of this node applies entries.
+    pub fn with_apply_paused<T>(&self, change: impl FnOnce() -> T) -> T {
+        let _paused = self.applying.write().unwrap_or_else(PoisonError::into_inner);
         change()
     }
 
@@ -246,18 +241,18 @@ impl Host {
         lock(&self.replicas).values().cloned().collect()
     }
 
-    /// Ends a replica, if it is open. What it has on disk is left. The group may be over as a whole, or goes
-    /// on without it.
+    /// Stops a replica if it is open, and keeps its stored state. `group_is_over` says that the
+    /// whole group ends, so that it needs no new leader.
     pub async fn close(&self, group: TabletId, group_is_over: bool) {
         let replica = lock(&self.replicas).remove(&group);
         if let Some(replica) = replica {
-            self.heartbeats.ended(&replica, group_is_over);
-            replica.shutdown().await;
+            replica.retire(group_is_over);
+            replica.instance.shutdown().await;
         }
     }
 
-    /// Removes what the log has of a group, except its vote and floor. What the data file has of it must be
-    /// gone before, durably: a crash must not bring back a replica that has forgotten what it
+    /// Removes a group's log, except for its vote and floor. Its data must have been removed
+    /// durably before, or a crash could bring back a replica that has forgotten the entries that it
     /// acknowledged.
     ///
     /// # Errors
@@ -266,11 +261,11 @@ impl Host {
         GroupLog::new(self.storage.logs.clone(), group).remove().await
     }
 
-    /// Stops every replica, as for a clean end or after a crash was simulated.
+    /// Stops every replica, at a shutdown or after a simulated crash.
     pub async fn shutdown(&self) {
         let replicas = std::mem::take(&mut *lock(&self.replicas));
         for replica in replicas.values() {
-            replica.shutdown().await;
+            replica.instance.shutdown().await;
         }
     }
 }

@@ -1,38 +1,37 @@
-//! Leases in TrueTime: no two nodes may act as leaders of one group at one time, whatever Raft's
-//! timers say.
+//! Leader leases in TrueTime, as pure state machines. No two replicas of a group serve as its leader at
+//! the same time, whatever Raft's timers do.
 //!
-//! After Spanner (Corbett et al., OSDI 2012, section 4.1.1 and appendix A): who votes for a leader
-//! promises to help no other for a while, and a leader acts only while a majority's promises hold.
-//! Three things differ. A promise ends at a TrueTime timestamp that the leader names, instead of a
-//! while after it was received: the leader acts while that is certainly not past. Nodes promise each
-//! other, for all groups at once (as CockroachDB's stores do): a promise to a node binds in each
-//! group whose leader there has vouched for itself under the same epoch (see `raft::liveness`). And a
-//! voter isn't kept from voting by its promise: its vote says how long it holds, and the new leader
-//! acts only after that, with timestamps above it. (`YugabyteDB`'s leases work so.) Elections,
-//! then, are Raft's, and may end before the lease does.
+//! As in Spanner (Corbett et al., OSDI 2012, section 4.1.1 and appendix A), each voter *promises* to
+//! support no other leader for some time, and a leader serves only while the promises of a majority
+//! hold. There are three differences:
 //!
-//! # What is promised
+//! * A promise ends at a TrueTime timestamp that the leader names, not some time after its receipt.
+//! * Nodes make promises to each other for all their groups at once, as CockroachDB's stores do. A
+//!   promise is for one epoch of the receiving node. It counts in each group in which the voter is
+//!   *bound* to that node's leader, because the leader has fortified itself in that epoch
+//!   (`raft::liveness`).
+//! * A promise does not prevent a vote. As in `YugabyteDB`, the vote reports when the promise ends, and
+//!   the new leader waits until then. An election can therefore finish before the old lease does.
 //!
-//! * *Disjoint leases*: every timestamp that a leader takes within its lease lies below every one
-//!   that a later leader takes, and a leader acts only when no earlier one does. For the voters that
-//!   made the earlier leader's lease and those that elected the later one have one in common. When
-//!   that voted it was bound to the earlier leader, or had been before, and it parted: it promises
-//!   nothing more for that epoch, and its vote names the end of what it had promised.
-//! * A leader that hands over ceases to act first and says up to where it has taken timestamps. Who
-//!   hears that is released: its vote names that timestamp, and the new leader need not wait.
-//! * A node that restarts has forgotten what it promised, and who had vouched. Nothing that it can have
-//!   promised ends later than its recorded lease length (`raft::lease_record`) after it began again;
-//!   so long it names that. What it promises from then on counts only in groups whose leader it has
-//!   heard vouch in this *life*: it may have voted for another in the others, and doesn't know
-//!   from whom it has parted by that.
-//! * While voters are replaced, a lease is one of the old and of the new ones (`raft::replica`).
+//! # Guarantees
+//!
+//! * *Leases are disjoint.* A leader serves only after all earlier leaders have stopped, and its
+//!   timestamps are above theirs. The majority of the old lease and the majority of the election share
+//!   a voter. Before that voter voted, it *withdrew* its support: it makes no more promises for the old
+//!   leader's epoch, and its vote reports the end of the last one.
+//! * A leader that transfers leadership first *relinquishes* its lease, and announces its highest
+//!   timestamp. Voters that know this report only that timestamp, so the new leader need not wait.
+//! * A restarted node has forgotten its promises and bindings. Its votes therefore report its start time
+//!   plus the longest lease that it has recorded (`raft::lease_record`). Its new promises count only in
+//!   groups whose leader has fortified itself since the restart. In any other group it may have voted
+//!   for a new leader without knowing from which old one it had to withdraw.
+//! * While voters are replaced, a lease needs majorities of both the old and the new voters.
 //!
 //! # Caveats
 //!
-//! * All of it rests on the clocks' bounds. Outside them leases overlap.
-//! * A voter that has once parted from a node's epoch promises it nothing more: the leader's groups
-//!   may have gone on without it. The node begins another epoch, and vouches anew in all its groups,
-//!   which have no lease for a round trip.
+//! * If a clock exceeds its declared uncertainty, leases can overlap.
+//! * A withdrawal in one group ends the voter's promises for the whole epoch of the leader's node. That
+//!   node then starts a new epoch, and none of its groups has a lease for one round trip.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -41,36 +40,39 @@ use meridian_storage::NodeId;
 use meridian_truetime::{Timestamp, TtInterval, mutants};
 use serde::{Deserialize, Serialize};
 
-use super::liveness::{Epoch, Life};
+use super::liveness::{Epoch, Incarnation};
+#[doc(hidden)]
+pub use crate::compat::lease::*;
 
+/// A promise as its maker records it.
 #[derive(Clone, Copy, Debug)]
-struct Promise {
+struct Made {
     until: Timestamp,
-    /// A replica here has helped somebody else since.
-    ended: bool,
+    /// Whether a local replica has withdrawn its support, so that the promise cannot be extended.
+    is_withdrawn: bool,
 }
 
-/// What a node has promised to others, and to itself.
+/// The promises that a node has made, to other nodes and to itself.
 #[derive(Clone, Debug)]
 pub struct Promises {
-    /// No promise is longer.
+    /// The greatest length of a new promise.
     length: Duration,
-    /// Whatever was promised before the node began ends here at the latest.
-    before: Timestamp,
-    to: BTreeMap<(NodeId, Epoch), Promise>,
+    /// An upper bound on the end of all promises from before the node's last start.
+    before_restart: Timestamp,
+    to: BTreeMap<(NodeId, Epoch), Made>,
 }
 
 impl Promises {
-    /// Of a node that begins for the first time.
+    /// The state of a node that starts for the first time.
     #[must_use]
     pub fn new(length: Duration) -> Self {
-        Self { length, before: Timestamp::MIN, to: BTreeMap::new() }
+        Self { length, before_restart: Timestamp::MIN, to: BTreeMap::new() }
     }
 
-    /// Of a node that restarts, and whose earlier promises were no longer than `length`.
+    /// The state of a restarted node whose earlier promises were no longer than `length`.
     #[must_use]
     pub fn after_restart(now: TtInterval, length: Duration) -> Self {
-        Self { before: now.latest.plus(length), ..Self::new(length) }
+        Self { before_restart: now.latest.plus(length), ..Self::new(length) }
     }
 
     /// Changes the longest promise from now on. After a restart the node must assume at least this
@@ -82,13 +84,14 @@ impl Promises {
     /// Whether every promise, even one made under a greater length, ends within the present one.
     #[must_use]
     pub fn are_within_length(&self, now: TtInterval) -> bool {
-        let last = self.to.values().map(|promise| promise.until).fold(self.before, Ord::max);
+        let last =
+            self.to.values().map(|promise| promise.until).fold(self.before_restart, Ord::max);
         last <= now.earliest.plus(self.length)
     }
 
-    /// Promises to help nobody but the leaders of `node` until then, where they have vouched under
-    /// that epoch: no longer than a lease's length. The end of the promise; `None` if the epoch is
-    /// over here.
+    /// Promises to support the leaders of `node` in `epoch` until the given time, or for one lease
+    /// length if that is shorter. Returns the end of the promise, or `None` if the support for that
+    /// epoch was withdrawn.
     pub fn promise(
         &mut self,
         now: TtInterval,
@@ -96,81 +99,83 @@ impl Promises {
         epoch: Epoch,
         until: Timestamp,
     ) -> Option<Timestamp> {
-        // What is promised ends within the length from the present moment, however this clock is
-        // off: after a restart that is all that is known.
+        // Counting from `earliest` keeps the promise within `length` of the true time. A restarted
+        // node relies on that bound.
         let until = until.min(now.earliest.plus(self.length));
-        let promise = self.to.entry((node, epoch)).or_insert(Promise { until, ended: false });
-        if promise.ended {
+        let promise = self.to.entry((node, epoch)).or_insert(Made { until, is_withdrawn: false });
+        if promise.is_withdrawn {
             return None;
         }
         promise.until = promise.until.max(until);
         Some(promise.until)
     }
 
-    /// Promises nothing more for that epoch of a node; the end of what was promised.
+    /// Refuses all further promises for an epoch of a node, and returns the end of the last one.
     fn end(&mut self, node: NodeId, epoch: Epoch) -> Timestamp {
-        // One that comes later must not count for what is decided now.
-        let none = Promise { until: Timestamp::MIN, ended: true };
+        // The refusal is recorded even if there is no promise yet, because a request may be in
+        // flight.
+        let none = Made { until: Timestamp::MIN, is_withdrawn: true };
         let promise = self.to.entry((node, epoch)).or_insert(none);
-        promise.ended = true;
+        promise.is_withdrawn = true;
         promise.until
     }
 }
 
-/// What a later leader must know of the earlier ones.
+/// Upper bounds on the leases of earlier leaders, which a voter reports to a candidate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Parting {
-    /// One of them may act until this is certainly past.
+pub struct PriorLeases {
+    /// An earlier leader may serve until this time has certainly passed.
     pub until: Timestamp,
-    /// They may have taken timestamps up to here.
+    /// Earlier leaders may have assigned timestamps up to this one.
     pub taken: Timestamp,
 }
 
-impl Default for Parting {
+impl Default for PriorLeases {
     fn default() -> Self {
         Self::NONE
     }
 }
 
-impl Parting {
-    /// There was none.
+impl PriorLeases {
+    /// No earlier lease.
     pub const NONE: Self = Self { until: Timestamp::MIN, taken: Timestamp::MIN };
 
-    /// One that had a lease up to there.
+    /// A lease that may have been used up to its end.
     fn promised(until: Timestamp) -> Self {
         Self { until, taken: until }
     }
 
-    /// What both say.
+    /// The bounds that cover both reports.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self { until: self.until.max(other.until), taken: self.taken.max(other.taken) }
     }
 }
 
-/// Whom a voter's replica of a group helps, and what is left of those that it has helped before.
+/// The leader that a voter supports in one group, and the leases that it has supported before.
 #[derive(Clone, Copy, Debug)]
-pub struct Bond {
+pub struct Binding {
     to: Option<(NodeId, Epoch)>,
-    /// The term that it leads in the group.
+    /// The term of the supported leader.
     term: u64,
-    parting: Parting,
+    prior: PriorLeases,
 }
 
-impl Default for Bond {
+impl Default for Binding {
     fn default() -> Self {
-        Self { to: None, term: 0, parting: Parting::NONE }
+        Self { to: None, term: 0, prior: PriorLeases::NONE }
     }
 }
 
-impl Bond {
-    /// Whom the replica helps.
+impl Binding {
+    /// The node of the supported leader, and the epoch in which that leader has fortified itself.
     #[must_use]
-    pub fn to(&self) -> Option<(NodeId, Epoch)> {
+    pub fn leader(&self) -> Option<(NodeId, Epoch)> {
         self.to
     }
 
-    /// The leader of that term, on that node, has vouched under that epoch.
+    /// Supports the leader of `term` on `node`, and withdraws the support for any other node or
+    /// epoch.
     pub fn bind(&mut self, promises: &mut Promises, node: NodeId, epoch: Epoch, term: u64) {
         if self.to != Some((node, epoch)) {
             self.end(promises);
@@ -179,172 +184,185 @@ impl Bond {
         self.term = term;
     }
 
-    /// The replica votes for a candidate that is in that epoch, if it is known in which; what the
-    /// candidate has to know. What it has done itself, it knows.
-    pub fn part(
+    /// Withdraws the voter's support before it votes, and returns the leases that the candidate
+    /// must wait out. Support for the candidate's own current `epoch` stays, because the candidate
+    /// knows which timestamps it has assigned itself.
+    pub fn withdraw(
         &mut self,
         promises: &mut Promises,
         candidate: NodeId,
         epoch: Option<Epoch>,
-    ) -> Parting {
+    ) -> PriorLeases {
         let itself = epoch.map(|epoch| (candidate, epoch));
         if self.to.is_some() && self.to != itself {
             self.end(promises);
         }
         if mutants::is("lease-ignored") {
-            return Parting::NONE;
+            return PriorLeases::NONE;
         }
-        self.parting.and(Parting::promised(promises.before))
+        self.prior.and(PriorLeases::promised(promises.before_restart))
     }
 
-    /// The leader of that term, on that node, has ceased to act, and has taken timestamps up to there.
+    /// Ends the support for a leader that has relinquished its lease with `taken` as its highest
+    /// timestamp. Unlike a withdrawal, this leaves the promises to its node in force for other
+    /// groups.
     pub fn release(&mut self, node: NodeId, term: u64, taken: Timestamp) {
         if self.term == term && self.to.is_some_and(|(to, _)| to == node) {
             self.release_own(taken);
         }
     }
 
-    /// It was this node's own leader, which has ceased.
+    /// [`Binding::release`] for a leader that is this replica itself.
     pub fn release_own(&mut self, taken: Timestamp) {
         self.to = None;
-        self.parting = self.parting.and(Parting { until: Timestamp::MIN, taken });
+        self.prior = self.prior.and(PriorLeases { until: Timestamp::MIN, taken });
     }
 
     fn end(&mut self, promises: &mut Promises) {
         if let Some((node, epoch)) = self.to.take() {
-            self.parting = self.parting.and(Parting::promised(promises.end(node, epoch)));
+            self.prior = self.prior.and(PriorLeases::promised(promises.end(node, epoch)));
         }
     }
 }
 
-/// What others, and the node itself, have promised to a node.
+/// The promises that a node has received in one epoch, from other nodes and from itself.
 #[derive(Clone, Debug)]
-pub struct Promised {
+pub struct ReceivedPromises {
     epoch: Epoch,
-    by: BTreeMap<NodeId, Help>,
+    by: BTreeMap<NodeId, Promise>,
 }
 
-/// A promise as it is told: by whom, in which of its lives, and until when.
+/// A promise as it is sent to its receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Help {
-    /// Of the node that promises.
-    pub life: Life,
+pub struct Promise {
+    /// The incarnation of the promising node, which changes at each of its starts.
+    pub life: Incarnation,
     /// The end of the promise.
     pub until: Timestamp,
 }
 
-impl Promised {
-    /// Nothing yet, in this epoch.
+impl ReceivedPromises {
+    /// The state at the start of an epoch.
     #[must_use]
     pub fn new(epoch: Epoch) -> Self {
         Self { epoch, by: BTreeMap::new() }
     }
 
-    /// A node has promised, in that epoch.
-    pub fn promised(&mut self, by: NodeId, epoch: Epoch, help: Help) {
+    /// Records a promise, unless it is for another epoch.
+    pub fn record(&mut self, by: NodeId, epoch: Epoch, promise: Promise) {
         if epoch == self.epoch {
-            let known = self.by.entry(by).or_insert(help);
-            let before = if known.life == help.life { known.until } else { Timestamp::MIN };
-            *known = Help { until: help.until.max(before), ..help };
+            let known = self.by.entry(by).or_insert(promise);
+            let earlier = if known.life == promise.life { known.until } else { Timestamp::MIN };
+            *known = Promise { until: promise.until.max(earlier), ..promise };
         }
     }
 
-    /// The end of the lease of a group with these voters, as far as `bound` says of each in which of
-    /// its lives it has heard its leader vouch in this epoch: a majority has promised until there.
-    /// `None`: there is no lease.
+    /// The time until which a majority of `voters` has promised its support, or `None` if there is
+    /// no majority. `bound` gives the incarnation in which a voter was bound to the leader; only
+    /// the promises of that incarnation count.
     pub fn lease(
         &self,
         voters: &[NodeId],
-        bound: impl Fn(NodeId) -> Option<Life>,
+        bound: impl Fn(NodeId) -> Option<Incarnation>,
     ) -> Option<Timestamp> {
-        let helps = |voter: &NodeId| {
-            let help = self.by.get(voter)?;
-            (bound(*voter) == Some(help.life)).then_some(help.until)
+        let support_of = |voter: &NodeId| {
+            let promise = self.by.get(voter)?;
+            (bound(*voter) == Some(promise.life)).then_some(promise.until)
         };
-        let mut ends: Vec<Timestamp> = voters.iter().filter_map(helps).collect();
+        let mut ends: Vec<Timestamp> = voters.iter().filter_map(support_of).collect();
         ends.sort_unstable_by(|a, b| b.cmp(a));
         ends.get(voters.len() / 2).copied()
     }
 }
 
-/// What a leader has done with its leases.
+/// A replica's use of its leases: whether it is serving as the leader, and its highest timestamp.
 #[derive(Clone, Copy, Debug)]
 pub struct Tenure {
     term: u64,
-    open: bool,
-    taken: Timestamp,
-    /// How often it has ceased.
-    ceased: u64,
-    /// In which term last. A leader that ceases before it has begun doesn't begin in that term.
-    over: u64,
+    is_serving: bool,
+    highest_reserved: Timestamp,
+    /// The number of calls of [`Tenure::relinquish`].
+    relinquish_count: u64,
+    /// The last term that was relinquished. A leader that relinquishes a term before it has begun
+    /// to serve does not serve in that term.
+    relinquished_term: u64,
 }
 
 impl Default for Tenure {
     fn default() -> Self {
-        Self { term: 0, open: false, taken: Timestamp::MIN, ceased: 0, over: 0 }
+        Self {
+            term: 0,
+            is_serving: false,
+            highest_reserved: Timestamp::MIN,
+            relinquish_count: 0,
+            relinquished_term: 0,
+        }
     }
 }
 
 impl Tenure {
-    /// The leader of a term begins to act, with timestamps above `above`; above what.
+    /// Starts serving `term`. Returns the timestamp above which the leader must assign its own: the
+    /// greater of `above` and this replica's highest one.
     pub fn begin(&mut self, term: u64, above: Timestamp) -> Timestamp {
         if term > self.term {
-            (self.term, self.open) = (term, term > self.over);
-            self.taken = self.taken.max(above);
+            (self.term, self.is_serving) = (term, term > self.relinquished_term);
+            self.highest_reserved = self.highest_reserved.max(above);
         }
-        self.taken
+        self.highest_reserved
     }
 
-    /// Takes a timestamp, or promises that there will be none up to it, while the lease of that term
-    /// lasts until `end`. False if it doesn't certainly last, or not until there.
-    pub fn take(&mut self, now: TtInterval, term: u64, at: Timestamp, end: Timestamp) -> bool {
-        let may = self.open && self.term == term && now.latest < end && at < end;
-        if may {
-            self.taken = self.taken.max(at);
+    /// Reserves the timestamps up to `at`, under a lease that lasts until `end`. Returns false if
+    /// the replica is not serving `term`, if the lease may have expired, or if `at` lies beyond it.
+    pub fn reserve(&mut self, now: TtInterval, term: u64, at: Timestamp, end: Timestamp) -> bool {
+        let is_valid = self.is_serving && self.term == term && now.latest < end && at < end;
+        if is_valid {
+            self.highest_reserved = self.highest_reserved.max(at);
         }
-        may
+        is_valid
     }
 
-    /// Has taken what another has: the one of the tablet that this one's was split from.
+    /// Takes over the highest timestamp of the tablet from which this one was split.
     pub fn inherit(&mut self, parent: &Self) {
-        self.taken = self.taken.max(parent.taken);
+        self.highest_reserved = self.highest_reserved.max(parent.highest_reserved);
     }
 
-    /// The term of the last leader here that has begun.
+    /// The last term for which [`Tenure::begin`] was called.
     #[must_use]
     pub fn term(&self) -> u64 {
         self.term
     }
 
-    /// Up to where timestamps were taken.
+    /// The highest timestamp that this replica or an earlier leader may have assigned.
     #[must_use]
-    pub fn taken(&self) -> Timestamp {
-        self.taken
+    pub fn highest_reserved(&self) -> Timestamp {
+        self.highest_reserved
     }
 
-    /// Whoever leads in that term, if somebody does, acts no more; up to where timestamps were taken.
-    pub fn cease(&mut self, term: Option<u64>) -> Timestamp {
-        self.open = false;
-        self.ceased += 1;
-        self.over = self.over.max(term.unwrap_or_default());
-        self.taken
+    /// Stops serving, and returns the highest reserved timestamp. `term` is the term in which the
+    /// replica is Raft's leader, if any.
+    pub fn relinquish(&mut self, term: Option<u64>) -> Timestamp {
+        self.is_serving = false;
+        self.relinquish_count += 1;
+        self.relinquished_term = self.relinquished_term.max(term.unwrap_or_default());
+        self.highest_reserved
     }
 
-    /// How often it has ceased to act.
+    /// The number of calls of [`Tenure::relinquish`], which is the token for [`Tenure::resume`].
     #[must_use]
-    pub fn ceased(&self) -> u64 {
-        self.ceased
+    pub fn relinquish_count(&self) -> u64 {
+        self.relinquish_count
     }
 
-    /// The leader of that term had ceased for a candidate that it then didn't vote for: it acts again,
-    /// unless it has ceased once more since, or begins yet. Whether it does.
-    pub fn resume(&mut self, term: u64, ceased: u64) -> bool {
-        if self.ceased != ceased {
+    /// Undoes a [`Tenure::relinquish`] that preceded a refused vote, unless another has happened
+    /// since `relinquish_count` was read. Returns whether the leader is serving again; it is not if
+    /// it has yet to begin its term.
+    pub fn resume(&mut self, term: u64, relinquish_count: u64) -> bool {
+        if self.relinquish_count != relinquish_count {
             return false;
         }
-        self.over = self.over.min(term.saturating_sub(1));
+        self.relinquished_term = self.relinquished_term.min(term.saturating_sub(1));
         let begun = self.term == term;
-        self.open |= begun;
+        self.is_serving |= begun;
         begun
     }
 }

@@ -6,14 +6,13 @@
 //! promise, and lowers it only *after* the longer promises have run out.
 
 use std::io;
-use std::sync::Weak;
 use std::time::Duration;
 
 use meridian_storage::{DataSnapshot, DataStore, Storage, WriteBatch};
-use meridian_truetime::{Env, EnvironmentExt, TtInterval};
+use meridian_truetime::TtInterval;
 
-use super::heartbeats::Heartbeats;
 use super::lease::Promises;
+use super::node_leases::NodeLeases;
 use super::timing::SHORTEST_LEASE;
 use crate::applier::flush;
 use crate::codec::{decode, encode, to_io};
@@ -79,28 +78,16 @@ impl LeaseRecord {
         promises
     }
 
-    /// Follows the lease length, checking once per `interval`, while the node and its disk work.
-    pub(crate) async fn maintain(
-        mut self,
-        heartbeats: Weak<Heartbeats>,
-        env: Env,
-        interval: Duration,
-    ) {
-        while let Some(heartbeats) = heartbeats.upgrade() {
-            if self.adapt(&heartbeats).await.is_err() {
-                return;
-            }
-            drop(heartbeats);
-            env.sleep(interval).await;
-        }
-    }
-
-    async fn adapt(&mut self, heartbeats: &Heartbeats) -> io::Result<()> {
-        let length = heartbeats.lease_length();
+    /// Moves the recorded bound, and the limit of new promises, towards the current lease length.
+    pub(super) async fn adapt(&mut self, leases: &NodeLeases) -> io::Result<()> {
+        let length = leases.length();
         if length > self.bound {
             self.write(length).await?;
         }
-        let longer_ones_are_over = heartbeats.limit_promises(length);
+        let longer_ones_are_over = leases.with_made(|promises| {
+            promises.set_length(length);
+            promises.are_within_length(leases.clock.now())
+        });
         if length < self.bound && longer_ones_are_over {
             self.write(length).await?;
         }

@@ -1,50 +1,47 @@
-//! Which nodes are alive, for all groups at once.
+//! Failure detection for all groups at once, as a pure state machine.
 //!
-//! Raft gives every group a heartbeat of its own, by which its followers know that it is led. With
-//! a thousand tablets on three nodes that would be thousands of messages a second that say the same
-//! thing: the node lives. Here nodes send heartbeats to each other, one per pair and interval
-//! however many groups they share, and a group is content for as long as the node of its leader is
-//! heard. (CockroachDB's quiescence and store liveness have the same aim; Ongaro's dissertation
-//! leaves it to the implementation.) Raft's election timers are replaced by this; terms, votes,
-//! pre-votes and logs are openraft's.
+//! In Raft each group has its own heartbeats. A thousand tablets on three nodes would send thousands of
+//! messages per second that all say that a node is alive. Here each pair of nodes exchanges one *node
+//! heartbeat* per interval, and a group holds no election while its leader's node is alive.
+//! CockroachDB's store liveness and leader fortification have the same purpose. This replaces only
+//! Raft's election timers; terms, votes, pre-votes and logs are openraft's.
 //!
-//! # The rules
+//! # Rules
 //!
-//! * A node has an *epoch*: a number drawn when it starts, and changed when a replica that leads
-//!   ends while the node and the group go on. Heartbeats carry it.
-//! * A leader *vouches* for itself to each follower: it sends the group's own heartbeat with its
-//!   node's epoch, until that is answered. It does so again whenever there is something new to say:
-//!   a term, an entry that was applied, a new epoch, a follower that could not be reached for a
-//!   while or has started anew. What a follower learns of the last commit, it learns by that.
-//! * A follower is content as long as its leader has vouched in the present term and the leader's
-//!   node is heard under the epoch in which it did. When the node falls silent for longer than the
-//!   patience (Raft's election timeout, drawn anew each time), or comes with another epoch, all its
-//!   groups become restless: their replicas stand for election, each after a delay of its own, and
-//!   again until one is elected.
-//! * A replica that is content refuses candidates, as Raft's followers do within the election
-//!   timeout (section 9.6 of the dissertation). One that knows of a later term isn't held back.
-//! * A leader that reaches no majority takes no proposals (etcd's check of its quorum).
-//! * Who is heard again soon after it was given up was only slow, as everything is on a machine without time to
-//!   spare. From then on it has twice the patience, and twice that if it happens again (Chandra and Toueg, 1996,
-//!   section 6.2). Else the elections of some hundred groups would take the time that heartbeats need, and so bring about
-//!   the next ones. What was gained this way is lost again, step by step, after a while in which nobody was wronged.
+//! * A node has an *epoch*, which its heartbeats carry. It is drawn at random when the node starts. It
+//!   changes when the node closes a leader whose group continues, or is refused a lease promise.
+//! * A leader *fortifies* itself with each follower: it sends a *group heartbeat* with its node's epoch
+//!   until the follower acknowledges one. It does so again after a change of the term or the epoch, an
+//!   applied entry, or a follower's absence or restart. That also tells followers the last commit index.
+//! * A follower considers its leader alive if the leader has fortified itself in the current term, and
+//!   its node still sends heartbeats with the same epoch. After a randomized timeout without one, or a
+//!   new epoch, the follower campaigns until the group has a leader.
+//! * A replica with a live leader refuses candidates (section 9.6 of Ongaro's dissertation), unless
+//!   the candidate has seen a later term.
+//! * A leader that cannot reach a majority accepts no proposals, as with etcd's `CheckQuorum`.
+//! * If a heartbeat arrives soon after the timeout, its sender was only slow, and its timeout is doubled
+//!   (Chandra and Toueg, 1996, section 6.2). Otherwise hundreds of elections on an overloaded machine
+//!   would delay the heartbeats further, and cause more elections. Timely heartbeats halve it again.
 //!
-//! Nothing here is needed for Raft's safety: who may lead is for terms and votes to say. (Leases lean
-//! on two things: on epochs, which no two lives of a node share, and on who has vouched under which;
-//! see `raft::lease`.) What is to be
-//! shown is that no group is content without a leader. Its leader ends in one of four ways: with its
-//! node (silence, or a new epoch); alone (a new epoch); by learning of a later term (then its own
-//! replica is restless, for it has nobody to vouch for a leader, and the others answer to whoever is
-//! elected); or by handing over, of which the followers are told, again and again until it has ended.
+//! # Why a group without a leader always holds an election
+//!
+//! | how the leadership ends | how the group notices |
+//! |---|---|
+//! | the node stops or restarts | its heartbeats stop, or carry a new epoch |
+//! | the node closes the replica | its heartbeats carry a new epoch |
+//! | the leader sees a later term | it has no fortified leader, so it campaigns itself |
+//! | a leadership transfer | the leader announces it repeatedly until its term ends |
+//!
+//! Raft's safety depends on none of this. Leases depend on fortification, and on the uniqueness of a
+//! node's epochs across restarts (`raft::lease`).
 //!
 //! # Caveats
 //!
-//! * openraft has a lease of its own, which followers renew with every append: a leader without it
-//!   takes no proposals, a follower within it grants no votes. Here it is so long
-//!   ([`LEASE`](super::timing::LEASE)) that renewing it costs nothing, and restless replicas give it
-//!   up. openraft never turns a lease on again that was given up in the same term: what then keeps
-//!   candidates from disturbing a leader is the rule above.
-//! * A node whose heartbeats pass while a group's appends don't keeps that group, as in Raft.
+//! * openraft has a lease of its own, which every append renews. A leader without it accepts no
+//!   proposals, and a follower within it grants no votes. It is
+//!   [very long](super::timing::OPENRAFT_LEASE) here, and a follower ends it when it loses its leader.
+//!   openraft does not restore it within the same term, so only the rules above then protect the leader.
+//! * As in Raft, a node whose heartbeats arrive while a group's appends do not remains that group's leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -54,59 +51,61 @@ use meridian_truetime::Moment;
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-/// Changes whenever a node starts, or ends one of its leaders.
+/// A period in which a node's leaders stay fortified. No two starts of a node share an epoch.
 pub(crate) type Epoch = u64;
 
-/// Another number each time that a node starts.
-pub(crate) type Life = u64;
+/// Identifies one run of a node, from a start to the next stop.
+pub(crate) type Incarnation = u64;
 
-/// A leader's word that it leads.
+/// A leader's statement that it leads `term` for as long as its node is alive in `epoch`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Vouched {
-    pub(crate) leader: NodeId,
-    pub(crate) term: u64,
-    pub(crate) epoch: Epoch,
+pub(super) struct Fortification {
+    pub(super) leader: NodeId,
+    pub(super) term: u64,
+    pub(super) epoch: Epoch,
 }
 
-/// The time in which one node reaches another: another number after each gap, and whenever the
-/// other has another epoch.
+/// Identifies a period in which a peer has responded to heartbeats without a gap and in one epoch.
 pub(crate) type Contact = u64;
 
-/// How a replica stands in its group, as far as its timers are concerned.
+/// A replica's role, as far as failure detection is concerned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Standing {
-    /// It leads.
-    Leads { term: u64 },
-    /// It knows of a leader.
-    Follows { leader: NodeId, term: u64 },
-    /// It knows of none.
-    Unled,
+pub(super) enum Role {
+    Leader {
+        term: u64,
+    },
+    Follower {
+        leader: NodeId,
+        term: u64,
+    },
+    /// A candidate, or a follower that knows no leader of its term.
+    Leaderless,
 }
 
-/// How often the patience with a node is doubled at most.
-const MOST_DOUBLED: u32 = 2;
+/// How many times a peer's timeout can be doubled.
+const MAX_DOUBLINGS: u32 = 2;
 
-/// So long a node has to be heard in time for its patience to be halved again.
-const IN_TIME: Duration = Duration::from_mins(1);
+/// A doubled timeout is halved after heartbeats have been timely for this long.
+const DECAY: Duration = Duration::from_mins(1);
 
 #[derive(Debug, Default)]
 struct Peer {
-    heard: Option<(Moment, Epoch)>,
-    /// How long a silence it is allowed this time.
-    patience: Duration,
-    /// How often that was doubled.
-    doubled: u32,
-    /// When this last changed.
+    heartbeat: Option<(Moment, Epoch)>,
+    /// How long after its last heartbeat the peer is considered dead.
+    timeout: Duration,
+    /// How many times `timeout` is currently doubled.
+    doublings: u32,
+    /// When `doublings` was last updated.
     changed: Option<Moment>,
-    answered: Option<(Moment, Epoch)>,
+    response: Option<(Moment, Epoch)>,
     contact: Contact,
-    /// When the node came back, if it was ever away.
-    since: Option<Moment>,
+    /// When the peer became reachable again, if it was ever unreachable.
+    returned: Option<Moment>,
 }
 
-/// What a node knows of the others.
+/// A node's own epoch, and the last heartbeat and response of each peer.
 #[derive(Debug)]
-pub(crate) struct Liveness {
+pub(super) struct Liveness {
     epoch: Epoch,
     shortest: Duration,
     longest: Duration,
@@ -116,113 +115,113 @@ pub(crate) struct Liveness {
 }
 
 impl Liveness {
-    /// Knows nothing yet. A node is given up after a silence between `shortest` and `longest`.
-    pub(crate) fn new(epoch: Epoch, shortest: Duration, longest: Duration, rng: StdRng) -> Self {
+    /// Each peer's timeout is drawn from `shortest` to `longest`.
+    pub(super) fn new(epoch: Epoch, shortest: Duration, longest: Duration, rng: StdRng) -> Self {
         Self { epoch, shortest, longest, rng, contacts: 0, peers: BTreeMap::new() }
     }
 
     /// This node's epoch.
-    pub(crate) fn epoch(&self) -> Epoch {
+    pub(super) fn epoch(&self) -> Epoch {
         self.epoch
     }
 
-    /// Begins another epoch: what leaders here have vouched for no longer holds.
-    pub(crate) fn renew(&mut self) {
+    /// Starts a new epoch, which voids the fortifications of all local leaders.
+    pub(super) fn next_epoch(&mut self) {
         self.epoch = self.epoch.wrapping_add(1);
     }
 
-    /// A heartbeat of `node`.
-    pub(crate) fn heard(&mut self, now: Moment, node: NodeId, epoch: Epoch) {
+    /// Records a heartbeat from `node`, and adapts that peer's timeout.
+    pub(super) fn on_heartbeat(&mut self, now: Moment, node: NodeId, epoch: Epoch) {
         let peer = self.peers.entry(node).or_default();
-        let silent = peer.heard.map(|(at, before)| (now.since(at), before));
+        let silent = peer.heartbeat.map(|(at, before)| (now.since(at), before));
         if silent.is_some_and(|(silence, _)| silence > self.longest) {
-            peer.since = Some(now);
+            peer.returned = Some(now);
         }
         let mut changed = true;
         match silent {
-            Some((silence, _)) if silence <= peer.patience => {
+            Some((silence, _)) if silence <= peer.timeout => {
                 changed =
-                    peer.doubled > 0 && peer.changed.is_some_and(|at| now.since(at) > IN_TIME);
+                    peer.doublings > 0 && peer.changed.is_some_and(|at| now.since(at) > DECAY);
                 if changed {
-                    (peer.doubled, peer.changed) = (peer.doubled - 1, Some(now));
+                    (peer.doublings, peer.changed) = (peer.doublings - 1, Some(now));
                 }
             }
-            // More patience would have been right.
-            Some((silence, before)) if before == epoch && silence <= peer.patience * 2 => {
-                peer.doubled = (peer.doubled + 1).min(MOST_DOUBLED);
+            // The peer was falsely suspected, and twice the timeout would have avoided that.
+            Some((silence, before)) if before == epoch && silence <= peer.timeout * 2 => {
+                peer.doublings = (peer.doublings + 1).min(MAX_DOUBLINGS);
                 peer.changed = Some(now);
             }
             _ => {}
         }
         if changed {
-            let patience = self.rng.random_range(self.shortest..=self.longest);
-            peer.patience = patience * (1 << peer.doubled);
+            let timeout = self.rng.random_range(self.shortest..=self.longest);
+            peer.timeout = timeout * (1 << peer.doublings);
         }
-        peer.heard = Some((now, epoch));
+        peer.heartbeat = Some((now, epoch));
     }
 
-    /// How long an answer of a node counts.
-    fn counts(&self, peer: &Peer) -> Duration {
-        self.shortest * (1 << peer.doubled)
+    /// How long after its last response a peer counts as reachable.
+    fn response_lifetime(&self, peer: &Peer) -> Duration {
+        self.shortest * (1 << peer.doublings)
     }
 
-    /// `node` has answered a heartbeat. Whether that begins another contact.
-    pub(crate) fn answered(&mut self, now: Moment, node: NodeId, epoch: Epoch) -> bool {
+    /// Records a response to a heartbeat, and returns whether it starts a new [`Contact`].
+    pub(super) fn on_response(&mut self, now: Moment, node: NodeId, epoch: Epoch) -> bool {
         let peer = self.peers.entry(node).or_default();
-        let first = peer.answered.is_none();
-        let goes_on = peer
-            .answered
+        let first = peer.response.is_none();
+        let continues = peer
+            .response
             .is_some_and(|(at, before)| before == epoch && now.since(at) <= self.shortest);
-        peer.answered = Some((now, epoch));
-        if !goes_on {
+        peer.response = Some((now, epoch));
+        if !continues {
             self.contacts += 1;
             peer.contact = self.contacts;
             if !first {
-                peer.since = Some(now);
+                peer.returned = Some(now);
             }
         }
-        !goes_on
+        !continues
     }
 
-    /// The epoch that a node was last heard in, or has answered in.
-    pub(crate) fn epoch_of(&self, node: NodeId) -> Option<Epoch> {
+    /// The epoch in a peer's latest heartbeat or response.
+    pub(super) fn epoch_of(&self, node: NodeId) -> Option<Epoch> {
         let peer = self.peers.get(&node)?;
-        let last = peer.heard.into_iter().chain(peer.answered).max_by_key(|(at, _)| *at);
+        let last = peer.heartbeat.into_iter().chain(peer.response).max_by_key(|(at, _)| *at);
         last.map(|(_, epoch)| epoch)
     }
 
-    /// The present contact with a node that answers.
-    pub(crate) fn contact(&self, now: Moment, node: NodeId) -> Option<Contact> {
+    /// The current [`Contact`] with a peer, or `None` if it is unreachable.
+    pub(super) fn contact(&self, now: Moment, node: NodeId) -> Option<Contact> {
         let peer = self.peers.get(&node)?;
-        let (at, _) = peer.answered?;
-        (now.since(at) <= self.counts(peer)).then_some(peer.contact)
+        let (at, _) = peer.response?;
+        (now.since(at) <= self.response_lifetime(peer)).then_some(peer.contact)
     }
 
-    /// For how long a node has been there without a gap; for ever, if there never was one.
-    pub(crate) fn steady(&self, now: Moment, node: NodeId) -> Duration {
+    /// For how long a peer has been reachable without a gap; `Duration::MAX` if it always was.
+    pub(super) fn stable_for(&self, now: Moment, node: NodeId) -> Duration {
         let peer = self.peers.get(&node).filter(|_| self.contact(now, node).is_some());
         peer.map_or(Duration::ZERO, |peer| {
-            peer.since.map_or(Duration::MAX, |since| now.since(since))
+            peer.returned.map_or(Duration::MAX, |since| now.since(since))
         })
     }
 
-    /// Whether a replica's election timer should run.
-    pub(crate) fn is_restless(
+    /// Whether a replica has no live leader, given the last fortification that it has received.
+    pub(super) fn needs_election(
         &self,
         now: Moment,
-        standing: Standing,
-        vouched: Option<Vouched>,
+        role: Role,
+        fortified: Option<Fortification>,
     ) -> bool {
-        let (leader, term) = match standing {
-            Standing::Leads { .. } => return false,
-            Standing::Unled => return true,
-            Standing::Follows { leader, term } => (leader, term),
+        let (leader, term) = match role {
+            Role::Leader { .. } => return false,
+            Role::Leaderless => return true,
+            Role::Follower { leader, term } => (leader, term),
         };
-        let heard = self.peers.get(&leader).and_then(|peer| {
-            let (at, epoch) = peer.heard?;
-            (now.since(at) <= peer.patience).then_some(epoch)
+        let heartbeat = self.peers.get(&leader).and_then(|peer| {
+            let (at, epoch) = peer.heartbeat?;
+            (now.since(at) <= peer.timeout).then_some(epoch)
         });
-        heard.is_none_or(|epoch| vouched != Some(Vouched { leader, term, epoch }))
+        heartbeat.is_none_or(|epoch| fortified != Some(Fortification { leader, term, epoch }))
     }
 }
 
@@ -231,9 +230,9 @@ mod tests {
     use super::*;
     use rand::SeedableRng;
 
-    const US: u64 = 1_000;
+    const OWN_EPOCH: u64 = 1_000;
     const LEADER: NodeId = NodeId::new(2);
-    const FOLLOWS: Standing = Standing::Follows { leader: LEADER, term: 7 };
+    const FOLLOWER: Role = Role::Follower { leader: LEADER, term: 7 };
 
     fn at(millis: u64) -> Moment {
         Moment::from_nanos(millis * 1_000_000)
@@ -241,61 +240,70 @@ mod tests {
 
     fn liveness() -> Liveness {
         let (shortest, longest) = (Duration::from_millis(300), Duration::from_millis(600));
-        Liveness::new(US, shortest, longest, StdRng::seed_from_u64(1))
+        Liveness::new(OWN_EPOCH, shortest, longest, StdRng::seed_from_u64(1))
     }
 
-    fn vouched(term: u64, epoch: Epoch) -> Vouched {
-        Vouched { leader: LEADER, term, epoch }
+    fn fortified(term: u64, epoch: Epoch) -> Fortification {
+        Fortification { leader: LEADER, term, epoch }
     }
 
     #[test]
-    fn a_timer_rests_while_the_leader_that_vouched_is_heard() {
+    fn a_fortified_leader_on_a_live_node_prevents_elections() {
         let mut liveness = liveness();
-        assert!(liveness.is_restless(at(0), FOLLOWS, Some(vouched(7, 40))), "never heard");
-        liveness.heard(at(0), LEADER, 40);
-        assert!(liveness.is_restless(at(0), FOLLOWS, None), "has not vouched");
-        assert!(liveness.is_restless(at(0), FOLLOWS, Some(vouched(6, 40))), "for another term");
-        assert!(!liveness.is_restless(at(0), FOLLOWS, Some(vouched(7, 40))));
-        assert!(!liveness.is_restless(at(300), FOLLOWS, Some(vouched(7, 40))), "patience");
-        assert!(liveness.is_restless(at(601), FOLLOWS, Some(vouched(7, 40))), "silence");
-        liveness.heard(at(700), LEADER, 40);
-        assert!(!liveness.is_restless(at(700), FOLLOWS, Some(vouched(7, 40))), "it was alive");
-        liveness.heard(at(800), LEADER, 41);
+        assert!(liveness.needs_election(at(0), FOLLOWER, Some(fortified(7, 40))), "never heard");
+        liveness.on_heartbeat(at(0), LEADER, 40);
+        assert!(liveness.needs_election(at(0), FOLLOWER, None), "not fortified");
         assert!(
-            liveness.is_restless(at(800), FOLLOWS, Some(vouched(7, 40))),
-            "it has started anew"
+            liveness.needs_election(at(0), FOLLOWER, Some(fortified(6, 40))),
+            "for another term"
         );
-        assert!(!liveness.is_restless(at(800), FOLLOWS, Some(vouched(7, 41))));
+        assert!(!liveness.needs_election(at(0), FOLLOWER, Some(fortified(7, 40))));
+        assert!(
+            !liveness.needs_election(at(300), FOLLOWER, Some(fortified(7, 40))),
+            "within the timeout"
+        );
+        assert!(liveness.needs_election(at(601), FOLLOWER, Some(fortified(7, 40))), "silence");
+        liveness.on_heartbeat(at(700), LEADER, 40);
+        assert!(
+            !liveness.needs_election(at(700), FOLLOWER, Some(fortified(7, 40))),
+            "it was alive"
+        );
+        liveness.on_heartbeat(at(800), LEADER, 41);
+        assert!(
+            liveness.needs_election(at(800), FOLLOWER, Some(fortified(7, 40))),
+            "it has restarted"
+        );
+        assert!(!liveness.needs_election(at(800), FOLLOWER, Some(fortified(7, 41))));
     }
 
     #[test]
-    fn who_has_no_leader_is_restless_and_who_leads_is_not() {
+    fn a_leaderless_replica_needs_an_election_and_a_leader_does_not() {
         let liveness = liveness();
-        assert!(liveness.is_restless(at(0), Standing::Unled, Some(vouched(7, 40))));
-        assert!(!liveness.is_restless(at(0), Standing::Leads { term: 7 }, None));
+        assert!(liveness.needs_election(at(0), Role::Leaderless, Some(fortified(7, 40))));
+        assert!(!liveness.needs_election(at(0), Role::Leader { term: 7 }, None));
     }
 
     #[test]
-    fn contact_is_another_after_a_gap_a_restart_or_an_epoch() {
+    fn a_gap_or_a_new_peer_epoch_starts_a_new_contact() {
         let mut liveness = liveness();
         assert_eq!(liveness.contact(at(0), LEADER), None);
-        liveness.answered(at(0), LEADER, 40);
+        liveness.on_response(at(0), LEADER, 40);
         let first = liveness.contact(at(100), LEADER);
         assert!(first.is_some());
-        assert_eq!(liveness.steady(at(100), LEADER), Duration::MAX);
-        liveness.answered(at(250), LEADER, 40);
+        assert_eq!(liveness.stable_for(at(100), LEADER), Duration::MAX);
+        liveness.on_response(at(250), LEADER, 40);
         assert_eq!(liveness.contact(at(500), LEADER), first, "goes on");
         assert_eq!(liveness.contact(at(551), LEADER), None, "a gap");
-        assert_eq!(liveness.steady(at(551), LEADER), Duration::ZERO);
-        liveness.answered(at(560), LEADER, 40);
+        assert_eq!(liveness.stable_for(at(551), LEADER), Duration::ZERO);
+        liveness.on_response(at(560), LEADER, 40);
         let second = liveness.contact(at(560), LEADER);
         assert!(second.is_some() && second != first);
-        assert_eq!(liveness.steady(at(565), LEADER), Duration::from_millis(5));
-        liveness.answered(at(570), LEADER, 41);
+        assert_eq!(liveness.stable_for(at(565), LEADER), Duration::from_millis(5));
+        liveness.on_response(at(570), LEADER, 41);
         let third = liveness.contact(at(570), LEADER);
-        assert!(third.is_some() && third != second, "it has started anew");
-        liveness.renew();
-        assert_ne!(liveness.epoch(), US);
+        assert!(third.is_some() && third != second, "it has restarted");
+        liveness.next_epoch();
+        assert_ne!(liveness.epoch(), OWN_EPOCH);
         assert_eq!(
             liveness.contact(at(570), LEADER),
             third,
@@ -303,50 +311,51 @@ mod tests {
         );
     }
 
-    /// How many milliseconds of silence after that it takes to give the leader up.
-    fn patience(liveness: &Liveness, since: u64) -> u64 {
-        let silent = |ms: &u64| liveness.is_restless(at(since + ms), FOLLOWS, Some(vouched(7, 40)));
+    /// The milliseconds of silence after `since` that cause an election.
+    fn timeout(liveness: &Liveness, since: u64) -> u64 {
+        let silent =
+            |ms: &u64| liveness.needs_election(at(since + ms), FOLLOWER, Some(fortified(7, 40)));
         (0..10_000).find(silent).expect("in the end")
     }
 
     #[test]
-    fn who_was_only_slow_has_more_patience_for_a_while() {
+    fn a_false_suspicion_lengthens_the_timeout_temporarily() {
         let mut liveness = liveness();
-        liveness.heard(at(0), LEADER, 40);
+        liveness.on_heartbeat(at(0), LEADER, 40);
         let mut now = 0;
         for range in [600..=1_201, 1_200..=2_401, 1_200..=2_401] {
-            now += patience(&liveness, now) + 10;
-            liveness.heard(at(now), LEADER, 40);
-            let patience = patience(&liveness, now);
-            assert!(range.contains(&patience), "{patience}");
+            now += timeout(&liveness, now) + 10;
+            liveness.on_heartbeat(at(now), LEADER, 40);
+            let timeout = timeout(&liveness, now);
+            assert!(range.contains(&timeout), "{timeout}");
         }
-        // It is heard in time for two minutes and more.
+        // Heartbeats are timely for more than two minutes.
         let until = now + 130_000;
         while now < until {
             now += 100;
-            liveness.heard(at(now), LEADER, 40);
+            liveness.on_heartbeat(at(now), LEADER, 40);
         }
-        assert!(patience(&liveness, now) <= 601);
-        // Who was gone for long, or starts anew, wasn't only slow.
+        assert!(timeout(&liveness, now) <= 601);
+        // A long absence or a restart is no false suspicion.
         for (silence, epoch) in [(5_000, 40), (700, 41)] {
             now += silence;
-            liveness.heard(at(now), LEADER, epoch);
-            liveness.heard(at(now), LEADER, 40);
-            assert!(patience(&liveness, now) <= 601);
+            liveness.on_heartbeat(at(now), LEADER, epoch);
+            liveness.on_heartbeat(at(now), LEADER, 40);
+            assert!(timeout(&liveness, now) <= 601);
         }
     }
 
     #[test]
-    fn patience_differs_from_silence_to_silence() {
+    fn the_timeout_is_drawn_again_after_each_silence() {
         let mut liveness = liveness();
-        let mut given_up = Vec::new();
+        let mut timeouts = Vec::new();
         for round in 0..20 {
             let begin = round * 10_000;
-            liveness.heard(at(begin), LEADER, 40);
-            given_up.push(patience(&liveness, begin));
+            liveness.on_heartbeat(at(begin), LEADER, 40);
+            timeouts.push(timeout(&liveness, begin));
         }
-        assert!(given_up.iter().all(|ms| (300..=601).contains(ms)), "{given_up:?}");
-        given_up.dedup();
-        assert!(given_up.len() > 10, "{given_up:?}");
+        assert!(timeouts.iter().all(|ms| (300..=601).contains(ms)), "{timeouts:?}");
+        timeouts.dedup();
+        assert!(timeouts.len() > 10, "{timeouts:?}");
     }
 }

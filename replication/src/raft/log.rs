@@ -1,4 +1,4 @@
-//! A group's log in the node's log file, as openraft wants to see it.
+//! Implements openraft's log storage on a group's part of the node's log file.
 
 use std::fmt::Debug;
 use std::future::Future;
@@ -22,7 +22,7 @@ use crate::codec::{decode, encode, to_io};
 pub(crate) struct GroupLog {
     store: LogStore,
     group: TabletId,
-    /// How far the log is committed, if the disk doesn't know it yet.
+    /// The commit index, until it is written with the next append.
     committed: Option<Bytes>,
 }
 
@@ -119,7 +119,7 @@ fn bounds(range: &impl RangeBounds<u64>) -> std::ops::Range<u64> {
     start..end
 }
 
-/// As much as one message to a follower should carry.
+/// The most bytes of entries in one message to a follower.
 const MAX_READ_BYTES: usize = 1 << 20;
 
 impl RaftLogReader<RaftTypes> for GroupLog {
@@ -131,7 +131,7 @@ impl RaftLogReader<RaftTypes> for GroupLog {
         entries.iter().map(|(_, bytes)| decode(bytes)).collect()
     }
 
-    /// Piece by piece: all that is to be applied may be more than memory should hold.
+    /// Reads in batches, because the entries to apply may not fit into memory together.
     async fn entries_stream<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
@@ -168,7 +168,7 @@ impl RaftLogReader<RaftTypes> for GroupLog {
         let mut bytes_read = 0;
         let mut decoded = Vec::with_capacity(entries.len());
         for (_, bytes) in &entries {
-            // At least one, or replication would stand still.
+            // At least one entry is returned, or replication would stall.
             if bytes_read >= MAX_READ_BYTES {
                 break;
             }
@@ -197,8 +197,8 @@ impl RaftLogStorage<RaftTypes> for GroupLog {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
-        // Only a hint for a restart, which may find an older one: nobody waits for it, and it
-        // reaches the disk with the next append.
+        // The commit index is only a hint for a restart, so it may be stale. It is written with the
+        // next append.
         self.committed = committed.as_ref().map(encode).transpose()?;
         Ok(())
     }

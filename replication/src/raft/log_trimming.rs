@@ -1,42 +1,39 @@
-//! Purges logs by their size, because openraft only counts entries.
+//! Decides when a log is purged because of its size. openraft itself only counts entries.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use meridian_truetime::{Env, EnvironmentExt};
-
-use super::pulse::guard;
-use super::replica::Replica;
+use meridian_truetime::Moment;
 
 /// A log is purged at once when this many bytes were applied.
 const MAX_BYTES: u64 = 64 << 20;
 
-/// It is also purged when it has had more than this many for [`LINGER`], so that an idle one shrinks.
+/// A log is also purged when it has exceeded this size for [`LINGER`], so that an idle log shrinks.
 pub(super) const IDLE_BYTES: u64 = 4 << 20;
 const LINGER: Duration = Duration::from_secs(30);
 
-/// How long followers have to get the entries, before they need a snapshot.
-const CATCH_UP: Duration = Duration::from_secs(5);
+/// How long a purge is delayed, so that followers can get the entries instead of a snapshot.
+pub(super) const CATCH_UP: Duration = Duration::from_secs(5);
 
-/// Starts purging the applied entries of a replica's log, if they are due.
-pub(super) fn trim(env: &Env, replica: &Replica) {
-    let bytes = replica.pulse.bulk.load(Ordering::Relaxed);
-    if bytes <= IDLE_BYTES {
-        return;
+/// The size of the commands that were applied since the log was last purged because of its size.
+#[derive(Debug, Default)]
+pub(super) struct LogSize {
+    bytes: u64,
+    /// Since when `bytes` has exceeded [`IDLE_BYTES`].
+    large_since: Option<Moment>,
+}
+
+impl LogSize {
+    pub(super) fn add(&mut self, bytes: u64) {
+        self.bytes += bytes;
     }
-    let (now, mut since) = (env.moment(), guard(&replica.pulse.bulk_since));
-    if bytes <= MAX_BYTES && now.since(*since.get_or_insert(now)) < LINGER {
-        return;
+
+    /// Returns whether a purge is due, and if so restarts the count.
+    pub(super) fn reset_if_due(&mut self, now: Moment) -> bool {
+        let is_due = self.bytes > MAX_BYTES
+            || self.bytes > IDLE_BYTES && now.since(*self.large_since.get_or_insert(now)) >= LINGER;
+        if is_due {
+            *self = Self::default();
+        }
+        is_due
     }
-    *since = None;
-    replica.pulse.bulk.store(0, Ordering::Relaxed);
-    let (timer, replica) = (Env::clone(env), replica.clone());
-    env.spawn(async move {
-        let through = replica.applied();
-        // Both fail only if the replica has stopped.
-        let _ = replica.raft.trigger().snapshot().await;
-        timer.sleep(CATCH_UP).await;
-        // openraft purges no further than the snapshot, which is durable.
-        let _ = replica.raft.trigger().purge_log(through).await;
-    });
 }

@@ -1,26 +1,27 @@
-//! The adapter between openraft's state machine and a [feed](crate::applier), and the images that it
-//! ships.
+//! Implements openraft's state machine and snapshots on a [log applier](crate::applier).
 //!
-//! Applied data is durable only after a flush of the data file. openraft purges a log only up to the
-//! last snapshot it was told of; taking one here means flushing the data file, so nothing is purged
-//! that isn't durably applied. The image itself is read when a follower needs it.
+//! Applied data is durable only after a flush of the data file. openraft purges a log only up to
+//! its last snapshot, and building a snapshot flushes the data file, so no entry is purged before
+//! its effects are durable. A snapshot's rows are read only when a follower needs them.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use meridian_storage::{LogStore, NodeId, TabletId, WriteBatch};
-use meridian_truetime::{Env, EnvironmentExt, Work, mutants};
+use meridian_truetime::{Env, EnvironmentExt, Moment, Work, mutants};
 use openraft::entry::{RaftEntry, RaftPayload};
 use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot};
 use openraft::vote::RaftLeaderId;
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 
-use super::pulse::Pulse;
+use super::log_trimming::LogSize;
+use super::mutex::lock;
 use super::types::{
     Answer, LeaderId, LogId, Member, Membership, RaftTypes, SnapshotMeta, StoredMembership,
 };
@@ -31,32 +32,33 @@ use crate::snapshot::Image;
 use crate::state_machine::{Members, Position};
 use crate::watchdog::panic_message;
 
-/// For how long an image can be gone on with, on either side.
-pub(crate) const RESUMABLE: Duration = Duration::from_mins(1);
+/// How long the sender and the receiver keep an interrupted snapshot transfer.
+pub(super) const RESUMABLE: Duration = Duration::from_mins(1);
 
-/// An image, with a number that tells it from others of its group.
+/// A snapshot, with a random number by which a follower recognizes a resumed transfer.
 #[derive(Clone, Debug)]
-pub(crate) struct NumberedImage {
-    pub(crate) number: u64,
-    pub(crate) image: Image,
+pub(super) struct NumberedSnapshot {
+    pub(super) number: u64,
+    pub(super) image: Image,
 }
 
-pub(crate) type RaftSnapshot = openraft::type_config::alias::SnapshotOf<RaftTypes, NumberedImage>;
+pub(super) type RaftSnapshot =
+    openraft::type_config::alias::SnapshotOf<RaftTypes, NumberedSnapshot>;
 
-/// The members that a configuration of openraft's means.
+/// Converts an openraft configuration.
 fn members(membership: &Membership) -> Members {
     let configs = membership.get_joint_config();
     let voters: Vec<_> = configs.last().into_iter().flatten().copied().map(NodeId::new).collect();
-    // Those who vote no longer will follow; until the old configuration is gone they still vote.
+    // Outgoing voters are listed as learners, although they vote until joint consensus ends.
     let others = membership.nodes().map(|(id, _)| NodeId::new(*id));
     let learners = others.filter(|node| !voters.contains(node)).collect();
     Members { voters, learners, joint: configs.len() > 1 }
 }
 
-/// Where every group's log begins: an entry that nobody holds, because every first member is born
-/// with what applying it would have come to. So no log reaches back to the beginning, and a replica
-/// that is added later always begins with an image.
-const BIRTH: Position = Position { term: 0, index: 1 };
+/// The position of a group's initial state. No log contains this entry, because the first members
+/// are bootstrapped with its effects. A replica that is added later therefore always starts from a
+/// snapshot.
+const BOOTSTRAP: Position = Position { term: 0, index: 1 };
 
 pub(super) fn log_id(at: Position) -> LogId {
     LogId::new(LeaderId::new(at.term, 0).to_committed(), at.index)
@@ -66,7 +68,7 @@ pub(super) fn position(log_id: &LogId) -> Position {
     Position { term: log_id.committed_leader_id().term, index: log_id.index }
 }
 
-/// Raft's memo: the members, and the entry that made them so.
+/// The last applied entry, and the membership that is stored with it.
 fn applied(progress: &Progress) -> io::Result<(Option<LogId>, StoredMembership)> {
     match progress.at {
         Some(at) => Ok((Some(log_id(at)), decode(&progress.memo)?)),
@@ -74,12 +76,11 @@ fn applied(progress: &Progress) -> io::Result<(Option<LogId>, StoredMembership)>
     }
 }
 
-/// Adds to a batch what makes a group known to a node that is one of its first members: together
-/// with the state machine's own first records. Every first member does the same, whenever it
-/// learns of the group.
+/// Adds a new group's initial Raft state to a batch, which must also hold the state machine's
+/// initial records. Each of the group's first members does this when it learns of the group.
 ///
 /// # Errors
-/// When the members make no configuration.
+/// When the members are not a valid configuration.
 pub fn bootstrap_group(
     group: TabletId,
     members: &Members,
@@ -89,29 +90,73 @@ pub fn bootstrap_group(
     let all = members.voters.iter().chain(&members.learners);
     let all: BTreeMap<u64, Member> = all.map(|node| (node.get(), Member)).collect();
     let membership = Membership::new(vec![voters], all).map_err(io::Error::other)?;
-    let membership = StoredMembership::new(Some(log_id(BIRTH)), membership);
-    let progress = Progress { at: Some(BIRTH), memo: encode(&membership)?.to_vec() };
+    let membership = StoredMembership::new(Some(log_id(BOOTSTRAP)), membership);
+    let progress = Progress { at: Some(BOOTSTRAP), memo: encode(&membership)?.to_vec() };
     progress.record(group, batch)
 }
 
-/// Adds to a batch what ends a group on this node, beside its state machine's own records.
+/// Adds the removal of a group's applied position to a batch. The state machine removes its own
+/// records.
 pub fn remove_group(group: TabletId, batch: &mut WriteBatch) {
     applier::forget(group, batch);
 }
 
+/// The state that the apply loop shares with the rest of its replica.
+#[derive(Debug, Default)]
+pub(super) struct ApplyState {
+    index: AtomicU64,
+    log_size: Mutex<LogSize>,
+    /// The last snapshot whose transfer was interrupted.
+    interrupted: Mutex<Option<RaftSnapshot>>,
+}
+
+impl ApplyState {
+    /// The index of the last applied entry.
+    pub(super) fn index(&self) -> u64 {
+        self.index.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn add_log_bytes(&self, bytes: u64) {
+        lock(&self.log_size).add(bytes);
+    }
+
+    /// Returns true once each time that the log should be purged because of its size.
+    pub(super) fn take_purge(&self, now: Moment) -> bool {
+        lock(&self.log_size).reset_if_due(now)
+    }
+
+    /// Keeps a snapshot so that its transfer can be resumed. It is dropped after [`RESUMABLE`], because it
+    /// prevents the reuse of pages in the data file.
+    pub(super) fn keep_interrupted(self: &Arc<Self>, env: &Env, snapshot: RaftSnapshot) {
+        let (number, expiry) = (snapshot.snapshot.number, env.sleep(RESUMABLE));
+        *lock(&self.interrupted) = Some(snapshot);
+        let this = Arc::downgrade(self);
+        env.spawn(async move {
+            expiry.await;
+            if let Some(this) = this.upgrade() {
+                lock(&this.interrupted).take_if(|last| last.snapshot.number == number);
+            }
+        });
+    }
+
+    fn take_interrupted(&self) -> Option<RaftSnapshot> {
+        lock(&self.interrupted).take()
+    }
+}
+
 /// A group's state machine as openraft drives it.
 #[derive(Clone, Debug)]
-pub(crate) struct Machine {
+pub(super) struct Machine {
     env: Env,
     applier: Arc<Applier>,
     logs: LogStore,
-    pulse: Arc<Pulse>,
+    state: Arc<ApplyState>,
 }
 
 impl Machine {
-    pub(crate) fn new(env: Env, applier: Applier, logs: LogStore, pulse: Arc<Pulse>) -> Self {
-        let machine = Self { env, applier: Arc::new(applier), logs, pulse };
-        machine.say_applied();
+    pub(super) fn new(env: Env, applier: Applier, logs: LogStore, state: Arc<ApplyState>) -> Self {
+        let machine = Self { env, applier: Arc::new(applier), logs, state };
+        machine.publish_applied();
         machine
     }
 
@@ -126,13 +171,14 @@ impl Machine {
             .unwrap_or_else(|panic| Err(io::Error::other(panic_message(&*panic))))
     }
 
-    fn say_applied(&self) {
-        self.pulse.set_applied(self.applier.progress().at.map_or(0, |at| at.index));
+    fn publish_applied(&self) {
+        let index = self.applier.progress().at.map_or(0, |at| at.index);
+        self.state.index.store(index, Ordering::Relaxed);
     }
 }
 
 impl RaftStateMachine<RaftTypes> for Machine {
-    type SnapshotData = NumberedImage;
+    type SnapshotData = NumberedSnapshot;
     type SnapshotBuilder = Self;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
@@ -153,9 +199,9 @@ impl RaftStateMachine<RaftTypes> for Machine {
                 EntryPayload::Blank => self.apply_entry(at, Entry::Nothing, None)?,
                 EntryPayload::Normal(command) => {
                     if self.applier.concerns_others(&command.0) {
-                        self.pulse.take_interrupted();
+                        self.state.take_interrupted();
                     }
-                    self.pulse.add_bulk(command.0.len());
+                    self.state.add_log_bytes(command.0.len() as u64);
                     let entry = Entry::Command(&command.0);
                     if mutants::is("applied-twice") {
                         self.apply_entry(at, entry, None)?;
@@ -169,7 +215,7 @@ impl RaftStateMachine<RaftTypes> for Machine {
                     self.apply_entry(at, Entry::Members(&members), Some(memo.to_vec()))?
                 }
             };
-            self.say_applied();
+            self.publish_applied();
             if let Some(responder) = responder {
                 responder.send(Answer(answer));
             }
@@ -185,13 +231,13 @@ impl RaftStateMachine<RaftTypes> for Machine {
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMeta,
-        image: NumberedImage,
+        image: NumberedSnapshot,
     ) -> Result<(), io::Error> {
         let memo = encode(&meta.last_membership)?.to_vec();
         let progress = Progress { at: meta.last_log_id.as_ref().map(position), memo };
         self.applier.install(progress, image.image).await?;
         self.env.reach(failpoints::INSTALLED).await;
-        self.say_applied();
+        self.publish_applied();
         Ok(())
     }
 
@@ -199,10 +245,11 @@ impl RaftStateMachine<RaftTypes> for Machine {
         if self.applier.progress().at.is_none() {
             return Ok(None);
         }
-        // A follower that was interrupted need not begin anew, if the log goes on from there, and
-        // holds no split or merge since then: their history is no business of who comes later.
+        // An interrupted transfer is resumed if the log still continues from that snapshot and has
+        // no split or merge since. A new replica must not replay those, because they involve other
+        // groups.
         let purged = self.logs.purged(self.applier.group()).unwrap_or(0);
-        if let (Some(last), Some(range)) = (self.pulse.take_interrupted(), self.applier.range()?)
+        if let (Some(last), Some(range)) = (self.state.take_interrupted(), self.applier.range()?)
             && last.meta.last_log_id.is_some_and(|at| at.index >= purged)
             && last.snapshot.image.range() == Some(&range)
         {
@@ -213,13 +260,13 @@ impl RaftStateMachine<RaftTypes> for Machine {
 }
 
 impl RaftSnapshotBuilder<RaftTypes> for Machine {
-    type SnapshotData = NumberedImage;
+    type SnapshotData = NumberedSnapshot;
 
-    /// A consistent view of the data file at the position that it itself names.
+    /// Takes a consistent view of the data file, and reads the snapshot's position from that view.
     async fn build_snapshot(&mut self) -> Result<RaftSnapshot, io::Error> {
         let (progress, image) = self.applier.image().await?;
         let (last_log_id, last_membership) = applied(&progress)?;
         let meta = SnapshotMeta { last_log_id, last_membership };
-        Ok(Snapshot { meta, snapshot: NumberedImage { number: self.env.random(), image } })
+        Ok(Snapshot { meta, snapshot: NumberedSnapshot { number: self.env.random(), image } })
     }
 }

@@ -1,9 +1,9 @@
 //! The appends of one leader to one follower.
 //!
-//! Requests go out without waiting for the answers to earlier ones, so a commit costs one round trip
-//! however many are under way. They use a channel of the [stream to the peer](super::peer_stream), or a
-//! stream of their own while they are too large for that. The route changes only when nothing is under
-//! way, which keeps them in order.
+//! Requests are sent without waiting for the responses to earlier ones, so a commit costs one round
+//! trip however many are in flight. They use a channel of the [stream to the
+//! peer](super::peer_stream), or a stream of their own while they are too large for that. The route
+//! changes only when nothing is in flight, which keeps them in order.
 
 use std::pin::pin;
 
@@ -13,15 +13,17 @@ use futures::{Stream, StreamExt};
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 
 use super::commit_notice::AppendTimes;
-use super::network::{Connection, Network, Opening, broken, received};
+use super::connection::{Connection, broken, received};
+use super::group::Group;
+use super::messages::StreamHeader;
 use super::peer_stream::Channel;
 use super::types::{LogId, RaftTypes, RpcError};
 use crate::codec::encode;
 use crate::net::{Incoming, NetError, Outgoing};
 
-/// The most appends under way: an entry each millisecond and the news of its commit, halfway round the
-/// earth and back.
-const PIPELINE: usize = 1_024;
+/// The most appends in flight. It allows one entry and one commit notice per millisecond at a round
+/// trip of 500 ms.
+const MAX_IN_FLIGHT: usize = 1_024;
 
 type Request = Box<AppendEntriesRequest<RaftTypes>>;
 type Answer = Result<StreamAppendResult<RaftTypes>, RpcError>;
@@ -59,7 +61,7 @@ pub(super) struct Pipeline<'c, S> {
     input: Option<S>,
     routes: Routes,
     /// The number of unanswered requests. Answers come in their order.
-    under_way: usize,
+    in_flight: usize,
     /// A request that does not fit into the channel, and waits until that is empty.
     overflow: Option<Bytes>,
     appends: AppendTimes,
@@ -76,26 +78,26 @@ where
             connection,
             input: Some(input),
             routes: Routes::default(),
-            under_way: 0,
+            in_flight: 0,
             overflow: None,
             appends: AppendTimes::default(),
             notice: None,
         }
     }
 
-    /// Sends what there is to send until the next answer is in.
+    /// Sends requests until the next response arrives, and returns it.
     pub(super) async fn next(&mut self) -> Option<Answer> {
-        if self.under_way == 0
+        if self.in_flight == 0
             && let Some(message) = self.overflow.take()
             && let Err(error) = self.send_on_own_stream(message).await
         {
             return Some(Err(error));
         }
         let mut silence = self.connection.silence();
-        while self.input.is_some() || self.under_way > 0 || self.notice.is_some() {
+        while self.input.is_some() || self.in_flight > 0 || self.notice.is_some() {
             let request = match self.event(&mut silence).await {
                 Event::Answer(answer) => {
-                    self.under_way -= 1;
+                    self.in_flight -= 1;
                     return Some(answer);
                 }
                 Event::Silence(error) => {
@@ -103,8 +105,8 @@ where
                     return Some(Err(error));
                 }
                 Event::Request(request) => {
-                    if let Some(held) = self.held(&request) {
-                        return Some(Ok(Ok(Some(held))));
+                    if let Some(matched) = self.matched(&request) {
+                        return Some(Ok(Ok(Some(matched))));
                     }
                     self.unless_held_back(request)
                 }
@@ -115,7 +117,7 @@ where
                 }
             };
             let Some(request) = request else { continue };
-            if self.under_way == 0 {
+            if self.in_flight == 0 {
                 silence = self.connection.silence();
             }
             if let Err(error) = self.send(&request).await {
@@ -126,7 +128,7 @@ where
     }
 
     async fn event(&mut self, silence: &mut BoxFuture<'static, RpcError>) -> Event {
-        let may_send = self.under_way < PIPELINE && self.overflow.is_none();
+        let may_send = self.in_flight < MAX_IN_FLIGHT && self.overflow.is_none();
         let input = self.input.as_mut().filter(|_| may_send);
         let due = self.notice.as_mut().map(|(_, due)| due);
         let send = async {
@@ -142,46 +144,49 @@ where
                 Either::Right((error, _)) => Event::Silence(error),
             }
         };
-        let receive = or_never((self.under_way > 0).then_some(receive));
+        let receive = or_never((self.in_flight > 0).then_some(receive));
         select(pin!(receive), pin!(send)).await.factor_first().0
     }
 
     /// Returns the request if it is to be sent now. It supersedes any notice that is held.
     fn unless_held_back(&mut self, request: Request) -> Option<Request> {
-        let Network { env, holds_notices, .. } = &self.connection.network;
+        let Group { env, machine, .. } = &*self.connection.group;
         self.notice = None;
         if !request.entries.is_empty() {
             self.appends.record(env.moment());
-        } else if *holds_notices && let Some(due) = self.appends.hold_until(env.moment()) {
+        } else if machine.followers_may_lag()
+            && let Some(due) = self.appends.hold_until(env.moment())
+        {
             self.notice = Some((request, env.sleep_until(due)));
             return None;
         }
         Some(request)
     }
 
-    /// How much of a request the follower is known to hold.
-    fn held(&self, request: &Request) -> Option<LogId> {
-        let Connection { network, target, .. } = self.connection;
+    /// The last entry of a request that the follower has, if its [cached vote](super::vote_cache)
+    /// shows that.
+    fn matched(&self, request: &Request) -> Option<LogId> {
+        let Connection { group, target, .. } = self.connection;
         let last = request.entries.last()?.log_id;
-        let held = network.pulse.handover.held(*target, &request.vote)?;
-        // Answers come in the order of the requests.
-        (self.under_way == 0 && request.prev_log_id < Some(held)).then_some(last.min(held))
+        let matched = group.votes.matched(*target, &request.vote)?;
+        // A local response must not overtake those of the requests in flight.
+        (self.in_flight == 0 && request.prev_log_id < Some(matched)).then_some(last.min(matched))
     }
 
     async fn send(&mut self, request: &Request) -> Result<(), RpcError> {
         let message = encode(request).map_err(|error| broken(&error))?;
-        let Connection { network, target, .. } = self.connection;
-        let open = || network.peers.channel(*target, network.group);
+        let Connection { group, target, .. } = self.connection;
+        let open = || self.connection.peers.channel(*target, group.id);
         let channel = self.routes.shared.get_or_insert_with(open);
         let fits = channel.fits(message.len());
-        let uses_own = if self.under_way == 0 { !fits } else { self.routes.uses_own };
+        let uses_own = if self.in_flight == 0 { !fits } else { self.routes.uses_own };
         if uses_own {
             return self.send_on_own_stream(message).await;
         }
         if fits {
             channel.send(message);
             self.routes.uses_own = false;
-            self.under_way += 1;
+            self.in_flight += 1;
         } else {
             self.overflow = Some(message);
         }
@@ -189,14 +194,16 @@ where
     }
 
     async fn send_on_own_stream(&mut self, message: Bytes) -> Result<(), RpcError> {
-        let group = self.connection.network.group;
+        let group = self.connection.group.id;
         let (outgoing, _) = match &mut self.routes.own {
             Some(own) => own,
-            unopened => unopened.insert(self.connection.open(&Opening::Append { group }).await?),
+            unopened => {
+                unopened.insert(self.connection.open(&StreamHeader::Append { group }).await?)
+            }
         };
         self.connection.send(outgoing, message).await?;
         self.routes.uses_own = true;
-        self.under_way += 1;
+        self.in_flight += 1;
         Ok(())
     }
 }

@@ -7,7 +7,7 @@
 //! * a vote for itself in the highest term that it can have seen, which refuses every other
 //!   candidate of that term and every leader of an earlier one;
 //! * a *floor*: the last entry that it can have acknowledged. It votes as if its log reached the
-//!   floor, and does not stand for election until its log really does.
+//!   floor, and does not campaign until its log really does.
 //!
 //! Both come from its own log if that is intact. Otherwise they follow from *all* other nodes: it
 //! has voted in no term beyond the next after theirs (when leadership is handed over, votes precede
@@ -29,7 +29,7 @@ use crate::applier::Progress;
 use crate::codec::encode;
 use crate::state_machine::Position;
 
-/// What a node has of one group.
+/// A node's Raft state for one group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupSummary {
     /// The highest term that it has seen.
@@ -40,7 +40,7 @@ pub struct GroupSummary {
     pub held: Option<Position>,
 }
 
-/// What a node has of all groups.
+/// A node's Raft state for all groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftSummary {
     /// Every group that its log knows of, also those that it has left.

@@ -1,8 +1,7 @@
-//! One node's replica of one group.
+//! The public interface of a replica: proposals, leadership, leases and membership changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -10,31 +9,29 @@ use bytes::Bytes;
 use meridian_storage::{DataSnapshot, NodeId, TabletId};
 use meridian_truetime::{EnvironmentExt, Timestamp};
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{ClientWriteError, Fatal, LinearizableReadError, RaftError};
+use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
 use openraft::impls::ProgressResponder;
-use openraft::metrics::RaftMetrics;
-use openraft::raft::{ClientWriteResponse, ClientWriteResult, TransferLeaderRequest, VoteRequest};
+use openraft::raft::{ClientWriteResponse, ClientWriteResult};
 use openraft::type_config::alias::OneshotReceiverOf;
 use openraft::vote::RaftLeaderId;
-use openraft::{ChangeMembers, LinearizerOption, ReadPolicy, ServerState};
+use openraft::{ChangeMembers, LinearizerOption, ReadPolicy};
 
-use super::handover::{self, Handing};
-use super::pulse::Pulse;
-use super::types::{Command, LeaderId, LogId, Member, Raft, RaftTypes, Vote};
+use super::group::Group;
+use super::handover::Handover;
+use super::instance::Instance;
+use super::log_trimming::CATCH_UP;
+use super::node_leases::NodeLeases;
+use super::types::{Command, Member, NO_NODE, RaftTypes};
 use crate::applier::Progress;
 use crate::failpoints;
-use crate::state_machine::StateMachine;
 
-/// No node has this id: their ids begin at 1.
-pub(super) const NOBODY: u64 = 0;
-
-/// Why a proposal was not answered with its result.
+/// Why a proposal has no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// This replica doesn't lead; the proposal was not logged.
     #[error("this replica does not lead its group")]
     NotLeader {
-        /// Who does, if known.
+        /// The leader, if it is known.
         leader: Option<NodeId>,
     },
     /// The proposal may be committed or not.
@@ -48,7 +45,7 @@ pub enum ConfirmError {
     /// Another replica leads, or none does.
     #[error("this replica does not lead its group")]
     NotLeader {
-        /// Who does, if known.
+        /// The leader, if it is known.
         leader: Option<NodeId>,
     },
     /// No majority answered, or the replica has stopped.
@@ -56,7 +53,7 @@ pub enum ConfirmError {
     Unavailable(String),
 }
 
-/// How a replica stands in its group.
+/// A replica's view of its group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaStatus {
     /// The group.
@@ -75,17 +72,14 @@ pub struct ReplicaStatus {
     pub matched: BTreeMap<NodeId, u64>,
 }
 
-/// How often one looks whether there is a lease.
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
-
-/// Who lags by more entries is not handed leadership.
-const FAR_BEHIND: u64 = 1_000;
+/// How often a change of voters checks whether the new voters have granted a lease.
+const LEASE_POLL: Duration = Duration::from_millis(10);
 
 /// A command that was handed to the log.
 pub struct Submitted(OneshotReceiverOf<RaftTypes, ClientWriteResult<RaftTypes>>);
 
 impl Submitted {
-    /// Waits until the command is committed and applied here; its answer.
+    /// Waits until the command is committed and applied locally, and returns its result.
     ///
     /// # Errors
     /// [`ProposeError`] tells whether the command can still take effect.
@@ -110,23 +104,14 @@ impl fmt::Debug for Submitted {
 /// A handle to one node's replica of one group.
 #[derive(Clone)]
 pub struct Replica {
-    pub(crate) group: TabletId,
-    pub(crate) node: NodeId,
-    pub(crate) raft: Raft,
-    pub(crate) machine: Arc<dyn StateMachine>,
-    pub(crate) pulse: Arc<Pulse>,
-    pub(crate) handing: Arc<Handing>,
-    /// How long a confirmation may take, on openraft's clock.
-    pub(crate) patience: Duration,
-    /// The last entry that it may have acknowledged before it was removed or rebuilt (`rebuild`).
-    pub(crate) floor: Option<LogId>,
-    /// It may have been removed by a version that kept no floor.
-    pub(crate) may_lack_floor: bool,
+    pub(super) group: Arc<Group>,
+    pub(super) instance: Instance,
+    pub(super) handover: Arc<Handover>,
 }
 
 impl fmt::Debug for Replica {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Replica").field("group", &self.group).finish_non_exhaustive()
+        f.debug_struct("Replica").field("group", &self.group.id).finish_non_exhaustive()
     }
 }
 
@@ -146,150 +131,150 @@ fn changed(
 }
 
 impl Replica {
+    pub(super) fn new(group: Arc<Group>, instance: Instance) -> Self {
+        let handover = Arc::new(Handover::new(Arc::clone(&group), instance.clone()));
+        Self { group, instance, handover }
+    }
+
     /// The group.
     #[must_use]
     pub fn group(&self) -> TabletId {
-        self.group
+        self.group.id
     }
 
     /// The term in which this replica leads, if it believes that it does.
-    ///
-    /// Everything here that asks who leads asks openraft's server metrics. Its other views
-    /// (`metrics`, `as_leader`) change a moment later: whoever waited for a change of the one and
-    /// then looked at the other would miss it.
     #[must_use]
-    pub fn leads(&self) -> Option<u64> {
-        Some(self.leadership()?.term)
-    }
-
-    fn leadership(&self) -> Option<LeaderId> {
-        let metrics = self.raft.server_metrics();
-        let metrics = metrics.borrow_watched();
-        let vote = metrics.vote;
-        // After a restart the metrics have the vote of the earlier life, which is no leader's now.
-        let leads = vote.committed && metrics.state == ServerState::Leader;
-        (leads && *vote.leader_id.node_id() == self.node.get()).then_some(vote.leader_id)
+    pub fn leader_term(&self) -> Option<u64> {
+        self.instance.leader_term()
     }
 
     /// The leader that this replica knows of.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
-        self.raft
+        self.instance
+            .raft
             .server_metrics()
             .borrow_watched()
             .current_leader
-            .filter(|it| *it != NOBODY)
+            .filter(|it| *it != NO_NODE)
             .map(NodeId::new)
     }
 
     /// The leader, unless this replica has stopped hearing from it.
     #[must_use]
     pub fn live_leader(&self) -> Option<NodeId> {
-        self.leader().filter(|_| !self.pulse.restless.load(Ordering::Relaxed))
+        self.leader().filter(|_| !self.group.liveness.is_campaigning())
     }
 
-    /// Whom to ask for the leader: the one that this replica knows of, or voted for last.
+    /// The best guess at the leader: the known one, or else the candidate that this replica has
+    /// voted for.
     #[must_use]
     pub fn probable_leader(&self) -> Option<NodeId> {
-        let metrics = self.raft.server_metrics();
+        let metrics = self.instance.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let candidate = (!metrics.vote.committed).then_some(*metrics.vote.leader_id.node_id());
-        let other = candidate.filter(|candidate| *candidate != self.node.get());
-        metrics.current_leader.or(other).filter(|it| *it != NOBODY).map(NodeId::new)
+        let other = candidate.filter(|candidate| *candidate != self.instance.node.get());
+        metrics.current_leader.or(other).filter(|it| *it != NO_NODE).map(NodeId::new)
     }
 
-    /// Hands a command to the log of the term in which the caller saw this replica lead. Commands
-    /// are logged in the order in which these calls return.
+    /// Proposes a command, provided that this replica is still the leader of `term`. Commands are
+    /// logged in the order in which these calls return.
     ///
     /// # Errors
     /// When the replica has stopped; the command may have been logged.
     pub async fn submit(&self, term: u64, command: Bytes) -> Result<Submitted, ProposeError> {
-        let here = self.leadership().filter(|_| !self.is_isolated());
+        let here = self.instance.leader_id().filter(|_| !self.is_isolated());
         let Some(leader) = here.filter(|leader| leader.term == term) else {
             return Err(ProposeError::NotLeader { leader: self.probable_leader() });
         };
         let leader = leader.to_committed();
-        if let Some(heartbeats) = self.handing.heartbeats.upgrade() {
-            heartbeats.uncertainty().expect_transfer(command.len());
-        }
+        self.group.node_leases.uncertainty.expect_transfer(command.len());
         let (responder, outcome) = ProgressResponder::<RaftTypes, _>::complete_only();
-        let sent = self.raft.write(Command(command)).with_leader(leader).responder(responder).await;
+        let sent = self
+            .instance
+            .raft
+            .write(Command(command))
+            .with_leader(leader)
+            .responder(responder)
+            .await;
         sent.map_err(|error| ProposeError::Unknown(error.to_string()))?;
         Ok(Submitted(outcome))
     }
 
-    /// Confirms with a majority that this replica leads, and waits until it has applied everything
-    /// that was committed when the call began. The term it leads in.
+    /// Confirms with a majority that this replica is the leader, and waits until it has applied
+    /// everything that was committed before the call. Returns its term.
     ///
     /// # Errors
     /// [`ConfirmError`] when it doesn't lead or can't be sure.
     pub async fn confirm(&self) -> Result<u64, ConfirmError> {
-        let Some(term) = self.leads() else {
+        let Some(term) = self.leader_term() else {
             return Err(ConfirmError::NotLeader { leader: self.probable_leader() });
         };
-        // Until then its election's votes answer in place of the voters, who may have another leader by now.
-        if !self.pulse.handover.has_begun(term) {
-            let begun = handover::begin(self, term).await;
-            begun.map_err(|error| ConfirmError::Unavailable(error.to_string()))?;
+        // Cached votes must not confirm the leader, because the voters may follow another one by
+        // now.
+        if !self.group.votes.is_closed(term) {
+            let finished = self.handover.finish_election(term).await;
+            finished.map_err(|error| ConfirmError::Unavailable(error.to_string()))?;
         }
-        let _repeated = self.pulse.confirming();
+        let _repeated = self.group.liveness.confirming();
         let read_index = LinearizerOption::from(ReadPolicy::ReadIndex);
-        let read_index = read_index.with_wait_timeout(self.patience);
-        let ready = match self.raft.get_read_linearizer(read_index).await {
-            Ok(linearizer) => linearizer.await_ready(&self.raft).await,
+        let read_index = read_index.with_wait_timeout(self.instance.quorum_timeout);
+        let ready = match self.instance.raft.get_read_linearizer(read_index).await {
+            Ok(linearizer) => linearizer.await_ready(&self.instance.raft).await,
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
                 return Err(ConfirmError::NotLeader { leader: forward.leader_id.map(NodeId::new) });
             }
             Err(error) => return Err(ConfirmError::Unavailable(error.to_string())),
         };
         ready.map_err(|error| ConfirmError::Unavailable(error.to_string()))?;
-        // A term that ended while we waited was confirmed by nobody.
-        match self.leads() {
+        // The confirmation is void if the term has ended during the wait.
+        match self.leader_term() {
             Some(now) if now == term => Ok(term),
             _ => Err(ConfirmError::NotLeader { leader: self.probable_leader() }),
         }
     }
 
-    /// Waits, at the beginning of a term that this replica leads, until everything that earlier
-    /// terms have committed is applied here, and no earlier leader acts any more. Above the timestamp
-    /// that is returned it may take its own ([`Replica::take`]).
+    /// Prepares a newly elected leader to serve: waits until all entries of earlier terms are
+    /// applied and all earlier leases have expired. Returns the timestamp above which it must
+    /// assign its own.
     ///
     /// # Errors
     /// [`ConfirmError`] when it doesn't lead any more, or can't be sure.
-    pub async fn begin(&self, term: u64) -> Result<Timestamp, ConfirmError> {
-        let begun = handover::begin(self, term).await;
-        let begun = begun.map_err(|error| ConfirmError::Unavailable(error.to_string()))?;
-        let confirmed = if begun { self.leads() } else { Some(self.confirm().await?) };
-        if confirmed == Some(term)
-            && let Some(heartbeats) = self.handing.heartbeats.upgrade()
-        {
-            let above = heartbeats.begin(self, term).await;
-            if self.leads() == Some(term) {
+    pub async fn start_term(&self, term: u64) -> Result<Timestamp, ConfirmError> {
+        let is_confirmed = self.handover.finish_election(term).await;
+        let is_confirmed =
+            is_confirmed.map_err(|error| ConfirmError::Unavailable(error.to_string()))?;
+        let confirmed = if is_confirmed { self.leader_term() } else { Some(self.confirm().await?) };
+        if confirmed == Some(term) {
+            let above = self.group.lease.acquire(&self.instance, term).await;
+            if self.leader_term() == Some(term) {
                 return Ok(above);
             }
         }
         Err(ConfirmError::NotLeader { leader: self.probable_leader() })
     }
 
-    /// Takes a timestamp, or promises that there will be none up to it, within the lease of a leader
-    /// that has begun: every later leader's timestamps are above it, and at this moment there is none.
-    /// The end of the lease; `None` if there is none, or it ends before.
+    /// Checks the lease of a leader that has [started its term](Replica::start_term), and reserves
+    /// the timestamps up to `at`. On success no later leader is serving yet, and every later
+    /// leader's timestamps will be above `at`. Returns the lease's expiry, or `None` if the lease
+    /// does not cover both the present and `at`.
     #[must_use]
-    pub fn take(&self, term: u64, at: Timestamp) -> Option<Timestamp> {
-        self.handing.heartbeats.upgrade()?.take(self, term, at)
+    pub fn reserve(&self, term: u64, at: Timestamp) -> Option<Timestamp> {
+        self.group.lease.reserve(&self.instance, term, at)
     }
 
-    /// The highest timestamp that was [taken](Replica::take) here. A successor begins above it.
+    /// The highest timestamp that was [reserved](Replica::reserve). The next leader starts above
+    /// it.
     #[must_use]
-    pub fn taken(&self) -> Timestamp {
-        self.pulse.taken()
+    pub fn highest_reserved(&self) -> Timestamp {
+        self.group.lease.highest_reserved()
     }
 
     /// The index of the last entry that is applied here. A view of the data that is opened after
     /// this returns has it.
     #[must_use]
     pub fn applied(&self) -> u64 {
-        self.pulse.applied()
+        self.group.applied.index()
     }
 
     /// The index of the last entry whose effects are in a view. [`Replica::applied`] reaches it a
@@ -298,72 +283,61 @@ impl Replica {
     /// # Errors
     /// When the view can't be read.
     pub fn applied_in(&self, view: &DataSnapshot) -> io::Result<u64> {
-        Ok(Progress::read(self.group, view)?.at.map_or(0, |at| at.index))
+        Ok(Progress::read(self.group.id, view)?.at.map_or(0, |at| at.index))
     }
 
-    /// Whether the replica leads and has reached no majority for a while: it takes no commands.
+    /// Whether the replica is a leader that has lost contact with a majority, and so refuses
+    /// commands.
     #[must_use]
     pub fn is_isolated(&self) -> bool {
-        self.pulse.is_isolated()
+        self.group.liveness.is_isolated()
     }
 
-    /// To whom a leader hands over, if it has begun to: it has no lease any more.
+    /// The node to which the leader of `term` is transferring leadership. Its own lease ends with
+    /// that.
     #[must_use]
-    pub fn hands_over(&self, term: u64) -> Option<NodeId> {
-        self.pulse.hands_over(term)
+    pub fn transfer_target(&self, term: u64) -> Option<NodeId> {
+        self.group.lease.transfer_target(term)
     }
 
-    /// The voters: those of each configuration that is in force.
-    pub(crate) fn voters(&self) -> Vec<Vec<NodeId>> {
-        let metrics = self.raft.server_metrics();
-        let metrics = metrics.borrow_watched();
-        let configs = metrics.membership_config.membership().get_joint_config();
-        configs.iter().map(|config| config.iter().copied().map(NodeId::new).collect()).collect()
+    /// Waits for the end of a leadership transfer to this replica. Returns false if none was in
+    /// progress.
+    pub async fn await_takeover(&self) -> bool {
+        self.handover.await_takeover().await
     }
 
-    /// Whether leadership was just being handed to this replica, and that has come to an end now.
-    pub async fn handed_over(&self) -> bool {
-        self.pulse.handover.ended().await
-    }
-
-    /// Waits until leadership, as seen from here, is something else than `seen`: the term in which
-    /// this replica leads, or none. `None` when the replica has stopped.
+    /// Waits until [`Replica::leader_term`] differs from `seen`, and returns it. Returns `None` if
+    /// the replica stops.
     pub async fn leadership_changed(&self, seen: Option<u64>) -> Option<Option<u64>> {
-        let mut metrics = self.raft.server_metrics();
-        loop {
-            let leads = self.leads();
-            if leads != seen {
-                return Some(leads);
-            }
-            metrics.changed().await.ok()?;
-        }
+        self.instance.leadership_changed(seen).await
     }
 
-    /// Adds a member that follows without voting. A member already is left as it is.
+    /// Adds a non-voting member. An existing member is left as it is.
     ///
     /// # Errors
     /// [`ProposeError`], also when another change of members is under way.
     pub async fn add_learner(&self, node: NodeId) -> Result<(), ProposeError> {
-        changed(self.raft.add_learner(node.get(), Member, false).await)?;
-        self.handing.env.reach(failpoints::ADDED).await;
+        changed(self.instance.raft.add_learner(node.get(), Member, false).await)?;
+        self.group.env.reach(failpoints::ADDED).await;
         Ok(())
     }
 
-    /// Replaces the voters, all of whom must be members, by joint consensus; also finishes a
-    /// replacement that an earlier leader has begun. Who votes no longer follows still.
+    /// Replaces the voters by joint consensus, or finishes a replacement that an earlier leader has
+    /// begun. The new voters must be members. Outgoing voters become learners.
     ///
     /// # Errors
     /// [`ProposeError`].
     pub async fn replace_voters(&self, voters: &[NodeId]) -> Result<(), ProposeError> {
-        // Who is elected by the new ones must hear from them of what this leader has done.
-        self.pulse.set_next_voters(voters.to_vec());
-        let changed = match self.lease_of_all().await {
+        // The new voters must support this lease first, so that they report it to any leader that
+        // they elect.
+        self.group.lease.set_next_voters(voters.to_vec());
+        let changed = match self.await_joint_lease().await {
             Ok(()) => self.replace_voters_without_lease(voters).await,
             Err(error) => Err(error),
         };
-        self.pulse.set_next_voters(Vec::new());
+        self.group.lease.set_next_voters(Vec::new());
         changed?;
-        self.handing.env.reach(failpoints::REPLACED).await;
+        self.group.env.reach(failpoints::REPLACED).await;
         Ok(())
     }
 
@@ -376,24 +350,26 @@ impl Replica {
         voters: &[NodeId],
     ) -> Result<(), ProposeError> {
         let voters = ChangeMembers::ReplaceAllVoters(voters.iter().map(|it| it.get()).collect());
-        changed(self.raft.change_membership(voters, true).await)
+        changed(self.instance.raft.change_membership(voters, true).await)
     }
 
-    /// Waits until what this leader has taken lies within its lease.
-    async fn lease_of_all(&self) -> Result<(), ProposeError> {
-        let Handing { env, timing, .. } = &*self.handing;
-        let give_up = env.moment().plus(timing.deadline());
+    /// Waits until the lease, which now also needs the new voters, covers all reserved timestamps.
+    async fn await_joint_lease(&self) -> Result<(), ProposeError> {
+        let Group { env, timing, .. } = &*self.group;
+        let deadline = env.moment().plus(timing.deadline());
         loop {
-            let Some(term) = self.leads() else {
+            let Some(term) = self.leader_term() else {
                 return Err(ProposeError::NotLeader { leader: self.probable_leader() });
             };
-            if self.take(term, self.pulse.taken()).is_some() {
+            if self.reserve(term, self.group.lease.highest_reserved()).is_some() {
                 return Ok(());
             }
-            if env.moment() > give_up {
-                return Err(ProposeError::Unknown("there is no lease of the new voters".into()));
+            if env.moment() > deadline {
+                return Err(ProposeError::Unknown(
+                    "the new voters have not granted a lease".into(),
+                ));
             }
-            env.sleep(LOOK_AGAIN).await;
+            env.sleep(LEASE_POLL).await;
         }
     }
 
@@ -403,119 +379,67 @@ impl Replica {
     /// [`ProposeError`].
     pub async fn remove_learners(&self, nodes: &[NodeId]) -> Result<(), ProposeError> {
         let nodes = ChangeMembers::RemoveNodes(nodes.iter().map(|n| n.get()).collect());
-        changed(self.raft.change_membership(nodes, false).await)?;
-        self.handing.env.reach(failpoints::REMOVED).await;
+        changed(self.instance.raft.change_membership(nodes, false).await)?;
+        self.group.env.reach(failpoints::REMOVED).await;
         Ok(())
     }
 
-    /// Tells the followers at once how far the log is committed.
-    pub async fn announce(&self) {
-        let _ = self.raft.trigger().heartbeat().await;
+    /// Sends a group heartbeat at once, which tells the followers the commit index.
+    pub async fn send_heartbeat(&self) {
+        self.instance.send_heartbeat().await;
     }
 
-    /// Stands for election, unless the others still hear from a leader.
-    pub async fn stand(&self) {
-        if self.may_lead().await {
-            let _ = self.raft.trigger().elect(true).await;
+    /// Starts an election. Its pre-vote fails if the other voters still have a live leader.
+    pub async fn campaign(&self) {
+        if self.instance.may_lead().await {
+            let _ = self.instance.raft.trigger().elect(true).await;
         }
-    }
-
-    /// Whether its log has reached the floor, so that it may vote for itself.
-    pub(crate) async fn may_lead(&self) -> bool {
-        self.floor.is_none() || self.last_log_id().await.is_ok_and(|last| last >= self.floor)
-    }
-
-    pub(super) async fn last_log_id(&self) -> io::Result<Option<LogId>> {
-        self.raft
-            .with_raft_state(|state| state.log_ids.last().copied())
-            .await
-            .map_err(io::Error::other)
     }
 
     /// If a change of the voters is half done, the voters with which this leader can complete it.
     #[must_use]
     pub fn joint_target(&self) -> Option<Vec<NodeId>> {
-        let [_, mut voters] = <[_; 2]>::try_from(self.voters()).ok()?;
+        let [_, mut voters] = <[_; 2]>::try_from(self.instance.voters()).ok()?;
         // The leader stays a voter until another replica leads.
-        if !voters.contains(&self.node) {
-            voters.push(self.node);
+        if !voters.contains(&self.instance.node) {
+            voters.push(self.instance.node);
         }
         Some(voters)
     }
 
-    /// Whether this replica leads, and `member` follows it on a node that has answered for several election timeouts
-    /// without a gap. Who falls silent and comes back, perhaps for want of processors, isn't to be given more to do
-    /// at once.
+    /// Whether this replica is the leader, and `member` follows it on a node that has been
+    /// reachable for several election timeouts. A node that has just recovered may be overloaded,
+    /// and should not be given leadership at once.
     #[must_use]
-    pub fn is_steady(&self, member: NodeId) -> bool {
-        let long = self.handing.timing.election_max * 4;
-        self.handing.heartbeats.upgrade().is_some_and(|heartbeats| {
-            heartbeats.is_steady(self, member, long)
-                && !heartbeats.uncertainty().is_bound_by_old_promises(member)
-        })
+    pub fn is_stable(&self, member: NodeId) -> bool {
+        let NodeLeases { detector, uncertainty, .. } = &*self.group.node_leases;
+        self.leader_term().is_some_and(|term| self.group.liveness.is_following(member, term))
+            && detector.stable_for(member) >= self.group.timing.election_max * 4
+            && !uncertainty.is_bound_by_old_promises(member)
     }
 
     /// Whether a node answers the heartbeats that this one sends as a leader.
     #[must_use]
-    pub fn hears(&self, member: NodeId) -> bool {
-        self.handing.heartbeats.upgrade().is_some_and(|heartbeats| heartbeats.hears(member))
+    pub fn is_reachable(&self, member: NodeId) -> bool {
+        self.group.node_leases.detector.contact(member).is_some()
     }
 
-    /// Hands leadership to `to` as soon as it holds what is in the log now, or after a moment: it
-    /// takes over when it has the whole log. Nothing happens if it lags far behind or is no voter.
+    /// Transfers leadership to `to`, after a short wait for it to catch up. Nothing happens if it
+    /// lags far behind or is not a voter.
     pub async fn transfer_leader(&self, to: NodeId) {
-        let last = self.status().last_index;
-        let holds = |metrics: &RaftMetrics<RaftTypes>| {
-            let matched = metrics.replication.as_ref().and_then(|all| all.get(&to.get()));
-            metrics.state != ServerState::Leader
-                || matched.is_some_and(|at| at.is_some_and(|at| at.index >= last))
-        };
-        let wait = self.raft.wait(Some(self.handing.timing.heartbeat));
-        let _ = wait.metrics(holds, "the new leader holds the log").await;
-        self.hand_over(to).await;
+        self.handover.await_catch_up(to).await;
+        self.handover.transfer(to).await;
     }
 
-    /// Hands leadership to `to`, now.
-    pub(crate) async fn hand_over(&self, to: NodeId) {
-        let Some(term) = self.leads() else { return };
-
-        // openraft accepts any target, and takes no more writes in this term.
-        if !self.voters().last().is_some_and(|voters| voters.contains(&to)) {
-            if self.pulse.hands_over(term) == Some(to) {
-                self.step_down(term).await;
-            }
-            return;
-        }
-        let status = self.status();
-        let matched = status.matched.get(&to).copied().unwrap_or_default();
-        if matched + FAR_BEHIND < status.last_index {
-            return;
-        }
-        self.pulse.handover.set_caught_up(matched);
-        let begins = self.pulse.hand_over(term, to);
-        let _ = self.raft.trigger().transfer_leader(to.get()).await;
-        if begins {
-            self.handing.resign(self.clone(), term, to);
-        }
-    }
-
-    /// Ends a term that this replica leads, so that an election follows.
-    async fn step_down(&self, term: u64) {
-        let Ok(last_log_id) = self.last_log_id().await else { return };
-        let vote = Vote::new(term + 1, NOBODY);
-        // It fails only if the replica has stopped.
-        let _ = self.raft.vote(VoteRequest { vote, last_log_id, leadership_transfer: true }).await;
-    }
-
-    /// How the replica stands.
+    /// The replica's current view of its group.
     #[must_use]
     pub fn status(&self) -> ReplicaStatus {
-        let metrics = self.raft.metrics().borrow_watched().clone();
+        let metrics = self.instance.raft.metrics().borrow_watched().clone();
         let matched = metrics.replication.unwrap_or_default();
         ReplicaStatus {
-            group: self.group,
+            group: self.group.id,
             term: metrics.current_term,
-            leader: metrics.current_leader.filter(|it| *it != NOBODY).map(NodeId::new),
+            leader: metrics.current_leader.filter(|it| *it != NO_NODE).map(NodeId::new),
             last_index: metrics.last_log_index.unwrap_or(0),
             applied_index: metrics.last_applied.map_or(0, |id| id.index),
             voters: metrics.membership_config.membership().voter_ids().map(NodeId::new).collect(),
@@ -526,35 +450,35 @@ impl Replica {
         }
     }
 
-    /// Why openraft runs no longer, if so: it was told to stop, or the log or the data can't be written.
-    pub(crate) fn ending(&self) -> Option<Fatal<RaftTypes>> {
-        self.raft.metrics().borrow_watched().running_state.clone().err()
+    /// Starts purging the applied entries if the log has become too large.
+    pub(super) fn trim_log(&self) {
+        if !self.group.applied.take_purge(self.group.env.moment()) {
+            return;
+        }
+        let Self { group, instance, .. } = self.clone();
+        self.group.env.spawn(async move {
+            let through = group.applied.index();
+            // Both requests fail only if the replica has stopped.
+            let _ = instance.raft.trigger().snapshot().await;
+            group.env.sleep(CATCH_UP).await;
+            // openraft purges no further than the snapshot, which is durable.
+            let _ = instance.raft.trigger().purge_log(through).await;
+        });
     }
 
-    /// Whether nobody else votes.
-    pub(crate) fn votes_alone(&self) -> bool {
-        let metrics = self.raft.server_metrics();
-        let membership = metrics.borrow_watched().membership_config.membership().clone();
-        let mut voters = membership.voter_ids();
-        voters.next() == Some(self.node.get()) && voters.next().is_none()
+    /// Ends the leadership of a replica that stops while its node continues. The node starts a new epoch
+    /// so that the followers notice. That interrupts all its leases, so it is skipped if the whole group ends.
+    pub(super) fn retire(&self, group_is_over: bool) {
+        let Some(term) = self.leader_term() else { return };
+        self.group.lease.relinquish(term);
+        if !group_is_over {
+            self.group.node_leases.end_epoch(self.group.node_leases.detector.epoch());
+        }
     }
 
-    /// Gives up openraft's lease of a leader that is heard no more, so that this replica may stand
-    /// for election and vote: as when the leader hands over to somebody else.
-    pub(crate) async fn give_up_lease(&self) {
-        let vote = self.raft.server_metrics().borrow_watched().vote;
-        let request = TransferLeaderRequest::new(vote, NOBODY, None);
-        let _ = self.raft.handle_transfer_leader(request).await;
-    }
-
-    /// Ends the replica's tasks.
-    pub(crate) async fn shutdown(&self) {
-        let _ = self.raft.shutdown().await;
-    }
-
-    /// Which node this is.
+    /// The node that holds this replica.
     #[must_use]
     pub fn node(&self) -> NodeId {
-        self.node
+        self.instance.node
     }
 }

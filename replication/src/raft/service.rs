@@ -1,42 +1,39 @@
-//! What a node does with Raft's messages.
+//! Receives Raft's messages, and passes each to the replica of its group.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use futures::future::ready;
 use futures::stream::{poll_fn, unfold};
 use futures::{Stream, StreamExt, TryStreamExt};
 use meridian_storage::{NodeId, Spool, TabletId};
-use meridian_truetime::{Env, EnvironmentExt, mutants};
+use meridian_truetime::{Env, EnvironmentExt};
 use meridian_truetime_macros::async_impl;
-use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult, TransferLeaderResponse,
-    VoteResponse,
 };
 use openraft::storage::Snapshot;
-use openraft::vote::RaftLeaderId;
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-use super::heartbeats::Heartbeats;
-use super::host::{Replicas, lock};
-use super::lease::Parting;
-use super::machine::{NumberedImage, RESUMABLE};
-use super::network::{Call, Candidacy, Ceased, Opening, Voted, answer};
+use super::election;
+use super::heartbeats::Replicas;
+use super::liveness::{Epoch, Fortification};
+use super::machine::{NumberedSnapshot, RESUMABLE};
+use super::messages::{Call, StreamHeader, respond};
+use super::mutex::lock;
 use super::peer_stream::{self, Answers};
 use super::replica::Replica;
-use super::types::RaftTypes;
+use super::types::{RaftTypes, node_of};
 use crate::codec::decode;
 use crate::net::{Incoming, Outgoing, Service, ServiceError};
 use crate::snapshot::Image;
 
 #[derive(Debug)]
-pub(crate) struct RaftService {
+pub(super) struct RaftService {
     replicas: Arc<Replicas>,
-    heartbeats: Arc<Heartbeats>,
     env: Env,
     partial: Arc<Mutex<Partial>>,
     /// Cloned for each snapshot.
@@ -48,7 +45,7 @@ pub(crate) struct RaftService {
 /// The most bytes of large appends that all groups together hold until they are durable.
 const APPEND_BUDGET: u32 = 16 << 20;
 
-/// Images that were interrupted, for a while: their numbers, and the chunks that arrived.
+/// For each group, the number and the received chunks of an interrupted snapshot transfer.
 type Partial = BTreeMap<TabletId, (u64, Spool)>;
 
 fn malformed(error: impl std::fmt::Display) -> ServiceError {
@@ -56,14 +53,9 @@ fn malformed(error: impl std::fmt::Display) -> ServiceError {
 }
 
 impl RaftService {
-    pub(crate) fn new(
-        replicas: Arc<Replicas>,
-        heartbeats: Arc<Heartbeats>,
-        env: Env,
-        empty_spool: Spool,
-    ) -> Self {
+    pub(super) fn new(replicas: Arc<Replicas>, env: Env, empty_spool: Spool) -> Self {
         let append_budget = Arc::new(Semaphore::new(APPEND_BUDGET as usize));
-        Self { replicas, heartbeats, env, partial: Arc::default(), empty_spool, append_budget }
+        Self { replicas, env, partial: Arc::default(), empty_spool, append_budget }
     }
 
     fn replica(&self, group: TabletId) -> Result<Replica, ServiceError> {
@@ -77,68 +69,21 @@ impl Service for RaftService {
     async fn call(&self, from: NodeId, request: Bytes) -> Result<Bytes, ServiceError> {
         let (group, call): (TabletId, Call) = decode(&request).map_err(malformed)?;
         let replica = self.replica(group)?;
-        let raft = &replica.raft;
         match call {
-            Call::Heartbeat { epoch, append } => {
-                let vote = append.vote;
-                let response = raft.append_entries(append).await.map_err(malformed)?;
-                let leader = NodeId::new(*vote.leader_id.node_id());
-                let of =
-                    |ceased: &Ceased| (ceased.leader, ceased.term) == (leader, vote.leader_id.term);
-                // It may have been sent before the leader handed over, and come afterwards.
-                let is_late = replica.pulse.ceased().as_ref().is_some_and(of);
-                if !is_late && !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-                    replica.pulse.vouched(&vote, epoch);
-                    self.heartbeats.bind(&replica, leader, epoch, vote.leader_id.term);
-                }
-                answer(&response)
+            Call::Heartbeat { epoch, append } => on_group_heartbeat(&replica, epoch, append).await,
+            Call::PreVote(request) => {
+                respond(&election::on_pre_vote(&replica, from, request).await.map_err(malformed)?)
             }
-            Call::PreVote(rpc) if rpc.last_log_id < replica.floor => answer(&refusal(&replica)),
-            Call::Vote(candidacy) if is_outdated(&candidacy, &replica) => {
-                let (parting, promised) = (Parting::NONE, None);
-                answer(&Voted { response: refusal(&replica), parting, promised })
-            }
-            Call::PreVote(rpc) => match self.heartbeats.verdict(&replica, from, &rpc).await {
-                Some(verdict) => answer(&verdict),
-                None => answer(&raft.pre_vote(rpc).await.map_err(malformed)?),
-            },
-            Call::Vote(Candidacy { request: mut rpc, epoch, ceased, .. }) => {
-                let handed_over = rpc.leadership_transfer;
-                if let Some(ceased) = ceased {
-                    // It may have come sooner than the leader's own word.
-                    replica.pulse.release(ceased);
-                }
-                if !handed_over {
-                    let verdict = self.heartbeats.verdict(&replica, from, &rpc).await;
-                    if let Some(refusal) = verdict.filter(|verdict| !verdict.vote_granted) {
-                        let (parting, promised) = (Parting::NONE, None);
-                        return answer(&Voted { response: refusal, parting, promised });
-                    }
-                    // openraft's lease has nothing to say.
-                    rpc.leadership_transfer = true;
-                }
-                // Before the vote: what is promised after it is promised to nobody else.
-                let parted = self.heartbeats.part(&replica, from);
-                let parting = parted.parting;
-                let term = rpc.vote.leader_id.term;
-                let response = raft.vote(rpc).await.map_err(malformed)?;
-                if !response.vote_granted {
-                    self.heartbeats.stay(&replica, parted);
-                }
-                // Nobody else stands; in an election, who loses would have to be parted from again.
-                let helps = handed_over && response.vote_granted;
-                let help = || self.heartbeats.help(&replica, from, epoch, term);
-                let promised = helps.then(help).flatten();
-                answer(&Voted { response, parting, promised })
+            Call::Vote(candidacy) => {
+                respond(&election::on_vote(&replica, from, candidacy).await.map_err(malformed)?)
             }
             Call::Transfer(transfer) => {
-                replica.handing.handle(&replica, transfer).await;
-                let handled: TransferLeaderResponse<RaftTypes> = Ok(());
-                answer(&handled)
+                replica.handover.on_transfer(transfer).await;
+                respond(&TransferLeaderResponse::<RaftTypes>::Ok(()))
             }
-            Call::Granted(granted) => {
-                replica.handing.granted(&replica, from, granted);
-                answer(&())
+            Call::EarlyVote(vote) => {
+                replica.handover.on_early_vote(from, vote);
+                respond(&())
             }
         }
     }
@@ -151,11 +96,11 @@ impl Service for RaftService {
     ) -> Result<(), ServiceError> {
         let Some(header) = incoming.next().await else { return Ok(()) };
         match decode(&header.map_err(malformed)?).map_err(malformed)? {
-            Opening::Appends => {
+            StreamHeader::Appends => {
                 let accept = |group, appends, answers| self.accept(group, appends, answers);
                 peer_stream::serve(incoming, outgoing, accept).await.map_err(malformed)
             }
-            Opening::Append { group } => {
+            StreamHeader::Append { group } => {
                 let appends = unfold(incoming, |mut incoming| async move {
                     Some((incoming.next().await?.ok()?, incoming))
                 });
@@ -179,30 +124,40 @@ impl Service for RaftService {
                 }
                 Ok(())
             }
-            Opening::Snapshot { group, vote, meta, number } => {
+            StreamHeader::Snapshot { group, vote, meta, number } => {
                 let replica = self.replica(group)?;
                 let image = self.receive(&replica, number, incoming, &outgoing).await?;
                 // A lagging neighbor may have claimed the rows during the transfer.
-                replica.machine.offered(&image.records().map_err(malformed)?).map_err(malformed)?;
-                let snapshot = Snapshot { meta, snapshot: NumberedImage { number, image } };
-                let installed = replica.raft.install_full_snapshot(vote, snapshot).await;
-                outgoing.send(answer(&installed.map_err(malformed)?)?).await.map_err(malformed)
+                replica
+                    .group
+                    .machine
+                    .offered(&image.records().map_err(malformed)?)
+                    .map_err(malformed)?;
+                let snapshot = Snapshot { meta, snapshot: NumberedSnapshot { number, image } };
+                let installed = replica.instance.raft.install_full_snapshot(vote, snapshot).await;
+                outgoing.send(respond(&installed.map_err(malformed)?)?).await.map_err(malformed)
             }
         }
     }
 }
 
-/// Whether a candidate may lack what this replica acknowledged before it was removed or rebuilt.
-fn is_outdated(candidacy: &Candidacy, replica: &Replica) -> bool {
-    let has_no_bound =
-        replica.may_lack_floor && replica.applied() == 0 && !mutants::is("removal-forgets-floor");
-    candidacy.request.last_log_id < replica.floor
-        || has_no_bound && candidacy.configuration < replica.machine.configuration()
-}
-
-/// The answer to such a candidate.
-fn refusal(replica: &Replica) -> VoteResponse<RaftTypes> {
-    VoteResponse::new(replica.raft.server_metrics().borrow_watched().vote, None, false)
+/// Passes a group heartbeat to Raft. Unless it is stale, it fortifies the leader and binds this voter to it.
+async fn on_group_heartbeat(
+    replica: &Replica,
+    epoch: Epoch,
+    append: AppendEntriesRequest<RaftTypes>,
+) -> Result<Bytes, ServiceError> {
+    let Replica { group, instance, .. } = replica;
+    let (leader, term) = (node_of(&append.vote), append.vote.leader_id.term);
+    let response = instance.raft.append_entries(append).await.map_err(malformed)?;
+    // The announcement of a transfer may have overtaken this heartbeat.
+    let is_late =
+        group.lease.last_relinquished().is_some_and(|it| (it.leader, it.term) == (leader, term));
+    if !is_late && !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+        group.liveness.fortify(Fortification { leader, term, epoch });
+        group.lease.bind(leader, epoch, term);
+    }
+    respond(&response)
 }
 
 /// Answers a leader's appends in their order; ends with the first that isn't accepted.
@@ -216,9 +171,9 @@ fn append(
             request.inspect_err(|error| tracing::error!(%error, "could not decode an append")).ok(),
         )
     });
-    replica.raft.stream_append(requests).map(|result| {
+    replica.instance.raft.stream_append(requests).map(|result| {
         let result: StreamAppendResult<RaftTypes> = result.map_err(malformed)?;
-        answer(&result)
+        respond(&result)
     })
 }
 
@@ -237,12 +192,7 @@ impl RaftService {
         });
     }
 
-    fn partial(&self) -> MutexGuard<'_, Partial> {
-        self.partial.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Receives an image whole. Where the stream breaks, what has arrived is kept for the next
-    /// attempt.
+    /// Receives a snapshot. If the stream breaks, the chunks are kept for the next attempt.
     async fn receive(
         &self,
         replica: &Replica,
@@ -250,28 +200,29 @@ impl RaftService {
         mut incoming: Incoming,
         outgoing: &Outgoing,
     ) -> Result<Image, ServiceError> {
-        let group = replica.group;
-        // A copy: attempts that the leader has abandoned may arrive beside the one that counts.
-        let partial = self.partial().get(&group).filter(|(of, _)| *of == number).cloned();
+        let group = replica.group();
+        // The chunks are cloned, because an abandoned attempt may run concurrently with the current
+        // one.
+        let partial = lock(&self.partial).get(&group).filter(|(of, _)| *of == number).cloned();
         let mut chunks = partial.map_or_else(|| self.empty_spool.clone(), |(_, chunks)| chunks);
         if chunks.count() > 0 {
             tracing::info!(tablet = %group, chunks = chunks.count(), "resuming a snapshot transfer");
         }
         let held = chunks.count();
-        outgoing.send(answer(&(held as u64))?).await.map_err(malformed)?;
+        outgoing.send(respond(&(held as u64))?).await.map_err(malformed)?;
         let broken = loop {
             match incoming.next().await {
                 Some(Ok(chunk)) => {
                     if chunks.count() == 0 {
-                        // Whoever still has these rows here must give them up first; the leader
-                        // tries again.
+                        // This fails while another local replica still owns these rows. The leader
+                        // then retries.
                         let records = Image::records_of(&chunk).map_err(malformed)?;
-                        replica.machine.offered(&records).map_err(malformed)?;
+                        replica.group.machine.offered(&records).map_err(malformed)?;
                     }
                     let is_last = Image::ends_with(&chunk);
                     chunks.push(chunk).map_err(malformed)?;
                     if is_last {
-                        self.partial().remove(&group);
+                        lock(&self.partial).remove(&group);
                         return Ok(Image::Received(chunks));
                     }
                 }
@@ -282,11 +233,11 @@ impl RaftService {
         if chunks.count() == held {
             return Err(broken);
         }
-        self.partial().insert(group, (number, chunks));
+        lock(&self.partial).insert(group, (number, chunks));
         let (env, partial) = (Arc::clone(&self.env), Arc::clone(&self.partial));
         self.env.spawn(async move {
             env.sleep(RESUMABLE).await;
-            let mut partial = partial.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut partial = lock(&partial);
             if partial.get(&group).is_some_and(|(of, _)| *of == number) {
                 partial.remove(&group);
             }

@@ -94,7 +94,7 @@ async fn two_nodes(world: &World) -> Vec<(Host, Replica, Storage)> {
 
 async fn write(leader: &Replica, bytes: usize) {
     leader
-        .submit(leader.leads().unwrap(), vec![0; bytes].into())
+        .submit(leader.leader_term().unwrap(), vec![0; bytes].into())
         .await
         .unwrap()
         .outcome()
@@ -111,8 +111,8 @@ fn a_transfer_to_a_learner_is_refused_or_undone() {
         write(leader, 1).await;
 
         // As if the target had lost its vote just after the check.
-        leader.pulse.hand_over(leader.leads().unwrap(), learner);
-        leader.raft.trigger().transfer_leader(learner.get()).await.unwrap();
+        leader.group.lease.start_transfer(leader.leader_term().unwrap(), learner);
+        leader.instance.raft.trigger().transfer_leader(learner.get()).await.unwrap();
         world.node(0).sleep(SETTLE).await;
         write(leader, 1).await;
     });
@@ -123,11 +123,11 @@ fn a_removed_replica_keeps_its_last_entry_as_its_floor() {
     World::run_virtual(1, CostModel::default(), |world| async move {
         let nodes = two_nodes(&world).await;
         let (host, replica, _) = &nodes[1];
-        let last = replica.last_log_id().await.unwrap();
+        let last = replica.instance.last_log_id().await.unwrap();
         host.close(GROUP, false).await;
         host.forget(GROUP).await.unwrap();
         assert!(last.is_some());
-        assert_eq!(host.open(GROUP, Arc::new(Machine), None).await.unwrap().floor, last);
+        assert_eq!(host.open(GROUP, Arc::new(Machine), None).await.unwrap().instance.floor, last);
     });
 }
 

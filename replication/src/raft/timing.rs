@@ -5,27 +5,27 @@ use std::time::Duration;
 use meridian_truetime::Environment;
 use openraft::{Config, SnapshotPolicy};
 
-/// For how long a majority's answer lets a leader propose, as openraft sees it. Whether it reaches a
-/// majority is seen to elsewhere (`liveness`), much sooner. Renewing it takes up memory that openraft
-/// keeps (a queue of its is a ring that is never rewound), so it is long.
-pub(crate) const LEASE: Duration = Duration::from_hours(24);
+/// The length of openraft's own lease: how long after a majority's acknowledgement it lets a leader
+/// propose. `raft::liveness` detects a lost majority much sooner. The lease is long because each
+/// renewal touches more memory of a ring buffer that openraft never rewinds.
+pub(crate) const OPENRAFT_LEASE: Duration = Duration::from_hours(24);
 
 /// The length of a lease where regions are close and clocks are good.
 pub(crate) const SHORTEST_LEASE: Duration = Duration::from_secs(1);
 
-/// How patient the groups of a cluster are.
+/// The timeouts of all groups of a cluster.
 ///
-/// The heartbeat interval is also openraft's deadline for an append, and it keeps a quarter of that
-/// to itself, so it must exceed 4/3 of the longest round trip or a group that has only that link
-/// left never makes progress. When a node has been silent for three to six heartbeats, the followers of
-/// its groups stand for election, within one and a half more.
+/// openraft uses three quarters of the heartbeat interval as the deadline of an append. The
+/// interval must therefore exceed 4/3 of the longest round trip, or a group that depends on that
+/// link makes no progress. A node is considered dead after three to six silent intervals, and its
+/// followers campaign within one and a half more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// Between two heartbeats of a node.
+    /// The interval between a node's heartbeats.
     pub heartbeat: Duration,
-    /// The shortest silence after which the followers of a node's groups stand for election.
+    /// The shortest election timeout: the silence after which a node's followers campaign.
     pub election_min: Duration,
-    /// The longest.
+    /// The longest election timeout.
     pub election_max: Duration,
     /// How long a leader's lease lasts without being renewed (see `raft::lease`); it is renewed with
     /// every heartbeat. A large clock uncertainty adds its [margin](crate::Uncertainty::margin).
@@ -60,8 +60,8 @@ impl Timing {
             cluster_name: "meridian".into(),
             heartbeat_interval: env.tokio_millis(self.heartbeat),
             election_timeout_min: env.tokio_millis(self.election_min),
-            // openraft's lease; its timers are off.
-            election_timeout_max: env.tokio_millis(LEASE),
+            // openraft uses this only as the length of its lease, because its timers are off.
+            election_timeout_max: env.tokio_millis(OPENRAFT_LEASE),
             enable_tick: false,
             install_snapshot_timeout: env.tokio_millis(Duration::from_mins(1)),
             max_payload_entries: 1_000,
@@ -69,10 +69,10 @@ impl Timing {
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.log_keep),
             max_in_snapshot_log_to_keep: self.log_keep / 5,
             purge_batch_size: self.log_keep.min(256),
-            // Nothing of openraft's own statistics is asked for, and this would take 150 KiB.
+            // openraft's statistics are unused, and would take 150 KiB per group.
             log_stage_capacity: Some(1),
             enable_pre_vote: Some(true),
-            // A leader that restarts must win an election: what it had promised is forgotten.
+            // A restarted leader has forgotten its lease, so it must win an election again.
             enable_leader_restore: Some(false),
             // A rebuilt follower has lost its log, and without this its leader would panic. openraft warns
             // against it because such a follower could vote. Here it has a floor (`rebuild`), and a folder

@@ -3,6 +3,8 @@
 use std::fmt;
 
 use bytes::Bytes;
+use meridian_storage::NodeId;
+use openraft::vote::RaftLeaderId;
 use serde::{Deserialize, Serialize};
 
 /// A command of the replicated state machine, opaque here.
@@ -15,7 +17,8 @@ impl fmt::Display for Command {
     }
 }
 
-/// What applying a command answered, opaque here. Empty for entries that Raft logs for itself.
+/// The result of applying a command, opaque here. It is empty for the entries that Raft adds
+/// itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Answer(pub Bytes);
 
@@ -46,7 +49,6 @@ openraft::declare_raft_types!(
         LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>,
 );
 
-pub(crate) type Raft = openraft::Raft<RaftTypes, super::machine::Machine>;
 pub(crate) type LeaderId = openraft::type_config::alias::LeaderIdOf<RaftTypes>;
 pub(crate) type LogId = openraft::type_config::alias::LogIdOf<RaftTypes>;
 pub(crate) type Vote = openraft::type_config::alias::VoteOf<RaftTypes>;
@@ -55,3 +57,11 @@ pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershi
 pub(crate) type Membership = openraft::Membership<u64, Member>;
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<RaftTypes>;
 pub(crate) type RpcError = openraft::errors::RPCError<RaftTypes>;
+
+/// An id that no node has, because node ids start at 1.
+pub(super) const NO_NODE: u64 = 0;
+
+/// The candidate or leader that a vote is for.
+pub(super) fn node_of(vote: &Vote) -> NodeId {
+    NodeId::new(*vote.leader_id.node_id())
+}

@@ -1,5 +1,4 @@
-//! Scripts that show who promises what to whom, and who has to wait for it; and a check on random
-//! histories that no two leaders act at one time.
+//! Unit tests, golden scripts, and a check on random histories that leases are disjoint.
 
 mod model;
 mod script;
@@ -46,33 +45,33 @@ fn a_shorter_length_holds_only_when_longer_promises_have_run_out() {
 }
 
 #[test]
-fn who_has_ceased_acts_again_only_if_nothing_else_has_happened() {
+fn a_leader_resumes_only_after_its_latest_relinquishment() {
     let mut tenure = Tenure::default();
     tenure.begin(4, at(100));
-    assert!(tenure.take(now(110, 120), 4, at(130), at(200)));
-    tenure.cease(Some(4));
-    let ceased = tenure.ceased();
-    tenure.cease(Some(4));
-    assert!(!tenure.resume(4, ceased), "for another candidate");
+    assert!(tenure.reserve(now(110, 120), 4, at(130), at(200)));
+    tenure.relinquish(Some(4));
+    let count = tenure.relinquish_count();
+    tenure.relinquish(Some(4));
+    assert!(!tenure.resume(4, count), "for another candidate");
     tenure.begin(4, at(140));
-    assert!(!tenure.take(now(110, 120), 4, at(131), at(200)), "for good in this term");
+    assert!(!tenure.reserve(now(110, 120), 4, at(131), at(200)), "for good in this term");
     assert_eq!(tenure.begin(5, at(120)), at(130), "what it did itself");
-    assert!(!tenure.resume(4, tenure.ceased()), "in another term");
-    assert!(!tenure.take(now(110, 120), 4, at(140), at(200)), "for the earlier one");
-    assert!(tenure.take(now(110, 120), 5, at(140), at(200)));
+    assert!(!tenure.resume(4, tenure.relinquish_count()), "in another term");
+    assert!(!tenure.reserve(now(110, 120), 4, at(140), at(200)), "for the earlier one");
+    assert!(tenure.reserve(now(110, 120), 5, at(140), at(200)));
 }
 
 #[test]
-fn who_has_ceased_before_it_began_doesnt_begin() {
+fn a_term_that_was_relinquished_early_is_never_served() {
     let mut tenure = Tenure::default();
-    tenure.cease(Some(4));
+    tenure.relinquish(Some(4));
     tenure.begin(4, at(100));
-    assert!(!tenure.take(now(110, 120), 4, at(130), at(200)));
-    tenure.cease(Some(5));
-    let ceased = tenure.ceased();
-    assert!(!tenure.resume(5, ceased), "it has not begun");
+    assert!(!tenure.reserve(now(110, 120), 4, at(130), at(200)));
+    tenure.relinquish(Some(5));
+    let count = tenure.relinquish_count();
+    assert!(!tenure.resume(5, count), "it has not begun");
     tenure.begin(5, at(100));
-    assert!(tenure.take(now(110, 120), 5, at(130), at(200)), "it had not voted for the other");
+    assert!(tenure.reserve(now(110, 120), 5, at(130), at(200)), "it had not voted for the other");
 }
 
 struct Simulation {
@@ -80,7 +79,7 @@ struct Simulation {
     /// The clocks' uncertainty, in milliseconds.
     epsilon: u64,
     true_time: u64,
-    /// The last term that has acted, and the highest timestamp taken.
+    /// The last term in which a leader has served, and the highest reserved timestamp.
     last: (u64, Timestamp),
     acted: u64,
 }
@@ -93,7 +92,7 @@ impl Simulation {
         Self { model, epsilon, true_time: 1_000, last: (0, Timestamp::MIN), acted: 0 }
     }
 
-    /// An interval that holds the true time, as this throw of the dice has it.
+    /// A random interval that contains the true time.
     fn clock(&self, dice: u64) -> TtInterval {
         let below = dice % (self.epsilon + 1);
         now(self.true_time - below, self.true_time + dice / 64 % (self.epsilon + 1))
@@ -109,19 +108,19 @@ impl Simulation {
             0..=1 => self.true_time += dice % 8,
             2..=12 if messages > 0 => {
                 let message = model.messages.swap_remove(which % messages);
-                // Some come twice.
+                // Some messages are duplicated.
                 if dice % 7 == 0 {
                     model.messages.push(message.clone());
                 }
                 model.deliver(message, clock);
             }
             13 if messages > 0 => drop(model.messages.swap_remove(which % messages)),
-            14 => model.beat(one, clock),
-            15 if dice % 8 == 0 => model.stand(one),
-            // As when a replica that leads ends while its node goes on.
-            16 if dice % 16 == 1 => model.renew(one),
+            14 => model.heartbeat(one, clock),
+            15 if dice % 8 == 0 => model.campaign(one),
+            // This happens when a node closes a replica that is a leader.
+            16 if dice % 16 == 1 => model.next_epoch(one),
             16 if dice % 64 == 0 => model.restart(one, clock),
-            17 if dice % 16 == 0 && model.members[one].elected => drop(model.cease(one)),
+            17 if dice % 16 == 0 && model.members[one].elected => drop(model.relinquish(one)),
             18 if dice % 32 == 0 => {
                 model.set_lease(one, clock, Duration::from_millis(50 + dice / 32 % 250));
             }
@@ -133,10 +132,10 @@ impl Simulation {
     }
 
     fn act(&mut self, one: usize, clock: TtInterval) {
-        // Who leads no more may not know it yet.
+        // A deposed leader tries too, because it may not know of its successor.
         let tenure = self.model.members[one].tenure;
-        let (term, at) = (tenure.term(), clock.latest.max(tenure.taken().next()));
-        if self.model.take(one, clock, at) {
+        let (term, at) = (tenure.term(), clock.latest.max(tenure.highest_reserved().next()));
+        if self.model.reserve(one, clock, at) {
             assert!(term >= self.last.0, "term {term} acts after {}", self.last.0);
             assert!(at > self.last.1, "term {term} takes {at} after {:?}", self.last);
             self.acted += u64::from(term > self.last.0);
@@ -168,7 +167,7 @@ fn simulate_leases(seeds: u64) {
         released += simulation.model.released;
         resumed += simulation.model.resumed;
     }
-    // Else nothing is shown.
+    // The runs must have exercised leader changes, transfers and refused votes.
     assert!(
         leaders > seeds * 3 / 2 && released > seeds / 2 && resumed > seeds / 2,
         "{leaders} leaders, {released} released, {resumed} resumed"

@@ -1,13 +1,13 @@
-//! The voters of one group, each on a node of its own, and the messages between them: what
-//! `raft::heartbeats` does with leases, and as much of Raft as it takes to elect leaders.
+//! A model of one group's voters and their messages. It uses the lease state machines as
+//! `raft::group_lease` does, with just enough of Raft to elect leaders.
 
 use std::time::Duration;
 
 use meridian_truetime::{Timestamp, TtInterval};
 
-use super::super::{Bond, Help, Parting, Promised, Promises, Tenure};
+use super::super::{Binding, PriorLeases, Promise, Promises, ReceivedPromises, Tenure};
 use super::node;
-use crate::raft::liveness::{Epoch, Life};
+use crate::raft::liveness::{Epoch, Incarnation};
 
 /// A message on its way.
 #[derive(Clone, Debug)]
@@ -20,25 +20,25 @@ pub(super) enum Message {
     },
     Promised {
         by: usize,
-        life: Life,
+        life: Incarnation,
         to: usize,
         epoch: Epoch,
         until: Option<Timestamp>,
     },
-    Vouch {
+    Fortify {
         from: usize,
         to: usize,
         term: u64,
         epoch: Epoch,
     },
-    Heard {
+    Fortified {
         by: usize,
-        life: Life,
+        life: Incarnation,
         to: usize,
         term: u64,
         epoch: Epoch,
     },
-    Stand {
+    RequestVote {
         from: usize,
         to: usize,
         term: u64,
@@ -47,32 +47,32 @@ pub(super) enum Message {
         by: usize,
         to: usize,
         term: u64,
-        parting: Parting,
+        prior: PriorLeases,
     },
-    Cease {
+    Relinquish {
         from: usize,
         to: usize,
         term: u64,
         taken: Timestamp,
     },
-    /// Raft has refused a vote that the replica had ceased for.
+    /// Raft has refused a vote for which the replica had relinquished its lease.
     Refused {
         at: usize,
         term: u64,
-        ceased: u64,
+        count: u64,
     },
 }
 
 impl Message {
-    /// Who sends it to whom.
+    /// The sender and the receiver.
     pub(super) fn ends(&self) -> (usize, usize) {
         match *self {
             Self::Ask { from, to, .. }
-            | Self::Vouch { from, to, .. }
-            | Self::Stand { from, to, .. }
-            | Self::Cease { from, to, .. } => (from, to),
+            | Self::Fortify { from, to, .. }
+            | Self::RequestVote { from, to, .. }
+            | Self::Relinquish { from, to, .. } => (from, to),
             Self::Promised { by, to, .. }
-            | Self::Heard { by, to, .. }
+            | Self::Fortified { by, to, .. }
             | Self::Vote { by, to, .. } => (by, to),
             Self::Refused { at, .. } => (at, at),
         }
@@ -82,17 +82,17 @@ impl Message {
 /// A node with its replica.
 pub(super) struct Member {
     promises: Promises,
-    promised: Promised,
+    promised: ReceivedPromises,
     epoch: Epoch,
-    life: Life,
+    life: Incarnation,
     /// Durable.
     term: u64,
-    bond: Bond,
+    binding: Binding,
     votes: Vec<usize>,
-    pub(super) parting: Parting,
+    pub(super) prior: PriorLeases,
     pub(super) elected: bool,
     pub(super) leads: bool,
-    heard: Vec<(usize, Life)>,
+    supporters: Vec<(usize, Incarnation)>,
     pub(super) tenure: Tenure,
     /// Durable: the bound on the length of its promises.
     recorded: Duration,
@@ -102,16 +102,16 @@ impl Member {
     fn new(promises: Promises, epoch: Epoch, term: u64, recorded: Duration) -> Self {
         Self {
             promises,
-            promised: Promised::new(epoch),
+            promised: ReceivedPromises::new(epoch),
             epoch,
             life: epoch,
             term,
-            bond: Bond::default(),
+            binding: Binding::default(),
             votes: Vec::new(),
-            parting: Parting::NONE,
+            prior: PriorLeases::NONE,
             elected: false,
             leads: false,
-            heard: Vec::new(),
+            supporters: Vec::new(),
             tenure: Tenure::default(),
             recorded,
         }
@@ -123,7 +123,7 @@ pub(super) struct Model {
     pub(super) messages: Vec<Message>,
     lease: Duration,
     epochs: Epoch,
-    /// How often somebody has heard that a leader has ceased, and how often one has acted again.
+    /// The number of delivered `Relinquish` messages.
     pub(super) released: u64,
     pub(super) resumed: u64,
 }
@@ -135,35 +135,36 @@ impl Model {
         Self { members, messages, lease, epochs: 100, released: 0, resumed: 0 }
     }
 
-    /// A node asks all for a promise, itself too; its leader vouches.
-    pub(super) fn beat(&mut self, one: usize, clock: TtInterval) {
+    /// A node asks all nodes for a promise, including itself. If it is the leader, it also
+    /// fortifies.
+    pub(super) fn heartbeat(&mut self, one: usize, clock: TtInterval) {
         let Member { epoch, leads, term, .. } = self.members[one];
         let until = clock.earliest.plus(self.lease);
         for to in 0..self.members.len() {
             self.messages.push(Message::Ask { from: one, to, epoch, until });
             if leads {
-                self.messages.push(Message::Vouch { from: one, to, term, epoch });
+                self.messages.push(Message::Fortify { from: one, to, term, epoch });
             }
         }
     }
 
-    pub(super) fn stand(&mut self, one: usize) {
+    pub(super) fn campaign(&mut self, one: usize) {
         let member = &mut self.members[one];
         member.term += 1;
         let term = member.term;
         (member.leads, member.elected, member.votes) = (false, false, vec![one]);
-        member.parting = Parting::NONE;
+        member.prior = PriorLeases::NONE;
         for to in (0..self.members.len()).filter(|to| *to != one) {
-            self.messages.push(Message::Stand { from: one, to, term });
+            self.messages.push(Message::RequestVote { from: one, to, term });
         }
     }
 
     /// A node begins another epoch.
-    pub(super) fn renew(&mut self, one: usize) {
+    pub(super) fn next_epoch(&mut self, one: usize) {
         self.epochs += 1;
         let member = &mut self.members[one];
-        (member.epoch, member.promised) = (self.epochs, Promised::new(self.epochs));
-        member.heard.clear();
+        (member.epoch, member.promised) = (self.epochs, ReceivedPromises::new(self.epochs));
+        member.supporters.clear();
     }
 
     pub(super) fn restart(&mut self, one: usize, clock: TtInterval) {
@@ -183,59 +184,60 @@ impl Model {
         }
     }
 
-    /// A leader ceases to act, and tells all up to where it has taken timestamps.
-    pub(super) fn cease(&mut self, one: usize) -> Timestamp {
+    /// A leader relinquishes its lease, and announces its highest timestamp.
+    pub(super) fn relinquish(&mut self, one: usize) -> Timestamp {
         let member = &mut self.members[one];
-        let (term, taken) = (member.term, member.tenure.cease(Some(member.term)));
-        member.bond.release(node(one as u64), term, taken);
+        let (term, taken) = (member.term, member.tenure.relinquish(Some(member.term)));
+        member.binding.release(node(one as u64), term, taken);
         for to in (0..self.members.len()).filter(|to| *to != one) {
-            self.messages.push(Message::Cease { from: one, to, term, taken });
+            self.messages.push(Message::Relinquish { from: one, to, term, taken });
         }
         taken
     }
 
-    /// Who was elected begins once the earlier leases are past; whether it does now.
+    /// Lets an elected leader start serving if the earlier leases have expired, and returns whether
+    /// it has.
     pub(super) fn begin(&mut self, one: usize, clock: TtInterval) -> bool {
         let member = &mut self.members[one];
         if !member.elected || member.leads {
             return false;
         }
         let (itself, epoch) = (node(one as u64), member.epoch);
-        let own = member.bond.part(&mut member.promises, itself, Some(epoch));
-        member.parting = member.parting.and(own);
-        if clock.earliest <= member.parting.until {
+        let own = member.binding.withdraw(&mut member.promises, itself, Some(epoch));
+        member.prior = member.prior.and(own);
+        if clock.earliest <= member.prior.until {
             return false;
         }
-        member.bond.bind(&mut member.promises, itself, epoch, member.term);
-        member.tenure.begin(member.term, member.parting.taken);
-        (member.leads, member.heard) = (true, vec![(one, member.life)]);
+        member.binding.bind(&mut member.promises, itself, epoch, member.term);
+        member.tenure.begin(member.term, member.prior.taken);
+        (member.leads, member.supporters) = (true, vec![(one, member.life)]);
         true
     }
 
     /// The end of the lease of a node's leader.
     pub(super) fn lease(&self, one: usize) -> Option<Timestamp> {
         let voters: Vec<_> = (0..self.members.len() as u64).map(node).collect();
-        let Member { promised, heard, .. } = &self.members[one];
+        let Member { promised, supporters, .. } = &self.members[one];
         promised.lease(&voters, |voter| {
-            let mut last = heard.iter().rev();
+            let mut last = supporters.iter().rev();
             last.find(|(by, _)| node(*by as u64) == voter).map(|(_, life)| *life)
         })
     }
 
-    /// Who has led last on a node takes a timestamp; whether it may.
-    pub(super) fn take(&mut self, one: usize, clock: TtInterval, at: Timestamp) -> bool {
+    /// Tries to reserve a timestamp in the last term that a node has served.
+    pub(super) fn reserve(&mut self, one: usize, clock: TtInterval, at: Timestamp) -> bool {
         let end = self.lease(one);
         let tenure = &mut self.members[one].tenure;
-        end.is_some_and(|end| tenure.take(clock, tenure.term(), at, end))
+        end.is_some_and(|end| tenure.reserve(clock, tenure.term(), at, end))
     }
 
     /// A replica votes or follows in a later term.
     fn follow(&mut self, one: usize, term: u64) {
         let member = &mut self.members[one];
         if term > member.term {
-            if member.bond.to() == Some((node(one as u64), member.epoch)) {
-                let taken = member.tenure.cease(member.elected.then_some(member.term));
-                member.bond.release_own(taken);
+            if member.binding.leader() == Some((node(one as u64), member.epoch)) {
+                let taken = member.tenure.relinquish(member.elected.then_some(member.term));
+                member.binding.release_own(taken);
             }
             (member.term, member.leads, member.elected) = (term, false, false);
         }
@@ -254,64 +256,64 @@ impl Model {
                 let member = &mut self.members[to];
                 match until {
                     Some(until) => {
-                        let help = Help { life, until };
-                        member.promised.promised(node(by as u64), epoch, help);
+                        let promise = Promise { life, until };
+                        member.promised.record(node(by as u64), epoch, promise);
                     }
-                    None if member.epoch == epoch => self.renew(to),
+                    None if member.epoch == epoch => self.next_epoch(to),
                     None => {}
                 }
             }
-            Message::Vouch { from, to, term, epoch } => {
+            Message::Fortify { from, to, term, epoch } => {
                 if term < self.members[to].term {
                     return;
                 }
                 self.follow(to, term);
                 let member = &mut self.members[to];
-                member.bond.bind(&mut member.promises, node(from as u64), epoch, term);
+                member.binding.bind(&mut member.promises, node(from as u64), epoch, term);
                 let life = member.life;
-                self.messages.push(Message::Heard { by: to, life, to: from, term, epoch });
+                self.messages.push(Message::Fortified { by: to, life, to: from, term, epoch });
             }
-            Message::Heard { by, life, to, term, epoch } => {
+            Message::Fortified { by, life, to, term, epoch } => {
                 let leader = &mut self.members[to];
                 if leader.leads && leader.term == term && leader.epoch == epoch {
-                    leader.heard.push((by, life));
+                    leader.supporters.push((by, life));
                 }
             }
-            Message::Stand { from, to, term } => {
+            Message::RequestVote { from, to, term } => {
                 let member = &mut self.members[to];
-                let taken = member.tenure.cease(member.elected.then_some(member.term));
-                if member.bond.to().is_some_and(|(bound, _)| bound == node(to as u64)) {
-                    member.bond.release_own(taken);
+                let taken = member.tenure.relinquish(member.elected.then_some(member.term));
+                if member.binding.leader().is_some_and(|(bound, _)| bound == node(to as u64)) {
+                    member.binding.release_own(taken);
                 }
                 if term <= member.term {
-                    member.bond.part(&mut member.promises, node(from as u64), None);
-                    let (term, ceased) = (member.term, member.tenure.ceased());
-                    self.messages.push(Message::Refused { at: to, term, ceased });
+                    member.binding.withdraw(&mut member.promises, node(from as u64), None);
+                    let (term, count) = (member.term, member.tenure.relinquish_count());
+                    self.messages.push(Message::Refused { at: to, term, count });
                     return;
                 }
                 self.follow(to, term);
                 let member = &mut self.members[to];
-                let parting = member.bond.part(&mut member.promises, node(from as u64), None);
-                self.messages.push(Message::Vote { by: to, to: from, term, parting });
+                let prior = member.binding.withdraw(&mut member.promises, node(from as u64), None);
+                self.messages.push(Message::Vote { by: to, to: from, term, prior });
             }
-            Message::Refused { at, term, ceased } => {
+            Message::Refused { at, term, count } => {
                 let (itself, member) = (node(at as u64), &mut self.members[at]);
-                if member.tenure.resume(term, ceased) && member.leads {
-                    member.bond.bind(&mut member.promises, itself, member.epoch, term);
+                if member.tenure.resume(term, count) && member.leads {
+                    member.binding.bind(&mut member.promises, itself, member.epoch, term);
                     self.resumed += 1;
                 }
             }
-            Message::Vote { by, to, term, parting } => {
+            Message::Vote { by, to, term, prior } => {
                 let candidate = &mut self.members[to];
                 if candidate.term != term || candidate.votes.contains(&by) {
                     return;
                 }
                 candidate.votes.push(by);
-                candidate.parting = candidate.parting.and(parting);
+                candidate.prior = candidate.prior.and(prior);
                 candidate.elected |= candidate.votes.len() * 2 > count;
             }
-            Message::Cease { from, to, term, taken } => {
-                self.members[to].bond.release(node(from as u64), term, taken);
+            Message::Relinquish { from, to, term, taken } => {
+                self.members[to].binding.release(node(from as u64), term, taken);
                 self.released += 1;
             }
         }

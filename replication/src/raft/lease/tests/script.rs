@@ -1,4 +1,4 @@
-//! Scripts of who promises, votes, takes timestamps, and waits.
+//! Runs the golden scripts of promises, elections and timestamps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -8,19 +8,19 @@ use std::time::Duration;
 use goldenscript::{Command, Context, Runner};
 use meridian_truetime::{Timestamp, TtInterval};
 
-use super::super::Parting;
+use super::super::PriorLeases;
 use super::model::{Message, Model};
 use super::{at, now};
 
 const LEASE: Duration = Duration::from_millis(100);
 
-/// All times are in milliseconds. The clocks are right, and know it to 5 ms.
+/// The clocks' uncertainty. All times are in milliseconds, and the clocks are accurate.
 const EPSILON: u64 = 5;
 
 struct Script {
     model: Model,
     time: u64,
-    /// Nobody hears from them, nor they from anybody.
+    /// The nodes that are partitioned from all others.
     cut: BTreeSet<usize>,
 }
 
@@ -38,12 +38,12 @@ fn show(at: Timestamp) -> String {
     if rest == 0 { millis.to_string() } else { format!("just above {millis}") }
 }
 
-/// What a vote says of earlier leaders.
-fn said(parting: Parting) -> String {
-    if parting.until > Timestamp::MIN {
-        format!(": another may act until {}", show(parting.until))
-    } else if parting.taken > Timestamp::MIN {
-        format!(": another has taken up to {}", show(parting.taken))
+/// Describes the earlier leases that a vote reports.
+fn describe(prior: PriorLeases) -> String {
+    if prior.until > Timestamp::MIN {
+        format!(": another may serve until {}", show(prior.until))
+    } else if prior.taken > Timestamp::MIN {
+        format!(": another has reserved up to {}", show(prior.taken))
     } else {
         String::new()
     }
@@ -58,7 +58,7 @@ impl Script {
         now(self.time - EPSILON, self.time + EPSILON)
     }
 
-    /// Delivers what is under way, and what comes of it.
+    /// Delivers messages until none is in flight.
     fn deliver(&mut self) -> String {
         let mut lines = String::new();
         let mut promised: BTreeMap<Timestamp, Vec<String>> = BTreeMap::new();
@@ -78,16 +78,16 @@ impl Script {
                 Message::Promised { until: None, .. } => {
                     lines += &format!("{by} promises nothing more in this epoch\n");
                 }
-                Message::Vote { parting, .. } => {
-                    lines += &format!("{by} votes for {whom}{}\n", said(parting));
+                Message::Vote { prior, .. } => {
+                    lines += &format!("{by} votes for {whom}{}\n", describe(prior));
                 }
-                Message::Stand { .. }
+                Message::RequestVote { .. }
                     if matches!(self.model.messages.last(), Some(Message::Refused { .. })) =>
                 {
                     lines += &format!("{whom} doesn't vote for {by}\n");
                 }
                 Message::Refused { .. } if self.model.resumed > resumed => {
-                    lines += &format!("{whom} acts again\n");
+                    lines += &format!("{whom} serves again\n");
                 }
                 _ => {}
             }
@@ -98,22 +98,23 @@ impl Script {
         lines
     }
 
-    /// Whoever was elected begins, if it may.
+    /// Starts the elected leaders whose wait is over.
     fn begin(&mut self) -> String {
         let clock = self.clock();
         let begun = (0..self.model.members.len()).filter(|one| self.model.begin(*one, clock));
         let begun: Vec<usize> = begun.collect();
-        let lines = begun.into_iter().map(|one| match self.model.members[one].tenure.taken() {
-            Timestamp::MIN => format!("{} begins\n", name(one)),
-            taken => format!("{} begins above {}\n", name(one), show(taken)),
-        });
+        let lines =
+            begun.into_iter().map(|one| match self.model.members[one].tenure.highest_reserved() {
+                Timestamp::MIN => format!("{} begins\n", name(one)),
+                taken => format!("{} begins above {}\n", name(one), show(taken)),
+            });
         lines.collect()
     }
 
-    /// Why a leader takes no timestamp.
+    /// The reason why a node cannot reserve a timestamp.
     fn why_not(&self, one: usize) -> String {
         match self.model.lease(one) {
-            _ if !self.model.members[one].tenure.open => "it isn't acting".to_owned(),
+            _ if !self.model.members[one].tenure.is_serving => "it is not serving".to_owned(),
             Some(end) => format!("its lease ends at {}", show(end)),
             None => "it has no lease".to_owned(),
         }
@@ -142,10 +143,10 @@ impl Runner for Script {
                 self.cut.clear();
                 String::new()
             }
-            // Asks everybody for promises. If it leads, that extends its lease.
-            "beat" => {
+            // Asks all nodes for promises, which extends a leader's lease.
+            "heartbeat" => {
                 let one = node(args.next_pos())?;
-                self.model.beat(one, self.clock());
+                self.model.heartbeat(one, self.clock());
                 let promised = self.deliver();
                 match self.model.lease(one) {
                     _ if !self.model.members[one].leads => promised,
@@ -155,34 +156,34 @@ impl Runner for Script {
                     None => format!("{promised}{} has no lease\n", name(one)),
                 }
             }
-            "stand" => {
+            "campaign" => {
                 let one = node(args.next_pos())?;
-                self.model.stand(one);
+                self.model.campaign(one);
                 let voted = self.deliver() + &self.begin();
                 let member = &self.model.members[one];
                 if member.elected && !member.leads {
-                    let until = show(member.parting.until);
+                    let until = show(member.prior.until);
                     format!("{voted}{} waits until {until} has passed\n", name(one))
                 } else {
                     voted
                 }
             }
-            // A timestamp: the present, unless another is asked for.
-            "take" => {
+            // Reserves the timestamp `at`, or by default the current time.
+            "reserve" => {
                 let one = node(args.next_pos())?;
                 let asked = args.take_key("at").map(str::parse).transpose()?.map(at);
                 let tenure = self.model.members[one].tenure;
-                let at = asked.unwrap_or(self.clock().latest.max(tenure.taken().next()));
-                if self.model.take(one, self.clock(), at) {
-                    format!("{} takes {}\n", name(one), show(at))
+                let at = asked.unwrap_or(self.clock().latest.max(tenure.highest_reserved().next()));
+                if self.model.reserve(one, self.clock(), at) {
+                    format!("{} reserves {}\n", name(one), show(at))
                 } else {
-                    format!("{} doesn't take {}: {}\n", name(one), show(at), self.why_not(one))
+                    format!("{} cannot reserve {}: {}\n", name(one), show(at), self.why_not(one))
                 }
             }
-            "cease" => {
+            "relinquish" => {
                 let one = node(args.next_pos())?;
-                let taken = self.model.cease(one);
-                self.deliver() + &format!("{} has taken up to {}\n", name(one), show(taken))
+                let taken = self.model.relinquish(one);
+                self.deliver() + &format!("{} has reserved up to {}\n", name(one), show(taken))
             }
             "restart" => {
                 let one = node(args.next_pos())?;

@@ -1,0 +1,145 @@
+//! Elections: when a replica campaigns, and how it responds to candidates.
+//!
+//! openraft's election timers are off. The rules of [`liveness`](super::liveness) replace them.
+
+use std::sync::Weak;
+use std::time::Duration;
+
+use meridian_storage::NodeId;
+use meridian_truetime::{EnvironmentExt, mutants};
+use openraft::errors::RaftError;
+use openraft::raft::{VoteRequest, VoteResponse};
+use rand::RngExt;
+
+use super::lease::PriorLeases;
+use super::liveness::Role;
+use super::messages::{Ballot, Candidacy};
+use super::replica::Replica;
+use super::types::RaftTypes;
+
+/// The least time between two elections that the replicas of one node start.
+const PACE: Duration = Duration::from_millis(1);
+
+/// Makes a node's replicas start their elections one at a time. Otherwise the failure of a peer that
+/// led a thousand groups would delay this node's own heartbeats.
+pub(super) type ElectionQueue = tokio::sync::Mutex<()>;
+
+/// Campaigns at random intervals until the replica has a live leader, or the node has stopped.
+pub(super) async fn campaign_until_led(queue: Weak<ElectionQueue>, replica: Replica, role: Role) {
+    let Replica { group, instance, .. } = &replica;
+    let (shortest, longest) = (group.timing.election_min, group.timing.election_max);
+    let mut rng = group.env.fork_rng();
+    let mut pause = match role {
+        _ if instance.is_sole_voter() => Duration::ZERO,
+        // A new replica waits a whole election timeout, because the group may have a leader.
+        Role::Leaderless => rng.random_range(shortest..longest),
+        // The timeout has passed already. A short random delay avoids a split vote.
+        _ => rng.random_range(Duration::ZERO..shortest / 2),
+    };
+    loop {
+        group.env.sleep(pause).await;
+        pause = rng.random_range(shortest..longest);
+        let Some(queue) = queue.upgrade() else { return };
+        let (role, _) = instance.role();
+        if !group.liveness.needs_election(role) || instance.stop_reason().is_some() {
+            group.liveness.set_campaigning(false);
+            return;
+        }
+        if role != Role::Leaderless {
+            instance.end_openraft_lease().await;
+        }
+        let _turn = queue.lock().await;
+        replica.campaign().await;
+        group.env.sleep(PACE).await;
+    }
+}
+
+/// Responds to a pre-vote, which asks whether the candidate could win and changes no term.
+pub(super) async fn on_pre_vote(
+    replica: &Replica,
+    candidate: NodeId,
+    request: VoteRequest<RaftTypes>,
+) -> Result<VoteResponse<RaftTypes>, RaftError<RaftTypes>> {
+    if request.last_log_id < replica.instance.floor {
+        return Ok(VoteResponse::new(replica.instance.vote(), None, false));
+    }
+    match check_leader(replica, candidate, &request).await {
+        Some(response) => Ok(response),
+        None => replica.instance.raft.pre_vote(request).await,
+    }
+}
+
+/// Responds to a request for a vote.
+pub(super) async fn on_vote(
+    replica: &Replica,
+    candidate: NodeId,
+    candidacy: Candidacy,
+) -> Result<Ballot, RaftError<RaftTypes>> {
+    let Replica { group, instance, .. } = replica;
+    let refuse = |response| Ok(Ballot { response, prior: PriorLeases::NONE, promise: None });
+    if is_below_floor(&candidacy, replica) {
+        return refuse(VoteResponse::new(instance.vote(), None, false));
+    }
+    let Candidacy { mut request, epoch, relinquished, .. } = candidacy;
+    if let Some(notice) = relinquished {
+        // The candidate's request may overtake the old leader's announcement of the transfer.
+        group.lease.on_relinquished(notice);
+    }
+    let (term, is_transfer) = (request.vote.leader_id.term, request.leadership_transfer);
+    if !is_transfer {
+        let response = check_leader(replica, candidate, &request).await;
+        if let Some(refusal) = response.filter(|response| !response.vote_granted) {
+            return refuse(refusal);
+        }
+        // This flag makes openraft ignore its own lease, which `check_leader` replaces.
+        request.leadership_transfer = true;
+    }
+    let (response, prior) = group.lease.vote(instance, candidate, request).await?;
+    // Only a transfer has no rival candidates. Withdrawing a promise from a candidate that has lost
+    // would end its node's epoch, and so interrupt the leases of all its groups.
+    let promise = (is_transfer && response.vote_granted)
+        .then(|| group.lease.bind_and_promise(candidate, epoch, term))
+        .flatten();
+    Ok(Ballot { response, prior, promise })
+}
+
+/// Whether a candidate may lack an entry that this replica acknowledged before it was removed or rebuilt.
+fn is_below_floor(candidacy: &Candidacy, replica: &Replica) -> bool {
+    let lacks_floor = replica.instance.may_lack_floor
+        && replica.applied() == 0
+        && !mutants::is("removal-forgets-floor");
+    candidacy.request.last_log_id < replica.instance.floor
+        || lacks_floor && candidacy.configuration < replica.group.machine.configuration()
+}
+
+/// Protects a live leader from disruptive candidates by refusing them. A leader that has lost its
+/// quorum, or is transferring leadership, approves. `None` leaves the decision to openraft.
+async fn check_leader(
+    replica: &Replica,
+    candidate: NodeId,
+    request: &VoteRequest<RaftTypes>,
+) -> Option<VoteResponse<RaftTypes>> {
+    let Replica { group, instance, .. } = replica;
+    let ((role, followers), vote) = (instance.role(), instance.vote());
+    let has_live_leader = match role {
+        Role::Leaderless => return None,
+        Role::Follower { leader, .. } => {
+            leader != candidate && !group.liveness.needs_election(role)
+        }
+        Role::Leader { term } => {
+            group.lease.transfer_target(term).is_none() && group.liveness.has_quorum(&followers)
+        }
+    };
+    // A candidate that has seen a later term cannot follow the current leader, so it is not refused.
+    let has_later_term = request.vote.leader_id.term > vote.leader_id.term + 1;
+    if has_live_leader && !has_later_term {
+        // If this is the leader, its next group heartbeat ends the candidate's campaign.
+        group.liveness.forget_acknowledged(candidate);
+        return Some(VoteResponse::new(vote, None, false));
+    }
+    if let Role::Leader { .. } = role {
+        return Some(VoteResponse::new(vote, None, true));
+    }
+    instance.end_openraft_lease().await;
+    None
+}

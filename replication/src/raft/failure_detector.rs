@@ -1,0 +1,76 @@
+//! The node's failure detector: the [`Liveness`] state machine with a clock, shared by all groups.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use meridian_storage::NodeId;
+use meridian_truetime::{Env, EnvironmentExt};
+use tokio::sync::Notify;
+
+use super::liveness::{Contact, Epoch, Fortification, Liveness, Role};
+use super::mutex::lock;
+use super::timing::Timing;
+
+/// Knows the node's own epoch, and which other nodes are alive in which epochs.
+#[derive(Debug)]
+pub(super) struct FailureDetector {
+    pub(super) node: NodeId,
+    pub(super) env: Env,
+    /// Wakes the heartbeat task before the end of its interval.
+    pub(super) heartbeat_due: Notify,
+    liveness: Mutex<Liveness>,
+}
+
+impl FailureDetector {
+    pub(super) fn new(node: NodeId, env: &Env, timing: Timing) -> Self {
+        let liveness =
+            Liveness::new(env.random(), timing.election_min, timing.election_max, env.fork_rng());
+        Self { node, env: Arc::clone(env), heartbeat_due: Notify::new(), liveness: liveness.into() }
+    }
+
+    pub(super) fn epoch(&self) -> Epoch {
+        lock(&self.liveness).epoch()
+    }
+
+    /// The last known epoch of any node, including this one.
+    pub(super) fn epoch_of(&self, node: NodeId) -> Option<Epoch> {
+        if node == self.node { Some(self.epoch()) } else { lock(&self.liveness).epoch_of(node) }
+    }
+
+    /// Starts a new epoch, unless `epoch` has ended already. `reset` runs with the new epoch before
+    /// any other thread can see it.
+    pub(super) fn end_epoch(&self, epoch: Epoch, reset: impl FnOnce(Epoch)) {
+        let mut liveness = lock(&self.liveness);
+        if liveness.epoch() == epoch {
+            liveness.next_epoch();
+            reset(liveness.epoch());
+            self.heartbeat_due.notify_one();
+        }
+    }
+
+    pub(super) fn on_heartbeat(&self, from: NodeId, epoch: Epoch) {
+        lock(&self.liveness).on_heartbeat(self.env.moment(), from, epoch);
+    }
+
+    pub(super) fn on_response(&self, from: NodeId, epoch: Epoch) {
+        if lock(&self.liveness).on_response(self.env.moment(), from, epoch) {
+            // The peer is back. Local leaders must fortify again, and their leases may depend on that.
+            self.heartbeat_due.notify_one();
+        }
+    }
+
+    /// The current period of contact with a peer, or `None` if it does not respond to heartbeats.
+    pub(super) fn contact(&self, peer: NodeId) -> Option<Contact> {
+        lock(&self.liveness).contact(self.env.moment(), peer)
+    }
+
+    /// For how long a peer has been reachable without interruption.
+    pub(super) fn stable_for(&self, peer: NodeId) -> Duration {
+        lock(&self.liveness).stable_for(self.env.moment(), peer)
+    }
+
+    /// Whether a replica with this role, and this last group heartbeat, has no live leader.
+    pub(super) fn needs_election(&self, role: Role, last: Option<Fortification>) -> bool {
+        lock(&self.liveness).needs_election(self.env.moment(), role, last)
+    }
+}

@@ -1,0 +1,256 @@
+//! One replica's part in the [lease](super::lease) of its group, as a voter and as the leader.
+//!
+//! [`GroupLease::reserve`] is the only check of whether the lease may be used.
+
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use meridian_storage::{NodeId, TabletId};
+use meridian_truetime::failpoints::Leader;
+use meridian_truetime::{Timestamp, wait_until_after};
+use openraft::errors::RaftError;
+use openraft::raft::{VoteRequest, VoteResponse};
+
+use super::instance::Instance;
+use super::lease::{Binding, PriorLeases, Promise, Promises, Tenure};
+use super::liveness::{Epoch, Incarnation};
+use super::messages::Relinquished;
+use super::mutex::lock;
+use super::node_leases::NodeLeases;
+use super::types::RaftTypes;
+
+/// Owns the lease state of one replica.
+#[derive(Debug)]
+pub(super) struct GroupLease {
+    group: TabletId,
+    node: NodeId,
+    leases: Arc<NodeLeases>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// As a voter: the leader that it supports.
+    binding: Binding,
+    /// As a voter: the last relinquished lease that it knows of.
+    relinquished: Option<Relinquished>,
+    /// As a candidate: its term, and the earlier leases that its voters have reported.
+    prior: (u64, PriorLeases),
+    /// As the leader: whether it is serving, and its highest timestamp.
+    tenure: Tenure,
+    /// As the leader: for each voter, the term and epoch of the last fortification that it has
+    /// acknowledged, and its incarnation at that time.
+    supporters: BTreeMap<NodeId, ((u64, Epoch), Incarnation)>,
+    /// As the leader: the voters of a configuration that it is about to propose.
+    next_voters: Vec<NodeId>,
+    /// As the leader: its term, and the node to which it is transferring leadership.
+    transfer: Option<(u64, NodeId)>,
+}
+
+impl GroupLease {
+    /// The replica of a group that was split from `parent` supports the parent's leader, and assigns
+    /// timestamps above the parent's.
+    pub(super) fn new(group: TabletId, leases: Arc<NodeLeases>, parent: Option<&Self>) -> Self {
+        let mut state = State::default();
+        if let Some(parent) = parent.map(|parent| lock(&parent.state)) {
+            state.binding = parent.binding;
+            state.tenure.inherit(&parent.tenure);
+        }
+        Self { group, node: leases.detector.node, leases, state: state.into() }
+    }
+
+    /// Changes the replica's state and the node's promises in one atomic step.
+    fn update<T>(&self, change: impl FnOnce(&mut State, &mut Promises) -> T) -> T {
+        self.leases.with_made(|promises| change(&mut lock(&self.state), promises))
+    }
+
+    /// Binds this voter to a leader that has fortified itself under an epoch of its node.
+    pub(super) fn bind(&self, leader: NodeId, epoch: Epoch, term: u64) {
+        self.update(|state, promises| state.binding.bind(promises, leader, epoch, term));
+    }
+
+    /// Binds this voter to the target of a leadership transfer, and promises it a whole lease at once.
+    pub(super) fn bind_and_promise(&self, to: NodeId, epoch: Epoch, term: u64) -> Option<Promise> {
+        let now = self.leases.clock.now();
+        let wanted = now.earliest.plus(self.leases.length());
+        self.update(|state, promises| {
+            let until = promises.promise(now, to, epoch, wanted)?;
+            state.binding.bind(promises, to, epoch, term);
+            Some(Promise { life: self.leases.incarnation, until })
+        })
+    }
+
+    /// Passes another replica's vote request to Raft. Also returns the earlier leases, which the
+    /// candidate must wait out if it wins.
+    pub(super) async fn vote(
+        &self,
+        instance: &Instance,
+        candidate: NodeId,
+        request: VoteRequest<RaftTypes>,
+    ) -> Result<(VoteResponse<RaftTypes>, PriorLeases), RaftError<RaftTypes>> {
+        // Support is withdrawn before the vote, so the old lease cannot be extended beyond `prior`.
+        let (prior, suspension) = self.withdraw_support(instance, candidate);
+        let response = instance.raft.vote(request).await?;
+        if !response.vote_granted {
+            self.resume(instance, suspension);
+        }
+        Ok((response, prior))
+    }
+
+    /// Stops supporting any leader but `candidate`, including this replica itself. Returns the earlier
+    /// leases, and the token for [`Self::resume`].
+    fn withdraw_support(&self, instance: &Instance, candidate: NodeId) -> (PriorLeases, u64) {
+        let epoch = self.leases.detector.epoch_of(candidate);
+        self.update(|State { binding, tenure, .. }, promises| {
+            if candidate != self.node {
+                let highest = tenure.relinquish(instance.leader_term());
+                self.leases.detector.env.ceases(self.group.get(), self.node.get());
+                if binding.leader().is_some_and(|(node, _)| node == self.node) {
+                    // The local leader has just stopped, so the candidate need not wait for its lease.
+                    binding.release_own(highest);
+                }
+            }
+            (binding.withdraw(promises, candidate, epoch), tenure.relinquish_count())
+        })
+    }
+
+    /// Lets the leader serve again after it has refused a vote, unless it is transferring leadership.
+    fn resume(&self, instance: &Instance, suspension: u64) {
+        let Some(term) = instance.leader_term() else { return };
+        let epoch = self.leases.detector.epoch();
+        self.update(|state, promises| {
+            if state.transfer.is_none_or(|it| it.0 != term) && state.tenure.resume(term, suspension)
+            {
+                state.binding.bind(promises, self.node, epoch, term);
+                state.supporters.insert(self.node, ((term, epoch), self.leases.incarnation));
+            }
+        });
+    }
+
+    /// Records that a leader has relinquished its lease, so its successor need not wait for the expiry.
+    pub(super) fn on_relinquished(&self, notice: Relinquished) {
+        let mut state = lock(&self.state);
+        state.binding.release(notice.leader, notice.term, notice.highest_reserved);
+        state.relinquished = Some(notice);
+    }
+
+    pub(super) fn last_relinquished(&self) -> Option<Relinquished> {
+        lock(&self.state).relinquished
+    }
+
+    /// Records the earlier leases, and the promise, that came with a vote for this replica.
+    pub(super) fn on_vote(
+        &self,
+        voter: NodeId,
+        term: u64,
+        prior: PriorLeases,
+        promise: Option<(Epoch, Promise)>,
+    ) {
+        let mut state = lock(&self.state);
+        match state.prior.0.cmp(&term) {
+            Ordering::Less => state.prior = (term, prior),
+            Ordering::Equal => state.prior.1 = state.prior.1.and(prior),
+            Ordering::Greater => {}
+        }
+        drop(state);
+        if let Some((epoch, promise)) = promise {
+            self.leases.receive(voter, epoch, promise);
+            self.add_supporter(voter, promise.life, term, epoch);
+        }
+    }
+
+    /// Records that a voter is bound to this leader, so that its node's promises count for this group.
+    pub(super) fn add_supporter(&self, voter: NodeId, life: Incarnation, term: u64, epoch: Epoch) {
+        lock(&self.state).supporters.insert(voter, ((term, epoch), life));
+    }
+
+    /// Waits until all earlier leases have expired, and lets the newly elected leader serve. Returns
+    /// the timestamp above which it must assign its own.
+    pub(super) async fn acquire(&self, instance: &Instance, term: u64) -> Timestamp {
+        let NodeLeases { detector, clock, .. } = &*self.leases;
+        // If the node has led no group so far, it has not asked for promises yet.
+        detector.heartbeat_due.notify_one();
+        let (vote_term, reported) = lock(&self.state).prior;
+        let (own, _) = self.withdraw_support(instance, self.node);
+        let prior = if vote_term == term { reported.and(own) } else { own };
+        wait_until_after(&*detector.env, &**clock, prior.until).await;
+        self.leases.renew_own_promise();
+        self.support_self(term);
+        self.report_use(term, Timestamp::MIN);
+        lock(&self.state).tenure.begin(term, prior.taken)
+    }
+
+    fn support_self(&self, term: u64) {
+        let epoch = self.leases.detector.epoch();
+        self.bind(self.node, epoch, term);
+        self.add_supporter(self.node, self.leases.incarnation, term, epoch);
+    }
+
+    /// Makes a leader that has acquired its lease support itself again if the node's epoch has changed.
+    pub(super) fn follow_epoch(&self, term: u64, epoch: Epoch) {
+        let state = lock(&self.state);
+        let is_outdated = state.supporters.get(&self.node).is_none_or(|it| it.0 != (term, epoch));
+        if is_outdated && state.tenure.term() == term {
+            drop(state);
+            self.support_self(term);
+        }
+    }
+
+    /// The time until which a majority of every current and next configuration supports this leader.
+    fn expiry(&self, instance: &Instance, term: u64) -> Option<Timestamp> {
+        let (epoch, configs) = (self.leases.detector.epoch(), instance.voters());
+        self.leases.with_received(|received| {
+            let State { supporters, next_voters, .. } = &*lock(&self.state);
+            let bound_in = |voter| {
+                let (fortified, incarnation) = supporters.get(&voter)?;
+                (*fortified == (term, epoch)).then_some(*incarnation)
+            };
+            let configs = configs.iter().chain((!next_voters.is_empty()).then_some(next_voters));
+            configs.map(|voters| received.lease(voters, bound_in)).min().flatten()
+        })
+    }
+
+    /// Reserves the timestamps up to `at` for the leader of `term`, and returns the lease's expiry.
+    /// Returns `None` unless that leader is serving, and both `at` and `TT.now().latest` precede the expiry.
+    pub(super) fn reserve(
+        &self,
+        instance: &Instance,
+        term: u64,
+        at: Timestamp,
+    ) -> Option<Timestamp> {
+        let expiry = self.expiry(instance, term)?;
+        let is_valid = lock(&self.state).tenure.reserve(self.leases.clock.now(), term, at, expiry);
+        is_valid.then_some(expiry).inspect(|expiry| self.report_use(term, *expiry))
+    }
+
+    /// Informs the simulator, which checks that leases are disjoint.
+    fn report_use(&self, term: u64, expiry: Timestamp) {
+        let (group, node) = (self.group.get(), self.node.get());
+        self.leases.detector.env.acts(Leader { group, term, node }, expiry);
+    }
+
+    pub(super) fn highest_reserved(&self) -> Timestamp {
+        lock(&self.state).tenure.highest_reserved()
+    }
+
+    /// Stops the leader of `term` from serving, and returns its highest reserved timestamp.
+    pub(super) fn relinquish(&self, term: u64) -> Timestamp {
+        self.leases.detector.env.ceases(self.group.get(), self.node.get());
+        lock(&self.state).tenure.relinquish(Some(term))
+    }
+
+    /// Makes the lease depend on a majority of these voters as well. An empty list ends that.
+    pub(super) fn set_next_voters(&self, voters: Vec<NodeId>) {
+        lock(&self.state).next_voters = voters;
+    }
+
+    /// Records a leadership transfer, and returns whether it is the first of its term.
+    pub(super) fn start_transfer(&self, term: u64, to: NodeId) -> bool {
+        lock(&self.state).transfer.replace((term, to)).is_none_or(|it| it.0 != term)
+    }
+
+    pub(super) fn transfer_target(&self, term: u64) -> Option<NodeId> {
+        lock(&self.state).transfer.filter(|it| it.0 == term).map(|(_, to)| to)
+    }
+}

@@ -1,0 +1,147 @@
+//! One replica's openraft instance, and the queries on its state that the layers above need.
+//!
+//! All questions about leadership are answered from openraft's *server* metrics. Its other views
+//! (`metrics`, `as_leader`) change a moment later, so a task that waited for a change in one view
+//! and then read another could miss the change.
+//!
+//! Requests to openraft fail only if the instance has stopped. Those without a result ignore that.
+
+use std::io;
+use std::time::Duration;
+
+use meridian_storage::NodeId;
+use openraft::ServerState;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::Fatal;
+use openraft::raft::{TransferLeaderRequest, VoteRequest};
+
+use super::liveness::Role;
+use super::machine::Machine;
+use super::types::{LeaderId, LogId, NO_NODE, RaftTypes, Vote, node_of};
+
+/// A handle to a running openraft instance.
+#[derive(Clone)]
+pub(super) struct Instance {
+    pub(super) raft: openraft::Raft<RaftTypes, Machine>,
+    pub(super) node: NodeId,
+    /// How long a leader waits for a majority's confirmation, on openraft's clock.
+    pub(super) quorum_timeout: Duration,
+    /// The last entry that the replica may have acknowledged before it was removed or
+    /// [rebuilt](super::rebuild).
+    pub(super) floor: Option<LogId>,
+    /// Whether the replica may have been removed by a release that did not record `floor`.
+    pub(super) may_lack_floor: bool,
+}
+
+/// Another member of a group that this node leads.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Follower {
+    pub(super) node: NodeId,
+    pub(super) is_voter: bool,
+}
+
+impl Instance {
+    /// The replica's current term, and the node that it has voted for or follows.
+    pub(super) fn vote(&self) -> Vote {
+        self.raft.server_metrics().borrow_watched().vote
+    }
+
+    /// The replica's term and id, if it believes that it is the leader.
+    pub(super) fn leader_id(&self) -> Option<LeaderId> {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let vote = metrics.vote;
+        // A restarted leader still has its committed vote, so the vote alone is not enough.
+        let is_leader = vote.committed && metrics.state == ServerState::Leader;
+        (is_leader && node_of(&vote) == self.node).then_some(vote.leader_id)
+    }
+
+    pub(super) fn leader_term(&self) -> Option<u64> {
+        Some(self.leader_id()?.term)
+    }
+
+    /// Waits until [`Self::leader_term`] differs from `seen`. Returns `None` if the instance stops.
+    pub(super) async fn leadership_changed(&self, seen: Option<u64>) -> Option<Option<u64>> {
+        let mut metrics = self.raft.server_metrics();
+        loop {
+            let term = self.leader_term();
+            if term != seen {
+                return Some(term);
+            }
+            metrics.changed().await.ok()?;
+        }
+    }
+
+    /// The replica's role, and its followers if it is the leader.
+    pub(super) fn role(&self) -> (Role, Vec<Follower>) {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let vote = &metrics.vote;
+        let (leader, term) = (node_of(vote), vote.leader_id.term);
+        let is_local = leader == self.node;
+        if !vote.committed || (is_local && metrics.state != ServerState::Leader) {
+            (Role::Leaderless, Vec::new())
+        } else if is_local {
+            let membership = metrics.membership_config.membership();
+            let followers = membership.nodes().filter(|(id, _)| **id != self.node.get());
+            let followers = followers.map(|(id, _)| Follower {
+                node: NodeId::new(*id),
+                is_voter: membership.voter_ids().any(|voter| voter == *id),
+            });
+            (Role::Leader { term }, followers.collect())
+        } else {
+            (Role::Follower { leader, term }, Vec::new())
+        }
+    }
+
+    /// The voters of each configuration in force. There are two during joint consensus.
+    pub(super) fn voters(&self) -> Vec<Vec<NodeId>> {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let configs = metrics.membership_config.membership().get_joint_config();
+        configs.iter().map(|config| config.iter().copied().map(NodeId::new).collect()).collect()
+    }
+
+    pub(super) fn is_sole_voter(&self) -> bool {
+        let voters = self.voters().concat();
+        !voters.is_empty() && voters.iter().all(|voter| *voter == self.node)
+    }
+
+    pub(super) async fn last_log_id(&self) -> io::Result<Option<LogId>> {
+        let last = self.raft.with_raft_state(|state| state.log_ids.last().copied());
+        last.await.map_err(io::Error::other)
+    }
+
+    /// Whether the log has reached the floor, so that the replica may vote for itself.
+    pub(super) async fn may_lead(&self) -> bool {
+        self.floor.is_none() || self.last_log_id().await.is_ok_and(|last| last >= self.floor)
+    }
+
+    /// Why the instance has stopped, if it has: it was shut down, or its storage has failed.
+    pub(super) fn stop_reason(&self) -> Option<Fatal<RaftTypes>> {
+        self.raft.metrics().borrow_watched().running_state.clone().err()
+    }
+
+    /// Sends a group heartbeat to all followers.
+    pub(super) async fn send_heartbeat(&self) {
+        let _ = self.raft.trigger().heartbeat().await;
+    }
+
+    /// Ends a term in which this replica is the leader, so that an election follows.
+    pub(super) async fn step_down(&self, term: u64) {
+        let Ok(last_log_id) = self.last_log_id().await else { return };
+        let vote = Vote::new(term + 1, NO_NODE);
+        let _ = self.raft.vote(VoteRequest { vote, last_log_id, leadership_transfer: true }).await;
+    }
+
+    /// Ends [openraft's own lease](super::timing::OPENRAFT_LEASE), which would keep this follower from
+    /// campaigning and voting. openraft does that only for a leadership transfer, so this feigns one.
+    pub(super) async fn end_openraft_lease(&self) {
+        let request = TransferLeaderRequest::new(self.vote(), NO_NODE, None);
+        let _ = self.raft.handle_transfer_leader(request).await;
+    }
+
+    pub(super) async fn shutdown(&self) {
+        let _ = self.raft.shutdown().await;
+    }
+}

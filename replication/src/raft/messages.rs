@@ -1,0 +1,102 @@
+//! The messages between replicas. The order of fields and variants is part of the wire format.
+
+use bytes::Bytes;
+use meridian_storage::{NodeId, TabletId};
+use meridian_truetime::Timestamp;
+use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest, VoteResponse};
+use serde::{Deserialize, Serialize};
+
+use super::lease::{PriorLeases, Promise};
+use super::liveness::Epoch;
+use super::types::{LogId, RaftTypes, SnapshotMeta, Vote};
+use crate::codec::encode;
+use crate::net::ServiceError;
+
+/// The name of the service that carries Raft's messages.
+pub(super) const SERVICE: &str = "raft";
+
+/// A request of one replica to another of its group.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Call {
+    /// A group heartbeat: an empty append, which fortifies the leader under its node's epoch.
+    Heartbeat {
+        epoch: Epoch,
+        append: AppendEntriesRequest<RaftTypes>,
+    },
+    Vote(Candidacy),
+    PreVote(VoteRequest<RaftTypes>),
+    Transfer(Transfer),
+    EarlyVote(EarlyVote),
+}
+
+/// A request for a vote.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Candidacy {
+    pub(super) request: VoteRequest<RaftTypes>,
+    /// The epoch of the candidate's node.
+    pub(super) epoch: Epoch,
+    /// The last relinquished lease that the candidate knows of.
+    pub(super) relinquished: Option<Relinquished>,
+    /// The candidate's [`configuration`](crate::state_machine::StateMachine::configuration).
+    pub(super) configuration: u64,
+}
+
+/// The notice that a leader has given up its lease before it expired.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Relinquished {
+    pub(super) leader: NodeId,
+    pub(super) term: u64,
+    /// The next leader must assign timestamps above this one.
+    pub(super) highest_reserved: Timestamp,
+}
+
+/// The response to a [`Candidacy`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Ballot {
+    pub(super) response: VoteResponse<RaftTypes>,
+    pub(super) prior: PriorLeases,
+    /// The voter's promise to the candidate's node. It is made only in a leadership transfer.
+    pub(super) promise: Option<Promise>,
+}
+
+/// Tells a member that the leader has relinquished its lease and is transferring leadership.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Transfer {
+    pub(super) request: TransferLeaderRequest<RaftTypes>,
+    /// Whether the voters should send an [`EarlyVote`].
+    pub(super) vote_early: bool,
+    /// The new leader must assign timestamps above this one.
+    pub(super) highest_reserved: Timestamp,
+    /// The epoch of the new leader's node, if the old leader knows it.
+    pub(super) epoch: Option<Epoch>,
+}
+
+/// A vote for the target of a leadership transfer, which is sent before the target asks for it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct EarlyVote {
+    /// The old leader and its term.
+    pub(super) from: Vote,
+    /// The voter's last durable entry when it voted.
+    pub(super) last: LogId,
+    pub(super) response: VoteResponse<RaftTypes>,
+    pub(super) prior: PriorLeases,
+    /// The voter's promise to the new leader's node, if it knows that node's epoch.
+    pub(super) promise: Option<(Epoch, Promise)>,
+}
+
+/// The first message of a stream, which states its purpose.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum StreamHeader {
+    /// The appends of all groups ([`super::peer_stream`]).
+    Appends,
+    /// Large appends of one group.
+    Append { group: TabletId },
+    /// A snapshot, identified by `number`. The follower responds with the number of its chunks that
+    /// it has kept from an interrupted transfer.
+    Snapshot { group: TabletId, vote: Vote, meta: SnapshotMeta, number: u64 },
+}
+
+/// Encodes the response to a call, or to one append of a stream.
+pub(super) fn respond<T: Serialize>(value: &T) -> Result<Bytes, ServiceError> {
+    encode(value).map_err(ServiceError::new)
+}
