@@ -1,12 +1,14 @@
-//! The paths of released versions, for modules that have moved.
+//! The paths of released versions, for items that have moved or were renamed.
 
 #[doc(hidden)]
 pub use crate::failpoints as points;
 
 #[doc(hidden)]
 pub mod locks {
-    pub use crate::api::{Age, Hold, Lock, Mode, Stamp, TxnId};
-    pub use crate::spanner::locks::{Effect, LockTable, Patience, RequestId};
+    pub use crate::api::{Age, Lock, LockEpoch as Hold, Mode, TxnId, TxnMeta as Stamp};
+    pub use crate::spanner::locks::{
+        Effect, LockTable, RequestId, WaitPolicy, WaitPolicy as Patience,
+    };
 }
 
 #[doc(hidden)]
@@ -17,4 +19,17 @@ pub mod oracle {
 #[doc(hidden)]
 pub mod rest {
     pub use crate::convergence::{replicas, wait as settle};
+}
+
+#[doc(hidden)]
+pub use crate::{
+    CHUNK_BYTES as PIECE, LockEpoch as Hold, OnePhaseTxn as WholeTxn, TxnMeta as Stamp,
+};
+
+#[doc(hidden)]
+impl oracle::Oracle {
+    #[must_use]
+    pub fn floor(&self) -> meridian_truetime::Timestamp {
+        self.high_water_mark()
+    }
 }

@@ -32,10 +32,10 @@ pub mod waits;
 
 pub use api::{
     Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, CommitPath, CommitProtocol,
-    CommitReport, Computed, Hold, LeasedRead, Lock, Member, Mode, Mutation, OwnWrites, Phases,
-    Procedures, ReadAt, ReadSet, Row, SOON, Savepoint, ScanRequest, ScanResult, Stamp, TabletLock,
-    TabletRead, TabletStatus, TxnError, TxnId, TxnLock, WholeTxn, WriteBuffer, WriteRequest,
-    changes_within, row_of,
+    CommitReport, Computed, LeasedRead, Lock, LockEpoch, Member, Mode, Mutation, OnePhaseTxn,
+    OwnWrites, Phases, Procedures, ReadAt, ReadSet, Row, SOON, Savepoint, ScanRequest, ScanResult,
+    TabletLock, TabletRead, TabletStatus, TxnError, TxnId, TxnLock, TxnMeta, WriteBuffer,
+    WriteRequest, changes_within, row_of,
 };
 pub use calvin::{CalvinOptions, EPOCH, Sequencers};
 pub use compat::*;
@@ -50,7 +50,7 @@ pub use meridian_replication::{Generation, Placement, PlacementChange, TabletDes
 pub use node::{MembershipOptions, NodeOptions};
 pub use operation::join::{discover, join};
 pub use operation::lost_quorum::LostGroup;
-pub use spanner::commit::staging::PIECE;
+pub use spanner::commit::staged::chunks::CHUNK_BYTES;
 pub use tablets::autosplit::SplitOptions;
 pub use tablets::map::{
     DirectoryRow, FIRST_USER_TABLE, SYSTEM_TABLET, directory_key, directory_put, first_tablet,

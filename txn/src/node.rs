@@ -53,7 +53,7 @@ pub struct NodeOptions {
     /// For how long old versions are kept, at least: [`DEFAULT_RETENTION`](crate::DEFAULT_RETENTION).
     /// Each node has its own; they should be equal.
     pub retention: Duration,
-    /// Transactions write so many bytes in a tablet with one request: [`PIECE`](crate::PIECE). What is
+    /// Transactions write so many bytes in a tablet with one request: [`CHUNK_BYTES`](crate::CHUNK_BYTES). What is
     /// more goes ahead in pieces.
     pub piece: usize,
     /// If it is given, transactions are sequenced ([`CommitProtocol::Calvin`](crate::CommitProtocol::Calvin)). All nodes must

@@ -31,8 +31,9 @@ use meridian_storage::{KeyRange, KeyType, NodeId, Order, TabletId};
 use meridian_truetime::{Env, Moment, Timestamp, TtInterval};
 use meridian_txn::{
     Age, CatalogAccess, CatalogCheck, CatalogVersion, Changes, CommitPath, CommitProtocol,
-    CommitReport, Hold, LostGroup, Mode, OwnWrites, PlacementChange, ReadAt, Readers, ReplicaCheck,
-    Row, Savepoint, ScanRequest, ScanResult, TabletDescriptor, TxnError, Visits, Wait, table_range,
+    CommitReport, LockEpoch, LostGroup, Mode, OwnWrites, PlacementChange, ReadAt, Readers,
+    ReplicaCheck, Row, Savepoint, ScanRequest, ScanResult, TabletDescriptor, TxnError, Visits,
+    Wait, table_range,
 };
 
 use self::fragment::Fragment;
@@ -42,7 +43,7 @@ pub struct FragmentRead {
     /// What the leader read at.
     pub at: Timestamp,
     /// Under which locks, if any.
-    pub hold: Option<Hold>,
+    pub hold: Option<LockEpoch>,
     /// What it took.
     pub visit: Visit,
     /// Dropping it stops the reading.

@@ -125,6 +125,18 @@ fn top_level_modules_do_not_import_each_other_in_cycles() {
 }
 
 #[test]
+fn files_of_the_transaction_core_do_not_import_each_other_in_cycles() {
+    let core = ["spanner/commit", "spanner/leader", "spanner/tablet"];
+    for (folder, modules) in [("replication", &["raft"][..]), ("txn", &core)] {
+        let mut graph = file_graph(folder);
+        graph.retain(|file, _| modules.iter().any(|module| file.starts_with(module)));
+        assert!(graph.values().flatten().count() > 50, "{folder}: the imports were not found");
+        let cyclic = in_cycles(graph);
+        assert!(cyclic.is_empty(), "{folder}: {cyclic:?}");
+    }
+}
+
+#[test]
 fn nothing_below_the_session_uses_it() {
     let graph = module_graph("sql");
     let users = graph.iter().filter(|(_, used)| used.contains("session"));
@@ -189,6 +201,49 @@ fn module_graph(folder: &str) -> BTreeMap<String, BTreeSet<String>> {
         graph.entry(parts[0].clone()).or_default().extend(used.filter(|used| *used != parts[0]));
     }
     graph
+}
+
+/// Each file of a crate, as a module path like `raft/lease`, with the other files that its code names.
+/// Tests do not count.
+fn file_graph(folder: &str) -> BTreeMap<String, BTreeSet<String>> {
+    let (root, mut sources) = (workspace().join(folder).join("src"), BTreeMap::new());
+    collect(&root, &mut sources);
+    let module = |path: &Path| {
+        let path = path.strip_prefix(&root).expect("inside").with_extension("");
+        path.to_string_lossy().trim_end_matches("/mod").to_owned()
+    };
+    let files: BTreeMap<_, _> = sources.iter().map(|(path, text)| (module(path), text)).collect();
+    let mut graph: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for (file, text) in files.iter().filter(|(file, _)| !file.contains("tests")) {
+        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+        let parent = file.rsplit_once('/').map_or("", |(parent, _)| parent);
+        // Each name that stands for a module in this file, with that module.
+        let mut open =
+            vec![("crate", String::new()), ("super", parent.to_owned()), ("self", file.clone())];
+        let children = files
+            .keys()
+            .filter_map(|it| Some((it.strip_prefix(file)?.strip_prefix('/')?, it.clone())));
+        open.extend(children);
+        let used = graph.entry(file.clone()).or_default();
+        while let Some((name, path)) = open.pop() {
+            for next in first_segments(code, &format!("{name}::")) {
+                let child = format!("{path}/{next}").trim_start_matches('/').to_owned();
+                if files.contains_key(&child) {
+                    open.push((next, child));
+                } else if path != *file && names_item(files.get(&path).map_or("", |it| it), next) {
+                    used.insert(path.clone());
+                }
+            }
+        }
+    }
+    graph
+}
+
+/// Whether a module defines or re-exports a name. Modules in different folders may have the same name.
+fn names_item(module: &str, name: &str) -> bool {
+    let has_name = |text: &str| text.split(|c| !is_in_name(c)).any(|word| word == name);
+    let items = module.split("\npub").skip(1).filter_map(|it| Some(it.split_once(' ')?.1));
+    items.filter_map(|it| it.split([';', '(', '=']).next()?.split(" {").next()).any(has_name)
 }
 
 /// The module from which `lib.rs` re-exports a name; the name itself if it does not.

@@ -6,7 +6,7 @@ use meridian_storage::{DataSnapshot, KeyRange, TabletId, WriteBatch};
 use meridian_truetime::{Timestamp, TtInterval};
 use serde::{Deserialize, Serialize};
 
-use super::{CommitProtocol, Hold, Mode, Stamp};
+use super::{CommitProtocol, LockEpoch, Mode, TxnMeta};
 
 /// A change of one row or index entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,16 +91,16 @@ pub struct WriteRequest {
     /// The commit timestamp lies above this: the highest timestamp that the session has seen.
     pub after: Timestamp,
     /// The transaction that it is all of; if there is none, it is one of its own.
-    pub txn: Option<WholeTxn>,
+    pub txn: Option<OnePhaseTxn>,
 }
 
 /// A transaction that concerns one tablet only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WholeTxn {
+pub struct OnePhaseTxn {
     /// The transaction's identity.
-    pub stamp: Stamp,
+    pub stamp: TxnMeta,
     /// The locks that it has in the tablet already; without them it is over.
-    pub held: Option<Hold>,
+    pub held: Option<LockEpoch>,
     /// How its timestamp is chosen and released.
     pub protocol: CommitProtocol,
     /// How long it waits for locks.
@@ -188,10 +188,10 @@ pub struct ScanResult {
 /// For whom a read takes locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TxnLock {
-    pub(crate) stamp: Stamp,
+    pub(crate) stamp: TxnMeta,
     pub(crate) mode: Mode,
     /// The locks that the transaction has in the tablet already; without them it is over.
-    pub(crate) held: Option<Hold>,
+    pub(crate) held: Option<LockEpoch>,
     /// So long it waits for them.
     pub(crate) wait: Duration,
     /// Where there are no locks: all that the transaction reads is as of then.
@@ -200,7 +200,7 @@ pub struct TxnLock {
 
 /// What a read under locks is answered with beside its rows: when all was committed that it has seen, the
 /// locks that the transaction has there, and how long it has waited for them.
-pub(crate) type Grant = (Timestamp, Option<Hold>, Duration);
+pub(crate) type Grant = (Timestamp, Option<LockEpoch>, Duration);
 
 /// A view of a tablet's rows at one timestamp.
 #[derive(Debug)]
@@ -208,7 +208,7 @@ pub struct TabletRead {
     /// The timestamp: versions above it are not to be seen.
     pub at: Timestamp,
     /// Under which locks, if any.
-    pub hold: Option<Hold>,
+    pub hold: Option<LockEpoch>,
     /// So long it has waited for them.
     pub lock_wait: Duration,
     /// The node's data as of now; read it at `at`.

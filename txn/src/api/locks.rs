@@ -7,13 +7,13 @@ use meridian_storage::{KeyRange, NodeId};
 use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// The locks that a transaction has in one tablet, from its first request there until they go, all at
-/// once. This is their epoch: a request after they were lost, or a duplicate, gets a new one.
+/// A fencing token for a transaction's locks in one tablet. They are lost all at once, and a later
+/// request gets a new epoch, so a request that names the old one reveals the loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Hold(pub(crate) u64);
+pub struct LockEpoch(pub(crate) u64);
 
-impl Hold {
-    /// In place of locks, where there are none.
+impl LockEpoch {
+    /// The epoch in an engine that takes no such locks.
     pub(crate) const NONE: Self = Self(0);
 }
 
@@ -43,7 +43,7 @@ pub struct Age {
 
 /// A transaction's id with its wound-wait priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stamp {
+pub struct TxnMeta {
     /// The transaction.
     pub id: TxnId,
     /// Its age.
@@ -55,7 +55,7 @@ pub struct Stamp {
 pub enum Mode {
     /// To read.
     Shared,
-    /// To read, by one that may write: no two of those.
+    /// To read with the intent to write. It conflicts with other update locks.
     Update,
     /// To write.
     Exclusive,
@@ -73,18 +73,18 @@ impl Mode {
 /// A lock, held or wanted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lock {
-    /// By whom.
+    /// The transaction that holds or requests the lock.
     pub owner: TxnId,
-    /// How old that is.
+    /// The transaction's wound-wait priority.
     pub age: Age,
-    /// It has promised to commit here.
+    /// Whether the transaction is committing, and so cannot be wounded.
     pub pinned: bool,
-    /// On which keys.
+    /// The locked keys.
     pub range: KeyRange,
-    /// To do what.
+    /// The lock's mode.
     pub mode: Mode,
     /// Whether it is held.
     pub held: bool,
-    /// Whom it waits for, if it isn't.
+    /// For a request, the transactions that it waits for.
     pub waits_for: BTreeSet<TxnId>,
 }

@@ -23,12 +23,12 @@ pub(crate) use data::Grant;
 pub use data::LeasedRead;
 pub(crate) use data::{Leased, READ_LEASE};
 pub use data::{
-    Mutation, ReadAt, ReadSet, Row, SOON, ScanRequest, ScanResult, TabletRead, TxnLock, WholeTxn,
-    WriteRequest,
+    Mutation, OnePhaseTxn, ReadAt, ReadSet, Row, SOON, ScanRequest, ScanResult, TabletRead,
+    TxnLock, WriteRequest,
 };
 pub use error::TxnError;
 pub(crate) use error::not_executed;
-pub use locks::{Age, Hold, Lock, Mode, Stamp, TxnId};
+pub use locks::{Age, Lock, LockEpoch, Mode, TxnId, TxnMeta};
 pub use procedures::{Computed, Procedures};
 pub use spill::OwnWrites;
 pub(crate) use spill::Spilled;

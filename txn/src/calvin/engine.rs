@@ -12,8 +12,8 @@ use super::node::Calvin;
 use super::requests::Request;
 use super::{CalvinOptions, Change, maintenance, partitions};
 use crate::api::{
-    Age, CommitProtocol, Committed, Hold, OwnWrites, Procedures, ReadAt, TabletLock, TabletRead,
-    TabletStatus, TxnError, TxnLock, WriteRequest,
+    Age, CommitProtocol, Committed, LockEpoch, OwnWrites, Procedures, ReadAt, TabletLock,
+    TabletRead, TabletStatus, TxnError, TxnLock, WriteRequest,
 };
 use crate::gateway::engine::{Commits, Engine, Layout, Maintenance, Reads, Route};
 use crate::gateway::{Node, NodeParts, Transaction, rpc};
@@ -97,7 +97,7 @@ impl Reads for CalvinEngine {
     ) -> Result<TabletRead, TxnError> {
         let at = lock.snapshot.unwrap_or_else(|| self.0.visible());
         let read: Vec<&KeyRange> = ranges.iter().collect();
-        node.sequenced_read(tablet, at, &read, Some(Hold::NONE)).await
+        node.sequenced_read(tablet, at, &read, Some(LockEpoch::NONE)).await
     }
 
     async fn open_stale(

@@ -22,7 +22,7 @@ use super::requests::Request;
 use super::sequencer::{Closed, Wish, group_id};
 use super::votes::Question;
 use super::{Ask, Change, Input, Task, partitions};
-use crate::api::{Hold, Phases, TabletRead, TxnError, TxnId};
+use crate::api::{LockEpoch, Phases, TabletRead, TxnError, TxnId};
 use crate::gateway::Node;
 use crate::gateway::routing::PATIENCE;
 use crate::gateway::rpc::Effect;
@@ -337,7 +337,7 @@ impl Node {
         &self,
         at: Timestamp,
         ranges: &[&KeyRange],
-        hold: Option<Hold>,
+        hold: Option<LockEpoch>,
     ) -> Result<TabletRead, TxnError> {
         let calvin = self.calvin_or_else()?;
         let snapshot = loop {
@@ -373,7 +373,7 @@ impl Node {
         tablet: TabletId,
         at: Timestamp,
         ranges: &[&KeyRange],
-        hold: Option<Hold>,
+        hold: Option<LockEpoch>,
     ) -> Result<TabletRead, TxnError> {
         let calvin = self.calvin_or_else()?;
         loop {
@@ -459,7 +459,7 @@ impl Node {
         let calvin = self.calvin_or_else()?;
         let known = calvin.sequencer(group).ok_or(TxnError::NoSuchTablet { tablet: group })?;
         let not_leader = |leader| TxnError::NotLeader { tablet: group, leader };
-        if known.replica.leads().is_none() {
+        if known.replica.leader_term().is_none() {
             return Err(not_leader(known.replica.probable_leader()));
         }
         let stops =

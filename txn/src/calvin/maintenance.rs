@@ -44,7 +44,7 @@ async fn run(node: Weak<Node>, retention: Duration) {
         pause.await;
         let Some(node) = node.upgrade() else { return };
         let Some(calvin) = node.calvin() else { return };
-        for sequencer in calvin.sequencers.iter().filter(|it| it.replica.leads().is_some()) {
+        for sequencer in calvin.sequencers.iter().filter(|it| it.replica.leader_term().is_some()) {
             relocation::reconfigure(&node, sequencer).await;
         }
         let done = calvin.progress().done;
@@ -216,6 +216,6 @@ async fn agree(node: &Arc<Node>, horizon: Timestamp) -> Result<(), TxnError> {
 impl Calvin {
     /// Whether this node leads the first sequencer: it does what one node has to do for all.
     pub(crate) fn is_first(&self) -> bool {
-        self.sequencers.first().is_some_and(|first| first.replica.leads().is_some())
+        self.sequencers.first().is_some_and(|first| first.replica.leader_term().is_some())
     }
 }

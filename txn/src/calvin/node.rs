@@ -327,7 +327,7 @@ impl Calvin {
     pub(crate) async fn claim_leadership(&self) {
         for sequencer in &self.sequencers {
             if sequencer.wanted().preferred_leader == sequencer.replica.node() {
-                sequencer.replica.stand().await;
+                sequencer.replica.campaign().await;
             }
         }
     }

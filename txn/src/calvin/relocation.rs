@@ -52,7 +52,7 @@ impl Relocation for CalvinEngine {
         let membership = node.membership();
         let sequencers = self.0.sequencers.iter().zip(&membership.sequencers);
         let groups = sequencers.filter_map(|(sequencer, record)| {
-            let (term, wanted) = (sequencer.replica.leads()?, sequencer.wanted());
+            let (term, wanted) = (sequencer.replica.leader_term()?, sequencer.wanted());
             let voters = sequencer.replica.status().voters;
             let target = Target { voters: wanted.voters.clone(), read_only: Vec::new() };
             let descriptor = TabletDescriptor {
@@ -101,7 +101,7 @@ impl Relocation for CalvinEngine {
         let handovers = self.0.sequencers.iter().map(|sequencer| async move {
             let replica = &sequencer.replica;
 
-            while replica.leads().is_some()
+            while replica.leader_term().is_some()
                 && node.can_hand_over(&replica.status().voters, successors)
             {
                 let mut voters = replica.status().voters;
@@ -121,7 +121,7 @@ fn is_ready(node: &Node, replica: &Replica, follower: NodeId) -> bool {
     let status = replica.status();
     let matched = status.matched.get(&follower).copied().unwrap_or_default();
     let is_near = matched > 0 && status.last_index.saturating_sub(matched) <= NEARLY;
-    is_near && replica.hears(follower) && node.departure(follower).is_none()
+    is_near && replica.is_reachable(follower) && node.departure(follower).is_none()
 }
 
 /// Takes a sequencer that this node leads one step towards what the membership wants.
@@ -157,7 +157,7 @@ pub(super) async fn reconfigure(node: &Node, sequencer: &Sequencer) {
     }
     let voters = replica.status().voters;
     let may_lead = |to: &&NodeId| {
-        voters.contains(to) && replica.is_steady(**to) && node.departure(**to).is_none()
+        voters.contains(to) && replica.is_stable(**to) && node.departure(**to).is_none()
     };
     // Any wanted voter will do if this node is none; otherwise only the preferred leader.
     let candidates = if wanted.voters.contains(&here) { 1 } else { wanted.voters.len() };

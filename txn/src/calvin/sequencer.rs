@@ -393,7 +393,7 @@ impl Driver {
         // What was wanted of a leader that is gone, its successor has to do.
         let mut wanted = Timestamp::MIN;
         loop {
-            if let Some(term) = replica.leads() {
+            if let Some(term) = replica.leader_term() {
                 match replica.confirm().await {
                     Ok(confirmed) if confirmed == term => {
                         self.env.reach(failpoints::SEQUENCES).await;
@@ -406,7 +406,7 @@ impl Driver {
                         for (.., tell) in epochs.rest() {
                             let _ = tell.send(Err(self.not_leader()));
                         }
-                        if replica.leads() == Some(term) {
+                        if replica.leader_term() == Some(term) {
                             // It takes nothing while it reaches no majority.
                             self.env.sleep(LOOK_AGAIN).await;
                         }

@@ -14,7 +14,9 @@ use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::{Elapsed, EnvironmentExt, Timestamp, Work};
 
 use super::command::Command;
-use super::tablet::{Tablet, Unchanged};
+use super::command::Unchanged;
+use super::tablet::Tablet;
+use super::tablet::commands;
 use crate::api::TxnError;
 use crate::gateway::Node;
 use crate::tablets::autosplit::load::{Balance, Rate};
@@ -85,7 +87,7 @@ async fn look(
     let id = tablet.id();
     let now = node.env().moment();
     let requests = tablet.meter().take();
-    let led = tablet.replica().leads().zip(tablet.machine().progress());
+    let led = tablet.replica().leader_term().zip(tablet.machine().progress());
     let Some((term, (generation, last_write))) = led else {
         if all.remove(&id).is_some() {
             tablet.meter().stop_sampling();
@@ -182,7 +184,7 @@ async fn split_by_size(
         }
         return Ok(());
     };
-    if tablet.is_at_work(&key) {
+    if tablet.should_delay_split(&key) {
         let reason = "a transaction has locked it for long".to_owned();
         return Err(TxnError::Unavailable { tablet: id, reason });
     }
@@ -248,7 +250,7 @@ async fn split_by_load(
 async fn split(node: &Arc<Node>, tablet: &Tablet, key: Vec<u8>) -> Result<(), TxnError> {
     let child = node.new_tablet_id().await?;
     let split = Command::Split { key, child, sticky: false };
-    let done = node.uncertainty().timeout(PATIENCE, tablet.command(split)).await;
+    let done = node.uncertainty().timeout(PATIENCE, commands::run(tablet, split)).await;
     let unknown = |late: Elapsed| TxnError::Unknown { reason: late.to_string() };
     done.map_err(unknown)?.map(drop)
 }

@@ -7,10 +7,9 @@ use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::commit::carried::Carried;
-use super::commit::participant::{Outcomes, Writes};
-use super::commit::{Decided, Prepared};
-use super::tablet::Unchanged;
+use super::commit::one_entry::messages::Carried;
+use super::commit::two_phase::messages::{Decided, Prepared, Writes};
+use super::commit::two_phase::participant::Outcomes;
 use crate::api::{Mutation, TxnError, TxnId, WriteRequest};
 use crate::tablets::fences::Fences;
 use crate::tablets::placement::Target;
@@ -18,56 +17,56 @@ use crate::tablets::placement::Target;
 /// An entry of a tablet's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Command {
-    /// Take in the right neighbour: the staged parts of it become rows, its range this tablet's. The
-    /// first variant, so that its encoding can be told by its first byte.
+    /// Complete a merge with the right neighbour. This must stay the first variant for
+    /// [`Command::is_absorb`].
     Absorb(Absorb),
-    /// Validate and write at `at`.
+    /// A one-phase commit: validate the request, and write at `at`.
     Write { at: Timestamp, request: WriteRequest },
-    /// Split in front of `key`; what lies behind becomes the tablet `child`. Where a tablet begins
-    /// there already, that is made `sticky`.
+    /// Split off the keys from `key` on as the tablet `child`. A `sticky` split is never merged
+    /// automatically; if the tablet already starts at `key`, only that flag is set.
     Split { key: Vec<u8>, child: TabletId, sticky: bool },
-    /// Where the replicas should be; the leaders see to it.
+    /// Set the placement, and the target to which the leader moves the replicas.
     Place { placement: Placement, preferred_leader: NodeId, target: Target },
-    /// The same within the present placement, unless the replicas are on their way already or
-    /// anything else has changed since `generation`.
+    /// Set a new target within the current placement, unless a move is in progress or the
+    /// descriptor has changed since `generation`.
     Move { generation: Generation, preferred_leader: NodeId, target: Target },
     /// Sets the tablet's preferred leader.
     Prefer { leader: NodeId },
-    /// Serve nothing, because the left neighbour is to absorb this tablet; if `unchanged` is given,
-    /// only as long as both are what they were then.
+    /// Stop serving, to be merged into the left neighbour. With `unchanged`, the merge happens only
+    /// if neither tablet has changed since it was planned.
     Freeze { into: TabletId, unchanged: Option<Unchanged> },
-    /// Serve again: it can't.
+    /// Resume serving after a failed merge.
     Thaw,
-    /// A part of what is to be absorbed; the first one puts those staged before away.
+    /// Store a part of the right neighbour's rows for a merge. Part 0 deletes those of earlier
+    /// attempts.
     Stage { content: Content, part: u64, versions: Versions },
-    /// Serve nothing any more: the tablet's table was dropped, or it was absorbed.
+    /// Stop serving permanently, because the tablet was merged away or its table was dropped.
     Retire,
-    /// A piece of what a transaction may write, which is sent ahead. Nothing that concerns it is written
-    /// at `min` or above before it ends.
-    Keep { txn: TxnId, number: u64, min: Timestamp, mutations: Vec<Mutation> },
-    /// These transactions have no locks here any more: what they have sent ahead goes.
+    /// Validate a chunk of a large transaction as of `min`, and store it.
+    StageChunk { txn: TxnId, number: u64, min: Timestamp, mutations: Vec<Mutation> },
+    /// Delete the staged chunks of transactions that have lost their locks.
     Discard { txns: Vec<TxnId> },
-    /// A transaction may commit here; it is not known yet whether it does.
+    /// A participant's vote to commit, with its writes.
     Prepare(Prepared),
-    /// The outcome of a transaction that was prepared here: committed at that timestamp, or not. Of what
-    /// was sent ahead, one piece is written; the last one ends it.
-    Finish { txn: TxnId, commit: Option<Timestamp> },
-    /// The outcome of a transaction that is coordinated here, unless there is one already. What it
-    /// writes here, it writes with it; `rest` is what is yet to be finished, because it was sent ahead.
+    /// Commit a prepared transaction at the timestamp, or abort it. Staged writes need one such
+    /// entry for each chunk.
+    Resolve { txn: TxnId, commit: Option<Timestamp> },
+    /// A coordinator's decision, with its own writes. If those were staged, `rest` is their prepare
+    /// record.
     Decide {
         decided: Decided,
         schema: Vec<(u64, u64)>,
         mutations: Vec<Mutation>,
         rest: Option<Prepared>,
     },
-    /// Nobody asks for these outcomes any more.
+    /// Delete these decision records.
     Forget { txns: Vec<TxnId> },
     /// Remove the versions of the range that no read at or above `horizon` sees.
     Collect { horizon: Timestamp, range: KeyRange },
     /// Bookkeeping of other transactions, and then the command that it travels with.
     Piggybacked { extras: Extras, then: Option<Box<Command>> },
-    /// [`Command::Decide`] with the writes of other tablets (`crate::spanner::commit::carried`). It aborts
-    /// the transaction if one of them was recalled since it voted.
+    /// [`Command::Decide`] with the writes of other tablets, for [one-entry
+    /// commit](super::commit::one_entry).
     DecideForAll {
         decided: Decided,
         schema: Vec<(u64, u64)>,
@@ -80,7 +79,7 @@ pub(crate) enum Command {
     Relocate { generation: Generation, preferred_leader: NodeId, target: Target },
 }
 
-/// What travels with another entry, because no client waits for it.
+/// Changes that are piggybacked on another entry, because no client waits for them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Extras {
     pub(crate) outcomes: Outcomes,
@@ -107,31 +106,38 @@ impl Extras {
     }
 }
 
+/// The generations of two neighbours when their merge was planned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Unchanged {
+    pub(crate) left: Generation,
+    pub(crate) right: Generation,
+}
+
 /// Versions of rows: key, timestamp, value.
 pub(crate) type Versions = Vec<(Vec<u8>, Timestamp, Option<Vec<u8>>)>;
 
-/// What a tablet takes in with its right neighbour.
+/// The state that a tablet takes over from its right neighbour in a merge.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Absorb {
-    /// Above everything that was assigned or promised in either tablet.
+    /// The merge's timestamp, above the high-water marks of both tablets.
     pub(crate) at: Timestamp,
-    /// The generation of the tablet that absorbs; it is refused in any other.
+    /// The left tablet's expected generation. The entry is refused in any other.
     pub(crate) generation: Generation,
     pub(crate) right: TabletDescriptor,
     pub(crate) fences: Fences,
     /// The tablets that the neighbour has absorbed.
     pub(crate) absorbed: BTreeSet<TabletId>,
-    /// What was staged, and in how many parts.
+    /// Identifies the copied rows, which are in `parts` records.
     pub(crate) content: Content,
     pub(crate) parts: u64,
-    /// The outcomes of transactions that were coordinated there.
+    /// The neighbour's decision records.
     pub(crate) outcomes: Vec<Decided>,
-    /// Of the neighbour.
+    /// The neighbour's garbage collection horizon.
     pub(crate) horizon: Timestamp,
 }
 
-/// What a frozen tablet holds: the same for as long as it is frozen, and something else after it
-/// was not.
+/// Identifies the rows of a frozen tablet. It differs if the tablet has thawed and changed in
+/// between.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Content {
     pub(crate) tablet: TabletId,
@@ -148,7 +154,7 @@ impl Command {
             {
                 mutations
             }
-            Self::Prepare(Prepared { mutations, ahead: None, alters: false, .. })
+            Self::Prepare(Prepared { mutations, staged: None, alters: false, .. })
             | Self::Decide { mutations, rest: None, .. }
             | Self::DecideForAll { mutations, .. } => mutations,
             _ => return true,
@@ -162,5 +168,5 @@ impl Command {
     }
 }
 
-/// What applying a [`Command`] came to; the same on every replica.
+/// The result of applying a [`Command`], which is the same on every replica.
 pub(crate) type Outcome = Result<Timestamp, TxnError>;

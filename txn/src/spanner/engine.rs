@@ -10,12 +10,14 @@ use meridian_storage::{DataSnapshot, KeyRange, NodeId, TabletId};
 use meridian_truetime::{EnvironmentExt, Timestamp};
 use meridian_truetime_macros::async_impl;
 
+use super::commit;
 use super::reconfiguration::reconfigure;
 use super::requests::Request;
+use super::tablet::reads;
 use super::{Spanner, reconcile};
 use crate::api::{
-    Age, CommitProtocol, Committed, LeasedRead, OwnWrites, ReadAt, TabletLock, TabletRead,
-    TabletStatus, TxnError, TxnLock, WholeTxn, WriteRequest,
+    Age, CommitProtocol, Committed, LeasedRead, OnePhaseTxn, OwnWrites, ReadAt, TabletLock,
+    TabletRead, TabletStatus, TxnError, TxnLock, WriteRequest,
 };
 use crate::failpoints;
 use crate::gateway::engine::{Commits, Engine, Maintenance, Reads, Route};
@@ -50,7 +52,7 @@ impl Reads for Spanner {
         range: &KeyRange,
     ) -> Result<(), TxnError> {
         let tablet = node.tablet(tablet)?;
-        tablet.check_leads().await?;
+        tablet.stable_leader().await?;
         tablet.machine().check_present(range)
     }
 
@@ -61,7 +63,7 @@ impl Reads for Spanner {
         at: ReadAt,
         range: &KeyRange,
     ) -> Result<TabletRead, TxnError> {
-        node.tablet(tablet)?.read(at, range).await
+        reads::snapshot(&node.tablet(tablet)?, at, range).await
     }
 
     async fn open_locked(
@@ -71,7 +73,7 @@ impl Reads for Spanner {
         lock: TxnLock,
         ranges: Vec<KeyRange>,
     ) -> Result<TabletRead, TxnError> {
-        node.tablet(tablet)?.read_locked(lock, ranges).await
+        reads::locked(&node.tablet(tablet)?, lock, ranges).await
     }
 
     async fn open_stale(
@@ -83,12 +85,12 @@ impl Reads for Spanner {
     ) -> Result<TabletRead, TxnError> {
         let tablet = node.tablet(tablet)?;
         let safe = node.safe_time_here(&tablet);
-        if at > safe && tablet.replica().leads().is_some() {
+        if at > safe && tablet.replica().leader_term().is_some() {
             // What isn't closed yet, a leader promises to this reader alone.
-            return tablet.read(ReadAt::Exact(at), range).await;
+            return reads::snapshot(&tablet, ReadAt::Exact(at), range).await;
         }
         node.env().note(failpoints::STALE);
-        tablet.read_closed(at, range, safe).await
+        reads::closed(&tablet.context, at, range, safe).await
     }
 
     fn open_leased(
@@ -99,7 +101,7 @@ impl Reads for Spanner {
         range: &KeyRange,
     ) -> Result<LeasedRead, TxnError> {
         let tablet = node.tablet(tablet)?;
-        tablet.read_leased(at, range, node.safe_time_here(&tablet))
+        reads::leased(&tablet.context, at, range, node.safe_time_here(&tablet))
     }
 
     fn check_schema(
@@ -118,7 +120,7 @@ impl Reads for Spanner {
 
     fn fresh_safe_time(&self, node: &Node, tablet: TabletId) -> Result<Timestamp, TxnError> {
         let tablet = node.tablet(tablet)?;
-        let closed = tablet.close(node.clock().now().earliest.prev());
+        let closed = reads::close_timestamp(&tablet, node.clock().now().earliest.prev());
         let closed = closed.map_or(Timestamp::MIN, |(_, closed)| closed.at);
         let safe = node.past_safe_time(&tablet).max(closed);
         if safe > Timestamp::MIN {
@@ -151,7 +153,7 @@ impl Commits for Spanner {
             // Wound-wait is free of deadlocks only if no transaction waits for a younger one.
             stamp.age.began = waiter.began.minus(Duration::from_nanos(1));
         }
-        request.txn = Some(WholeTxn { stamp, held, protocol: CommitProtocol::default(), wait });
+        request.txn = Some(OnePhaseTxn { stamp, held, protocol: CommitProtocol::default(), wait });
         let deadline = node.retry_deadline(PATIENCE);
         loop {
             let request = Request::Write(request.clone(), Timestamp::MAX);
@@ -166,7 +168,7 @@ impl Commits for Spanner {
 
     async fn try_write(&self, node: &Node, request: WriteRequest) -> Result<Timestamp, TxnError> {
         let (stamp, held, wait) = (node.new_stamp(), None, Duration::ZERO);
-        let txn = Some(WholeTxn { stamp, held, protocol: CommitProtocol::default(), wait });
+        let txn = Some(OnePhaseTxn { stamp, held, protocol: CommitProtocol::default(), wait });
         let tablet = request.tablet;
         let request = Request::Write(WriteRequest { txn, ..request }, Timestamp::MAX);
         let written: Committed = node.ask_leader(tablet, request, Effect::Once).await?;
@@ -197,15 +199,15 @@ impl Commits for Spanner {
         writes: OwnWrites,
         size: usize,
     ) -> Result<Committed, TxnError> {
-        txn.commit_writes(writes, size).await
+        commit::gateway::commit(txn, writes, size).await
     }
 
     async fn cancel(&self, txn: &Transaction) -> bool {
-        txn.cancel_commit().await
+        commit::gateway::cancel(txn).await
     }
 
     fn release(&self, txn: &Transaction) {
-        txn.release(txn.held.all());
+        commit::rpc::release_locks(txn, txn.held.all());
     }
 }
 
@@ -214,7 +216,7 @@ impl Maintenance for Spanner {
     async fn claim_leadership(&self, node: &Node) {
         for tablet in node.open_tablets() {
             if tablet.descriptor().preferred_leader == node.id() {
-                tablet.replica().stand().await;
+                tablet.replica().campaign().await;
             }
         }
     }
@@ -264,7 +266,7 @@ impl Maintenance for Spanner {
     }
 
     fn leads_map(&self, node: &Node) -> bool {
-        node.tablet(SYSTEM_TABLET).is_ok_and(|system| system.replica().leads().is_some())
+        node.tablet(SYSTEM_TABLET).is_ok_and(|system| system.replica().leader_term().is_some())
     }
 
     async fn follow_map(
@@ -287,7 +289,7 @@ impl Maintenance for Spanner {
 
     fn check_converged(&self, nodes: &[Arc<Node>]) -> Result<(), String> {
         for tablet in nodes.iter().flat_map(|node| node.open_tablets()) {
-            if !tablet.machine().ahead().is_empty() {
+            if !tablet.machine().staged().is_empty() {
                 return Err(format!("{} has staged writes", tablet.id()));
             }
         }

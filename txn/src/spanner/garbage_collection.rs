@@ -32,6 +32,8 @@ use meridian_truetime::{EnvironmentExt, Timestamp};
 
 use super::command::Command;
 use super::tablet::Tablet;
+use super::tablet::commands;
+use super::tablet::reads;
 use crate::api::TxnError;
 use crate::gateway::Node;
 use crate::gateway::garbage::{INTERVAL, find_horizon, look_at};
@@ -77,7 +79,7 @@ pub(crate) async fn run(node: Weak<Node>, retention: Duration) {
 /// How far a tablet was looked through, if this node leads it and it was written to since.
 fn due(tablet: &Tablet, looked: &BTreeMap<TabletId, Looked>) -> Option<Looked> {
     let (term, (generation, last_write)) =
-        tablet.replica().leads().zip(tablet.machine().progress())?;
+        tablet.replica().leader_term().zip(tablet.machine().progress())?;
     let before = looked.get(&tablet.id()).filter(|l| (l.term, l.generation) == (term, generation));
     let through = before.map_or(Timestamp::MIN, |looked| looked.through);
     (through < last_write).then_some(Looked { term, generation, through })
@@ -91,7 +93,7 @@ async fn look(
     before: Looked,
 ) -> Result<Looked, TxnError> {
     let id = tablet.id();
-    let closed = tablet.close(node.clock().now().earliest.prev());
+    let closed = reads::close_timestamp(tablet, node.clock().now().earliest.prev());
     let horizon = closed.map_or(Timestamp::MIN, |(_, closed)| horizon.min(closed.at));
     if horizon <= before.through {
         return Ok(before);
@@ -104,7 +106,7 @@ async fn look(
         if slice.garbage > 0 {
             let range = KeyRange::new(start, slice.next.clone().or_else(|| range.end.clone()));
             let collect = Command::Collect { horizon, range };
-            let done = node.env().timeout(PATIENCE, tablet.command(collect)).await;
+            let done = node.env().timeout(PATIENCE, commands::run(tablet, collect)).await;
             let late = |late: meridian_truetime::Elapsed| TxnError::Unavailable {
                 tablet: id,
                 reason: late.to_string(),

@@ -11,9 +11,9 @@ use meridian_truetime::{Moment, Timestamp};
 use meridian_truetime_macros::async_impl;
 
 use super::Spanner;
+use super::command::Unchanged;
 use super::command::{Absorb, Content, Versions};
 use super::requests::Request;
-use super::tablet::Unchanged;
 use crate::api::TxnError;
 use crate::gateway::Node;
 use crate::gateway::admin::MOVE;

@@ -11,6 +11,7 @@ use meridian_storage::TabletId;
 use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
 
 use super::requests::Request;
+use super::tablet::reads;
 use crate::api::{Grant, Leased, Mode, TxnError, TxnLock};
 use crate::failpoints;
 use crate::gateway::rpc::Effect;
@@ -88,7 +89,8 @@ impl Node {
         schema: &[(u64, u64)],
     ) -> Result<(Grant, ()), TxnError> {
         let tablet = self.tablet(tablet)?;
-        let read = tablet.read_locked(lock, ranges.iter().map(|it| it.0.clone()).collect()).await?;
+        let read =
+            reads::locked(&tablet, lock, ranges.iter().map(|it| it.0.clone()).collect()).await?;
         self.env().note(failpoints::RELOCKED);
         // A deletion below the horizon may have left no trace.
         tablet.machine().check_horizon(until).map_err(|_| TxnError::Conflict)?;

@@ -16,6 +16,7 @@ pub(crate) mod commit;
 mod engine;
 mod garbage_collection;
 mod layout;
+mod leader;
 mod leased_reads;
 pub(crate) mod locks;
 mod ownership;
@@ -27,11 +28,9 @@ mod replicas;
 mod requests;
 mod safe_time;
 mod service;
-mod staging;
 mod tablet;
 mod timestamp_policy;
 pub(crate) mod timestamps;
-mod transaction;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -108,7 +107,7 @@ pub(crate) async fn start(
     }
     node.spawn_vital("the tablet event handler", reconfiguration::follow_events(weak(), occurred));
     node.spawn_vital("the transaction resolver", recovery::resolve_transactions(weak()));
-    node.spawn_vital("the transaction keep-alive", recovery::keep_alive(weak()));
+    node.spawn_vital("the transaction keep-alive", recovery::send_heartbeats(weak()));
     node.spawn_vital("the closed timestamp publisher", publisher::run(weak()));
     // These two read much data at times.
     let (env, watchdog) = (node.env(), node.watchdog());

@@ -21,6 +21,10 @@ use meridian_truetime::{EnvironmentExt, wait_until_after};
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::command::{Absorb, Command, Content};
+use super::commit;
+use super::commit::two_phase::log::all_decisions;
+use super::requests::Request;
+use super::tablet::commands;
 use super::tablet::{Event, Frozen, State, Tablet};
 use crate::api::{ReadAt, ReadSet, Row, TxnError};
 use crate::gateway::Node;
@@ -48,13 +52,13 @@ pub(crate) async fn follow_events(node: Weak<Node>, mut events: UnboundedReceive
     while let Some(event) = events.recv().await {
         let Some(node) = node.upgrade() else { return };
         match event {
-            Event::Born { parent, child } => {
+            Event::Split { parent, child } => {
                 tracing::info!(node = %node.id(), %parent, child = %child.id, "a tablet was split");
                 if let Err(error) = node.open_child(parent, &child).await {
                     tracing::warn!(tablet = %child.id, %error, "a new tablet was not opened");
                 }
             }
-            Event::Over(tablet) => {
+            Event::Absorbed(tablet) => {
                 tracing::info!(node = %node.id(), %tablet, "was absorbed");
                 let removing = Arc::clone(&node);
                 // Not here: ending a replica may take as long as its network does.
@@ -65,7 +69,8 @@ pub(crate) async fn follow_events(node: Weak<Node>, mut events: UnboundedReceive
                 });
             }
             Event::Contended { coordinator, txn, contention } => {
-                node.report_contention(coordinator, txn, contention);
+                let report = Request::Contended { tablet: coordinator, txn, contention };
+                commit::rpc::send_detached(&node, coordinator, report);
             }
             Event::Changed(tablet) => {
                 if let Ok(tablet) = node.tablet(tablet) {
@@ -87,7 +92,7 @@ pub(crate) fn reconfigure(node: &Arc<Node>, tablet: Tablet) {
         let own = tablet.machine().state().map(|state| DirectoryRow::Live(state.descriptor));
         node.tablet_map().learn(own);
     }
-    if tablet.replica().leads().is_none() {
+    if tablet.replica().leader_term().is_none() {
         return;
     }
     let mut tending = node.spanner().reconfiguring.lock().unwrap_or_else(PoisonError::into_inner);
@@ -100,7 +105,7 @@ pub(crate) fn reconfigure(node: &Arc<Node>, tablet: Tablet) {
         let node = seeing;
         // What changes meanwhile is seen in the next round.
         while let Some(before) = tablet.machine().state() {
-            if tablet.replica().leads().is_none() {
+            if tablet.replica().leader_term().is_none() {
                 break;
             }
             if let Err(error) = round(&node, &tablet, &before).await {
@@ -151,7 +156,7 @@ async fn round(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result<(), T
 async fn end(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result<(), TxnError> {
     let id = state.descriptor.id;
     let give_up = node.env().moment().plus(CATCH_UP);
-    while tablet.is_owed().await? {
+    while tablet.leader().await?.has_unresolved()? {
         if node.env().moment() > give_up {
             let reason = "others have yet to hear what it has decided".to_owned();
             return Err(TxnError::Unavailable { tablet: id, reason });
@@ -160,7 +165,7 @@ async fn end(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result<(), Txn
     }
     node.write_system(ReadSet::default(), vec![directory_delete(id)?]).await?;
     tracing::info!(tablet = %id, "its table was dropped");
-    tablet.command(Command::Retire).await?;
+    commands::run(tablet, Command::Retire).await?;
     node.tablet_map().learn([DirectoryRow::Gone { tablet: id, into: None }]);
     Ok(())
 }
@@ -197,7 +202,7 @@ async fn enter(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result<(), T
 
 async fn try_to_enter(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result<(), TxnError> {
     let id = state.descriptor.id;
-    if tablet.entered() >= Some(state.descriptor.generation) {
+    if tablet.published() >= Some(state.descriptor.generation) {
         return Ok(());
     }
     // The tablet's own row; and if it has none, its parent's, or that of who absorbed its parent.
@@ -224,7 +229,7 @@ async fn try_to_enter(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Resul
         (Some(DirectoryRow::Live(known)), _) => {
             if known.generation >= state.descriptor.generation {
                 node.tablet_map().learn([DirectoryRow::Live(state.descriptor.clone())]);
-                tablet.set_entered(known.generation);
+                tablet.set_published(known.generation);
                 return Ok(());
             }
             false
@@ -258,11 +263,11 @@ async fn try_to_enter(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Resul
     }
     if gone {
         tracing::info!(tablet = %id, "its table was dropped");
-        tablet.command(Command::Retire).await?;
+        commands::run(tablet, Command::Retire).await?;
         node.tablet_map().learn([own.unwrap_or(DirectoryRow::Gone { tablet: id, into: None })]);
     } else {
         node.tablet_map().learn(learned);
-        tablet.set_entered(state.descriptor.generation);
+        tablet.set_published(state.descriptor.generation);
     }
     Ok(())
 }
@@ -292,7 +297,7 @@ async fn merge(
     };
     if absorbed.contains(&right.id) {
         leave(node, right.id, absorber).await?;
-        return tablet.command(Command::Retire).await.map(drop);
+        return commands::run(tablet, Command::Retire).await.map(drop);
     }
     if absorber != into
         || left.range.end.as_ref() != Some(&right.range.start)
@@ -300,12 +305,12 @@ async fn merge(
     {
         // What was asked to absorb this tablet as it is now is refused by now, for that is gone, or
         // of another generation.
-        return tablet.command(Command::Thaw).await.map(drop);
+        return commands::run(tablet, Command::Thaw).await.map(drop);
     }
     tracing::info!(%into, tablet = %right.id, "merges");
     // Nobody must see there what nobody could have seen here.
     wait_until_after(&**node.env(), &**node.clock(), state.last_write).await;
-    let Some(floor) = tablet.floor() else {
+    let Some(floor) = tablet.high_water_mark() else {
         let (tablet, leader) = (right.id, tablet.replica().probable_leader());
         return Err(TxnError::NotLeader { tablet, leader });
     };
@@ -321,12 +326,12 @@ async fn merge(
         absorbed: state.absorbed.clone(),
         content,
         parts,
-        outcomes: tablet.machine().outcomes(&node.storage().data.snapshot()?)?,
+        outcomes: all_decisions(tablet.id(), &node.storage().data.snapshot()?)?,
         horizon: state.horizon,
     };
     node.ask_to_absorb(into, absorb).await?;
     leave(node, right.id, into).await?;
-    tablet.command(Command::Retire).await.map(drop)
+    commands::run(tablet, Command::Retire).await.map(drop)
 }
 
 /// Says in the directory that a tablet was absorbed.
@@ -379,7 +384,7 @@ async fn move_replicas(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Resu
             target.voters.contains(to)
                 && node.departure(*to).is_none()
                 && is_near(tablet, *to)
-                && tablet.replica().hears(*to)
+                && tablet.replica().is_reachable(*to)
         };
         let mut successors = [&descriptor.preferred_leader].into_iter().chain(&target.voters);
         let Some(to) = successors.find(|to| is_ready(to)) else { return Ok(()) };
@@ -409,7 +414,7 @@ async fn caught_up(node: &Node, tablet: &Tablet, replicas: &[NodeId]) -> Result<
             let reason = reason.to_owned();
             Err(TxnError::Unavailable { tablet: tablet.id(), reason })
         };
-        if tablet.replica().leads().is_none() {
+        if tablet.replica().leader_term().is_none() {
             return unavailable("it is led elsewhere now");
         }
         if target() != first_target {
@@ -457,7 +462,7 @@ async fn hand_over(node: &Node, tablet: &Tablet, descriptor: &TabletDescriptor) 
         }
         let may_lead =
             descriptor.voters.contains(&candidate) && node.departure(candidate).is_none();
-        if may_lead && tablet.replica().is_steady(candidate) && is_near(tablet, candidate) {
+        if may_lead && tablet.replica().is_stable(candidate) && is_near(tablet, candidate) {
             tracing::info!(tablet = %tablet.id(), to = %candidate, "hands over leadership");
             let drained = tablet.drain().await;
             // The node may have begun to stop while the transactions ended.

@@ -1,182 +1,155 @@
-//! Transaction heartbeats and recovery. A gateway tells tablets that its transactions are alive; a
-//! leader resolves the transactions that are in doubt in its tablets.
+//! Transaction heartbeats and periodic recovery, which end the transactions that a failure has left behind.
+//!
+//! | left behind | what the tablet's leader does |
+//! |---|---|
+//! | locks of a gateway that sends no heartbeats | releases them, unless the transaction is committing |
+//! | a transaction that stays in doubt | asks its coordinator for the outcome |
+//! | an undecided commit that has expired, or blocks an older transaction | aborts it, or asks its coordinator to |
+//! | a commit that not all participants have acknowledged | notifies them again |
+//! | staged writes without locks; decisions past their retention | deletes them |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join_all};
 use meridian_storage::TabletId;
-use meridian_truetime::{EnvironmentExt, Timestamp};
+use meridian_truetime::EnvironmentExt;
 
-use super::commit::coordinator::Contention;
-use super::commit::participant::Question;
-use super::commit::{Anchor, Ballot, Decided, Fate};
+use super::command::Command;
+use super::commit::two_phase::coordinator::Effect;
+use super::commit::two_phase::messages::{Anchor, Decided, TxnStatus};
+use super::commit::two_phase::participant::Query;
+use super::commit::two_phase::resolve;
+use super::commit::{one_entry, rpc, staged};
+use super::leader::Leader;
 use super::requests::Request;
-use super::tablet::Tablet;
+use super::tablet::handle::Tablet;
 use crate::api::{CommitProtocol, TxnError, TxnId};
 use crate::gateway::Node;
-use crate::gateway::rpc::Effect;
 
-/// How often tablets hear that a transaction lives.
-const ALIVE: Duration = Duration::from_millis(500);
+/// How often a gateway sends heartbeats for its transactions.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How often a node looks after the transactions of the tablets that it leads, while there are some
-/// and while there are none.
-const LOOK: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(1));
+/// A transaction loses its locks after this time without a heartbeat.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The participants that have acknowledged an outcome.
-pub(super) struct Told {
-    pub(super) all: bool,
-    /// The participants that this node leads, and that have applied it.
-    pub(super) here: Vec<TabletId>,
+/// The intervals of periodic recovery on a node whose leaders have transactions, and on an idle one.
+const BUSY_INTERVAL: Duration = Duration::from_millis(250);
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Sleeps without keeping the node alive, and returns the node unless it has stopped.
+async fn after(pause: Duration, node: &Weak<Node>) -> Option<Arc<Node>> {
+    let pause = node.upgrade()?.env().sleep(pause);
+    pause.await;
+    node.upgrade()
 }
 
-impl Node {
-    pub(super) fn send_vote(
-        &self,
-        coordinator: TabletId,
-        txn: TxnId,
-        by: TabletId,
-        ballot: Ballot,
-    ) -> BoxFuture<'_, Result<(), TxnError>> {
-        let request = Request::Vote { tablet: coordinator, txn, by, ballot };
-        Box::pin(self.ask_leader(coordinator, request, Effect::Repeatable))
-    }
-
-    /// Sends a report to a coordinator, without waiting.
-    pub(super) fn report_contention(
-        self: &Arc<Self>,
-        coordinator: TabletId,
-        txn: TxnId,
-        contention: Contention,
-    ) {
-        let node = Arc::clone(self);
-        self.env().spawn(async move {
-            let request = Request::Contended { tablet: coordinator, txn, contention };
-            let _ = node.ask_leader::<()>(coordinator, request, Effect::Repeatable).await;
-        });
-    }
-
-    /// Tells participants the outcome of a transaction.
-    pub(super) fn tell_outcome(
-        &self,
-        txn: TxnId,
-        participants: Vec<TabletId>,
-        commit: Option<Timestamp>,
-        protocol: CommitProtocol,
-    ) -> BoxFuture<'_, Told> {
-        Box::pin(async move {
-            let tell = participants.into_iter().map(|tablet| async move {
-                if let (Some(at), Ok(here)) = (commit, self.tablet(tablet))
-                    && here.release_early(txn, at, protocol).await
-                {
-                    return (true, Some(tablet));
-                }
-                let request = Request::Finish { tablet, txn, commit, protocol };
-                let told = self.ask_leader::<()>(tablet, request, Effect::Repeatable).await;
-                // What is gone had nothing prepared when it went.
-                (told.is_ok() || self.tablet_map().is_gone(tablet), None)
-            });
-            let told = join_all(tell).await;
-            let here = told.iter().filter_map(|(_, here)| *here).collect();
-            Told { all: told.iter().all(|(is_told, _)| *is_told), here }
-        })
-    }
-
-    /// The outcome of a transaction, from the tablet that holds its anchor by now.
-    pub(super) async fn outcome_of(&self, txn: TxnId, anchor: &Anchor) -> Result<Fate, TxnError> {
-        let tablet = self.coordinator_of(anchor).await?;
-        let request = Request::Inquire { tablet, txn, anchor: anchor.clone() };
-        self.ask_leader(tablet, request, Effect::Repeatable).await
-    }
-}
-
-/// Tells tablets that the transactions of this node live that have locks there.
-pub(crate) async fn keep_alive(node: Weak<Node>) {
-    loop {
-        let Some(pause) = node.upgrade().map(|node| node.env().sleep(ALIVE)) else { return };
-        pause.await;
-        let Some(node) = node.upgrade() else { return };
+/// Sends heartbeats for this gateway's transactions to the tablets in which they have locks.
+pub(crate) async fn send_heartbeats(node: Weak<Node>) {
+    while let Some(node) = after(HEARTBEAT_INTERVAL, &node).await {
         let mut by_tablet: BTreeMap<TabletId, Vec<TxnId>> = BTreeMap::new();
         for (txn, held) in node.transactions().iter() {
             let tablets = held.upgrade().map(|held| held.all()).unwrap_or_default();
             tablets.into_iter().for_each(|tablet| by_tablet.entry(tablet).or_default().push(*txn));
         }
         for (tablet, txns) in by_tablet {
-            let telling = Arc::clone(&node);
-            node.env().spawn(async move {
-                let request = Request::Alive { tablet, txns };
-                let _ = telling.ask_leader::<()>(tablet, request, Effect::Repeatable).await;
-            });
+            rpc::send_detached(&node, tablet, Request::Heartbeat { tablet, txns });
         }
     }
 }
 
-/// Asks a coordinator about a transaction that is in doubt in a tablet here.
-async fn ask(node: &Node, tablet: &Tablet, question: Question) {
-    match question {
-        Question::Press(txn, coordinator) => {
-            let press = Request::Press { tablet: coordinator, txn };
-            let _ = node.ask_leader::<()>(coordinator, press, Effect::Repeatable).await;
-        }
-        Question::Outcome(txn, anchor) => {
-            let commit = match node.outcome_of(txn, &anchor).await {
-                Ok(Fate::Committed(at)) => Some(at),
-                Ok(Fate::Aborted) => None,
-                Ok(Fate::Pending) => {
-                    // Its vote may have been told to an earlier leader.
-                    if let (Some(vote), Ok(at)) =
-                        (tablet.vote_of(txn), node.coordinator_of(&anchor).await)
-                    {
-                        let _ = node.send_vote(at, txn, tablet.id(), (vote, None)).await;
-                    }
-                    return;
-                }
-                // A table's tablets end only when all know what they had decided.
-                Err(TxnError::NoSuchTablet { .. }) if node.is_dropped(&anchor).await => None,
-                Err(_) => return,
-            };
-            // Under which protocol isn't asked: to wait is always right.
-            let _ = tablet.settle(txn, commit, CommitProtocol::CommitWait).await;
-        }
-    }
-}
-
-/// Looks after the transactions of the tablets that are led here, for as long as the node lives.
+/// Runs periodic recovery for the tablets that this node leads.
 pub(crate) async fn resolve_transactions(node: Weak<Node>) {
-    let mut pause = LOOK.1;
-    loop {
-        let Some(pausing) = node.upgrade().map(|node| node.env().sleep(pause)) else { return };
-        pausing.await;
-        let Some(node) = node.upgrade() else { return };
-        pause = LOOK.1;
+    let mut interval = IDLE_INTERVAL;
+    while let Some(node) = after(interval, &node).await {
+        interval = IDLE_INTERVAL;
         for tablet in node.open_tablets() {
-            let Some(chores) = tablet.look_after() else { continue };
-            pause = LOOK.0;
-            for question in chores.questions {
-                let (node, tablet) = (Arc::clone(&node), tablet.clone());
-                node.env().clone().spawn(async move { ask(&node, &tablet, question).await });
-            }
-            for Decided { txn, commit, participants, protocol, .. } in chores.tell {
-                let (telling, tablet) = (Arc::clone(&node), tablet.clone());
-                node.env().spawn(async move {
-                    let told = telling.tell_outcome(txn, participants, commit, protocol).await;
-                    tablet.told(txn, told.all);
-                });
-            }
-            if !chores.discard.is_empty() {
-                let tablet = tablet.clone();
-                node.env().spawn(async move {
-                    let _ = tablet.discard(chores.discard).await;
-                });
-            }
-            if !chores.forget.is_empty() {
-                let tablet = tablet.clone();
-                node.env().spawn(async move {
-                    let _ = tablet.forget(chores.forget).await;
-                });
+            if let Some(leader) = tablet.try_leader().filter(|leader| !is_idle(leader)) {
+                interval = BUSY_INTERVAL;
+                tick(&node, &tablet, &leader);
             }
         }
+    }
+}
+
+fn is_idle(leader: &Leader) -> bool {
+    leader.context.machine.staged().is_empty()
+        && leader.locks.is_empty()
+        && leader.participant().is_idle()
+        && leader.coordinator.with(|it| it.is_idle())
+        && !leader.deliveries.is_pending()
+}
+
+/// Advances the timers of one leader's components, and starts a task for each action that is due.
+fn tick(node: &Arc<Node>, tablet: &Tablet, leader: &Arc<Leader>) {
+    let (env, now) = (node.env(), node.env().moment());
+    let mut abandoned = tablet.machine().staged();
+    one_entry::recovery::tick(leader, now);
+    leader.locks.release_silent(now, HEARTBEAT_TIMEOUT);
+    let wounded = BTreeSet::from_iter(leader.locks.take_wound_requests());
+    for txn in &wounded {
+        leader.coordinator.step(|it| it.wound(*txn));
+    }
+    let queries = leader.participant().tick(now, &wounded);
+    let (mut unacknowledged, mut expired) = (Vec::new(), Vec::new());
+    for effect in leader.coordinator.with(|it| it.tick(now, node.clock().now().earliest)) {
+        match effect {
+            Effect::Notify(decided) => unacknowledged.push(decided),
+            Effect::Forget(txn) => expired.push(txn),
+            Effect::Commit(..) | Effect::Abort(..) => _ = leader.coordinator.step(|_| Some(effect)),
+        }
+    }
+    for query in queries {
+        match query {
+            Query::Wound(txn, tablet) => {
+                rpc::send_detached(node, tablet, Request::Wound { tablet, txn });
+            }
+            Query::Status(txn, anchor) => {
+                env.spawn(resolve_in_doubt(Arc::clone(node), tablet.clone(), txn, anchor));
+            }
+        }
+    }
+    for Decided { txn, commit, participants, protocol, .. } in unacknowledged {
+        let (node, tablet) = (Arc::clone(node), tablet.clone());
+        env.spawn(async move {
+            resolve::notify(&node, &tablet, txn, participants, commit, protocol).await;
+        });
+    }
+    abandoned.retain(|txn| !leader.locks.knows(*txn));
+    if !abandoned.is_empty() {
+        env.spawn(staged::leader::discard(tablet.clone(), abandoned));
+    }
+    if !expired.is_empty() {
+        env.spawn(forget_decisions(tablet.clone(), expired));
+    }
+}
+
+/// Asks the coordinator about a transaction that is in doubt in `participant`, and applies the answer.
+async fn resolve_in_doubt(node: Arc<Node>, participant: Tablet, txn: TxnId, anchor: Anchor) {
+    let commit = match rpc::check_status(&node, txn, &anchor).await {
+        Ok(TxnStatus::Committed(at)) => Some(at),
+        Ok(TxnStatus::Aborted) => None,
+        Ok(TxnStatus::Pending) => {
+            // The vote may have gone to an earlier leader of the coordinator, so it is sent again.
+            let vote = participant.try_leader().and_then(|it| it.participant().vote_of(txn));
+            if let (Some(vote), Ok(tablet)) = (vote, node.coordinator_of(&anchor).await) {
+                let (by, ballot) = (participant.id(), (vote, None));
+                let _ = rpc::send(&node, tablet, Request::Vote { tablet, txn, by, ballot }).await;
+            }
+            return;
+        }
+        // A dropped table's tablets are removed only after all their commits were acknowledged.
+        Err(TxnError::NoSuchTablet { .. }) if node.is_dropped(&anchor).await => None,
+        Err(_) => return,
+    };
+    // The transaction's protocol is not known here, and commit wait is safe for all of them.
+    let _ = resolve::resolve(&participant, txn, commit, CommitProtocol::CommitWait).await;
+}
+
+async fn forget_decisions(tablet: Tablet, txns: Vec<TxnId>) {
+    if let Ok(leader) = tablet.leader().await
+        && leader.term.replicate(&Command::Forget { txns: txns.clone() }).await.is_ok()
+    {
+        leader.coordinator.with(|it| it.on_forgotten(&txns));
     }
 }

@@ -61,7 +61,7 @@ impl Relocation for Spanner {
 }
 
 fn led_tablets(node: &Node) -> impl Iterator<Item = Tablet> + use<> {
-    node.open_tablets().into_iter().filter(|tablet| tablet.replica().leads().is_some())
+    node.open_tablets().into_iter().filter(|tablet| tablet.replica().leader_term().is_some())
 }
 
 /// Hands one tablet to the best of the successors that has nearly all of its log.

@@ -8,8 +8,10 @@ use meridian_storage::{TabletId, WriteBatch};
 use meridian_truetime::{EnvironmentExt, Timestamp};
 
 use super::reconfiguration::is_stray;
+use super::tablet::context::TabletContext;
+use super::tablet::takeover::follow_leadership;
 use super::tablet::{
-    Tablet, TabletMachine, TabletParts, creation, is_stored, removal, stored_tablets, wanted_record,
+    Tablet, TabletMachine, creation, is_stored, removal, stored_tablets, wanted_record,
 };
 use crate::api::TxnError;
 use crate::gateway::{Node, lock};
@@ -58,7 +60,7 @@ impl Node {
             Err(_) => self.open_replica(descriptor, None, Timestamp::MIN).await?,
         };
         if lead {
-            tablet.replica().stand().await;
+            tablet.replica().campaign().await;
         }
         Ok(())
     }
@@ -91,13 +93,13 @@ impl Node {
         // be gone by then.
         self.host().flush().await.map_err(|error| TxnError::Internal(error.to_string()))?;
         let open = self.tablet(parent).ok();
-        let floor = open.as_ref().and_then(Tablet::floor);
+        let floor = open.as_ref().and_then(Tablet::high_water_mark);
         let inherited = floor.unwrap_or(Timestamp::MIN);
         let opened = self.open_replica(child, Some(parent), inherited).await?;
         if let (Some(parent), Some(_)) = (open, floor) {
             // The followers open theirs when they have applied the split, too.
-            parent.replica().announce().await;
-            self.env().spawn(async move { opened.stand_until_led().await });
+            parent.replica().send_heartbeat().await;
+            self.env().spawn(async move { opened.campaign_until_led().await });
         }
         Ok(())
     }
@@ -133,7 +135,7 @@ impl Node {
             self.host().flush().await.map_err(internal)?;
         }
         // Alone: another replica, which replays its log, may be about to take over its rows.
-        let machine = self.host().alone(|| {
+        let machine = self.host().with_apply_paused(|| {
             if self.spanner().ownership.is_over(id) {
                 return Err(TxnError::NoSuchTablet { tablet: id });
             }
@@ -148,19 +150,10 @@ impl Node {
         let machine = Arc::new(machine?);
         let replica = self.host().open(id, Arc::clone(&machine) as Arc<_>, split_from).await;
         let replica = replica.map_err(internal)?;
-        let tablet = Tablet::start(TabletParts {
-            node: Arc::downgrade(&self.this()?),
-            uncertainty: Arc::clone(self.uncertainty()),
-            watchdog: self.watchdog().clone(),
-            wanted: machine.wanted,
-            env: Arc::clone(self.env()),
-            clock: Arc::clone(self.clock()),
-            data: self.storage().data.clone(),
-            replica,
-            machine,
-            opened_as: descriptor.clone(),
-            inherited,
-        });
+        let context = TabletContext::new(&self.this()?, replica, machine);
+        let tablet = Tablet::new(context, descriptor.clone());
+        let follow = follow_leadership(tablet.clone(), inherited);
+        self.env().spawn(self.watchdog().vital("the leadership of a tablet", follow));
         lock(&self.spanner().tablets).insert(id, tablet.clone());
         Ok(tablet)
     }
@@ -196,7 +189,7 @@ impl Node {
             self.spanner().ownership.is_over(tablet) || removed.as_ref().is_some_and(retired);
         self.host().close(tablet, is_over).await;
         // Alone: another tablet may be about to take over what this one held.
-        self.host().alone(|| {
+        self.host().with_apply_paused(|| {
             if !self.spanner().ownership.is_over(tablet) {
                 let state = removed.as_ref().and_then(|removed| removed.machine().state());
                 let own = state.map(|state| self.spanner().ownership.own(&state.descriptor));

@@ -6,12 +6,11 @@ use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::HolderId;
-use super::command::{Absorb, Content, Versions};
-use super::commit::carried::CommittedWrites;
-use super::commit::coordinator::Contention;
-use super::commit::{Anchor, Ballot, Commit, Prepare};
-use super::tablet::Unchanged;
-use crate::api::{CommitProtocol, Hold, Leased, Mutation, TxnId, TxnLock, WriteRequest};
+use super::command::{Absorb, Content, Unchanged, Versions};
+use super::commit::one_entry::messages::CommittedWrites;
+use super::commit::two_phase::coordinator::Contention;
+use super::commit::two_phase::messages::{Anchor, Ballot, Commit, Prepare};
+use crate::api::{CommitProtocol, Leased, LockEpoch, Mutation, TxnId, TxnLock, WriteRequest};
 use crate::tablets::placement::Target;
 
 /// A request to the node that a tablet's replica is on.
@@ -30,12 +29,12 @@ pub(crate) enum Request {
         leased: Leased,
         schema: Vec<(u64, u64)>,
     },
-    /// Open a replica; with `lead`, stand for election.
+    /// Open a replica. With `lead`, it also campaigns.
     Ensure {
         descriptor: TabletDescriptor,
         lead: bool,
     },
-    /// Does the tablet have a leader that serves? Asked of the leader.
+    /// Confirm leadership with a majority.
     Confirm {
         tablet: TabletId,
     },
@@ -95,17 +94,16 @@ pub(crate) enum Request {
     Describe {
         tablet: TabletId,
     },
-    /// Does the leader count on that node's replica?
+    /// Report whether that node's replica is a member, or is about to become one.
     Wants {
         tablet: TabletId,
         on: NodeId,
     },
-    /// A tablet's present descriptor and how large and how hot it is, from its leader.
+    /// Report the tablet's descriptor, size and load.
     Measure {
         tablet: TabletId,
     },
-    /// Keep a part of what a transaction may write.
-    Keep(Piece),
+    StageChunk(Chunk),
     Prepare(Prepare),
     Commit(Commit),
     /// A participant's vote, to the coordinator.
@@ -126,8 +124,8 @@ pub(crate) enum Request {
         tablet: TabletId,
         writes: Vec<CommittedWrites>,
     },
-    /// An older transaction waits for one that has prepared: to its coordinator.
-    Press {
+    /// To a coordinator: abort a transaction that blocks an older one, unless all votes are in.
+    Wound {
         tablet: TabletId,
         txn: TxnId,
     },
@@ -138,33 +136,33 @@ pub(crate) enum Request {
         contention: Contention,
     },
     /// The outcome, to a participant.
-    Finish {
+    Resolve {
         tablet: TabletId,
         txn: TxnId,
         commit: Option<Timestamp>,
         protocol: CommitProtocol,
     },
-    /// What became of a transaction? To its coordinator.
-    Inquire {
+    /// To a coordinator: report a transaction's outcome.
+    CheckStatus {
         tablet: TabletId,
         txn: TxnId,
         anchor: Anchor,
     },
-    /// A transaction that writes nothing ends: the locks go. With `held`, they must be there still,
-    /// and nothing is written below `floor` after.
-    End {
+    /// Release a transaction's locks. With `held`, first check that they are intact, and keep later
+    /// writes above `at`.
+    Release {
         tablet: TabletId,
         txn: TxnId,
-        held: Option<Hold>,
-        floor: Timestamp,
+        held: Option<LockEpoch>,
+        at: Timestamp,
     },
-    /// Keep a commit that was asked for from taking effect, if that is still possible.
+    /// Abort a commit in progress, if that is still possible.
     Cancel {
         tablet: TabletId,
         txn: TxnId,
     },
-    /// The gateways of these transactions live.
-    Alive {
+    /// Keep the locks of these transactions, whose gateway is alive.
+    Heartbeat {
         tablet: TabletId,
         txns: Vec<TxnId>,
     },
@@ -192,13 +190,13 @@ pub(crate) enum CatalogRequest {
     Extend { txn: TxnId, above: Timestamp },
 }
 
-/// A part of what a transaction may write in a tablet, sent ahead (`crate::spanner::commit::staging`).
+/// One chunk of a transaction's [staged writes](super::commit::staged).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Piece {
+pub(crate) struct Chunk {
     pub(crate) tablet: TabletId,
     pub(crate) txn: TxnId,
-    /// The locks that it has in the tablet; without them it is over.
-    pub(crate) held: Hold,
+    /// The transaction's lock epoch in the tablet. The chunk is refused if that has ended.
+    pub(crate) held: LockEpoch,
     pub(crate) number: u64,
     pub(crate) mutations: Vec<Mutation>,
 }

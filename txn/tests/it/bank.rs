@@ -160,7 +160,7 @@ pub fn setup(seed: u64) -> (Setup, CommitProtocol) {
         log_keep: seed.is_multiple_of(2).then_some(40),
         splits,
         // A transfer within a tablet is too large then, or any.
-        piece: [meridian_txn::PIECE, 50, 20][usize::try_from(seed / 2 % 3).expect("small")],
+        piece: [meridian_txn::CHUNK_BYTES, 50, 20][usize::try_from(seed / 2 % 3).expect("small")],
         ..Setup::default()
     };
     (setup, protocol)

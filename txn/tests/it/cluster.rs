@@ -64,7 +64,7 @@ impl Default for Setup {
             log_keep: None,
             splits,
             retention: meridian_txn::DEFAULT_RETENTION,
-            piece: meridian_txn::PIECE,
+            piece: meridian_txn::CHUNK_BYTES,
             epoch: None,
             partitions: 1,
             request: Duration::ZERO,

@@ -25,7 +25,7 @@ const KEYS: u64 = 40;
 const WRITERS: u64 = 3;
 
 /// Smaller than two changes.
-const PIECE: usize = 40;
+const CHUNK_BYTES: usize = 40;
 
 #[derive(Debug, Default)]
 struct Known {
@@ -139,7 +139,7 @@ fn history(seed: u64) -> (u64, Known) {
         skewed: true,
         log_keep: seed.is_multiple_of(2).then_some(40),
         splits: by_hand,
-        piece: PIECE,
+        piece: CHUNK_BYTES,
         ..Setup::default()
     };
     run_setup(setup, |cluster| async move {

@@ -236,7 +236,7 @@ fn transfers_between_tables_keep_the_total_under_faults() {
         };
         let retention = Duration::from_secs(2);
         let setup = Setup { nodes: NODES, splits, retention, ..crate::bank::setup(seed).0 };
-        run_setup(Setup { piece: meridian_txn::PIECE, ..setup }, |cluster| async move {
+        run_setup(Setup { piece: meridian_txn::CHUNK_BYTES, ..setup }, |cluster| async move {
             create_tables(&cluster).await;
             let (until, one_entry) = (Duration::from_secs(20), Arc::<AtomicU64>::default());
             let env = |number: u64| -> Env { cluster.world.node(10_000 + number) };

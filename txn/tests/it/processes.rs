@@ -57,7 +57,7 @@ async fn node(id: u64, addresses: BTreeMap<NodeId, String>, folder: Option<&Path
         placement: PlacementChange::default(),
         splits: SplitOptions::default(),
         retention: meridian_txn::DEFAULT_RETENTION,
-        piece: meridian_txn::PIECE,
+        piece: meridian_txn::CHUNK_BYTES,
         calvin: None,
     });
     node.await.expect("starts")

@@ -229,9 +229,9 @@ impl Plan {
             SplitOptions { split_size: None, merge_after: None, ..SplitOptions::virtual_time() }
         };
         let holds_up = rng.random_bool(0.5);
-        let piece = one_of(rng, &[meridian_txn::PIECE, meridian_txn::PIECE, 200, 50]);
+        let piece = one_of(rng, &[meridian_txn::CHUNK_BYTES, meridian_txn::CHUNK_BYTES, 200, 50]);
         // Calvin would cut a large row into a hundred thousand small pieces.
-        let piece = if severity.bandwidth.is_some() { meridian_txn::PIECE } else { piece };
+        let piece = if severity.bandwidth.is_some() { meridian_txn::CHUNK_BYTES } else { piece };
         let per_region = usize::try_from(nodes / regions).unwrap_or(1);
         let partitions = if divides { per_region.min(3) } else { 1 };
         // A workload that reads the past would miss it.

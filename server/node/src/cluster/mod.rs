@@ -79,7 +79,7 @@ impl ClusterOptions {
             splits: SplitOptions::virtual_time(),
             protocol: CommitProtocol::default(),
             retention: meridian_txn::DEFAULT_RETENTION,
-            piece: meridian_txn::PIECE,
+            piece: meridian_txn::CHUNK_BYTES,
             epoch: meridian_txn::EPOCH,
             partitions: 1,
             log_keep: None,

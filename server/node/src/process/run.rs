@@ -235,7 +235,7 @@ impl Run {
             placement: config.placement.clone(),
             splits: config.splits,
             retention: config.retention,
-            piece: meridian_txn::PIECE,
+            piece: meridian_txn::CHUNK_BYTES,
             calvin: config.calvin(),
         }
     }

@@ -187,7 +187,7 @@ fn cluster_options(config: &DemoConfig) -> ClusterOptions {
         splits: config.splits,
         protocol: config.protocol,
         retention: config.retention,
-        piece: meridian_txn::PIECE,
+        piece: meridian_txn::CHUNK_BYTES,
         epoch: config.epoch,
         partitions: config.partitions,
         log_keep: None,

@@ -33,7 +33,7 @@ use meridian_truetime::{Env, Moment, Timestamp, TtInterval};
 use meridian_truetime_macros::async_impl;
 use meridian_txn::waits::Span;
 use meridian_txn::{
-    Age, CatalogVersion, CommitProtocol, Hold, LeasedRead, LostGroup, Node, PlacementChange,
+    Age, CatalogVersion, CommitProtocol, LeasedRead, LockEpoch, LostGroup, Node, PlacementChange,
     ReadAt, ReadRanges, Readers, ReplicaCheck, Row, ScanRequest, ScanResult, TabletDescriptor,
     TabletRead, TxnError,
 };
@@ -158,7 +158,7 @@ struct Request {
 #[derive(Serialize, Deserialize)]
 struct Opened {
     at: Timestamp,
-    hold: Option<Hold>,
+    hold: Option<LockEpoch>,
     lock_wait: Duration,
     /// Up to this timestamp a read lease keeps the rows as they are; `at` without one.
     until: Timestamp,

@@ -32,9 +32,9 @@ use super::Node;
 use super::reads::Request;
 use super::rpc::{Effect, Rpc};
 use crate::api::{
-    Age, CatalogDependency, Changes, CommitPath, CommitProtocol, CommitReport, Grant, Hold, Leased,
-    Mode, OwnWrites, ReadAt, Row, Savepoint, ScanRequest, ScanResult, Stamp, TxnError, TxnId,
-    TxnLock, WriteBuffer, changes_within, row_of,
+    Age, CatalogDependency, Changes, CommitPath, CommitProtocol, CommitReport, Grant, Leased,
+    LockEpoch, Mode, OwnWrites, ReadAt, Row, Savepoint, ScanRequest, ScanResult, TxnError, TxnId,
+    TxnLock, TxnMeta, WriteBuffer, changes_within, row_of,
 };
 
 /// How often a read looks for the tablets that cover it, after they were split or merged.
@@ -68,10 +68,10 @@ impl Wait {
 /// The tablets in which a transaction has asked for locks, and those that it was granted first. If a
 /// tablet ever grants others, the first were lost.
 #[derive(Debug, Default)]
-pub(crate) struct Held(Mutex<BTreeMap<TabletId, Option<Hold>>>);
+pub(crate) struct Held(Mutex<BTreeMap<TabletId, Option<LockEpoch>>>);
 
 impl Held {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<TabletId, Option<Hold>>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<TabletId, Option<LockEpoch>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -79,7 +79,7 @@ impl Held {
         self.lock().keys().copied().collect()
     }
 
-    pub(crate) fn granted(&self) -> BTreeMap<TabletId, Hold> {
+    pub(crate) fn granted(&self) -> BTreeMap<TabletId, LockEpoch> {
         let held = self.lock();
         held.iter().filter_map(|(tablet, hold)| Some((*tablet, (*hold)?))).collect()
     }
@@ -89,7 +89,7 @@ impl Held {
 #[derive(Debug)]
 pub struct Transaction {
     pub(crate) node: Arc<Node>,
-    pub(crate) stamp: Stamp,
+    pub(crate) stamp: TxnMeta,
     pub(crate) protocol: CommitProtocol,
     /// When this attempt began, by [`CommitProtocol::present`].
     pub(crate) began: Timestamp,
@@ -136,7 +136,7 @@ pub(crate) struct State {
 #[derive(Debug)]
 pub struct Locking {
     env: Env,
-    stamp: Stamp,
+    stamp: TxnMeta,
     mode: Mode,
     tablet: TabletId,
     held: Arc<Held>,
@@ -170,9 +170,9 @@ impl Locking {
 
 impl Node {
     /// Who a new transaction is.
-    pub(crate) fn new_stamp(&self) -> Stamp {
+    pub(crate) fn new_stamp(&self) -> TxnMeta {
         let id = self.next_txn();
-        Stamp { id, age: Age { began: self.clock().now().latest, first: id } }
+        TxnMeta { id, age: Age { began: self.clock().now().latest, first: id } }
     }
 
     /// Begins a transaction, as old as `age` says if it is another attempt at one that has failed.
@@ -406,7 +406,7 @@ impl Transaction {
         &self,
         locking: &Locking,
         at: Timestamp,
-        hold: Option<Hold>,
+        hold: Option<LockEpoch>,
     ) -> Result<(), TxnError> {
         let hold = hold.ok_or_else(|| TxnError::Internal("a read without locks".to_owned()))?;
         self.answered(locking.tablet, locking.began);

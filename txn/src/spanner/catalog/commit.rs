@@ -10,9 +10,9 @@ use meridian_truetime::Timestamp;
 use super::{Pin, TERM};
 use crate::api::{CatalogAccess, CatalogVersion, Mode, ReadAt, TxnError};
 use crate::gateway::Transaction;
+use crate::spanner::commit::staged::gateway::TabletWrites;
+use crate::spanner::leader::locks::write_locks;
 use crate::spanner::requests::{CatalogRequest, Request};
-use crate::spanner::staging::PartOf;
-use crate::spanner::tablet::write_locks;
 use crate::tablets::map::SYSTEM_TABLET;
 
 /// A commit relies on the lease only if it has this much time left.
@@ -26,7 +26,7 @@ impl Transaction {
     /// lease that limits the timestamp, if the commit relies on one.
     pub(in crate::spanner) async fn secure_catalog(
         &self,
-        parts: &BTreeMap<TabletId, PartOf>,
+        parts: &BTreeMap<TabletId, TabletWrites>,
     ) -> Result<Option<Pin<'_>>, TxnError> {
         let Some((_, access)) = self.catalog_dependency() else { return Ok(None) };
         if access != CatalogAccess::Read {
@@ -77,7 +77,7 @@ impl Transaction {
     /// Locks all that the transaction writes, and then the version row.
     async fn lock_catalog(
         &self,
-        parts: &BTreeMap<TabletId, PartOf>,
+        parts: &BTreeMap<TabletId, TabletWrites>,
         mode: Mode,
     ) -> Result<(), TxnError> {
         let (wait, key) = (self.state().wait, CatalogVersion::key());

@@ -4,7 +4,7 @@
 //! Rosenkrantz, Stearns and Lewis, *System Level Concurrency Control for Distributed Database
 //! Systems*, TODS 1978). A pure state machine: requests, pins and releases go in, effects come out.
 //!
-//! # What is promised
+//! # Guarantees
 //!
 //! * No two transactions hold conflicting locks on a common key:
 //!
@@ -15,21 +15,20 @@
 //!   | exclusive | no  | no  | no |
 //!
 //!   A lock on a range is one on every key in it, whether there is a row or not: no phantoms.
-//! * A transaction that finds a younger one in its way wounds it: that one's locks here are gone at
-//!   once, and it will be retried. It waits only for older ones, and for *pinned* ones, which have
-//!   promised to commit here and can't be wounded. So waiting never closes a circle, but through
-//!   pinned ones: who waits for one is told, so that its coordinator can be asked to abort it unless
-//!   all its votes are in.
-//! * Nobody overtakes an older transaction that waits for a conflicting lock. With ages that survive
-//!   a retry, everybody is the oldest some day, and nobody starves.
-//! * Locks are kept until they are released all together.
+//! * A transaction that conflicts with a younger one *wounds* it: the younger one loses its locks in this
+//!   tablet at once, and must retry. A transaction waits only for older ones, and for *pinned* ones,
+//!   which are committing. Every deadlock therefore involves a pinned transaction. Waits for those are
+//!   reported, so that their coordinators can abort them.
+//! * No request overtakes a conflicting request of an older transaction. A retry keeps its age, so each
+//!   transaction eventually is the oldest, and none starves.
+//! * A transaction's locks are released all at once.
 //!
 //! # Caveats
 //!
-//! * The table knows nothing of what becomes of a wounded transaction: whoever asks for it again
-//!   here under the same id begins anew.
-//! * A request looks at all range locks that begin before its end, and at all older ones that wait.
-//!   A release does so for each that waits.
+//! * The table forgets a wounded transaction, and would grant it new locks. Its caller detects the loss
+//!   by [lock epochs](crate::api::LockEpoch).
+//! * A request examines all range locks that start before its end, and all older waiting requests. A
+//!   release does so for each waiting request.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,10 +40,10 @@ use crate::api::{Age, Lock, Mode, TxnId};
 
 /// What a request does when it can't be granted at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Patience {
-    /// It wounds and waits.
+pub enum WaitPolicy {
+    /// Wound younger holders, and wait for the others.
     Wait,
-    /// It is refused: NOWAIT, SKIP LOCKED.
+    /// Fail at once, as for NOWAIT and SKIP LOCKED.
     None,
 }
 
@@ -52,25 +51,25 @@ pub enum Patience {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RequestId(u64);
 
-/// What comes of what went in, in the order in which it happened.
+/// A result of an operation on the table. Effects are returned in the order in which they happened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// The lock is held.
     Granted(RequestId),
-    /// It can't be had at once, because of that transaction; the request is forgotten.
+    /// A request that may not wait conflicts with this transaction, and is dropped.
     Refused(RequestId, TxnId),
     /// A transaction has lost its locks, and its requests are forgotten: an older one needs them.
     Wounded {
-        /// It.
+        /// The wounded transaction.
         victim: TxnId,
-        /// The older one.
+        /// The older transaction.
         by: TxnId,
     },
     /// A transaction waits for a younger one that is pinned.
     Pressed {
-        /// That one.
+        /// The pinned transaction.
         pinned: TxnId,
-        /// Who waits.
+        /// The older transaction.
         by: TxnId,
     },
 }
@@ -79,7 +78,7 @@ pub enum Effect {
 struct Owner {
     age: Age,
     pinned: bool,
-    /// The keys with locks of their own.
+    /// The keys on which it has point locks.
     keys: Vec<Vec<u8>>,
     /// Locks on ranges.
     ranges: Vec<(KeyRange, Mode)>,
@@ -107,7 +106,7 @@ pub struct LockTable {
     keys: BTreeMap<Vec<u8>, Vec<Held>>,
     /// Locks on ranges, by their first keys.
     ranges: BTreeMap<Vec<u8>, Vec<Held>>,
-    /// The oldest first, and each one's requests in their order.
+    /// The waiting requests, by the age of their transactions and then by arrival.
     waiting: BTreeMap<(Age, RequestId), Waiting>,
     requests: u64,
 }
@@ -138,15 +137,15 @@ impl LockTable {
         Self::default()
     }
 
-    /// Asks for a lock on a range of keys, or on one ([`KeyRange::point`]), for a transaction of
-    /// that age. A lock that it has already, it gets at once.
+    /// Requests a lock on a range of keys, or on one ([`KeyRange::point`]). A lock that the
+    /// transaction already holds is granted at once.
     pub fn request(
         &mut self,
         owner: TxnId,
         age: Age,
         range: KeyRange,
         mode: Mode,
-        patience: Patience,
+        policy: WaitPolicy,
     ) -> (RequestId, Vec<Effect>) {
         self.requests += 1;
         let request = RequestId(self.requests);
@@ -154,7 +153,7 @@ impl LockTable {
         if self.has(owner, &range, mode) {
             return (request, vec![Effect::Granted(request)]);
         }
-        if patience == Patience::None {
+        if policy == WaitPolicy::None {
             let in_the_way = self.holders(owner, &range, mode).into_iter().next();
             if let Some(other) = in_the_way.or_else(|| self.older(owner, age, &range, mode)) {
                 effects.push(Effect::Refused(request, other));
@@ -181,7 +180,7 @@ impl LockTable {
         (request, effects)
     }
 
-    /// Takes a request back that was not granted: its transaction waits no more.
+    /// Cancels a waiting request.
     pub fn cancel(&mut self, request: RequestId) -> Vec<Effect> {
         let mut effects = Vec::new();
         self.waiting.retain(|(_, waiting), _| *waiting != request);
@@ -189,8 +188,8 @@ impl LockTable {
         effects
     }
 
-    /// A transaction promises to commit here: it can't be wounded any more. False if it holds
-    /// nothing, for it was wounded.
+    /// Protects a committing transaction from being wounded. Returns false if it has lost its
+    /// locks.
     pub fn pin(&mut self, owner: TxnId) -> bool {
         self.owners.get_mut(&owner).is_some_and(|owner| {
             owner.pinned = true;
@@ -198,7 +197,7 @@ impl LockTable {
         })
     }
 
-    /// Gives a prepared transaction the locks back that an earlier leader's log says it has.
+    /// Restores a prepared transaction's locks after a leader change.
     pub fn restore(&mut self, owner: TxnId, age: Age, locks: Vec<(KeyRange, Mode)>) {
         for (range, mode) in locks {
             self.grant(owner, age, range, mode);
@@ -206,7 +205,7 @@ impl LockTable {
         self.pin(owner);
     }
 
-    /// How old those are who have locked a range that reaches over this key, to either side.
+    /// The ages of the transactions that have locked a range on both sides of `key`.
     pub fn across<'l>(&'l self, key: &'l [u8]) -> impl Iterator<Item = Age> + 'l {
         let before = self.ranges.iter().take_while(move |(start, _)| start.as_slice() < key);
         let reach = move |held: &&Held| held.end.as_ref().is_none_or(|end| key < end.as_slice());
@@ -214,7 +213,7 @@ impl LockTable {
         held.filter_map(move |held| Some(self.owners.get(&held.owner)?.age))
     }
 
-    /// What a transaction has locked; `None` if there are more than `most` locks.
+    /// A transaction's locks, or `None` if it has more than `most`.
     #[must_use]
     pub fn held_by(&self, owner: TxnId, most: usize) -> Option<Vec<(KeyRange, Mode)>> {
         let Some(Owner { keys, ranges, .. }) = self.owners.get(&owner) else {
@@ -230,7 +229,7 @@ impl LockTable {
         Some(keys.iter().filter_map(on_key).chain(ranges.iter().cloned()).collect())
     }
 
-    /// A transaction ends: everything that it holds and wants is released.
+    /// Releases a transaction's locks, and cancels its waiting requests.
     pub fn release(&mut self, owner: TxnId) -> Vec<Effect> {
         let mut effects = Vec::new();
         self.forget(owner);
@@ -238,7 +237,7 @@ impl LockTable {
         effects
     }
 
-    /// Whether a transaction holds a lock that permits as much, on all of the range.
+    /// Whether a transaction holds a lock of at least this mode on the whole range.
     #[must_use]
     pub fn has(&self, owner: TxnId, range: &KeyRange, mode: Mode) -> bool {
         let on_key = range.is_point()
@@ -255,7 +254,7 @@ impl LockTable {
         self.owners.contains_key(&owner)
     }
 
-    /// Whether a transaction has promised to commit.
+    /// Whether a transaction is committing, and so cannot be wounded.
     #[must_use]
     pub fn is_pinned(&self, owner: TxnId) -> bool {
         self.owners.get(&owner).is_some_and(|owner| owner.pinned)
@@ -266,7 +265,7 @@ impl LockTable {
         self.owners.iter().map(|(id, owner)| (*id, owner.pinned))
     }
 
-    /// The transactions that hold or want a lock outside of `range`, but for pinned ones.
+    /// The unpinned transactions that hold or request a lock outside `range`.
     #[must_use]
     pub fn outside(&self, range: &KeyRange) -> BTreeSet<TxnId> {
         let outside = |owner: &Owner| {
@@ -306,7 +305,7 @@ impl LockTable {
         held.chain(wanted).collect()
     }
 
-    /// The others that hold what conflicts.
+    /// The other transactions that hold a conflicting lock.
     fn holders(&self, owner: TxnId, range: &KeyRange, mode: Mode) -> BTreeSet<TxnId> {
         let mut holders = BTreeSet::new();
         let mut look = |held: &Held| {
@@ -333,7 +332,7 @@ impl LockTable {
         holders
     }
 
-    /// An older transaction that waits for what conflicts.
+    /// An older transaction with a conflicting request.
     fn older(&self, owner: TxnId, age: Age, range: &KeyRange, mode: Mode) -> Option<TxnId> {
         let before = self.waiting.range(..(age, RequestId(0)));
         let mut in_the_way = before.filter(|(_, waiting)| {
@@ -349,7 +348,7 @@ impl LockTable {
             let held = Held { owner, mode, end: range.end.clone() };
             self.ranges.entry(range.start.clone()).or_default().push(held);
             if mode == Mode::Exclusive {
-                // It says all that locks on keys within could.
+                // The range lock subsumes the transaction's point locks inside it.
                 let within = |key: &mut Vec<u8>| range.contains(key);
                 let keys: Vec<Vec<u8>> = here.keys.extract_if(.., within).collect();
                 remove(&mut self.keys, keys, owner);
@@ -374,7 +373,7 @@ impl LockTable {
         remove(&mut self.ranges, ranges, owner);
     }
 
-    /// Grants what nothing is in the way of, the oldest first.
+    /// Grants the waiting requests that no longer conflict, oldest first.
     fn grant_waiting(&mut self, effects: &mut Vec<Effect>) {
         let mut next = self.waiting.first_key_value().map(|(at, _)| *at);
         while let Some(at @ (age, request)) = next {

@@ -90,7 +90,7 @@ impl Runner for Script {
                 let on = args.next_pos().ok_or("a range")?;
                 let (_, lock) = MODES.iter().find(|(name, _)| *name == mode).ok_or("S, U or X")?;
                 let nowait = command.name == "nowait";
-                let patience = if nowait { Patience::None } else { Patience::Wait };
+                let patience = if nowait { WaitPolicy::None } else { WaitPolicy::Wait };
                 let age = age(*self.ages.get(&of).unwrap_or(&of));
                 let (request, effects) =
                     self.table.request(txn(of), age, range(on), *lock, patience);
@@ -152,7 +152,7 @@ fn scripts() {
 /// What a random history does next.
 #[derive(Clone, Debug)]
 enum Step {
-    Lock { txn: u64, mode: Mode, start: u8, length: u8, patience: Patience },
+    Lock { txn: u64, mode: Mode, start: u8, length: u8, patience: WaitPolicy },
     Pin(u64),
     Release(u64),
     Cancel(prop::sample::Index),
@@ -162,7 +162,7 @@ const TXNS: u64 = 6;
 
 fn step() -> impl Strategy<Value = Step> {
     let mode = prop::sample::select(vec![Mode::Shared, Mode::Update, Mode::Exclusive]);
-    let patience = prop_oneof![5 => Just(Patience::Wait), 1 => Just(Patience::None)];
+    let patience = prop_oneof![5 => Just(WaitPolicy::Wait), 1 => Just(WaitPolicy::None)];
     let lock = (0..TXNS, mode, 0..8_u8, 0..4_u8, patience);
     prop_oneof![
         8 => lock.prop_map(|(txn, mode, start, length, patience)| {
@@ -233,7 +233,7 @@ proptest! {
                     if effects.contains(&Effect::Granted(request)) {
                         prop_assert!(table.has(owner, &range, mode));
                     }
-                    if patience == Patience::None {
+                    if patience == WaitPolicy::None {
                         prop_assert!(effects.len() == 1, "it wounds nobody: {effects:?}");
                     }
                     effects

@@ -18,7 +18,7 @@
 //!   may be closed now         up to 44: below p, below w3 and w4, and not above the clock
 //! ```
 //!
-//! For t the leader takes (`Tablet::close`), at one moment,
+//! For t the leader takes (`reads::close_timestamp`), at one moment,
 //!
 //! * `TT.now().earliest`, so that t is certainly past and no later commit is put off by it: commits get
 //!   timestamps at or above the middle of the clock's interval;

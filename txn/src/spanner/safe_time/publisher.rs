@@ -16,6 +16,7 @@ use super::{Closed, Closing, INTERVAL, Receiver, Sender};
 use crate::api::{decode, encode};
 use crate::gateway::Node;
 use crate::spanner::tablet::Tablet;
+use crate::spanner::tablet::reads;
 use crate::tablets::map::SYSTEM_TABLET;
 
 /// The name of the service.
@@ -66,7 +67,8 @@ impl Node {
         let at = self.clock().now().earliest.prev();
         let mut to_say: BTreeMap<NodeId, ToSay> = BTreeMap::new();
         for tablet in tablets.iter().filter(|tablet| tablet.id() != SYSTEM_TABLET) {
-            let closed = tablet.grant_read_lease().or_else(|| tablet.close(at));
+            let closed =
+                reads::grant_read_lease(tablet).or_else(|| reads::close_timestamp(tablet, at));
             let Some((generation, closed)) = closed else { continue };
             let id = tablet.id();
             let (known, nodes) = replicas.entry(id).or_default();

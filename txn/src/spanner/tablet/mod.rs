@@ -1,25 +1,18 @@
-//! A node's replica of a tablet: the replicated state machine and, on the leader, what serves it.
+//! A node's replica of a tablet: its replicated state machine, its reads, and its changes of leader.
+//! Commits are in [`super::commit`], and the state of one term is in [`super::leader`].
 
-mod catalog;
-mod commit;
-mod contention;
-mod drain;
-mod early_release;
-mod follower;
-mod leader;
-mod leadership;
-mod locking;
-mod machine;
-mod one_entry;
-mod outcomes;
-mod read_leases;
-mod staging;
-mod state;
-mod writing;
+pub(super) mod apply;
+pub(super) mod catalog;
+pub(super) mod commands;
+pub(super) mod context;
+pub(super) mod handle;
+pub(super) mod machine;
+pub(super) mod reads;
+pub(super) mod state;
+pub(super) mod takeover;
 
-pub(crate) use commit::{Decision, write_locks};
-pub(crate) use leader::{Tablet, TabletParts};
+pub(crate) use handle::Tablet;
 pub(crate) use machine::TabletMachine;
 pub(crate) use state::{
-    Event, Frozen, State, Unchanged, creation, is_stored, removal, stored_tablets, wanted_record,
+    Event, Frozen, State, creation, is_stored, removal, stored_tablets, wanted_record,
 };

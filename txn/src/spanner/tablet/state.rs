@@ -1,4 +1,4 @@
-//! What a tablet's replicas agree on besides its rows, and the records that keep it.
+//! A tablet's replicated state apart from its rows, and the names of the records that store it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,60 +9,53 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::{TxnError, TxnId, decode, encode};
 use crate::spanner::command::Content;
-use crate::spanner::commit::coordinator::Contention;
-use crate::spanner::commit::staging::Kept;
+use crate::spanner::commit::staged::chunks::StoredChunks;
+use crate::spanner::commit::two_phase::coordinator::Contention;
 use crate::tablets::fences::Fences;
 use crate::tablets::placement::Target;
 
-/// The neighbours that are to be merged, as they were when that was decided.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Unchanged {
-    pub(crate) left: Generation,
-    pub(crate) right: Generation,
-}
-
-/// A tablet that serves nothing, because a neighbour is to absorb it.
+/// Marks a tablet that serves no requests, because it is being merged into its left neighbour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Frozen {
     pub(crate) into: TabletId,
-    /// It absorbs it in this generation or not at all; in any, if none is given.
+    /// If set, the merge happens only while the left neighbour has this generation.
     pub(crate) left: Option<Generation>,
 }
 
-/// What a tablet's replicas agree on besides its rows.
+/// A tablet's replicated state apart from its rows. It is stored, so its encoding must not change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct State {
     pub(crate) descriptor: TabletDescriptor,
     /// The timestamp of the last applied write.
     pub(crate) last_write: Timestamp,
-    /// Which plans are served: those under the newest versions that a write or a schema change has named.
+    /// The latest schema version of each table. Plans for older versions are refused.
     pub(crate) fences: Fences,
-    /// Serves nothing any more.
+    /// Whether the tablet has stopped serving permanently, after a merge or a DROP.
     pub(crate) retired: bool,
-    /// The tablet that this one was split from; it is in the directory only while that is.
+    /// The tablet from which this one was split. This one is added to the tablet map only if the
+    /// parent is there.
     pub(crate) parent: Option<TabletId>,
-    /// What was split from this one last: a hint for those who ask for it here.
+    /// The tablet that was last split off, as a hint for gateways with an outdated map.
     pub(crate) last_child: Option<TabletDescriptor>,
-    /// The members are on their way to this. Every leader goes on where the one before it stopped.
+    /// The replicas that the tablet is moving to. A new leader continues the move.
     pub(crate) target: Option<Target>,
-    /// Two configurations of members are in force.
+    /// Whether Raft's joint consensus is in progress.
     pub(crate) joint: bool,
-    /// It is to be absorbed.
     pub(crate) frozen: Option<Frozen>,
-    /// The tablets that it has absorbed, and those that they had: replicas of them that are still
-    /// somewhere hold nothing any more.
+    /// All tablets that were merged into this one, directly or not. Their remaining replicas own no
+    /// keys.
     pub(crate) absorbed: BTreeSet<TabletId>,
     /// Below this, old versions may have been collected.
     pub(crate) horizon: Timestamp,
     /// How many transactions are prepared. While there are any, the tablet isn't split or merged.
     pub(crate) prepared: u64,
-    /// What transactions have sent ahead and is not written yet.
-    pub(crate) ahead: BTreeMap<TxnId, Kept>,
+    /// The staged chunks of each transaction.
+    pub(crate) staged: BTreeMap<TxnId, StoredChunks>,
 }
 
 impl State {
-    /// The state that a tablet is born with.
-    pub(super) fn born(descriptor: TabletDescriptor) -> Self {
+    /// The state of a new tablet.
+    pub(crate) fn new(descriptor: TabletDescriptor) -> Self {
         Self {
             descriptor,
             last_write: Timestamp::MIN,
@@ -76,11 +69,11 @@ impl State {
             absorbed: BTreeSet::new(),
             horizon: Timestamp::MIN,
             prepared: 0,
-            ahead: BTreeMap::new(),
+            staged: BTreeMap::new(),
         }
     }
 
-    /// Refuses what must wait for a merge to end.
+    /// Fails while the tablet is being merged.
     pub(crate) fn check_frozen(&self) -> Result<(), TxnError> {
         match self.frozen {
             None => Ok(()),
@@ -91,7 +84,7 @@ impl State {
         }
     }
 
-    /// Refuses what was planned under an older version of a table's schema than there was `at` that time.
+    /// Fails if `version` is older than the table's schema version at `at`.
     pub(crate) fn check_schema(
         &self,
         table: u64,
@@ -104,17 +97,22 @@ impl State {
         Ok(())
     }
 
+    /// Whether the tablet knew all these schema versions at `at`, so that a write with them raises no fence.
+    pub(crate) fn has_schema(&self, schema: &[(u64, u64)], at: Timestamp) -> bool {
+        schema.iter().all(|(table, version)| self.fences.as_of(*table, at) >= *version)
+    }
+
     /// The root table whose rows are here.
     fn table(&self) -> Option<u64> {
         KeyReader::new(&self.descriptor.range.start).table().ok()
     }
 
-    /// Since when the table is dropped whose rows are here.
+    /// When the tablet's table was dropped, if it was.
     pub(crate) fn dropped(&self) -> Option<Timestamp> {
         self.fences.dropped(self.table()?)
     }
 
-    /// Refuses everything `at` which the table is dropped.
+    /// Fails if the table was dropped at or before `at`.
     pub(crate) fn check_dropped(&self, at: Timestamp) -> Result<(), TxnError> {
         match (self.table(), self.dropped()) {
             (Some(table), Some(since)) if since <= at => self.check_schema(table, 0, at),
@@ -130,7 +128,7 @@ impl State {
         Err(TxnError::TooOld { tablet: self.descriptor.id, horizon: self.horizon })
     }
 
-    /// Refuses what must wait for transactions to end.
+    /// Fails while any transaction is prepared in the tablet.
     pub(crate) fn check_prepared(&self) -> Result<(), TxnError> {
         if self.prepared == 0 {
             return Ok(());
@@ -139,7 +137,7 @@ impl State {
         Err(TxnError::Unavailable { tablet: self.descriptor.id, reason })
     }
 
-    /// Why a request for something that the tablet doesn't cover is refused, and where to go.
+    /// The error for keys outside the tablet, with descriptors that help the gateway to find them.
     pub(crate) fn moved(&self) -> TxnError {
         let known = [Some(&self.descriptor), self.last_child.as_ref()];
         TxnError::Moved {
@@ -148,7 +146,7 @@ impl State {
         }
     }
 
-    pub(super) fn members(&self) -> Members {
+    pub(crate) fn members(&self) -> Members {
         Members {
             voters: self.descriptor.voters.clone(),
             learners: self.descriptor.read_only.clone(),
@@ -161,11 +159,11 @@ impl State {
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
     /// A tablet was split from another.
-    Born { parent: TabletId, child: Box<TabletDescriptor> },
-    /// Something that the directory or the leader's plans depend on is different.
+    Split { parent: TabletId, child: Box<TabletDescriptor> },
+    /// The tablet's descriptor, target or leader has changed.
     Changed(TabletId),
-    /// Another tablet has taken over what this one held.
-    Over(TabletId),
+    /// The tablet was merged into another, so its replica must stop.
+    Absorbed(TabletId),
     /// A leader has something to report to a transaction's coordinator.
     Contended { coordinator: TabletId, txn: TxnId, contention: Contention },
 }
@@ -174,22 +172,20 @@ pub(crate) enum Event {
 const RECORDS: &[u8] = b"tablet/";
 
 /// The prefix of the names of one tablet's records.
-pub(super) fn records(tablet: TabletId) -> Vec<u8> {
+pub(crate) fn records(tablet: TabletId) -> Vec<u8> {
     let mut name = RECORDS.to_vec();
     name.extend_from_slice(&tablet.get().to_be_bytes());
     name.push(b'/');
     name
 }
 
-/// The prefix of the names of the parts that are staged in a tablet.
-pub(super) fn stage_records(tablet: TabletId) -> Vec<u8> {
-    let mut name = records(tablet);
-    name.extend_from_slice(b"stage/");
-    name
+/// The prefix of the records with a neighbour's rows, which are copied for a merge.
+pub(crate) fn stage_records(tablet: TabletId) -> Vec<u8> {
+    [&records(tablet), b"stage/".as_slice()].concat()
 }
 
-/// The prefix of those that hold this content.
-pub(super) fn content_records(tablet: TabletId, content: Content) -> Vec<u8> {
+/// The prefix of the merge records for one frozen state of the neighbour.
+pub(crate) fn content_records(tablet: TabletId, content: Content) -> Vec<u8> {
     let mut name = stage_records(tablet);
     name.extend_from_slice(&content.tablet.get().to_be_bytes());
     name.extend_from_slice(&content.generation.get().to_be_bytes());
@@ -197,7 +193,7 @@ pub(super) fn content_records(tablet: TabletId, content: Content) -> Vec<u8> {
     name
 }
 
-pub(super) fn stage_record(tablet: TabletId, content: Content, part: u64) -> Vec<u8> {
+pub(crate) fn stage_record(tablet: TabletId, content: Content, part: u64) -> Vec<u8> {
     let mut name = content_records(tablet, content);
     name.extend_from_slice(&part.to_be_bytes());
     name
@@ -209,53 +205,49 @@ fn txn_record(mut name: Vec<u8>, txn: TxnId) -> Vec<u8> {
     name
 }
 
-/// The prefix of the names of what is prepared in a tablet.
-pub(super) fn prepared_records(tablet: TabletId) -> Vec<u8> {
-    let mut name = records(tablet);
-    name.extend_from_slice(b"prepared/");
-    name
+/// The prefix of a tablet's prepare records.
+pub(crate) fn prepared_records(tablet: TabletId) -> Vec<u8> {
+    [&records(tablet), b"prepared/".as_slice()].concat()
 }
 
-pub(super) fn prepared_record(tablet: TabletId, txn: TxnId) -> Vec<u8> {
+pub(crate) fn prepared_record(tablet: TabletId, txn: TxnId) -> Vec<u8> {
     txn_record(prepared_records(tablet), txn)
 }
 
-/// The prefix of the names of the outcomes that a tablet remembers.
-pub(super) fn outcome_records(tablet: TabletId) -> Vec<u8> {
-    let mut name = records(tablet);
-    name.extend_from_slice(b"outcome/");
-    name
+/// The prefix of a tablet's decision records.
+pub(crate) fn outcome_records(tablet: TabletId) -> Vec<u8> {
+    [&records(tablet), b"outcome/".as_slice()].concat()
 }
 
-pub(super) fn outcome_record(tablet: TabletId, txn: TxnId) -> Vec<u8> {
+pub(crate) fn outcome_record(tablet: TabletId, txn: TxnId) -> Vec<u8> {
     txn_record(outcome_records(tablet), txn)
 }
 
 /// The prefix of the names of the writes that a coordinator holds for other tablets.
-pub(super) fn carried_records(tablet: TabletId) -> Vec<u8> {
+pub(crate) fn carried_records(tablet: TabletId) -> Vec<u8> {
     [&records(tablet), b"carried/".as_slice()].concat()
 }
 
-pub(super) fn carried_record(tablet: TabletId, txn: TxnId) -> Vec<u8> {
+pub(crate) fn carried_record(tablet: TabletId, txn: TxnId) -> Vec<u8> {
     txn_record(carried_records(tablet), txn)
 }
 
 /// The prefix of the names of a participant's links to coordinators.
-pub(super) fn link_records(tablet: TabletId) -> Vec<u8> {
+pub(crate) fn link_records(tablet: TabletId) -> Vec<u8> {
     [&records(tablet), b"link/".as_slice()].concat()
 }
 
-pub(super) fn link_record(tablet: TabletId, coordinator: TabletId) -> Vec<u8> {
+pub(crate) fn link_record(tablet: TabletId, coordinator: TabletId) -> Vec<u8> {
     [&link_records(tablet), coordinator.get().to_be_bytes().as_slice()].concat()
 }
 
 /// Where a coordinator keeps the term of a participant's last recall.
-pub(super) fn recall_record(tablet: TabletId, participant: TabletId) -> Vec<u8> {
+pub(crate) fn recall_record(tablet: TabletId, participant: TabletId) -> Vec<u8> {
     [&records(tablet), b"recall/".as_slice(), &participant.get().to_be_bytes()].concat()
 }
 
-/// The name of a piece that a transaction has sent ahead.
-pub(super) fn piece_record(tablet: TabletId, txn: TxnId, number: u64) -> Vec<u8> {
+/// The name of a staged chunk.
+pub(crate) fn chunk_record(tablet: TabletId, txn: TxnId, number: u64) -> Vec<u8> {
     let mut name = records(tablet);
     name.extend_from_slice(b"piece/");
     let mut name = txn_record(name, txn);
@@ -263,18 +255,17 @@ pub(super) fn piece_record(tablet: TabletId, txn: TxnId, number: u64) -> Vec<u8>
     name
 }
 
-/// What the name of a tablet's state ends with. It is the first of its records, for an image begins with
-/// them.
+/// The suffix of the state record's name, which puts it among the first records of a snapshot.
 const HEAD: &[u8] = b"/head";
 
-pub(super) fn state_record(tablet: TabletId) -> Vec<u8> {
+pub(crate) fn state_record(tablet: TabletId) -> Vec<u8> {
     let mut name = records(tablet);
     name.pop();
     name.extend_from_slice(HEAD);
     name
 }
 
-/// Where a node remembers as of which generation a leader wanted its replica of a tablet.
+/// The name of the record with the generation at which a leader last asked for this node's replica.
 pub(crate) fn wanted_record(tablet: TabletId) -> Vec<u8> {
     let mut name = b"wanted/".to_vec();
     name.extend_from_slice(&tablet.get().to_be_bytes());
@@ -299,19 +290,19 @@ pub(crate) fn stored_tablets(view: &DataSnapshot) -> Result<Vec<TabletDescriptor
     Ok(found)
 }
 
-/// Whether a data file holds a replica of the tablet that isn't blank.
+/// Whether a data file holds an initialized replica of the tablet.
 pub(crate) fn is_stored(view: &DataSnapshot, tablet: TabletId) -> Result<bool, TxnError> {
     Ok(view.record(&state_record(tablet))?.is_some())
 }
 
-/// The batch that makes a new tablet known to a node that is one of its first members.
+/// The batch that bootstraps a new tablet on one of its first members.
 pub(crate) fn creation(descriptor: &TabletDescriptor) -> Result<WriteBatch, TxnError> {
     let mut batch = WriteBatch::default();
-    bear(&State::born(descriptor.clone()), &mut batch)?;
+    bootstrap(&State::new(descriptor.clone()), &mut batch)?;
     Ok(batch)
 }
 
-pub(super) fn bear(state: &State, batch: &mut WriteBatch) -> Result<(), TxnError> {
+pub(crate) fn bootstrap(state: &State, batch: &mut WriteBatch) -> Result<(), TxnError> {
     let id = state.descriptor.id;
     batch.put_record(state_record(id), encode(state)?);
     bootstrap_group(id, &state.members(), batch)

@@ -1,64 +1,64 @@
-//! The timestamp allocator of one tablet under one leader. It assigns commit timestamps, and tracks
-//! which are visible and which were promised to readers.
+//! The timestamp allocator of one tablet under one leader, as a pure state machine. It assigns commit
+//! timestamps, and tracks which are visible and which were promised to readers.
 //!
-//! # What is promised
+//! # Guarantees
 //!
-//! * Commit timestamps of a tablet increase in the order of its log (Spanner, OSDI 2012, section
-//!   4.1.2: a leader assigns monotonically increasing timestamps, also across leaders).
-//! * A read at t sees every write with a timestamp up to t, now and whenever it is repeated: reading
-//!   raises the floor to t, so that no later write gets a timestamp at or below it.
-//! * A version is invisible until its timestamp has certainly passed: it is *pending* from when its
-//!   timestamp is assigned until it was applied and its commit wait is over.
+//! * A leader assigns increasing timestamps, above those of earlier leaders (Spanner, section 4.1.2).
+//! * A read at `t` is repeatable: it raises the *high-water mark* to `t`, and all later writes get
+//!   timestamps above that mark.
+//! * A write is *pending*, and invisible, from the assignment of its timestamp until it is applied and its
+//!   commit wait is over.
 //!
 //! ```text
 //!   assigned   ──s1────s2────s3────s4──▶   log order = timestamp order
-//!   applied      x           x             (s2's answer isn't in yet)
-//!   released     x                         (s3's commit wait goes on)
+//!   applied      x           x             (s2's result has not arrived yet)
+//!   released     x                         (s3 is in commit wait)
 //!                └ visible = s1: what a strong read sees without waiting
 //! ```
 //!
-//! Writes are acknowledged when they are visible, that is in the order of their timestamps; so a
-//! strong read at `visible` has seen everything that was acknowledged in this tablet before it began.
-//! That isn't enough: what it has missed must also come after what was acknowledged elsewhere. So a
-//! strong read first waits for writes to its keys that have a timestamp up to when it began, and keeps
-//! later ones from getting such a timestamp (`ReadAt::Strong`).
+//! Writes are acknowledged when they are visible, so a strong read at `visible` sees all that this tablet
+//! has acknowledged. External consistency needs more: a write that the read misses must also be ordered
+//! after all that *other* tablets had acknowledged. A strong read therefore raises the high-water mark to
+//! its start time, and waits for the writes to its keys that are pending below that.
 //!
-//! The allocator belongs to one term of one leader. It is created after the new leader has applied
-//! everything of earlier terms, and its floor is what that leader has to stay above: the last applied
-//! timestamp, and the end of the earlier leaders' leases or what they said that they had taken
-//! (`meridian_replication::raft::lease`). Whatever it assigns or promises is taken within the present
-//! lease, so that the next leader stays above it in turn.
+//! A new leader creates its allocator after it has applied all earlier entries. The mark starts above the
+//! last write and above all that earlier leaders may have reserved (`meridian_replication::raft::lease`).
+//! The caller reserves each timestamp within the current lease, so the next leader starts above it too.
 
 use std::collections::BTreeMap;
 
 use meridian_truetime::{Timestamp, mutants};
 
-/// Assigns timestamps and says what may be seen.
+/// Assigns commit timestamps, and decides which writes are visible.
 #[derive(Clone, Debug)]
 pub struct TabletTimestamps {
-    /// Everything that was assigned or promised to a reader; the next timestamp is above it.
-    floor: Timestamp,
+    /// The highest timestamp that was assigned to a write or promised to a reader.
+    high_water_mark: Timestamp,
     /// Assigned and not yet visible; `true` once released.
     pending: BTreeMap<Timestamp, bool>,
-    /// Every write at or below is visible or will never be.
+    /// Every assigned timestamp up to this one is released.
     visible: Timestamp,
-    /// Strong reads are no older: up to here, an earlier leader, or that of a tablet that was taken
-    /// in, may have acknowledged writes.
-    least: Timestamp,
+    /// The lowest timestamp of a strong read. Writes up to it may have been acknowledged by an
+    /// earlier leader, a coordinator, or a merged neighbour.
+    min_strong_read: Timestamp,
 }
 
 impl TabletTimestamps {
-    /// For a leader whose last applied write has the timestamp `last_applied`. What is above `earliest`,
-    /// `TT.now().earliest`, has not certainly passed: it begins as pending, up to the last write.
-    /// [`TabletTimestamps::inherited`] says that it has.
+    /// The allocator of a new leader. Writes above `earliest`, which is `TT.now().earliest`, may
+    /// still be in commit wait. They stay pending until [`TabletTimestamps::inherited`] is called.
     #[must_use]
     pub fn new(last_applied: Timestamp, earliest: Timestamp) -> Self {
         let first = last_applied.min(earliest.next());
         let pending = BTreeMap::from([(first, false), (last_applied, false)]);
-        Self { floor: last_applied, pending, visible: first.prev(), least: last_applied }
+        Self {
+            high_water_mark: last_applied,
+            pending,
+            visible: first.prev(),
+            min_strong_read: last_applied,
+        }
     }
 
-    /// All that earlier leaders wrote has certainly passed; `last_applied` is the last of it.
+    /// Releases the writes of earlier leaders, once the last one's timestamp has passed.
     pub fn inherited(&mut self, last_applied: Timestamp) {
         let pending = self.pending.range(..=last_applied).map(|(at, _)| *at);
         for at in pending.collect::<Vec<_>>() {
@@ -66,26 +66,27 @@ impl TabletTimestamps {
         }
     }
 
-    /// A timestamp for the next write: no lower than `at_least` (`TT.now().latest` when the request
-    /// came in) and above everything assigned or promised before. Pending until released.
+    /// Assigns the lowest timestamp from `at_least` on that is above the high-water mark. It is
+    /// pending until it is released.
     ///
     /// # Panics
     /// At the end of the time axis, in the year 2554.
     pub fn assign(&mut self, at_least: Timestamp) -> Timestamp {
-        let at = self.floor.next().max(at_least);
-        assert!(at > self.floor, "the time axis has not ended");
-        self.floor = at;
+        let at = self.high_water_mark.next().max(at_least);
+        assert!(at > self.high_water_mark, "the time axis has not ended");
+        self.high_water_mark = at;
         self.pending.insert(at, false);
         at
     }
 
-    /// Everything up to here was assigned or promised.
+    /// The highest timestamp that was assigned to a write or promised to a reader.
     #[must_use]
-    pub fn floor(&self) -> Timestamp {
-        self.floor
+    pub fn high_water_mark(&self) -> Timestamp {
+        self.high_water_mark
     }
 
-    /// The write at `at` was applied and its wait is over, or it will never be applied.
+    /// Records that the write at `at` is applied and past its commit wait, or will never be
+    /// applied.
     pub fn release(&mut self, at: Timestamp) {
         if let Some(released) = self.pending.get_mut(&at) {
             *released = true;
@@ -99,33 +100,32 @@ impl TabletTimestamps {
         }
     }
 
-    /// Everything at or below was released.
+    /// The timestamp up to which all assigned timestamps are released.
     #[must_use]
     pub fn visible(&self) -> Timestamp {
         self.visible
     }
 
-    /// The lowest timestamp that a transaction may get that is about to commit here together with
-    /// others; no write gets it that isn't of such a transaction.
+    /// Returns a prepare timestamp for two-phase commit: the next one above the high-water mark.
     pub fn vote(&mut self) -> Timestamp {
-        self.floor = self.floor.next();
-        self.floor
+        self.high_water_mark = self.high_water_mark.next();
+        self.high_water_mark
     }
 
-    /// What a transaction has written at that timestamp, here and elsewhere, is applied here: strong
-    /// reads are no older.
+    /// Records a commit at a timestamp that another tablet has chosen, so that strong reads include
+    /// it.
     pub fn learn(&mut self, at: Timestamp) {
         self.promise(at);
-        self.least = self.least.max(at);
+        self.min_strong_read = self.min_strong_read.max(at);
     }
 
     /// Promises that no later write gets a timestamp at or below `at`.
     pub fn promise(&mut self, at: Timestamp) {
-        self.floor = self.floor.max(at);
+        self.high_water_mark = self.high_water_mark.max(at);
     }
 
-    /// Closes a timestamp, the highest up to `at_most` that lies below everything that is pending: no
-    /// later write gets it or one below, and whatever has is applied here.
+    /// Closes the highest timestamp up to `at_most` that is below all pending writes. All writes up
+    /// to it are applied, and later ones get higher timestamps.
     pub fn close(&mut self, at_most: Timestamp) -> Timestamp {
         let pending = self.pending.first_key_value().map(|(first, _)| first.prev());
         let pending = pending.filter(|_| !mutants::is("closed-too-high"));
@@ -134,11 +134,11 @@ impl TabletTimestamps {
         at
     }
 
-    /// A timestamp, pending, for taking in another tablet, above everything that was assigned or
-    /// promised there too. Strong reads are no older from here on.
+    /// Assigns the timestamp of a merge, which must exceed the neighbour's high-water mark. Later
+    /// strong reads are at or above it.
     pub fn absorb(&mut self, at_least: Timestamp) -> Timestamp {
         let at = self.assign(at_least);
-        self.least = at;
+        self.min_strong_read = at;
         at
     }
 
@@ -148,10 +148,9 @@ impl TabletTimestamps {
         self.pending.first_key_value().is_some_and(|(first, _)| *first <= at)
     }
 
-    /// The timestamp of a strong read that has to see everything up to `min`: the newest that needs
-    /// no wait, if that is enough.
+    /// The timestamp of a strong read: the latest visible one, but at least `min`.
     pub fn strong_read(&mut self, min: Timestamp) -> Timestamp {
-        let at = self.visible.max(self.least).max(min);
+        let at = self.visible.max(self.min_strong_read).max(min);
         if !mutants::is("read-raises-no-floor") {
             self.promise(at);
         }

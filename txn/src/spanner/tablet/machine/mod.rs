@@ -1,20 +1,14 @@
 //! The replicated state machine of a tablet.
 //!
-//! # What is promised
+//! A command is applied atomically, and its result depends only on the command and on earlier entries.
 //!
-//! A command is applied whole or not at all, and the same way on every replica: what becomes of it
-//! depends only on it and on what was applied before.
-//!
-//! Old versions are collected piece by piece, each by an entry of the log. From the first piece on,
-//! reads below the horizon are refused in all of the tablet, and so are writes computed from ranges
-//! that were read below it: what was deleted since then may have left no trace.
+//! Garbage collection takes one entry for each part of the tablet. From the first of them on, the whole
+//! tablet refuses reads below the new horizon. It also refuses writes whose read set has a range from
+//! below the horizon, because a deletion since then may have left no trace.
 
-mod carried;
-mod change;
 mod shape;
-mod staging;
-mod transactions;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -24,15 +18,15 @@ use meridian_storage::{DataSnapshot, KeyRange, NodeId, StorageError, TabletId, W
 use meridian_truetime::Timestamp;
 use tokio::sync::mpsc::UnboundedSender;
 
-pub(crate) use self::carried::Undelivered;
-use self::change::{Change, validate, write};
-use self::shape::{can_absorb, change_plan, freeze, hand_down, split};
+use self::shape::{can_absorb, change_plan, freeze, move_decisions, split};
+use super::apply::{Apply, Change, record, validate};
 use super::state::{
-    Event, State, bear, records, stage_record, stage_records, state_record, wanted,
+    Event, State, bootstrap, records, stage_record, stage_records, state_record, wanted,
 };
 use crate::api::{TxnError, TxnId, WriteRequest, decode, encode};
 use crate::spanner::command::{Command, Outcome};
-use crate::spanner::commit::participant::Outcomes;
+use crate::spanner::commit::two_phase::participant::Outcomes;
+use crate::spanner::commit::{one_entry, staged, two_phase};
 use crate::spanner::ownership::Ownership;
 
 /// A tablet's state machine on one node.
@@ -48,16 +42,17 @@ pub(crate) struct TabletMachine {
 
 #[derive(Debug)]
 struct States {
-    /// As of the last committed batch; `None` for a replica that waits for an image.
+    /// The state as of the last committed batch, or `None` until the replica has its first
+    /// snapshot.
     committed: Option<State>,
-    /// As of the batch that is being committed.
+    /// The state that includes the batch that is being committed.
     next: Option<State>,
-    /// What is told when it is committed.
+    /// The events to report once that batch is committed.
     events: Vec<Event>,
 }
 
 impl TabletMachine {
-    /// The machine as the data file has it, blank if that knows nothing of it.
+    /// Loads the state from the data file. Without one, the replica waits for a snapshot.
     pub(crate) fn open(
         id: TabletId,
         view: &DataSnapshot,
@@ -73,7 +68,8 @@ impl TabletMachine {
         Ok(Self { id, ownership, events, state: Mutex::new(versions), wanted: wanted(view, id)? })
     }
 
-    /// The state as of the last applied command; `None` for a replica that waits for an image.
+    /// The state as of the last applied command, or `None` until the replica has its first
+    /// snapshot.
     pub(crate) fn state(&self) -> Option<State> {
         self.lock().committed.clone()
     }
@@ -90,29 +86,30 @@ impl TabletMachine {
         Some((state.descriptor.generation, state.last_write))
     }
 
-    /// The transactions that have sent something ahead which is not written yet.
-    pub(crate) fn ahead(&self) -> Vec<TxnId> {
+    /// The transactions that have staged chunks in this tablet.
+    pub(crate) fn staged(&self) -> Vec<TxnId> {
         let versions = self.lock();
-        let ahead = versions.committed.as_ref().map(|state| state.ahead.keys().copied());
-        ahead.into_iter().flatten().collect()
+        let staged = versions.committed.as_ref().map(|state| state.staged.keys().copied());
+        staged.into_iter().flatten().collect()
     }
 
-    /// How many pieces of a transaction are yet to be written.
-    pub(crate) fn pieces_left(&self, txn: TxnId) -> u64 {
+    /// The number of a transaction's chunks that are not applied yet.
+    pub(crate) fn chunks_left(&self, txn: TxnId) -> u64 {
         let versions = self.lock();
-        let kept = versions.committed.as_ref().and_then(|state| state.ahead.get(&txn));
-        kept.map_or(0, |kept| kept.end - kept.written)
+        let stored = versions.committed.as_ref().and_then(|state| state.staged.get(&txn));
+        stored.map_or(0, |stored| stored.end - stored.written)
     }
 
-    /// The tablet's generation, if it serves.
-    pub(crate) fn serves(&self) -> Option<Generation> {
+    /// The tablet's generation, unless it is retired or frozen.
+    pub(crate) fn serving_generation(&self) -> Option<Generation> {
         let versions = self.lock();
         let state = versions.committed.as_ref()?;
         (!state.retired && state.frozen.is_none()).then_some(state.descriptor.generation)
     }
 
-    /// Refuses what the tablet didn't cover when that view was opened. Who is frozen then has all that
-    /// was closed. Returns the timestamp of the view's last write.
+    /// Checks that `view` can serve a follower read of `range` at `at`, and returns the timestamp
+    /// of its last write. A frozen tablet can, because it has all writes up to its closed
+    /// timestamps.
     pub(crate) fn check_view(
         &self,
         view: &DataSnapshot,
@@ -137,6 +134,11 @@ impl TabletMachine {
         state.check_dropped(at).map(|()| state.last_write)
     }
 
+    /// See [`State::has_schema`].
+    pub(crate) fn has_schema(&self, schema: &[(u64, u64)], at: Timestamp) -> bool {
+        self.lock().committed.as_ref().is_some_and(|state| state.has_schema(schema, at))
+    }
+
     /// Whether the tablet belongs to a global table.
     pub(crate) fn is_global(&self) -> bool {
         self.lock().committed.as_ref().is_some_and(|state| state.descriptor.placement.is_global())
@@ -152,21 +154,22 @@ impl TabletMachine {
         self.lock().next.as_ref().map_or(Timestamp::MIN, |state| state.horizon)
     }
 
-    /// Refuses a read of versions that may be gone from any view that was opened before.
+    /// Fails if garbage collection may have removed versions at `at` from a view that is already
+    /// open.
     pub(crate) fn check_horizon(&self, at: Timestamp) -> Result<(), TxnError> {
-        // As of the batch that is being committed: the view may have it.
+        // The check uses `next`, because the caller's view may include the batch that is being
+        // committed.
         self.lock().next.as_ref().map_or(Ok(()), |state| state.check_horizon(at))
     }
 
-    /// Refuses to read as of `at` what was planned under an older version of a table's schema than there was
-    /// then.
+    /// Fails if a read at `at` was planned for an older schema version than the table had then.
     pub(crate) fn check_schema(
         &self,
         table: u64,
         version: u64,
         at: Timestamp,
     ) -> Result<(), TxnError> {
-        // As of the batch that is being committed: the view may have it.
+        // As in `check_horizon`, the caller's view may include the batch that is being committed.
         self.lock().next.as_ref().map_or(Ok(()), |state| state.check_schema(table, version, at))
     }
 
@@ -175,7 +178,7 @@ impl TabletMachine {
         self.lock().next.as_ref().map_or(Ok(()), |state| state.check_dropped(at))
     }
 
-    /// Tells the node that there may be something to see to.
+    /// Makes the node check whether the tablet needs reconfiguration.
     pub(crate) fn notify(&self) {
         self.report(Event::Changed(self.id));
     }
@@ -185,7 +188,7 @@ impl TabletMachine {
         let _ = self.events.send(event);
     }
 
-    /// Refuses what the tablet doesn't serve.
+    /// Checks that the tablet is serving and contains `range`.
     pub(crate) fn check(&self, range: &KeyRange) -> Result<(), TxnError> {
         match &self.lock().committed {
             Some(state) if state.retired => Err(TxnError::NoSuchTablet { tablet: self.id }),
@@ -196,7 +199,7 @@ impl TabletMachine {
         }
     }
 
-    /// The same for what is there now: of a table that is dropped, nothing.
+    /// [`Self::check`] for a read of the latest rows, which also fails if the table is dropped.
     pub(crate) fn check_present(&self, range: &KeyRange) -> Result<(), TxnError> {
         self.check(range)?;
         self.check_dropped(Timestamp::MAX)
@@ -215,12 +218,16 @@ impl TabletMachine {
     ) -> Result<Outcome, StorageError> {
         let mut versions = self.lock();
         let States { next, events, .. } = &mut *versions;
-        let state = next.as_mut().expect("a log begins behind its group's birth");
+        let state = next.as_mut().expect("a replica is initialized before it applies entries");
+        let (id, ownership) = (self.id, &*self.ownership);
         let finished;
         let (command, view) = match command {
             Command::Piggybacked { extras, then } => {
                 let writes_rows = extras.outcomes != Outcomes::default();
-                self.apply_extras(state, extras, view, batch)?;
+                one_entry::log::apply_extras(
+                    &mut Apply { id, ownership, state, view, batch },
+                    extras,
+                )?;
                 let Some(then) = then else {
                     batch.put_record(state_record(self.id), record(state));
                     return Ok(Ok(state.last_write));
@@ -231,16 +238,6 @@ impl TabletMachine {
             command => (command, view),
         };
         let outcome = match command {
-            Command::Write { at, request } => {
-                let WriteRequest { reads, schema, mutations, .. } = request;
-                let change = Change { at, schema: &schema, mutations: &mutations };
-                let outcome = validate(state, &change, &reads, view)?;
-                if outcome.is_ok() {
-                    let foreign = self.ownership.foreign(&state.descriptor);
-                    write(state, at, (schema, mutations), &foreign, batch);
-                }
-                outcome
-            }
             Command::Split { key, child, sticky } => match split(state, &key, child, sticky) {
                 Ok(new) => {
                     record_split(self.id, new, (&key, child), view, batch, events)?;
@@ -252,7 +249,7 @@ impl TabletMachine {
             | Command::Move { .. }
             | Command::Prefer { .. }
             | Command::Relocate { .. } => change_plan(state, command, events),
-            Command::Freeze { .. } if self.carries(view)? => {
+            Command::Freeze { .. } if one_entry::log::holds_writes(id, view)? => {
                 let reason = "it holds writes for other tablets".to_owned();
                 Err(TxnError::Unavailable { tablet: self.id, reason })
             }
@@ -275,7 +272,7 @@ impl TabletMachine {
             Command::Absorb(absorb) => {
                 let outcome = can_absorb(state, &absorb, view)?;
                 if outcome.is_ok() {
-                    self.absorb(state, absorb, view, batch)?;
+                    shape::absorb(ownership, state, absorb, view, batch)?;
                     events.push(Event::Changed(self.id));
                 }
                 outcome
@@ -285,13 +282,30 @@ impl TabletMachine {
                 Ok(state.last_write)
             }
             Command::Collect { horizon, range } => self.collect(state, horizon, &range, batch),
-            command => self.apply_to_transactions(state, command, view, batch)?,
+            command => apply_commit(&mut Apply { id, ownership, state, view, batch }, command)?,
         };
         batch.put_record(state_record(self.id), record(state));
         Ok(outcome)
     }
 
-    /// Collects old versions.
+    /// Tells the node to stop its replicas of the tablets that were merged into this one.
+    fn stop_absorbed(&self, absorbed: &BTreeSet<TabletId>) {
+        let here: Vec<TabletId> =
+            self.ownership.here(absorbed).into_iter().map(|(tablet, _)| tablet).collect();
+        self.ownership.end(&here);
+        for tablet in here {
+            let _ = self.events.send(Event::Absorbed(tablet));
+        }
+    }
+
+    /// The tablet's state among the records of a snapshot.
+    fn state_in(&self, records: &[(Vec<u8>, Vec<u8>)]) -> io::Result<State> {
+        let state = records.iter().find(|(name, _)| *name == state_record(self.id));
+        let (_, state) = state.ok_or_else(|| io::Error::other("a snapshot has no tablet state"))?;
+        decode(state).map_err(io::Error::other)
+    }
+
+    /// Garbage-collects the versions in `range` that no read at or above `horizon` needs.
     fn collect(
         &self,
         state: &mut State,
@@ -300,7 +314,7 @@ impl TabletMachine {
         batch: &mut WriteBatch,
     ) -> Outcome {
         state.check_frozen()?;
-        // No version lies above the last write: what is collected below either is the same.
+        // No version lies above the last write, so a higher horizon would collect nothing more.
         let horizon = horizon.min(state.last_write);
         state.horizon = state.horizon.max(horizon);
         state.fences.forget(state.horizon);
@@ -321,20 +335,43 @@ fn record_split(
     events: &mut Vec<Event>,
 ) -> Result<(), StorageError> {
     if let Some(new) = new {
-        // If it came here by an image before, it is ahead of its birth.
+        // A replica of the new tablet may exist already, from a snapshot with a later state.
         let is_here = view.record(&state_record(child))?.is_some();
-        hand_down(parent, (!is_here).then_some(child), key, view, batch)?;
+        move_decisions(parent, (!is_here).then_some(child), key, view, batch)?;
         if !is_here {
-            bear(&new, batch).expect("a state can be encoded");
-            events.push(Event::Born { parent, child: Box::new(new.descriptor) });
+            bootstrap(&new, batch).expect("a state can be encoded");
+            events.push(Event::Split { parent, child: Box::new(new.descriptor) });
         }
     }
     events.push(Event::Changed(parent));
     Ok(())
 }
 
-fn record<T: serde::Serialize>(value: &T) -> Vec<u8> {
-    encode(value).expect("a record can be encoded")
+/// Applies an entry of one of the commit paths.
+fn apply_commit(apply: &mut Apply<'_>, command: Command) -> Result<Outcome, StorageError> {
+    match command {
+        Command::Write { at, request: WriteRequest { reads, schema, mutations, .. } } => {
+            let change = Change { at, schema: &schema, mutations: &mutations };
+            let outcome = validate(apply.state, &change, &reads, apply.view)?;
+            return Ok(outcome.inspect(|_| apply.write(at, schema, mutations)));
+        }
+        Command::Prepare(prepared) => return two_phase::log::prepare(apply, &prepared),
+        Command::Decide { decided, schema, mutations, rest } => {
+            return two_phase::log::decide(apply, decided, schema, mutations, rest.as_ref());
+        }
+        Command::Resolve { txn, commit } => two_phase::log::resolve(apply, txn, commit)?,
+        Command::Forget { txns } => two_phase::log::forget(apply, txns),
+        Command::DecideForAll { decided, schema, mutations, carried } => {
+            return one_entry::log::decide(apply, decided, schema, mutations, carried);
+        }
+        Command::Recall { participant, term } => one_entry::log::recall(apply, participant, term)?,
+        Command::StageChunk { txn, number, min, mutations } => {
+            return staged::log::stage(apply, txn, number, min, &mutations);
+        }
+        Command::Discard { txns } => staged::log::discard_unprepared(apply, txns)?,
+        other => return Ok(Err(TxnError::Internal(format!("unexpected entry: {other:?}")))),
+    }
+    Ok(Ok(apply.state.last_write))
 }
 
 impl StateMachine for TabletMachine {
@@ -345,7 +382,7 @@ impl StateMachine for TabletMachine {
         view: &DataSnapshot,
         batch: &mut WriteBatch,
     ) -> Bytes {
-        // A replica that skipped what another applied would diverge: better that it stops.
+        // A replica that skipped an entry would diverge, so it must stop instead.
         let command: Command = decode(command).expect("a replica understands its log");
         let outcome = self.execute(command, view, batch).unwrap_or_else(|error| {
             batch.fail(error.clone());
@@ -397,7 +434,7 @@ impl StateMachine for TabletMachine {
         if let Some(state) = &versions.committed
             && before != Some(state.absorbed.len())
         {
-            self.over(&state.absorbed);
+            self.stop_absorbed(&state.absorbed);
         }
         if let Some(state) = &versions.committed
             && range.as_ref() != Some(&state.descriptor.range)
@@ -405,10 +442,10 @@ impl StateMachine for TabletMachine {
             self.ownership.hold(self.id, Some(&state.descriptor));
         }
         for event in std::mem::take(&mut versions.events) {
-            if let Event::Born { child, .. } = &event {
+            if let Event::Split { child, .. } = &event {
                 self.ownership.hold(child.id, Some(child));
             }
-            // Nobody listens on a node that stops.
+            // Sending fails only if the node is stopping.
             let _ = self.events.send(event);
         }
     }
@@ -432,10 +469,7 @@ impl StateMachine for TabletMachine {
     }
 
     fn offered(&self, offered: &[(Vec<u8>, Vec<u8>)]) -> io::Result<KeyRange> {
-        let name = state_record(self.id);
-        let state = offered.iter().find(|(found, _)| *found == name);
-        let (_, state) = state.ok_or_else(|| io::Error::other("an image without a state"))?;
-        let state: State = decode(state).map_err(io::Error::other)?;
+        let state = self.state_in(offered)?;
         let range = state.descriptor.range;
         let offer = self.ownership.offer(self.id, range.clone(), &state.absorbed);
         offer.map_err(io::Error::other)?;
@@ -448,18 +482,15 @@ impl StateMachine for TabletMachine {
         view: &DataSnapshot,
         batch: &mut WriteBatch,
     ) -> io::Result<()> {
-        let name = state_record(self.id);
-        let state = offered.iter().find(|(found, _)| *found == name);
-        let (_, state) = state.ok_or_else(|| io::Error::other("an image without a state"))?;
-        let state: State = decode(state).map_err(io::Error::other)?;
-        self.end_absorbed(&state.absorbed, view, batch).map_err(io::Error::other)
+        let state = self.state_in(offered)?;
+        shape::end_absorbed(&self.ownership, &state.absorbed, view, batch).map_err(io::Error::other)
     }
 
     fn restored(&self, view: &DataSnapshot) -> io::Result<()> {
         let record = view.record(&state_record(self.id)).map_err(io::Error::other)?;
-        let bytes = record.ok_or_else(|| io::Error::other("an image without a state"))?;
+        let bytes = record.ok_or_else(|| io::Error::other("a snapshot has no tablet state"))?;
         let restored: State = decode(&bytes).map_err(io::Error::other)?;
-        self.over(&restored.absorbed);
+        self.stop_absorbed(&restored.absorbed);
         self.ownership.hold(self.id, Some(&restored.descriptor));
         let mut versions = self.lock();
         versions.committed = Some(restored.clone());

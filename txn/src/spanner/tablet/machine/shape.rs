@@ -1,15 +1,15 @@
 //! Applies splits, merges and changes of a tablet's placement.
 //!
-//! A split is one entry. Applying it shortens this tablet and writes the first records of the new
-//! one, in one batch; no row moves. The new tablet's replica on a node is opened only when that batch
-//! is durable, so whatever its log holds, its beginning is in the data file before; and where a crash
-//! loses the batch, the new tablet is not there until the split is applied again.
+//! A split is one entry. In one batch, it shortens this tablet and writes the first records of the
+//! new one; no row moves. A node opens the new replica only when that batch is durable, so the new
+//! log never exists without its initial state. If a crash loses the batch, the split is applied
+//! again.
 //!
-//! A merge is two: the right tablet is frozen, so that nothing changes in it any more; what it holds
-//! is staged in the left one's log, part by part; then one entry turns the parts into rows of the
-//! left tablet, whose range grows. So the two may be on different nodes and led by different ones,
-//! and what the left tablet holds follows from its own log alone. Whatever replica of the right one
-//! is on a node where the left one's applies that entry ends with it, however far it lags.
+//! A merge has three steps. The right tablet is frozen, its rows are copied in parts into the left
+//! tablet's log, and one entry turns the parts into rows and extends the left tablet. The two may
+//! therefore have different replicas and leaders, and the left tablet's state follows from its own
+//! log. That entry also removes any replica of the right tablet on the same node, however far it
+//! lags.
 //!
 //! # Caveats
 //!
@@ -20,18 +20,18 @@ use std::collections::BTreeSet;
 use meridian_replication::remove_group;
 use meridian_storage::{DataSnapshot, StorageError, TabletId, WriteBatch};
 
-use super::{TabletMachine, record};
 use crate::api::{TxnError, decode};
-use crate::spanner::command::{Absorb, Command, Outcome, Versions};
-use crate::spanner::commit::Decided;
+use crate::spanner::command::{Absorb, Command, Outcome, Unchanged, Versions};
+use crate::spanner::commit::two_phase::messages::Decided;
+use crate::spanner::ownership::Ownership;
+use crate::spanner::tablet::apply::record;
 use crate::spanner::tablet::state::{
-    Event, Frozen, State, Unchanged, content_records, outcome_record, outcome_records, records,
-    stage_records,
+    Event, Frozen, State, content_records, outcome_record, outcome_records, records, stage_records,
 };
 use crate::tablets::split;
 
-/// What a split makes of a state: the new tablet's, and the rest in `state`. `None` when the key is
-/// where the tablet begins already.
+/// Shortens `state` to end at `key`, and returns the new tablet's state. Returns `None` if the
+/// tablet already starts at `key`.
 pub(super) fn split(
     state: &mut State,
     key: &[u8],
@@ -61,21 +61,21 @@ pub(super) fn split(
             reason: "its replicas are being replaced".to_owned(),
         });
     }
-    // A request that was repeated, after the tablet that it made was absorbed again.
+    // This is a late duplicate of a split whose new tablet has been merged back since.
     if state.absorbed.contains(&child) {
         return Err(TxnError::Conflict);
     }
     let mut new = state.clone();
     new.descriptor = split::cut(&mut state.descriptor, key, child, sticky);
     new.parent = Some(state.descriptor.id);
-    // It stays, and goes as soon as those who have sent it have lost their locks by this.
-    new.ahead.clear();
+    // Staged chunks stay with the parent, which discards them if the split ends their transactions.
+    new.staged.clear();
     new.last_child = None;
     state.last_child = Some(new.descriptor.clone());
     Ok(Some(new))
 }
 
-/// Whether the tablet that this state is of can absorb its right neighbour now.
+/// Checks that the tablet can complete this merge with its right neighbour.
 pub(super) fn can_absorb(
     state: &State,
     absorb: &Absorb,
@@ -106,81 +106,69 @@ pub(super) fn can_absorb(
     Ok(Ok(absorb.at))
 }
 
-impl TabletMachine {
-    /// Takes in what was staged.
-    pub(super) fn absorb(
-        &self,
-        state: &mut State,
-        absorb: Absorb,
-        view: &DataSnapshot,
-        batch: &mut WriteBatch,
-    ) -> Result<(), StorageError> {
-        state.absorbed.insert(absorb.right.id);
-        state.absorbed.extend(&absorb.absorbed);
-        self.end_absorbed(&state.absorbed, view, batch)?;
-        let descriptor = &mut state.descriptor;
-        descriptor.range.end = absorb.right.range.end;
-        descriptor.generation = descriptor.generation.max(absorb.right.generation).next();
-        let foreign = self.ownership.foreign(descriptor);
-        let wanted = content_records(self.id, absorb.content);
-        for record in view.records(&stage_records(self.id))? {
-            let (name, part) = record?;
-            let is_wanted = name.starts_with(&wanted);
-            batch.delete_record(name);
-            if !is_wanted {
-                continue;
-            }
-            let versions: Versions = decode(&part).expect("a replica understands its records");
-            for (key, at, value) in versions {
-                if !foreign.iter().any(|part| part.contains(&key)) {
-                    batch.put(key, at, value);
-                }
-            }
+/// Completes a merge: extends the tablet, and turns the copied parts into rows.
+pub(super) fn absorb(
+    ownership: &Ownership,
+    state: &mut State,
+    absorb: Absorb,
+    view: &DataSnapshot,
+    batch: &mut WriteBatch,
+) -> Result<(), StorageError> {
+    state.absorbed.insert(absorb.right.id);
+    state.absorbed.extend(&absorb.absorbed);
+    end_absorbed(ownership, &state.absorbed, view, batch)?;
+    let descriptor = &mut state.descriptor;
+    descriptor.range.end = absorb.right.range.end;
+    descriptor.generation = descriptor.generation.max(absorb.right.generation).next();
+    let foreign = ownership.foreign(descriptor);
+    let wanted = content_records(state.descriptor.id, absorb.content);
+    for record in view.records(&stage_records(state.descriptor.id))? {
+        let (name, part) = record?;
+        let is_wanted = name.starts_with(&wanted);
+        batch.delete_record(name);
+        if !is_wanted {
+            continue;
         }
-        state.last_write = absorb.at;
-        state.horizon = state.horizon.max(absorb.horizon);
-        state.last_child = None;
-        state.fences.absorb(absorb.fences);
-        for decided in absorb.outcomes {
-            batch.put_record(outcome_record(self.id, decided.txn), record(&decided));
-        }
-        Ok(())
-    }
-
-    /// Adds to a batch what ends this node's replicas of tablets that were absorbed: their rows and
-    /// records. What they held is this one's from the moment that the batch is committed.
-    pub(super) fn end_absorbed(
-        &self,
-        absorbed: &BTreeSet<TabletId>,
-        view: &DataSnapshot,
-        batch: &mut WriteBatch,
-    ) -> Result<(), StorageError> {
-        for (tablet, rows) in self.ownership.here(absorbed) {
-            for range in rows {
-                batch.clear_range(range);
+        let versions: Versions = decode(&part).expect("a replica understands its records");
+        for (key, at, value) in versions {
+            if !foreign.iter().any(|part| part.contains(&key)) {
+                batch.put(key, at, value);
             }
-            for record in view.records(&records(tablet))? {
-                batch.delete_record(record?.0);
-            }
-            remove_group(tablet, batch);
-        }
-        Ok(())
-    }
-
-    /// The replicas of those tablets on this node, if any, are over.
-    pub(super) fn over(&self, absorbed: &BTreeSet<TabletId>) {
-        let here: Vec<TabletId> =
-            self.ownership.here(absorbed).into_iter().map(|(tablet, _)| tablet).collect();
-        self.ownership.end(&here);
-        for tablet in here {
-            let _ = self.events.send(Event::Over(tablet));
         }
     }
+    state.last_write = absorb.at;
+    state.horizon = state.horizon.max(absorb.horizon);
+    state.last_child = None;
+    state.fences.absorb(absorb.fences);
+    for decided in absorb.outcomes {
+        batch.put_record(outcome_record(state.descriptor.id, decided.txn), record(&decided));
+    }
+    Ok(())
 }
 
-/// The outcomes of transactions whose anchors are the new tablet's are remembered there from here on,
-/// unless it is on this node already.
-pub(super) fn hand_down(
+/// Removes the rows and records of this node's replicas of merged tablets. Their keys belong to the
+/// left tablet once the batch is committed.
+pub(super) fn end_absorbed(
+    ownership: &Ownership,
+    absorbed: &BTreeSet<TabletId>,
+    view: &DataSnapshot,
+    batch: &mut WriteBatch,
+) -> Result<(), StorageError> {
+    for (tablet, rows) in ownership.here(absorbed) {
+        for range in rows {
+            batch.clear_range(range);
+        }
+        for record in view.records(&records(tablet))? {
+            batch.delete_record(record?.0);
+        }
+        remove_group(tablet, batch);
+    }
+    Ok(())
+}
+
+/// Moves the decision records whose anchors lie in the new tablet. If that tablet is already on
+/// this node, they are only deleted from the parent.
+pub(super) fn move_decisions(
     parent: TabletId,
     child: Option<TabletId>,
     key: &[u8],
@@ -200,7 +188,7 @@ pub(super) fn hand_down(
     Ok(())
 }
 
-/// Changes where the replicas should be, or who should lead.
+/// Changes the tablet's placement, its target replicas or its preferred leader.
 pub(super) fn change_plan(state: &mut State, command: Command, events: &mut Vec<Event>) -> Outcome {
     state.check_frozen()?;
     match command {

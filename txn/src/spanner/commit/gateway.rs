@@ -1,0 +1,147 @@
+//! The start of every commit, at the gateway: divides the writes among the tablets, secures the leases
+//! that the transaction relies on, and chooses the commit path.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use meridian_storage::TabletId;
+use meridian_truetime::{EnvironmentExt, Timestamp};
+
+use super::rpc::release_locks;
+use super::staged::gateway::TabletWrites;
+use super::two_phase::messages::Part;
+use super::{one_entry, one_phase, read_only, staged, two_phase};
+use crate::api::{CatalogAccess, CommitPath, Committed, OwnWrites, TxnError};
+use crate::gateway::rpc::Effect;
+use crate::gateway::{Node, Transaction};
+use crate::spanner::catalog::Pin;
+use crate::spanner::requests::Request;
+use crate::tablets::map::SYSTEM_TABLET;
+
+/// How long the gateway waits for the response to a cancellation.
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Commits a transaction whose buffered writes have `size` bytes.
+pub(crate) async fn commit(
+    txn: &Transaction,
+    writes: OwnWrites,
+    size: usize,
+) -> Result<Committed, TxnError> {
+    if size > txn.node.piece() || matches!(writes.spilled(), Ok(Some(_))) {
+        // A large commit is expensive to repeat, so it must not fail because of an outdated tablet map.
+        let _ = txn.node.refresh_directory().await;
+    }
+    let mut participants = BTreeSet::new();
+    let attempt = async {
+        let mut writes = staged::gateway::divide_and_stage(txn, writes).await?;
+        let (latest, pin) = secure_leases(txn, &mut writes).await?;
+        txn.state().report.participants = writes.len();
+        participants.extend(writes.keys().copied());
+        run_path(txn, parts(txn, writes), latest, pin).await
+    };
+    let outcome = attempt.await;
+    match &outcome {
+        // Participants release their own locks, and may still need them. Other tablets may have
+        // granted a lock whose response was lost.
+        Ok(_) | Err(TxnError::Unknown { .. }) => {
+            release_locks(txn, txn.held.all().difference(&participants).copied());
+        }
+        Err(_) => release_locks(txn, txn.held.all()),
+    }
+    match outcome {
+        // A tablet was split or merged during the transaction.
+        Err(TxnError::Moved { .. } | TxnError::NoSuchTablet { .. }) => Err(TxnError::Conflict),
+        outcome => outcome,
+    }
+}
+
+/// Chooses how to commit. A participant may still decline [`CommitPath::OneEntry`] and log its vote.
+pub(super) fn choose_path(node: &Node, parts: &[Part]) -> CommitPath {
+    match parts {
+        _ if parts.iter().all(|part| part.first_key().is_none()) => CommitPath::ReadOnly,
+        [part] if !part.large => CommitPath::OneTablet,
+        _ if one_entry::gateway::is_eligible(node, parts) => CommitPath::OneEntry,
+        _ => CommitPath::TwoPhase,
+    }
+}
+
+/// Commits at or below `latest`, and within the catalog lease `pin`.
+async fn run_path<'t>(
+    txn: &'t Transaction,
+    mut parts: Vec<Part>,
+    latest: Timestamp,
+    pin: Option<Pin<'t>>,
+) -> Result<Committed, TxnError> {
+    let path = choose_path(&txn.node, &parts);
+    // One-entry commit is reported only once the coordinator confirms it.
+    txn.state().path = if path == CommitPath::OneEntry { CommitPath::TwoPhase } else { path };
+    match path {
+        CommitPath::ReadOnly => read_only::commit(txn, latest).await,
+        CommitPath::OneTablet => {
+            one_phase::gateway::commit(txn, parts.remove(0), latest, pin).await
+        }
+        _ => {
+            let staged_in: Vec<_> =
+                parts.iter().filter(|it| it.staged.is_some()).map(|it| it.tablet).collect();
+            let commit = |window| two_phase::gateway::commit(txn, parts, path, latest, window);
+            let committed = txn.commit_in_windows(pin, commit).await?;
+            if !staged_in.is_empty() {
+                staged::gateway::await_applied(txn, staged_in, committed.at).await;
+            }
+            Ok(committed)
+        }
+    }
+}
+
+/// Waits out the read leases of the written tablets, and secures the transaction's own leased reads and
+/// catalog lookups. Tablets in which that takes locks are added to `writes`. Returns the highest commit
+/// timestamp that the leased reads allow, and the catalog lease that the commit relies on.
+async fn secure_leases<'t>(
+    txn: &'t Transaction,
+    writes: &mut BTreeMap<TabletId, TabletWrites>,
+) -> Result<(Timestamp, Option<Pin<'t>>), TxnError> {
+    let alters = !txn.state().fences.is_empty();
+    let is_written =
+        |(inline, staged): &TabletWrites| alters || !inline.is_empty() || staged.is_some();
+    let written = writes.iter().filter(|(_, it)| is_written(it)).map(|(tablet, _)| *tablet);
+    txn.outwait_read_leases(written.collect()).await?;
+    let changes_catalog = txn.catalog_dependency().is_some_and(|it| it.1 != CatalogAccess::Read);
+    let is_large = writes.values().any(|(_, staged)| staged.is_some());
+    let latest = txn.secure_leased_reads(is_large || changes_catalog).await?;
+    let pin = Box::pin(txn.secure_catalog(writes)).await?;
+    for tablet in txn.held.granted().into_keys() {
+        writes.entry(tablet).or_default();
+    }
+    Ok((latest, pin))
+}
+
+/// Adds to each tablet's writes the lock epoch and the schema versions that the tablet must check.
+fn parts(txn: &Transaction, writes: BTreeMap<TabletId, TabletWrites>) -> Vec<Part> {
+    let (epochs, state) = (txn.held.granted(), txn.state());
+    let large = writes.values().any(|(_, staged)| staged.is_some());
+    let part = |(tablet, (mutations, staged))| {
+        let known = txn.node.tablet_map().get(tablet);
+        let concerns = |range| known.as_ref().is_none_or(|known| known.range.overlaps(range));
+        let fences = state.fences.iter().filter(|(_, (_, range))| concerns(range));
+        let fences: Vec<_> = fences.map(|(table, (version, _))| (*table, *version)).collect();
+        let (alters, held) = (!fences.is_empty(), epochs.get(&tablet).copied());
+        let planned = state.schema.iter().filter(|_| tablet != SYSTEM_TABLET);
+        let schema = planned.map(|(table, version)| (*table, *version)).chain(fences).collect();
+        Part { tablet, txn: txn.stamp, held, schema, mutations, staged, alters, large }
+    };
+    writes.into_iter().map(part).collect()
+}
+
+/// Tries to abort a commit in progress, and returns whether it certainly has no effect.
+pub(crate) async fn cancel(txn: &Transaction) -> bool {
+    let asked = txn.state().asked;
+    if let Some(tablet) = asked {
+        let request = Request::Cancel { tablet, txn: txn.stamp.id };
+        let response = Box::pin(txn.node.ask_leader(tablet, request, Effect::Once));
+        if !matches!(txn.node.env().timeout(CANCEL_TIMEOUT, response).await, Ok(Ok(true))) {
+            return false;
+        }
+    }
+    release_locks(txn, txn.held.all());
+    true
+}

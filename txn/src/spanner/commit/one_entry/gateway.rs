@@ -1,0 +1,31 @@
+//! Decides at the gateway whether a transaction may use one-entry commit.
+
+use std::collections::BTreeSet;
+
+use crate::api::Mutation;
+use crate::gateway::Node;
+use crate::spanner::commit::two_phase::messages::Part;
+use crate::tablets::map::{SYSTEM_TABLET, table_of};
+
+/// A transaction that writes more bytes uses ordinary two-phase commit.
+const MAX_BYTES: usize = 16 << 10;
+
+/// Whether the writes are small, and all written tablets have the same voters. Tables with manual splits
+/// are excluded, so that users can measure two-phase commit on them.
+pub(crate) fn is_eligible(node: &Node, parts: &[Part]) -> bool {
+    let size: usize = parts.iter().flat_map(|part| &part.mutations).map(Mutation::size).sum();
+    if size > MAX_BYTES
+        || parts.iter().any(|it| it.large || it.alters || it.tablet == SYSTEM_TABLET)
+    {
+        return false;
+    }
+    let all = node.tablet_map().all();
+    let mut voters = parts.iter().filter(|part| part.first_key().is_some()).map(|part| {
+        let tablet = all.iter().find(|it| it.id == part.tablet)?;
+        let table = table_of(&tablet.range);
+        let is_split = all.iter().any(|it| it.sticky && table.contains(&it.range.start));
+        (!is_split).then(|| tablet.voters.iter().collect::<BTreeSet<_>>())
+    });
+    let first = voters.next().flatten();
+    first.is_some() && voters.all(|other| other == first)
+}

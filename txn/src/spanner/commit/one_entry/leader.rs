@@ -1,0 +1,47 @@
+//! Decides at a participant's leader whether its vote needs a log entry.
+
+use meridian_storage::{KeyRange, TabletId};
+use meridian_truetime::Timestamp;
+
+use super::log;
+use crate::api::{Mutation, ReadSet, TxnError};
+use crate::spanner::leader::Leader;
+use crate::spanner::tablet::apply::{Change, validate};
+use crate::spanner::tablet::context::TabletContext;
+
+/// How a participant makes its writes durable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Durability {
+    /// The coordinator's entry carries the writes.
+    Carried,
+    /// The participant logs them. The entry may also add a link, for later transactions.
+    Logged { link: Option<TabletId> },
+}
+
+/// Chooses how to vote on writes that may be carried. The transaction must hold their locks.
+pub(crate) fn choose_durability(
+    leader: &Leader,
+    coordinator: TabletId,
+    schema: &[(u64, u64)],
+    mutations: &[Mutation],
+) -> Result<Durability, TxnError> {
+    let TabletContext { id, env, machine, .. } = &*leader.context;
+    if coordinator >= *id || !leader.participant().use_link(coordinator, env.moment()) {
+        return Ok(Durability::Logged { link: None });
+    }
+    // Validation reads only the keys that are inserted.
+    let inserts = mutations.iter().filter(|it| matches!(it, Mutation::Insert { .. }));
+    let view = leader.view(&inserts.map(|it| KeyRange::point(it.key())).collect::<Vec<_>>())?;
+    if !log::is_linked(*id, coordinator, &view)? {
+        return Ok(Durability::Logged { link: Some(coordinator) });
+    }
+    let change = Change { at: Timestamp::MAX, schema, mutations };
+    if let Some(state) = machine.state()
+        && state.has_schema(schema, change.at)
+        && validate(&state, &change, &ReadSet::default(), &view)?.is_ok()
+    {
+        return Ok(Durability::Carried);
+    }
+    // Only a log entry can record a new schema version or report a failed validation.
+    Ok(Durability::Logged { link: None })
+}

@@ -1,0 +1,31 @@
+//! The limits and the records of one-entry commit. The records are stored, so their encoding must not change.
+
+use std::time::Duration;
+
+use meridian_storage::TabletId;
+use meridian_truetime::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::api::Mutation;
+
+/// A tablet with more transactions in doubt logs its votes. This bounds the answer to a recall.
+pub(crate) const MAX_IN_DOUBT: usize = 1_000;
+
+/// How long links outlast their last use.
+pub(crate) const LINK_IDLE: Duration = Duration::from_secs(10);
+
+/// The writes of a participant, as they come with its vote.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Carried {
+    pub(crate) tablet: TabletId,
+    /// The term of the leader that voted.
+    pub(crate) term: u64,
+    pub(crate) mutations: Vec<Mutation>,
+}
+
+/// The writes of a committed transaction in one tablet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CommittedWrites {
+    pub(crate) at: Timestamp,
+    pub(crate) mutations: Vec<Mutation>,
+}

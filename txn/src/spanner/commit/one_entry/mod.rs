@@ -1,0 +1,35 @@
+//! One-entry commit: the coordinator's log entry *carries* the writes of the other tablets.
+//!
+//! This is a variant of [two-phase commit](super::two_phase), whose code it shares.
+//! A participant that is led by the coordinator's node validates its writes in memory, and sends them
+//! with its vote instead of logging them. The transaction is durable with the coordinator's entry. The
+//! participant logs the writes later, with those of other transactions, and the coordinator then
+//! drops its copy.
+//!
+//! ```text
+//!   participant   lock, validate ─ vote ─┐                 ┌─ unlock ··· log the writes of many
+//!   coordinator   lock ──────────────────┴─ DecideForAll ──┴─ answer ··· drop the copies
+//! ```
+//!
+//! # Guarantees
+//!
+//! * A participant omits its entry only while its log has a *link* to the coordinator.
+//! * A new leader *recalls* its links before it serves. Each linked coordinator logs that it refuses
+//!   the votes of earlier terms, and returns the writes that it holds, which the new leader logs.
+//! * A link leads to a tablet with a lower id, so recalls never wait for each other in a cycle.
+//! * A coordinator is not merged away or removed while it holds writes. They stay with it in a split.
+//! * Logging the same writes again changes nothing. Those at or below the garbage collection horizon
+//!   are skipped, and the horizon never passes writes that are not logged yet.
+//!
+//! # Caveats
+//!
+//! A linked tablet cannot change its leader while the coordinator is unavailable. Both have the same
+//! replicas when the link is made, and a link is removed when it has not been used for
+//! [`messages::LINK_IDLE`].
+
+pub(crate) mod deliveries;
+pub(super) mod gateway;
+pub(super) mod leader;
+pub(crate) mod log;
+pub(crate) mod messages;
+pub(crate) mod recovery;

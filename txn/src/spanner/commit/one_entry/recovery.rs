@@ -1,0 +1,131 @@
+//! Gets carried writes into their participants' logs after a failure, and removes unused links.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{join_all, try_join_all};
+use meridian_storage::TabletId;
+use meridian_truetime::{EnvironmentExt, Moment, mutants};
+
+use super::log;
+use super::log::Undelivered;
+use super::messages::{Carried, CommittedWrites};
+use crate::api::{TxnError, TxnId, encode};
+use crate::failpoints;
+use crate::gateway::Node;
+use crate::gateway::rpc::Effect;
+use crate::spanner::command::{Command, Extras};
+use crate::spanner::commit::two_phase::participant::Outcomes;
+use crate::spanner::leader::Leader;
+use crate::spanner::requests::Request;
+use crate::spanner::tablet::context::TabletContext;
+use crate::spanner::tablet::state::is_stored;
+
+/// A coordinator sends a participant its writes if they are not logged this long after the commit.
+const OVERDUE: Duration = Duration::from_secs(1);
+
+/// Fetches and logs the writes that linked coordinators hold for a tablet, before its new leader serves.
+pub(crate) async fn recall_links(context: &TabletContext, term: u64) -> Result<(), TxnError> {
+    let participant = context.id;
+    let links = log::links(participant, &context.data.snapshot()?)?;
+    if links.is_empty() || mutants::is("links-not-recalled") {
+        return Ok(());
+    }
+    let node = &context.node()?;
+    let recall =
+        |tablet| ask_unless_gone(node, tablet, Request::Recall { tablet, participant, term });
+    let recalled: Vec<Vec<CommittedWrites>> =
+        try_join_all(links.iter().copied().map(recall)).await?;
+    let outcomes = Outcomes { unlogged: recalled.concat(), ..Outcomes::default() };
+    if !outcomes.unlogged.is_empty() {
+        context.env.reach(failpoints::RECALLED).await;
+    }
+    let entry = encode(&Extras { outcomes, unlink: links, ..Extras::default() }.alone())?;
+    let applied = async { context.replica.submit(term, entry.into()).await?.outcome().await };
+    applied.await.map(drop).map_err(|_| context.not_leader(None))
+}
+
+/// At a coordinator: fences off a participant's leaders before `term`, and returns the writes that it may lack.
+pub(crate) async fn on_recall(
+    leader: &Leader,
+    participant: TabletId,
+    term: u64,
+) -> Result<Vec<CommittedWrites>, TxnError> {
+    leader.term.replicate(&Command::Recall { participant, term }).await?;
+    let (id, view) = (leader.context.id, leader.context.data.snapshot()?);
+    // A replica that was removed meanwhile has no records, and would wrongly report no writes.
+    if !is_stored(&view, id)? {
+        return Err(leader.context.not_leader(None));
+    }
+    Ok(by_tablet(log::undelivered(id, &view)?).remove(&participant).unwrap_or_default())
+}
+
+/// Starts the periodic work that is due: deliveries as a coordinator, and removal of links as a participant.
+pub(crate) fn tick(leader: &Arc<Leader>, now: Moment) {
+    let env = &leader.context.env;
+    if leader.deliveries.begin_round() {
+        let leader = Arc::clone(leader);
+        env.spawn(
+            async move { leader.deliveries.end_round(deliver(&leader).await.unwrap_or(true)) },
+        );
+    }
+    let idle = leader.participant().unlink(now);
+    if !idle.is_empty() {
+        env.spawn(unlink(Arc::clone(leader), idle));
+    }
+}
+
+/// Sends the overdue writes, and drops those that were delivered. Returns whether any remain.
+async fn deliver(leader: &Leader) -> Result<bool, TxnError> {
+    let (context, node) = (&leader.context, &leader.context.node()?);
+    let mut delivered = BTreeSet::from_iter(leader.deliveries.take_delivered());
+    let mut overdue = log::undelivered(context.id, &context.data.snapshot()?)?;
+    let now = context.clock.now().earliest;
+    overdue.retain(|it| now.since(it.at) >= OVERDUE && !delivered.contains(&it.txn));
+    let txns: Vec<TxnId> = overdue.iter().map(|it| it.txn).collect();
+    let send =
+        |(tablet, writes)| ask_unless_gone::<()>(node, tablet, Request::Deliver { tablet, writes });
+    if join_all(by_tablet(overdue).into_iter().map(send)).await.iter().all(Result::is_ok) {
+        delivered.extend(txns);
+    }
+    if !delivered.is_empty() {
+        let extras = Extras { delivered: delivered.into_iter().collect(), ..Extras::default() };
+        leader.term.replicate(&extras.alone()).await?;
+    }
+    Ok(log::holds_writes(context.id, &context.data.snapshot()?)?)
+}
+
+/// Logs the removal of links that have not been used for a while.
+async fn unlink(leader: Arc<Leader>, idle: Vec<TabletId>) {
+    let extras = Extras { unlink: idle.clone(), ..Extras::default() };
+    let refused = match leader.term.replicate(&extras.alone()).await {
+        Ok(_) => None,
+        // The entry may still be applied, so the links stay unusable.
+        Err(TxnError::Unknown { .. }) => return,
+        Err(_) => Some(leader.context.env.moment()),
+    };
+    leader.participant().unlinked(&idle, refused);
+}
+
+fn by_tablet(undelivered: Vec<Undelivered>) -> BTreeMap<TabletId, Vec<CommittedWrites>> {
+    let mut writes: BTreeMap<TabletId, Vec<CommittedWrites>> = BTreeMap::new();
+    for Undelivered { at, carried, .. } in undelivered {
+        for Carried { tablet, mutations, .. } in carried {
+            writes.entry(tablet).or_default().push(CommittedWrites { at, mutations });
+        }
+    }
+    writes
+}
+
+/// Asks a tablet's leader. A tablet that was merged away or dropped neither holds nor lacks any writes.
+async fn ask_unless_gone<T: serde::de::DeserializeOwned + Default + Send>(
+    node: &Node,
+    tablet: TabletId,
+    request: Request,
+) -> Result<T, TxnError> {
+    match Box::pin(node.ask_leader(tablet, request, Effect::Repeatable)).await {
+        Err(_) if node.tablet_map().is_gone(tablet) => Ok(T::default()),
+        answer => answer,
+    }
+}

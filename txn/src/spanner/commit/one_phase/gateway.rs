@@ -1,0 +1,55 @@
+//! One-phase commit at the gateway.
+
+use std::time::Duration;
+
+use meridian_truetime::Timestamp;
+
+use crate::api::{Committed, OnePhaseTxn, ReadSet, TxnError, TxnLock, WriteRequest};
+use crate::gateway::Transaction;
+use crate::spanner::catalog::Pin;
+use crate::spanner::commit::rpc::request_commit;
+use crate::spanner::commit::two_phase::messages::Part;
+use crate::spanner::requests::Request;
+
+/// How long a commit waits for locks before it unpins the catalog lease and asks again. The holder of
+/// the locks may be a schema change that waits for that lease.
+const LEASED_WAIT: Duration = Duration::from_millis(200);
+
+/// Sends the writes to the tablet's leader, and repeats the request while it waits for locks.
+pub(crate) async fn commit<'t>(
+    txn: &'t Transaction,
+    part: Part,
+    latest: Timestamp,
+    mut pin: Option<Pin<'t>>,
+) -> Result<Committed, TxnError> {
+    let Part { tablet, schema, mutations, .. } = part;
+    let (after, wait) = {
+        let mut state = txn.state();
+        state.asked = Some(tablet);
+        (state.after, state.wait)
+    };
+    let mut request =
+        WriteRequest { tablet, schema, reads: ReadSet::default(), mutations, after, txn: None };
+    let (locking, is_leased) = (txn.last_locks(tablet, wait), pin.is_some());
+    loop {
+        let TxnLock { stamp, held, wait, .. } = locking.lock();
+        let wait = if is_leased { wait.min(LEASED_WAIT) } else { wait };
+        request.txn = Some(OnePhaseTxn { stamp, held, protocol: txn.protocol, wait });
+        let waited = locking.waited();
+        let latest = pin.as_ref().map_or(latest, |pin| pin.until().min(latest));
+        let outcome = request_commit(txn, tablet, Request::Write(request.clone(), latest)).await;
+        if let Some(pin) = pin.take() {
+            pin.end(&outcome);
+        }
+        if !outcome.as_ref().is_err_and(|error| locking.goes_on(error)) {
+            let mut committed = outcome?;
+            txn.waited(waited);
+            committed.phases.locks += waited;
+            return Ok(committed);
+        }
+        if is_leased {
+            pin = Some(Box::pin(txn.pin_catalog()).await?.ok_or(TxnError::Conflict)?);
+            request.after = txn.seen();
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! One-phase commit at the tablet's leader.
+
+use meridian_storage::KeyRange;
+use meridian_truetime::{EnvironmentExt, Timestamp, Work, mutants};
+
+use crate::api::{
+    CommitProtocol, Committed, LockEpoch, Mode, OnePhaseTxn, Phases, TxnError, TxnId, WriteRequest,
+};
+use crate::failpoints;
+use crate::spanner::command::{Command, Outcome};
+use crate::spanner::commit::two_phase::messages::Writes;
+use crate::spanner::leader::Leader;
+use crate::spanner::leader::locks::{wait_policy, write_locks};
+use crate::spanner::leader::term::{Proposal, check_entry_size};
+use crate::spanner::tablet::context::TabletContext;
+use crate::spanner::tablet::handle::Tablet;
+use crate::spanner::timestamp_policy;
+use crate::waits::{Cause, Span};
+
+/// Commits a transaction at or below `latest`, and returns when it is visible.
+pub(crate) async fn commit(
+    tablet: &Tablet,
+    request: WriteRequest,
+    latest: Timestamp,
+) -> Result<Committed, TxnError> {
+    tablet.context.env.work(Work::Write(request.mutations.len() as u64)).await;
+    check_entry_size(request.size())?;
+    tablet.context.run_detached(lock_and_write(tablet.clone(), request, latest)).await
+}
+
+async fn lock_and_write(
+    tablet: Tablet,
+    request: WriteRequest,
+    latest: Timestamp,
+) -> Result<Committed, TxnError> {
+    let env = &tablet.context.env;
+    let arrived = env.moment();
+    let Some(OnePhaseTxn { stamp, held, protocol, wait }) = request.txn else {
+        return Err(TxnError::Internal("a write request has no transaction".to_owned()));
+    };
+    let (leader, _admitted) = tablet.admit(stamp).await?;
+    tablet.meter().count(|| request.span());
+    let keys = request.reads.keys.iter().map(|(key, _)| KeyRange::point(key.clone()));
+    let shared = keys.chain(request.reads.ranges.iter().cloned()).map(|it| (it, Mode::Shared));
+    let exclusive = write_locks(&request.mutations).into_iter().map(|it| (it, Mode::Exclusive));
+    let admitted = env.moment();
+    let acquire = leader.acquire(stamp, held, shared.chain(exclusive).collect(), wait_policy(wait));
+    let outcome = match leader.locks.with_timeout(wait, acquire).await {
+        // The locks that were granted stay, until the gateway asks again or releases them.
+        Err(TxnError::Locked) => return Err(TxnError::Locked),
+        Err(error) => Err(error),
+        Ok(epoch) => {
+            let (locks, replicate) = (env.moment().since(admitted), admitted.since(arrived));
+            let phases = Phases { locks, replicate, ..Phases::default() };
+            write(&leader, (stamp.id, epoch, protocol), request, latest, phases).await
+        }
+    };
+    leader.locks.release(stamp.id);
+    outcome
+}
+
+/// Commits a transaction that has all its locks.
+async fn write(
+    leader: &Leader,
+    (txn, epoch, protocol): (TxnId, LockEpoch, CommitProtocol),
+    request: WriteRequest,
+    latest: Timestamp,
+    mut phases: Phases,
+) -> Result<Committed, TxnError> {
+    let TabletContext { env, clock, .. } = &*leader.context;
+    let began = env.moment();
+    // After these two steps, neither a split nor an older transaction can take the locks away.
+    let _latch = leader.split_latch.share().await;
+    if !leader.locks.pin(txn, epoch) {
+        return Err(TxnError::Conflict);
+    }
+    let writes = Writes::of(&request.mutations, None, false);
+    env.reach(failpoints::WRITES).await;
+
+    // Choose the commit timestamp, by the "Start" rule of Spanner's section 4.1.2.
+    let in_order = leader.term.log_order.lock().await;
+    let now = clock.now();
+    let lowest = timestamp_policy::lowest(protocol, now).max(request.after.next());
+    let at = leader.timestamps.assign(lowest, txn, writes);
+    let propose = async {
+        if at > latest {
+            return Err(TxnError::Conflict);
+        }
+        leader.term.reserve(at).await?;
+        leader.propose(at, Command::Write { at, request }, None).await
+    };
+    let proposal = propose.await.inspect_err(|_| leader.timestamps.release(at))?;
+    drop(in_order);
+
+    phases.replicate += env.moment().since(began);
+    let at = await_commit(leader, at, proposal, protocol, &mut phases).await?;
+    let (epsilon, lock_wait) = (Some(now.epsilon()), phases.locks);
+    Ok(Committed { epsilon, lock_wait, phases, ..Committed::before(at) })
+}
+
+/// Waits until an entry with the timestamp `at` is applied and past its commit wait, and makes it visible.
+pub(crate) async fn await_commit(
+    leader: &Leader,
+    at: Timestamp,
+    proposal: Proposal,
+    protocol: CommitProtocol,
+    phases: &mut Phases,
+) -> Outcome {
+    let Leader { context, timestamps, .. } = leader;
+    let began = context.env.moment();
+    let outcome = leader.term.applied(proposal).await.inspect_err(|error| {
+        // After any other error the entry may still be applied, so its timestamp stays pending.
+        if matches!(error, TxnError::NotLeader { .. }) {
+            timestamps.release(at);
+        }
+    })?;
+    let applied = context.env.moment();
+    phases.replicate += applied.since(began);
+    context.env.reach(failpoints::WRITTEN).await;
+    if mutants::is("visible-early") {
+        timestamps.release(at);
+    }
+    let _span = Span::of(Cause::CommitWait);
+    if outcome.is_ok() {
+        context.commit_wait(at, protocol).await;
+    }
+    timestamps.release(at);
+    // The outcome stands even if the term ends now. The next leader has the entry, and shows no
+    // write before its timestamp has passed.
+    let _ = timestamps.await_visible(at).await;
+    phases.wait = context.env.moment().since(applied);
+    outcome
+}

@@ -1,0 +1,57 @@
+//! The commit of a read-write transaction that wrote nothing. If it still has all its locks, its reads
+//! were all valid at one time. Each tablet checks that and releases the locks; nothing is logged.
+
+use futures::future::join_all;
+use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
+
+use crate::api::{Committed, LockEpoch, Phases, TxnError, TxnId};
+use crate::failpoints;
+use crate::gateway::Transaction;
+use crate::gateway::rpc::Effect;
+use crate::spanner::leader::Leader;
+use crate::spanner::requests::Request;
+
+/// The gateway's side. The transaction must be serialized at or below `latest`.
+pub(super) async fn commit(txn: &Transaction, latest: Timestamp) -> Result<Committed, TxnError> {
+    let (env, epochs) = (txn.node.env(), txn.held.granted());
+    env.reach(failpoints::CONFIRMS).await;
+    // It is serialized after all that it has read, and after all commits from before its start.
+    let at = txn.seen().max(txn.began);
+    if at > latest {
+        return Err(TxnError::Conflict);
+    }
+    let sent = env.moment();
+    let checks = epochs.into_iter().map(|(tablet, epoch)| {
+        let request = Request::Release { tablet, txn: txn.stamp.id, held: Some(epoch), at };
+        txn.ask::<()>(tablet, request, Effect::Once)
+    });
+    if join_all(checks).await.iter().any(Result::is_err) {
+        return Err(TxnError::Conflict);
+    }
+    let phases = Phases { prepare: env.moment().since(sent), ..Phases::default() };
+    Ok(Committed { phases, ..Committed::before(Timestamp::MIN) })
+}
+
+/// The leader's side: checks that the lock epoch `held` is intact, keeps later writes above `at`, and
+/// releases the locks. A rollback passes no epoch.
+pub(crate) async fn release(
+    leader: &Leader,
+    txn: TxnId,
+    held: Option<LockEpoch>,
+    at: Timestamp,
+) -> Result<(), TxnError> {
+    if leader.participant().is_in_doubt(txn) {
+        // The transaction has voted here, so only its coordinator may end it.
+        return Ok(());
+    }
+    if let Some(epoch) = held {
+        // The lease is checked first, so a gateway's wrong clock cannot push later writes beyond it.
+        leader.term.reserve(at).await?;
+        leader.timestamps.allocator().promise(at);
+        if !leader.locks.holds(txn, epoch) && !mutants::is("read-locks-unconfirmed") {
+            return Err(TxnError::Conflict);
+        }
+    }
+    leader.locks.release(txn);
+    Ok(())
+}

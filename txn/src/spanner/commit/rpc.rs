@@ -1,0 +1,62 @@
+//! The requests that several commit paths send to tablet leaders.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use meridian_storage::TabletId;
+use meridian_truetime::{EnvironmentExt, Timestamp};
+
+use super::two_phase::messages::{Anchor, TxnStatus};
+use crate::api::{Committed, TxnError, TxnId};
+use crate::gateway::rpc::Effect;
+use crate::gateway::{Node, Transaction};
+use crate::spanner::requests::Request;
+
+/// Sends a commit request, and adds its waiting times to the transaction's report.
+pub(super) async fn request_commit(
+    txn: &Transaction,
+    tablet: TabletId,
+    request: Request,
+) -> Result<Committed, TxnError> {
+    let (committed, took) = txn.ask::<Committed>(tablet, request, Effect::Once).await?;
+    txn.waited(committed.lock_wait);
+    let round_trip = took.saturating_sub(committed.phases.total());
+    let return_trip = txn.node.clock().now().middle().since(committed.answered);
+    txn.state().report.notify = return_trip.min(round_trip);
+    Ok(committed)
+}
+
+/// Sends an idempotent request that has no result to a tablet's leader.
+pub(crate) fn send(
+    node: &Node,
+    tablet: TabletId,
+    request: Request,
+) -> BoxFuture<'_, Result<(), TxnError>> {
+    Box::pin(node.ask_leader(tablet, request, Effect::Repeatable))
+}
+
+/// [`send`] without waiting, for a request whose loss is repaired by a timeout.
+pub(crate) fn send_detached(node: &Arc<Node>, tablet: TabletId, request: Request) {
+    let sender = Arc::clone(node);
+    node.env().spawn(async move { _ = send(&sender, tablet, request).await });
+}
+
+/// Releases a transaction's locks in these tablets, except where it has voted.
+pub(crate) fn release_locks(txn: &Transaction, tablets: impl IntoIterator<Item = TabletId>) {
+    for tablet in tablets {
+        let request =
+            Request::Release { tablet, txn: txn.stamp.id, held: None, at: Timestamp::MIN };
+        send_detached(&txn.node, tablet, request);
+    }
+}
+
+/// Asks for a transaction's outcome, at the tablet that now contains its anchor.
+pub(crate) async fn check_status(
+    node: &Node,
+    txn: TxnId,
+    anchor: &Anchor,
+) -> Result<TxnStatus, TxnError> {
+    let tablet = node.coordinator_of(anchor).await?;
+    let request = Request::CheckStatus { tablet, txn, anchor: anchor.clone() };
+    node.ask_leader(tablet, request, Effect::Repeatable).await
+}

@@ -1,0 +1,190 @@
+//! Staged writes at the gateway: divides a transaction's writes among its tablets, and sends large
+//! shares in chunks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::future::{join_all, try_join_all};
+use futures::{StreamExt, TryStreamExt, stream};
+use meridian_replication::TabletDescriptor;
+use meridian_storage::{Direction, KeyRange, TabletId};
+use meridian_truetime::{EnvironmentExt, Timestamp};
+use tokio::sync::Semaphore;
+
+use super::chunks::{Staged, cut, is_large};
+use crate::api::{Mutation, OwnWrites, Spilled, TxnError};
+use crate::gateway::Transaction;
+use crate::gateway::routing::PAUSE;
+use crate::gateway::rpc::Effect;
+use crate::spanner::commit::rpc;
+use crate::spanner::requests::{Chunk, Request};
+
+/// The most chunks in flight to one tablet.
+const MAX_IN_FLIGHT: usize = 4;
+
+/// The most bytes of one transaction in flight to all tablets, unless a single chunk is larger.
+/// More would only queue on the links and miss their deadlines.
+const WINDOW: u32 = 4 << 20;
+
+/// How long a committed transaction waits for its chunks to be applied, so that the client's next
+/// read is not blocked by them.
+const APPLY_TIMEOUT: Duration = Duration::from_mins(2);
+
+/// A transaction's writes in one tablet: either inline with the commit request, or staged before
+/// it.
+pub(crate) type TabletWrites = (Vec<Mutation>, Option<Staged>);
+
+/// The longest key that a transaction can write. The log entry of its vote may repeat a key three
+/// times, beside its locks, and must fit into one message.
+const MAX_KEY_BYTES: usize = 12 << 20;
+
+fn check_key(mutation: &Mutation) -> Result<(), TxnError> {
+    match mutation.key().len() {
+        ..=MAX_KEY_BYTES => Ok(()),
+        size => Err(TxnError::TooLarge { size, limit: MAX_KEY_BYTES }),
+    }
+}
+
+/// From the first of these keys to the last.
+fn span(first: &Mutation, last: &Mutation) -> KeyRange {
+    KeyRange::new(first.key(), KeyRange::point(last.key()).end)
+}
+
+/// The changes of one tablet at the gateway.
+#[derive(Default)]
+struct Share {
+    in_memory: Vec<Mutation>,
+    /// Used instead for a large share: a scratch file, and their span in it.
+    spilled: Option<(Spilled, KeyRange)>,
+}
+
+impl Share {
+    /// The spilled changes of a range, which begin with `first`.
+    fn of_spilled(
+        spilled: &Spilled,
+        (range, first): (&KeyRange, &Mutation),
+        max_bytes: usize,
+    ) -> Result<Self, TxnError> {
+        let mut chunks = cut(spilled.scan(range, Direction::Forward)?, max_bytes);
+        let in_memory = chunks.next().transpose()?.unwrap_or_default();
+        if chunks.next().transpose()?.is_none() {
+            in_memory.iter().try_for_each(check_key)?;
+            return Ok(Self { in_memory, spilled: None });
+        }
+        let last = spilled.scan(range, Direction::Backward)?.next().transpose()?;
+        let span = span(first, last.as_ref().unwrap_or(first));
+        Ok(Self { in_memory: Vec::new(), spilled: Some((spilled.clone(), span)) })
+    }
+}
+
+/// Divides changes among the tablets that they are for.
+async fn divide(
+    txn: &Transaction,
+    writes: OwnWrites,
+    parts: &mut BTreeMap<TabletId, Share>,
+) -> Result<(), TxnError> {
+    if let Some(spilled) = writes.spilled()? {
+        return divide_spilled(txn, spilled, parts).await;
+    }
+    let mut at: Option<TabletDescriptor> = None;
+    for (key, mutation) in writes.into_changes()? {
+        check_key(&mutation)?;
+        // The keys are sorted, so the last tablet usually contains the next key.
+        let tablet = match at.take().filter(|tablet| tablet.range.contains(&key)) {
+            Some(tablet) => tablet,
+            None => txn.node.tablet_of(&key).await?,
+        };
+        parts.entry(tablet.id).or_default().in_memory.push(mutation);
+        at = Some(tablet);
+    }
+    Ok(())
+}
+
+async fn divide_spilled(
+    txn: &Transaction,
+    spilled: &Spilled,
+    parts: &mut BTreeMap<TabletId, Share>,
+) -> Result<(), TxnError> {
+    let (mut rest, mut written) = (KeyRange::all(), BTreeSet::new());
+    loop {
+        let first = spilled.scan(&rest, Direction::Forward)?.next().transpose()?;
+        let Some(first) = first else { return Ok(()) };
+        let tablet = txn.node.tablet_of(first.key()).await?;
+        if !written.insert(tablet.id) {
+            // The tablet has merged with its neighbour since its share was computed.
+            return Err(TxnError::Conflict);
+        }
+        let range = rest.intersect(&tablet.range);
+        let share = Share::of_spilled(spilled, (&range, &first), txn.node.piece())?;
+        parts.insert(tablet.id, share);
+        let Some(end) = range.end else { return Ok(()) };
+        rest.start = end;
+    }
+}
+
+/// Returns the writes for each tablet that the transaction has locked or written. Large shares are
+/// staged, in all tablets concurrently.
+pub(crate) async fn divide_and_stage(
+    txn: &Transaction,
+    writes: OwnWrites,
+) -> Result<BTreeMap<TabletId, TabletWrites>, TxnError> {
+    let mut parts = txn.held.granted().into_keys().map(|it| (it, Share::default())).collect();
+    divide(txn, writes, &mut parts).await?;
+    // The inline writes of all tablets together must arrive before the first vote expires.
+    let max_inline = txn.node.piece() * MAX_IN_FLIGHT / parts.len().max(MAX_IN_FLIGHT);
+    let window = &Semaphore::new(WINDOW as usize);
+    let sends = parts.into_iter().map(|(tablet, Share { in_memory, spilled })| async move {
+        let staged = match (&spilled, in_memory.first().zip(in_memory.last())) {
+            (Some((spilled, span)), _) => {
+                let changes = spilled.scan(span, Direction::Forward)?;
+                stage(txn, tablet, (span.clone(), changes), window).await?
+            }
+            (None, Some((first, last))) if is_large(&in_memory, max_inline) => {
+                let span = span(first, last);
+                stage(txn, tablet, (span, in_memory.into_iter().map(Ok)), window).await?
+            }
+            _ => return Ok::<_, TxnError>((tablet, (in_memory, None))),
+        };
+        Ok((tablet, (Vec::new(), Some(staged))))
+    });
+    Ok(try_join_all(sends).await?.into_iter().collect())
+}
+
+async fn stage(
+    txn: &Transaction,
+    tablet: TabletId,
+    (span, changes): (KeyRange, impl Iterator<Item = Result<Mutation, TxnError>> + Send),
+    window: &Semaphore,
+) -> Result<Staged, TxnError> {
+    txn.lock_for_commit(tablet, &span).await?;
+    let held = txn.held.granted().get(&tablet).copied().ok_or(TxnError::Conflict)?;
+
+    let chunks = stream::iter((0_u64..).zip(cut(changes, txn.node.piece())));
+    let sends = chunks.map(|(number, mutations)| async move {
+        let mutations = mutations?;
+        mutations.iter().try_for_each(check_key)?;
+        let size: usize = mutations.iter().map(Mutation::size).sum();
+        let _room = window.acquire_many(u32::try_from(size).unwrap_or(WINDOW).min(WINDOW)).await;
+        let request =
+            Request::StageChunk(Chunk { tablet, txn: txn.stamp.id, held, number, mutations });
+        txn.ask::<()>(tablet, request, Effect::Repeatable).await
+    });
+    let sent = sends.buffer_unordered(MAX_IN_FLIGHT);
+    let chunks = sent.try_fold(0, |sent, _| async move { Ok(sent + 1) }).await?;
+    Ok(Staged { chunks, span })
+}
+
+/// Waits until these tablets have applied all staged chunks, or until the timeout.
+pub(crate) async fn await_applied(txn: &Transaction, tablets: Vec<TabletId>, at: Timestamp) {
+    let (node, protocol, txn) = (&txn.node, txn.protocol, txn.stamp.id);
+    let waits = tablets.into_iter().map(|tablet| async move {
+        loop {
+            let request = Request::Resolve { tablet, txn, commit: Some(at), protocol };
+            match rpc::send(node, tablet, request).await {
+                Ok(()) | Err(TxnError::NoSuchTablet { .. }) => return,
+                Err(_) => node.env().sleep(PAUSE.0).await,
+            }
+        }
+    });
+    let _ = node.env().timeout(APPLY_TIMEOUT, Box::pin(join_all(waits))).await;
+}

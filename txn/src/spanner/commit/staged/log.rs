@@ -1,0 +1,91 @@
+//! Applies the log entries of staged writes on every replica.
+
+use meridian_storage::StorageError;
+use meridian_truetime::Timestamp;
+
+use super::chunks::Staged;
+use crate::api::{Mutation, TxnError, TxnId};
+use crate::spanner::command::Outcome;
+use crate::spanner::tablet::apply::Apply;
+use crate::spanner::tablet::state::{State, chunk_record, prepared_record};
+
+/// Validates a chunk as of `min`, and stores it unless it is a duplicate.
+pub(crate) fn stage(
+    apply: &mut Apply<'_>,
+    txn: TxnId,
+    number: u64,
+    min: Timestamp,
+    mutations: &[Mutation],
+) -> Result<Outcome, StorageError> {
+    let name = chunk_record(apply.id, txn, number);
+    // A prepared transaction has all its chunks, although some may be applied and deleted already.
+    if is_prepared(apply, txn)? || apply.view.record(&name)?.is_some() {
+        return Ok(Ok(min));
+    }
+    let outcome = apply.validate(min, &[], mutations)?;
+    if outcome.is_ok() {
+        let stored = apply.state.staged.entry(txn).or_default();
+        stored.chunks += 1;
+        stored.end = stored.end.max(number + 1);
+        apply.put(name, &mutations);
+    }
+    Ok(outcome)
+}
+
+/// Checks that all staged chunks of a transaction are stored, and still lie within the tablet.
+pub(crate) fn check_complete(
+    state: &State,
+    txn: TxnId,
+    staged: Option<&Staged>,
+) -> Result<(), TxnError> {
+    let Some(staged) = staged else { return Ok(()) };
+    if !state.descriptor.range.contains_range(&staged.span) {
+        return Err(state.moved());
+    }
+    state.staged.get(&txn).filter(|it| it.is_all_of(staged)).map(drop).ok_or(TxnError::Conflict)
+}
+
+/// Turns the next chunk of a committed transaction into rows. Returns true if no chunk remains.
+pub(crate) fn apply_next_chunk(
+    apply: &mut Apply<'_>,
+    txn: TxnId,
+    at: Timestamp,
+) -> Result<bool, StorageError> {
+    let Some(stored) = apply.state.staged.get_mut(&txn) else { return Ok(true) };
+    let name = chunk_record(apply.id, txn, stored.written);
+    stored.written += 1;
+    let is_last = stored.written >= stored.end;
+    if is_last {
+        apply.state.staged.remove(&txn);
+    }
+    let mutations = apply.get(&name)?.expect("a prepared transaction has all its chunks");
+    apply.write(at, Vec::new(), mutations);
+    apply.batch.delete_record(name);
+    Ok(is_last)
+}
+
+/// Deletes the chunks of those transactions that are not prepared.
+pub(crate) fn discard_unprepared(
+    apply: &mut Apply<'_>,
+    txns: Vec<TxnId>,
+) -> Result<(), StorageError> {
+    for txn in txns {
+        if !is_prepared(apply, txn)? {
+            discard(apply, txn);
+        }
+    }
+    Ok(())
+}
+
+/// Deletes a transaction's remaining chunks.
+pub(crate) fn discard(apply: &mut Apply<'_>, txn: TxnId) {
+    if let Some(stored) = apply.state.staged.remove(&txn) {
+        for number in stored.written..stored.end {
+            apply.batch.delete_record(chunk_record(apply.id, txn, number));
+        }
+    }
+}
+
+fn is_prepared(apply: &Apply<'_>, txn: TxnId) -> Result<bool, StorageError> {
+    Ok(apply.view.record(&prepared_record(apply.id, txn))?.is_some())
+}

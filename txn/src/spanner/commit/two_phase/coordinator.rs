@@ -1,0 +1,338 @@
+//! The coordinator of two-phase commit, as a pure state machine that turns events into [`Effect`]s.
+//!
+//! It collects the votes of undecided transactions, and tracks decisions until they can be deleted. It
+//! exists only in the leader's memory, and the tablet's log takes precedence over it.
+//!
+//! ```text
+//!   request ────┐
+//!   votes ──────┼──▶ all are in ──▶ Commit ──▶ (log) ──▶ remember ──▶ Notify ──▶ Forget
+//!   own locks ──┘    a refusal, the expiry, a wound or a possible deadlock ──▶ Abort
+//! ```
+//!
+//! # Deadlocks through committing transactions
+//!
+//! Wound-wait cannot wound a transaction that has pinned its locks in one tablet, although it may still
+//! wait for a lock in another. Every deadlock contains such a transaction that blocks an older one.
+//! Leaders report both facts as [`Contention`], and the coordinator aborts the transaction when they
+//! coincide. A wait counts until that tablet's vote arrives. If a report is lost, periodic recovery
+//! [wounds](Coordinator::wound) the transaction a little later.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use meridian_storage::{NodeId, TabletId};
+use meridian_truetime::{Moment, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use super::messages::{Ballot, Decided, Interval, Vote};
+use crate::api::{TxnError, TxnId};
+use crate::spanner::commit::one_entry::messages::Carried;
+use crate::waits::Served;
+
+/// No commit request arrives later than this after its commit began: the gateway has stopped
+/// retrying, and no duplicate is left in the network.
+pub(crate) const REQUEST_LIFETIME: Duration = Duration::from_secs(20);
+
+/// How long a decision is kept after its request has expired. A gateway that has lost the response
+/// polls for half of this time.
+pub(crate) const RETENTION: Duration = Duration::from_mins(1);
+
+/// An action for the leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Effect {
+    /// All votes allow this interval. Choose a timestamp in it, and log the decision.
+    Commit(TxnId, Interval),
+    /// Abort the transaction with this error.
+    Abort(TxnId, TxnError),
+    /// Send this decision to its participants.
+    Notify(Decided),
+    /// Delete the transaction's decision record.
+    Forget(TxnId),
+}
+
+/// What a leader reports of a committing transaction. Both together may be a deadlock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Contention {
+    /// An older transaction waits for one of its locks.
+    BlocksOlder,
+    /// It waits for a lock in this tablet.
+    WaitsIn(TabletId),
+}
+
+/// The transactions that one tablet coordinates.
+#[derive(Debug, Default)]
+pub(crate) struct Coordinator {
+    voting: BTreeMap<TxnId, Voting>,
+    /// The commits that some participant has not acknowledged.
+    unacked: BTreeMap<TxnId, Unacknowledged>,
+    /// All other decisions, with the expiry of their requests.
+    retained: BTreeMap<TxnId, Timestamp>,
+    /// An index of `retained` by expiry.
+    by_expiry: BTreeSet<(Timestamp, TxnId)>,
+}
+
+/// A transaction whose votes are being collected. They can arrive before its commit request.
+#[derive(Debug)]
+struct Voting {
+    since: Moment,
+    votes: BTreeMap<TabletId, Vote>,
+    /// The writes that came with those votes.
+    carried: Vec<Carried>,
+    /// Whether the transaction must abort unless all votes are in.
+    is_wounded: bool,
+    /// See [`Contention`].
+    blocks_older: bool,
+    waits_in: BTreeSet<TabletId>,
+    /// See [`Interval::voter`].
+    last_voter: Option<(NodeId, Served)>,
+    request: Option<CommitRequest>,
+}
+
+#[derive(Debug)]
+struct CommitRequest {
+    participants: Vec<TabletId>,
+    expires: Timestamp,
+    /// Whether the transaction's locks in the coordinator's own tablet are held and pinned.
+    locked: bool,
+    /// Whether [`Effect::Commit`] or [`Effect::Abort`] was returned. That happens only once.
+    is_decided: bool,
+}
+
+#[derive(Debug)]
+struct Unacknowledged {
+    decided: Decided,
+    /// Whether a task is notifying the participants.
+    is_notifying: bool,
+}
+
+impl Voting {
+    fn new(since: Moment) -> Self {
+        let (votes, carried, is_wounded, blocks_older, waits_in, request) = Default::default();
+        Self {
+            since,
+            votes,
+            carried,
+            is_wounded,
+            blocks_older,
+            waits_in,
+            last_voter: None,
+            request,
+        }
+    }
+
+    /// Returns the decision the first time that the votes determine one.
+    fn evaluate(&mut self, txn: TxnId) -> Option<Effect> {
+        let request = self.request.as_mut().filter(|request| !request.is_decided)?;
+        let refusal = self.votes.values().find_map(|vote| vote.as_ref().err().cloned());
+        let (min, until, lock_wait) = (Timestamp::MIN, Timestamp::MAX, Duration::ZERO);
+        let mut agreed = Interval { min, until, lock_wait, voter: self.last_voter };
+        let mut all = request.locked;
+        for participant in &request.participants {
+            match self.votes.get(participant) {
+                Some(Ok(vote)) => {
+                    agreed.min = agreed.min.max(vote.min);
+                    agreed.until = agreed.until.min(vote.until);
+                    agreed.lock_wait += vote.lock_wait;
+                }
+                _ => all = false,
+            }
+        }
+        let still_waits = |tablet: &TabletId| match request.participants.contains(tablet) {
+            true => !self.votes.contains_key(tablet),
+            false => !request.locked,
+        };
+        let may_deadlock = self.blocks_older && self.waits_in.iter().any(still_waits);
+        let effect = match refusal {
+            Some(refusal) => Effect::Abort(txn, refusal),
+            None if all => Effect::Commit(txn, agreed),
+            None if self.is_wounded || may_deadlock => Effect::Abort(txn, TxnError::Conflict),
+            None => return None,
+        };
+        request.is_decided = true;
+        Some(effect)
+    }
+}
+
+impl Coordinator {
+    fn voting(&mut self, txn: TxnId, now: Moment) -> &mut Voting {
+        self.voting.entry(txn).or_insert_with(|| Voting::new(now))
+    }
+
+    /// Whether a vote or the commit of a transaction has arrived, and it is not decided yet.
+    pub(crate) fn knows(&self, txn: TxnId) -> bool {
+        self.voting.contains_key(&txn)
+    }
+
+    /// Whether any undecided transaction was first heard of within `recent`. An older one may be only
+    /// a late vote for a transaction that has ended.
+    pub(crate) fn is_collecting(&self, now: Moment, recent: Duration) -> bool {
+        self.voting.values().any(|voting| now.since(voting.since) < recent)
+    }
+
+    /// Returns a transaction's decision the first time that the votes determine one.
+    pub(crate) fn evaluate(&mut self, txn: TxnId) -> Option<Effect> {
+        self.voting.get_mut(&txn)?.evaluate(txn)
+    }
+
+    /// Registers a commit request, and returns false for a duplicate. The caller must then
+    /// [evaluate](Self::evaluate) the votes that have arrived earlier.
+    pub(crate) fn begin(
+        &mut self,
+        txn: TxnId,
+        participants: Vec<TabletId>,
+        expires: Timestamp,
+        now: Moment,
+    ) -> bool {
+        let voting = self.voting(txn, now);
+        if voting.request.is_some() {
+            return false;
+        }
+        voting.request =
+            Some(CommitRequest { participants, expires, locked: false, is_decided: false });
+        true
+    }
+
+    /// Records a participant's vote, and the writes that came with it. Only its first vote counts.
+    pub(crate) fn on_vote(
+        &mut self,
+        txn: TxnId,
+        by: TabletId,
+        (vote, carried): Ballot,
+        now: Moment,
+    ) -> Option<Effect> {
+        let voting = self.voting(txn, now);
+        voting.carried.extend(carried.filter(|_| !voting.votes.contains_key(&by)));
+        voting.last_voter =
+            voting.votes.entry(by).or_insert(vote).as_ref().ok().and_then(|it| it.voter);
+        self.evaluate(txn)
+    }
+
+    /// The writes that the decision to commit has to carry.
+    pub(crate) fn take_carried(&mut self, txn: TxnId) -> Vec<Carried> {
+        self.voting
+            .get_mut(&txn)
+            .map(|voting| std::mem::take(&mut voting.carried))
+            .unwrap_or_default()
+    }
+
+    /// Records that a transaction has pinned its locks in the coordinator's own tablet.
+    pub(crate) fn on_locked(&mut self, txn: TxnId) -> Option<Effect> {
+        if let Some(request) = self.voting.get_mut(&txn).and_then(|voting| voting.request.as_mut())
+        {
+            request.locked = true;
+        }
+        self.evaluate(txn)
+    }
+
+    /// Aborts a transaction that blocks an older one or was canceled, unless all its votes are in.
+    pub(crate) fn wound(&mut self, txn: TxnId) -> Option<Effect> {
+        self.voting.get_mut(&txn)?.is_wounded = true;
+        self.evaluate(txn)
+    }
+
+    /// A leader reports contention. A transaction that may be deadlocked is aborted.
+    pub(crate) fn on_contention(
+        &mut self,
+        txn: TxnId,
+        contention: Contention,
+        now: Moment,
+    ) -> Option<Effect> {
+        match contention {
+            // This often comes after the transaction's end, and must not open it again.
+            Contention::BlocksOlder => self.voting.get_mut(&txn)?.blocks_older = true,
+            Contention::WaitsIn(tablet) => _ = self.voting(txn, now).waits_in.insert(tablet),
+        }
+        self.evaluate(txn)
+    }
+
+    /// Whether a commit was asked for, and can still be aborted.
+    pub(crate) fn is_undecided(&self, txn: TxnId) -> bool {
+        self.voting
+            .get(&txn)
+            .and_then(|voting| voting.request.as_ref())
+            .is_some_and(|request| !request.is_decided)
+    }
+
+    /// Whether this leader is processing the transaction's commit request.
+    pub(crate) fn is_pending(&self, txn: TxnId) -> bool {
+        self.voting.get(&txn).is_some_and(|voting| voting.request.is_some())
+    }
+
+    /// Forgets a transaction's request and votes.
+    pub(crate) fn end(&mut self, txn: TxnId) {
+        self.voting.remove(&txn);
+    }
+
+    /// Starts tracking a decision that is in the log.
+    pub(crate) fn remember(&mut self, decided: Decided, is_notifying: bool) {
+        let txn = decided.txn;
+        if self.retained.contains_key(&txn) || self.unacked.contains_key(&txn) {
+            return;
+        }
+        if decided.commit.is_some() && !decided.participants.is_empty() {
+            self.unacked.insert(txn, Unacknowledged { decided, is_notifying });
+        } else {
+            self.keep_until_expired(&decided);
+        }
+    }
+
+    fn keep_until_expired(&mut self, decided: &Decided) {
+        self.retained.insert(decided.txn, decided.expires);
+        self.by_expiry.insert((decided.expires, decided.txn));
+    }
+
+    /// Records the end of a round of notifications, and whether `all` participants have
+    /// acknowledged.
+    pub(crate) fn on_notified(&mut self, txn: TxnId, all: bool) {
+        let Some(unacked) = self.unacked.remove(&txn) else { return };
+        if all {
+            self.keep_until_expired(&unacked.decided);
+        } else {
+            self.unacked.insert(txn, Unacknowledged { is_notifying: false, ..unacked });
+        }
+    }
+
+    /// Records that these decisions were deleted from the replicated state.
+    pub(crate) fn on_forgotten(&mut self, txns: &[TxnId]) {
+        for txn in txns {
+            self.unacked.remove(txn);
+            if let Some(expires) = self.retained.remove(txn) {
+                self.by_expiry.remove(&(expires, *txn));
+            }
+        }
+    }
+
+    /// Whether any transaction is undecided, or any commit is unacknowledged.
+    pub(crate) fn has_unresolved(&self) -> bool {
+        !self.voting.is_empty() || !self.unacked.is_empty()
+    }
+
+    /// Whether periodic recovery has nothing to do.
+    pub(crate) fn is_idle(&self) -> bool {
+        !self.has_unresolved() && self.retained.is_empty()
+    }
+
+    /// Returns the aborts, notifications and deletions that are due. `earliest` is
+    /// `TT.now().earliest`.
+    pub(crate) fn tick(&mut self, now: Moment, earliest: Timestamp) -> Vec<Effect> {
+        let mut effects = Vec::new();
+        self.voting.retain(|_, voting| {
+            voting.request.is_some() || now.since(voting.since) <= REQUEST_LIFETIME
+        });
+        for (txn, voting) in &mut self.voting {
+            if let Some(request) = voting.request.as_mut().filter(|request| !request.is_decided)
+                && earliest > request.expires
+            {
+                request.is_decided = true;
+                effects.push(Effect::Abort(*txn, TxnError::Conflict));
+            }
+        }
+        for unacked in self.unacked.values_mut().filter(|unacked| !unacked.is_notifying) {
+            unacked.is_notifying = true;
+            effects.push(Effect::Notify(unacked.decided.clone()));
+        }
+        let is_over = |(expires, _): &&(Timestamp, TxnId)| earliest > expires.plus(RETENTION);
+        effects.extend(self.by_expiry.iter().take_while(is_over).map(|it| Effect::Forget(it.1)));
+        effects
+    }
+}

@@ -1,0 +1,113 @@
+//! Early lock release, at a participant that is led by its coordinator's node.
+//!
+//! Such a participant does not wait for its own log. Once the decision is durable at the coordinator
+//! and commit wait is over, it releases the transaction's locks, and reads see the prepared writes as an
+//! overlay. The outcome is piggybacked on the tablet's next entry.
+//!
+//! ```text
+//!   remote participant   Prepare ─ decision ─ Resolve ─ unlock
+//!   local participant    Prepare ─ decision ─ unlock ··· the next transaction's entry
+//! ```
+//!
+//! # Guarantees
+//!
+//! * An entry that depends on a released transaction's writes carries its outcome, so all replicas
+//!   apply those writes first.
+//! * The transaction stays in doubt until its outcome is applied. Until then its timestamp is not
+//!   closed, the tablet is not split or merged, and the coordinator keeps the decision. A new leader
+//!   finds it prepared, and asks the coordinator.
+//! * Outcomes that no entry has carried after one or two [`LINGER`] periods share an entry of their own.
+//!   So do the writes of [one-entry commits](crate::spanner::commit::one_entry). No client waits for that.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_truetime::{EnvironmentExt, Timestamp};
+use tokio::sync::oneshot;
+
+use super::log;
+use crate::api::{CommitProtocol, TxnId};
+use crate::failpoints;
+use crate::spanner::leader::Leader;
+use crate::spanner::leader::unlogged_outcomes::UnloggedOutcome;
+use crate::spanner::tablet::context::TabletContext;
+use crate::spanner::timestamp_policy;
+
+/// The least time for which an outcome waits to be piggybacked.
+const LINGER: Duration = Duration::from_millis(10);
+
+/// Releases a committed transaction early, and returns true when its outcome is applied. Returns false if
+/// the transaction must be [resolved](super::resolve::resolve) in the ordinary way.
+pub(super) async fn release(
+    leader: Arc<Leader>,
+    txn: TxnId,
+    at: Timestamp,
+    protocol: CommitProtocol,
+) -> bool {
+    let is_unlogged = leader.participant().is_unlogged(txn);
+    if !(is_unlogged || can_overlay(&leader, txn, at)) || !leader.participant().begin_resolve(txn) {
+        return false;
+    }
+    leader.context.env.reach(failpoints::TOLD).await;
+    if timestamp_policy::participants_wait(protocol) {
+        leader.context.commit_wait(at, protocol).await;
+    }
+    leader.timestamps.allocator().learn(at);
+    leader.participant().release(txn, at);
+    leader.locks.release(txn);
+    leader.timestamps.wake_waiters();
+    let (applied, is_applied) = oneshot::channel();
+    if leader.unlogged_outcomes.push(UnloggedOutcome { txn, at, applied }) {
+        leader.context.env.clone().spawn(log_remaining(leader));
+    }
+    is_applied.await.unwrap_or(false)
+}
+
+/// Whether a prepared transaction's commit only adds the row versions in its record. An overlay cannot
+/// show staged writes or a new schema version.
+fn can_overlay(leader: &Leader, txn: TxnId, at: Timestamp) -> bool {
+    let TabletContext { id, data, machine, .. } = &*leader.context;
+    if leader.participant().needs_entry(txn) != Some(true) {
+        return false;
+    }
+    let prepared = data.snapshot().ok().and_then(|view| log::prepared(*id, txn, &view).ok()?);
+    prepared.is_some_and(|it| {
+        it.min <= at && it.staged.is_none() && !it.alters && machine.has_schema(&it.schema, at)
+    })
+}
+
+/// Logs the outcomes that were not piggybacked, until the queue is empty.
+async fn log_remaining(leader: Arc<Leader>) {
+    while let Some(mut due) = leader.unlogged_outcomes.take_or_stop() {
+        leader.context.env.sleep(LINGER).await;
+        finish_piggybacked(&leader, &mut due);
+        if due.is_empty() {
+            continue;
+        }
+        due.extend(leader.unlogged_outcomes.take());
+        let outcomes =
+            leader.participant().outcomes(due.iter().map(|it| (it.txn, it.at)).collect());
+        let is_applied = leader.log_outcomes(outcomes).await.is_ok();
+        due.into_iter().for_each(|outcome| finish(&leader, outcome, is_applied));
+    }
+}
+
+/// Finishes and removes the outcomes that another entry has applied.
+fn finish_piggybacked(leader: &Leader, due: &mut Vec<UnloggedOutcome>) {
+    let TabletContext { id, data, replica, .. } = &*leader.context;
+    // The next closed timestamp names the published index, which must therefore include these outcomes.
+    let is_published = |view: &_| replica.applied_in(view).is_ok_and(|it| replica.applied() >= it);
+    let Some(view) = data.snapshot().ok().filter(is_published) else { return };
+    let is_applied = |UnloggedOutcome { txn, .. }: &mut UnloggedOutcome| {
+        !leader.participant().is_unlogged(*txn) && log::prepared(*id, *txn, &view) == Ok(None)
+    };
+    due.extract_if(.., is_applied).for_each(|outcome| finish(leader, outcome, true));
+}
+
+fn finish(leader: &Leader, outcome: UnloggedOutcome, is_applied: bool) {
+    match is_applied {
+        true => leader.mark_resolved(outcome.txn),
+        false => leader.participant().cancel_resolve(outcome.txn),
+    }
+    let _ = outcome.applied.send(is_applied);
+}

@@ -1,0 +1,122 @@
+//! Two-phase commit at the gateway. The gateway starts the commit, but the outcome does not depend on it.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use futures::future::{Either, join_all, select};
+use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
+
+use super::coordinator::RETENTION;
+use super::messages::{Anchor, Commit, Part, Prepare, TxnStatus};
+use crate::api::{CommitPath, Committed, TxnError};
+use crate::failpoints;
+use crate::gateway::routing::PAUSE;
+use crate::gateway::rpc::Effect;
+use crate::gateway::{Node, Transaction};
+use crate::spanner::catalog::Window;
+use crate::spanner::commit::rpc;
+use crate::spanner::requests::Request;
+use crate::tablets::map::SYSTEM_TABLET;
+
+/// How long after its request a transaction may still be committed.
+const EXPIRY: Duration = Duration::from_secs(10);
+
+/// Sends the prepare requests and the commit request at once, and waits for the coordinator's response.
+pub(crate) async fn commit(
+    txn: &Transaction,
+    mut parts: Vec<Part>,
+    path: CommitPath,
+    latest: Timestamp,
+    window: Option<Window>,
+) -> Result<Committed, TxnError> {
+    let node = &txn.node;
+    node.env().reach(failpoints::COMMITS).await;
+    let expires = node.clock().now().latest.plus(EXPIRY + node.uncertainty().allowance());
+    let Some((part, anchor)) = take_coordinator(node, &mut parts) else {
+        return Err(TxnError::Internal("a two-phase commit has no writes".to_owned()));
+    };
+    let (coordinator, may_be_carried) = (part.tablet, path == CommitPath::OneEntry);
+    let participants = parts.iter().map(|part| part.tablet).collect();
+    let other_writers = parts.iter().filter_map(Part::first_key).count();
+    let prepares = parts.into_iter().map(|part| {
+        request_vote(txn, Prepare { part, coordinator, anchor: anchor.clone(), may_be_carried })
+    });
+    let commit = Commit {
+        part,
+        anchor: anchor.clone(),
+        participants,
+        protocol: txn.protocol,
+        after: txn.seen(),
+        latest,
+        window,
+        expires,
+    };
+    txn.state().asked = Some(coordinator);
+    let commit = rpc::request_commit(txn, coordinator, Request::Commit(commit));
+    let (prepares, commit) = (pin!(join_all(prepares)), pin!(commit));
+    // If one participant refuses, the coordinator responds without waiting for the others.
+    let outcome = match select(commit, prepares).await {
+        Either::Left((outcome, _)) => outcome,
+        Either::Right((_, commit)) => commit.await,
+    };
+    if other_writers > 0 && outcome.as_ref().is_ok_and(|it| it.carried == other_writers) {
+        txn.state().path = CommitPath::OneEntry;
+    }
+    match outcome {
+        Err(unknown @ TxnError::Unknown { .. }) => {
+            recover_outcome(txn, &anchor, expires).await?.ok_or(unknown)
+        }
+        outcome => outcome,
+    }
+}
+
+/// Removes the coordinator's part, and returns it with the transaction's anchor. The coordinator is the
+/// nearest written tablet, because the response comes from there.
+fn take_coordinator(node: &Node, parts: &mut Vec<Part>) -> Option<(Part, Anchor)> {
+    let distance = |tablet| {
+        let preferred = || node.tablet_map().get(tablet).map(|known| known.preferred_leader);
+        match node.leader_hint(tablet).or_else(preferred) {
+            // A written system tablet always coordinates. If the tablet map in it were in doubt, no
+            // participant could look up the coordinator.
+            _ if tablet == SYSTEM_TABLET => Duration::ZERO,
+            Some(leader) if leader == node.id() => Duration::ZERO,
+            leader => leader.and_then(|it| node.distance(it)).unwrap_or(Duration::MAX),
+        }
+    };
+    let written = parts.iter().enumerate().filter(|(_, part)| part.first_key().is_some());
+    let (position, part) = written.min_by_key(|(_, part)| (distance(part.tablet), part.tablet))?;
+    let anchor = Anchor::from(part.first_key()?);
+    Some((parts.remove(position), anchor))
+}
+
+/// Asks a participant to prepare. If that fails, the gateway votes no in its place, so that the
+/// coordinator need not wait for the expiry.
+async fn request_vote(txn: &Transaction, prepare: Prepare) {
+    let (by, tablet) = (prepare.part.tablet, prepare.coordinator);
+    if txn.ask::<()>(by, Request::Prepare(prepare), Effect::Repeatable).await.is_err() {
+        let ballot = (Err(TxnError::Conflict), None);
+        let vote = Request::Vote { tablet, txn: txn.stamp.id, by, ballot };
+        let _ = rpc::send(&txn.node, tablet, vote).await;
+    }
+}
+
+/// Polls the coordinator after its response was lost. Returns `None` if the outcome stays unknown.
+async fn recover_outcome(
+    txn: &Transaction,
+    anchor: &Anchor,
+    expires: Timestamp,
+) -> Result<Option<Committed>, TxnError> {
+    let node = &txn.node;
+    let is_retained =
+        || mutants::is("forgotten-is-aborted") || node.clock().before(expires.plus(RETENTION));
+    while node.clock().now().latest < expires.plus(RETENTION / 2) {
+        match rpc::check_status(node, txn.stamp.id, anchor).await {
+            Ok(TxnStatus::Committed(at)) => return Ok(Some(Committed::before(at))),
+            Ok(TxnStatus::Aborted) if is_retained() => return Err(TxnError::Conflict),
+            // A coordinator that has forgotten a commit also reports an abort.
+            Ok(TxnStatus::Aborted) => break,
+            Ok(TxnStatus::Pending) | Err(_) => node.env().sleep(PAUSE.1).await,
+        }
+    }
+    Ok(None)
+}

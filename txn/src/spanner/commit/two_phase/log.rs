@@ -1,0 +1,195 @@
+//! Applies the log entries of two-phase commit on every replica, and reads the records that they leave.
+//! A duplicate entry never changes a transaction's outcome.
+
+use meridian_storage::{DataSnapshot, StorageError, TabletId};
+use meridian_truetime::Timestamp;
+
+use super::messages::{Decided, Prepared};
+use crate::api::{Mutation, TxnError, TxnId, decode};
+use crate::spanner::command::Outcome;
+use crate::spanner::commit::staged;
+use crate::spanner::tablet::apply::{Apply, read_all};
+use crate::spanner::tablet::state::{
+    outcome_record, outcome_records, prepared_record, prepared_records,
+};
+
+/// Validates and stores a participant's writes, and returns their prepare timestamp.
+pub(crate) fn prepare(apply: &mut Apply<'_>, prepared: &Prepared) -> Result<Outcome, StorageError> {
+    let Prepared { txn, min, schema, mutations, staged, .. } = prepared;
+    let name = prepared_record(apply.id, txn.id);
+    if let Some(first) = apply.get::<Prepared>(&name)? {
+        return Ok(Ok(first.min));
+    }
+    let complete = staged::log::check_complete(apply.state, txn.id, staged.as_ref());
+    let outcome = apply.validate(*min, schema, mutations)?.and(complete).map(|()| *min);
+    if outcome.is_ok() {
+        apply.put(name, prepared);
+        apply.state.prepared += 1;
+    }
+    Ok(outcome)
+}
+
+/// Commits or aborts a prepared transaction. Of staged writes, each call applies one chunk.
+pub(crate) fn resolve(
+    apply: &mut Apply<'_>,
+    txn: TxnId,
+    commit: Option<Timestamp>,
+) -> Result<(), StorageError> {
+    let name = prepared_record(apply.id, txn);
+    let Some(Prepared { min, schema, mutations, .. }) = apply.get(&name)? else { return Ok(()) };
+    // A commit is never below a vote that it counted. A higher vote comes from a late duplicate of the
+    // prepare request, and writing again could revive a row that was deleted and garbage-collected.
+    match commit.filter(|at| *at >= min) {
+        Some(at) if staged::log::apply_next_chunk(apply, txn, at)? => {
+            apply.write(at, schema, mutations);
+        }
+        Some(_) => return Ok(()),
+        None => staged::log::discard(apply, txn),
+    }
+    apply.batch.delete_record(name);
+    apply.state.prepared -= 1;
+    Ok(())
+}
+
+/// Records a coordinator's decision and applies its own writes. If those fail validation, it records an
+/// abort. If the transaction was decided before, it only returns that first decision.
+pub(crate) fn decide(
+    apply: &mut Apply<'_>,
+    mut decided: Decided,
+    schema: Vec<(u64, u64)>,
+    mutations: Vec<Mutation>,
+    rest: Option<&Prepared>,
+) -> Result<Outcome, StorageError> {
+    let (txn, name) = (decided.txn, outcome_record(apply.id, decided.txn));
+    if let Some(first) = apply.get::<Decided>(&name)? {
+        return Ok(first.commit.ok_or(TxnError::Conflict));
+    }
+    // Only the tablet that currently serves the anchor may decide.
+    if !apply.state.descriptor.range.contains(&decided.anchor) || apply.state.retired {
+        return Ok(Err(apply.state.moved()));
+    }
+    if let Err(frozen) = apply.state.check_frozen() {
+        return Ok(Err(frozen));
+    }
+    let complete =
+        staged::log::check_complete(apply.state, txn, rest.and_then(|it| it.staged.as_ref()));
+    let outcome = match decided.commit {
+        Some(at) => apply.validate(at, &schema, &mutations)?.and(complete).map(|()| at),
+        None => Err(TxnError::Conflict),
+    };
+    if let Ok(at) = outcome {
+        apply.write(at, schema, mutations);
+        if let Some(rest) = rest {
+            apply.put(prepared_record(apply.id, txn), rest);
+            apply.state.prepared += 1;
+        }
+    } else {
+        decided.commit = None;
+        staged::log::discard(apply, txn);
+    }
+    apply.put(name, &decided);
+    Ok(outcome)
+}
+
+/// Deletes decisions whose retention has ended.
+pub(crate) fn forget(apply: &mut Apply<'_>, txns: Vec<TxnId>) {
+    for txn in txns {
+        apply.batch.delete_record(outcome_record(apply.id, txn));
+    }
+}
+
+pub(crate) fn all_prepared(
+    tablet: TabletId,
+    view: &DataSnapshot,
+) -> Result<Vec<Prepared>, TxnError> {
+    read_all(&prepared_records(tablet), view)
+}
+
+/// A transaction's prepare record, which exists until its outcome is applied.
+pub(crate) fn prepared(
+    tablet: TabletId,
+    txn: TxnId,
+    view: &DataSnapshot,
+) -> Result<Option<Prepared>, TxnError> {
+    view.record(&prepared_record(tablet, txn))?.map(|bytes| decode(&bytes)).transpose()
+}
+
+pub(crate) fn all_decisions(
+    tablet: TabletId,
+    view: &DataSnapshot,
+) -> Result<Vec<Decided>, TxnError> {
+    read_all(&outcome_records(tablet), view)
+}
+
+pub(crate) fn decision(
+    tablet: TabletId,
+    txn: TxnId,
+    view: &DataSnapshot,
+) -> Result<Option<Decided>, TxnError> {
+    view.record(&outcome_record(tablet, txn))?.map(|bytes| decode(&bytes)).transpose()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use meridian_storage::{KeyRange, NodeId, SimulatedDisk, Storage, StorageOptions, WriteBatch};
+    use meridian_truetime::{CostModel, Env, World};
+
+    use super::*;
+    use crate::api::{Age, TxnMeta};
+    use crate::spanner::tablet::State;
+    use crate::tablets::map::SYSTEM_TABLET;
+    use crate::tablets::map::system_tablet;
+
+    #[test]
+    fn a_late_duplicate_of_a_prepare_does_not_revive_a_collected_row() {
+        World::run_virtual(1, CostModel::default(), |world| async move {
+            let (env, disk): (Env, _) = (world.node(1), Arc::new(SimulatedDisk::new()));
+            let data = Storage::open(env, disk, StorageOptions::default()).expect("it opens").data;
+            let view = || data.snapshot().expect("readable");
+            let ownership = crate::spanner::ownership::Ownership::default();
+            let mut state = State::new(system_tablet(vec![NodeId::new(1)]));
+            state.descriptor.range = KeyRange::all();
+            let (ts, txn) = (Timestamp::from_nanos, TxnId { gateway: NodeId::new(1), number: 1 });
+            // Prepares at `min` and commits at 10; whether the row exists afterwards.
+            let mut commit = |min| {
+                let prepared = Prepared {
+                    txn: TxnMeta { id: txn, age: Age { began: ts(1), first: txn } },
+                    min,
+                    coordinator: SYSTEM_TABLET,
+                    anchor: Vec::new(),
+                    schema: Vec::new(),
+                    mutations: vec![Mutation::Insert { key: b"k".to_vec(), value: Vec::new() }],
+                    staged: None,
+                    alters: false,
+                    locks: Vec::new(),
+                };
+                for is_prepared in [false, true] {
+                    let mut batch = WriteBatch::new();
+                    let apply = &mut Apply {
+                        id: SYSTEM_TABLET,
+                        ownership: &ownership,
+                        state: &mut state,
+                        view: &view(),
+                        batch: &mut batch,
+                    };
+                    if is_prepared {
+                        resolve(apply, txn, Some(ts(10))).expect("readable");
+                    } else {
+                        assert_eq!(prepare(apply, &prepared).expect("readable"), Ok(min));
+                    }
+                    data.commit(batch).expect("committed");
+                }
+                assert_eq!(state.prepared, 0);
+                view().get(b"k", Timestamp::MAX).expect("readable").is_some()
+            };
+            assert!(commit(ts(10)));
+            let mut batch = WriteBatch::new();
+            batch.put(b"k".to_vec(), ts(20), None);
+            batch.collect_garbage(KeyRange::all(), ts(30));
+            data.commit(batch).expect("committed");
+            assert!(!commit(ts(40)));
+        });
+    }
+}

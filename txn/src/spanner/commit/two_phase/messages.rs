@@ -1,0 +1,199 @@
+//! The messages and the records of two-phase commit. [`Prepared`] and [`Decided`] are stored, so their
+//! encoding must not change.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+use std::time::Duration;
+
+use meridian_storage::{KeyRange, NodeId, TabletId};
+use meridian_truetime::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::api::{CommitProtocol, LockEpoch, Mode, Mutation, TxnError, TxnId, TxnMeta};
+use crate::spanner::catalog::Window;
+use crate::spanner::commit::one_entry::messages::Carried;
+use crate::spanner::commit::staged::chunks::Staged;
+use crate::waits::Served;
+
+/// A transaction's part in one tablet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Part {
+    pub(crate) tablet: TabletId,
+    pub(crate) txn: TxnMeta,
+    /// The epoch of the transaction's earlier locks in the tablet. If those are lost, it aborts.
+    pub(crate) held: Option<LockEpoch>,
+    /// The ids of the tables that the transaction has used, each with the schema version of its
+    /// plans.
+    pub(crate) schema: Vec<(u64, u64)>,
+    /// The changes, at most one per key.
+    pub(crate) mutations: Vec<Mutation>,
+    /// Set instead of `mutations` if the writes were staged.
+    pub(crate) staged: Option<Staged>,
+    /// Whether the transaction changes the schema. After its commit, the tablet refuses plans for
+    /// older versions than `schema`, even if no row was written there.
+    pub(crate) alters: bool,
+    /// Whether the transaction has staged writes in any tablet, so that its votes must not expire.
+    pub(crate) large: bool,
+}
+
+impl Part {
+    pub(crate) fn writes(&self) -> Writes {
+        Writes::of(&self.mutations, self.staged.as_ref(), self.alters)
+    }
+
+    /// The first written key, or `None` if the transaction has only read in this tablet.
+    pub(crate) fn first_key(&self) -> Option<&[u8]> {
+        let first_staged = self.staged.as_ref().map(|staged| staged.span.start.as_slice());
+        first_staged.or_else(|| self.mutations.first().map(Mutation::key))
+    }
+}
+
+/// The keys that a transaction writes in a tablet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Writes {
+    /// These keys. The set is empty if the transaction has only read.
+    Keys(BTreeSet<Vec<u8>>),
+    /// Staged writes, somewhere in this range.
+    Within(KeyRange),
+    /// A schema change, which affects every key.
+    Everything,
+}
+
+impl Writes {
+    pub(crate) fn of(mutations: &[Mutation], staged: Option<&Staged>, alters: bool) -> Self {
+        match staged {
+            _ if alters => Self::Everything,
+            Some(staged) => Self::Within(staged.span.clone()),
+            None => Self::Keys(mutations.iter().map(|change| change.key().to_vec()).collect()),
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        matches!(self, Self::Keys(keys) if keys.is_empty())
+    }
+
+    pub(crate) fn contains(&self, key: &[u8]) -> bool {
+        match self {
+            Self::Keys(keys) => keys.contains(key),
+            Self::Within(span) => span.contains(key),
+            Self::Everything => true,
+        }
+    }
+
+    pub(crate) fn overlaps(&self, range: &KeyRange) -> bool {
+        let keys = match self {
+            Self::Keys(keys) => keys,
+            Self::Within(span) => return span.overlaps(range),
+            Self::Everything => return true,
+        };
+        let from = (Bound::Included(range.start.as_slice()), Bound::Unbounded);
+        keys.range::<[u8], _>(from).next().is_some_and(|key| range.contains(key))
+    }
+}
+
+/// A key that a transaction writes in its coordinator. The decision moves with this key in splits
+/// and merges, so it is always found in the tablet that contains the key.
+pub(crate) type Anchor = Vec<u8>;
+
+/// Asks a participant to prepare.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Prepare {
+    pub(crate) part: Part,
+    pub(crate) coordinator: TabletId,
+    pub(crate) anchor: Anchor,
+    /// Whether the transaction may use [one-entry commit](crate::spanner::commit::one_entry).
+    pub(crate) may_be_carried: bool,
+}
+
+/// Asks the coordinator to commit.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Commit {
+    pub(crate) part: Part,
+    pub(crate) anchor: Anchor,
+    /// The tablets whose votes are needed.
+    pub(crate) participants: Vec<TabletId>,
+    pub(crate) protocol: CommitProtocol,
+    /// The commit timestamp must be above this one, the highest that the transaction has read.
+    pub(crate) after: Timestamp,
+    /// The highest commit timestamp that the transaction's leased reads allow.
+    pub(crate) latest: Timestamp,
+    /// The timestamps that the catalog lease allows, if the commit relies on it. The gateway can
+    /// grant a later window.
+    pub(crate) window: Option<Window>,
+    /// The coordinator does not commit the transaction after this time.
+    pub(crate) expires: Timestamp,
+}
+
+impl Commit {
+    /// The tablets that must learn the outcome. They include the coordinator if it has staged writes to apply.
+    pub(crate) fn recipients(&self) -> Vec<TabletId> {
+        let own = self.part.staged.as_ref().map(|_| self.part.tablet);
+        self.participants.iter().copied().chain(own).collect()
+    }
+}
+
+/// A vote to commit: the commit timestamps that a participant accepts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Interval {
+    /// The prepare timestamp, which is the lowest possible commit timestamp.
+    pub(crate) min: Timestamp,
+    /// The commit timestamp must be below this one.
+    pub(crate) until: Timestamp,
+    /// How long the participant has waited for its locks.
+    pub(crate) lock_wait: Duration,
+    /// The node that has voted, and its waits. Of several votes, those of the last to arrive.
+    pub(crate) voter: Option<(NodeId, Served)>,
+}
+
+impl Interval {
+    /// An interval that allows no timestamp. It records the prepare timestamp until the end is
+    /// known, and after a leader change.
+    pub(crate) fn empty(min: Timestamp) -> Self {
+        Self { min, until: Timestamp::MIN, lock_wait: Duration::ZERO, voter: None }
+    }
+}
+
+/// A vote to commit, or the reason to abort.
+pub(crate) type Vote = Result<Interval, TxnError>;
+
+/// A vote, with the writes that the coordinator's entry has to carry if they are not logged.
+pub(crate) type Ballot = (Vote, Option<Carried>);
+
+/// The outcome of a transaction, as its coordinator knows it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum TxnStatus {
+    Pending,
+    Aborted,
+    Committed(Timestamp),
+}
+
+/// The prepare record in a participant's log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Prepared {
+    pub(crate) txn: TxnMeta,
+    /// The prepare timestamp.
+    pub(crate) min: Timestamp,
+    pub(crate) coordinator: TabletId,
+    pub(crate) anchor: Anchor,
+    pub(crate) schema: Vec<(u64, u64)>,
+    pub(crate) mutations: Vec<Mutation>,
+    /// See [`Part::staged`].
+    pub(crate) staged: Option<Staged>,
+    /// See [`Part::alters`].
+    pub(crate) alters: bool,
+    /// All locks of a large transaction. For others, a new leader restores only the write locks.
+    pub(crate) locks: Vec<(KeyRange, Mode)>,
+}
+
+/// The decision record in a coordinator's log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Decided {
+    pub(crate) txn: TxnId,
+    pub(crate) anchor: Anchor,
+    /// The commit timestamp, or `None` for an abort.
+    pub(crate) commit: Option<Timestamp>,
+    /// The tablets that must acknowledge a commit before the record can be deleted.
+    pub(crate) participants: Vec<TabletId>,
+    pub(crate) protocol: CommitProtocol,
+    pub(crate) expires: Timestamp,
+}

@@ -1,0 +1,140 @@
+//! The first phase of two-phase commit, at a participant's leader.
+
+use std::sync::Arc;
+
+use meridian_truetime::{EnvironmentExt, Timestamp, Work, mutants};
+
+use super::messages::{Ballot, Interval, Part, Prepare, Prepared};
+use super::participant::{InDoubt, PrepareStatus};
+use crate::api::TxnError;
+use crate::failpoints;
+use crate::gateway::Node;
+use crate::spanner::command::Command;
+use crate::spanner::commit::one_entry::leader::{Durability, choose_durability};
+use crate::spanner::commit::one_entry::messages::Carried;
+use crate::spanner::commit::rpc;
+use crate::spanner::leader::Leader;
+use crate::spanner::requests::Request;
+use crate::spanner::tablet::context::TabletContext;
+use crate::spanner::tablet::handle::Tablet;
+use crate::waits::Tracker;
+
+/// Starts to prepare a transaction. The vote goes directly to the coordinator, not to the gateway.
+pub(crate) async fn start(node: Arc<Node>, mut request: Prepare) -> Result<(), TxnError> {
+    let (coordinator, by, txn) = (request.coordinator, request.part.tablet, request.part.txn.id);
+    let tablet = node.tablet(by)?;
+    let (_, admitted) = tablet.admit(request.part.txn).await?;
+    request.may_be_carried &=
+        node.tablet(coordinator).is_ok_and(|it| it.replica().leader_term().is_some());
+    node.env().clone().spawn(async move {
+        let tracker = Tracker::new(node.env());
+        node.env().work(Work::Write(request.part.mutations.len() as u64)).await;
+        let ballot = tracker.track(prepare_once(&tablet, request)).await;
+        drop(admitted);
+        let Some(mut ballot) = ballot.unwrap_or_else(|error| Some((Err(error), None))) else {
+            return;
+        };
+        if let Ok(vote) = &mut ballot.0 {
+            vote.voter = Some((node.id(), tracker.served()));
+        }
+        // If the vote is lost, periodic recovery sends it again or the commit expires.
+        let vote = Request::Vote { tablet: coordinator, txn, by, ballot };
+        let _ = rpc::send(&node, coordinator, vote).await;
+    });
+    Ok(())
+}
+
+/// Prepares a transaction, or repeats its vote for a duplicate request. Returns `None` if the first
+/// request is still in progress, because a vote must not be sent before it is durable.
+async fn prepare_once(tablet: &Tablet, request: Prepare) -> Result<Option<Ballot>, TxnError> {
+    let (leader, txn) = (tablet.leader().await?, request.part.txn.id);
+    leader.context.env.reach(failpoints::ASKED).await;
+    match leader.participant().begin_prepare(txn) {
+        PrepareStatus::InProgress => return Ok(None),
+        PrepareStatus::Voted(vote) => return Ok(Some((Ok(vote), None))),
+        PrepareStatus::New => {}
+    }
+    let prepared = prepare(&leader, request).await;
+    if prepared.is_err() {
+        leader.context.env.note(failpoints::REFUSED);
+        leader.mark_resolved(txn);
+    }
+    leader.participant().end_prepare(txn);
+    prepared.map(|(vote, carried)| Some((Ok(vote), carried)))
+}
+
+/// Returns the timestamps at which the transaction can commit in this tablet, and its writes if the
+/// coordinator must log them.
+async fn prepare(
+    leader: &Leader,
+    request: Prepare,
+) -> Result<(Interval, Option<Carried>), TxnError> {
+    let TabletContext { id, env, clock, .. } = &*leader.context;
+    let Prepare { part, coordinator, anchor, may_be_carried } = request;
+
+    // 1. Take the write locks, and protect all locks from splits and from older transactions.
+    let began = env.moment();
+    let epoch = leader.lock_writes(&part, coordinator).await?;
+    let lock_wait = env.moment().since(began);
+    let latch = leader.split_latch.share().await;
+    env.reach(failpoints::VOTES).await;
+    let writes = part.writes();
+    let Part { txn, held, schema, mutations, staged, alters, large, .. } = part;
+    let has_writes = !writes.is_empty();
+    if !leader.locks.pin(txn.id, epoch) && (has_writes || !mutants::is("read-locks-unconfirmed")) {
+        return Err(TxnError::Conflict);
+    }
+
+    // 2. Decide what to log. A large transaction logs all its locks, so that its vote never expires.
+    let locks = if large { leader.locks.held_by(txn.id) } else { None };
+    let needs_entry = has_writes || locks.is_some();
+    let durability = match may_be_carried && has_writes {
+        true => choose_durability(leader, coordinator, &schema, &mutations)?,
+        false => Durability::Logged { link: None },
+    };
+
+    // 3. Choose the prepare timestamp. The transaction becomes in doubt under the allocator's mutex, so
+    // every read either lies below that timestamp or waits for the outcome.
+    let in_order = leader.term.log_order.lock().await;
+    let leased = has_writes.then(|| leader.timestamps.read_leases.pause(clock.now().latest));
+    let min = {
+        let mut allocator = leader.timestamps.allocator();
+        allocator.promise(leased.unwrap_or(Timestamp::MIN));
+        let (vote, anchor, since) =
+            (Interval::empty(allocator.vote()), anchor.clone(), env.moment());
+        let in_doubt = InDoubt { vote, writes, needs_entry, coordinator, anchor, since };
+        leader.mark_in_doubt(txn.id, in_doubt, latch);
+        vote.min
+    };
+
+    // 4. Find the end of the vote's validity.
+    let mut until = leader.term.reserve(min).await?;
+    if locks.is_some() {
+        until = Timestamp::MAX;
+    } else if held.is_some() {
+        // A successor would not have the read locks, so it must write only above the whole interval.
+        leader.term.reserve(until.prev()).await?;
+    }
+    let vote = Interval { min, until, lock_wait, voter: None };
+    leader.participant().set_vote(txn.id, vote);
+    if !needs_entry {
+        return Ok((vote, None));
+    }
+
+    // 5. Make the writes durable, or leave that to the coordinator's entry.
+    let Durability::Logged { link } = durability else {
+        env.note(failpoints::CARRIED);
+        leader.participant().keep_unlogged(txn.id, mutations.clone());
+        return Ok((vote, Some(Carried { tablet: *id, term: leader.term.number, mutations })));
+    };
+    let locks = locks.unwrap_or_default();
+    let record =
+        Prepared { txn, min, coordinator, anchor, schema, mutations, staged, alters, locks };
+    let proposal = leader.propose(min, Command::Prepare(record), link).await?;
+    drop(in_order);
+    if !mutants::is("vote-before-log") {
+        leader.term.outcome(proposal).await?;
+        env.reach(failpoints::PREPARED).await;
+    }
+    Ok((vote, None))
+}

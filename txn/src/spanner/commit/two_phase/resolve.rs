@@ -1,0 +1,118 @@
+//! The second phase of two-phase commit: participants learn the outcome, apply it and release their locks.
+
+use futures::future::join_all;
+use meridian_storage::TabletId;
+use meridian_truetime::{EnvironmentExt, Timestamp};
+
+use super::early_release;
+use crate::api::{CommitProtocol, TxnError, TxnId};
+use crate::failpoints;
+use crate::gateway::Node;
+use crate::spanner::command::Command;
+use crate::spanner::commit::rpc;
+use crate::spanner::leader::Leader;
+use crate::spanner::requests::Request;
+use crate::spanner::tablet::handle::Tablet;
+use crate::spanner::timestamp_policy;
+
+/// How many staged chunks are applied before other transactions get their turn in the log.
+const CHUNKS_PER_TURN: u64 = 16;
+
+/// Sends an outcome to the participants, and records whether all have acknowledged it. Returns those
+/// that this node leads and that have logged it after an early release.
+pub(crate) async fn notify(
+    node: &Node,
+    coordinator: &Tablet,
+    txn: TxnId,
+    participants: Vec<TabletId>,
+    commit: Option<Timestamp>,
+    protocol: CommitProtocol,
+) -> Vec<TabletId> {
+    let notify_one = |tablet| async move {
+        if let Some(at) = commit
+            && let Some(leader) = node.tablet(tablet).ok().and_then(|it| it.try_leader())
+            && early_release::release(leader, txn, at, protocol).await
+        {
+            return (true, Some(tablet));
+        }
+        let sent =
+            rpc::send(node, tablet, Request::Resolve { tablet, txn, commit, protocol }).await;
+        // A tablet is merged away or removed only when it has no prepared transactions.
+        (sent.is_ok() || node.tablet_map().is_gone(tablet), None)
+    };
+    let results = join_all(participants.into_iter().map(notify_one)).await;
+    if let Some(leader) = coordinator.try_leader() {
+        leader.coordinator.with(|it| it.on_notified(txn, results.iter().all(|result| result.0)));
+    }
+    results.into_iter().filter_map(|(_, local)| local).collect()
+}
+
+/// Applies an outcome at a participant, and returns when it is logged. The locks of a committed
+/// transaction are released later, when its commit wait is over.
+pub(crate) async fn resolve(
+    tablet: &Tablet,
+    txn: TxnId,
+    commit: Option<Timestamp>,
+    protocol: CommitProtocol,
+) -> Result<(), TxnError> {
+    let leader = tablet.leader().await?;
+    tablet.context.env.reach(failpoints::TOLD).await;
+    let Some(needs_entry) = leader.participant().needs_entry(txn) else {
+        // The transaction could be prepared under a newer leader, unless this one still has its lease.
+        leader.term.reserve(Timestamp::MIN).await?;
+        leader.locks.release(txn);
+        return Ok(());
+    };
+    if !leader.participant().begin_resolve(txn) {
+        // Another request is resolving the transaction.
+        return leader.timestamps.wait_until(|_| !leader.participant().is_in_doubt(txn)).await;
+    }
+    let work = async move {
+        let logged = log_outcome(&leader, txn, commit, needs_entry).await;
+        logged.inspect_err(|_| leader.participant().cancel_resolve(txn))?;
+        if let Some(at) = commit.filter(|_| needs_entry) {
+            leader.timestamps.allocator().learn(at);
+        }
+        match commit.filter(|_| timestamp_policy::participants_wait(protocol)) {
+            // The outcome arrives during the coordinator's commit wait, so the participant waits too.
+            Some(at) => leader.context.env.clone().spawn(async move {
+                leader.context.commit_wait(at, protocol).await;
+                leader.mark_resolved(txn);
+            }),
+            None => leader.mark_resolved(txn),
+        }
+        Ok(())
+    };
+    tablet.context.run_detached(work).await
+}
+
+/// Logs an outcome, and waits until the writes are applied. Staged writes need one entry for each chunk.
+async fn log_outcome(
+    leader: &Leader,
+    txn: TxnId,
+    commit: Option<Timestamp>,
+    needs_entry: bool,
+) -> Result<(), TxnError> {
+    if leader.participant().is_unlogged(txn) {
+        let Some(at) = commit else { return Ok(()) };
+        let outcomes = leader.participant().outcomes(vec![(txn, at)]);
+        return leader.log_outcomes(outcomes).await;
+    }
+    loop {
+        let chunks = commit.map_or(0, |_| leader.context.machine.chunks_left(txn));
+        let entries = if needs_entry { chunks.clamp(1, CHUNKS_PER_TURN) } else { 0 };
+        let (in_order, mut proposals) = (leader.term.log_order.lock().await, Vec::new());
+        // Later writes must commit above this transaction, even if it has only read in this tablet.
+        leader.timestamps.allocator().promise(commit.unwrap_or(Timestamp::MIN));
+        for _ in 0..entries {
+            proposals.push(leader.term.propose(&Command::Resolve { txn, commit }).await?);
+        }
+        drop(in_order);
+        for proposal in proposals {
+            leader.term.outcome(proposal).await?;
+        }
+        if chunks <= CHUNKS_PER_TURN {
+            return Ok(());
+        }
+    }
+}

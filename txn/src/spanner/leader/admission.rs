@@ -1,0 +1,82 @@
+//! Drains a tablet before a leadership transfer. Locks and votes exist only at the leader, so a
+//! transaction that still had any would have to abort.
+//!
+//! During a drain, transactions that began earlier continue. Later ones wait, and are then redirected to
+//! the new leader. Younger transactions thus wait for older ones, as under wound-wait, so several
+//! tablets can be drained at once without a deadlock.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use meridian_truetime::{EnvironmentExt, Moment, Timestamp};
+
+use crate::gateway::lock;
+use crate::spanner::tablet::context::TabletContext;
+
+/// How long running transactions have to finish.
+pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How often a drain, and each request that it delays, checks whether it can continue.
+pub(crate) const DRAIN_POLL: Duration = Duration::from_millis(2);
+
+/// Decides which transactions may begin to use a tablet.
+#[derive(Debug, Default)]
+pub(super) struct Admission {
+    /// During a drain, only transactions that began before this time are admitted.
+    cutoff: Mutex<Timestamp>,
+    /// Each [`Draining`] holds a clone.
+    drains: Arc<()>,
+    /// Each [`Admitted`] holds a clone.
+    admitted: Arc<()>,
+}
+
+/// Keeps a drain from finishing while an admitted request has not taken its locks yet.
+#[derive(Debug)]
+pub(crate) struct Admitted(#[expect(dead_code, reason = "it is counted")] Arc<()>);
+
+/// Keeps new transactions out of a tablet until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Draining(#[expect(dead_code, reason = "it is counted")] Arc<()>);
+
+impl Admission {
+    /// `is_known` says whether the transaction already has locks or votes in the tablet.
+    pub(super) fn admit(&self, began: Timestamp, is_known: impl Fn() -> bool) -> Option<Admitted> {
+        let cutoff = lock(&self.cutoff);
+        let admits = Arc::strong_count(&self.drains) == 1 || began < *cutoff || is_known();
+        admits.then(|| Admitted(Arc::clone(&self.admitted)))
+    }
+
+    /// Waits until `is_idle` holds or the timeout has passed, and then admits only known transactions.
+    pub(super) async fn drain(
+        &self,
+        context: &TabletContext,
+        is_idle: impl Fn(Moment) -> bool,
+    ) -> Draining {
+        let TabletContext { env, clock, replica, .. } = context;
+        let draining = {
+            let mut cutoff = lock(&self.cutoff);
+            if Arc::strong_count(&self.drains) == 1 {
+                *cutoff = clock.now().latest;
+            }
+            Draining(Arc::clone(&self.drains))
+        };
+        let deadline = env.moment().plus(DRAIN_TIMEOUT);
+        loop {
+            {
+                let (now, mut cutoff) = (env.moment(), lock(&self.cutoff));
+                if now > deadline || Arc::strong_count(&self.admitted) == 1 && is_idle(now) {
+                    *cutoff = Timestamp::MIN;
+                    break;
+                }
+            }
+            env.sleep(DRAIN_POLL).await;
+        }
+        // A vote reserves timestamps up to the end of the lease. A successor that had to start above
+        // those could not agree on a timestamp with other tablets, whose leases end earlier.
+        let reserved = replica.highest_reserved().since(clock.now().latest);
+        if !reserved.is_zero() {
+            env.sleep(reserved.min(DRAIN_TIMEOUT)).await;
+        }
+        draining
+    }
+}

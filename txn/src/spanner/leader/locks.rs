@@ -1,0 +1,375 @@
+//! Drives a leader's lock table, and wakes the requests that wait for locks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::Future;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use futures::future::poll_immediate;
+use meridian_storage::KeyRange;
+use meridian_truetime::events::Event;
+use meridian_truetime::{Env, EnvironmentExt, Moment, Timestamp};
+use tokio::sync::oneshot;
+
+use crate::api::{Lock, LockEpoch, Mode, Mutation, TxnError, TxnId, TxnMeta};
+use crate::gateway::lock;
+use crate::spanner::locks::{Effect, LockTable, RequestId, WaitPolicy};
+use crate::waits::{Cause, Span};
+
+/// The most locks in one prepare record.
+const MAX_LOGGED: usize = 1_000;
+/// The most bytes that the keys of those locks may have.
+const MAX_LOGGED_BYTES: usize = 26 << 20;
+
+/// The longest wait of one request.
+const MAX_WAIT: Duration = Duration::from_secs(3);
+
+/// A commit that writes more keys than this in a tablet takes one lock on their whole span.
+const ESCALATION: usize = 1_000;
+
+/// The policy of a request with this timeout. A request that does not wait does not wound either.
+pub(crate) fn wait_policy(wait: Duration) -> WaitPolicy {
+    if wait.is_zero() { WaitPolicy::None } else { WaitPolicy::Wait }
+}
+
+/// The ranges that a transaction locks to apply these mutations.
+pub(crate) fn write_locks(mutations: &[Mutation]) -> Vec<KeyRange> {
+    let keys: BTreeSet<&[u8]> = mutations.iter().map(Mutation::key).collect();
+    if let (Some(first), Some(last), true) = (keys.first(), keys.last(), keys.len() > ESCALATION) {
+        return vec![KeyRange::new(*first, KeyRange::point(*last).end)];
+    }
+    keys.into_iter().map(KeyRange::point).collect()
+}
+
+/// Awaits a request for locks, and calls `report` if it has to wait.
+pub(super) async fn on_wait<T>(locks: impl Future<Output = T>, report: impl FnOnce()) -> T {
+    let mut locks = std::pin::pin!(locks);
+    if let Some(granted) = poll_immediate(&mut locks).await {
+        return granted;
+    }
+    report();
+    locks.await
+}
+
+/// The locks of one leader. They are lost when its term ends.
+#[derive(Debug)]
+pub(crate) struct Locks {
+    env: Env,
+    state: Mutex<State>,
+}
+
+/// A transaction that has requested locks.
+#[derive(Clone, Copy, Debug)]
+struct Holder {
+    /// The time of its last request or heartbeat.
+    at: Moment,
+    epoch: LockEpoch,
+    /// When its first lock was granted.
+    since: Option<Moment>,
+}
+
+#[derive(Debug)]
+struct State {
+    table: LockTable,
+    waiting: BTreeMap<RequestId, (TxnId, oneshot::Sender<()>)>,
+    holders: BTreeMap<TxnId, Holder>,
+    /// The next unused lock epoch.
+    next: LockEpoch,
+    /// The pinned transactions that block older ones. Only their coordinators can abort them.
+    wound_requests: Vec<TxnId>,
+    /// How many of `wound_requests` were reported as contention.
+    reported: usize,
+    /// Whether the leader's term has ended.
+    closed: bool,
+}
+
+impl State {
+    fn apply(&mut self, effects: Vec<Effect>) {
+        for effect in effects {
+            match effect {
+                Effect::Granted(request) => {
+                    if let Some((_, granted)) = self.waiting.remove(&request) {
+                        let _ = granted.send(());
+                    }
+                }
+                Effect::Wounded { victim, .. } => self.forget(victim),
+                Effect::Pressed { pinned, .. } => self.wound_requests.push(pinned),
+                Effect::Refused(..) => {}
+            }
+        }
+    }
+
+    fn holds(&self, txn: TxnId, epoch: LockEpoch) -> bool {
+        self.holders.get(&txn).is_some_and(|holder| holder.epoch == epoch) && self.table.knows(txn)
+    }
+
+    /// Releases a transaction's locks, and returns when the first was granted.
+    fn end(&mut self, txn: TxnId) -> Option<Moment> {
+        let since = self.holders.get(&txn).and_then(|holder| holder.since);
+        self.forget(txn);
+        let effects = self.table.release(txn);
+        self.apply(effects);
+        since
+    }
+
+    /// Ends a transaction's lock epoch, and fails its waiting requests.
+    fn forget(&mut self, txn: TxnId) {
+        self.waiting.retain(|_, (owner, _)| *owner != txn);
+        self.holders.remove(&txn);
+    }
+}
+
+/// Cancels a lock request if its future is dropped.
+struct Waiting<'l> {
+    locks: &'l Locks,
+    request: RequestId,
+    /// When it was made, if it was not granted at once.
+    blocked: Option<Moment>,
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        if let Some(since) = self.blocked {
+            let env = &self.locks.env;
+            env.report(&Event::LockWait(env.moment().since(since)));
+        }
+        let mut state = lock(&self.locks.state);
+        if state.waiting.remove(&self.request).is_some() {
+            let effects = state.table.cancel(self.request);
+            state.apply(effects);
+        }
+    }
+}
+
+impl Locks {
+    /// Lock epochs are numbered from `first`, which is random so that no two leaders share an
+    /// epoch.
+    pub(crate) fn new(env: Env, first: u64) -> Self {
+        let state = State {
+            table: LockTable::new(),
+            waiting: BTreeMap::new(),
+            holders: BTreeMap::new(),
+            next: LockEpoch(first),
+            wound_requests: Vec::new(),
+            reported: 0,
+            closed: false,
+        };
+        Self { env, state: Mutex::new(state) }
+    }
+
+    /// Waits for a lock, and returns the transaction's lock epoch. Fails with
+    /// [`TxnError::Conflict`] if the epoch `held` has ended or the transaction is wounded, and with
+    /// [`TxnError::Locked`] if it would have to wait and the policy forbids that.
+    pub(crate) async fn acquire(
+        &self,
+        (stamp, held): (TxnMeta, Option<LockEpoch>),
+        range: KeyRange,
+        mode: Mode,
+        policy: WaitPolicy,
+    ) -> Result<LockEpoch, TxnError> {
+        let (request, epoch, granted, blocked) = {
+            let (now, mut state) = (self.env.moment(), lock(&self.state));
+            let before = state.holders.get(&stamp.id).copied();
+            let known = before.map(|holder| holder.epoch);
+            if state.closed || (held.is_some() && held != known) {
+                return Err(TxnError::Conflict);
+            }
+            let epoch = known.unwrap_or(state.next);
+            state.next = LockEpoch(state.next.0.wrapping_add(u64::from(known.is_none())));
+            let since = before.and_then(|holder| holder.since);
+            state.holders.insert(stamp.id, Holder { at: now, epoch, since });
+            let (request, effects) = state.table.request(stamp.id, stamp.age, range, mode, policy);
+            if let [Effect::Refused(..)] = effects[..] {
+                return Err(TxnError::Locked);
+            }
+            let (grant, granted) = oneshot::channel();
+            state.waiting.insert(request, (stamp.id, grant));
+            state.apply(effects);
+            (request, epoch, granted, state.waiting.contains_key(&request).then_some(now))
+        };
+        let _waiting = Waiting { locks: self, request, blocked };
+        let _span = blocked.map(|_| Span::of(Cause::Lock));
+        granted.await.map_err(|_| TxnError::Conflict)?;
+        let now = self.env.moment();
+        if let Some(holder) = lock(&self.state).holders.get_mut(&stamp.id) {
+            holder.since.get_or_insert(now);
+        }
+        Ok(epoch)
+    }
+
+    /// Limits a request's wait for locks to `wait`, and to the time for which a gateway waits for a
+    /// response. After [`TxnError::Locked`] the granted locks stay, because the gateway may ask again.
+    pub(crate) async fn with_timeout<T: Send>(
+        &self,
+        wait: Duration,
+        request: impl Future<Output = Result<T, TxnError>> + Send,
+    ) -> Result<T, TxnError> {
+        self.env.timeout(wait.min(MAX_WAIT), request).await.unwrap_or(Err(TxnError::Locked))
+    }
+
+    /// All granted and requested locks.
+    pub(crate) fn all(&self) -> Vec<Lock> {
+        lock(&self.state).table.locks()
+    }
+
+    /// Whether no transaction holds or requests a lock.
+    pub(crate) fn is_empty(&self) -> bool {
+        lock(&self.state).holders.is_empty()
+    }
+
+    /// Whether a transaction still has all locks of this epoch.
+    pub(crate) fn holds(&self, txn: TxnId, epoch: LockEpoch) -> bool {
+        lock(&self.state).holds(txn, epoch)
+    }
+
+    /// Protects a committing transaction from being wounded. Returns false if its lock epoch has
+    /// ended.
+    pub(crate) fn pin(&self, txn: TxnId, epoch: LockEpoch) -> bool {
+        let mut state = lock(&self.state);
+        state.holds(txn, epoch) && state.table.pin(txn)
+    }
+
+    /// Restores a prepared transaction's locks after a leader change.
+    pub(crate) fn restore(&self, stamp: TxnMeta, locks: Vec<(KeyRange, Mode)>) {
+        lock(&self.state).table.restore(stamp.id, stamp.age, locks);
+    }
+
+    /// A transaction's locks, or `None` if they are too many for a prepare record.
+    pub(crate) fn held_by(&self, txn: TxnId) -> Option<Vec<(KeyRange, Mode)>> {
+        let locks = lock(&self.state).table.held_by(txn, MAX_LOGGED)?;
+        let size = |range: &KeyRange| range.start.len() + range.end.as_ref().map_or(0, Vec::len);
+        let bytes: usize = locks.iter().map(|(range, _)| size(range)).sum();
+        (bytes <= MAX_LOGGED_BYTES).then_some(locks)
+    }
+
+    /// The start times of the transactions that have locked a range on both sides of `key`.
+    pub(crate) fn start_times_across(&self, key: &[u8]) -> Vec<Timestamp> {
+        lock(&self.state).table.across(key).map(|age| age.began).collect()
+    }
+
+    /// Whether a transaction has any locks here.
+    pub(crate) fn knows(&self, txn: TxnId) -> bool {
+        lock(&self.state).table.knows(txn)
+    }
+
+    /// Releases all locks of a transaction.
+    pub(crate) fn release(&self, txn: TxnId) {
+        let since = lock(&self.state).end(txn);
+        if let Some(since) = since {
+            self.env.held(self.env.moment().since(since));
+        }
+    }
+
+    /// Releases a transaction's locks unless they are pinned, and returns whether it did.
+    pub(crate) fn cancel(&self, txn: TxnId) -> bool {
+        let mut state = lock(&self.state);
+        let known = state.holders.contains_key(&txn) && !state.table.is_pinned(txn);
+        if known {
+            state.end(txn);
+        }
+        known
+    }
+
+    /// Releases all locks of each unpinned transaction that holds or requests one outside `range`.
+    pub(crate) fn abort_outside(&self, range: &KeyRange) {
+        let mut state = lock(&self.state);
+        for victim in state.table.outside(range) {
+            state.end(victim);
+        }
+    }
+
+    /// Records a heartbeat for each of these transactions.
+    pub(crate) fn on_heartbeat(&self, now: Moment, txns: &[TxnId]) {
+        let mut state = lock(&self.state);
+        for txn in txns {
+            if let Some(holder) = state.holders.get_mut(txn) {
+                holder.at = now;
+            }
+        }
+    }
+
+    /// Releases the locks of the transactions that have sent no heartbeat for `timeout`, unless they are pinned.
+    pub(crate) fn release_silent(&self, now: Moment, timeout: Duration) {
+        let (mut state, is_alive) = (lock(&self.state), |it: &Holder| now.since(it.at) <= timeout);
+        let unpinned = state.table.owners().filter_map(|(txn, pinned)| (!pinned).then_some(txn));
+        let silent: Vec<_> =
+            unpinned.filter(|it| !state.holders.get(it).is_some_and(is_alive)).collect();
+        for txn in silent {
+            state.end(txn);
+        }
+        let State { holders, table, .. } = &mut *state;
+        holders.retain(|txn, holder| is_alive(holder) || table.knows(*txn));
+    }
+
+    /// The pinned transactions that have begun to block older ones since the last call.
+    pub(crate) fn take_wound_requests(&self) -> Vec<TxnId> {
+        let mut state = lock(&self.state);
+        state.reported = 0;
+        std::mem::take(&mut state.wound_requests)
+    }
+
+    /// The wound requests that this method has not returned yet. They remain for periodic recovery.
+    pub(crate) fn new_wound_requests(&self) -> Vec<TxnId> {
+        let State { wound_requests, reported, .. } = &mut *lock(&self.state);
+        wound_requests[std::mem::replace(reported, wound_requests.len())..].to_vec()
+    }
+
+    /// Fails all waiting and future requests, at the end of the term.
+    pub(crate) fn close(&self) {
+        let mut state = lock(&self.state);
+        state.closed = true;
+        state.waiting.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use meridian_storage::NodeId;
+    use meridian_truetime::{CostModel, World};
+
+    use super::*;
+    use crate::api::Age;
+
+    fn stamp(number: u64) -> TxnMeta {
+        let id = TxnId { gateway: NodeId::new(1), number };
+        TxnMeta { id, age: Age { began: Timestamp::from_nanos(number), first: id } }
+    }
+
+    fn acquire(
+        locks: &Locks,
+        txn: u64,
+        held: Option<LockEpoch>,
+        key: u8,
+    ) -> Option<Result<LockEpoch, TxnError>> {
+        let range = KeyRange::point(vec![key]);
+        let asking = (stamp(txn), held);
+        locks.acquire(asking, range, Mode::Exclusive, WaitPolicy::Wait).now_or_never()
+    }
+
+    #[test]
+    fn a_lock_epoch_lasts_until_its_locks_are_lost() {
+        World::run_virtual(1, CostModel::default(), |world| async move {
+            check_epochs(world.node(1));
+        });
+    }
+
+    fn check_epochs(env: Env) {
+        let locks = Locks::new(env, u64::MAX);
+        let first = acquire(&locks, 2, None, 1).expect("at once").expect("granted");
+        assert_eq!(acquire(&locks, 2, None, 2), Some(Ok(first)), "as if asked at the same time");
+        assert_eq!(acquire(&locks, 2, Some(first), 3), Some(Ok(first)));
+
+        // An older transaction wounds it, and then a duplicate of its first request arrives.
+        let wounds = acquire(&locks, 1, None, 1).expect("at once").expect("granted");
+        assert_ne!(wounds, first);
+        assert!(!locks.holds(stamp(2).id, first));
+        let late = acquire(&locks, 2, None, 2).expect("at once").expect("granted");
+        assert_ne!(late, first);
+
+        // What was read under the first locks may have changed.
+        assert_eq!(acquire(&locks, 2, Some(first), 2), Some(Err(TxnError::Conflict)));
+        assert!(!locks.pin(stamp(2).id, first));
+        assert!(locks.pin(stamp(2).id, late));
+    }
+}

@@ -1,0 +1,250 @@
+//! The in-memory state of a tablet's leader for one Raft term.
+//!
+//! Each component owns one kind of state, and [`Leader`] connects them. All of it is lost with the term;
+//! [`takeover`](super::tablet::takeover) rebuilds the part that the log has.
+//!
+//! # Lock order
+//!
+//! A task may wait while it holds these, which it takes in this order: row locks, the split latch,
+//! [`Term::log_order`]. No mutex is held across an `await`, and mutexes are nested only like this:
+//!
+//! | outer | inner |
+//! |---|---|
+//! | admission | the lock table; the coordinator |
+//! | read leases | the replicated state, which nests key ownership; the Raft lease |
+//! | catalog leases | the lock table; the participant; pending writes |
+//! | the timestamp allocator | the participant; pending writes; the holders of the split latch |
+
+pub(super) mod admission;
+mod coordinator;
+pub(super) mod locks;
+pub(super) mod read_leases;
+pub(super) mod split_latch;
+pub(super) mod term;
+mod timestamps;
+pub(super) mod unlogged_outcomes;
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use meridian_storage::{DataSnapshot, KeyRange, TabletId, WriteBatch};
+use meridian_truetime::{Timestamp, mutants};
+
+use self::admission::{Admission, Admitted, DRAIN_TIMEOUT, Draining};
+use self::coordinator::CoordinatorDriver;
+use self::locks::{Locks, on_wait, write_locks};
+use self::split_latch::{SharedLatch, SplitLatch};
+use self::term::{Proposal, Term};
+use self::timestamps::Timestamps;
+use self::unlogged_outcomes::UnloggedOutcomes;
+use super::catalog::grants::Grants;
+use super::command::{Command, Extras};
+use super::commit::one_entry::deliveries::Deliveries;
+use super::commit::one_entry::log::holds_writes;
+use super::commit::one_entry::messages::CommittedWrites;
+use super::commit::two_phase::coordinator::Contention;
+use super::commit::two_phase::log;
+use super::commit::two_phase::messages::Part;
+use super::commit::two_phase::participant::{InDoubt, Outcomes, Participant};
+use super::locks::WaitPolicy;
+use super::tablet::context::TabletContext;
+use super::tablet::state::Event;
+use crate::api::{LockEpoch, Mode, TxnError, TxnId, TxnMeta};
+use crate::gateway::lock;
+
+/// The components of a tablet's leader.
+#[derive(Debug)]
+pub(crate) struct Leader {
+    pub(crate) context: Arc<TabletContext>,
+    pub(crate) term: Term,
+    pub(crate) timestamps: Timestamps,
+    pub(crate) locks: Locks,
+    pub(crate) split_latch: SplitLatch,
+    pub(crate) coordinator: CoordinatorDriver,
+    pub(crate) unlogged_outcomes: UnloggedOutcomes,
+    pub(crate) deliveries: Deliveries,
+    /// Used only in the system tablet, by [`super::tablet::catalog`].
+    pub(crate) catalog_leases: Mutex<CatalogLeases>,
+    participant: Mutex<Participant>,
+    admission: Admission,
+}
+
+/// The catalog leases that the leader of the system tablet has granted.
+#[derive(Debug)]
+pub(crate) struct CatalogLeases {
+    pub(crate) grants: Grants,
+    /// The last transaction that locked the catalog's version row to write it.
+    pub(crate) writer: Option<(TxnId, LockEpoch)>,
+}
+
+impl Leader {
+    /// `above` is the highest timestamp that earlier leaders may have used.
+    pub(crate) fn new(context: &Arc<TabletContext>, term: u64, above: Timestamp) -> Self {
+        Self {
+            context: Arc::clone(context),
+            term: Term::new(Arc::clone(context), term),
+            timestamps: Timestamps::new(Arc::clone(context), term, above),
+            locks: Locks::new(Arc::clone(&context.env), context.env.random()),
+            split_latch: SplitLatch::default(),
+            coordinator: CoordinatorDriver::default(),
+            unlogged_outcomes: UnloggedOutcomes::default(),
+            deliveries: Deliveries::default(),
+            catalog_leases: CatalogLeases { grants: Grants::inherited(above), writer: None }.into(),
+            participant: Mutex::default(),
+            admission: Admission::default(),
+        }
+    }
+
+    /// Fails the requests that wait for locks or votes, at the end of the term.
+    pub(crate) fn close(&self) {
+        self.locks.close();
+        self.coordinator.close();
+    }
+
+    pub(crate) fn participant(&self) -> MutexGuard<'_, Participant> {
+        lock(&self.participant)
+    }
+
+    /// Acquires locks one by one. `held` is the epoch of the transaction's earlier locks in this tablet;
+    /// if those are lost, the result is [`TxnError::Conflict`].
+    pub(crate) async fn acquire(
+        &self,
+        txn: TxnMeta,
+        mut held: Option<LockEpoch>,
+        wanted: Vec<(KeyRange, Mode)>,
+        policy: WaitPolicy,
+    ) -> Result<LockEpoch, TxnError> {
+        let skips_check = wanted.is_empty() && mutants::is("read-locks-unconfirmed");
+        for (range, mode) in wanted {
+            let request = self.locks.acquire((txn, held), range, mode, policy);
+            held = Some(on_wait(request, || self.report_blockers()).await?);
+        }
+        held.filter(|it| skips_check || self.locks.holds(txn.id, *it)).ok_or(TxnError::Conflict)
+    }
+
+    /// Acquires the write locks of a two-phase commit, and informs its coordinator if it has to wait.
+    pub(crate) async fn lock_writes(
+        &self,
+        part: &Part,
+        coordinator: TabletId,
+    ) -> Result<LockEpoch, TxnError> {
+        let wanted = write_locks(&part.mutations).into_iter().map(|it| (it, Mode::Exclusive));
+        let request = self.acquire(part.txn, part.held, wanted.collect(), WaitPolicy::Wait);
+        let (txn, contention) = (part.txn.id, Contention::WaitsIn(self.context.id));
+        let event = Event::Contended { coordinator, txn, contention };
+        on_wait(request, || self.context.machine.report(event)).await
+    }
+
+    /// Informs the coordinators of the undecided transactions that have begun to block older ones.
+    fn report_blockers(&self) {
+        for txn in self.locks.new_wound_requests() {
+            let local = self.coordinator.with(|it| it.is_undecided(txn)).then_some(self.context.id);
+            if let Some(coordinator) = local.or_else(|| self.participant().undecided_at(txn)) {
+                let contention = Contention::BlocksOlder;
+                self.context.machine.report(Event::Contended { coordinator, txn, contention });
+            }
+        }
+    }
+
+    /// Aborts a commit at its gateway's request, and returns false if it is too late for that.
+    pub(crate) fn cancel(&self, txn: TxnId) -> bool {
+        match self.coordinator.with(|it| it.is_pending(txn)) {
+            true => self.coordinator.step(|it| it.wound(txn)),
+            false => self.locks.cancel(txn),
+        }
+    }
+
+    /// The transactions that may write to `range` at or below `at`, and are not visible yet.
+    pub(crate) fn pending_writers(&self, range: &KeyRange, at: Timestamp) -> BTreeSet<TxnId> {
+        let mut writers = self.participant().blockers(range, at);
+        writers.extend(self.timestamps.pending_writers(range, at));
+        writers
+    }
+
+    /// Marks a transaction as in doubt. It blocks readers and splits until [`Self::mark_resolved`].
+    pub(crate) fn mark_in_doubt(&self, txn: TxnId, in_doubt: InDoubt, latch: SharedLatch) {
+        self.split_latch.keep_for(txn, latch);
+        self.participant().mark_in_doubt(txn, in_doubt);
+    }
+
+    /// Forgets a transaction that is aborted or visible, releases its locks, and wakes waiting readers.
+    pub(crate) fn mark_resolved(&self, txn: TxnId) {
+        self.participant().mark_resolved(txn);
+        self.split_latch.release(txn);
+        self.locks.release(txn);
+        self.timestamps.wake_waiters();
+    }
+
+    /// Passes the decisions in the tablet's replicated state to the coordinator.
+    pub(crate) fn load_decisions(&self) -> Result<(), TxnError> {
+        for decided in log::all_decisions(self.context.id, &self.context.data.snapshot()?)? {
+            self.coordinator.with(|it| it.remember(decided, false));
+        }
+        Ok(())
+    }
+
+    /// Whether the tablet is still needed to complete a transaction, and so must not be removed.
+    pub(crate) fn has_unresolved(&self) -> Result<bool, TxnError> {
+        let is_in_doubt = self.participant().has_in_doubt();
+        Ok(is_in_doubt
+            || self.coordinator.with(|it| it.has_unresolved())
+            || holds_writes(self.context.id, &self.context.data.snapshot()?)?)
+    }
+
+    /// A view of the data in which `ranges` also have the writes of transactions that were released early.
+    pub(crate) fn view(&self, ranges: &[KeyRange]) -> Result<DataSnapshot, TxnError> {
+        // The list is read first, so a transaction that has left it is in the snapshot.
+        let released = self.participant().released_in(ranges);
+        let view = self.context.data.snapshot()?;
+        if released == Outcomes::default() || mutants::is("released-writes-hidden") {
+            return Ok(view);
+        }
+        let Outcomes { prepared, unlogged: mut writes } = released;
+        for (txn, at) in prepared {
+            let prepared = log::prepared(self.context.id, txn, &view)?;
+            writes.extend(prepared.map(|it| CommittedWrites { at, mutations: it.mutations }));
+        }
+        let mut batch = WriteBatch::new();
+        for CommittedWrites { at, mutations } in writes {
+            mutations.into_iter().for_each(|mutation| mutation.write(at, &mut batch));
+        }
+        Ok(view.with(&batch))
+    }
+
+    /// Proposes the command of a transaction that got the timestamp `at` while it held its locks. The
+    /// entry also carries the outcomes of transactions that were released early, and `link` if it is given.
+    pub(crate) async fn propose(
+        &self,
+        at: Timestamp,
+        command: Command,
+        link: Option<TabletId>,
+    ) -> Result<Proposal, TxnError> {
+        let outcomes = self.participant().piggyback(at, |it| command.may_depend_on(it));
+        let delivered = self.deliveries.take_delivered();
+        let extras = Extras { outcomes, delivered, unlink: Vec::new(), link };
+        self.term.propose(&extras.before(command)).await
+    }
+
+    /// Logs outcomes in an entry of their own, and waits until it is applied.
+    pub(crate) async fn log_outcomes(&self, outcomes: Outcomes) -> Result<(), TxnError> {
+        let prepared = outcomes.prepared.iter().map(|(_, at)| *at);
+        let last = prepared.chain(outcomes.unlogged.iter().map(|writes| writes.at)).max();
+        let in_order = self.term.log_order.lock().await;
+        self.timestamps.allocator().promise(last.unwrap_or(Timestamp::MIN));
+        let proposal = self.term.propose(&Extras { outcomes, ..Extras::default() }.alone()).await?;
+        drop(in_order);
+        self.term.outcome(proposal).await.map(drop)
+    }
+
+    /// Admits a request, unless the tablet is being drained and the transaction is new.
+    pub(crate) fn admit(&self, txn: TxnId, began: Timestamp) -> Option<Admitted> {
+        let is_known = || self.locks.knows(txn) || self.coordinator.with(|it| it.knows(txn));
+        self.admission.admit(began, is_known)
+    }
+
+    /// Waits for a limited time until no transaction has locks or votes in this tablet.
+    pub(crate) async fn drain(&self) -> Draining {
+        let has_votes = |now| self.coordinator.with(|it| it.is_collecting(now, DRAIN_TIMEOUT / 2));
+        self.admission.drain(&self.context, |now| self.locks.is_empty() && !has_votes(now)).await
+    }
+}

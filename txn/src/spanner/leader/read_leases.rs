@@ -1,0 +1,79 @@
+//! Read leases, which let every replica of a global table serve current reads without locks.
+//!
+//! A *read lease* is a [closed timestamp](crate::spanner::safe_time) in the future: the leader promises
+//! that nothing is written up to [`READ_LEASE`] from now. A replica that has applied the log as far as the
+//! lease says therefore has the current rows. A read-write transaction that has read under a lease commits
+//! at or below its end ([`crate::spanner::leased_reads`]).
+//!
+//! ```text
+//!   leases    ├──────────┤
+//!                 ├──────────┤ no more are granted         ├──────────┤
+//!   writer            ├─ waits ─┼─ commits ─┤    pause     │
+//! ```
+//!
+//! # Guarantees
+//!
+//! * A lease is granted only while no write is pending or in doubt, so all versions that it covers are
+//!   visible.
+//! * Every write gets a timestamp above the last lease. So does every write after a split, a merge or a
+//!   change of the placement.
+//! * A leader grants only at a time that it has reserved within its own leader lease. Its successor assumes
+//!   a read lease up to [`READ_LEASE`] after the highest such time.
+
+use std::sync::{Arc, Mutex};
+
+use meridian_replication::Generation;
+use meridian_truetime::{Timestamp, mutants};
+
+use crate::api::READ_LEASE;
+use crate::gateway::lock;
+use crate::spanner::safe_time::Closed;
+use crate::spanner::tablet::context::TabletContext;
+
+/// The read leases that a leader has granted or inherited.
+#[derive(Debug, Default)]
+pub(crate) struct ReadLeases(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// The end of the last lease.
+    end: Timestamp,
+    /// No lease is granted before this time, because the tablet is being written.
+    paused_until: Timestamp,
+    /// Each change of the tablet's range or placement holds a clone while it is in progress.
+    suspensions: Arc<()>,
+}
+
+impl ReadLeases {
+    /// The leases that earlier leaders may have granted, if they reserved timestamps up to `above`.
+    pub(super) fn inherited(above: Timestamp) -> Self {
+        Self(State { end: above.plus(READ_LEASE), ..State::default() }.into())
+    }
+
+    /// Stops granting leases for a while, because a write arrives at `now`. Returns the end of the
+    /// last lease, above which the write must commit.
+    pub(crate) fn pause(&self, now: Timestamp) -> Timestamp {
+        let mut state = lock(&self.0);
+        state.paused_until = state.paused_until.max(now.max(state.end).plus(READ_LEASE));
+        if mutants::is("read-leases-ignored") { Timestamp::MIN } else { state.end }
+    }
+
+    /// Stops granting leases until the returned guard is dropped. Also returns the end of the last lease.
+    pub(crate) fn suspend(&self) -> (Arc<()>, Timestamp) {
+        let state = lock(&self.0);
+        (Arc::clone(&state.suspensions), state.end)
+    }
+
+    /// Grants a lease unless grants are stopped. The caller ensures that no write is pending or in doubt.
+    pub(crate) fn grant(&self, context: &TabletContext, term: u64) -> Option<(Generation, Closed)> {
+        let (now, mut state) = (context.clock.now().latest, lock(&self.0));
+        let is_paused = now < state.paused_until || Arc::strong_count(&state.suspensions) > 1;
+        if is_paused || !context.machine.is_global() {
+            return None;
+        }
+        context.replica.reserve(term, now)?;
+        let generation = context.machine.serving_generation()?;
+        state.end = state.end.max(now.plus(READ_LEASE));
+        Some((generation, Closed { at: now.plus(READ_LEASE), index: context.replica.applied() }))
+    }
+}

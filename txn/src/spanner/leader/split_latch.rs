@@ -1,0 +1,46 @@
+//! The split latch, which keeps splits and merges apart from commits.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use tokio::sync::{OwnedRwLockReadGuard, RwLock, RwLockWriteGuard};
+
+use crate::api::{TxnError, TxnId};
+use crate::gateway::lock;
+
+/// While this guard exists, the tablet is not split or frozen.
+pub(crate) type SharedLatch = OwnedRwLockReadGuard<()>;
+
+/// A transaction shares the latch from before its last check of its locks until it is resolved. A split
+/// or a freeze takes it exclusively. The latch is fair, so new commits queue behind a waiting split.
+#[derive(Debug, Default)]
+pub(crate) struct SplitLatch {
+    latch: Arc<RwLock<()>>,
+    /// The guards of the transactions in doubt.
+    holders: Mutex<BTreeMap<TxnId, SharedLatch>>,
+}
+
+impl SplitLatch {
+    pub(crate) async fn share(&self) -> SharedLatch {
+        Arc::clone(&self.latch).read_owned().await
+    }
+
+    /// Shares the latch before the leader serves, when no split can hold it.
+    pub(crate) fn share_during_recovery(&self) -> Result<SharedLatch, TxnError> {
+        let latch = Arc::clone(&self.latch).try_read_owned();
+        latch.map_err(|_| TxnError::Internal("a split began during recovery".to_owned()))
+    }
+
+    pub(crate) async fn exclusive(&self) -> RwLockWriteGuard<'_, ()> {
+        self.latch.write().await
+    }
+
+    /// Keeps a transaction's guard beyond its request, until [`Self::release`].
+    pub(super) fn keep_for(&self, txn: TxnId, latch: SharedLatch) {
+        lock(&self.holders).insert(txn, latch);
+    }
+
+    pub(super) fn release(&self, txn: TxnId) {
+        lock(&self.holders).remove(&txn);
+    }
+}

@@ -1,0 +1,111 @@
+//! Drives the [timestamp allocator](crate::spanner::timestamps), and wakes the requests that wait for
+//! writes to become visible.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use futures::future::select;
+use meridian_storage::KeyRange;
+use meridian_truetime::Timestamp;
+use tokio::sync::watch;
+
+use super::read_leases::ReadLeases;
+use crate::api::{TxnError, TxnId};
+use crate::gateway::lock;
+use crate::spanner::commit::two_phase::messages::Writes;
+use crate::spanner::tablet::context::TabletContext;
+use crate::spanner::timestamps::TabletTimestamps;
+use crate::waits::{Cause, Span};
+
+/// The timestamps of one leader.
+#[derive(Debug)]
+pub(crate) struct Timestamps {
+    context: Arc<TabletContext>,
+    term: u64,
+    /// The timestamp of the last write of earlier leaders.
+    pub(crate) inherited: Timestamp,
+    pub(crate) read_leases: ReadLeases,
+    allocator: Mutex<TabletTimestamps>,
+    /// The writes that have a commit timestamp and are not visible yet.
+    pending: Mutex<BTreeMap<Timestamp, (TxnId, Writes)>>,
+    changed: watch::Sender<()>,
+}
+
+impl Timestamps {
+    /// `above` is the highest timestamp that earlier leaders may have used.
+    pub(super) fn new(context: Arc<TabletContext>, term: u64, above: Timestamp) -> Self {
+        let inherited = context.machine.last_write();
+        let mut allocator = TabletTimestamps::new(inherited, context.clock.now().earliest);
+        allocator.promise(above);
+        let is_global = context.machine.is_global();
+        let read_leases =
+            if is_global { ReadLeases::inherited(above) } else { ReadLeases::default() };
+        let (allocator, (pending, changed)) = (allocator.into(), Default::default());
+        Self { context, term, inherited, read_leases, allocator, pending, changed }
+    }
+
+    pub(crate) fn allocator(&self) -> MutexGuard<'_, TabletTimestamps> {
+        lock(&self.allocator)
+    }
+
+    /// Assigns the lowest commit timestamp from `at_least` on that is above all earlier writes, reads
+    /// and read leases. Reads at or above it wait until [`Self::release`] is called.
+    pub(crate) fn assign(&self, at_least: Timestamp, txn: TxnId, writes: Writes) -> Timestamp {
+        let leased = self.read_leases.pause(at_least);
+        let mut allocator = self.allocator();
+        let at = allocator.assign(at_least.max(leased.next()));
+        lock(&self.pending).insert(at, (txn, writes));
+        at
+    }
+
+    /// The transactions that write to `range` at an assigned timestamp up to `at`, and are not visible yet.
+    pub(super) fn pending_writers(&self, range: &KeyRange, at: Timestamp) -> Vec<TxnId> {
+        let pending = lock(&self.pending);
+        let overlapping = pending.range(..=at).filter(|(_, (_, writes))| writes.overlaps(range));
+        overlapping.map(|(_, (txn, _))| *txn).collect()
+    }
+
+    /// Records that the write at `at` is applied and past its commit wait, or will never be applied.
+    pub(crate) fn release(&self, at: Timestamp) {
+        let mut allocator = self.allocator();
+        allocator.release(at);
+        let visible = allocator.visible();
+        drop(allocator);
+        lock(&self.pending).retain(|at, _| *at > visible);
+        self.wake_waiters();
+    }
+
+    /// Makes the writes of earlier leaders visible. Their timestamps must have passed.
+    pub(crate) fn release_inherited(&self) {
+        self.allocator().inherited(self.inherited);
+        self.release(self.inherited);
+    }
+
+    pub(crate) fn wake_waiters(&self) {
+        self.changed.send_replace(());
+    }
+
+    /// Waits for a condition, which is checked under the allocator's mutex whenever a write is
+    /// released or resolved. Fails if the term ends first, because its pending writes are then
+    /// never released.
+    pub(crate) async fn wait_until(
+        &self,
+        mut is_met: impl FnMut(&TabletTimestamps) -> bool + Send,
+    ) -> Result<(), TxnError> {
+        let (mut changes, mut terms) =
+            (self.changed.subscribe(), self.context.serving_term.subscribe());
+        while !is_met(&self.allocator()) {
+            if *terms.borrow_and_update() != Some(self.term) {
+                return Err(self.context.redirect());
+            }
+            let _span = Span::of(Cause::Lock);
+            select(std::pin::pin!(changes.changed()), std::pin::pin!(terms.changed())).await;
+        }
+        Ok(())
+    }
+
+    /// Waits until all assigned timestamps up to `at` are released.
+    pub(crate) async fn await_visible(&self, at: Timestamp) -> Result<(), TxnError> {
+        self.wait_until(|allocator| allocator.visible() >= at).await
+    }
+}

@@ -1,0 +1,44 @@
+//! The queue of transactions that were [released early](crate::spanner::commit::two_phase::early_release),
+//! and whose outcomes must still be logged.
+
+use std::sync::Mutex;
+
+use meridian_truetime::Timestamp;
+use tokio::sync::oneshot;
+
+use crate::api::TxnId;
+use crate::gateway::lock;
+
+/// A committed transaction whose outcome is not known to be in the participant's log.
+#[derive(Debug)]
+pub(crate) struct UnloggedOutcome {
+    pub(crate) txn: TxnId,
+    pub(crate) at: Timestamp,
+    /// Tells the coordinator whether the outcome was applied.
+    pub(crate) applied: oneshot::Sender<bool>,
+}
+
+/// The outcomes that the logging task has not taken yet, or `None` while no such task runs.
+#[derive(Debug, Default)]
+pub(crate) struct UnloggedOutcomes(Mutex<Option<Vec<UnloggedOutcome>>>);
+
+impl UnloggedOutcomes {
+    /// Queues an outcome, and returns whether the caller must start the logging task.
+    pub(crate) fn push(&self, outcome: UnloggedOutcome) -> bool {
+        let mut queue = lock(&self.0);
+        let is_first = queue.is_none();
+        queue.get_or_insert_default().push(outcome);
+        is_first
+    }
+
+    pub(crate) fn take(&self) -> Vec<UnloggedOutcome> {
+        lock(&self.0).as_mut().map(std::mem::take).unwrap_or_default()
+    }
+
+    /// Takes the queued outcomes. If there are none, it returns `None` and the logging task must end.
+    pub(crate) fn take_or_stop(&self) -> Option<Vec<UnloggedOutcome>> {
+        let mut queue = lock(&self.0);
+        queue.take_if(|it| it.is_empty());
+        queue.as_mut().map(std::mem::take)
+    }
+}

@@ -1,0 +1,216 @@
+//! Validates and applies writes, on every replica.
+//!
+//! The result depends only on the entry and on earlier entries. A write is refused if
+//!
+//! * the tablet is retired or frozen, or no longer contains its keys;
+//! * it was planned for an older schema version than the table's [fence](crate::tablets::fences);
+//! * its timestamp is not above the last write's, which happens to a deposed leader;
+//! * a key that it inserts exists; or
+//! * its read set has changed. This backward validation (Kung and Robinson, 1981) is used for rows of
+//!   the system tablet. Transactions have locks instead.
+//!
+//! Rows are read as of just before the write, because a replica that lags behind another on the same
+//! node may find later versions there. An applied write raises the fences to its own schema versions.
+//!
+//! # Caveats
+//!
+//! * Validating a range costs as much as reading it, on every replica.
+//! * If a replica lags behind another on its node by more than the retention period, the versions that
+//!   it needs may have been garbage-collected.
+
+use meridian_storage::{DataSnapshot, KeyRange, StorageError, TabletId, WriteBatch};
+use meridian_truetime::Timestamp;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::state::State;
+use crate::api::{Mutation, ReadSet, TxnError, decode, encode};
+use crate::spanner::command::Outcome;
+use crate::spanner::ownership::Ownership;
+
+/// Up to this many inserted keys are always looked up one by one.
+const FEW: usize = 32;
+
+/// A transaction's writes in one tablet, with their timestamp and schema versions.
+pub(crate) struct Change<'c> {
+    pub(crate) at: Timestamp,
+    pub(crate) schema: &'c [(u64, u64)],
+    pub(crate) mutations: &'c [Mutation],
+}
+
+/// Checks a change that was computed from `reads`. The inner error is a refusal, the outer an I/O
+/// error.
+pub(crate) fn validate(
+    state: &State,
+    change: &Change<'_>,
+    reads: &ReadSet,
+    view: &DataSnapshot,
+) -> Result<Outcome, StorageError> {
+    let range = &state.descriptor.range;
+    let Change { at, schema, mutations } = *change;
+    if state.retired {
+        return Ok(Err(TxnError::NoSuchTablet { tablet: state.descriptor.id }));
+    }
+    let covered = mutations.iter().all(|m| range.contains(m.key()))
+        && reads.keys.iter().all(|(key, _)| range.contains(key))
+        && reads.ranges.iter().all(|read| range.contains_range(read));
+    if !covered {
+        return Ok(Err(state.moved()));
+    }
+    if let Err(frozen) = state.check_frozen() {
+        return Ok(Err(frozen));
+    }
+    if let Err(dropped) = state.check_dropped(Timestamp::MAX) {
+        return Ok(Err(dropped));
+    }
+    for (table, version) in schema {
+        if let Err(changed) = state.check_schema(*table, *version, Timestamp::MAX) {
+            return Ok(Err(changed));
+        }
+    }
+    if at <= state.last_write {
+        return Ok(Err(TxnError::Conflict));
+    }
+    if !reads.ranges.is_empty() && reads.at < state.horizon {
+        return Ok(Err(TxnError::Conflict));
+    }
+    let before = |key: &[u8]| -> Result<_, StorageError> {
+        Ok(view.get(key, at.prev())?.filter(|version| version.value.is_some()))
+    };
+    for (key, seen) in &reads.keys {
+        if before(key)?.map(|version| version.ts) != *seen {
+            return Ok(Err(TxnError::Conflict));
+        }
+    }
+    for range in &reads.ranges {
+        if view.changed_between(range, reads.at, at)? {
+            return Ok(Err(TxnError::Conflict));
+        }
+    }
+    if mutations.len() > FEW && are_all_new(mutations, view)? {
+        return Ok(Ok(at));
+    }
+    for mutation in mutations {
+        if let Mutation::Insert { key, .. } = mutation
+            && before(key)?.is_some()
+        {
+            return Ok(Err(TxnError::DuplicateKey { key: key.clone() }));
+        }
+    }
+    Ok(Ok(at))
+}
+
+/// Whether no key from the least of these to the greatest was ever written, as when a table is loaded.
+fn are_all_new(mutations: &[Mutation], view: &DataSnapshot) -> Result<bool, StorageError> {
+    let keys = || mutations.iter().map(Mutation::key);
+    let Some((first, last)) = keys().min().zip(keys().max()) else { return Ok(true) };
+    Ok(view.first_key(&KeyRange::new(first, KeyRange::point(last).end))?.is_none())
+}
+
+/// The context in which a replica applies one log entry.
+pub(crate) struct Apply<'a> {
+    pub(crate) id: TabletId,
+    pub(crate) ownership: &'a Ownership,
+    pub(crate) state: &'a mut State,
+    /// The data before the command, including the outcomes that are piggybacked on its entry.
+    pub(crate) view: &'a DataSnapshot,
+    /// The entry's changes, which are committed atomically.
+    pub(crate) batch: &'a mut WriteBatch,
+}
+
+impl Apply<'_> {
+    /// Validates the writes of a transaction whose reads are protected by locks.
+    pub(crate) fn validate(
+        &self,
+        at: Timestamp,
+        schema: &[(u64, u64)],
+        mutations: &[Mutation],
+    ) -> Result<Outcome, StorageError> {
+        validate(self.state, &Change { at, schema, mutations }, &ReadSet::default(), self.view)
+    }
+
+    /// Writes row versions and raises the schema fences. It skips the keys that a newer replica on this
+    /// node has taken over.
+    pub(crate) fn write(
+        &mut self,
+        at: Timestamp,
+        schema: Vec<(u64, u64)>,
+        mutations: Vec<Mutation>,
+    ) {
+        let foreign = self.ownership.foreign(&self.state.descriptor);
+        let is_own = |it: &Mutation| !foreign.iter().any(|part| part.contains(it.key()));
+        for mutation in mutations.into_iter().filter(is_own) {
+            mutation.write(at, self.batch);
+        }
+        for (table, version) in schema {
+            self.state.fences.raise(table, version, at);
+        }
+        self.state.last_write = at.max(self.state.last_write);
+    }
+
+    /// Reads a record. An undecodable one stops the replica, which would otherwise diverge.
+    pub(crate) fn get<T: DeserializeOwned>(&self, name: &[u8]) -> Result<Option<T>, StorageError> {
+        Ok(self.view.record(name)?.map(|it| decode(&it).expect("a replica can decode its records")))
+    }
+
+    pub(crate) fn put<T: Serialize>(&mut self, name: Vec<u8>, value: &T) {
+        self.batch.put_record(name, record(value));
+    }
+}
+
+pub(crate) fn record<T: Serialize>(value: &T) -> Vec<u8> {
+    encode(value).expect("a record can be encoded")
+}
+
+/// Reads all records whose names start with `prefix`.
+pub(crate) fn read_all<T: DeserializeOwned>(
+    prefix: &[u8],
+    view: &DataSnapshot,
+) -> Result<Vec<T>, TxnError> {
+    view.records(prefix)?.map(|record| decode(&record?.1)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use meridian_storage::{NodeId, SimulatedDisk, Storage, StorageOptions};
+    use meridian_truetime::{CostModel, Env, World};
+
+    use super::*;
+    use crate::tablets::map::system_tablet;
+
+    const KEY: &[u8] = b"k";
+
+    fn ts(nanos: u64) -> Timestamp {
+        Timestamp::from_nanos(nanos)
+    }
+
+    /// Another replica on the node, of a tablet that was split from this one, is ahead.
+    #[test]
+    fn validation_ignores_later_versions() {
+        World::run_virtual(1, CostModel::default(), |world| async move {
+            let (env, disk): (Env, _) = (world.node(1), Arc::new(SimulatedDisk::new()));
+            let data = Storage::open(env, disk, StorageOptions::default()).expect("it opens").data;
+            let mut batch = WriteBatch::default();
+            batch.put(KEY.to_vec(), ts(100), Some(b"row".to_vec()));
+            data.commit(batch).expect("committed");
+            let view = data.snapshot().expect("readable");
+            let mut state = State::new(system_tablet(vec![NodeId::new(1)]));
+            state.descriptor.range = KeyRange { start: Vec::new(), end: None };
+            let insert = [Mutation::Insert { key: KEY.to_vec(), value: Vec::new() }];
+            let outcome = |at, seen| {
+                let keys = vec![(b"k".to_vec(), seen)];
+                let reads = ReadSet { keys, ..ReadSet::default() };
+                let change = Change { at, schema: &[], mutations: &insert };
+                validate(&state, &change, &reads, &view).expect("readable")
+            };
+            assert_eq!(outcome(ts(50), None), Ok(ts(50)));
+            assert_eq!(outcome(ts(100), None), Ok(ts(100)), "applied again");
+            assert_eq!(outcome(ts(50), Some(ts(100))), Err(TxnError::Conflict));
+            let exists = TxnError::DuplicateKey { key: KEY.to_vec() };
+            assert_eq!(outcome(ts(101), Some(ts(100))), Err(exists));
+            assert_eq!(outcome(ts(101), None), Err(TxnError::Conflict));
+        });
+    }
+}

@@ -1,0 +1,97 @@
+//! The resources that all components of a tablet's replica share.
+
+use std::future::Future;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Weak};
+
+use meridian_replication::{Replica, Uncertainty};
+use meridian_storage::{DataStore, NodeId, TabletId};
+use meridian_truetime::{Env, EnvironmentExt, Timestamp, TrueTime};
+use tokio::sync::{oneshot, watch};
+
+use super::machine::TabletMachine;
+use crate::api::{CommitProtocol, TxnError};
+use crate::gateway::Node;
+use crate::spanner::timestamp_policy;
+use crate::tablets::autosplit::load::Meter;
+use crate::waits;
+use crate::waits::Span;
+
+/// A replica's Raft group, state machine, storage and clock. It outlives the replica's terms as leader.
+#[derive(Debug)]
+pub(crate) struct TabletContext {
+    pub(crate) id: TabletId,
+    node: Weak<Node>,
+    pub(crate) env: Env,
+    pub(crate) clock: Arc<dyn TrueTime>,
+    pub(crate) uncertainty: Arc<Uncertainty>,
+    pub(crate) data: DataStore,
+    pub(crate) replica: Replica,
+    pub(crate) machine: Arc<TabletMachine>,
+    /// Counts the requests that this replica serves.
+    pub(crate) meter: Meter,
+    /// Whether the tablet was merged into its neighbour, so that this replica is about to stop.
+    pub(crate) is_absorbed: AtomicBool,
+    /// The term in which this replica serves as the leader. It is set once recovery is complete.
+    pub(crate) serving_term: watch::Sender<Option<u64>>,
+}
+
+impl TabletContext {
+    pub(crate) fn new(node: &Arc<Node>, replica: Replica, machine: Arc<TabletMachine>) -> Self {
+        Self {
+            id: replica.group(),
+            node: Arc::downgrade(node),
+            env: Arc::clone(node.env()),
+            clock: Arc::clone(node.clock()),
+            uncertainty: Arc::clone(node.uncertainty()),
+            data: node.storage().data.clone(),
+            replica,
+            machine,
+            meter: Meter::default(),
+            is_absorbed: AtomicBool::default(),
+            serving_term: watch::Sender::new(None),
+        }
+    }
+
+    /// The node, unless it has stopped.
+    pub(crate) fn node(&self) -> Result<Arc<Node>, TxnError> {
+        self.node.upgrade().ok_or_else(|| self.not_leader(None))
+    }
+
+    pub(crate) fn not_leader(&self, leader: Option<NodeId>) -> TxnError {
+        TxnError::NotLeader { tablet: self.id, leader }
+    }
+
+    /// The error that makes the gateway retry at the most likely leader.
+    pub(crate) fn redirect(&self) -> TxnError {
+        self.not_leader(self.replica.probable_leader())
+    }
+
+    pub(crate) fn unavailable(&self, reason: impl Into<String>) -> TxnError {
+        TxnError::Unavailable { tablet: self.id, reason: reason.into() }
+    }
+
+    /// Attributes the current statement's waiting time to replication until the span is dropped.
+    pub(crate) fn majority_span(&self) -> Option<Span> {
+        let node = self.node.upgrade()?;
+        self.machine.with_voters(|voters| node.majority_span(voters))
+    }
+
+    /// Waits until a commit at this timestamp may become visible.
+    pub(crate) async fn commit_wait(&self, at: Timestamp, protocol: CommitProtocol) {
+        timestamp_policy::wait(protocol, at, &self.env, &*self.clock).await;
+    }
+
+    /// Runs `work` in a task of its own, so that it releases its locks and timestamps even if the
+    /// request is canceled. A proposed entry cannot be withdrawn.
+    pub(crate) async fn run_detached<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = Result<T, TxnError>> + Send + 'static,
+    ) -> Result<T, TxnError> {
+        let (done, outcome) = oneshot::channel();
+        self.env.spawn(waits::inherit(async move {
+            let _ = done.send(work.await);
+        }));
+        outcome.await.map_err(|_| TxnError::Unknown { reason: "the leader has stopped".into() })?
+    }
+}

@@ -1,0 +1,201 @@
+//! The reads that a replica serves, and the closed timestamps that let followers serve them.
+//!
+//! | read | served by | stays valid because of |
+//! |---|---|---|
+//! | [`locked`], in a read-write transaction | the leader | its locks |
+//! | [`snapshot`], strong or at a timestamp | the leader | the high-water mark and the leader's lease |
+//! | [`closed`], in the past | any replica | a [closed timestamp](crate::spanner::safe_time) |
+//! | [`leased`], of a global table | any replica | a [read lease](crate::spanner::leader::read_leases) |
+
+use std::time::Duration;
+
+use meridian_replication::Generation;
+use meridian_storage::KeyRange;
+use meridian_truetime::{EnvironmentExt, MAX_EPSILON, Timestamp, mutants, wait_until_after};
+
+use super::context::TabletContext;
+use super::handle::Tablet;
+use crate::api::{LeasedRead, ReadAt, SOON, TabletRead, TxnError, TxnLock};
+use crate::failpoints;
+use crate::spanner::leader::Leader;
+use crate::spanner::leader::locks::wait_policy;
+use crate::spanner::safe_time::Closed;
+use crate::spanner::timestamps::TabletTimestamps;
+use crate::waits::{Cause, Span};
+
+/// How far in the future a read timestamp may lie. A read delays all later writes until its timestamp.
+pub(super) const MAX_FUTURE_READ: Duration = Duration::from_secs(10);
+
+/// Locks ranges, and opens a view of their latest committed rows.
+pub(crate) async fn locked(
+    tablet: &Tablet,
+    request: TxnLock,
+    ranges: Vec<KeyRange>,
+) -> Result<TabletRead, TxnError> {
+    let TabletContext { env, machine, .. } = &*tablet.context;
+    let TxnLock { stamp, mode, held, wait, .. } = request;
+    let (leader, _admitted) = tablet.admit(stamp).await?;
+    // The previous leader's last writes may still be in commit wait, and their locks are gone.
+    let _ = leader.timestamps.await_visible(leader.timestamps.inherited).await;
+    ranges.iter().try_for_each(|range| machine.check_present(range))?;
+    let wanted = ranges.iter().map(|range| (range.clone(), mode)).collect();
+    let began = env.moment();
+    let acquire = leader.acquire(stamp, held, wanted, wait_policy(wait));
+    let hold = Some(leader.locks.with_timeout(wait, acquire).await?);
+    let lock_wait = env.moment().since(began);
+    // Every commit in this tablet is at or below the high-water mark.
+    let at = leader.timestamps.allocator().high_water_mark();
+    let snapshot = leader.view(&ranges)?;
+    // The tablet may have been split during the wait.
+    ranges.iter().try_for_each(|range| machine.check_present(range))?;
+    Ok(TabletRead { at, hold, lock_wait, snapshot })
+}
+
+/// Opens a view of `range` at the leader, without locks (Spanner, sections 4.1.3 and 4.2.2).
+pub(crate) async fn snapshot(
+    tablet: &Tablet,
+    wanted: ReadAt,
+    range: &KeyRange,
+) -> Result<TabletRead, TxnError> {
+    let (context, leader) = (&tablet.context, tablet.leader().await?);
+    context.machine.check(range)?;
+    context.meter.count(|| range.clone());
+    let is_exact = matches!(wanted, ReadAt::Exact(_));
+    let promised = match wanted {
+        ReadAt::Exact(at) | ReadAt::Strong { began: at, .. } => at,
+        ReadAt::Unconfirmed => Timestamp::MIN,
+    };
+    // A strong read brings its gateway's time, whose ε may have grown without this node knowing.
+    let margin = if is_exact { context.uncertainty.margin() } else { 4 * MAX_EPSILON };
+    if promised > context.clock.now().latest.plus(MAX_FUTURE_READ + margin) {
+        return Err(TxnError::in_the_future());
+    }
+    let at = choose_read_timestamp(&leader, wanted, range).await?;
+    // The lease shows that no later leader has written yet, and that none will write below the read.
+    leader.term.reserve(at.max(promised)).await?;
+    // Safe time: every write that may commit at or below `at` must be visible or aborted.
+    let is_safe = |allocator: &TabletTimestamps| {
+        !allocator.must_wait(at) && leader.participant().blockers(range, at).is_empty()
+    };
+    leader.timestamps.wait_until(is_safe).await?;
+    let snapshot = leader.view(std::slice::from_ref(range))?;
+    context.env.reach(failpoints::READS).await;
+    // Part of the range may have been split off meanwhile. The new tablet honours only the promises
+    // that were made before the split.
+    context.machine.check(range)?;
+    match context.machine.check_horizon(at) {
+        // Garbage collection has overtaken a delayed read. The gateway retries with a new timestamp.
+        Err(_) if !is_exact => return Err(context.redirect()),
+        checked => checked?,
+    }
+    context.machine.check_dropped(at)?;
+    Ok(TabletRead { at, hold: None, lock_wait: Duration::ZERO, snapshot })
+}
+
+/// Returns the timestamp of a read, and promises that later writes get higher ones.
+async fn choose_read_timestamp(
+    leader: &Leader,
+    wanted: ReadAt,
+    range: &KeyRange,
+) -> Result<Timestamp, TxnError> {
+    let promise = |at| {
+        let mut allocator = leader.timestamps.allocator();
+        if !mutants::is("read-raises-no-floor") {
+            allocator.promise(at);
+        }
+        allocator
+    };
+    let min = match wanted {
+        ReadAt::Exact(at) => {
+            drop(promise(at));
+            return Ok(at);
+        }
+        ReadAt::Unconfirmed => Timestamp::MIN,
+        // A write that the read misses must commit above the time at which the read began. The read
+        // therefore waits for the writers of its keys that may already have a lower timestamp.
+        ReadAt::Strong { min, began } => {
+            let writers = {
+                let _allocator = promise(began);
+                leader.pending_writers(range, began)
+            };
+            if !writers.is_empty() {
+                let are_done = || writers.is_disjoint(&leader.pending_writers(range, began));
+                leader.timestamps.wait_until(|_| are_done()).await?;
+            }
+            min
+        }
+    };
+    // The last write to an idle tablet may be older than the garbage collection horizon.
+    let min = min.max(leader.context.machine.horizon());
+    Ok(leader.timestamps.allocator().strong_read(min))
+}
+
+/// Opens a view of `range` at a replica whose safe time is `safe`.
+pub(crate) async fn closed(
+    context: &TabletContext,
+    at: Timestamp,
+    range: &KeyRange,
+    safe: Timestamp,
+) -> Result<TabletRead, TxnError> {
+    if at > safe || at.since(context.clock.now().earliest) > SOON + context.uncertainty.margin() {
+        let leader = context.replica.probable_leader();
+        return Err(TxnError::TooFresh { tablet: context.id, safe, leader });
+    }
+    context.meter.count(|| range.clone());
+    let _span = Span::of(Cause::CommitWait);
+    wait_until_after(&*context.env, &*context.clock, at).await;
+    let snapshot = context.data.snapshot()?;
+    context.machine.check_view(&snapshot, range, at)?;
+    Ok(TabletRead { at, hold: None, lock_wait: Duration::ZERO, snapshot })
+}
+
+/// Opens a view of `range` at a replica whose read lease lasts `until` then.
+pub(crate) fn leased(
+    context: &TabletContext,
+    at: ReadAt,
+    range: &KeyRange,
+    until: Timestamp,
+) -> Result<LeasedRead, TxnError> {
+    let snapshot = context.data.snapshot()?;
+    let last_write = context.machine.check_view(&snapshot, range, until)?;
+    let (at, needed) = match at {
+        ReadAt::Exact(at) => (at, at),
+        ReadAt::Strong { min, began } => (last_write.max(min), last_write.max(min).max(began)),
+        ReadAt::Unconfirmed => (last_write, last_write.max(context.clock.now().latest)),
+    };
+    if needed > until && !mutants::is("read-lease-expired") {
+        return Err(TxnError::TooFresh { tablet: context.id, safe: until, leader: None });
+    }
+    context.machine.check_horizon(at)?;
+    context.env.note(failpoints::LEASED);
+    context.meter.count(|| range.clone());
+    let read = TabletRead { at, hold: None, lock_wait: Duration::ZERO, snapshot };
+    Ok(LeasedRead { read, until })
+}
+
+/// Closes the highest possible timestamp up to `at_most`, which must have passed. Returns it with the
+/// tablet's generation, or `None` if this replica is not the leader or is busy.
+pub(crate) fn close_timestamp(tablet: &Tablet, at_most: Timestamp) -> Option<(Generation, Closed)> {
+    let leader = tablet.try_leader()?;
+    // No transaction can prepare between the next two steps while this lock is held.
+    let _in_order = leader.term.log_order.try_lock().ok()?;
+    let safe = leader.participant().safe_time().unwrap_or(Timestamp::MAX);
+    let at = leader.timestamps.allocator().close(at_most.min(safe));
+    tablet.replica().reserve(leader.term.number, at)?;
+    // This check follows the promise, so a merge that freezes the tablet later inherits the promise.
+    let generation = tablet.machine().serving_generation()?;
+    // The index is read after the promise too, so it covers every write at or below `at`.
+    Some((generation, Closed { at, index: tablet.replica().applied() }))
+}
+
+/// Grants a read lease, if this replica leads a tablet of a global table that is not being written.
+pub(crate) fn grant_read_lease(tablet: &Tablet) -> Option<(Generation, Closed)> {
+    let leader = tablet.try_leader().filter(|_| tablet.machine().is_global())?;
+    // No write can get a timestamp or prepare while this lock is held.
+    let _in_order = leader.term.log_order.try_lock().ok()?;
+    let has_prepared_writes = leader.participant().safe_time().is_some();
+    if has_prepared_writes || leader.timestamps.allocator().must_wait(Timestamp::MAX) {
+        return None;
+    }
+    leader.timestamps.read_leases.grant(&tablet.context, leader.term.number)
+}
