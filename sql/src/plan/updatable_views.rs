@@ -19,11 +19,16 @@ use meridian_sql_types::SqlError;
 use super::scope::Scope;
 use super::views::within;
 use crate::error_mapping::sql_error;
+use crate::expr::Routine;
 use crate::rewrite::rewritten;
 
 /// The schema under which [`Sight::Stored`] is found. Other uses of the view in the same statement must not
 /// see the table's columns.
 pub(crate) const TARGET_SCHEMA: &str = "\u{1}target";
+
+/// An alias around the plan of a written view that calls routines. Unlike a query, a write computes only
+/// those columns of the view that it uses.
+pub(super) const WRITTEN_VIEW: &str = "\u{1}written view";
 
 /// Whether a statement's text has a name that only the source query of a write may use.
 pub(crate) fn has_internal_name(text: &str) -> bool {
@@ -93,6 +98,7 @@ fn provider(
     query.order_by = None;
     let inner = within(scope, view, &query)?.placing((&source.schema, &source.name), below);
     let plan = inner.plan_query(rewritten(&query)?, &[])?;
+    let has_calls = !Routine::all_in(&plan).is_empty();
     let answered = plan.schema().columns();
     let first = answered.len() - behind.len();
     let own = view.columns.iter().map(|column| {
@@ -103,7 +109,12 @@ fn provider(
     let behind = answered[first..].iter().zip(&behind);
     let behind = behind.map(|(answer, name)| Ok(Expr::Column(answer.clone()).alias(name)));
     let columns = own.chain(behind).collect::<Result<Vec<_>, SqlError>>()?;
-    let plan = LogicalPlanBuilder::from(plan).project(columns).and_then(LogicalPlanBuilder::build);
+    let plan = LogicalPlanBuilder::from(plan)
+        .project(columns)
+        .and_then(
+            |it| if has_calls { it.alias(TableReference::bare(WRITTEN_VIEW)) } else { Ok(it) },
+        )
+        .and_then(LogicalPlanBuilder::build);
     let plan = plan.map_err(|error| sql_error(&error))?;
     Ok((Arc::new(ViewTable::new(plan, None)), conditions))
 }
