@@ -1,7 +1,8 @@
 //! A replica's connection to another replica of its group.
 //!
-//! A stream loses nothing, so sending again never helps with a large entry or a slow link. Appends and
-//! snapshots therefore have no deadline, and fail only when the peer stops responding to node heartbeats.
+//! Streams are reliable, so a timeout and a retry would not speed up a slow transfer. Appends and
+//! snapshots therefore have no deadline, and fail only when the peer stops responding to node
+//! heartbeats.
 
 use std::io;
 use std::sync::Arc;

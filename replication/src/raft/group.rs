@@ -15,7 +15,8 @@ use super::vote_cache::VoteCache;
 use crate::net::Transport;
 use crate::state_machine::StateMachine;
 
-/// Everything of a replica but its openraft instance, which holds a reference to this.
+/// A replica's shared state. It excludes the openraft instance, because that instance refers to
+/// this struct.
 #[derive(Debug)]
 pub(super) struct Group {
     pub(super) id: TabletId,

@@ -39,8 +39,8 @@ struct State {
     prior: (u64, PriorLeases),
     /// As the leader: whether it is serving, and its highest timestamp.
     tenure: Tenure,
-    /// As the leader: for each voter, the term and epoch of the last fortification that it has
-    /// acknowledged, and its incarnation at that time.
+    /// As the leader: the voters that are bound to it. Their promises count only while the recorded
+    /// term, the leader's epoch and the voter's incarnation are current.
     supporters: BTreeMap<NodeId, ((u64, Epoch), Incarnation)>,
     /// As the leader: the voters of a configuration that it is about to propose.
     next_voters: Vec<NodeId>,
@@ -70,7 +70,8 @@ impl GroupLease {
         self.update(|state, promises| state.binding.bind(promises, leader, epoch, term));
     }
 
-    /// Binds this voter to the target of a leadership transfer, and promises it a whole lease at once.
+    /// Makes this voter support the target of a leadership transfer, and returns a promise for one
+    /// lease length. Returns `None` if the support for that epoch was withdrawn.
     pub(super) fn bind_and_promise(&self, to: NodeId, epoch: Epoch, term: u64) -> Option<Promise> {
         let now = self.leases.clock.now();
         let wanted = now.earliest.plus(self.leases.length());

@@ -48,7 +48,8 @@ pub(super) struct Heartbeats {
     elections: Arc<ElectionQueue>,
 }
 
-/// Shows that the sender is alive in `epoch`, and asks for a promise that lasts `until` then.
+/// Tells a peer that the sender is alive in `epoch`, and asks for a lease promise that ends at
+/// `until`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct Heartbeat {
     epoch: Epoch,

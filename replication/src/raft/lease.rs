@@ -75,13 +75,13 @@ impl Promises {
         Self { before_restart: now.latest.plus(length), ..Self::new(length) }
     }
 
-    /// Changes the longest promise from now on. After a restart the node must assume at least this
-    /// length, and the previous one until [`Promises::are_within_length`].
+    /// Sets the maximum length of new promises. Until [`Promises::are_within_length`] holds, a
+    /// restart must assume the greater of the old and new lengths.
     pub fn set_length(&mut self, length: Duration) {
         self.length = length;
     }
 
-    /// Whether every promise, even one made under a greater length, ends within the present one.
+    /// Whether all promises made so far end within the current maximum length from now.
     #[must_use]
     pub fn are_within_length(&self, now: TtInterval) -> bool {
         let last =
@@ -283,8 +283,8 @@ pub struct Tenure {
     highest_reserved: Timestamp,
     /// The number of calls of [`Tenure::relinquish`].
     relinquish_count: u64,
-    /// The last term that was relinquished. A leader that relinquishes a term before it has begun
-    /// to serve does not serve in that term.
+    /// The last relinquished term. The replica does not begin to serve it, unless
+    /// [`Tenure::resume`] is called.
     relinquished_term: u64,
 }
 

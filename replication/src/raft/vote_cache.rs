@@ -52,7 +52,8 @@ impl Votes {
         self.by.insert(by, vote);
     }
 
-    /// Whether `node` and its early voters are a majority. They never are during joint consensus.
+    /// Whether `node` has a majority, counting itself and the [early votes](super::handover) of
+    /// followers of `from` whose logs end at `last`. It is always false during joint consensus.
     fn elect(&self, node: NodeId, from: Vote, last: LogId, members: &Membership) -> bool {
         let has_voted = |voter: &&u64| {
             let vote = self.by.get(&NodeId::new(**voter));

@@ -113,7 +113,8 @@ pub(crate) enum Request {
         by: TabletId,
         ballot: Ballot,
     },
-    /// A participant's new leader asks a coordinator for the writes that it holds.
+    /// [One-entry commit](super::commit::one_entry): a participant's new leader fetches the writes
+    /// that the coordinator has logged for it, and fences off the votes of earlier leaders.
     Recall {
         tablet: TabletId,
         participant: TabletId,

@@ -34,12 +34,13 @@ pub(super) struct Admission {
 #[derive(Debug)]
 pub(crate) struct Admitted(#[expect(dead_code, reason = "it is counted")] Arc<()>);
 
-/// Keeps new transactions out of a tablet until it is dropped.
+/// While this guard exists, the tablet admits no new transactions.
 #[derive(Debug)]
 pub(crate) struct Draining(#[expect(dead_code, reason = "it is counted")] Arc<()>);
 
 impl Admission {
-    /// `is_known` says whether the transaction already has locks or votes in the tablet.
+    /// Admits a request. During a drain, its transaction must have begun before the cutoff, or
+    /// already have locks or votes in the tablet (`is_known`).
     pub(super) fn admit(&self, began: Timestamp, is_known: impl Fn() -> bool) -> Option<Admitted> {
         let cutoff = lock(&self.cutoff);
         let admits = Arc::strong_count(&self.drains) == 1 || began < *cutoff || is_known();

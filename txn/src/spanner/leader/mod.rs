@@ -193,7 +193,8 @@ impl Leader {
 
     /// A view of the data in which `ranges` also have the writes of transactions that were released early.
     pub(crate) fn view(&self, ranges: &[KeyRange]) -> Result<DataSnapshot, TxnError> {
-        // The list is read first, so a transaction that has left it is in the snapshot.
+        // The released transactions are read before the snapshot, so that writes applied in between
+        // are not missed.
         let released = self.participant().released_in(ranges);
         let view = self.context.data.snapshot()?;
         if released == Outcomes::default() || mutants::is("released-writes-hidden") {

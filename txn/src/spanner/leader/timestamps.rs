@@ -17,7 +17,7 @@ use crate::spanner::tablet::context::TabletContext;
 use crate::spanner::timestamps::TabletTimestamps;
 use crate::waits::{Cause, Span};
 
-/// The timestamps of one leader.
+/// A leader's timestamp allocator, pending writes and read leases.
 #[derive(Debug)]
 pub(crate) struct Timestamps {
     context: Arc<TabletContext>,

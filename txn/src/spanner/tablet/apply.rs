@@ -28,7 +28,8 @@ use crate::api::{Mutation, ReadSet, TxnError, decode, encode};
 use crate::spanner::command::Outcome;
 use crate::spanner::ownership::Ownership;
 
-/// Up to this many inserted keys are always looked up one by one.
+/// With more mutations than this, the check for duplicate keys first tests whether their whole span
+/// is empty.
 const FEW: usize = 32;
 
 /// A transaction's writes in one tablet, with their timestamp and schema versions.

@@ -70,7 +70,8 @@ async fn shrink(leader: &Leader, command: &Command) -> Outcome {
 pub(crate) async fn absorb(tablet: Tablet, mut absorb: Absorb) -> Outcome {
     let (context, leader) = (&tablet.context, tablet.leader().await?);
     let in_order = leader.term.log_order.lock().await;
-    // Once the horizon rises, unlogged writes at or below it would be skipped as duplicates.
+    // The merge may raise the garbage collection horizon. One-entry writes at or below it that are
+    // not logged here yet would then be skipped.
     if leader.participant().has_unlogged_up_to(absorb.horizon) {
         return Err(context.unavailable("old transactions are in doubt in it"));
     }

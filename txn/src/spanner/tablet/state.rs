@@ -241,7 +241,8 @@ pub(crate) fn link_record(tablet: TabletId, coordinator: TabletId) -> Vec<u8> {
     [&link_records(tablet), coordinator.get().to_be_bytes().as_slice()].concat()
 }
 
-/// Where a coordinator keeps the term of a participant's last recall.
+/// The name of the record with the term of a participant's last `Recall`. The coordinator refuses
+/// its one-entry votes from earlier terms.
 pub(crate) fn recall_record(tablet: TabletId, participant: TabletId) -> Vec<u8> {
     [&records(tablet), b"recall/".as_slice(), &participant.get().to_be_bytes()].concat()
 }

@@ -34,7 +34,8 @@ use meridian_truetime::{Timestamp, mutants};
 pub struct TabletTimestamps {
     /// The highest timestamp that was assigned to a write or promised to a reader.
     high_water_mark: Timestamp,
-    /// Assigned and not yet visible; `true` once released.
+    /// The timestamps of writes that are not visible yet. `true` means that the write has finished
+    /// or failed, and waits only for earlier ones.
     pending: BTreeMap<Timestamp, bool>,
     /// Every assigned timestamp up to this one is released.
     visible: Timestamp,
@@ -148,7 +149,8 @@ impl TabletTimestamps {
         self.pending.first_key_value().is_some_and(|(first, _)| *first <= at)
     }
 
-    /// The timestamp of a strong read: the latest visible one, but at least `min`.
+    /// Returns the lowest timestamp from `min` on that includes all acknowledged writes, and keeps
+    /// later writes above it.
     pub fn strong_read(&mut self, min: Timestamp) -> Timestamp {
         let at = self.visible.max(self.min_strong_read).max(min);
         if !mutants::is("read-raises-no-floor") {

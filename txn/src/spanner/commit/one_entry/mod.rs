@@ -23,7 +23,7 @@
 //!
 //! # Caveats
 //!
-//! A linked tablet cannot change its leader while the coordinator is unavailable. Both have the same
+//! A linked tablet's new leader cannot serve while the coordinator is unavailable. Both have the same
 //! replicas when the link is made, and a link is removed when it has not been used for
 //! [`messages::LINK_IDLE`].
 

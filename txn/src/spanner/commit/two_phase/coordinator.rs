@@ -50,7 +50,8 @@ pub(crate) enum Effect {
     Forget(TxnId),
 }
 
-/// What a leader reports of a committing transaction. Both together may be a deadlock.
+/// A lock conflict of a committing transaction. One that both waits and blocks an older one may be
+/// deadlocked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Contention {
     /// An older transaction waits for one of its locks.
@@ -238,7 +239,8 @@ impl Coordinator {
         now: Moment,
     ) -> Option<Effect> {
         match contention {
-            // This often comes after the transaction's end, and must not open it again.
+            // This report often arrives after the transaction has ended, so it must not create an
+            // entry.
             Contention::BlocksOlder => self.voting.get_mut(&txn)?.blocks_older = true,
             Contention::WaitsIn(tablet) => _ = self.voting(txn, now).waits_in.insert(tablet),
         }

@@ -24,7 +24,8 @@ use crate::spanner::timestamp_policy;
 use crate::waits::{Cause, Served, Span};
 use crate::{failpoints, waits};
 
-/// How many windows of the catalog lease a coordinator tries before it aborts.
+/// How many timestamps a coordinator tries before it aborts. It retries when the transaction's
+/// catalog lookups are not confirmed up to the chosen one.
 const WINDOWS: u32 = 4;
 
 /// An outcome, for the task that notifies the participants.
@@ -301,8 +302,8 @@ pub(crate) async fn status(
     if let Some(decided) = logged_decision(leader, txn).await? {
         return Ok(decided.commit.map_or(TxnStatus::Aborted, TxnStatus::Committed));
     }
-    // The abort must outlast the commit request, whose expiry depends on the gateway's clock and
-    // allowance. Neither is known here, so the largest are assumed.
+    // The abort record is kept until any delayed commit request has expired. The gateway's clock
+    // error and extra timeout are unknown here, so their maximums are assumed.
     let longest = REQUEST_LIFETIME + 2 * MAX_EPSILON + Uncertainty::MAX_ALLOWANCE;
     let expires = clock.now().latest.plus(longest);
     let (participants, protocol, schema, mutations) = Default::default();

@@ -21,15 +21,17 @@
 //!   tablet may show it before another. No reader sees a part of it, because reads wait for
 //!   transactions that are in doubt or in commit wait.
 //! * *Durability.* A participant logs its writes before it votes, and its next leader restores their
-//!   locks. A large transaction also logs its read locks, so its votes never expire.
+//!   locks. A large transaction also logs its read locks if they fit; its vote then never expires.
 //! * *Schema changes.* These count as writes to a whole tablet. Reads at or above the vote wait for the
 //!   outcome, and after the commit the tablet refuses plans for the old schema.
 //!
 //! # If the coordinator's leader fails
 //!
-//! Votes are kept only in its memory. If its decision has reached the log, the next leader finds it there
-//! and notifies the participants. Otherwise the participants and the gateway ask that leader, which knows
-//! nothing of the transaction, and therefore logs an abort ([`decide::status`]).
+//! Votes are kept only in its memory. If its decision has reached the log, the next leader finds it
+//! there and notifies the participants. Otherwise the participants and the gateway ask that leader,
+//! which knows nothing of the transaction, and therefore logs an abort ([`decide::status`]). If the
+//! commit request reaches the new leader before they ask, the participants send their votes again
+//! instead.
 //!
 //! # Caveats
 //!

@@ -89,7 +89,7 @@ enum Link {
 /// The outcomes of released transactions, as a log entry has them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Outcomes {
-    /// The commit timestamps of those that are prepared in the log.
+    /// The transactions whose writes are in a prepare record, with their commit timestamps.
     pub(crate) prepared: Vec<(TxnId, Timestamp)>,
     /// The writes of those that used one-entry commit.
     pub(crate) unlogged: Vec<CommittedWrites>,

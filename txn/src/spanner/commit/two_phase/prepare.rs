@@ -85,7 +85,8 @@ async fn prepare(
         return Err(TxnError::Conflict);
     }
 
-    // 2. Decide what to log. A large transaction logs all its locks, so that its vote never expires.
+    // 2. Decide what to log. A large transaction logs all its locks if they fit, so that its vote
+    // never expires.
     let locks = if large { leader.locks.held_by(txn.id) } else { None };
     let needs_entry = has_writes || locks.is_some();
     let durability = match may_be_carried && has_writes {
