@@ -42,6 +42,7 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::{optimizer as logical, physical_optimizer as physical};
 
 use self::checked_arithmetic::{CheckedArithmetic, CheckedOperands};
+use super::cte::materialized::is_volatile;
 use crate::exec::recursion::Recursion;
 use crate::exec::scan::{DividedAggregates, FirstByIndex, JoinBounds};
 
@@ -63,7 +64,7 @@ pub(super) fn logical_rules() -> Vec<LogicalRule> {
         }),
         Arc::new(logical::eliminate_filter::EliminateFilter::new()),
         Arc::new(cross_joins::OrderJoins),
-        Arc::new(logical::eliminate_limit::EliminateLimit::new()),
+        except(logical::eliminate_limit::EliminateLimit::new(), fences_calls),
         Arc::new(logical::eliminate_outer_join::EliminateOuterJoin::new()),
         except(logical::push_down_limit::PushDownLimit::new(), skips_calls),
         Arc::new(volatile_filters::SeparateVolatile),
@@ -116,6 +117,22 @@ fn skips_calls(plan: &LogicalPlan) -> bool {
         && select.expr.iter().any(Expr::is_volatile)
 }
 
+/// Whether an OFFSET without LIMIT keeps outer filters away from volatile calls, as `OFFSET 0` does.
+fn fences_calls(plan: &LogicalPlan) -> bool {
+    matches!(plan, LogicalPlan::Limit(it) if it.fetch.is_none() && is_volatile(&it.input))
+}
+
+/// Whether the rows of a plan come directly from a LIMIT, which may have been pushed below select lists.
+fn is_limited(plan: &LogicalPlan) -> bool {
+    match plan {
+        LogicalPlan::Limit(_) => true,
+        LogicalPlan::Sort(sort) => sort.fetch.is_some(),
+        LogicalPlan::Projection(select) => is_limited(&select.input),
+        LogicalPlan::SubqueryAlias(alias) => is_limited(&alias.input),
+        _ => false,
+    }
+}
+
 /// Whether NULL equals NULL in a join.
 fn equates_nulls(plan: &LogicalPlan) -> bool {
     matches!(plan, LogicalPlan::Join(join) if join.null_equality == NullEquality::NullEqualsNull)
@@ -134,6 +151,10 @@ fn filters_barrier(plan: &LogicalPlan) -> bool {
     match input {
         _ if std::ptr::eq(input, plan) => false,
         LogicalPlan::Extension(_) => true,
+        // The calls of a subquery with LIMIT happen for all its rows.
+        LogicalPlan::Projection(select) => {
+            select.expr.iter().any(Expr::is_volatile) && is_limited(input)
+        }
         LogicalPlan::Aggregate(aggregate) => {
             matches!(aggregate.group_expr.as_slice(), [] | [Expr::GroupingSet(_)])
         }

@@ -36,6 +36,7 @@ const VOLATILE: &[&str] = &[
     "SELECT count(*) FROM (SELECT random() AS a, random() AS b FROM #) AS r WHERE a = b",
     "SELECT count(*), nextval('calls') FROM (SELECT nextval('calls') FROM #) AS r",
     "SELECT count(*), nextval('calls') FROM (SELECT k, nextval('calls') FROM # LIMIT 2) AS r",
+    "SELECT count(*), nextval('calls') FROM (SELECT k, nextval('calls') FROM # LIMIT 999) AS r WHERE k = 2",
     "SELECT nextval('calls') WHERE EXISTS (SELECT nextval('calls') FROM #)",
 ];
 
