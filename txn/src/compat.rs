@@ -6,9 +6,7 @@ pub use crate::failpoints as points;
 #[doc(hidden)]
 pub mod locks {
     pub use crate::api::{Age, Lock, LockEpoch as Hold, Mode, TxnId, TxnMeta as Stamp};
-    pub use crate::spanner::locks::{
-        Effect, LockTable, RequestId, WaitPolicy, WaitPolicy as Patience,
-    };
+    pub use crate::spanner::locks::{Effect, LockTable, RequestId, WaitPolicy as Patience};
 }
 
 #[doc(hidden)]

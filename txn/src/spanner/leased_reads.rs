@@ -1,4 +1,4 @@
-//! Global tables at a transaction's commit (`super::tablet::read_leases` has the leader's side).
+//! Global tables at a transaction's commit (`super::leader::read_leases` has the leader's side).
 //!
 //! What a transaction has read under a lease stays unchanged until the lease ends, so a commit up to
 //! that timestamp needs no lock and no message. A transaction that cannot make it in time takes the

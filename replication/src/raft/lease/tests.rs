@@ -54,7 +54,7 @@ fn a_leader_resumes_only_after_its_latest_relinquishment() {
     tenure.relinquish(Some(4));
     assert!(!tenure.resume(4, count), "for another candidate");
     tenure.begin(4, at(140));
-    assert!(!tenure.reserve(now(110, 120), 4, at(131), at(200)), "for good in this term");
+    assert!(!tenure.reserve(now(110, 120), 4, at(131), at(200)), "the term stays relinquished");
     assert_eq!(tenure.begin(5, at(120)), at(130), "what it did itself");
     assert!(!tenure.resume(4, tenure.relinquish_count()), "in another term");
     assert!(!tenure.reserve(now(110, 120), 4, at(140), at(200)), "for the earlier one");
