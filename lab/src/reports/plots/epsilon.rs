@@ -44,6 +44,11 @@ fn has_widest_skew(cells: &[&Cell<'_>]) -> bool {
     !cells.is_empty() && settings.all(|run| run.skew.0 == 2 * run.epsilon.0)
 }
 
+/// The name of a row's transaction type.
+fn kind_of<'a>(cell: &Cell<'a>) -> &'a str {
+    cell.runs[0].outcome.kinds.get(cell.scope.kind).map_or("", String::as_str)
+}
+
 /// "64" or "64 to 131".
 fn range(values: &[f64]) -> String {
     let (least, most) = bounds(values);
@@ -162,8 +167,15 @@ impl<'a> Comparison<'a> {
         })
     }
 
-    fn latencies(&self) -> Option<String> {
-        let cells = || self.series().flatten();
+    /// One sentence for each transaction type, because a range over several types describes none.
+    fn latencies(&self) -> Vec<Option<String>> {
+        let kinds = distinct(self.series().flatten().map(|cell| kind_of(cell)));
+        let of = |kind| if kinds.len() > 1 { format!(" of \"{kind}\"") } else { String::new() };
+        kinds.iter().map(|kind| self.latency_of(kind, &of(kind))).collect()
+    }
+
+    fn latency_of(&self, kind: &str, label: &str) -> Option<String> {
+        let cells = || self.series().flatten().filter(|cell| kind_of(cell) == kind);
         let (least, most) =
             bounds(&cells().map(|cell| self.axis.position(cell)).collect::<Vec<_>>());
         let at = |epsilon: f64| {
@@ -181,7 +193,7 @@ impl<'a> Comparison<'a> {
         let across =
             if self.latency.shown.len() > 1 { ", across the plotted settings," } else { "" };
         Some(format!(
-            "At ε = {least} ms the median latency{across} is {}; at ε = {most} ms it is {}.",
+            "At ε = {least} ms the median latency{label}{across} is {}; at ε = {most} ms it is {}.",
             at(least)?,
             at(most)?
         ))
@@ -268,7 +280,7 @@ impl<'a> Comparison<'a> {
 pub(in crate::reports) fn findings<'a>(results: &Results, cells: &'a [Cell<'a>]) -> Vec<String> {
     let Some(comparison) = Comparison::of(keys(results), cells) else { return Vec::new() };
     let latency = match comparison.objection(results) {
-        None => vec![comparison.cost(), comparison.latencies(), comparison.overlaps()],
+        None => [vec![comparison.cost()], comparison.latencies(), vec![comparison.overlaps()]].concat(),
         objection => vec![objection],
     };
     latency.into_iter().chain([comparison.benefit()]).flatten().collect()
@@ -299,6 +311,16 @@ mod tests {
         ] {
             assert_eq!(of(&points), None, "{why}");
         }
+    }
+
+    #[test]
+    fn findings_do_not_pool_transaction_types() {
+        let text = "epsilon = ['0ms', '4ms']\nprotocol = ['commit_wait', 'calvin']";
+        let results = results(text, |_| vec![done(0, 0, &[64.0; 20]), done(1, 0, &[12.0; 20])]);
+        let found = findings(&results, &cells(&results));
+        assert_eq!(found.len(), 2, "{found:?}");
+        assert!(found[0].contains("of \"write\"") && found[0].contains("is 64 ms"), "{found:?}");
+        assert!(found[1].contains("of \"read\"") && found[1].contains("is 12 ms"), "{found:?}");
     }
 
     #[test]

@@ -149,7 +149,7 @@ impl Figure {
         let all = || self.grids.iter().flat_map(|grid| points(&grid.panels));
         let has_errors = all().any(|point| point.x_error > 0.0 || point.y_error > 0.0);
         if all().any(|point| point.is_saturated) {
-            self.legend.push((Symbol::Saturated, "saturated".to_owned()));
+            self.legend.push((Symbol::Saturated, "below the offered rate".to_owned()));
         }
         if has_errors {
             self.notes
