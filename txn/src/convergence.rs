@@ -12,7 +12,7 @@ use meridian_storage::{NodeId, TabletId};
 use meridian_truetime::EnvironmentExt;
 
 use crate::api::{TabletStatus, TxnError};
-use crate::gateway::Node;
+use crate::gateway::{Node, tablet_map};
 use crate::tablets::map::{DirectoryRow, SYSTEM_TABLET};
 
 /// Between two looks.
@@ -71,10 +71,10 @@ async fn check(nodes: &[Arc<Node>], compares_rows: bool) -> Result<(), String> {
     let text = |error: TxnError| error.to_string();
     let Some(first) = nodes.first() else { return Ok(()) };
     let mut known = Vec::new();
-    for (_, row) in first.directory_rows().await.map_err(text)? {
+    for (_, row) in tablet_map::read_rows(first).await.map_err(text)? {
         match row {
             DirectoryRow::Live(mut descriptor) => {
-                first.engine().locate(&mut descriptor);
+                first.engine.layout.locate(&mut descriptor);
                 known.push(descriptor);
             }
             DirectoryRow::Planned { descriptor, .. } => {
@@ -83,7 +83,7 @@ async fn check(nodes: &[Arc<Node>], compares_rows: bool) -> Result<(), String> {
             DirectoryRow::Gone { .. } => {}
         }
     }
-    first.engine().check_converged(nodes)?;
+    first.engine.maintenance.check_converged(nodes)?;
     let mut held = replicas(nodes).map_err(text)?;
     if let Some(system) = held.remove(&SYSTEM_TABLET) {
         compare(nodes, &system[0].descriptor, &system, compares_rows)?;
@@ -155,6 +155,6 @@ fn versions(
 ) -> Result<Vec<Version>, String> {
     let text = |error: meridian_storage::StorageError| error.to_string();
     let node = nodes.iter().find(|other| other.id() == node).ok_or("a node is missing")?;
-    let view = node.storage().data.snapshot().map_err(text)?;
+    let view = node.storage.data.snapshot().map_err(text)?;
     view.versions(&tablet.range).map_err(text)?.collect::<Result<_, _>>().map_err(text)
 }

@@ -12,13 +12,14 @@ use meridian_storage::{NodeId, Storage, WriteBatch};
 use meridian_truetime::{Env, TrueTime};
 
 use crate::api::{Member, TxnError};
-use crate::calvin::CalvinOptions;
-use crate::gateway::membership::{Policy, Roster};
-use crate::gateway::{Node, NodeParts};
+use crate::calvin::{self, CalvinOptions};
+use crate::gateway::Node;
+use crate::gateway::roster::{Policy, Roster};
+use crate::gateway::startup::NodeParts;
 use crate::tablets::autosplit::SplitOptions;
 use crate::tablets::membership::{Contact, Membership, NodeRecord};
 use crate::tablets::placement::{default_placement, unchecked_placement};
-use crate::{calvin, operation, rebuild, spanner};
+use crate::{operation, rebuild, spanner};
 
 /// The services that a node uses before it can run, and therefore without an [`Admission`].
 const BEFORE_ADMISSION: &[&str] = &[clock_monitor::SERVICE, operation::SERVICE, rebuild::SERVICE];
@@ -139,7 +140,7 @@ impl Node {
             placement,
             splits,
             retention,
-            piece,
+            piece: chunk_bytes,
             calvin: sequenced,
         } = options;
         let has_other_data = if sequenced.is_some() { spanner::has_data } else { calvin::has_data };
@@ -195,7 +196,7 @@ impl Node {
             host,
             admission,
             default_placement,
-            piece,
+            chunk_bytes,
             retention,
         };
         let node = match sequenced {

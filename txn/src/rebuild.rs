@@ -16,7 +16,7 @@
 //! * If the Raft log cannot be read or has gone back in time, every other node of the cluster must answer.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -32,6 +32,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::{TxnError, decode, encode};
 use crate::gateway::Node;
+use crate::sync::lock;
 use crate::tablets::membership::Membership;
 
 pub(crate) const SERVICE: &str = "rebuild";
@@ -222,7 +223,7 @@ fn judge(own: Option<RaftSummary>, reports: &[Report]) -> Result<RaftSummary, Re
 pub(crate) fn start(node: &Arc<Node>) {
     let service = RebuildService { node: Arc::downgrade(node), verification: Arc::default() };
     node.registry().register(SERVICE, Arc::new(service));
-    let watch = stop_when_rebuildable(Arc::downgrade(node), node.storage().health().clone());
+    let watch = stop_when_rebuildable(Arc::downgrade(node), node.storage.health().clone());
     node.spawn_vital("the damage monitor", watch);
 }
 
@@ -233,8 +234,8 @@ async fn stop_when_rebuildable(node: Weak<Node>, health: Health) {
         if round == 0 {
             tracing::error!("node {}: {damage}", node.id().get());
         }
-        let others = node.peers();
-        let own = Own::read(&node.storage().logs);
+        let others = node.roster.peers();
+        let own = Own::read(&node.storage.logs);
         match survey(&**node.transport(), (node.id(), &others), own).await {
             Ok(_) => return node.watchdog().report(Failure::Storage(damage)),
             Err(why) if round % 60 == 10 => {
@@ -254,8 +255,8 @@ impl Node {
     /// # Errors
     /// The first read that fails.
     pub async fn verify_storage(&self) -> Result<(), StorageError> {
-        let Storage { logs, .. } = self.storage();
-        for (count, step) in self.storage().verify()?.enumerate() {
+        let Storage { logs, .. } = &self.storage;
+        for (count, step) in self.storage.verify()?.enumerate() {
             step?;
             if count.is_multiple_of(ROWS_AT_ONCE) {
                 tokio::task::yield_now().await;
@@ -286,16 +287,12 @@ struct RebuildService {
     verification: Arc<Mutex<Verification>>,
 }
 
-fn lock(verification: &Mutex<Verification>) -> MutexGuard<'_, Verification> {
-    verification.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl RebuildService {
     /// Whether the node was verified recently. If not, starts a verification.
     fn is_intact(&self, node: &Arc<Node>) -> bool {
         let mut state = lock(&self.verification);
         match *state {
-            _ if node.storage().health().damage().is_some() => return false,
+            _ if node.storage.health().damage().is_some() => return false,
             Verification::Passed(at) if node.env().moment().since(at) < VERIFIED => return true,
             Verification::Running => return false,
             Verification::Due | Verification::Passed(_) => *state = Verification::Running,
@@ -314,10 +311,10 @@ impl RebuildService {
         let node =
             self.node.upgrade().ok_or_else(|| TxnError::Internal("it has stopped".into()))?;
         let (assigned, is_running) = match groups {
-            None => futures::join!(assigned(&node, to), node.admission().is_running(to)),
+            None => futures::join!(assigned(&node, to), node.admission.is_running(to)),
             Some(_) => (None, false),
         };
-        let Storage { logs, data } = node.storage();
+        let Storage { logs, data } = &node.storage;
         // A damaged node still tells its terms and how far its logs reach.
         let view = data.snapshot().ok().filter(|_| self.is_intact(&node));
         let raft = RaftSummary::read(logs, view.as_ref());
@@ -325,14 +322,14 @@ impl RebuildService {
         for (group, summary) in &mut raft.groups {
             summary.held = summary.held.filter(|_| votes_in(&node, *group));
         }
-        let gone = groups.into_iter().flatten().filter(|group| node.tablet_map().is_gone(*group));
+        let gone = groups.into_iter().flatten().filter(|group| node.tablet_map.is_gone(*group));
         Ok(Report {
             raft,
             is_intact: view.is_some(),
-            has_rows: view.is_some_and(|view| node.engine().has_rows_for(to, &view)),
+            has_rows: view.is_some_and(|view| node.engine.maintenance.has_rows_for(to, &view)),
             assigned,
             gone: gone.collect(),
-            mark: node.admission().mark_of(to),
+            mark: node.admission.mark_of(to),
             is_running,
             membership: Membership::clone(&node.membership()),
         })
@@ -340,17 +337,17 @@ impl RebuildService {
 }
 
 fn votes_in(node: &Node, group: TabletId) -> bool {
-    let descriptor = node.engine().group(node, group);
+    let descriptor = node.engine.maintenance.group(node, group);
     descriptor.is_some_and(|descriptor| descriptor.voters.contains(&node.id()))
 }
 
 /// The groups of which another node should have a replica now.
 async fn assigned(node: &Node, other: NodeId) -> Option<BTreeSet<TabletId>> {
-    let all = match node.engine().groups() {
+    let all = match node.engine.maintenance.groups() {
         Some(groups) => groups,
         None => {
             node.env().timeout(ANSWER / 2, Box::pin(node.refresh_directory())).await.ok()?.ok()?;
-            node.tablet_map().all().to_vec()
+            node.tablet_map.all().to_vec()
         }
     };
     let groups = all.iter().filter(|group| group.replicas().any(|member| member == other));

@@ -8,18 +8,18 @@
 //! An open transaction reads what its node has executed, and is validated only at its commit. So that
 //! the next statement anywhere sees a change, the change returns when all reachable nodes have it.
 
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use meridian_truetime::{EnvironmentExt, Moment, Timestamp};
 use meridian_truetime_macros::async_impl;
 
-use super::engine::CalvinEngine;
 use super::node::Calvin;
 use super::requests::Request;
 use crate::api::{CATALOG_VERSION, CatalogAccess, CatalogVersion, TxnError};
+use crate::gateway::Node;
 use crate::gateway::engine::CatalogVersions;
-use crate::gateway::{Node, lock};
+use crate::sync::lock;
 
 /// How long a node relies on its privileges after it has heard from the sequencers. This limits only
 /// what a node that is cut off still shows; no commit depends on it.
@@ -60,8 +60,10 @@ impl Node {
     }
 }
 
+pub(super) struct FencedCatalog(pub(super) Arc<Calvin>);
+
 #[async_impl]
-impl CatalogVersions for CalvinEngine {
+impl CatalogVersions for FencedCatalog {
     fn catalog_version_at(&self, at: Timestamp) -> Option<CatalogVersion> {
         let visible = self.0.visible();
         let rules = &self.0.progress().rules;

@@ -8,23 +8,25 @@ use meridian_storage::{DataSnapshot, KeyRange, NodeId, TabletId};
 use meridian_truetime::Timestamp;
 use meridian_truetime_macros::async_impl;
 
+use super::catalog::FencedCatalog;
+use super::layout::PartitionLayout;
 use super::node::Calvin;
+use super::relocation::SequencerRelocation;
 use super::requests::Request;
 use super::{CalvinOptions, Change, maintenance, partitions};
 use crate::api::{
     Age, CommitProtocol, Committed, LockEpoch, OwnWrites, Procedures, ReadAt, TabletLock,
     TabletRead, TabletStatus, TxnError, TxnLock, WriteRequest,
 };
-use crate::gateway::engine::{Commits, Engine, Layout, Maintenance, Reads, Route};
-use crate::gateway::{Node, NodeParts, Transaction, rpc};
+use crate::gateway::engine::{AtomicCommit, ConcurrencyControl, Engine, Maintenance, Reads, Route};
+use crate::gateway::startup::{self, NodeParts};
+use crate::gateway::transaction::Transaction;
+use crate::gateway::{Node, rpc};
 use crate::tablets::map::system_tablet;
-
-/// The engine on one node.
-pub(super) struct CalvinEngine(pub(super) Arc<Calvin>);
 
 impl Node {
     pub(super) fn calvin(&self) -> Option<&Arc<Calvin>> {
-        self.engine_as::<CalvinEngine>().map(|engine| &engine.0)
+        self.engine.state.downcast_ref()
     }
 }
 
@@ -37,16 +39,26 @@ pub(crate) async fn start(
     let system = system_tablet(parts.roster.members().iter().map(|member| member.id).collect());
     let retention = parts.retention;
     let (calvin, epochs) = Calvin::start(&parts, voters, options).await?;
-    let node = Node::assemble(parts, system, Box::new(CalvinEngine(calvin)));
+    let engine = Engine {
+        reads: Box::new(SnapshotReads(Arc::clone(&calvin))),
+        concurrency: Box::new(Validation(Arc::clone(&calvin))),
+        commits: Box::new(SequencedCommit(Arc::clone(&calvin))),
+        catalog: Arc::new(FencedCatalog(Arc::clone(&calvin))),
+        layout: Box::new(PartitionLayout(Arc::clone(&calvin))),
+        maintenance: Box::new(SequencerMaintenance(Arc::clone(&calvin))),
+        relocation: Box::new(SequencerRelocation(Arc::clone(&calvin))),
+        state: Box::new(calvin),
+    };
+    let node = startup::assemble(parts, system, engine);
     rpc::register::<Request>(&node);
     maintenance::start(&node, epochs, retention);
     Ok(node)
 }
 
-impl Engine for CalvinEngine {}
+pub(super) struct SnapshotReads(pub(super) Arc<Calvin>);
 
 #[async_impl]
-impl Reads for CalvinEngine {
+impl Reads for SnapshotReads {
     fn route(&self, tablet: TabletId) -> Route {
         match self.0.descriptor(tablet) {
             Some(mut sequencer) => {
@@ -129,8 +141,10 @@ impl Reads for CalvinEngine {
     }
 }
 
+pub(super) struct Validation(pub(super) Arc<Calvin>);
+
 #[async_impl]
-impl Commits for CalvinEngine {
+impl ConcurrencyControl for Validation {
     fn snapshot(&self) -> Option<Timestamp> {
         Some(self.0.visible())
     }
@@ -139,6 +153,23 @@ impl Commits for CalvinEngine {
         !self.0.partitions.has(tablet)
     }
 
+    async fn check_reads(&self, txn: &Transaction) -> Result<(), TxnError> {
+        txn.check_snapshot().await
+    }
+
+    async fn reserve(&self, txn: &Transaction, range: &KeyRange) -> Result<(), TxnError> {
+        txn.reserve_range(range).await
+    }
+
+    fn release(&self, txn: &Transaction) {
+        txn.state().read.reserved = None;
+    }
+}
+
+pub(super) struct SequencedCommit(pub(super) Arc<Calvin>);
+
+#[async_impl]
+impl AtomicCommit for SequencedCommit {
     async fn write(
         &self,
         node: &Node,
@@ -152,10 +183,6 @@ impl Commits for CalvinEngine {
 
     async fn try_write(&self, node: &Node, request: WriteRequest) -> Result<Timestamp, TxnError> {
         self.write(node, request, None).await
-    }
-
-    async fn check_reads(&self, txn: &Transaction) -> Result<(), TxnError> {
-        txn.check_snapshot().await
     }
 
     async fn commit(
@@ -172,25 +199,19 @@ impl Commits for CalvinEngine {
         txn.state().asked.is_none()
     }
 
-    async fn reserve(&self, txn: &Transaction, range: &KeyRange) -> Result<(), TxnError> {
-        txn.reserve_range(range).await
-    }
-
-    fn release(&self, txn: &Transaction) {
-        txn.state().read.reserved = None;
-    }
-
     fn set_procedures(&self, procedures: Arc<dyn Procedures>) {
         self.0.procedures.send_replace(Some(procedures));
     }
 
     fn before_reexecution(&self, node: &Node) -> Result<(), TxnError> {
-        self.0.teach(node.tablet_map())
+        self.0.teach(&node.tablet_map)
     }
 }
 
+pub(super) struct SequencerMaintenance(pub(super) Arc<Calvin>);
+
 #[async_impl]
-impl Maintenance for CalvinEngine {
+impl Maintenance for SequencerMaintenance {
     async fn claim_leadership(&self, _: &Node) {
         self.0.claim_leadership().await;
     }
@@ -198,13 +219,13 @@ impl Maintenance for CalvinEngine {
     fn replicas(&self, node: &Node) -> Result<Vec<TabletStatus>, TxnError> {
         let calvin = &self.0;
         let through = calvin.visible();
-        let view = node.storage().data.snapshot()?;
+        let view = node.storage.data.snapshot()?;
         let nodes = node.current_members().iter().map(|member| member.id).collect();
         let mut tablets = vec![system_tablet(nodes)];
         let live = partitions::live(&view, through)?.into_iter();
         for mut tablet in live.filter(|tablet| calvin.partitions.has(tablet.id)) {
             // Nodes may have joined or left since its row was written.
-            self.locate(&mut tablet);
+            node.engine.layout.locate(&mut tablet);
             tablets.push(tablet);
         }
         let status = |descriptor: TabletDescriptor| {

@@ -23,9 +23,10 @@ use super::sequencer::{Closed, Wish, group_id};
 use super::votes::Question;
 use super::{Ask, Change, Input, Task, partitions};
 use crate::api::{LockEpoch, Phases, TabletRead, TxnError, TxnId};
-use crate::gateway::Node;
-use crate::gateway::routing::PATIENCE;
-use crate::gateway::rpc::Effect;
+use crate::gateway::retry::{RETRY_TIMEOUT, Retry};
+use crate::gateway::routing::{self, ask_leader};
+use crate::gateway::rpc::{self, Effect, ask};
+use crate::gateway::{Node, tick_after};
 use crate::waits::{self, Cause, Span, WaitTimes};
 
 /// An input that isn't in an epoch by then has no effect.
@@ -52,10 +53,7 @@ pub(crate) async fn spread(node: Weak<Node>, mut waiting: UnboundedReceiver<(usi
 /// that can't hear each other may both be heard by a third.
 pub(crate) async fn relay(node: Weak<Node>) {
     let (mut before, mut turn) = (None, 0);
-    loop {
-        let Some(pause) = node.upgrade().map(|node| node.env().sleep(ASK_AGAIN)) else { return };
-        pause.await;
-        let Some(node) = node.upgrade() else { return };
+    while let Some(node) = tick_after(ASK_AGAIN, &node).await {
         let Some(calvin) = node.calvin() else { return };
         let missing = calvin.missing();
         // It may be on its way.
@@ -64,11 +62,11 @@ pub(crate) async fn relay(node: Weak<Node>) {
             continue;
         };
         node.ask_to_close_one(place, wanted);
-        let others = node.peers();
+        let others = node.roster.peers();
         let Some(other) = others.get(turn % others.len().max(1)) else { continue };
         turn += 1;
         let request = Request::Epochs { place, after, wanted };
-        let asked = node.ask::<Closed>(*other, group_id(place), request, Effect::Repeatable);
+        let asked = ask::<Closed>(&node, *other, group_id(place), request, Effect::Repeatable);
         // Who can't be heard is not waited for.
         let Ok(Ok(closed)) = node.env().timeout(RELAYED, Box::pin(asked)).await else { continue };
         for (epoch, inputs) in closed.into_iter().filter(|(epoch, _)| *epoch > after) {
@@ -202,7 +200,7 @@ impl Node {
         effect: Effect,
     ) -> BoxFuture<'_, Result<Timestamp, TxnError>> {
         let group = group_id(place);
-        self.ask_leader(group, Request::Sequencer { group, ask }, effect).boxed()
+        ask_leader(self, group, Request::Sequencer { group, ask }, effect).boxed()
     }
 
     /// Waits until everything up to a timestamp is executed here, and nothing more can come; has epochs closed for that.
@@ -252,7 +250,7 @@ impl Node {
     /// Has something sequenced, and executed.
     pub(super) async fn sequence(&self, task: Task) -> Result<Sequenced, TxnError> {
         // Every region has a sequencer that must close the epoch. A refused input has no phases.
-        let region = &self.own_record().region;
+        let region = &self.roster.own().region;
         let span = Span::replication(self.current_members().iter().any(|it| it.region != *region));
         let sequenced = waits::ignore(self.send_to_sequencer(task)).await?;
         let Phases { epoch, replicate, schedule, remote, .. } = sequenced.phases;
@@ -269,10 +267,10 @@ impl Node {
     async fn send_to_sequencer(&self, task: Task) -> Result<Sequenced, TxnError> {
         let calvin = self.calvin_or_else()?;
         let began = self.env().moment();
-        let give_up = self.retry_deadline(PATIENCE);
+        let give_up = Retry::new(self, RETRY_TIMEOUT).deadline;
         loop {
             calvin.check()?;
-            let id = self.next_txn();
+            let id = self.transactions.next_id();
             let _forgotten = Expected { calvin: Arc::clone(calvin), id };
             // The fastest clock names the epochs, and a wrong one may have left them far ahead.
             let lifetime = EXPIRES + self.uncertainty().excess();
@@ -294,7 +292,7 @@ impl Node {
             }
             // Behind the epoch in which it expires, everybody knows what became of it.
             let over = calvin.calendar.next(expires);
-            let expired = Box::pin(self.executed(over, EXPIRES + PATIENCE));
+            let expired = Box::pin(self.executed(over, EXPIRES + RETRY_TIMEOUT));
             match select(&mut outcome, expired).await {
                 Either::Left((outcome, _)) => return self.shown(outcome, began).await,
                 Either::Right((passed, _)) => {
@@ -444,7 +442,7 @@ impl Node {
                 let question = Question::Unchanged(ranges.clone(), since, now);
                 async move { calvin.ask(node, &question).await }
             };
-            self.at_copies(&holders, asked).await
+            routing::at_copies(self, &holders, asked).await
         });
         let unchanged: Vec<bool> = try_join_all(asked).await?;
         Ok(unchanged.into_iter().all(|unchanged| unchanged))
@@ -472,7 +470,7 @@ impl Node {
             }
             Ask::Close(epoch) => drop(known.wishes.send(Wish::Close(epoch))),
             Ask::Last => {
-                let _span = self.majority_span(&known.wanted().voters);
+                let _span = rpc::majority_span(self, &known.wanted().voters);
                 known.replica.confirm().await.map_err(|error| match error {
                     ConfirmError::NotLeader { leader } => not_leader(leader),
                     ConfirmError::Unavailable(reason) => {
@@ -487,10 +485,10 @@ impl Node {
 
     /// Tells all other nodes how far this one is. Whether all have heard it.
     pub(super) async fn tell_others(&self, done: Done) -> bool {
-        let told = self.peers().into_iter().map(|peer| {
+        let told = self.roster.peers().into_iter().map(|peer| {
             let (from, through, digest) = (self.id(), done.through, done.digest);
             let request = Request::Executed { from, through, digest };
-            self.ask::<()>(peer, group_id(0), request, Effect::Repeatable)
+            ask::<()>(self, peer, group_id(0), request, Effect::Repeatable)
         });
         join_all(told).await.iter().all(Result::is_ok)
     }

@@ -55,11 +55,12 @@ pub(super) fn assemble(
 impl Node {
     /// Has a change of any size sequenced, and executed.
     pub(super) async fn sequence_change(&self, change: &Change) -> Result<Sequenced, TxnError> {
-        if change.size() <= self.piece() * AT_ONCE {
+        if change.size() <= self.chunk_bytes * AT_ONCE {
             return self.sequence(Task::Change(change.clone())).await;
         }
         let whole = Bytes::from(encode(change)?);
-        let pieces: Vec<Bytes> = whole.chunks(self.piece()).map(|it| whole.slice_ref(it)).collect();
+        let pieces: Vec<Bytes> =
+            whole.chunks(self.chunk_bytes).map(|it| whole.slice_ref(it)).collect();
         let sent = stream::iter(pieces).map(|piece| self.sequence(Task::Piece(piece)));
         let places = sent.buffered(AT_ONCE).map_ok(|piece| piece.at).try_collect().await;
         drop(whole);

@@ -3,24 +3,29 @@
 //! A tablet is only a row of the tablet map here, and its id decides its partition. So each change is a
 //! transaction on that map.
 
+use std::sync::Arc;
+
 use meridian_replication::{Placement, PlacementChange, TabletDescriptor};
 use meridian_storage::{KeyRange, NodeId, TabletId};
-use meridian_truetime::{Moment, Timestamp};
+use meridian_truetime::Timestamp;
 use meridian_truetime_macros::async_impl;
 
-use super::engine::CalvinEngine;
 use super::node::Calvin;
 use crate::api::{ReadAt, ReadSet, TxnError};
-use crate::gateway::Node;
 use crate::gateway::engine::Layout;
-use crate::gateway::routing::{PATIENCE, PAUSE};
+use crate::gateway::retry::{MIN_BACKOFF, RETRY_TIMEOUT, Retry};
+use crate::gateway::system_writes::write_system;
+use crate::gateway::tablet_map::{self, tablet_of};
+use crate::gateway::{Node, admin};
 use crate::tablets::map::{
     DirectoryRow, SYSTEM_TABLET, directory_gone, directory_key, directory_put,
 };
 use crate::tablets::split::divide;
 
+pub(super) struct PartitionLayout(pub(super) Arc<Calvin>);
+
 #[async_impl]
-impl Layout for CalvinEngine {
+impl Layout for PartitionLayout {
     fn locate(&self, descriptor: &mut TabletDescriptor) {
         // Partitions decide, whatever placement was asked for.
         descriptor.voters = self.0.sorted_holders(descriptor.id);
@@ -38,7 +43,7 @@ impl Layout for CalvinEngine {
         node: &Node,
         descriptor: &TabletDescriptor,
     ) -> Result<(), TxnError> {
-        node.tablet_map().learn([DirectoryRow::Live(descriptor.clone())]);
+        node.tablet_map.learn([DirectoryRow::Live(descriptor.clone())]);
         Ok(())
     }
 
@@ -57,7 +62,7 @@ impl Layout for CalvinEngine {
         node: &Node,
         neighbours: (TabletId, TabletId),
         _: Vec<u8>,
-        _: Moment,
+        _: Retry<'_>,
     ) -> Result<TabletId, TxnError> {
         node.merge_sequenced(neighbours.0, neighbours.1).await
     }
@@ -91,11 +96,11 @@ impl Layout for CalvinEngine {
         from: NodeId,
         to: NodeId,
     ) -> Result<(), TxnError> {
-        let known = node.known(tablet).await?;
+        let known = admin::look_up(node, tablet).await?;
         // Partitions say where it is, whatever placement it was made with.
         let (voters, placement) = (self.0.sorted_holders(tablet), Placement::default());
         let now = TabletDescriptor { voters, read_only: Vec::new(), placement, ..known };
-        node.moved(&now, from, to)?;
+        admin::plan_move(node, &now, from, to)?;
         node.move_sequenced(&self.0, tablet, to).await
     }
 }
@@ -129,10 +134,10 @@ impl Node {
         key: &[u8],
         sticky: bool,
     ) -> Result<TabletId, TxnError> {
-        let deadline = self.retry_deadline(PATIENCE);
+        let retry = Retry::new(self, RETRY_TIMEOUT);
         loop {
             self.refresh_directory().await?;
-            let (left, version) = self.row_of(self.tablet_of(key).await?.id).await?;
+            let (left, version) = self.row_of(tablet_of(self, key).await?.id).await?;
             let (id, seen) = (left.id, vec![(directory_key(left.id), Some(version))]);
             if left.range.start == key && left.sticky >= sticky {
                 return Ok(id);
@@ -146,13 +151,13 @@ impl Node {
             let changed: Vec<TabletDescriptor> = [left].into_iter().chain(right).collect();
             let mutations = changed.iter().map(directory_put).collect::<Result<_, _>>()?;
             let reads = ReadSet { keys: seen, ..ReadSet::default() };
-            match self.write_system(reads, mutations).await {
+            match write_system(self, reads, mutations).await {
                 Ok(_) => {
-                    self.tablet_map().learn(changed.into_iter().map(DirectoryRow::Live));
+                    self.tablet_map.learn(changed.into_iter().map(DirectoryRow::Live));
                     return Ok(begins);
                 }
                 Err(TxnError::Conflict) => {
-                    self.pause(PAUSE.0, deadline, TxnError::Conflict).await?;
+                    retry.pause(MIN_BACKOFF, TxnError::Conflict).await?;
                 }
                 Err(error) => return Err(error),
             }
@@ -167,15 +172,15 @@ impl Node {
         to: NodeId,
     ) -> Result<(), TxnError> {
         let there = |least| calvin.partitions.next_on(to, least);
-        let id = self.take_tablet_id(None, there, |_| Ok(None)).await?;
+        let id = tablet_map::take_tablet_id(self, None, there, |_| Ok(None)).await?;
         let (old, version) = self.row_of(tablet).await?;
         let (generation, voters) = (old.generation.next(), calvin.sorted_holders(id));
         let new = TabletDescriptor { id, generation, voters, preferred_leader: to, ..old };
         let keys = vec![(directory_key(tablet), Some(version))];
         let mutations = vec![directory_gone(tablet, Some(id))?, directory_put(&new)?];
-        self.write_system(ReadSet { keys, ..ReadSet::default() }, mutations).await?;
+        write_system(self, ReadSet { keys, ..ReadSet::default() }, mutations).await?;
         let gone = DirectoryRow::Gone { tablet, into: Some(id) };
-        self.tablet_map().learn([gone, DirectoryRow::Live(new)]);
+        self.tablet_map.learn([gone, DirectoryRow::Live(new)]);
         Ok(())
     }
 
@@ -192,9 +197,9 @@ impl Node {
         let keys = [(left, left_version), (right, right_version)];
         let keys = keys.map(|(tablet, version)| (directory_key(tablet), Some(version))).to_vec();
         let mutations = vec![directory_put(&whole)?, directory_gone(right, Some(left))?];
-        self.write_system(ReadSet { keys, ..ReadSet::default() }, mutations).await?;
+        write_system(self, ReadSet { keys, ..ReadSet::default() }, mutations).await?;
         let gone = DirectoryRow::Gone { tablet: right, into: Some(left) };
-        self.tablet_map().learn([gone, DirectoryRow::Live(whole)]);
+        self.tablet_map.learn([gone, DirectoryRow::Live(whole)]);
         Ok(left)
     }
 }

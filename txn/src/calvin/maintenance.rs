@@ -2,7 +2,7 @@
 //! replicas, truncates the input logs, and runs MVCC garbage collection.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use meridian_storage::{KeyRange, NodeId, WriteBatch};
@@ -13,11 +13,11 @@ use super::execute::record;
 use super::executor::{EXECUTOR, Event};
 use super::node::Calvin;
 use super::progress::{DONE, Done};
-
 use super::{Task, gateway, relocation, sequencer};
 use crate::api::TxnError;
-use crate::gateway::garbage::{find_horizon, look_at};
-use crate::gateway::{Node, garbage};
+use crate::gateway::garbage::{self, find_horizon, look_at};
+use crate::gateway::{Node, tablet_map, tick_after};
+use crate::sync::lock;
 use crate::tablets::map::DirectoryRow;
 
 /// Between two looks.
@@ -39,10 +39,7 @@ pub(crate) fn start(
 /// Sees to it for as long as the node lives.
 async fn run(node: Weak<Node>, retention: Duration) {
     let mut told = Timestamp::MIN;
-    loop {
-        let Some(pause) = node.upgrade().map(|node| node.env().sleep(INTERVAL)) else { return };
-        pause.await;
-        let Some(node) = node.upgrade() else { return };
+    while let Some(node) = tick_after(INTERVAL, &node).await {
         let Some(calvin) = node.calvin() else { return };
         for sequencer in calvin.sequencers.iter().filter(|it| it.replica.leader_term().is_some()) {
             relocation::reconfigure(&node, sequencer).await;
@@ -67,7 +64,7 @@ async fn run(node: Weak<Node>, retention: Duration) {
 impl Calvin {
     /// Another node has executed everything up to there.
     pub(crate) fn hear(&self, from: NodeId, through: Timestamp, digest: u64) {
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut told = lock(&self.told);
         told.insert(from, (through, digest));
     }
 
@@ -81,7 +78,7 @@ impl Calvin {
 
     /// Stops if half of all copies differ from this one, or more: then it can't be among a majority.
     fn compare(&self, node: &Node) {
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut told = lock(&self.told).clone();
         told.retain(|other, _| self.partitions.equals().any(|equal| equal == *other));
         let differing = self.progress().differing(&told);
         let Some((other, through)) = differing.first().filter(|_| self.check().is_ok()) else {
@@ -103,7 +100,7 @@ impl Calvin {
     /// partition cannot take a copy from anywhere, so the input after that must be kept.
     fn lagging_partition(&self) -> Option<Timestamp> {
         let own = self.last();
-        let told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let told = lock(&self.told);
         let progress = |node| told.get(&node).map_or(Timestamp::MIN, |told| told.0);
         Some(self.partitions.slowest_other(progress)).filter(|slowest| *slowest < own)
     }
@@ -111,9 +108,9 @@ impl Calvin {
     /// Forgets the epochs that every node has executed, and those older than the retention, for
     /// which a lagging node can take a copy from another of its partition.
     fn forget(&self, node: &Node, retention: Duration) -> Result<(), TxnError> {
-        let told = self.told.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let told = lock(&self.told).clone();
         let progress = |peer| told.get(&peer).map_or(Timestamp::MIN, |told| told.0);
-        let others = node.peers().into_iter().map(progress);
+        let others = node.roster.peers().into_iter().map(progress);
         let own = self.progress().done.through;
         let through = others.min().unwrap_or(Timestamp::MAX).max(own.minus(retention)).min(own);
         let through = through.min(self.lagging_partition().unwrap_or(Timestamp::MAX));
@@ -145,10 +142,7 @@ async fn collect(node: Weak<Node>, retention: Duration) {
     let (mut silent, mut before) = (BTreeSet::new(), Done::default());
     // Up to where old versions were removed, and up to where there may be some.
     let (mut collected, mut due) = (Timestamp::MIN, None);
-    loop {
-        let Some(pause) = node.upgrade().map(|node| node.env().sleep(interval)) else { return };
-        pause.await;
-        let Some(node) = node.upgrade() else { return };
+    while let Some(node) = tick_after(interval, &node).await {
         let Some(calvin) = node.calvin() else { return };
         let (done, horizon) = {
             let progress = calvin.progress();
@@ -190,7 +184,7 @@ async fn look(node: &Arc<Node>, horizon: Timestamp) -> Result<(), TxnError> {
         if slice.garbage > 0 {
             let mut batch = WriteBatch::new();
             batch.collect_garbage(KeyRange::new(start, slice.next.clone()), horizon);
-            node.storage().data.commit(batch)?;
+            node.storage.data.commit(batch)?;
         }
         slice.rest(node).await;
         next = slice.next;
@@ -203,7 +197,7 @@ async fn agree(node: &Arc<Node>, horizon: Timestamp) -> Result<(), TxnError> {
     if node.calvin().is_some_and(|calvin| horizon > calvin.progress().rules.horizon) {
         node.sequence(Task::Collect(horizon)).await?;
     }
-    for (_, row) in node.directory_rows().await? {
+    for (_, row) in tablet_map::read_rows(node).await? {
         let DirectoryRow::Live(descriptor) = row else { continue };
         let dropped = node.calvin().and_then(|calvin| calvin.progress().rules.dropped(&descriptor));
         if dropped.is_some_and(|since| since <= horizon) {

@@ -1,7 +1,7 @@
 //! The state of the engine on one node: its replicas of the sequencers, and its execution progress.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use meridian_replication::net::Transport;
@@ -10,22 +10,23 @@ use meridian_storage::{DataSnapshot, DataStore, NodeId, TabletId, WriteBatch};
 use meridian_truetime::{Env, EnvironmentExt, Timestamp};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::CalvinOptions;
 use super::calendar::Calendar;
 use super::catalog::Confirmations;
-use super::checkpoint::CalvinService;
+use super::checkpoint::{self, CalvinService};
 use super::execute::Executed;
 use super::executor::{EXECUTOR, Event, Executor};
-use super::groups::Sequencers;
+use super::groups::{self, Sequencers};
 use super::partitions::{Maps, Partitions, Tablets};
 use super::progress::{DONE, Done, Progress, RULES};
 use super::reservations::Reservations;
-use super::sequencer::{Driver, Log, Sequencer};
+use super::sequencer::{self, Driver, Log, Sequencer};
 use super::validate::Rules;
 use super::votes::Votes;
-use super::{CalvinOptions, checkpoint, groups, sequencer};
 use crate::api::{Procedures, TxnError, TxnId, decode, encode};
-use crate::gateway::NodeParts;
-use crate::gateway::membership::Roster;
+use crate::gateway::roster::Roster;
+use crate::gateway::startup::NodeParts;
+use crate::sync::lock;
 use crate::tablets::membership::SequencerRecord;
 
 /// Where a node remembers how the cluster counts epochs.
@@ -210,19 +211,19 @@ impl Calvin {
     }
 
     pub(super) fn progress(&self) -> MutexGuard<'_, Progress> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.progress)
     }
 
     pub(super) fn results(&self) -> MutexGuard<'_, BTreeMap<TxnId, oneshot::Sender<Outcome>>> {
-        self.results.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.results)
     }
 
     pub(super) fn missing(&self) -> Option<Missing> {
-        *self.missing.lock().unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.missing)
     }
 
     pub(super) fn set_missing(&self, missing: Option<Missing>) {
-        *self.missing.lock().unwrap_or_else(PoisonError::into_inner) = missing;
+        *lock(&self.missing) = missing;
     }
 
     /// Where tablets are, as far as this node has executed.
@@ -231,11 +232,11 @@ impl Calvin {
     }
 
     pub(super) fn maps(&self) -> Arc<Maps> {
-        Arc::clone(&self.maps.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&lock(&self.maps))
     }
 
     pub(super) fn set_maps(&self, maps: Maps) {
-        *self.maps.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(maps);
+        *lock(&self.maps) = Arc::new(maps);
     }
 
     /// Whether somebody here waits for what becomes of an input.

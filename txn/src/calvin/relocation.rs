@@ -5,6 +5,7 @@
 //! joint consensus, and removed nodes are dropped. Rows need no move, because a new node takes a
 //! [checkpoint](super::checkpoint) or executes the input from the beginning.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -14,12 +15,13 @@ use meridian_truetime::{EnvironmentExt, Timestamp};
 use meridian_truetime_macros::async_impl;
 
 use super::checkpoint::is_complete;
-use super::engine::CalvinEngine;
+use super::node::Calvin;
 use super::sequencer::{Sequencer, group_id};
 use super::{CalvinOptions, groups};
 use crate::api::{Member, TxnError, decode};
 use crate::gateway::engine::Relocation;
-use crate::gateway::{Node, lock};
+use crate::gateway::{Node, membership};
+use crate::sync::lock;
 use crate::tablets::balance::{Freedom, Group, Move};
 use crate::tablets::map::membership_key;
 use crate::tablets::membership::{EngineSettings, Membership};
@@ -33,8 +35,10 @@ const NEARLY: u64 = 200;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
+pub(super) struct SequencerRelocation(pub(super) Arc<Calvin>);
+
 #[async_impl]
-impl Relocation for CalvinEngine {
+impl Relocation for SequencerRelocation {
     fn membership_changed(&self, membership: &Membership, members: &[Member]) {
         self.0.partitions.set_members(membership, members);
         let sequencers = self.0.sequencers.iter().zip(&membership.sequencers);
@@ -74,7 +78,7 @@ impl Relocation for CalvinEngine {
     async fn relocate(&self, node: &Node, group: &Group, next: Move) -> Result<(), TxnError> {
         let (before, mut voters) = (group.wanted().voters, next.target.voters);
         voters.sort_by_key(|voter| *voter != next.preferred_leader);
-        node.change_membership(|membership| {
+        membership::change(node, |membership| {
             for (place, record) in membership.sequencers.iter_mut().enumerate() {
                 if group_id(place) == next.group && same_nodes(&record.voters, &before) {
                     record.voters.clone_from(&voters);
@@ -102,11 +106,11 @@ impl Relocation for CalvinEngine {
             let replica = &sequencer.replica;
 
             while replica.leader_term().is_some()
-                && node.can_hand_over(&replica.status().voters, successors)
+                && node.departures.can_hand_over(&replica.status().voters, successors)
             {
                 let mut voters = replica.status().voters;
                 voters.retain(|to| successors.contains(to) && is_ready(node, replica, *to));
-                if let Some(to) = voters.into_iter().min_by_key(|to| node.distance(*to)) {
+                if let Some(to) = voters.into_iter().min_by_key(|to| node.roster.distance(*to)) {
                     replica.transfer_leader(to).await;
                 }
                 node.env().sleep(POLL_INTERVAL).await;
@@ -121,7 +125,7 @@ fn is_ready(node: &Node, replica: &Replica, follower: NodeId) -> bool {
     let status = replica.status();
     let matched = status.matched.get(&follower).copied().unwrap_or_default();
     let is_near = matched > 0 && status.last_index.saturating_sub(matched) <= NEARLY;
-    is_near && replica.is_reachable(follower) && node.departure(follower).is_none()
+    is_near && replica.is_reachable(follower) && node.departures.get(follower).is_none()
 }
 
 /// Takes a sequencer that this node leads one step towards what the membership wants.
@@ -157,7 +161,7 @@ pub(super) async fn reconfigure(node: &Node, sequencer: &Sequencer) {
     }
     let voters = replica.status().voters;
     let may_lead = |to: &&NodeId| {
-        voters.contains(to) && replica.is_stable(**to) && node.departure(**to).is_none()
+        voters.contains(to) && replica.is_stable(**to) && node.departures.get(**to).is_none()
     };
     // Any wanted voter will do if this node is none; otherwise only the preferred leader.
     let candidates = if wanted.voters.contains(&here) { 1 } else { wanted.voters.len() };

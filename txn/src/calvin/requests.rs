@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::Ask;
 use crate::api::TxnId;
 use crate::gateway::Node;
-use crate::gateway::rpc::{Effect, Rpc, answer};
+use crate::gateway::rpc::{Effect, Rpc, answer, ask};
 use crate::tablets::map::SYSTEM_TABLET;
 
 /// How long a broadcast waits for a node, beside the round trip.
@@ -66,13 +66,13 @@ impl Node {
     ) -> Vec<Option<T>> {
         let ask = async |peer: NodeId| {
             let (node, request) = (self.this().ok()?, request.clone());
-            let is_silent = node.silent().is_silent(peer, node.env().moment());
+            let is_silent = node.hints.is_avoided(peer, node.env().moment());
             let asked = async move {
-                let asked = Box::pin(node.ask(peer, SYSTEM_TABLET, request, Effect::Repeatable));
-                let patience = BROADCAST + node.distance(peer).unwrap_or_default();
+                let asked = Box::pin(ask(&node, peer, SYSTEM_TABLET, request, Effect::Repeatable));
+                let patience = BROADCAST + node.roster.distance(peer).unwrap_or_default();
                 let answer = node.env().timeout(patience, asked).await;
                 let avoided = if answer.is_ok() { Duration::ZERO } else { AVOIDED };
-                node.silent().note(peer, node.env().moment().plus(avoided));
+                node.hints.avoid(peer, node.env().moment().plus(avoided));
                 answer.ok()?.ok()
             };
             if is_silent {
@@ -81,6 +81,6 @@ impl Node {
             }
             asked.await
         };
-        join_all(self.peers().into_iter().map(ask)).await
+        join_all(self.roster.peers().into_iter().map(ask)).await
     }
 }

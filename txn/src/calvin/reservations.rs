@@ -20,7 +20,8 @@ use tokio::sync::watch;
 use super::node::Calvin;
 use super::requests::{BROADCAST, Request};
 use crate::api::{Changes, TxnError, TxnId, changes_within};
-use crate::gateway::{Node, Transaction};
+use crate::gateway::Node;
+use crate::gateway::transaction::Transaction;
 use crate::waits::{Cause, Span};
 
 /// How long a reservation lasts without a renewal.
@@ -105,7 +106,7 @@ impl Node {
 impl Transaction {
     /// See [`Transaction::reserve`].
     pub(super) async fn reserve_range(&self, range: &KeyRange) -> Result<(), TxnError> {
-        let (node, txn) = (&self.node, self.stamp.id);
+        let (node, txn) = (&self.node, self.id());
         let calvin = node.calvin_or_else()?;
         let mut announced = self.announced.lock().await;
         if announced.iter().any(|known| known.contains_range(range)) {
@@ -114,7 +115,7 @@ impl Transaction {
         announced.push(range.clone());
         let recently =
             node.clock().now().earliest.minus(BUSY).min(self.snapshot().unwrap_or_default());
-        if self.stamp.age.first == txn
+        if self.age().first == txn
             && node.is_unchanged_between(slice::from_ref(range), recently, calvin.visible()).await?
         {
             return Ok(());
@@ -140,7 +141,7 @@ impl Transaction {
 
     /// Waits until no other transaction has reserved what this one writes.
     pub(super) async fn admit(&self, writes: &Changes) -> Result<Admitted<'_>, TxnError> {
-        let (calvin, env, txn) = (self.node.calvin_or_else()?, self.node.env(), self.stamp.id);
+        let (calvin, env, txn) = (self.node.calvin_or_else()?, self.node.env(), self.id());
         let (mut changes, deadline) =
             (calvin.reservations.subscribe(), self.state().wait.until(env));
         loop {

@@ -3,7 +3,7 @@
 //! Every node has a replica, so every node has the whole input. What was logged is kept beside the rows until all nodes have
 //! executed it: those who lag behind Raft's log get it as the group's image.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,7 +24,7 @@ use super::epochs::Epochs;
 use super::executor::Event;
 use crate::api::{TxnError, decode, encode};
 use crate::failpoints;
-use crate::gateway::lock;
+use crate::sync::lock;
 
 /// The groups' ids begin here, above those of all tablets.
 const FIRST: u64 = 1 << 40;
@@ -229,7 +229,7 @@ impl Log {
     }
 
     fn lock(&self) -> MutexGuard<'_, Heads> {
-        self.heads.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.heads)
     }
 
     /// Passes on everything that is kept.

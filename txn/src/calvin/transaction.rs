@@ -5,7 +5,7 @@ use meridian_truetime::Timestamp;
 use super::Change;
 use super::gateway::Sequenced;
 use crate::api::{CATALOG_VERSION, CatalogAccess, Changes, Committed, Phases, ReadSet, TxnError};
-use crate::gateway::Transaction;
+use crate::gateway::transaction::Transaction;
 use crate::tablets::map::SYSTEM_TABLET;
 
 impl Transaction {

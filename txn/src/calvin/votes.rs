@@ -10,7 +10,7 @@
 //! the transaction has read.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -27,6 +27,7 @@ use super::partitions::{Share, Tablets};
 use super::validate::validate;
 use super::{Change, Task, checkpoint, large, sequencer};
 use crate::api::{TxnError, decode, encode};
+use crate::sync::lock;
 
 /// So many votes are remembered.
 const REMEMBERED: usize = 10_000;
@@ -70,7 +71,7 @@ pub(super) struct Votes(Mutex<BTreeMap<(Timestamp, Round), Known>>);
 
 impl Votes {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<(Timestamp, Round), Known>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// This node has found out how it votes.

@@ -13,12 +13,13 @@ use meridian_replication::TabletDescriptor;
 use meridian_storage::{NodeId, TabletId};
 use meridian_truetime::Timestamp;
 
+use super::Node;
 use super::engine::Route;
-use super::reads::Request;
-use super::routing::{PATIENCE, PAUSE};
-use super::rpc::Effect;
-use super::transaction::Wait;
-use super::{Node, Transaction};
+use super::requests::Request;
+use super::retry::{MAX_BACKOFF, RETRY_TIMEOUT, Retry};
+use super::rpc::{Effect, ask};
+use super::transaction::Transaction;
+use super::transaction::state::Wait;
 use crate::api::TxnError;
 use crate::tablets::map::{SYSTEM_TABLET, abandoned_key, table_range};
 
@@ -31,12 +32,12 @@ impl Transaction {
         let range = table_range(table);
         if self.state().abandoned.is_empty() {
             match self.lock(&range, wait).await {
-                Err(TxnError::Unavailable { tablet, .. }) if self.node.is_lost(tablet).await => {}
+                Err(TxnError::Unavailable { tablet, .. }) if is_lost(&self.node, tablet).await => {}
                 locked => return locked,
             }
         }
         for TabletDescriptor { id, range, .. } in self.node.tablets(&range).await? {
-            if self.node.is_lost(id).await {
+            if is_lost(&self.node, id).await {
                 self.put(abandoned_key(table), Vec::new());
                 self.state().abandoned.insert(id, table);
             } else {
@@ -45,82 +46,65 @@ impl Transaction {
         }
         Ok(())
     }
+}
 
-    /// Before the commit: returns the tables that it abandons, whose tablets must still be lost.
-    pub(super) async fn confirm_abandoned(&self) -> Result<Vec<u64>, TxnError> {
-        let mut tables = Vec::new();
-        let abandoned = {
-            let state = self.state();
-            state
-                .schema
-                .keys()
-                .try_for_each(|table| self.node.tablet_map().check_not_abandoned(*table))?;
-            state.abandoned.clone()
-        };
-        for (tablet, table) in abandoned {
-            // ROLLBACK TO may have undone the DROP.
-            let key = meridian_storage::KeyRange::point(abandoned_key(table));
-            if self.own_writes().within(&[key])?.contains_key(&abandoned_key(table)) {
-                Box::pin(self.node.is_lost(tablet))
-                    .await
-                    .then_some(())
-                    .ok_or(TxnError::Conflict)?;
-                tables.push(table);
-            }
+/// Before the commit: returns the tables that it abandons, whose tablets must still be lost.
+pub(super) async fn confirm(txn: &Transaction) -> Result<Vec<u64>, TxnError> {
+    let mut tables = Vec::new();
+    let abandoned = {
+        let state = txn.state();
+        state
+            .schema
+            .keys()
+            .try_for_each(|table| txn.node.tablet_map.check_not_abandoned(*table))?;
+        state.abandoned.clone()
+    };
+    for (tablet, table) in abandoned {
+        // ROLLBACK TO may have undone the DROP.
+        let key = meridian_storage::KeyRange::point(abandoned_key(table));
+        if txn.own_writes().within(&[key])?.contains_key(&abandoned_key(table)) {
+            Box::pin(is_lost(&txn.node, tablet)).await.then_some(()).ok_or(TxnError::Conflict)?;
+            tables.push(table);
         }
-        Ok(tables)
+    }
+    Ok(tables)
+}
+
+async fn is_gone(node: &Node, peer: NodeId) -> bool {
+    node.membership().is_removed(peer) || node.transport().is_down(peer).await
+}
+
+/// Whether a tablet's voters are too few without the nodes that are gone, and all others answer.
+async fn is_lost(node: &Node, tablet: TabletId) -> bool {
+    let has_leader =
+        tablet != SYSTEM_TABLET && matches!(node.engine.reads.route(tablet), Route::Leader);
+    let Some(TabletDescriptor { voters, .. }) = node.tablet_map.get(tablet).filter(|_| has_leader)
+    else {
+        return false;
+    };
+    let gone = join_all(voters.iter().map(|voter| is_gone(node, *voter))).await;
+    let told = node.roster.peers().into_iter().map(|peer| notify(node, peer, &[], Timestamp::MIN));
+    gone.into_iter().filter(|is_gone| *is_gone).count() * 2 >= voters.len()
+        && try_join_all(told).await.is_ok()
+}
+
+async fn notify(node: &Node, peer: NodeId, tables: &[u64], at: Timestamp) -> Result<(), TxnError> {
+    let request = Request::Abandoned { tables: tables.to_vec(), at };
+    match ask(node, peer, SYSTEM_TABLET, request, Effect::Repeatable).await {
+        Err(_) if is_gone(node, peer).await => Ok(()),
+        told => told,
     }
 }
 
-impl Node {
-    async fn is_gone(&self, node: NodeId) -> bool {
-        self.membership().is_removed(node) || self.transport().is_down(node).await
-    }
-
-    /// Whether a tablet's voters are too few without the nodes that are gone, and all others answer.
-    async fn is_lost(&self, tablet: TabletId) -> bool {
-        let has_leader =
-            tablet != SYSTEM_TABLET && matches!(self.engine().route(tablet), Route::Leader);
-        let Some(TabletDescriptor { voters, .. }) =
-            self.tablet_map().get(tablet).filter(|_| has_leader)
-        else {
-            return false;
-        };
-        let gone = join_all(voters.iter().map(|voter| self.is_gone(*voter))).await;
-        let told =
-            self.peers().into_iter().map(|peer| self.tell_abandoned(peer, &[], Timestamp::MIN));
-        gone.into_iter().filter(|is_gone| *is_gone).count() * 2 >= voters.len()
-            && try_join_all(told).await.is_ok()
-    }
-
-    async fn tell_abandoned(
-        &self,
-        node: NodeId,
-        tables: &[u64],
-        at: Timestamp,
-    ) -> Result<(), TxnError> {
-        let request = Request::Abandoned { tables: tables.to_vec(), at };
-        match self.ask(node, SYSTEM_TABLET, request, Effect::Repeatable).await {
-            Err(_) if self.is_gone(node).await => Ok(()),
-            told => told,
+/// After the commit: waits until no running gateway uses these tables.
+pub(super) async fn announce(node: &Node, tables: &[u64], at: Timestamp) -> Result<(), TxnError> {
+    let retry = &Retry::new(node, RETRY_TIMEOUT);
+    let told = node.roster.peers().into_iter().chain([node.id()]).map(|peer| async move {
+        while notify(node, peer, tables, at).await.is_err() {
+            let reason = format!("node {} has not confirmed that the table is dropped", peer.get());
+            retry.pause(MAX_BACKOFF, TxnError::Unknown { reason }).await?;
         }
-    }
-
-    /// After the commit: waits until no running gateway uses these tables.
-    pub(super) async fn announce_abandoned(
-        &self,
-        tables: &[u64],
-        at: Timestamp,
-    ) -> Result<(), TxnError> {
-        let deadline = self.retry_deadline(PATIENCE);
-        let told = self.peers().into_iter().chain([self.id()]).map(|node| async move {
-            while self.tell_abandoned(node, tables, at).await.is_err() {
-                let reason =
-                    format!("node {} has not confirmed that the table is dropped", node.get());
-                self.pause(PAUSE.1, deadline, TxnError::Unknown { reason }).await?;
-            }
-            Ok(())
-        });
-        try_join_all(told).await.map(drop)
-    }
+        Ok(())
+    });
+    try_join_all(told).await.map(drop)
 }

@@ -23,8 +23,9 @@ use serde::{Deserialize, Serialize};
 
 use super::Node;
 use super::engine::Route;
-use super::reads::{Request, Stale};
-use super::rpc::Effect;
+use super::requests::{self, Request, Stale};
+use super::retry::Retry;
+use super::rpc::{Effect, ask};
 use crate::api::TxnError;
 
 /// A piece ends after this many versions, or after this many bytes.
@@ -152,7 +153,7 @@ impl Comparison<'_> {
         tablet: &TabletDescriptor,
         mut rest: KeyRange,
     ) -> Result<Option<Vec<ReplicaCheck>>, TxnError> {
-        let mut asked: BTreeSet<NodeId> = match self.node.engine().route(tablet.id) {
+        let mut asked: BTreeSet<NodeId> = match self.node.engine.reads.route(tablet.id) {
             Route::Copies(nodes) => nodes.into_iter().collect(),
             Route::Leader | Route::Group(_) => tablet.replicas().collect(),
         };
@@ -203,10 +204,10 @@ impl Comparison<'_> {
         if let Some(error) = self.down.get(&node) {
             return (node, Err(error.clone()));
         }
-        let deadline = self.node.retry_deadline(CATCH_UP);
+        let deadline = Retry::new(self.node, CATCH_UP).deadline;
         loop {
             let request = Stale::Digest { tablet, range: range.clone(), at: self.at };
-            match self.node.ask(node, tablet, Request::Stale(request), Effect::Repeatable).await {
+            match ask(self.node, node, tablet, Request::Stale(request), Effect::Repeatable).await {
                 Err(error) if may_pass(&error) && self.node.env().moment() < deadline => {
                     self.node.env().sleep(PAUSE).await;
                 }
@@ -230,11 +231,11 @@ impl Comparison<'_> {
         }
         if !self.down.contains_key(&node) {
             self.node.refresh_directory().await?;
-            let now = self.node.tablet_map().get(tablet.id);
+            let now = self.node.tablet_map.get(tablet.id);
             if now.is_none_or(|now| now.generation != tablet.generation) {
                 return Ok(None);
             }
-            if let Err(silent) = self.node.oldest_read(node).await {
+            if let Err(silent) = requests::oldest_read(self.node, node).await {
                 self.down.insert(node, silent);
             }
         }
@@ -254,46 +255,39 @@ fn may_pass(error: &TxnError) -> bool {
     )
 }
 
-impl Node {
-    /// Compares the replicas of all tablets of a range at a timestamp. Returns one result for each
-    /// replica, ordered by key and node.
-    ///
-    /// # Errors
-    /// When the directory can't be read; [`TxnError::TooOld`] when the timestamp has been
-    /// collected.
-    pub async fn compare_replicas(
-        &self,
-        range: &KeyRange,
-        at: Timestamp,
-    ) -> Result<Vec<ReplicaCheck>, TxnError> {
-        let _reading = self.readers().read_at(at);
-        self.refresh_directory().await?;
-        let mut comparison = Comparison { node: self, at, down: BTreeMap::new() };
-        let (mut rest, mut found) = (range.clone(), Vec::new());
-        while let Some(tablet) = self.tablets(&rest).await?.into_iter().next() {
-            let part = tablet.range.intersect(&rest);
-            let Some(checks) = comparison.tablet(&tablet, part).await? else { continue };
-            found.extend(checks);
-            match tablet.range.end {
-                Some(end) if rest.contains(&end) => rest.start = end,
-                _ => break,
-            }
+/// See [`Node::compare_replicas`].
+pub(super) async fn compare_replicas(
+    node: &Node,
+    range: &KeyRange,
+    at: Timestamp,
+) -> Result<Vec<ReplicaCheck>, TxnError> {
+    let _reading = node.readers().read_at(at);
+    node.refresh_directory().await?;
+    let mut comparison = Comparison { node, at, down: BTreeMap::new() };
+    let (mut rest, mut found) = (range.clone(), Vec::new());
+    while let Some(tablet) = node.tablets(&rest).await?.into_iter().next() {
+        let part = tablet.range.intersect(&rest);
+        let Some(checks) = comparison.tablet(&tablet, part).await? else { continue };
+        found.extend(checks);
+        match tablet.range.end {
+            Some(end) if rest.contains(&end) => rest.start = end,
+            _ => break,
         }
-        Ok(found)
     }
+    Ok(found)
+}
 
-    /// Summarizes the first piece of a range in this node's replica.
-    pub(crate) async fn serve_digest(
-        &self,
-        tablet: TabletId,
-        range: &KeyRange,
-        at: Timestamp,
-    ) -> Result<Digest, TxnError> {
-        let read = self.open_stale(tablet, at, range).await?;
-        let (digest, versions) = digest(&read.snapshot, range, at)?;
-        self.env().work(Work::Read(versions)).await;
-        Ok(digest)
-    }
+/// Summarizes the first piece of a range in this node's replica.
+pub(super) async fn serve_digest(
+    node: &Node,
+    tablet: TabletId,
+    range: &KeyRange,
+    at: Timestamp,
+) -> Result<Digest, TxnError> {
+    let read = node.open_stale(tablet, at, range).await?;
+    let (digest, versions) = digest(&read.snapshot, range, at)?;
+    node.env().work(Work::Read(versions)).await;
+    Ok(digest)
 }
 
 #[cfg(test)]

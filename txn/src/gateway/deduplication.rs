@@ -11,14 +11,16 @@
 //! process that received the original.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use meridian_truetime::{Moment, mutants};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
+
+use crate::sync::lock;
 
 /// How long an answer is kept.
 const LASTS: Duration = Duration::from_secs(30);
@@ -72,7 +74,7 @@ impl Deduplicator {
     }
 
     pub(crate) fn begin(&self, id: RequestId, now: Moment) -> Turn {
-        let mut received = self.received.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut received = lock(&self.received);
         if let Some(answer) = received.answers.get(&id).filter(|_| !mutants::is("done-twice")) {
             return Turn::Copy(answer.clone());
         }

@@ -7,10 +7,10 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use meridian_storage::NodeId;
-use meridian_truetime::Moment;
+use meridian_truetime::{Env, Moment};
 use serde::{Deserialize, Serialize};
 
-use super::{Node, lock};
+use crate::sync::lock;
 
 /// How far a node is with stopping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -31,33 +31,37 @@ impl Departure {
     }
 }
 
-/// Each announcement with its expiry.
-#[derive(Debug, Default)]
-pub(super) struct Departures(Mutex<BTreeMap<NodeId, (Departure, Moment)>>);
+#[derive(Debug)]
+pub(crate) struct Departures {
+    env: Env,
+    /// Each node's announcement, with its expiry.
+    announced: Mutex<BTreeMap<NodeId, (Departure, Moment)>>,
+}
 
-impl Node {
+impl Departures {
+    pub(super) fn new(env: Env) -> Self {
+        Self { env, announced: Mutex::default() }
+    }
+
     /// What a node has announced, if that still holds.
-    pub(crate) fn departure(&self, node: NodeId) -> Option<Departure> {
-        let (departure, expires) = *lock(&self.departures.0).get(&node)?;
-        (self.env().moment() < expires).then_some(departure)
+    pub(crate) fn get(&self, node: NodeId) -> Option<Departure> {
+        let (departure, expires) = *lock(&self.announced).get(&node)?;
+        (self.env.moment() < expires).then_some(departure)
     }
 
     /// Whether this node and those successors that are not stopping too could elect a leader.
     pub(crate) fn can_hand_over(&self, voters: &[NodeId], successors: &[NodeId]) -> bool {
-        let stays = |it: &&NodeId| successors.contains(it) && self.departure(**it).is_none();
+        let stays = |it: &&NodeId| successors.contains(it) && self.get(**it).is_none();
         let staying = voters.iter().filter(stays).count();
         staying > 0 && (staying + 1) * 2 > voters.len()
     }
 
     /// Records an announcement. `None` means that the node has started again.
-    pub(crate) fn set_departure(&self, node: NodeId, departure: Option<Departure>) {
-        let mut departures = lock(&self.departures.0);
+    pub(crate) fn set(&self, node: NodeId, departure: Option<Departure>) {
+        let mut departures = lock(&self.announced);
         match departure {
-            Some(it) => departures.insert(node, (it, self.env().moment().plus(it.lasts()))),
+            Some(it) => departures.insert(node, (it, self.env.moment().plus(it.lasts()))),
             None => departures.remove(&node),
         };
-        if departure == Some(Departure::Closing) {
-            lock(&self.leader_hints).retain(|_, leader| *leader != node);
-        }
     }
 }

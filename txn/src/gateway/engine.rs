@@ -4,6 +4,7 @@
 //! Most methods get the [`Node`] that owns the engine. `docs/internals/adding-a-protocol.md` goes
 //! through an implementation.
 
+use std::any::Any;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -12,19 +13,27 @@ use meridian_replication::{PlacementChange, TabletDescriptor};
 use meridian_storage::{DataSnapshot, KeyRange, NodeId, TabletId};
 use meridian_truetime::{Moment, Timestamp};
 
-use super::{Node, Transaction};
+use super::Node;
+use super::retry::Retry;
+use super::transaction::Transaction;
 use crate::api::{
     Age, CatalogVersion, CommitProtocol, Committed, LeasedRead, Member, OwnWrites, Procedures,
     ReadAt, TabletLock, TabletRead, TabletStatus, TxnError, TxnLock, WriteRequest,
 };
 use crate::tablets::balance::{Group, Move};
 use crate::tablets::membership::{EngineSettings, Membership};
-use std::any::Any;
 
-/// A transaction protocol, with the replication that it needs.
-pub(crate) trait Engine:
-    Reads + Commits + CatalogVersions + Layout + Maintenance + Relocation + Any + Send + Sync
-{
+/// A transaction protocol with its replication, as one implementation of each interface.
+pub(crate) struct Engine {
+    pub(crate) reads: Box<dyn Reads>,
+    pub(crate) concurrency: Box<dyn ConcurrencyControl>,
+    pub(crate) commits: Box<dyn AtomicCommit>,
+    pub(crate) catalog: Arc<dyn CatalogVersions>,
+    pub(crate) layout: Box<dyn Layout>,
+    pub(crate) maintenance: Box<dyn Maintenance>,
+    pub(crate) relocation: Box<dyn Relocation>,
+    /// The engine's own state, which its tasks and request handlers reach through the node.
+    pub(crate) state: Box<dyn Any + Send + Sync>,
 }
 
 /// How a request finds a node that can answer for a tablet.
@@ -40,7 +49,7 @@ pub(crate) enum Route {
 
 /// Serves reads. The methods of [`Node`] that have the same names state the guarantees.
 #[async_trait]
-pub(crate) trait Reads {
+pub(crate) trait Reads: Send + Sync {
     fn route(&self, tablet: TabletId) -> Route;
 
     /// How a gateway has to read the tablet map to be up to date.
@@ -104,9 +113,9 @@ pub(crate) trait Reads {
     fn fresh_safe_time(&self, node: &Node, tablet: TabletId) -> Result<Timestamp, TxnError>;
 }
 
-/// Commits transactions.
+/// Isolates read-write transactions from each other, with locks or by validating their reads.
 #[async_trait]
-pub(crate) trait Commits {
+pub(crate) trait ConcurrencyControl: Send + Sync {
     /// The timestamp at which a new transaction reads, if the engine validates reads at the commit.
     /// `None` if transactions lock what they read.
     fn snapshot(&self) -> Option<Timestamp>;
@@ -114,6 +123,21 @@ pub(crate) trait Commits {
     /// Whether the time spent reading this tablet counts as [`Phases::remote`](crate::Phases).
     fn is_remote(&self, tablet: TabletId) -> bool;
 
+    /// Fails with [`TxnError::Conflict`] if something that a transaction has read may have changed.
+    async fn check_reads(&self, txn: &Transaction) -> Result<(), TxnError>;
+
+    /// See [`Transaction::reserve`]. An engine with locks has nothing to do.
+    async fn reserve(&self, _txn: &Transaction, _range: &KeyRange) -> Result<(), TxnError> {
+        Ok(())
+    }
+
+    /// Frees what a transaction holds when it is rolled back.
+    fn release(&self, txn: &Transaction);
+}
+
+/// Makes the writes of a transaction take effect on all tablets or on none.
+#[async_trait]
+pub(crate) trait AtomicCommit: Send + Sync {
     /// Commits one write as a transaction of its own. It has the priority of the transaction
     /// that waits for it, if there is one.
     async fn write(
@@ -125,14 +149,6 @@ pub(crate) trait Commits {
 
     /// The same, but fails with [`TxnError::Locked`] instead of waiting for a lock.
     async fn try_write(&self, node: &Node, request: WriteRequest) -> Result<Timestamp, TxnError>;
-
-    /// Fails with [`TxnError::Conflict`] if something that a transaction has read may have changed.
-    async fn check_reads(&self, txn: &Transaction) -> Result<(), TxnError>;
-
-    /// See [`Transaction::reserve`]. An engine with locks has nothing to do.
-    async fn reserve(&self, _txn: &Transaction, _range: &KeyRange) -> Result<(), TxnError> {
-        Ok(())
-    }
 
     /// Whether a commit needs only a few of its writes in memory at a time.
     fn streams_writes(&self) -> bool {
@@ -150,9 +166,6 @@ pub(crate) trait Commits {
     /// Tries to keep an abandoned commit from taking effect. Returns whether it certainly has none.
     async fn cancel(&self, txn: &Transaction) -> bool;
 
-    /// Frees what a transaction holds when it is rolled back.
-    fn release(&self, txn: &Transaction);
-
     /// Receives the callback that runs stored procedures. An engine that never re-executes ignores it.
     fn set_procedures(&self, _procedures: Arc<dyn Procedures>) {}
 
@@ -164,7 +177,7 @@ pub(crate) trait Commits {
 
 /// Tracks the catalog version. The methods of [`Node`] that have the same names state the guarantees.
 #[async_trait]
-pub(crate) trait CatalogVersions {
+pub(crate) trait CatalogVersions: Send + Sync {
     fn catalog_version_at(&self, at: Timestamp) -> Option<CatalogVersion>;
 
     fn recent_catalog_version(&self, node: &Node, privileges: bool) -> Option<CatalogVersion>;
@@ -180,7 +193,7 @@ pub(crate) trait CatalogVersions {
 /// Changes tablets. [`Node`] has looked them up in the tablet map, except for `move_replica`, where
 /// the engine validates each attempt with `Node::moved`.
 #[async_trait]
-pub(crate) trait Layout {
+pub(crate) trait Layout: Send + Sync {
     /// Changes the replicas of a new tablet, if the engine does not follow its placement.
     fn locate(&self, _descriptor: &mut TabletDescriptor) {}
 
@@ -209,7 +222,7 @@ pub(crate) trait Layout {
         node: &Node,
         neighbours: (TabletId, TabletId),
         boundary: Vec<u8>,
-        deadline: Moment,
+        retry: Retry<'_>,
     ) -> Result<TabletId, TxnError>;
 
     /// Changes the placement of the tablets of a range whose ends are tablet boundaries.
@@ -238,11 +251,11 @@ pub(crate) trait Layout {
 
 /// Starts, stops and reports on the engine's replicas.
 #[async_trait]
-pub(crate) trait Maintenance {
+pub(crate) trait Maintenance: Send + Sync {
     async fn claim_leadership(&self, node: &Node);
 
     /// Drops the replicas after their Raft groups have stopped.
-    fn stop(&self) {}
+    fn stop(&self, _node: &Node) {}
 
     fn replicas(&self, node: &Node) -> Result<Vec<TabletStatus>, TxnError>;
 
@@ -278,7 +291,7 @@ pub(crate) trait Maintenance {
 
 /// Moves Raft groups and their leadership when nodes join, leave or stop.
 #[async_trait]
-pub(crate) trait Relocation {
+pub(crate) trait Relocation: Send + Sync {
     /// Called with each newer membership, before [`Node::membership`] returns it.
     fn membership_changed(&self, _membership: &Membership, _members: &[Member]) {}
 

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use meridian_storage::{KeyRange, NodeId};
 use meridian_truetime::{EnvironmentExt, Timestamp, Work};
 
-use super::Node;
+use super::{Node, requests};
 use crate::api::TxnError;
 use crate::tablets::protected_timestamps::horizon;
 
@@ -33,8 +33,9 @@ pub(crate) async fn find_horizon(
     // Taken before the gateways are asked, and as early as any of their clocks may have it.
     let now = node.clock().now().earliest.minus(node.uncertainty().margin());
     let members = node.current_members();
-    let asks =
-        members.iter().map(|member| async { (member.id, node.oldest_read(member.id).await) });
+    let asks = members
+        .iter()
+        .map(|member| async { (member.id, requests::oldest_read(node, member.id).await) });
     let (mut oldest, mut may_answer) = (Timestamp::MAX, false);
     for (gateway, answer) in join_all(asks).await {
         match answer {
@@ -77,7 +78,7 @@ pub(crate) fn look_at(node: &Node, rest: &KeyRange, horizon: Timestamp) -> Resul
     let mut bytes = 0;
     // The key, and whether its newest version at or below the horizon has passed by.
     let mut last: Option<(Vec<u8>, bool)> = None;
-    for version in node.storage().data.snapshot()?.versions(rest)? {
+    for version in node.storage.data.snapshot()?.versions(rest)? {
         let (key, at, value) = version?;
         let settled = match &last {
             Some((before, settled)) if *before == key => *settled,

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use meridian_truetime::{EnvironmentExt, Timestamp};
 
-use super::Node;
+use super::system_writes::try_write_system;
+use super::{Node, tablet_map};
 use crate::api::{ReadSet, TxnError};
 use crate::tablets::map::{DirectoryRow, directory_delete, directory_key};
 
@@ -23,7 +24,7 @@ pub(crate) async fn run(node: Weak<Node>) {
         if let Err(error) = reconcile(&node).await {
             tracing::debug!(node = %node.id(), %error, "could not compare replicas with the tablet map");
         }
-        node.engine().resume_changes(&node);
+        node.engine.maintenance.resume_changes(&node);
         drop(node);
         pause.await;
     }
@@ -37,7 +38,7 @@ async fn give_up_plans(
     node: &Arc<Node>,
     rows: &[(Timestamp, DirectoryRow)],
 ) -> Result<(), TxnError> {
-    if !node.engine().leads_map(node) {
+    if !node.engine.maintenance.leads_map(node) {
         return Ok(());
     }
     let now = node.clock().now().earliest;
@@ -48,7 +49,7 @@ async fn give_up_plans(
         }
         let keys = vec![(directory_key(descriptor.id), Some(*version))];
         let reads = ReadSet { keys, ..ReadSet::default() };
-        match node.write_if_free(reads, vec![directory_delete(descriptor.id)?]).await {
+        match try_write_system(node, reads, vec![directory_delete(descriptor.id)?]).await {
             Ok(_) => {
                 tracing::info!(tablet = %descriptor.id, "removing a tablet whose table was never committed");
             }
@@ -60,9 +61,9 @@ async fn give_up_plans(
 }
 
 async fn reconcile(node: &Arc<Node>) -> Result<(), TxnError> {
-    let rows = node.directory_rows().await?;
+    let rows = tablet_map::read_rows(node).await?;
     give_up_plans(node, &rows).await?;
     let listed = rows.iter().map(|(_, row)| row.tablet()).collect();
-    node.tablet_map().learn(rows.into_iter().map(|(_, row)| row));
-    node.engine().follow_map(node, &listed).await
+    node.tablet_map.learn(rows.into_iter().map(|(_, row)| row));
+    node.engine.maintenance.follow_map(node, &listed).await
 }

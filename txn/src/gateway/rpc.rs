@@ -3,15 +3,17 @@
 //! The gateway and each engine define their own requests, as an enum that implements [`Rpc`]. A request
 //! to the own node is served without being encoded.
 
+use std::fmt::Debug;
+use std::marker::PhantomData;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_replication::Uncertainty;
-use meridian_replication::net::{Service, ServiceError};
+use meridian_replication::net::{NetError, Service, ServiceError};
 use meridian_storage::{NodeId, TabletId};
-use meridian_truetime::Work;
+use meridian_truetime::{Elapsed, Work};
 use meridian_truetime_macros::async_impl;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -19,11 +21,7 @@ use serde::{Deserialize, Serialize};
 use super::Node;
 use super::deduplication::{RequestId, Turn};
 use crate::api::{TxnError, decode, encode, not_executed};
-use crate::waits::{Span, Tracker};
-use meridian_replication::net::NetError;
-use meridian_truetime::Elapsed;
-use std::fmt::Debug;
-use std::marker::PhantomData;
+use crate::waits::Span;
 
 /// How long a node waits for one answer, beside the allowance for the clocks' uncertainty.
 pub(crate) const ANSWER: Duration = Duration::from_secs(5);
@@ -117,72 +115,60 @@ fn read_answer<T: DeserializeOwned>(answer: &[u8], span: Option<Span>) -> Result
     result
 }
 
-impl Node {
-    /// A tracker for the waits of another node's request, which has just arrived.
-    #[must_use]
-    pub fn track_request(&self, from: NodeId) -> Tracker {
-        Tracker::of_request(self.env(), self.is_remote(from))
-    }
+fn unknown(error: &NetError) -> TxnError {
+    TxnError::Unknown { reason: error.to_string() }
+}
 
-    /// Begins to wait for the answers of a majority of these voters.
-    pub(crate) fn majority_span(&self, voters: &[NodeId]) -> Span {
-        Span::replication(
-            voters.iter().filter(|it| !self.is_remote(**it)).count() <= voters.len() / 2,
-        )
-    }
+/// Begins to wait for the answers of a majority of these voters.
+pub(crate) fn majority_span(node: &Node, voters: &[NodeId]) -> Span {
+    Span::replication(
+        voters.iter().filter(|it| !node.roster.is_remote(**it)).count() <= voters.len() / 2,
+    )
+}
 
-    /// One request to one node. What is harmless to ask again never ends with an unknown outcome.
-    pub(crate) async fn ask<T: DeserializeOwned>(
-        &self,
-        node: NodeId,
-        tablet: TabletId,
-        request: impl Rpc,
-        effect: Effect,
-    ) -> Result<T, TxnError> {
-        let span = (node != self.id()).then(Span::begin);
-        let answer = self.ask_once(node, tablet, request, effect).await;
-        match answer.and_then(|answer| read_answer(&answer, span)) {
-            Err(TxnError::Unknown { reason }) if effect == Effect::Repeatable => {
-                Err(TxnError::Unavailable { tablet, reason })
-            }
-            answer => answer,
+/// One request to one node. What is harmless to ask again never ends with an unknown outcome.
+pub(crate) async fn ask<T: DeserializeOwned>(
+    node: &Node,
+    peer: NodeId,
+    tablet: TabletId,
+    request: impl Rpc,
+    effect: Effect,
+) -> Result<T, TxnError> {
+    let span = (peer != node.id()).then(Span::begin);
+    let answer = send(node, peer, tablet, request, effect).await;
+    match answer.and_then(|answer| read_answer(&answer, span)) {
+        Err(TxnError::Unknown { reason }) if effect == Effect::Repeatable => {
+            Err(TxnError::Unavailable { tablet, reason })
         }
-    }
-
-    async fn ask_once<R: Rpc>(
-        &self,
-        node: NodeId,
-        tablet: TabletId,
-        request: R,
-        effect: Effect,
-    ) -> Result<Bytes, TxnError> {
-        let asked = self.env().moment();
-        let late = |Elapsed| {
-            let waited = self.env().moment().since(asked).as_secs();
-            TxnError::Unknown { reason: format!("{node} did not answer within {waited} s") }
-        };
-        if node == self.id() {
-            // As patient as with another node: a leader alone may never hear from a majority.
-            let answer = self.uncertainty().timeout(ANSWER, request.serve(self)).await;
-            return answer.map_err(late);
-        }
-        let id = (effect == Effect::Once).then(|| self.deduplicator.next_id());
-        let message = encode(&Message { id, request })?;
-        self.uncertainty().expect_transfer(message.len());
-        // The transport's deadline cannot move, so it gets the latest one possible.
-        let latest = ANSWER + Uncertainty::MAX_ALLOWANCE;
-        let call = self.transport().call(node, R::SERVICE, message.into(), latest);
-        let answer = self.uncertainty().timeout(ANSWER, call).await.map_err(late)?;
-        answer.map_err(|error| {
-            if error.certainly_not_executed() {
-                not_executed(tablet, &error)
-            } else {
-                unknown(&error)
-            }
-        })
+        answer => answer,
     }
 }
 
-fn unknown(error: &NetError) -> TxnError {
-    TxnError::Unknown { reason: error.to_string() }
+async fn send<R: Rpc>(
+    node: &Node,
+    peer: NodeId,
+    tablet: TabletId,
+    request: R,
+    effect: Effect,
+) -> Result<Bytes, TxnError> {
+    let asked = node.env().moment();
+    let late = |Elapsed| {
+        let waited = node.env().moment().since(asked).as_secs();
+        TxnError::Unknown { reason: format!("{peer} did not answer within {waited} s") }
+    };
+    if peer == node.id() {
+        // As patient as with another node: a leader alone may never hear from a majority.
+        let answer = node.uncertainty().timeout(ANSWER, request.serve(node)).await;
+        return answer.map_err(late);
+    }
+    let id = (effect == Effect::Once).then(|| node.deduplicator.next_id());
+    let message = encode(&Message { id, request })?;
+    node.uncertainty().expect_transfer(message.len());
+    // The transport's deadline cannot move, so it gets the latest one possible.
+    let latest = ANSWER + Uncertainty::MAX_ALLOWANCE;
+    let call = node.transport().call(peer, R::SERVICE, message.into(), latest);
+    let answer = node.uncertainty().timeout(ANSWER, call).await.map_err(late)?;
+    answer.map_err(|error| {
+        if error.certainly_not_executed() { not_executed(tablet, &error) } else { unknown(&error) }
+    })
 }

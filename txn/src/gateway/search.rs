@@ -5,7 +5,7 @@ use std::time::Duration;
 use meridian_replication::TabletDescriptor;
 use meridian_storage::NodeId;
 
-use super::routing::PAUSE;
+use super::retry::{MAX_BACKOFF, MIN_BACKOFF};
 
 /// The order in which a gateway asks a tablet's replicas for their leader.
 pub(super) struct Search {
@@ -57,7 +57,7 @@ impl Search {
 
     pub(super) fn next_round(&mut self) -> Duration {
         self.asked = 0;
-        let pause = (PAUSE.0 * 2_u32.saturating_pow(self.round)).min(PAUSE.1);
+        let pause = (MIN_BACKOFF * 2_u32.saturating_pow(self.round)).min(MAX_BACKOFF);
         self.round = (self.round + 1).min(16);
         pause
     }
@@ -97,7 +97,7 @@ mod tests {
         assert_eq!(search.node(), NodeId::new(3));
         assert_eq!(search.next(), None);
         assert_eq!(search.node(), NodeId::new(1));
-        assert_eq!(search.next(), Some(PAUSE.0), "all were asked");
+        assert_eq!(search.next(), Some(MIN_BACKOFF), "all were asked");
     }
 
     #[test]
@@ -120,6 +120,6 @@ mod tests {
         assert_eq!(search.redirected(Some(NodeId::new(1))), None);
         assert_eq!(search.node(), NodeId::new(1));
         assert_eq!(search.redirected(Some(NodeId::new(2))), None);
-        assert_eq!(search.redirected(Some(NodeId::new(1))), Some(PAUSE.0));
+        assert_eq!(search.redirected(Some(NodeId::new(1))), Some(MIN_BACKOFF));
     }
 }

@@ -52,7 +52,7 @@ async fn announce(node: Weak<Node>) {
 
 fn broadcast(node: &Node, announcement: Announcement) {
     let Ok(message) = encode(&announcement).map(Bytes::from) else { return };
-    for peer in node.peers() {
+    for peer in node.roster.peers() {
         let (transport, message) = (Arc::clone(node.transport()), message.clone());
         let deadline = node.timing().deadline();
         node.env().spawn(async move {

@@ -12,9 +12,12 @@ use futures::future::{join_all, try_join_all};
 use meridian_storage::{NodeId, TabletId};
 use meridian_truetime::{EnvironmentExt, Moment, Timestamp};
 
-use super::service::{Report, Request};
+use super::decommission;
+use super::requests::{Report, Request, ask_member};
 use crate::api::{ReadSet, TxnError};
-use crate::gateway::Node;
+use crate::gateway::membership::{self, is_managed};
+use crate::gateway::system_writes::write_system;
+use crate::gateway::{Node, tablet_map};
 use crate::tablets::balance::{Availability, Freedom, Group, Site, plan};
 use crate::tablets::map::{directory_delete, table_of};
 use crate::tablets::membership::{Membership, NodeRecord, NodeState};
@@ -32,7 +35,7 @@ pub(super) async fn run(node: Weak<Node>) {
     loop {
         let Some(node) = node.upgrade() else { return };
         let mut changes = node.watch_membership();
-        let is_busy = if node.is_managed() && node.engine().leads_map(&node) {
+        let is_busy = if is_managed(&node) && node.engine.maintenance.leads_map(&node) {
             controller.round(&node).await.unwrap_or_else(|error| {
                 tracing::debug!(%error, "the cluster controller has to try again");
                 true
@@ -69,7 +72,7 @@ impl Controller {
     /// Returns whether there is work in progress.
     async fn round(&mut self, node: &Node) -> Result<bool, TxnError> {
         if node.membership().version == 0 {
-            node.change_membership(|_| Ok(())).await?;
+            membership::change(node, |_| Ok(())).await?;
         }
         let began = node.env().moment();
         let reports = self.probe(node).await;
@@ -81,13 +84,13 @@ impl Controller {
         let membership = node.membership();
         let groups = groups(&membership, &reports);
         let sites = membership.nodes.iter().map(|it| (it.id, site(it, &reports))).collect();
-        let balances = node.policy().balance && self.is_steady(&membership, began);
+        let balances = node.policy.balance && self.is_steady(&membership, began);
         let moves = plan(&sites, &groups, balances);
         let is_moving = !moves.is_empty() || groups.iter().any(|group| group.target.is_some());
         let started = moves.into_iter().filter_map(|next| {
             let group = groups.iter().find(|group| group.descriptor.id == next.group)?;
             tracing::info!(?next, "starting a move");
-            let started = node.engine().relocate(node, group, next);
+            let started = node.engine.relocation.relocate(node, group, next);
             Some(node.env().timeout(INTERVAL + node.timing().deadline(), started))
         });
         // A move that was not started is planned again.
@@ -103,7 +106,7 @@ impl Controller {
             let version = self.observed.get(&member.id).and_then(|seen| seen.version);
             let newer = (version < Some(membership.version)).then(|| (*membership).clone());
             async move {
-                let report = node.ask_member::<Report>(member.id, &Request::Probe(newer)).await;
+                let report = ask_member::<Report>(node, member.id, &Request::Probe(newer)).await;
                 (member.id, report.ok())
             }
         });
@@ -122,12 +125,12 @@ impl Controller {
     async fn note_absences(&self, node: &Node, now: Moment) -> Result<(), TxnError> {
         for member in node.membership().members() {
             let Some(seen) = self.observed.get(&member.id) else { continue };
-            let is_late = node.policy().replace_after.is_some_and(|it| now.since(seen.since) > it);
+            let is_late = node.policy.replace_after.is_some_and(|it| now.since(seen.since) > it);
             let is_away = seen.version.is_none() && (member.is_away || is_late);
             if is_away == member.is_away {
                 continue;
             }
-            node.change_membership(|membership| {
+            membership::change(node, |membership| {
                 membership.node_mut(member.id).into_iter().for_each(|it| it.is_away = is_away);
                 Ok(())
             })
@@ -162,7 +165,7 @@ impl Controller {
             .filter(|it| is_empty(node, it.id, groups) && is_dispensable(it, membership, reports));
         let before = std::mem::replace(&mut self.emptied, emptied.map(|it| it.id).collect());
         for id in before.intersection(&self.emptied) {
-            node.change_membership(|membership| {
+            membership::change(node, |membership| {
                 let leaving =
                     membership.node_mut(*id).filter(|it| it.state == NodeState::Decommissioning);
                 leaving.into_iter().for_each(|it| it.state = NodeState::Removed);
@@ -177,7 +180,7 @@ impl Controller {
             if reports.contains_key(id) {
                 // It is not probed any more. If this is lost, it finds out when it asks.
                 let notice = Request::Probe(Some(Membership::clone(&node.membership())));
-                let _ = node.ask_member::<Report>(*id, &notice).await;
+                let _ = ask_member::<Report>(node, *id, &notice).await;
             }
         }
         Ok(())
@@ -187,7 +190,7 @@ impl Controller {
 /// Removes the tablets of abandoned tables whose majority is on lost nodes that leave the cluster. That aborts
 /// the transactions that wait for such a tablet's decision, so it needs none to wait, or the operator's consent.
 async fn remove_abandoned(node: &Node, reports: &Reports) -> Result<(), TxnError> {
-    let (map, membership) = (node.tablet_map(), node.membership());
+    let (map, membership) = (&node.tablet_map, node.membership());
     for tablet in map.all().iter() {
         let Some((_, since)) = map.abandoned(&tablet.range) else { continue };
         let lacks_majority = |lost: &[NodeState]| {
@@ -201,7 +204,7 @@ async fn remove_abandoned(node: &Node, reports: &Reports) -> Result<(), TxnError
             || lacks_majority(&[NodeState::Removed, NodeState::Decommissioning])
                 && have_ended(node, reports, since).await?
         {
-            node.write_system(ReadSet::default(), vec![directory_delete(tablet.id)?]).await?;
+            write_system(node, ReadSet::default(), vec![directory_delete(tablet.id)?]).await?;
         }
     }
     Ok(())
@@ -211,7 +214,7 @@ async fn remove_abandoned(node: &Node, reports: &Reports) -> Result<(), TxnError
 async fn have_ended(node: &Node, reports: &Reports, before: Timestamp) -> Result<bool, TxnError> {
     let led: BTreeSet<TabletId> =
         reports.values().flat_map(|it| &it.groups).map(|it| it.descriptor.id).collect();
-    let map = node.tablet_map();
+    let map = &node.tablet_map;
     let locks = try_join_all(reports.keys().map(|id| node.locks_of(*id))).await?;
     Ok(map.all().iter().all(|it| led.contains(&it.id) || map.abandoned(&it.range).is_some())
         && locks.iter().flatten().all(|held| held.lock.age.began > before))
@@ -220,11 +223,11 @@ async fn have_ended(node: &Node, reports: &Reports, before: Timestamp) -> Result
 /// Drops the pins of tables that no longer exist.
 async fn forget_pins(node: &Node) -> Result<(), TxnError> {
     let mut unused = node.membership().pinned.clone();
-    unused.retain(|range| !node.tablet_map().touches(&table_of(range)));
+    unused.retain(|range| !node.tablet_map.touches(&table_of(range)));
     for range in unused {
         // A table that was just created may be missing from the tablet map.
-        if node.is_dropped(&range.start).await {
-            node.set_pinned(&range, false).await?;
+        if tablet_map::is_dropped(node, &range.start).await {
+            membership::set_pinned(node, &range, false).await?;
         }
     }
     Ok(())
@@ -258,7 +261,8 @@ fn groups(membership: &Membership, reports: &Reports) -> Vec<Group> {
 /// Whether no group has a replica on a node. For a group without a leader, the tablet map decides.
 fn is_empty(node: &Node, id: NodeId, reported: &[Group]) -> bool {
     let led: BTreeSet<TabletId> = reported.iter().map(|group| group.descriptor.id).collect();
-    let mut unled = node.all_groups().into_iter().filter(|group| !led.contains(&group.id));
+    let mut unled =
+        decommission::all_groups(node).into_iter().filter(|group| !led.contains(&group.id));
     !reported.iter().any(|group| group.involves(id))
         && !unled.any(|group| group.replicas().any(|replica| replica == id))
 }

@@ -1,18 +1,20 @@
 //! How a node gets into the membership, and keeps its copy and its own record current.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::join_all;
 use meridian_replication::net::Transport;
 use meridian_storage::NodeId;
 use meridian_truetime::EnvironmentExt;
-use serde::{Deserialize, Serialize};
 
-use super::service::{MembershipService, Request, call};
+use super::handover;
+use super::requests::{Applicant, Request, call, response_timeout};
 use crate::api::TxnError;
-use crate::gateway::Node;
+use crate::gateway::membership::{self, is_managed};
+use crate::gateway::{Node, requests};
 use crate::tablets::membership::{Contact, EngineSettings, Membership, NodeRecord};
 
 /// How long a node may take to tell its membership, and to change it.
@@ -21,16 +23,6 @@ const ADMISSION: Duration = Duration::from_secs(20);
 
 /// Between two checks of the own record. Longer than the controller's interval.
 const INTERVAL: Duration = Duration::from_secs(4);
-
-/// A node that asks to be listed.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Applicant {
-    region: String,
-    contact: Contact,
-    /// Its partition, if it already runs.
-    partition: Option<usize>,
-    engine: EngineSettings,
-}
 
 /// Asks the member `seed` to add the node that owns `transport`, and returns the membership to start
 /// that node with. Repeating it changes nothing.
@@ -57,93 +49,92 @@ pub async fn discover(transport: &dyn Transport, peers: &[NodeId]) -> Option<(No
     join_all(asked).await.into_iter().flatten().max_by_key(|(_, membership)| membership.version)
 }
 
-impl Node {
-    /// Lists a node, or updates its contact.
-    pub(super) async fn admit(
-        &self,
-        id: NodeId,
-        applicant: &Applicant,
-    ) -> Result<Membership, TxnError> {
-        let Applicant { region, contact, partition, engine } = applicant;
-        let own = self.engine().settings();
-        if *engine != own {
-            let hint = "Give the new node the protocol, epoch and partitions of the other nodes.";
-            return Err(TxnError::refused(format!("the cluster runs {}", own.description), hint));
-        }
-        let partitions = own.partitions;
-        let silent = match partition {
-            None if partitions > 1 => self.silent_peers().await,
-            _ => BTreeSet::new(),
-        };
-        self.change_membership(|membership| {
-            membership.check_identity(id, region, contact)?;
-            if let Some(known) = membership.node_mut(id) {
-                known.contact = contact.clone();
-                return Ok(());
-            }
-            let emptiest =
-                || membership.emptiest_partition(partitions, region, |it| !silent.contains(&it));
-            let partition = partition.unwrap_or_else(emptiest);
-            membership.nodes.push(NodeRecord::new(id, region.clone(), contact.clone(), partition));
-            Ok(())
-        })
-        .await?;
-        Ok(Membership::clone(&self.membership()))
-    }
-
-    pub(super) async fn silent_peers(&self) -> BTreeSet<NodeId> {
-        let asked = self.peers().into_iter().map(|peer| async move {
-            // Unlike the requests about the membership, this one needs the peer's admission.
-            let asked =
-                self.env().timeout(self.member_patience(), Box::pin(self.oldest_read(peer)));
-            (!matches!(asked.await, Ok(Ok(_)))).then_some(peer)
-        });
-        join_all(asked).await.into_iter().flatten().collect()
-    }
-
-    /// Has this node listed with its present contact. It asks other nodes to do so, because with
-    /// sequencers a node that is not listed gets no input, and so cannot commit.
-    async fn enroll(&self) -> Result<(), TxnError> {
-        let (membership, own) = (self.membership(), self.own_record());
-        let is_current = membership.node(own.id).is_some_and(|it| it.contact == own.contact);
-        if membership.version == 0 || membership.is_removed(own.id) || is_current {
-            return Ok(());
-        }
-        let NodeRecord { region, contact, partition, .. } = own.clone();
-        let (partition, engine) = (Some(partition), self.engine().settings());
-        let request = Request::Admit(Applicant { region, contact, partition, engine });
-        let mut outcome = Ok(());
-        for member in membership.members() {
-            match call(&**self.transport(), member.id, &request, ADMISSION).await {
-                Ok(membership) => return self.adopt(membership),
-                Err(error) => outcome = Err(error),
-            }
-        }
-        outcome
-    }
-}
-
 /// Runs for as long as the node does. A node that no controller talks to may have missed that it
 /// was removed, or that the system tablet has moved, so it asks its peers.
-pub(super) async fn stay_listed(service: Arc<MembershipService>) {
+pub(super) async fn stay_listed(node: Weak<Node>, was_probed: Arc<AtomicBool>) {
     let mut has_announced = false;
     loop {
-        let Some(node) = service.node.upgrade() else { return };
+        let Some(node) = node.upgrade() else { return };
         let pause = node.env().sleep(INTERVAL);
-        if node.is_managed() {
+        if is_managed(&node) {
             if !std::mem::replace(&mut has_announced, true) {
-                node.announce(None).await;
+                handover::announce(&node, None).await;
             }
-            let newest = match service.take_probed() {
+            let newest = match was_probed.swap(false, Ordering::Relaxed) {
                 true => None,
-                false => discover(&**node.transport(), &node.peers()).await,
+                false => discover(&**node.transport(), &node.roster.peers()).await,
             };
-            let adopted = newest.map_or(Ok(()), |(_, membership)| node.adopt(membership));
-            if let Err(error) = adopted.and(node.enroll().await) {
+            let adopted =
+                newest.map_or(Ok(()), |(_, membership)| membership::adopt(&node, membership));
+            if let Err(error) = adopted.and(enroll(&node).await) {
                 tracing::debug!(%error, "could not update this node's membership");
             }
         }
         drop(node);
         pause.await;
     }
+}
+
+/// Lists a node, or updates its contact.
+pub(super) async fn admit(
+    node: &Node,
+    id: NodeId,
+    applicant: &Applicant,
+) -> Result<Membership, TxnError> {
+    let Applicant { region, contact, partition, engine } = applicant;
+    let own = node.engine.relocation.settings();
+    if *engine != own {
+        let hint = "Give the new node the protocol, epoch and partitions of the other nodes.";
+        return Err(TxnError::refused(format!("the cluster runs {}", own.description), hint));
+    }
+    let partitions = own.partitions;
+    let silent = match partition {
+        None if partitions > 1 => silent_peers(node).await,
+        _ => BTreeSet::new(),
+    };
+    membership::change(node, |membership| {
+        membership.check_identity(id, region, contact)?;
+        if let Some(known) = membership.node_mut(id) {
+            known.contact = contact.clone();
+            return Ok(());
+        }
+        let emptiest =
+            || membership.emptiest_partition(partitions, region, |it| !silent.contains(&it));
+        let partition = partition.unwrap_or_else(emptiest);
+        membership.nodes.push(NodeRecord::new(id, region.clone(), contact.clone(), partition));
+        Ok(())
+    })
+    .await?;
+    Ok(Membership::clone(&node.membership()))
+}
+
+pub(super) async fn silent_peers(node: &Node) -> BTreeSet<NodeId> {
+    let asked = node.roster.peers().into_iter().map(|peer| async move {
+        // Unlike the requests about the membership, this one needs the peer's admission.
+        let asked =
+            node.env().timeout(response_timeout(node), Box::pin(requests::oldest_read(node, peer)));
+        (!matches!(asked.await, Ok(Ok(_)))).then_some(peer)
+    });
+    join_all(asked).await.into_iter().flatten().collect()
+}
+
+/// Has this node listed with its present contact. It asks other nodes to do so, because with
+/// sequencers a node that is not listed gets no input, and so cannot commit.
+async fn enroll(node: &Node) -> Result<(), TxnError> {
+    let (membership, own) = (node.membership(), node.roster.own());
+    let is_current = membership.node(own.id).is_some_and(|it| it.contact == own.contact);
+    if membership.version == 0 || membership.is_removed(own.id) || is_current {
+        return Ok(());
+    }
+    let NodeRecord { region, contact, partition, .. } = own.clone();
+    let (partition, engine) = (Some(partition), node.engine.relocation.settings());
+    let request = Request::Admit(Applicant { region, contact, partition, engine });
+    let mut outcome = Ok(());
+    for member in membership.members() {
+        match call(&**node.transport(), member.id, &request, ADMISSION).await {
+            Ok(membership) => return membership::adopt(node, membership),
+            Err(error) => outcome = Err(error),
+        }
+    }
+    outcome
 }

@@ -12,10 +12,10 @@ use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::service::{Request, call};
+use super::requests::{Request, ask_member, call};
 use crate::api::TxnError;
-use crate::gateway::Node;
-use crate::gateway::routing::PATIENCE;
+use crate::gateway::retry::RETRY_TIMEOUT;
+use crate::gateway::{Node, membership};
 use crate::tablets::map::SYSTEM_TABLET;
 use crate::tablets::membership::{Membership, NodeState};
 
@@ -75,142 +75,134 @@ fn unrecoverable(what: &str) -> TxnError {
     )
 }
 
-impl Node {
-    /// The groups that [`Node::recover_quorum`] would change or leave without a copy. Changes nothing.
-    ///
-    /// # Errors
-    /// [`TxnError::Refused`] if a lost node answers, another does not, or too little is left.
-    pub async fn plan_recovery(&self, lost: &[NodeId]) -> Result<Vec<LostGroup>, TxnError> {
-        self.check_lost(lost).await?;
-        let mut groups: BTreeMap<TabletId, Vec<Survivor>> = BTreeMap::new();
-        let asked = self
-            .survivors(lost)
-            .map(|node| self.ask_survivor::<Vec<Survivor>>(node, Request::Logs));
-        for replica in try_join_all(asked).await?.into_iter().flatten() {
-            groups.entry(replica.group).or_default().push(replica);
-        }
-        groups.retain(|id, _| !self.tablet_map().is_gone(*id));
-        let membership = self.membership();
-        let is_lost = |node| lost.contains(&node) || membership.is_removed(node);
-        let mut plan: Vec<_> = groups.values().filter_map(|it| plan_group(it, is_lost)).collect();
-        for tablet in self.known_tablets().into_iter().filter(|it| it.replicas().all(is_lost)) {
-            if self.engine().groups().is_none() && !groups.contains_key(&tablet.id) {
-                plan.push(LostGroup {
-                    id: tablet.id,
-                    range: Some(tablet.range),
-                    survivor: None,
-                    term: 0,
-                    learners: Vec::new(),
-                });
-            }
-        }
-        match plan.iter().any(|it| it.id == SYSTEM_TABLET && it.survivor.is_none()) {
-            true => Err(unrecoverable("a copy of the system tablet")),
-            false => Ok(plan),
+/// See [`Node::plan_recovery`].
+pub(super) async fn plan_recovery(
+    node: &Node,
+    lost: &[NodeId],
+) -> Result<Vec<LostGroup>, TxnError> {
+    check_lost(node, lost).await?;
+    let mut groups: BTreeMap<TabletId, Vec<Survivor>> = BTreeMap::new();
+    let asked =
+        survivors(node, lost).map(|peer| ask_survivor::<Vec<Survivor>>(node, peer, Request::Logs));
+    for replica in try_join_all(asked).await?.into_iter().flatten() {
+        groups.entry(replica.group).or_default().push(replica);
+    }
+    groups.retain(|id, _| !node.tablet_map.is_gone(*id));
+    let membership = node.membership();
+    let is_lost = |peer| lost.contains(&peer) || membership.is_removed(peer);
+    let mut plan: Vec<_> = groups.values().filter_map(|it| plan_group(it, is_lost)).collect();
+    for tablet in node.known_tablets().into_iter().filter(|it| it.replicas().all(is_lost)) {
+        if node.engine.maintenance.groups().is_none() && !groups.contains_key(&tablet.id) {
+            plan.push(LostGroup {
+                id: tablet.id,
+                range: Some(tablet.range),
+                survivor: None,
+                term: 0,
+                learners: Vec::new(),
+            });
         }
     }
+    match plan.iter().any(|it| it.id == SYSTEM_TABLET && it.survivor.is_none()) {
+        true => Err(unrecoverable("a copy of the system tablet")),
+        false => Ok(plan),
+    }
+}
 
-    /// Removes nodes that will never return, also if groups lose writes by that. Returns those groups.
-    ///
-    /// # Errors
-    /// As for [`Node::plan_recovery`]. After any other error, call it again.
-    pub async fn recover_quorum(&self, lost: &[NodeId]) -> Result<Vec<LostGroup>, TxnError> {
-        let plan = self.plan_recovery(lost).await?;
-        let exclude = |node| self.ask_survivor::<()>(node, Request::Exclude(lost.to_vec()));
-        try_join_all(self.survivors(lost).map(exclude)).await?;
-        for LostGroup { id: group, survivor, term, learners, .. } in plan.clone() {
-            if let Some((node, _)) = survivor {
-                tracing::warn!(
-                    "{group} has lost its majority, and continues from node {}",
-                    node.get()
-                );
-                self.ask_survivor::<()>(node, Request::Force { group, term, learners }).await?;
-            }
+/// See [`Node::recover_quorum`].
+pub(super) async fn recover_quorum(
+    node: &Node,
+    lost: &[NodeId],
+) -> Result<Vec<LostGroup>, TxnError> {
+    let plan = node.plan_recovery(lost).await?;
+    let exclude = |peer| ask_survivor::<()>(node, peer, Request::Exclude(lost.to_vec()));
+    try_join_all(survivors(node, lost).map(exclude)).await?;
+    for LostGroup { id: group, survivor, term, learners, .. } in plan.clone() {
+        if let Some((peer, _)) = survivor {
+            tracing::warn!("{group} has lost its majority, and continues from node {}", peer.get());
+            ask_survivor::<()>(node, peer, Request::Force { group, term, learners }).await?;
         }
-        self.change_membership(|membership| {
-            let nodes = membership.nodes.iter_mut().filter(|it| lost.contains(&it.id));
-            nodes.for_each(|node| node.state = NodeState::Removed);
-            Ok(())
-        })
-        .await?;
-        Ok(plan)
     }
+    membership::change(node, |membership| {
+        let nodes = membership.nodes.iter_mut().filter(|it| lost.contains(&it.id));
+        nodes.for_each(|peer| peer.state = NodeState::Removed);
+        Ok(())
+    })
+    .await?;
+    Ok(plan)
+}
 
-    fn survivors(&self, lost: &[NodeId]) -> impl Iterator<Item = NodeId> {
-        self.peers().into_iter().chain([self.id()]).filter(|node| !lost.contains(node))
-    }
+fn survivors(node: &Node, lost: &[NodeId]) -> impl Iterator<Item = NodeId> {
+    node.roster.peers().into_iter().chain([node.id()]).filter(|peer| !lost.contains(peer))
+}
 
-    async fn ask_survivor<T: serde::de::DeserializeOwned>(
-        &self,
-        node: NodeId,
-        request: Request,
-    ) -> Result<T, TxnError> {
-        call(&**self.transport(), node, &request, PATIENCE).await
-    }
+async fn ask_survivor<T: serde::de::DeserializeOwned>(
+    node: &Node,
+    peer: NodeId,
+    request: Request,
+) -> Result<T, TxnError> {
+    call(&**node.transport(), peer, &request, RETRY_TIMEOUT).await
+}
 
-    /// Requires that exactly the nodes that are not lost answer.
-    async fn check_lost(&self, lost: &[NodeId]) -> Result<(), TxnError> {
-        let nodes: Vec<NodeId> = self.survivors(&[]).collect();
-        let answers =
-            join_all(nodes.iter().map(|it| self.ask_member::<Membership>(*it, &Request::Get)))
-                .await;
-        let mut running = BTreeSet::new();
-        for (node, answer) in nodes.into_iter().zip(answers) {
-            if let Ok(membership) = answer {
-                self.adopt(membership)?;
-                running.insert(node);
-            }
-        }
-        let membership = self.membership();
-        let refuse = |node: NodeId, problem, hint| {
-            Err(TxnError::refused(format!("node {} {problem}", node.get()), hint))
-        };
-        if let Some(node) = lost.iter().find(|node| membership.node(**node).is_none()) {
-            return refuse(*node, "does not exist", "meridian.nodes shows the nodes.");
-        }
-        if let Some(node) = lost.iter().find(|node| running.contains(node)) {
-            return refuse(*node, "is running", "To remove a running node, decommission it.");
-        }
-        if let Some(node) = self.survivors(lost).find(|node| !running.contains(node)) {
-            let hint =
-                "Start it. If it is gone or waits to be rebuilt, name it among the lost nodes.";
-            return refuse(node, "does not answer", hint);
-        }
-        let survives = |partition| {
-            membership.members().any(|it| it.partition == partition && running.contains(&it.id))
-        };
-        match membership.members().find(|node| !survives(node.partition)) {
-            Some(node) => Err(unrecoverable(&format!("the rows of partition {}", node.partition))),
-            None => Ok(()),
+/// Requires that exactly the nodes that are not lost answer.
+async fn check_lost(node: &Node, lost: &[NodeId]) -> Result<(), TxnError> {
+    let nodes: Vec<NodeId> = survivors(node, &[]).collect();
+    let answers =
+        join_all(nodes.iter().map(|it| ask_member::<Membership>(node, *it, &Request::Get))).await;
+    let mut running = BTreeSet::new();
+    for (peer, answer) in nodes.into_iter().zip(answers) {
+        if let Ok(membership) = answer {
+            membership::adopt(node, membership)?;
+            running.insert(peer);
         }
     }
+    let membership = node.membership();
+    let refuse = |peer: NodeId, problem, hint| {
+        Err(TxnError::refused(format!("node {} {problem}", peer.get()), hint))
+    };
+    if let Some(peer) = lost.iter().find(|peer| membership.node(**peer).is_none()) {
+        return refuse(*peer, "does not exist", "meridian.nodes shows the nodes.");
+    }
+    if let Some(peer) = lost.iter().find(|peer| running.contains(peer)) {
+        return refuse(*peer, "is running", "To remove a running node, decommission it.");
+    }
+    if let Some(peer) = survivors(node, lost).find(|peer| !running.contains(peer)) {
+        let hint = "Start it. If it is gone or waits to be rebuilt, name it among the lost nodes.";
+        return refuse(peer, "does not answer", hint);
+    }
+    let survives = |partition| {
+        membership.members().any(|it| it.partition == partition && running.contains(&it.id))
+    };
+    match membership.members().find(|peer| !survives(peer.partition)) {
+        Some(peer) => Err(unrecoverable(&format!("the rows of partition {}", peer.partition))),
+        None => Ok(()),
+    }
+}
 
-    /// This node's replicas.
-    pub(super) async fn surviving_logs(&self) -> Result<Vec<Survivor>, TxnError> {
-        let tablets: BTreeMap<_, _> =
-            self.replicas()?.into_iter().map(|it| (it.descriptor.id, it)).collect();
-        let mut all = Vec::new();
-        for replica in self.host().replicas() {
-            let (group, Ok(log)) = (replica.group(), replica.log_summary().await) else { continue };
-            let range = tablets.get(&group).map(|it| it.descriptor.range.clone());
-            // With sequencers, all tablets of a node have the same last write.
-            let last_write = tablets
-                .get(&group)
-                .or(tablets.get(&SYSTEM_TABLET))
-                .map_or(Timestamp::MIN, |it| it.last_write);
-            all.push(Survivor { group, node: self.id(), log, range, last_write });
-        }
-        Ok(all)
+/// This node's replicas.
+pub(super) async fn surviving_logs(node: &Node) -> Result<Vec<Survivor>, TxnError> {
+    let tablets: BTreeMap<_, _> =
+        node.replicas()?.into_iter().map(|it| (it.descriptor.id, it)).collect();
+    let mut all = Vec::new();
+    for replica in node.host.replicas() {
+        let (group, Ok(log)) = (replica.group(), replica.log_summary().await) else { continue };
+        let range = tablets.get(&group).map(|it| it.descriptor.range.clone());
+        // With sequencers, all tablets of a node have the same last write.
+        let last_write = tablets
+            .get(&group)
+            .or(tablets.get(&SYSTEM_TABLET))
+            .map_or(Timestamp::MIN, |it| it.last_write);
+        all.push(Survivor { group, node: node.id(), log, range, last_write });
     }
+    Ok(all)
+}
 
-    pub(super) async fn force(
-        &self,
-        tablet: TabletId,
-        term: u64,
-        learners: &[NodeId],
-    ) -> Result<(), TxnError> {
-        let replica = self.host().replica(tablet).ok_or(TxnError::NoSuchTablet { tablet })?;
-        let forced = replica.force_sole_voter(term, learners).await;
-        forced.map_err(|error| TxnError::Unavailable { tablet, reason: error.to_string() })
-    }
+pub(super) async fn force(
+    node: &Node,
+    tablet: TabletId,
+    term: u64,
+    learners: &[NodeId],
+) -> Result<(), TxnError> {
+    let replica = node.host.replica(tablet).ok_or(TxnError::NoSuchTablet { tablet })?;
+    let forced = replica.force_sole_voter(term, learners).await;
+    forced.map_err(|error| TxnError::Unavailable { tablet, reason: error.to_string() })
 }

@@ -15,28 +15,78 @@ mod handover;
 pub(crate) mod join;
 pub(crate) mod lost_quorum;
 mod readiness;
+mod requests;
 mod service;
 
-pub(crate) use service::SERVICE;
+pub(crate) use self::requests::SERVICE;
 
 use std::sync::Arc;
 
+use meridian_storage::NodeId;
+
+use self::lost_quorum::LostGroup;
+use crate::api::TxnError;
 use crate::gateway::Node;
-use crate::gateway::membership::Policy;
 
 /// Starts a node's service and tasks.
 pub(crate) fn start(node: &Arc<Node>) {
-    let service = Arc::new(service::MembershipService::new(node));
-    node.registry().register(SERVICE, Arc::clone(&service) as Arc<_>);
-    node.spawn_vital("the membership check", join::stay_listed(service));
-    node.spawn_vital("the cluster controller", controller::run(Arc::downgrade(node)));
+    let (weak, probed) = (|| Arc::downgrade(node), Arc::default());
+    let service = service::MembershipService { node: weak(), was_probed: Arc::clone(&probed) };
+    node.registry().register(SERVICE, Arc::new(service));
+    node.spawn_vital("the membership check", join::stay_listed(weak(), probed));
+    node.spawn_vital("the cluster controller", controller::run(weak()));
 }
 
 impl Node {
-    /// Whether the cluster needs a replicated membership, as far as this node knows.
-    fn is_managed(&self) -> bool {
-        self.membership().version > 0
-            || self.policy() != Policy::default()
-            || !self.own_record().contact.address.is_empty()
+    /// Moves all replicas off a node, whether it runs or not, and then removes it from the cluster.
+    /// Returns false if it was removed before.
+    ///
+    /// # Errors
+    /// [`TxnError::Refused`] if there is no such node, or the nodes that answer could not take its place;
+    /// nothing is changed then. [`TxnError::Unavailable`] if the node is not removed after a minute;
+    /// the cluster continues, and another call waits again.
+    pub async fn decommission(&self, node: NodeId) -> Result<bool, TxnError> {
+        decommission::decommission(self, node).await
+    }
+
+    /// Cancels a decommissioning. Replicas that have moved stay where they are. Returns false if the node
+    /// was not being decommissioned.
+    ///
+    /// # Errors
+    /// [`TxnError::Refused`] if there is no such node, or it is already removed.
+    pub async fn recommission(&self, node: NodeId) -> Result<bool, TxnError> {
+        decommission::recommission(self, node).await
+    }
+
+    /// Hands the leadership of this node's groups to other nodes, after the transactions that hold
+    /// locks here have ended, and then tells the other nodes to send no more requests. Call it
+    /// before [`Node::shutdown`]. It gives up after some seconds.
+    pub async fn hand_over(&self) {
+        handover::hand_over(self).await;
+    }
+
+    /// The groups that [`Node::recover_quorum`] would change or leave without a copy. Changes nothing.
+    ///
+    /// # Errors
+    /// [`TxnError::Refused`] if a lost node answers, another does not, or too little is left.
+    pub async fn plan_recovery(&self, lost: &[NodeId]) -> Result<Vec<LostGroup>, TxnError> {
+        lost_quorum::plan_recovery(self, lost).await
+    }
+
+    /// Removes nodes that will never return, also if groups lose writes by that. Returns those groups.
+    ///
+    /// # Errors
+    /// As for [`Node::plan_recovery`]. After any other error, call it again.
+    pub async fn recover_quorum(&self, lost: &[NodeId]) -> Result<Vec<LostGroup>, TxnError> {
+        lost_quorum::recover_quorum(self, lost).await
+    }
+
+    /// Waits until the node serves, and each of its voting replicas has applied what its leader had
+    /// applied when this was called. The caller must limit the wait.
+    ///
+    /// # Errors
+    /// When the system tablet, a sequencer or a leader is unavailable.
+    pub async fn caught_up(&self) -> Result<(), TxnError> {
+        readiness::caught_up(self).await
     }
 }

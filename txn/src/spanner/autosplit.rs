@@ -13,10 +13,8 @@ use meridian_replication::{Generation, TabletDescriptor};
 use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::{Elapsed, EnvironmentExt, Timestamp, Work};
 
-use super::command::Command;
-use super::command::Unchanged;
-use super::tablet::Tablet;
-use super::tablet::commands;
+use super::command::{Command, Unchanged};
+use super::tablet::{Tablet, commands};
 use crate::api::TxnError;
 use crate::gateway::Node;
 use crate::tablets::autosplit::load::{Balance, Rate};
@@ -141,7 +139,7 @@ async fn look(
 /// The bytes of a range; `None` if that takes longer.
 async fn measure(node: &Node, range: &KeyRange) -> Result<Option<u64>, TxnError> {
     for _ in 0..SLICES {
-        let view = node.storage().data.snapshot()?;
+        let view = node.storage.data.snapshot()?;
         if let Some(size) = view.size_or_measure(range)? {
             return Ok(Some(size));
         }
@@ -204,7 +202,7 @@ async fn find_middle(
         let rest = KeyRange::new(start, descriptor.range.end.clone());
         let (mut rows, before) = (0, middle.total());
         let mut last: Option<Vec<u8>> = None;
-        for version in node.storage().data.snapshot()?.versions(&rest)? {
+        for version in node.storage.data.snapshot()?.versions(&rest)? {
             let (key, _, value) = version?;
             // All versions of a key are in one slice.
             if middle.total() - before >= SLICE && last.as_ref() != Some(&key) {
@@ -267,7 +265,7 @@ async fn merge(
     if !table_of(&left.range).contains(end) {
         return Ok(());
     }
-    let known = node.tablet_map().all();
+    let known = node.tablet_map.all();
     let right = known.iter().find(|known| known.range.start == *end);
     let Some(right) = right.filter(|right| belong_together(node, &left, right)) else {
         return Ok(());
@@ -288,7 +286,7 @@ async fn merge(
 /// Whether two neighbours may be merged: they were neither split nor placed apart by hand.
 fn belong_together(node: &Node, left: &TabletDescriptor, right: &TabletDescriptor) -> bool {
     let is_balanced = |tablet: &TabletDescriptor| {
-        node.policy().balance && !node.membership().is_pinned(&tablet.range)
+        node.policy.balance && !node.membership().is_pinned(&tablet.range)
     };
     let are_colocated = left.preferred_leader == right.preferred_leader
         && same_nodes(&left.voters, &right.voters)

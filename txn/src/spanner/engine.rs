@@ -10,29 +10,31 @@ use meridian_storage::{DataSnapshot, KeyRange, NodeId, TabletId};
 use meridian_truetime::{EnvironmentExt, Timestamp};
 use meridian_truetime_macros::async_impl;
 
-use super::commit;
 use super::reconfiguration::reconfigure;
 use super::requests::Request;
 use super::tablet::reads;
-use super::{Spanner, reconcile};
+use super::{commit, reconcile};
 use crate::api::{
     Age, CommitProtocol, Committed, LeasedRead, OnePhaseTxn, OwnWrites, ReadAt, TabletLock,
     TabletRead, TabletStatus, TxnError, TxnLock, WriteRequest,
 };
 use crate::failpoints;
-use crate::gateway::engine::{Commits, Engine, Maintenance, Reads, Route};
-use crate::gateway::routing::PATIENCE;
+use crate::gateway::Node;
+use crate::gateway::engine::{AtomicCommit, ConcurrencyControl, Maintenance, Reads, Route};
+use crate::gateway::retry::{RETRY_TIMEOUT, Retry};
+use crate::gateway::routing::ask_leader;
 use crate::gateway::rpc::{ANSWER, Effect};
-use crate::gateway::{Node, Transaction, lock};
+use crate::gateway::transaction::{Transaction, locking, new_meta};
+use crate::sync::lock;
 use crate::tablets::map::SYSTEM_TABLET;
 
 /// A node tells of so many locks at most.
 const MOST_LOCKS: usize = 10_000;
 
-impl Engine for Spanner {}
+pub(super) struct TabletReads;
 
 #[async_impl]
-impl Reads for Spanner {
+impl Reads for TabletReads {
     fn route(&self, _: TabletId) -> Route {
         Route::Leader
     }
@@ -131,8 +133,10 @@ impl Reads for Spanner {
     }
 }
 
+pub(super) struct TwoPhaseLocking;
+
 #[async_impl]
-impl Commits for Spanner {
+impl ConcurrencyControl for TwoPhaseLocking {
     fn snapshot(&self) -> Option<Timestamp> {
         None
     }
@@ -141,6 +145,29 @@ impl Commits for Spanner {
         false
     }
 
+    async fn check_reads(&self, txn: &Transaction) -> Result<(), TxnError> {
+        txn.secure_leased_reads(false).await?;
+        let held = txn.held.granted();
+        if held.len() < 2 {
+            return Ok(());
+        }
+        let asks = held.into_keys().map(|tablet| locking::check_locks_in(txn, tablet));
+        match join_all(asks).await.into_iter().find_map(Result::err) {
+            Some(TxnError::Moved { .. } | TxnError::NoSuchTablet { .. }) => Err(TxnError::Conflict),
+            Some(error) => Err(error),
+            None => Ok(()),
+        }
+    }
+
+    fn release(&self, txn: &Transaction) {
+        commit::rpc::release_locks(txn, txn.held.requested());
+    }
+}
+
+pub(super) struct TabletCommit;
+
+#[async_impl]
+impl AtomicCommit for TabletCommit {
     async fn write(
         &self,
         node: &Node,
@@ -148,17 +175,17 @@ impl Commits for Spanner {
         waiter: Option<Age>,
     ) -> Result<Timestamp, TxnError> {
         let tablet = request.tablet;
-        let (mut stamp, held, wait) = (node.new_stamp(), None, ANSWER);
+        let (mut stamp, held, wait) = (new_meta(node), None, ANSWER);
         if let Some(waiter) = waiter {
             // Wound-wait is free of deadlocks only if no transaction waits for a younger one.
             stamp.age.began = waiter.began.minus(Duration::from_nanos(1));
         }
         request.txn = Some(OnePhaseTxn { stamp, held, protocol: CommitProtocol::default(), wait });
-        let deadline = node.retry_deadline(PATIENCE);
+        let deadline = Retry::new(node, RETRY_TIMEOUT).deadline;
         loop {
             let request = Request::Write(request.clone(), Timestamp::MAX);
             let written: Result<Committed, _> =
-                node.ask_leader(tablet, request, Effect::Once).await;
+                ask_leader(node, tablet, request, Effect::Once).await;
             match written {
                 Err(TxnError::Locked) if node.env().moment() < deadline => {}
                 outcome => return outcome.map(|committed| committed.at),
@@ -167,26 +194,12 @@ impl Commits for Spanner {
     }
 
     async fn try_write(&self, node: &Node, request: WriteRequest) -> Result<Timestamp, TxnError> {
-        let (stamp, held, wait) = (node.new_stamp(), None, Duration::ZERO);
+        let (stamp, held, wait) = (new_meta(node), None, Duration::ZERO);
         let txn = Some(OnePhaseTxn { stamp, held, protocol: CommitProtocol::default(), wait });
         let tablet = request.tablet;
         let request = Request::Write(WriteRequest { txn, ..request }, Timestamp::MAX);
-        let written: Committed = node.ask_leader(tablet, request, Effect::Once).await?;
+        let written: Committed = ask_leader(node, tablet, request, Effect::Once).await?;
         Ok(written.at)
-    }
-
-    async fn check_reads(&self, txn: &Transaction) -> Result<(), TxnError> {
-        txn.secure_leased_reads(false).await?;
-        let held = txn.held.granted();
-        if held.len() < 2 {
-            return Ok(());
-        }
-        let asks = held.into_keys().map(|tablet| txn.check_locks_in(tablet));
-        match join_all(asks).await.into_iter().find_map(Result::err) {
-            Some(TxnError::Moved { .. } | TxnError::NoSuchTablet { .. }) => Err(TxnError::Conflict),
-            Some(error) => Err(error),
-            None => Ok(()),
-        }
     }
 
     fn streams_writes(&self) -> bool {
@@ -205,14 +218,12 @@ impl Commits for Spanner {
     async fn cancel(&self, txn: &Transaction) -> bool {
         commit::gateway::cancel(txn).await
     }
-
-    fn release(&self, txn: &Transaction) {
-        commit::rpc::release_locks(txn, txn.held.all());
-    }
 }
 
+pub(super) struct TabletMaintenance;
+
 #[async_impl]
-impl Maintenance for Spanner {
+impl Maintenance for TabletMaintenance {
     async fn claim_leadership(&self, node: &Node) {
         for tablet in node.open_tablets() {
             if tablet.descriptor().preferred_leader == node.id() {
@@ -221,8 +232,8 @@ impl Maintenance for Spanner {
         }
     }
 
-    fn stop(&self) {
-        lock(&self.tablets).clear();
+    fn stop(&self, node: &Node) {
+        lock(&node.spanner().tablets).clear();
     }
 
     fn replicas(&self, node: &Node) -> Result<Vec<TabletStatus>, TxnError> {
@@ -232,7 +243,7 @@ impl Maintenance for Spanner {
             let last_write = tablet.machine().last_write();
             let ReplicaStatus { leader, term, last_index, applied_index, .. } =
                 tablet.replica().status();
-            let size_bytes = node.storage().data.snapshot()?.size_of(&descriptor.range)?;
+            let size_bytes = node.storage.data.snapshot()?.size_of(&descriptor.range)?;
             found.push(TabletStatus {
                 descriptor,
                 node: node.id(),

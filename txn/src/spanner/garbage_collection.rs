@@ -31,12 +31,10 @@ use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::{EnvironmentExt, Timestamp};
 
 use super::command::Command;
-use super::tablet::Tablet;
-use super::tablet::commands;
-use super::tablet::reads;
+use super::tablet::{Tablet, commands, reads};
 use crate::api::TxnError;
-use crate::gateway::Node;
 use crate::gateway::garbage::{INTERVAL, find_horizon, look_at};
+use crate::gateway::{Node, tick_after};
 
 /// How long a tablet's log may take.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -55,10 +53,7 @@ pub(crate) async fn run(node: Weak<Node>, retention: Duration) {
     let interval = (retention / 4).clamp(INTERVAL.0, INTERVAL.1);
     let mut looked: BTreeMap<TabletId, Looked> = BTreeMap::new();
     let mut silent = BTreeSet::new();
-    loop {
-        let Some(pause) = node.upgrade().map(|node| node.env().sleep(interval)) else { return };
-        pause.await;
-        let Some(node) = node.upgrade() else { return };
+    while let Some(node) = tick_after(interval, &node).await {
         let tablets = node.open_tablets();
         looked.retain(|id, _| tablets.binary_search_by_key(id, Tablet::id).is_ok());
         let due = tablets.into_iter().filter_map(|tablet| Some((due(&tablet, &looked)?, tablet)));

@@ -7,27 +7,29 @@ use std::collections::BTreeSet;
 
 use meridian_replication::{PlacementChange, TabletDescriptor};
 use meridian_storage::{KeyRange, NodeId, TabletId};
-use meridian_truetime::{Moment, Timestamp};
+use meridian_truetime::Timestamp;
 use meridian_truetime_macros::async_impl;
 
-use super::Spanner;
-use super::command::Unchanged;
-use super::command::{Absorb, Content, Versions};
+use super::command::{Absorb, Content, Unchanged, Versions};
 use super::requests::Request;
 use crate::api::TxnError;
-use crate::gateway::Node;
-use crate::gateway::admin::MOVE;
+use crate::gateway::admin::{self, MOVE};
 use crate::gateway::engine::Layout;
-use crate::gateway::routing::{PATIENCE, PAUSE};
-use crate::gateway::rpc::Effect;
+use crate::gateway::retry::{MAX_BACKOFF, MIN_BACKOFF, RETRY_TIMEOUT, Retry};
+use crate::gateway::routing::ask_leader;
+use crate::gateway::rpc::{Effect, ask};
+use crate::gateway::tablet_map::tablet_of;
+use crate::gateway::{Node, membership};
 use crate::tablets::autosplit::Standing;
 use crate::tablets::placement::Target;
 
 /// How large a part of a tablet is that is staged in another's log.
 const PART: usize = 256 << 10;
 
+pub(super) struct TabletLayout;
+
 #[async_impl]
-impl Layout for Spanner {
+impl Layout for TabletLayout {
     fn plans_tablets(&self) -> bool {
         true
     }
@@ -40,7 +42,7 @@ impl Layout for Spanner {
         let others = descriptor.replicas().filter(|other| *other != descriptor.preferred_leader);
         let opened = others.map(|other| async move {
             let request = Request::Ensure { descriptor: descriptor.clone(), lead: false };
-            node.ask::<()>(other, descriptor.id, request, Effect::Repeatable).await
+            ask::<()>(node, other, descriptor.id, request, Effect::Repeatable).await
         });
         for result in futures::future::join_all(opened).await {
             if let Err(error) = result {
@@ -49,15 +51,15 @@ impl Layout for Spanner {
         }
         let lead = Request::Ensure { descriptor: descriptor.clone(), lead: true };
         let leader = descriptor.preferred_leader;
-        if let Err(error) = node.ask::<()>(leader, descriptor.id, lead, Effect::Repeatable).await {
+        if let Err(error) = ask::<()>(node, leader, descriptor.id, lead, Effect::Repeatable).await {
             tracing::warn!(tablet = %descriptor.id, %error, "the leader was not opened yet");
         }
-        let known = node.tablet_map().get(descriptor.id).is_some();
+        let known = node.tablet_map.get(descriptor.id).is_some();
         if !known {
             node.refresh_directory().await?;
         }
         let confirm = Request::Confirm { tablet: descriptor.id };
-        node.ask_leader(descriptor.id, confirm, Effect::Repeatable).await
+        ask_leader(node, descriptor.id, confirm, Effect::Repeatable).await
     }
 
     async fn split(
@@ -87,7 +89,7 @@ impl Layout for Spanner {
         node: &Node,
         neighbours: (TabletId, TabletId),
         boundary: Vec<u8>,
-        deadline: Moment,
+        retry: Retry<'_>,
     ) -> Result<TabletId, TxnError> {
         let (tablet, right) = neighbours;
         loop {
@@ -95,12 +97,12 @@ impl Layout for Spanner {
                 // The right one's leader does the rest, and may be over by now.
                 Ok(_) | Err(TxnError::NoSuchTablet { .. } | TxnError::Unknown { .. }) => {}
                 Err(error @ TxnError::Unavailable { .. }) => {
-                    node.pause(PAUSE.1, deadline, error).await?;
+                    retry.pause(MAX_BACKOFF, error).await?;
                 }
                 Err(error) => return Err(error),
             }
             node.refresh_directory().await?;
-            match node.tablet_map().absorber(right) {
+            match node.tablet_map.absorber(right) {
                 Some(Some(into)) if into == tablet => return Ok(tablet),
                 Some(_) => {
                     return Err(TxnError::refused(
@@ -110,7 +112,7 @@ impl Layout for Spanner {
                 }
                 None => {}
             }
-            let now = node.known(tablet).await?;
+            let now = admin::look_up(node, tablet).await?;
             if now.range.end.as_ref().is_some_and(|now| *now < boundary) {
                 return Err(TxnError::refused(
                     format!("{right} is no longer a neighbour of {tablet}"),
@@ -118,7 +120,7 @@ impl Layout for Spanner {
                 ));
             }
             let late = TxnError::Unavailable { tablet, reason: "it is still being merged".into() };
-            node.pause(PAUSE.1 / 4, deadline, late).await?;
+            retry.pause(MAX_BACKOFF / 4, late).await?;
         }
     }
 
@@ -133,7 +135,8 @@ impl Layout for Spanner {
         while let Some(key) = next.filter(|key| range.contains(key)) {
             let descriptor = node
                 .command_at(&key, |descriptor| {
-                    let (placement, preferred_leader, target) = node.placed(descriptor, &change)?;
+                    let (placement, preferred_leader, target) =
+                        admin::plan_placement(node, descriptor, &change)?;
                     let tablet = descriptor.id;
                     Ok(Some(Request::Place { tablet, placement, preferred_leader, target }))
                 })
@@ -165,13 +168,13 @@ impl Layout for Spanner {
                 "Change its placement with meridian.place.",
             ));
         }
-        node.set_pinned(&descriptor.range, true).await?;
+        membership::set_pinned(node, &descriptor.range, true).await?;
         let prefer = Request::Prefer { tablet, leader: to };
-        node.ask_leader::<Timestamp>(tablet, prefer, Effect::Repeatable).await?;
+        ask_leader::<Timestamp>(node, tablet, prefer, Effect::Repeatable).await?;
         let transfer = Request::Transfer { tablet, to };
-        node.ask_leader::<()>(tablet, transfer, Effect::Repeatable).await?;
-        node.set_leader_hint(tablet, to);
-        node.ask_leader::<()>(tablet, Request::Confirm { tablet }, Effect::Repeatable).await
+        ask_leader::<()>(node, tablet, transfer, Effect::Repeatable).await?;
+        node.hints.set_leader(tablet, to);
+        ask_leader::<()>(node, tablet, Request::Confirm { tablet }, Effect::Repeatable).await
     }
 
     async fn move_replica(
@@ -181,21 +184,21 @@ impl Layout for Spanner {
         from: NodeId,
         to: NodeId,
     ) -> Result<(), TxnError> {
-        let deadline = node.retry_deadline(MOVE);
+        let retry = Retry::new(node, MOVE);
         loop {
-            let descriptor = node.known(tablet).await?;
-            let target = node.moved(&descriptor, from, to)?;
-            node.set_pinned(&descriptor.range, true).await?;
+            let descriptor = admin::look_up(node, tablet).await?;
+            let target = admin::plan_move(node, &descriptor, from, to)?;
+            membership::set_pinned(node, &descriptor.range, true).await?;
             let leads = descriptor.preferred_leader;
             let preferred_leader = if leads == from { to } else { leads };
             let generation = descriptor.generation;
             let settled = target.clone();
             let change = Request::Move { tablet, generation, preferred_leader, target };
-            match node.ask_leader::<Timestamp>(tablet, change, Effect::Repeatable).await {
+            match ask_leader::<Timestamp>(node, tablet, change, Effect::Repeatable).await {
                 Ok(_) => return node.settled(tablet, &settled).await,
                 // Something else changed, or is on its way: one change at a time.
                 Err(error @ (TxnError::Moved { .. } | TxnError::Unavailable { .. })) => {
-                    node.pause(PAUSE.1, deadline, error).await?;
+                    retry.pause(MAX_BACKOFF, error).await?;
                 }
                 Err(error) => return Err(error),
             }
@@ -209,15 +212,15 @@ impl Node {
     where
         F: FnMut(&TabletDescriptor) -> Result<Option<Request>, TxnError> + Send,
     {
-        let deadline = self.retry_deadline(PATIENCE);
+        let retry = Retry::new(self, RETRY_TIMEOUT);
         loop {
-            let descriptor = self.tablet_of(key).await?;
+            let descriptor = tablet_of(self, key).await?;
             let Some(request) = request(&descriptor)? else { return Ok(descriptor) };
-            match self.ask_leader::<Timestamp>(descriptor.id, request, Effect::Repeatable).await {
+            match ask_leader::<Timestamp>(self, descriptor.id, request, Effect::Repeatable).await {
                 Ok(_) => return Ok(descriptor),
                 // Or absorbed meanwhile; if its table is gone, the key has no tablet at all.
                 Err(error @ (TxnError::Moved { .. } | TxnError::NoSuchTablet { .. })) => {
-                    self.pause(PAUSE.0, deadline, error).await?;
+                    retry.pause(MIN_BACKOFF, error).await?;
                 }
                 Err(error) => return Err(error),
             }
@@ -226,12 +229,12 @@ impl Node {
 
     /// Waits until the tablet that begins at `key` serves.
     async fn serving_from(&self, key: &[u8]) -> Result<TabletId, TxnError> {
-        let deadline = self.retry_deadline(PATIENCE);
+        let retry = Retry::new(self, RETRY_TIMEOUT);
         loop {
-            let descriptor = self.tablet_of(key).await?;
+            let descriptor = tablet_of(self, key).await?;
             if descriptor.range.start == key {
                 let confirm = Request::Confirm { tablet: descriptor.id };
-                match self.ask_leader::<()>(descriptor.id, confirm, Effect::Repeatable).await {
+                match ask_leader::<()>(self, descriptor.id, confirm, Effect::Repeatable).await {
                     Ok(()) => return Ok(descriptor.id),
                     Err(TxnError::NoSuchTablet { .. }) => {}
                     Err(error) => return Err(error),
@@ -240,15 +243,15 @@ impl Node {
             // This node's copy of the directory is older than the split.
             self.refresh_directory().await?;
             let late = TxnError::Unavailable { tablet: descriptor.id, reason: "it lags".into() };
-            self.pause(PAUSE.0, deadline, late).await?;
+            retry.pause(MIN_BACKOFF, late).await?;
         }
     }
 
     /// Waits until a tablet's replicas are where they should be.
     async fn settled(&self, tablet: TabletId, target: &Target) -> Result<(), TxnError> {
-        let deadline = self.retry_deadline(MOVE);
+        let retry = Retry::new(self, MOVE);
         loop {
-            let now = self.known(tablet).await?;
+            let now = admin::look_up(self, tablet).await?;
             if target.is_met_by(&now) {
                 return Ok(());
             }
@@ -256,7 +259,7 @@ impl Node {
                 tablet,
                 reason: "its replicas are still being moved".to_owned(),
             };
-            self.pause(PAUSE.1, deadline, late).await?;
+            retry.pause(MAX_BACKOFF, late).await?;
         }
     }
 
@@ -268,7 +271,7 @@ impl Node {
         unchanged: Option<Unchanged>,
     ) -> Result<Timestamp, TxnError> {
         let freeze = Request::Freeze { tablet, into, unchanged };
-        self.ask_leader(tablet, freeze, Effect::Repeatable).await
+        ask_leader(self, tablet, freeze, Effect::Repeatable).await
     }
 
     /// A tablet's descriptor as its leader has it, and how large and how hot it is.
@@ -276,7 +279,7 @@ impl Node {
         &self,
         tablet: TabletId,
     ) -> Result<(TabletDescriptor, Standing), TxnError> {
-        self.ask_leader(tablet, Request::Measure { tablet }, Effect::Repeatable).await
+        ask_leader(self, tablet, Request::Measure { tablet }, Effect::Repeatable).await
     }
 
     /// A tablet's descriptor as its leader has it, and the tablets that it has absorbed.
@@ -284,12 +287,12 @@ impl Node {
         &self,
         tablet: TabletId,
     ) -> Result<(TabletDescriptor, BTreeSet<TabletId>), TxnError> {
-        self.ask_leader(tablet, Request::Describe { tablet }, Effect::Repeatable).await
+        ask_leader(self, tablet, Request::Describe { tablet }, Effect::Repeatable).await
     }
 
     /// Whether a tablet's leader counts on a node's replica.
     pub(super) async fn is_wanted(&self, tablet: TabletId, on: NodeId) -> Result<bool, TxnError> {
-        self.ask_leader(tablet, Request::Wants { tablet, on }, Effect::Repeatable).await
+        ask_leader(self, tablet, Request::Wants { tablet, on }, Effect::Repeatable).await
     }
 
     /// Stages what this node holds of `range` in the log of another tablet; in how many parts.
@@ -299,7 +302,7 @@ impl Node {
         content: Content,
         range: &KeyRange,
     ) -> Result<u64, TxnError> {
-        let view = self.storage().data.snapshot()?;
+        let view = self.storage.data.snapshot()?;
         let mut rows = view.versions(range)?.peekable();
         let mut part = 0;
         while part == 0 || rows.peek().is_some() {
@@ -312,7 +315,7 @@ impl Node {
                 versions.push((key, at, value));
             }
             let stage = Request::Stage { tablet, content, part, versions };
-            self.ask_leader::<Timestamp>(tablet, stage, Effect::Repeatable).await?;
+            ask_leader::<Timestamp>(self, tablet, stage, Effect::Repeatable).await?;
             part += 1;
         }
         Ok(part)
@@ -324,7 +327,7 @@ impl Node {
         absorb: Absorb,
     ) -> Result<Timestamp, TxnError> {
         let request = Request::Absorb { tablet, absorb };
-        self.ask_leader(tablet, request, Effect::Once).await
+        ask_leader(self, tablet, request, Effect::Once).await
     }
 
     /// Opens a replica of a tablet on a node that is to be a member.
@@ -334,6 +337,6 @@ impl Node {
         descriptor: &TabletDescriptor,
     ) -> Result<(), TxnError> {
         let request = Request::Ensure { descriptor: descriptor.clone(), lead: false };
-        self.ask(node, descriptor.id, request, Effect::Repeatable).await
+        ask(self, node, descriptor.id, request, Effect::Repeatable).await
     }
 }

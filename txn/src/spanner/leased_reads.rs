@@ -14,8 +14,10 @@ use super::requests::Request;
 use super::tablet::reads;
 use crate::api::{Grant, Leased, Mode, TxnError, TxnLock};
 use crate::failpoints;
+use crate::gateway::Node;
 use crate::gateway::rpc::Effect;
-use crate::gateway::{Node, Transaction};
+use crate::gateway::transaction::Transaction;
+use crate::gateway::transaction::locking::ask_locked;
 use crate::waits::{Cause, Span};
 
 /// A commit relies on a lease only if it has this much time left.
@@ -26,7 +28,7 @@ impl Transaction {
     /// above them anyway, but the votes of other tablets would expire meanwhile.
     pub(super) async fn outwait_read_leases(&self, written: Vec<TabletId>) -> Result<(), TxnError> {
         let node = &self.node;
-        let global = written.into_iter().filter(|tablet| node.tablet_map().is_global(*tablet));
+        let global = written.into_iter().filter(|tablet| node.tablet_map.is_global(*tablet));
         let pause = |tablet| {
             self.ask::<Timestamp>(tablet, Request::PauseReadLeases { tablet }, Effect::Repeatable)
         };
@@ -64,7 +66,7 @@ impl Transaction {
                 leased: leased.clone(),
                 schema: schema.clone(),
             };
-            self.ask_under::<(), _, _>(&self.enlist(tablet, Mode::Shared, wait), request).await?;
+            ask_locked::<(), _, _>(self, &self.enlist(tablet, Mode::Shared, wait), request).await?;
             // Another read of the same statement may have added ranges meanwhile.
             self.state().leased.retain(|of, now| *of != tablet || *now != leased);
             Ok(())

@@ -39,12 +39,16 @@ use meridian_storage::{DataSnapshot, TabletId};
 use meridian_truetime::EnvironmentExt;
 use tokio::sync::mpsc::{self, UnboundedSender};
 
+use self::engine::{TabletCommit, TabletMaintenance, TabletReads, TwoPhaseLocking};
+use self::layout::TabletLayout;
 use self::ownership::Ownership;
-use self::safe_time::publisher;
-use self::safe_time::publisher::{ClosedService, SafeTime};
+use self::relocation::TabletRelocation;
+use self::safe_time::publisher::{self, ClosedService, SafeTime};
 use self::tablet::{Event, Tablet, stored_tablets};
 use crate::api::TxnError;
-use crate::gateway::{Node, NodeParts, rpc};
+use crate::gateway::engine::Engine;
+use crate::gateway::startup::{self, NodeParts};
+use crate::gateway::{Node, rpc};
 use crate::tablets::autosplit::SplitOptions;
 use crate::tablets::map::system_tablet;
 
@@ -55,7 +59,7 @@ pub(crate) struct Spanner {
     opening: tokio::sync::Mutex<()>,
     ownership: Arc<Ownership>,
     safe_time: SafeTime,
-    catalog: catalog::LeaseHolder,
+    catalog: Arc<catalog::LeaseHolder>,
     /// Where the replicas' state machines report splits and other changes.
     events: UnboundedSender<Event>,
     /// The tablets that are being reconfigured.
@@ -67,7 +71,7 @@ pub(crate) struct Spanner {
 impl Node {
     /// Only this module calls it, and its tasks and services exist only on a node with this engine.
     fn spanner(&self) -> &Spanner {
-        self.engine_as().expect("the node has the Spanner engine")
+        self.engine.state.downcast_ref().expect("the node has the Spanner engine")
     }
 }
 
@@ -87,17 +91,27 @@ pub(crate) async fn start(
     parts.roster.complete(|membership| membership.system = Some(system.clone()));
     let retention = parts.retention;
     let (events, occurred) = mpsc::unbounded_channel();
-    let engine = Spanner {
+    let state = Spanner {
         tablets: Mutex::default(),
         opening: tokio::sync::Mutex::default(),
         ownership: Arc::default(),
         safe_time: SafeTime::default(),
-        catalog: catalog::LeaseHolder::new(parts.id, parts.clock.now().latest),
+        catalog: Arc::new(catalog::LeaseHolder::new(parts.id, parts.clock.now().latest)),
         events,
         reconfiguring: Mutex::default(),
         handing_over: tokio::sync::Mutex::default(),
     };
-    let node = Node::assemble(parts, system.clone(), Box::new(engine));
+    let engine = Engine {
+        reads: Box::new(TabletReads),
+        concurrency: Box::new(TwoPhaseLocking),
+        commits: Box::new(TabletCommit),
+        catalog: Arc::clone(&state.catalog) as Arc<_>,
+        layout: Box::new(TabletLayout),
+        maintenance: Box::new(TabletMaintenance),
+        relocation: Box::new(TabletRelocation),
+        state: Box::new(state),
+    };
+    let node = startup::assemble(parts, system.clone(), engine);
     let weak = || Arc::downgrade(&node);
     rpc::register::<requests::Request>(&node);
     node.registry().register(publisher::SERVICE, Arc::new(ClosedService(weak())));

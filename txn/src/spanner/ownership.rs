@@ -13,10 +13,12 @@
 //! them alone.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use meridian_replication::{Generation, TabletDescriptor};
 use meridian_storage::{KeyRange, TabletId};
+
+use crate::sync::lock;
 
 /// The rows are another replica's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -138,7 +140,7 @@ impl Ownership {
     }
 
     fn lock(&self) -> MutexGuard<'_, Claims> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

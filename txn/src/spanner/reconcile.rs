@@ -30,7 +30,7 @@ pub(super) async fn follow_map(
             node.remove_stray(tablet.id()).await?;
         }
     }
-    for descriptor in node.tablet_map().all().iter() {
+    for descriptor in node.tablet_map.all().iter() {
         let here = descriptor.replicas().any(|replica| replica == node.id());
         if here && node.tablet(descriptor.id).is_err() {
             match node.open_tablet(descriptor, false).await {
@@ -50,7 +50,7 @@ pub(super) async fn follow_map(
 /// lag: a leader that has asked for the replica may have changed the tablet since, and be about to
 /// make this node a member.
 async fn is_wanted(node: &Arc<Node>, tablet: TabletId) -> bool {
-    if node.tablet_map().is_gone(tablet) {
+    if node.tablet_map.is_gone(tablet) {
         return false;
     }
     let asked = node.env().timeout(PATIENCE, Box::pin(node.is_wanted(tablet, node.id()))).await;

@@ -12,7 +12,7 @@
 //! voting until it has nearly everything, then the voters change by joint consensus, then the old
 //! one is no longer a member. Its node finds that in the directory and removes it.
 
-use std::sync::{Arc, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use meridian_replication::TabletDescriptor;
@@ -24,10 +24,11 @@ use super::command::{Absorb, Command, Content};
 use super::commit;
 use super::commit::two_phase::log::all_decisions;
 use super::requests::Request;
-use super::tablet::commands;
-use super::tablet::{Event, Frozen, State, Tablet};
+use super::tablet::{Event, Frozen, State, Tablet, commands};
 use crate::api::{ReadAt, ReadSet, Row, TxnError};
-use crate::gateway::Node;
+use crate::gateway::system_writes::write_system;
+use crate::gateway::{Node, membership};
+use crate::sync::lock;
 use crate::tablets::map::{
     DirectoryRow, SYSTEM_TABLET, directory_delete, directory_gone, directory_key, directory_put,
 };
@@ -90,12 +91,12 @@ pub(crate) fn reconfigure(node: &Arc<Node>, tablet: Tablet) {
         }
         // After a crash, the replica may be ahead of the stored membership.
         let own = tablet.machine().state().map(|state| DirectoryRow::Live(state.descriptor));
-        node.tablet_map().learn(own);
+        node.tablet_map.learn(own);
     }
     if tablet.replica().leader_term().is_none() {
         return;
     }
-    let mut tending = node.spanner().reconfiguring.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut tending = lock(&node.spanner().reconfiguring);
     if !tending.insert(tablet.id()) {
         return;
     }
@@ -116,11 +117,7 @@ pub(crate) fn reconfigure(node: &Arc<Node>, tablet: Tablet) {
                 break;
             }
         }
-        node.spanner()
-            .reconfiguring
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(&tablet.id());
+        lock(&node.spanner().reconfiguring).remove(&tablet.id());
     });
 }
 
@@ -128,7 +125,7 @@ async fn round(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result<(), T
     if state.retired {
         return Ok(());
     }
-    let abandoned = node.tablet_map().abandoned(&state.descriptor.range);
+    let abandoned = node.tablet_map.abandoned(&state.descriptor.range);
     let settled = ABANDONED + node.uncertainty().allowance();
     if state.dropped().is_some_and(|since| since <= node.readers().horizon())
         || abandoned.is_some_and(|(_, since)| node.clock().after(since.plus(settled)))
@@ -163,10 +160,10 @@ async fn end(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result<(), Txn
         }
         node.env().sleep(PAUSE).await;
     }
-    node.write_system(ReadSet::default(), vec![directory_delete(id)?]).await?;
+    write_system(node, ReadSet::default(), vec![directory_delete(id)?]).await?;
     tracing::info!(tablet = %id, "its table was dropped");
     commands::run(tablet, Command::Retire).await?;
-    node.tablet_map().learn([DirectoryRow::Gone { tablet: id, into: None }]);
+    node.tablet_map.learn([DirectoryRow::Gone { tablet: id, into: None }]);
     Ok(())
 }
 
@@ -178,7 +175,7 @@ async fn enter_system(node: &Node, descriptor: &TabletDescriptor) -> Result<(), 
     if !is_behind(&node.membership()) {
         return Ok(());
     }
-    node.change_membership(|membership| {
+    membership::change(node, |membership| {
         if is_behind(membership) {
             membership.system = Some(descriptor.clone());
         }
@@ -228,7 +225,7 @@ async fn try_to_enter(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Resul
         (Some(DirectoryRow::Gone { .. }), _) | (None, Some(DirectoryRow::Gone { .. })) => true,
         (Some(DirectoryRow::Live(known)), _) => {
             if known.generation >= state.descriptor.generation {
-                node.tablet_map().learn([DirectoryRow::Live(state.descriptor.clone())]);
+                node.tablet_map.learn([DirectoryRow::Live(state.descriptor.clone())]);
                 tablet.set_published(known.generation);
                 return Ok(());
             }
@@ -254,19 +251,19 @@ async fn try_to_enter(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Resul
     let mut learned = vec![DirectoryRow::Live(state.descriptor.clone())];
     // Who drove a merge may have crashed, with all that was left of the right tablet, before the
     // directory was told.
-    for absorbed in state.absorbed.iter().filter(|other| !node.tablet_map().is_gone(**other)) {
+    for absorbed in state.absorbed.iter().filter(|other| !node.tablet_map.is_gone(**other)) {
         mutations.push(directory_gone(*absorbed, Some(id))?);
         learned.push(DirectoryRow::Gone { tablet: *absorbed, into: Some(id) });
     }
     if !(gone && own.is_some()) {
-        node.write_system(reads, mutations).await?;
+        write_system(node, reads, mutations).await?;
     }
     if gone {
         tracing::info!(tablet = %id, "its table was dropped");
         commands::run(tablet, Command::Retire).await?;
-        node.tablet_map().learn([own.unwrap_or(DirectoryRow::Gone { tablet: id, into: None })]);
+        node.tablet_map.learn([own.unwrap_or(DirectoryRow::Gone { tablet: id, into: None })]);
     } else {
-        node.tablet_map().learn(learned);
+        node.tablet_map.learn(learned);
         tablet.set_published(state.descriptor.generation);
     }
     Ok(())
@@ -286,7 +283,7 @@ async fn merge(
         match node.describe(absorber).await {
             Ok(described) => break described,
             Err(error @ TxnError::NoSuchTablet { .. }) => {
-                match node.tablet_map().absorber(absorber) {
+                match node.tablet_map.absorber(absorber) {
                     Some(Some(next)) => absorber = next,
                     // Dropped with its table, which this one's row will say, too; or not known.
                     Some(None) | None => return Err(error),
@@ -326,7 +323,7 @@ async fn merge(
         absorbed: state.absorbed.clone(),
         content,
         parts,
-        outcomes: all_decisions(tablet.id(), &node.storage().data.snapshot()?)?,
+        outcomes: all_decisions(tablet.id(), &node.storage.data.snapshot()?)?,
         horizon: state.horizon,
     };
     node.ask_to_absorb(into, absorb).await?;
@@ -337,8 +334,8 @@ async fn merge(
 /// Says in the directory that a tablet was absorbed.
 async fn leave(node: &Arc<Node>, tablet: TabletId, into: TabletId) -> Result<(), TxnError> {
     let gone = directory_gone(tablet, Some(into))?;
-    node.write_system(ReadSet::default(), vec![gone]).await?;
-    node.tablet_map().learn([DirectoryRow::Gone { tablet, into: Some(into) }]);
+    write_system(node, ReadSet::default(), vec![gone]).await?;
+    node.tablet_map.learn([DirectoryRow::Gone { tablet, into: Some(into) }]);
     Ok(())
 }
 
@@ -382,7 +379,7 @@ async fn move_replicas(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Resu
         // The next attempt finds a successor that is not ready yet.
         let is_ready = |to: &NodeId| {
             target.voters.contains(to)
-                && node.departure(*to).is_none()
+                && node.departures.get(*to).is_none()
                 && is_near(tablet, *to)
                 && tablet.replica().is_reachable(*to)
         };
@@ -461,12 +458,12 @@ async fn hand_over(node: &Node, tablet: &Tablet, descriptor: &TabletDescriptor) 
             return;
         }
         let may_lead =
-            descriptor.voters.contains(&candidate) && node.departure(candidate).is_none();
+            descriptor.voters.contains(&candidate) && node.departures.get(candidate).is_none();
         if may_lead && tablet.replica().is_stable(candidate) && is_near(tablet, candidate) {
             tracing::info!(tablet = %tablet.id(), to = %candidate, "hands over leadership");
             let drained = tablet.drain().await;
             // The node may have begun to stop while the transactions ended.
-            if node.departure(candidate).is_none() {
+            if node.departures.get(candidate).is_none() {
                 tablet.replica().transfer_leader(candidate).await;
             }
             drop(drained);
@@ -484,9 +481,9 @@ pub(crate) fn is_stray(node: &Node, tablet: &Tablet) -> bool {
     let latest = match id {
         // Only the stored membership keeps a restarted node from creating the replica anew.
         SYSTEM_TABLET => node.membership().system.clone(),
-        _ => node.tablet_map().get(id).into_iter().chain(own).max_by_key(|d| d.generation),
+        _ => node.tablet_map.get(id).into_iter().chain(own).max_by_key(|d| d.generation),
     };
-    node.tablet_map().is_gone(id)
+    node.tablet_map.is_gone(id)
         || latest.is_some_and(|latest| {
             latest.generation > tablet.wanted() && !latest.replicas().any(|at| at == node.id())
         })

@@ -8,11 +8,10 @@
 //! | a commit that not all participants have acknowledged | notifies them again |
 //! | staged writes without locks; decisions past their retention | deletes them |
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use meridian_storage::TabletId;
 use meridian_truetime::EnvironmentExt;
 
 use super::command::Command;
@@ -25,7 +24,7 @@ use super::leader::Leader;
 use super::requests::Request;
 use super::tablet::handle::Tablet;
 use crate::api::{CommitProtocol, TxnError, TxnId};
-use crate::gateway::Node;
+use crate::gateway::{Node, tablet_map, tick_after};
 
 /// How often a gateway sends heartbeats for its transactions.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
@@ -37,22 +36,10 @@ const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(2);
 const BUSY_INTERVAL: Duration = Duration::from_millis(250);
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Sleeps without keeping the node alive, and returns the node unless it has stopped.
-async fn after(pause: Duration, node: &Weak<Node>) -> Option<Arc<Node>> {
-    let pause = node.upgrade()?.env().sleep(pause);
-    pause.await;
-    node.upgrade()
-}
-
 /// Sends heartbeats for this gateway's transactions to the tablets in which they have locks.
 pub(crate) async fn send_heartbeats(node: Weak<Node>) {
-    while let Some(node) = after(HEARTBEAT_INTERVAL, &node).await {
-        let mut by_tablet: BTreeMap<TabletId, Vec<TxnId>> = BTreeMap::new();
-        for (txn, held) in node.transactions().iter() {
-            let tablets = held.upgrade().map(|held| held.all()).unwrap_or_default();
-            tablets.into_iter().for_each(|tablet| by_tablet.entry(tablet).or_default().push(*txn));
-        }
-        for (tablet, txns) in by_tablet {
+    while let Some(node) = tick_after(HEARTBEAT_INTERVAL, &node).await {
+        for (tablet, txns) in node.transactions.by_tablet() {
             rpc::send_detached(&node, tablet, Request::Heartbeat { tablet, txns });
         }
     }
@@ -61,7 +48,7 @@ pub(crate) async fn send_heartbeats(node: Weak<Node>) {
 /// Runs periodic recovery for the tablets that this node leads.
 pub(crate) async fn resolve_transactions(node: Weak<Node>) {
     let mut interval = IDLE_INTERVAL;
-    while let Some(node) = after(interval, &node).await {
+    while let Some(node) = tick_after(interval, &node).await {
         interval = IDLE_INTERVAL;
         for tablet in node.open_tablets() {
             if let Some(leader) = tablet.try_leader().filter(|leader| !is_idle(leader)) {
@@ -132,14 +119,16 @@ async fn resolve_in_doubt(node: Arc<Node>, participant: Tablet, txn: TxnId, anch
         Ok(TxnStatus::Pending) => {
             // The vote may have gone to an earlier leader of the coordinator, so it is sent again.
             let vote = participant.try_leader().and_then(|it| it.participant().vote_of(txn));
-            if let (Some(vote), Ok(tablet)) = (vote, node.coordinator_of(&anchor).await) {
+            if let (Some(vote), Ok(tablet)) =
+                (vote, tablet_map::coordinator_of(&node, &anchor).await)
+            {
                 let (by, ballot) = (participant.id(), (vote, None));
                 let _ = rpc::send(&node, tablet, Request::Vote { tablet, txn, by, ballot }).await;
             }
             return;
         }
         // A dropped table's tablets are removed only after all their commits were acknowledged.
-        Err(TxnError::NoSuchTablet { .. }) if node.is_dropped(&anchor).await => None,
+        Err(TxnError::NoSuchTablet { .. }) if tablet_map::is_dropped(&node, &anchor).await => None,
         Err(_) => return,
     };
     // The transaction's protocol is not known here, and commit wait is safe for all of them.

@@ -5,14 +5,14 @@ use meridian_storage::NodeId;
 use meridian_truetime::{EnvironmentExt, Timestamp};
 use meridian_truetime_macros::async_impl;
 
-use super::Spanner;
 use super::reconfiguration::is_near;
 use super::requests::Request;
 use super::tablet::Tablet;
 use crate::api::TxnError;
 use crate::gateway::Node;
 use crate::gateway::engine::Relocation;
-use crate::gateway::routing::PAUSE;
+use crate::gateway::retry::MIN_BACKOFF;
+use crate::gateway::routing::ask_leader;
 use crate::gateway::rpc::Effect;
 use crate::tablets::balance::{Freedom, Group, Move};
 use crate::tablets::map::SYSTEM_TABLET;
@@ -21,8 +21,10 @@ use crate::tablets::placement::Target;
 /// How many tablets a stopping node hands over at once.
 const AT_ONCE: usize = 128;
 
+pub(super) struct TabletRelocation;
+
 #[async_impl]
-impl Relocation for Spanner {
+impl Relocation for TabletRelocation {
     fn led_groups(&self, node: &Node) -> Vec<Group> {
         let states = led_tablets(node).filter_map(|tablet| tablet.machine().state());
         let groups = states.filter(|state| !state.retired).map(|state| Group {
@@ -40,12 +42,13 @@ impl Relocation for Spanner {
         let Move { group: tablet, preferred_leader, target } = next;
         let generation = group.descriptor.generation;
         let request = Request::Relocate { tablet, generation, preferred_leader, target };
-        node.ask_leader::<Timestamp>(tablet, request, Effect::Repeatable).await.map(drop)
+        ask_leader::<Timestamp>(node, tablet, request, Effect::Repeatable).await.map(drop)
     }
 
     async fn hand_over(&self, node: &Node, successors: &[NodeId]) {
-        let has_successor =
-            |tablet: &Tablet| node.can_hand_over(&tablet.descriptor().voters, successors);
+        let has_successor = |tablet: &Tablet| {
+            node.departures.can_hand_over(&tablet.descriptor().voters, successors)
+        };
         // A split or an election may make this node a leader again meanwhile.
         loop {
             let led: Vec<Tablet> = led_tablets(node).filter(has_successor).collect();
@@ -55,7 +58,7 @@ impl Relocation for Spanner {
             for tablets in led.chunks(AT_ONCE) {
                 join_all(tablets.iter().map(|tablet| hand_over(node, tablet, successors))).await;
             }
-            node.env().sleep(PAUSE.0).await;
+            node.env().sleep(MIN_BACKOFF).await;
         }
     }
 }
@@ -69,7 +72,7 @@ async fn hand_over(node: &Node, tablet: &Tablet, successors: &[NodeId]) {
     let descriptor = tablet.descriptor();
     let region = descriptor.placement.leader_region.as_ref();
     let is_ready = |to: &NodeId| {
-        successors.contains(to) && node.departure(*to).is_none() && is_near(tablet, *to)
+        successors.contains(to) && node.departures.get(*to).is_none() && is_near(tablet, *to)
     };
     let rank = |to: &NodeId| {
         let member = node.member(*to);

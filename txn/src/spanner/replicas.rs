@@ -14,7 +14,8 @@ use super::tablet::{
     Tablet, TabletMachine, creation, is_stored, removal, stored_tablets, wanted_record,
 };
 use crate::api::TxnError;
-use crate::gateway::{Node, lock};
+use crate::gateway::Node;
+use crate::sync::lock;
 
 impl Node {
     pub(super) fn open_tablets(&self) -> Vec<Tablet> {
@@ -28,7 +29,7 @@ impl Node {
 
     /// Opens the replicas that the disk has.
     pub(super) async fn open_stored(&self) -> Result<(), TxnError> {
-        let stored = stored_tablets(&self.storage().data.snapshot()?)?;
+        let stored = stored_tablets(&self.storage.data.snapshot()?)?;
         // All of them before any is opened: one that absorbs another when its log is replayed must
         // know that the other is here.
         for descriptor in &stored {
@@ -73,8 +74,8 @@ impl Node {
         }
         let mut batch = WriteBatch::default();
         batch.put_record(wanted_record(tablet.id()), generation.get().to_be_bytes().to_vec());
-        self.storage().data.commit(batch)?;
-        self.host().flush().await.map_err(|error| TxnError::Internal(error.to_string()))?;
+        self.storage.data.commit(batch)?;
+        self.host.flush().await.map_err(|error| TxnError::Internal(error.to_string()))?;
         tablet.set_wanted(generation);
         Ok(())
     }
@@ -91,7 +92,7 @@ impl Node {
         }
         // Its log must not remember what the data file has forgotten: what makes the split again may
         // be gone by then.
-        self.host().flush().await.map_err(|error| TxnError::Internal(error.to_string()))?;
+        self.host.flush().await.map_err(|error| TxnError::Internal(error.to_string()))?;
         let open = self.tablet(parent).ok();
         let floor = open.as_ref().and_then(Tablet::high_water_mark);
         let inherited = floor.unwrap_or(Timestamp::MIN);
@@ -112,9 +113,9 @@ impl Node {
     ) -> Result<Tablet, TxnError> {
         let id = descriptor.id;
         let internal = |error: std::io::Error| TxnError::Internal(error.to_string());
-        let stored = is_stored(&self.storage().data.snapshot()?, id)?;
+        let stored = is_stored(&self.storage.data.snapshot()?, id)?;
         // What is stored is opened even so: only then can it be removed, or be absorbed as elsewhere.
-        if !stored && self.tablet_map().is_gone(id) {
+        if !stored && self.tablet_map.is_gone(id) {
             return Err(TxnError::NoSuchTablet { tablet: id });
         }
         if !stored {
@@ -125,21 +126,21 @@ impl Node {
                 reason: overlap.to_string(),
             })?;
             // Of an earlier replica here, whose removal was interrupted.
-            self.host().forget(id).await.map_err(internal)?;
+            self.host.forget(id).await.map_err(internal)?;
             let first_member = descriptor.replicas().any(|node| node == self.id());
             let born = descriptor.generation == Generation::FIRST && first_member;
             let mut batch = if born { creation(descriptor)? } else { WriteBatch::default() };
             batch.put_record(wanted_record(id), descriptor.generation.get().to_be_bytes().to_vec());
-            self.storage().data.commit(batch)?;
+            self.storage.data.commit(batch)?;
             // The log must not remember what the data file has forgotten.
-            self.host().flush().await.map_err(internal)?;
+            self.host.flush().await.map_err(internal)?;
         }
         // Alone: another replica, which replays its log, may be about to take over its rows.
-        let machine = self.host().with_apply_paused(|| {
+        let machine = self.host.with_apply_paused(|| {
             if self.spanner().ownership.is_over(id) {
                 return Err(TxnError::NoSuchTablet { tablet: id });
             }
-            let view = self.storage().data.snapshot()?;
+            let view = self.storage.data.snapshot()?;
             TabletMachine::open(
                 id,
                 &view,
@@ -148,7 +149,7 @@ impl Node {
             )
         });
         let machine = Arc::new(machine?);
-        let replica = self.host().open(id, Arc::clone(&machine) as Arc<_>, split_from).await;
+        let replica = self.host.open(id, Arc::clone(&machine) as Arc<_>, split_from).await;
         let replica = replica.map_err(internal)?;
         let context = TabletContext::new(&self.this()?, replica, machine);
         let tablet = Tablet::new(context, descriptor.clone());
@@ -187,21 +188,21 @@ impl Node {
         let retired = |removed: &Tablet| removed.machine().state().is_some_and(|s| s.retired);
         let is_over =
             self.spanner().ownership.is_over(tablet) || removed.as_ref().is_some_and(retired);
-        self.host().close(tablet, is_over).await;
+        self.host.close(tablet, is_over).await;
         // Alone: another tablet may be about to take over what this one held.
-        self.host().with_apply_paused(|| {
+        self.host.with_apply_paused(|| {
             if !self.spanner().ownership.is_over(tablet) {
                 let state = removed.as_ref().and_then(|removed| removed.machine().state());
                 let own = state.map(|state| self.spanner().ownership.own(&state.descriptor));
                 let batch =
-                    removal(tablet, own.unwrap_or_default(), &self.storage().data.snapshot()?)?;
-                self.storage().data.commit(batch)?;
+                    removal(tablet, own.unwrap_or_default(), &self.storage.data.snapshot()?)?;
+                self.storage.data.commit(batch)?;
             }
             self.spanner().ownership.release(tablet);
             Ok::<(), TxnError>(())
         })?;
         // The data file must not come back, after a crash, without the log.
-        self.host().flush().await.map_err(internal)?;
-        self.host().forget(tablet).await.map_err(internal)
+        self.host.flush().await.map_err(internal)?;
+        self.host.forget(tablet).await.map_err(internal)
     }
 }

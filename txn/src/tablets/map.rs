@@ -18,7 +18,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use meridian_replication::{Generation, Placement, TabletDescriptor};
 use meridian_storage::{KeyBuilder, KeyRange, KeyReader, NodeId, TabletId, prefix_end};
@@ -26,6 +26,7 @@ use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::api::{Mutation, TxnError, decode, encode};
+use crate::sync::lock;
 
 /// The tablet that holds the catalog and the directory; it exists from the beginning.
 pub const SYSTEM_TABLET: TabletId = TabletId::new(1);
@@ -208,14 +209,14 @@ impl TabletMap {
         &self,
         rows: impl IntoIterator<Item = DirectoryRow>,
     ) -> Vec<TabletDescriptor> {
-        let gone = Mutex::new(self.gone.lock().unwrap_or_else(PoisonError::into_inner).clone());
+        let gone = Mutex::new(lock(&self.gone).clone());
         let copy = Self { tablets: Mutex::new(self.all()), gone, abandoned: Mutex::default() };
         copy.learn(rows);
         copy.all().to_vec()
     }
 
     pub(crate) fn abandon(&self, table: u64, at: Timestamp) {
-        self.abandoned.lock().unwrap_or_else(PoisonError::into_inner).insert(table, at);
+        lock(&self.abandoned).insert(table, at);
     }
 
     /// The root table of a range and the time of its DROP, if it was abandoned.
@@ -230,12 +231,12 @@ impl TabletMap {
     }
 
     fn abandoned_at(&self, table: u64) -> Option<Timestamp> {
-        self.abandoned.lock().unwrap_or_else(PoisonError::into_inner).get(&table).copied()
+        lock(&self.abandoned).get(&table).copied()
     }
 
     /// All tablets in the order of their ranges.
     pub(crate) fn all(&self) -> Arc<Vec<TabletDescriptor>> {
-        Arc::clone(&self.tablets.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&lock(&self.tablets))
     }
 
     /// Whether a tablet is known to be no more.
@@ -246,15 +247,15 @@ impl TabletMap {
     /// What became of a tablet that is known to be no more: another absorbed it, or its table was
     /// dropped.
     pub(crate) fn absorber(&self, tablet: TabletId) -> Option<Option<TabletId>> {
-        self.gone.lock().unwrap_or_else(PoisonError::into_inner).get(&tablet).copied()
+        lock(&self.gone).get(&tablet).copied()
     }
 
     /// Takes in what was read from the rows, or what a tablet said. Of two descriptors of one
     /// tablet, or of two tablets whose ranges overlap, the one of the older generation is dropped;
     /// that may leave a gap, which is filled when somebody knows more.
     pub(crate) fn learn(&self, rows: impl IntoIterator<Item = DirectoryRow>) {
-        let mut current = self.tablets.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut gone = self.gone.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = lock(&self.tablets);
+        let mut gone = lock(&self.gone);
         let mut all = Vec::clone(&current);
         for row in rows {
             match row {

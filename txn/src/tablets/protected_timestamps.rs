@@ -40,10 +40,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use meridian_truetime::Timestamp;
+
+use crate::sync::lock;
 
 /// For how long old versions are kept where nothing else is asked for.
 pub const DEFAULT_RETENTION: Duration = Duration::from_hours(1);
@@ -103,7 +105,7 @@ impl Readers {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Timestamp, usize>> {
-        self.reading.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.reading)
     }
 }
 

@@ -4,9 +4,7 @@ use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::Timestamp;
 
 use super::Transaction;
-use crate::api::{Leased, READ_LEASE, ReadAt, Row, TxnError};
-use crate::gateway::reads::{Request, Stale};
-use crate::gateway::rpc::Effect;
+use crate::api::{Leased, READ_LEASE, ReadAt, TxnError};
 
 /// A transaction locks what it reads once it has read this many ranges under leases. That bounds the
 /// request that may have to lock them.
@@ -17,9 +15,9 @@ impl Transaction {
     #[must_use]
     pub fn lease_read(&self) -> Option<ReadAt> {
         let (state, now) = (self.state(), self.node.clock().now().latest);
-        let age = self.stamp.age;
+        let age = self.age();
         // Its earlier attempts may have outlasted their leases. Under locks its age protects it.
-        let may_starve = age.first != self.stamp.id && now.since(age.began) > READ_LEASE;
+        let may_starve = age.first != self.id() && now.since(age.began) > READ_LEASE;
         let ranges: usize = state.leased.values().map(|leased| leased.ranges.len()).sum();
         (!may_starve && ranges < MOST_RANGES)
             .then_some(ReadAt::Strong { min: state.after, began: now })
@@ -50,20 +48,5 @@ impl Transaction {
         let leased = state.leased.entry(tablet).or_insert(Leased { until, ranges: Vec::new() });
         leased.until = leased.until.min(until);
         leased.ranges.extend(ranges.into_iter().map(|range| (range, until)));
-    }
-
-    /// Reads rows of one tablet under a lease, if it is global and the nearest replica has one.
-    pub(super) async fn get_leased(
-        &self,
-        tablet: TabletId,
-        keys: &[Vec<u8>],
-    ) -> Option<Vec<Option<Row>>> {
-        let (node, holder) = (&self.node, self.node.lease_holder(tablet)?);
-        let request = Stale::Leased { tablet, keys: keys.to_vec(), at: self.lease_read()? };
-        let ask = node.ask(holder, tablet, Request::Stale(request), Effect::Repeatable);
-        let (valid, rows) = node.at_lease_holder(holder, Box::pin(ask)).await?;
-        self.visited(tablet, holder, u32::from(holder != node.id()));
-        self.read_under_lease(tablet, keys.iter().map(|key| KeyRange::point(key.clone())), valid);
-        Some(rows)
     }
 }

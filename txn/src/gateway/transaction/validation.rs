@@ -3,57 +3,20 @@
 //! Such a transaction reads one snapshot and records the ranges that it has read. The engine validates
 //! them at the commit, and may re-execute a transaction that consists of one procedure call.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::sync::Arc;
 
 use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::{Moment, Timestamp};
-use tokio::sync::watch;
 
-use crate::api::{CommitProtocol, Computed, Procedures, TxnError};
-use crate::gateway::{Node, Transaction};
-use crate::tablets::protected_timestamps::Reading;
-
-/// The ranges that a transaction has read without locks, and may go on reading.
-#[derive(Clone, Debug, Default)]
-pub struct ReadRanges(Arc<Mutex<BTreeSet<KeyRange>>>);
-
-impl ReadRanges {
-    /// Something was read.
-    pub fn add(&self, ranges: impl IntoIterator<Item = KeyRange>) {
-        self.lock().extend(ranges);
-    }
-
-    pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeSet<KeyRange>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// What a transaction has read without locks.
-#[derive(Debug, Default)]
-pub(crate) struct Read {
-    /// How long it has waited for other partitions, and until when.
-    remote: (Duration, Option<Moment>),
-    /// All of it as of then.
-    at: Option<Reading>,
-    /// The transaction cannot restart at a later timestamp ([`Node::begin_at`]).
-    pub(crate) is_fixed: bool,
-    pub(crate) ranges: ReadRanges,
-    /// The schema versions that it makes the oldest that will do.
-    pub(crate) raised: BTreeMap<u64, u64>,
-    /// The encoded procedure call, if the transaction consists of that call only.
-    pub(crate) call: Option<Vec<u8>>,
-    /// The result of `call`, if the procedure was re-executed.
-    pub(crate) answer: Option<Vec<u8>>,
-    /// The ranges that it has reserved. Dropping this releases them.
-    pub(crate) reserved: Option<watch::Sender<Vec<KeyRange>>>,
-}
+use super::Transaction;
+use super::state::ReadRanges;
+use crate::api::{CommitProtocol, Computed, TxnError};
+use crate::gateway::Node;
 
 impl Transaction {
     /// When it reads, where there are no locks.
     pub(crate) fn snapshot(&self) -> Option<Timestamp> {
-        let visible = self.node.engine().snapshot()?;
+        let visible = self.concurrency().snapshot()?;
         let mut state = self.state();
         let at = visible.max(state.after);
         Some(state.read.at.get_or_insert_with(|| self.node.readers().read_at(at)).at())
@@ -80,12 +43,12 @@ impl Transaction {
     /// Where to say what it has read, if there are no locks: for who doesn't know that before.
     #[must_use]
     pub fn read_ranges(&self) -> Option<ReadRanges> {
-        self.node.engine().snapshot().map(|_| self.state().read.ranges.clone())
+        self.concurrency().snapshot().map(|_| self.state().read.ranges.clone())
     }
 
     /// A tablet has answered what it was asked at that moment.
     pub(crate) fn answered(&self, tablet: TabletId, asked: Moment) {
-        if self.node.engine().is_remote(tablet) {
+        if self.concurrency().is_remote(tablet) {
             let now = self.node.env().moment();
             let (waited, until) = &mut self.state().read.remote;
             // Several may be asked at once.
@@ -96,7 +59,7 @@ impl Transaction {
     /// Declares that the transaction consists of this procedure call only. A protocol that sequences
     /// transactions may then re-execute the call at its position in the sequence (`Procedures`).
     pub fn repeats(&self, call: Vec<u8>) {
-        if self.node.engine().snapshot().is_some() {
+        if self.concurrency().snapshot().is_some() {
             self.state().read.call = Some(call);
         }
     }
@@ -124,25 +87,24 @@ impl Transaction {
         let schema = state.schema.iter().map(|(table, version)| (*table, *version)).collect();
         Computed { mutations, schema, answer, remote: state.read.remote.0 }
     }
-}
 
-impl Node {
-    /// Begins a transaction that reads as of a timestamp, for [`Procedures::run`]. It can't commit.
+    /// Announces a long read of a range. An engine without locks then delays other writers of the
+    /// range until the transaction ends, because they would otherwise abort it again and again.
     ///
     /// # Errors
-    /// When the disk can't be read.
-    pub fn begin_at(self: &Arc<Self>, at: Timestamp) -> Result<Transaction, TxnError> {
-        self.engine().before_reexecution(self)?;
-        let txn = self.begin(None, CommitProtocol::Calvin, Timestamp::MIN);
-        {
-            let read = &mut txn.state().read;
-            (read.at, read.is_fixed) = (Some(self.readers().read_at(at)), true);
-        }
-        Ok(txn)
+    /// [`TxnError::Conflict`] if something that the transaction has read has changed already.
+    pub async fn reserve(&self, range: &KeyRange) -> Result<(), TxnError> {
+        self.concurrency().reserve(self, range).await
     }
+}
 
-    /// Has procedures run by this, where transactions are sequenced.
-    pub fn set_procedures(&self, procedures: Arc<dyn Procedures>) {
-        self.engine().set_procedures(procedures);
+/// See [`Node::begin_at`].
+pub(crate) fn begin_at(node: &Arc<Node>, at: Timestamp) -> Result<Transaction, TxnError> {
+    node.engine.commits.before_reexecution(node)?;
+    let txn = node.begin(None, CommitProtocol::Calvin, Timestamp::MIN);
+    {
+        let read = &mut txn.state().read;
+        (read.at, read.is_fixed) = (Some(node.readers().read_at(at)), true);
     }
+    Ok(txn)
 }

@@ -1,37 +1,14 @@
 //! Counts the tablets, nodes and round trips of a transaction, for EXPLAIN ANALYZE.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use meridian_storage::{NodeId, TabletId};
 use serde::de::DeserializeOwned;
 
 use super::Transaction;
+use super::state::Visits;
 use crate::api::TxnError;
-use crate::gateway::rpc::{Effect, Rpc};
-
-/// Which tablets were asked for something, and what that took: of all of them together, also where they were
-/// asked at the same time.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Visits {
-    /// The tablets.
-    pub tablets: BTreeSet<TabletId>,
-    /// Who has answered for them.
-    pub nodes: BTreeSet<NodeId>,
-    /// How many requests went to other nodes.
-    pub round_trips: u32,
-    /// The time spent waiting for locks.
-    pub lock_wait: Duration,
-}
-
-impl Visits {
-    /// A node has answered for a tablet, after so many requests to other nodes.
-    pub fn add(&mut self, tablet: TabletId, node: NodeId, round_trips: u32) {
-        self.tablets.insert(tablet);
-        self.nodes.insert(node);
-        self.round_trips += round_trips;
-    }
-}
+use crate::gateway::rpc::{Effect, Rpc, ask};
 
 impl Transaction {
     /// What its requests have come to since this was last asked.
@@ -64,7 +41,7 @@ impl Transaction {
             // Whoever was asked before didn't lead.
             (leader, sent) = (Some(to), env.moment());
             round_trips += u32::from(to != node.id());
-            node.ask(to, tablet, request.clone(), effect)
+            ask(node, to, tablet, request.clone(), effect)
         });
         let answer = asked.await;
         if let Some(leader) = leader {

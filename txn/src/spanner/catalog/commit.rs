@@ -9,7 +9,8 @@ use meridian_truetime::Timestamp;
 
 use super::{Pin, TERM};
 use crate::api::{CatalogAccess, CatalogVersion, Mode, ReadAt, TxnError};
-use crate::gateway::Transaction;
+use crate::gateway::transaction::Transaction;
+use crate::gateway::transaction::locking::ask_locked;
 use crate::spanner::commit::staged::gateway::TabletWrites;
 use crate::spanner::leader::locks::write_locks;
 use crate::spanner::requests::{CatalogRequest, Request};
@@ -90,7 +91,7 @@ impl Transaction {
         own.retain(|range| !range.is_point() || range.start != key);
         let others = writes.into_iter().map(|(tablet, ranges)| async move {
             let request = |lock| Request::Lock { tablet, lock, ranges: ranges.clone() };
-            self.ask_under::<(), _, _>(&self.enlist(tablet, Mode::Exclusive, wait), request).await
+            ask_locked::<(), _, _>(self, &self.enlist(tablet, Mode::Exclusive, wait), request).await
         });
         try_join_all(others).await?;
 
@@ -101,7 +102,7 @@ impl Transaction {
             let wounds = locking.waited() > 2 * TERM;
             Request::Catalog(CatalogRequest::Lock { lock, writes: own.clone(), wounds })
         };
-        let version = self.ask_under(&locking, request).await?;
+        let version = ask_locked(self, &locking, request).await?;
 
         // If the catalog has moved further, the lock is lost and the commit fails.
         self.accept_catalog(version).await.map(drop)

@@ -4,6 +4,7 @@
 //! withdrawn and sent again. It therefore relies on the lease only up to a near timestamp. A
 //! coordinator that needs a later one asks the gateway, which checks the catalog again.
 
+use std::future::Future;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -15,9 +16,11 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{LeaseHolder, Pin};
 use crate::api::{Committed, TxnError, TxnId};
-use crate::gateway::rpc::Effect;
-use crate::gateway::{Node, Transaction, lock};
+use crate::gateway::Node;
+use crate::gateway::rpc::{Effect, ask};
+use crate::gateway::transaction::Transaction;
 use crate::spanner::requests::{CatalogRequest, Request};
+use crate::sync::lock;
 use crate::tablets::map::SYSTEM_TABLET;
 
 /// A window lasts this long, plus the round trips of the prepare phase.
@@ -44,7 +47,7 @@ impl Window {
         above: Timestamp,
     ) -> Result<Self, TxnError> {
         let request = Request::Catalog(CatalogRequest::Extend { txn, above });
-        node.ask(self.gateway, SYSTEM_TABLET, request, Effect::Repeatable).await
+        ask(node, self.gateway, SYSTEM_TABLET, request, Effect::Repeatable).await
     }
 }
 
@@ -76,7 +79,7 @@ impl Transaction {
         commit: impl FnOnce(Option<Window>) -> F,
     ) -> Result<Committed, TxnError> {
         let Some(mut first) = first else { return commit(None).await };
-        let mut requests = self.node.spanner().catalog.listen(self.stamp.id);
+        let mut requests = self.node.spanner().catalog.listen(self.id());
         let (window, mut pins) = (self.open_window(&mut first), vec![first]);
         let extend = async {
             while let Some((above, reply)) = requests.recv().await {

@@ -15,8 +15,8 @@ use super::lease::{Lease, Ticket};
 use crate::api::{CatalogVersion, Committed, TxnError, TxnId};
 use crate::gateway::Node;
 use crate::gateway::engine::CatalogVersions;
+use crate::gateway::routing::ask_leader;
 use crate::gateway::rpc::Effect;
-use crate::spanner::Spanner;
 use crate::spanner::requests::{CatalogRequest, Request};
 use crate::tablets::map::SYSTEM_TABLET;
 
@@ -93,7 +93,7 @@ impl LeaseHolder {
         let epoch = self.lease.borrow().epoch();
         let request = Request::Catalog(CatalogRequest::Renew { holder: self.id, waits });
         let (version, until): (_, Option<Timestamp>) =
-            node.ask_leader(SYSTEM_TABLET, request, Effect::Repeatable).await?;
+            ask_leader(node, SYSTEM_TABLET, request, Effect::Repeatable).await?;
         self.lease.send_modify(|lease| {
             lease.expire(node.clock().now().earliest);
             if let Some(until) = until {
@@ -129,30 +129,30 @@ impl LeaseHolder {
 }
 
 #[async_impl]
-impl CatalogVersions for Spanner {
+impl CatalogVersions for LeaseHolder {
     fn catalog_version_at(&self, at: Timestamp) -> Option<CatalogVersion> {
-        self.catalog.update(|lease| lease.version_at(at))
+        self.update(|lease| lease.version_at(at))
     }
 
     fn recent_catalog_version(&self, node: &Node, _: bool) -> Option<CatalogVersion> {
-        self.catalog.held(node.clock().now().latest)
+        self.held(node.clock().now().latest)
     }
 
     async fn catalog_version(&self, node: &Node, _: Moment) -> Result<CatalogVersion, TxnError> {
         match self.recent_catalog_version(node, true) {
             Some(version) => Ok(version),
-            None => self.catalog.renew(node, false).await,
+            None => self.renew(node, false).await,
         }
     }
 
     async fn renew_catalog_version(&self, node: &Node) -> Result<CatalogVersion, TxnError> {
-        self.catalog.renew(node, false).await
+        self.renew(node, false).await
     }
 
     async fn prepare_catalog_change(&self, node: &Node) -> Result<CatalogVersion, TxnError> {
         loop {
-            let request = Request::Catalog(CatalogRequest::AwaitSilent { from: self.catalog.id });
-            match node.ask_leader(SYSTEM_TABLET, request, Effect::Repeatable).await {
+            let request = Request::Catalog(CatalogRequest::AwaitSilent { from: self.id });
+            match ask_leader(node, SYSTEM_TABLET, request, Effect::Repeatable).await {
                 Err(TxnError::Locked) => {}
                 outcome => return outcome,
             }

@@ -12,8 +12,10 @@ use super::staged::gateway::TabletWrites;
 use super::two_phase::messages::Part;
 use super::{one_entry, one_phase, read_only, staged, two_phase};
 use crate::api::{CatalogAccess, CommitPath, Committed, OwnWrites, TxnError};
+use crate::gateway::Node;
+use crate::gateway::routing::ask_leader;
 use crate::gateway::rpc::Effect;
-use crate::gateway::{Node, Transaction};
+use crate::gateway::transaction::Transaction;
 use crate::spanner::catalog::Pin;
 use crate::spanner::requests::Request;
 use crate::tablets::map::SYSTEM_TABLET;
@@ -27,7 +29,7 @@ pub(crate) async fn commit(
     writes: OwnWrites,
     size: usize,
 ) -> Result<Committed, TxnError> {
-    if size > txn.node.piece() || matches!(writes.spilled(), Ok(Some(_))) {
+    if size > txn.node.chunk_bytes || matches!(writes.spilled(), Ok(Some(_))) {
         // A large commit is expensive to repeat, so it must not fail because of an outdated tablet map.
         let _ = txn.node.refresh_directory().await;
     }
@@ -44,9 +46,9 @@ pub(crate) async fn commit(
         // Participants release their own locks, and may still need them. Other tablets may have
         // granted a lock whose response was lost.
         Ok(_) | Err(TxnError::Unknown { .. }) => {
-            release_locks(txn, txn.held.all().difference(&participants).copied());
+            release_locks(txn, txn.held.requested().difference(&participants).copied());
         }
-        Err(_) => release_locks(txn, txn.held.all()),
+        Err(_) => release_locks(txn, txn.held.requested()),
     }
     match outcome {
         // A tablet was split or merged during the transaction.
@@ -120,7 +122,7 @@ fn parts(txn: &Transaction, writes: BTreeMap<TabletId, TabletWrites>) -> Vec<Par
     let (epochs, state) = (txn.held.granted(), txn.state());
     let large = writes.values().any(|(_, staged)| staged.is_some());
     let part = |(tablet, (mutations, staged))| {
-        let known = txn.node.tablet_map().get(tablet);
+        let known = txn.node.tablet_map.get(tablet);
         let concerns = |range| known.as_ref().is_none_or(|known| known.range.overlaps(range));
         let fences = state.fences.iter().filter(|(_, (_, range))| concerns(range));
         let fences: Vec<_> = fences.map(|(table, (version, _))| (*table, *version)).collect();
@@ -136,12 +138,12 @@ fn parts(txn: &Transaction, writes: BTreeMap<TabletId, TabletWrites>) -> Vec<Par
 pub(crate) async fn cancel(txn: &Transaction) -> bool {
     let asked = txn.state().asked;
     if let Some(tablet) = asked {
-        let request = Request::Cancel { tablet, txn: txn.stamp.id };
-        let response = Box::pin(txn.node.ask_leader(tablet, request, Effect::Once));
+        let request = Request::Cancel { tablet, txn: txn.id() };
+        let response = Box::pin(ask_leader(&txn.node, tablet, request, Effect::Once));
         if !matches!(txn.node.env().timeout(CANCEL_TIMEOUT, response).await, Ok(Ok(true))) {
             return false;
         }
     }
-    release_locks(txn, txn.held.all());
+    release_locks(txn, txn.held.requested());
     true
 }

@@ -16,4 +16,4 @@ pub(super) mod one_phase;
 pub(super) mod read_only;
 pub(super) mod rpc;
 pub(crate) mod staged;
-pub(super) mod two_phase;
+pub(crate) mod two_phase;

@@ -6,8 +6,8 @@ use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
 
 use crate::api::{Committed, LockEpoch, Phases, TxnError, TxnId};
 use crate::failpoints;
-use crate::gateway::Transaction;
 use crate::gateway::rpc::Effect;
+use crate::gateway::transaction::Transaction;
 use crate::spanner::leader::Leader;
 use crate::spanner::requests::Request;
 
@@ -22,7 +22,7 @@ pub(super) async fn commit(txn: &Transaction, latest: Timestamp) -> Result<Commi
     }
     let sent = env.moment();
     let checks = epochs.into_iter().map(|(tablet, epoch)| {
-        let request = Request::Release { tablet, txn: txn.stamp.id, held: Some(epoch), at };
+        let request = Request::Release { tablet, txn: txn.id(), held: Some(epoch), at };
         txn.ask::<()>(tablet, request, Effect::Once)
     });
     if join_all(checks).await.iter().any(Result::is_err) {

@@ -8,8 +8,10 @@ use meridian_truetime::{EnvironmentExt, Timestamp};
 
 use super::two_phase::messages::{Anchor, TxnStatus};
 use crate::api::{Committed, TxnError, TxnId};
+use crate::gateway::routing::ask_leader;
 use crate::gateway::rpc::Effect;
-use crate::gateway::{Node, Transaction};
+use crate::gateway::transaction::Transaction;
+use crate::gateway::{Node, tablet_map};
 use crate::spanner::requests::Request;
 
 /// Sends a commit request, and adds its waiting times to the transaction's report.
@@ -32,7 +34,7 @@ pub(crate) fn send(
     tablet: TabletId,
     request: Request,
 ) -> BoxFuture<'_, Result<(), TxnError>> {
-    Box::pin(node.ask_leader(tablet, request, Effect::Repeatable))
+    Box::pin(ask_leader(node, tablet, request, Effect::Repeatable))
 }
 
 /// [`send`] without waiting, for a request whose loss is repaired by a timeout.
@@ -44,8 +46,7 @@ pub(crate) fn send_detached(node: &Arc<Node>, tablet: TabletId, request: Request
 /// Releases a transaction's locks in these tablets, except where it has voted.
 pub(crate) fn release_locks(txn: &Transaction, tablets: impl IntoIterator<Item = TabletId>) {
     for tablet in tablets {
-        let request =
-            Request::Release { tablet, txn: txn.stamp.id, held: None, at: Timestamp::MIN };
+        let request = Request::Release { tablet, txn: txn.id(), held: None, at: Timestamp::MIN };
         send_detached(&txn.node, tablet, request);
     }
 }
@@ -56,7 +57,7 @@ pub(crate) async fn check_status(
     txn: TxnId,
     anchor: &Anchor,
 ) -> Result<TxnStatus, TxnError> {
-    let tablet = node.coordinator_of(anchor).await?;
+    let tablet = tablet_map::coordinator_of(node, anchor).await?;
     let request = Request::CheckStatus { tablet, txn, anchor: anchor.clone() };
-    node.ask_leader(tablet, request, Effect::Repeatable).await
+    ask_leader(node, tablet, request, Effect::Repeatable).await
 }

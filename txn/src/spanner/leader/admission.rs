@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use meridian_truetime::{EnvironmentExt, Moment, Timestamp};
 
-use crate::gateway::lock;
 use crate::spanner::tablet::context::TabletContext;
+use crate::sync::lock;
 
 /// How long running transactions have to finish.
 pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);

@@ -7,9 +7,9 @@ use meridian_truetime::Moment;
 use tokio::sync::oneshot;
 
 use crate::api::{TxnError, TxnId};
-use crate::gateway::lock;
 use crate::spanner::commit::two_phase::coordinator::{Coordinator, Effect};
 use crate::spanner::commit::two_phase::messages::{Commit, Vote};
+use crate::sync::lock;
 
 /// The coordinator of one leader.
 #[derive(Debug, Default)]

@@ -12,8 +12,8 @@ use meridian_truetime::{Env, EnvironmentExt, Moment, Timestamp};
 use tokio::sync::oneshot;
 
 use crate::api::{Lock, LockEpoch, Mode, Mutation, TxnError, TxnId, TxnMeta};
-use crate::gateway::lock;
 use crate::spanner::locks::{Effect, LockTable, RequestId, WaitPolicy};
+use crate::sync::lock;
 use crate::waits::{Cause, Span};
 
 /// The most locks in one prepare record.

@@ -50,7 +50,7 @@ use super::locks::WaitPolicy;
 use super::tablet::context::TabletContext;
 use super::tablet::state::Event;
 use crate::api::{LockEpoch, Mode, TxnError, TxnId, TxnMeta};
-use crate::gateway::lock;
+use crate::sync::lock;
 
 /// The components of a tablet's leader.
 #[derive(Debug)]

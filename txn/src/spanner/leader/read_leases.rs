@@ -26,9 +26,9 @@ use meridian_replication::Generation;
 use meridian_truetime::{Timestamp, mutants};
 
 use crate::api::READ_LEASE;
-use crate::gateway::lock;
 use crate::spanner::safe_time::Closed;
 use crate::spanner::tablet::context::TabletContext;
+use crate::sync::lock;
 
 /// The read leases that a leader has granted or inherited.
 #[derive(Debug, Default)]

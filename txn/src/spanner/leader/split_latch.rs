@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock, RwLockWriteGuard};
 
 use crate::api::{TxnError, TxnId};
-use crate::gateway::lock;
+use crate::sync::lock;
 
 /// While this guard exists, the tablet is not split or frozen.
 pub(crate) type SharedLatch = OwnedRwLockReadGuard<()>;

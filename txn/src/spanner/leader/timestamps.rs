@@ -11,10 +11,10 @@ use tokio::sync::watch;
 
 use super::read_leases::ReadLeases;
 use crate::api::{TxnError, TxnId};
-use crate::gateway::lock;
 use crate::spanner::commit::two_phase::messages::Writes;
 use crate::spanner::tablet::context::TabletContext;
 use crate::spanner::timestamps::TabletTimestamps;
+use crate::sync::lock;
 use crate::waits::{Cause, Span};
 
 /// A leader's timestamp allocator, pending writes and read leases.

@@ -7,7 +7,7 @@ use meridian_truetime::Timestamp;
 use tokio::sync::oneshot;
 
 use crate::api::TxnId;
-use crate::gateway::lock;
+use crate::sync::lock;
 
 /// A committed transaction whose outcome is not known to be in the participant's log.
 #[derive(Debug)]

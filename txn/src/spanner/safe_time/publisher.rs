@@ -2,7 +2,7 @@
 //! the followers.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,8 +15,8 @@ use meridian_truetime_macros::async_impl;
 use super::{Closed, Closing, INTERVAL, Receiver, Sender};
 use crate::api::{decode, encode};
 use crate::gateway::Node;
-use crate::spanner::tablet::Tablet;
-use crate::spanner::tablet::reads;
+use crate::spanner::tablet::{Tablet, reads};
+use crate::sync::lock;
 use crate::tablets::map::SYSTEM_TABLET;
 
 /// The name of the service.
@@ -30,10 +30,6 @@ const DEADLINE: Duration = Duration::from_secs(2);
 pub(crate) struct SafeTime {
     received: Mutex<Receiver>,
     senders: Mutex<BTreeMap<NodeId, Sender>>,
-}
-
-fn guard<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Where a tablet's replicas are, as of a generation.
@@ -62,7 +58,7 @@ impl Node {
     fn close_all(&self, replicas: &mut Replicas) -> Vec<(NodeId, Closing)> {
         let tablets = self.open_tablets();
         let is_here = |id: TabletId| tablets.binary_search_by_key(&id, Tablet::id).is_ok();
-        guard(&self.spanner().safe_time.received).retain(is_here);
+        lock(&self.spanner().safe_time.received).retain(is_here);
         replicas.retain(|id, _| is_here(*id));
         let at = self.clock().now().earliest.prev();
         let mut to_say: BTreeMap<NodeId, ToSay> = BTreeMap::new();
@@ -84,7 +80,7 @@ impl Node {
                 }
             }
         }
-        let mut senders = guard(&self.spanner().safe_time.senders);
+        let mut senders = lock(&self.spanner().safe_time.senders);
         for peer in to_say.keys() {
             senders.entry(*peer).or_insert_with(|| Sender::new(self.env().random()));
         }
@@ -105,14 +101,14 @@ impl Node {
             let answer = self.transport().call(peer, SERVICE, message.into(), DEADLINE).await;
             answer.is_ok_and(|answer| decode(&answer) == Ok(true))
         };
-        if !taken && let Some(sender) = guard(&self.spanner().safe_time.senders).get_mut(&peer) {
+        if !taken && let Some(sender) = lock(&self.spanner().safe_time.senders).get_mut(&peer) {
             sender.failed(session);
         }
     }
 
     fn hear_closed(&self, from: NodeId, closing: Closing) -> bool {
         let applied = |tablet| self.tablet(tablet).map_or(0, |tablet| tablet.replica().applied());
-        guard(&self.spanner().safe_time.received).receive(from, closing, applied)
+        lock(&self.spanner().safe_time.received).receive(from, closing, applied)
     }
 
     /// The safe time of a replica here, without the part of a read lease that lies ahead.
@@ -128,7 +124,7 @@ impl Node {
     /// The safe time of a replica here.
     pub(in crate::spanner) fn safe_time_here(&self, tablet: &Tablet) -> Timestamp {
         let applied = tablet.replica().applied();
-        let safe = guard(&self.spanner().safe_time.received).safe(tablet.id(), applied);
+        let safe = lock(&self.spanner().safe_time.received).safe(tablet.id(), applied);
         safe.unwrap_or(Timestamp::MIN)
     }
 }

@@ -11,12 +11,13 @@ use super::reads;
 use crate::api::{
     CatalogVersion, Grant, LockEpoch, Mode, ReadAt, TabletRead, TxnError, TxnId, TxnLock,
 };
-use crate::gateway::rpc::Effect;
-use crate::gateway::{Node, lock};
+use crate::gateway::Node;
+use crate::gateway::rpc::{Effect, ask};
 use crate::spanner::catalog::HolderId;
 use crate::spanner::catalog::grants::{Granted, Reply, Step};
 use crate::spanner::leader::Leader;
 use crate::spanner::requests::{CatalogRequest, Request};
+use crate::sync::lock;
 use crate::waits::{Cause, Span};
 
 /// A holder is silent if it has not answered in this time plus two round trips.
@@ -165,8 +166,9 @@ async fn ask_holders(node: &Node, leader: &Leader, leases: Vec<Granted>, revokes
     let ask = |lease: Granted| async move {
         let holder = lease.holder;
         let request = Request::Catalog(CatalogRequest::Ping { holder, revokes });
-        let asked = Box::pin(node.ask(holder.node, leader.context.id, request, Effect::Repeatable));
-        let timeout = PING_TIMEOUT + 2 * node.distance(holder.node).unwrap_or_default();
+        let asked =
+            Box::pin(ask(node, holder.node, leader.context.id, request, Effect::Repeatable));
+        let timeout = PING_TIMEOUT + 2 * node.roster.distance(holder.node).unwrap_or_default();
         let reply = match node.env().timeout(timeout, asked).await {
             Ok(Ok(Some(highest))) => Reply::Returned(highest),
             Ok(Ok(None)) => Reply::Alive,

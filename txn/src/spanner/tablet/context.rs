@@ -11,11 +11,10 @@ use tokio::sync::{oneshot, watch};
 
 use super::machine::TabletMachine;
 use crate::api::{CommitProtocol, TxnError};
-use crate::gateway::Node;
+use crate::gateway::{Node, rpc};
 use crate::spanner::timestamp_policy;
 use crate::tablets::autosplit::load::Meter;
-use crate::waits;
-use crate::waits::Span;
+use crate::waits::{self, Span};
 
 /// A replica's Raft group, state machine, storage and clock. It outlives the replica's terms as leader.
 #[derive(Debug)]
@@ -44,7 +43,7 @@ impl TabletContext {
             env: Arc::clone(node.env()),
             clock: Arc::clone(node.clock()),
             uncertainty: Arc::clone(node.uncertainty()),
-            data: node.storage().data.clone(),
+            data: node.storage.data.clone(),
             replica,
             machine,
             meter: Meter::default(),
@@ -74,7 +73,7 @@ impl TabletContext {
     /// Attributes the current statement's waiting time to replication until the span is dropped.
     pub(crate) fn majority_span(&self) -> Option<Span> {
         let node = self.node.upgrade()?;
-        self.machine.with_voters(|voters| node.majority_span(voters))
+        self.machine.with_voters(|voters| rpc::majority_span(&node, voters))
     }
 
     /// Waits until a commit at this timestamp may become visible.

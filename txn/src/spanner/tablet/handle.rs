@@ -13,9 +13,9 @@ use meridian_truetime::{EnvironmentExt, Timestamp};
 use super::context::TabletContext;
 use super::machine::TabletMachine;
 use crate::api::{Lock, TxnError, TxnId, TxnMeta};
-use crate::gateway::lock;
 use crate::spanner::leader::Leader;
 use crate::spanner::leader::admission::{Admitted, DRAIN_POLL, Draining};
+use crate::sync::lock;
 use crate::tablets::autosplit::Standing;
 use crate::tablets::autosplit::load::Meter;
 

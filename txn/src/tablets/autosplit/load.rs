@@ -5,7 +5,7 @@
 //! asked now.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use meridian_storage::KeyRange;
@@ -14,6 +14,7 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::Standing;
+use crate::sync::lock;
 
 /// How many requests a sample has.
 const SAMPLE: usize = 128;
@@ -90,7 +91,7 @@ impl Meter {
     }
 
     fn lock(&self) -> MutexGuard<'_, Metered> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 
 use crate::api::TxnId;
-use crate::gateway::lock;
+use crate::sync::lock;
 
 /// Tracks which carried writes can be dropped, and whether any others may remain.
 #[derive(Debug, Default)]

@@ -19,7 +19,7 @@ pub(crate) fn is_eligible(node: &Node, parts: &[Part]) -> bool {
     {
         return false;
     }
-    let all = node.tablet_map().all();
+    let all = node.tablet_map.all();
     let mut voters = parts.iter().filter(|part| part.first_key().is_some()).map(|part| {
         let tablet = all.iter().find(|it| it.id == part.tablet)?;
         let table = table_of(&tablet.range);

@@ -8,12 +8,12 @@ use futures::future::{join_all, try_join_all};
 use meridian_storage::TabletId;
 use meridian_truetime::{EnvironmentExt, Moment, mutants};
 
-use super::log;
-use super::log::Undelivered;
+use super::log::{self, Undelivered};
 use super::messages::{Carried, CommittedWrites};
 use crate::api::{TxnError, TxnId, encode};
 use crate::failpoints;
 use crate::gateway::Node;
+use crate::gateway::routing::ask_leader;
 use crate::gateway::rpc::Effect;
 use crate::spanner::command::{Command, Extras};
 use crate::spanner::commit::two_phase::participant::Outcomes;
@@ -124,8 +124,8 @@ async fn ask_unless_gone<T: serde::de::DeserializeOwned + Default + Send>(
     tablet: TabletId,
     request: Request,
 ) -> Result<T, TxnError> {
-    match Box::pin(node.ask_leader(tablet, request, Effect::Repeatable)).await {
-        Err(_) if node.tablet_map().is_gone(tablet) => Ok(T::default()),
+    match Box::pin(ask_leader(node, tablet, request, Effect::Repeatable)).await {
+        Err(_) if node.tablet_map.is_gone(tablet) => Ok(T::default()),
         answer => answer,
     }
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use meridian_truetime::Timestamp;
 
-use crate::api::{Committed, OnePhaseTxn, ReadSet, TxnError, TxnLock, WriteRequest};
-use crate::gateway::Transaction;
+use crate::api::{Committed, Mode, OnePhaseTxn, ReadSet, TxnError, TxnLock, WriteRequest};
+use crate::gateway::transaction::Transaction;
 use crate::spanner::catalog::Pin;
 use crate::spanner::commit::rpc::request_commit;
 use crate::spanner::commit::two_phase::messages::Part;
@@ -30,7 +30,7 @@ pub(crate) async fn commit<'t>(
     };
     let mut request =
         WriteRequest { tablet, schema, reads: ReadSet::default(), mutations, after, txn: None };
-    let (locking, is_leased) = (txn.last_locks(tablet, wait), pin.is_some());
+    let (locking, is_leased) = (txn.lock_request(tablet, Mode::Exclusive, wait), pin.is_some());
     loop {
         let TxnLock { stamp, held, wait, .. } = locking.lock();
         let wait = if is_leased { wait.min(LEASED_WAIT) } else { wait };

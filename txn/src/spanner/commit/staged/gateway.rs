@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::stream::{self, StreamExt, TryStreamExt};
 use meridian_replication::TabletDescriptor;
 use meridian_storage::{Direction, KeyRange, TabletId};
 use meridian_truetime::{EnvironmentExt, Timestamp};
@@ -13,9 +13,10 @@ use tokio::sync::Semaphore;
 
 use super::chunks::{Staged, cut, is_large};
 use crate::api::{Mutation, OwnWrites, Spilled, TxnError};
-use crate::gateway::Transaction;
-use crate::gateway::routing::PAUSE;
+use crate::gateway::retry::MIN_BACKOFF;
 use crate::gateway::rpc::Effect;
+use crate::gateway::tablet_map::tablet_of;
+use crate::gateway::transaction::{Transaction, locking};
 use crate::spanner::commit::rpc;
 use crate::spanner::requests::{Chunk, Request};
 
@@ -92,7 +93,7 @@ async fn divide(
         // The keys are sorted, so the last tablet usually contains the next key.
         let tablet = match at.take().filter(|tablet| tablet.range.contains(&key)) {
             Some(tablet) => tablet,
-            None => txn.node.tablet_of(&key).await?,
+            None => tablet_of(&txn.node, &key).await?,
         };
         parts.entry(tablet.id).or_default().in_memory.push(mutation);
         at = Some(tablet);
@@ -109,13 +110,13 @@ async fn divide_spilled(
     loop {
         let first = spilled.scan(&rest, Direction::Forward)?.next().transpose()?;
         let Some(first) = first else { return Ok(()) };
-        let tablet = txn.node.tablet_of(first.key()).await?;
+        let tablet = tablet_of(&txn.node, first.key()).await?;
         if !written.insert(tablet.id) {
             // The tablet has merged with its neighbour since its share was computed.
             return Err(TxnError::Conflict);
         }
         let range = rest.intersect(&tablet.range);
-        let share = Share::of_spilled(spilled, (&range, &first), txn.node.piece())?;
+        let share = Share::of_spilled(spilled, (&range, &first), txn.node.chunk_bytes)?;
         parts.insert(tablet.id, share);
         let Some(end) = range.end else { return Ok(()) };
         rest.start = end;
@@ -131,7 +132,7 @@ pub(crate) async fn divide_and_stage(
     let mut parts = txn.held.granted().into_keys().map(|it| (it, Share::default())).collect();
     divide(txn, writes, &mut parts).await?;
     // The inline writes of all tablets together must arrive before the first vote expires.
-    let max_inline = txn.node.piece() * MAX_IN_FLIGHT / parts.len().max(MAX_IN_FLIGHT);
+    let max_inline = txn.node.chunk_bytes * MAX_IN_FLIGHT / parts.len().max(MAX_IN_FLIGHT);
     let window = &Semaphore::new(WINDOW as usize);
     let sends = parts.into_iter().map(|(tablet, Share { in_memory, spilled })| async move {
         let staged = match (&spilled, in_memory.first().zip(in_memory.last())) {
@@ -156,17 +157,16 @@ async fn stage(
     (span, changes): (KeyRange, impl Iterator<Item = Result<Mutation, TxnError>> + Send),
     window: &Semaphore,
 ) -> Result<Staged, TxnError> {
-    txn.lock_for_commit(tablet, &span).await?;
-    let held = txn.held.granted().get(&tablet).copied().ok_or(TxnError::Conflict)?;
+    locking::lock_for_commit(txn, tablet, &span).await?;
+    let held = txn.held.get(tablet).ok_or(TxnError::Conflict)?;
 
-    let chunks = stream::iter((0_u64..).zip(cut(changes, txn.node.piece())));
+    let chunks = stream::iter((0_u64..).zip(cut(changes, txn.node.chunk_bytes)));
     let sends = chunks.map(|(number, mutations)| async move {
         let mutations = mutations?;
         mutations.iter().try_for_each(check_key)?;
         let size: usize = mutations.iter().map(Mutation::size).sum();
         let _room = window.acquire_many(u32::try_from(size).unwrap_or(WINDOW).min(WINDOW)).await;
-        let request =
-            Request::StageChunk(Chunk { tablet, txn: txn.stamp.id, held, number, mutations });
+        let request = Request::StageChunk(Chunk { tablet, txn: txn.id(), held, number, mutations });
         txn.ask::<()>(tablet, request, Effect::Repeatable).await
     });
     let sent = sends.buffer_unordered(MAX_IN_FLIGHT);
@@ -176,13 +176,13 @@ async fn stage(
 
 /// Waits until these tablets have applied all staged chunks, or until the timeout.
 pub(crate) async fn await_applied(txn: &Transaction, tablets: Vec<TabletId>, at: Timestamp) {
-    let (node, protocol, txn) = (&txn.node, txn.protocol, txn.stamp.id);
+    let (node, protocol, txn) = (&txn.node, txn.protocol, txn.id());
     let waits = tablets.into_iter().map(|tablet| async move {
         loop {
             let request = Request::Resolve { tablet, txn, commit: Some(at), protocol };
             match rpc::send(node, tablet, request).await {
                 Ok(()) | Err(TxnError::NoSuchTablet { .. }) => return,
-                Err(_) => node.env().sleep(PAUSE.0).await,
+                Err(_) => node.env().sleep(MIN_BACKOFF).await,
             }
         }
     });

@@ -13,6 +13,7 @@ use super::messages::{Anchor, Commit, Decided, Interval, Part, Prepared, TxnStat
 use super::participant::InDoubt;
 use super::{log, resolve};
 use crate::api::{Committed, Phases, TxnError, TxnId};
+use crate::failpoints;
 use crate::gateway::Node;
 use crate::spanner::command::Command;
 use crate::spanner::commit::one_entry::messages::Carried;
@@ -21,8 +22,7 @@ use crate::spanner::leader::split_latch::SharedLatch;
 use crate::spanner::tablet::context::TabletContext;
 use crate::spanner::tablet::handle::Tablet;
 use crate::spanner::timestamp_policy;
-use crate::waits::{Cause, Served, Span};
-use crate::{failpoints, waits};
+use crate::waits::{self, Cause, Served, Span};
 
 /// How many timestamps a coordinator tries before it aborts. It retries when the transaction's
 /// catalog lookups are not confirmed up to the chosen one.
@@ -194,7 +194,10 @@ impl<'a> Attempt<'a> {
         match agreed.voter.filter(|_| lacks_votes) {
             Some((voter, served)) if voter == node.id() => span.end_with(served.waits),
             Some((voter, Served { took, waits })) => {
-                span.answered(Served { took, waits: waits.with_round_trip(node.is_remote(voter)) });
+                span.answered(Served {
+                    took,
+                    waits: waits.with_round_trip(node.roster.is_remote(voter)),
+                });
             }
             None => {}
         }

@@ -10,9 +10,10 @@ use super::coordinator::RETENTION;
 use super::messages::{Anchor, Commit, Part, Prepare, TxnStatus};
 use crate::api::{CommitPath, Committed, TxnError};
 use crate::failpoints;
-use crate::gateway::routing::PAUSE;
+use crate::gateway::Node;
+use crate::gateway::retry::MAX_BACKOFF;
 use crate::gateway::rpc::Effect;
-use crate::gateway::{Node, Transaction};
+use crate::gateway::transaction::Transaction;
 use crate::spanner::catalog::Window;
 use crate::spanner::commit::rpc;
 use crate::spanner::requests::Request;
@@ -74,13 +75,13 @@ pub(crate) async fn commit(
 /// nearest written tablet, because the response comes from there.
 fn take_coordinator(node: &Node, parts: &mut Vec<Part>) -> Option<(Part, Anchor)> {
     let distance = |tablet| {
-        let preferred = || node.tablet_map().get(tablet).map(|known| known.preferred_leader);
+        let preferred = || node.tablet_map.get(tablet).map(|known| known.preferred_leader);
         match node.leader_hint(tablet).or_else(preferred) {
             // A written system tablet always coordinates. If the tablet map in it were in doubt, no
             // participant could look up the coordinator.
             _ if tablet == SYSTEM_TABLET => Duration::ZERO,
             Some(leader) if leader == node.id() => Duration::ZERO,
-            leader => leader.and_then(|it| node.distance(it)).unwrap_or(Duration::MAX),
+            leader => leader.and_then(|it| node.roster.distance(it)).unwrap_or(Duration::MAX),
         }
     };
     let written = parts.iter().enumerate().filter(|(_, part)| part.first_key().is_some());
@@ -95,7 +96,7 @@ async fn request_vote(txn: &Transaction, prepare: Prepare) {
     let (by, tablet) = (prepare.part.tablet, prepare.coordinator);
     if txn.ask::<()>(by, Request::Prepare(prepare), Effect::Repeatable).await.is_err() {
         let ballot = (Err(TxnError::Conflict), None);
-        let vote = Request::Vote { tablet, txn: txn.stamp.id, by, ballot };
+        let vote = Request::Vote { tablet, txn: txn.id(), by, ballot };
         let _ = rpc::send(&txn.node, tablet, vote).await;
     }
 }
@@ -110,12 +111,12 @@ async fn recover_outcome(
     let is_retained =
         || mutants::is("forgotten-is-aborted") || node.clock().before(expires.plus(RETENTION));
     while node.clock().now().latest < expires.plus(RETENTION / 2) {
-        match rpc::check_status(node, txn.stamp.id, anchor).await {
+        match rpc::check_status(node, txn.id(), anchor).await {
             Ok(TxnStatus::Committed(at)) => return Ok(Some(Committed::before(at))),
             Ok(TxnStatus::Aborted) if is_retained() => return Err(TxnError::Conflict),
             // A coordinator that has forgotten a commit also reports an abort.
             Ok(TxnStatus::Aborted) => break,
-            Ok(TxnStatus::Pending) | Err(_) => node.env().sleep(PAUSE.1).await,
+            Ok(TxnStatus::Pending) | Err(_) => node.env().sleep(MAX_BACKOFF).await,
         }
     }
     Ok(None)

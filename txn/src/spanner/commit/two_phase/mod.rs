@@ -50,4 +50,4 @@ pub(crate) mod participant;
 pub(crate) mod prepare;
 pub(crate) mod resolve;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -38,7 +38,7 @@ pub(crate) async fn notify(
         let sent =
             rpc::send(node, tablet, Request::Resolve { tablet, txn, commit, protocol }).await;
         // A tablet is merged away or removed only when it has no prepared transactions.
-        (sent.is_ok() || node.tablet_map().is_gone(tablet), None)
+        (sent.is_ok() || node.tablet_map.is_gone(tablet), None)
     };
     let results = join_all(participants.into_iter().map(notify_one)).await;
     if let Some(leader) = coordinator.try_leader() {

@@ -13,7 +13,7 @@ use super::messages::{Decided, Interval, Writes};
 use super::participant::{InDoubt, Participant, PrepareStatus, Query};
 use crate::api::{CommitProtocol, TxnError, TxnId};
 
-type Output = Result<String, Box<dyn Error>>;
+pub(crate) type Output = Result<String, Box<dyn Error>>;
 
 /// One tablet's leader. Timestamps and moments are seconds.
 #[derive(Default)]

@@ -10,7 +10,7 @@ mod shape;
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use meridian_replication::{Generation, Members, Position, StateMachine};
@@ -28,6 +28,7 @@ use crate::spanner::command::{Command, Outcome};
 use crate::spanner::commit::two_phase::participant::Outcomes;
 use crate::spanner::commit::{one_entry, staged, two_phase};
 use crate::spanner::ownership::Ownership;
+use crate::sync::lock;
 
 /// A tablet's state machine on one node.
 #[derive(Debug)]
@@ -206,7 +207,7 @@ impl TabletMachine {
     }
 
     fn lock(&self) -> MutexGuard<'_, States> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     /// Applies a command. After an error the state in memory is undefined, and the store must stop.

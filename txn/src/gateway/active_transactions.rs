@@ -1,0 +1,74 @@
+//! Numbers a gateway's transactions, and records the tablets in which they have locks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use meridian_storage::{NodeId, TabletId};
+
+use crate::api::{LockEpoch, TxnError, TxnId};
+use crate::sync::lock;
+
+/// The tablets in which a transaction has requested locks, each with the first lock epoch that it granted.
+#[derive(Debug, Default)]
+pub(crate) struct LockEpochs(Mutex<BTreeMap<TabletId, Option<LockEpoch>>>);
+
+impl LockEpochs {
+    pub(crate) fn get(&self, tablet: TabletId) -> Option<LockEpoch> {
+        lock(&self.0).get(&tablet).copied().flatten()
+    }
+
+    /// Records a grant. An epoch other than the tablet's first means that the earlier locks were lost.
+    pub(super) fn on_grant(&self, tablet: TabletId, epoch: LockEpoch) -> Result<(), TxnError> {
+        let first = *lock(&self.0).entry(tablet).or_default().get_or_insert(epoch);
+        if first == epoch { Ok(()) } else { Err(TxnError::Conflict) }
+    }
+
+    /// The tablets that were asked for locks, including those that have not responded.
+    pub(crate) fn requested(&self) -> BTreeSet<TabletId> {
+        lock(&self.0).keys().copied().collect()
+    }
+
+    pub(crate) fn granted(&self) -> BTreeMap<TabletId, LockEpoch> {
+        lock(&self.0).iter().filter_map(|(tablet, epoch)| Some((*tablet, (*epoch)?))).collect()
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct ActiveTransactions {
+    gateway: NodeId,
+    next_number: AtomicU64,
+    /// Lock order: this mutex comes before that of any [`LockEpochs`].
+    with_locks: Mutex<BTreeMap<TxnId, Arc<LockEpochs>>>,
+}
+
+impl ActiveTransactions {
+    pub(super) fn new(gateway: NodeId, first_number: u64) -> Self {
+        Self { gateway, next_number: AtomicU64::new(first_number), with_locks: Mutex::default() }
+    }
+
+    pub(crate) fn next_id(&self) -> TxnId {
+        TxnId { gateway: self.gateway, number: self.next_number.fetch_add(1, Ordering::Relaxed) }
+    }
+
+    /// Records that a transaction is about to request locks in a tablet.
+    pub(super) fn enlist(&self, txn: TxnId, epochs: &Arc<LockEpochs>, tablet: TabletId) {
+        if lock(&epochs.0).is_empty() {
+            lock(&self.with_locks).insert(txn, Arc::clone(epochs));
+        }
+        lock(&epochs.0).entry(tablet).or_default();
+    }
+
+    pub(super) fn remove(&self, txn: TxnId) {
+        lock(&self.with_locks).remove(&txn);
+    }
+
+    /// The transactions that may have locks in each tablet.
+    pub(crate) fn by_tablet(&self) -> BTreeMap<TabletId, Vec<TxnId>> {
+        let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (txn, epochs) in lock(&self.with_locks).iter() {
+            lock(&epochs.0).keys().for_each(|tablet| found.entry(*tablet).or_default().push(*txn));
+        }
+        found
+    }
+}

@@ -1,0 +1,162 @@
+//! The cluster's members, and the state of their replicas.
+
+use std::sync::Arc;
+
+use meridian_replication::{Replica, ReplicaStatus, TabletDescriptor};
+use meridian_storage::{Direction, KeyRange, NodeId};
+use meridian_truetime::Timestamp;
+use meridian_truetime::events::StorageFile;
+use tokio::sync::watch;
+
+use crate::api::{Member, Row, TabletLock, TabletStatus, TxnError};
+use crate::gateway::Node;
+use crate::gateway::comparison::{self, ReplicaCheck};
+use crate::gateway::requests::Request;
+use crate::gateway::rpc::{Effect, ask};
+use crate::tablets::map::{DirectoryRow, SYSTEM_TABLET, directory_range};
+use crate::tablets::membership::Membership;
+
+impl Node {
+    /// How a node's replicas stand.
+    ///
+    /// # Errors
+    /// When the node can't be reached.
+    pub async fn status_of(&self, node: NodeId) -> Result<Vec<TabletStatus>, TxnError> {
+        ask(self, node, SYSTEM_TABLET, Request::Status, Effect::Repeatable).await
+    }
+
+    /// The locks in the tablets that a node leads; of very many, some.
+    ///
+    /// # Errors
+    /// When the node can't be reached.
+    pub async fn locks_of(&self, node: NodeId) -> Result<Vec<TabletLock>, TxnError> {
+        ask(self, node, SYSTEM_TABLET, Request::Locks, Effect::Repeatable).await
+    }
+
+    /// Compares the replicas of all tablets of a range at a timestamp. Returns one result for each
+    /// replica, ordered by key and node.
+    ///
+    /// # Errors
+    /// When the directory can't be read; [`TxnError::TooOld`] when the timestamp has been
+    /// collected.
+    pub async fn compare_replicas(
+        &self,
+        range: &KeyRange,
+        at: Timestamp,
+    ) -> Result<Vec<ReplicaCheck>, TxnError> {
+        comparison::compare_replicas(self, range, at).await
+    }
+
+    /// The committed rows that this node's replicas have applied in a range; none without a replica.
+    ///
+    /// # Errors
+    /// When the data cannot be read.
+    pub fn local_rows(&self, range: &KeyRange) -> Result<Vec<Row>, TxnError> {
+        let (view, at) = (self.storage.data.snapshot()?, self.clock().now().earliest);
+        let rows = view.scan(range, at, Direction::Forward)?;
+        Ok(rows
+            .map(|row| row.map(|it| Row { key: it.key, ts: it.ts, value: it.value }))
+            .collect::<Result<_, _>>()?)
+    }
+
+    /// All tablets, from the cached tablet map and the local replica of the system tablet.
+    #[must_use]
+    pub fn known_tablets(&self) -> Vec<TabletDescriptor> {
+        // If the data cannot be read, the node's state says so.
+        let rows = self.local_rows(&directory_range()).unwrap_or_default();
+        let mut all = self
+            .tablet_map
+            .with(rows.iter().filter_map(|row| DirectoryRow::decode(&row.value).ok()));
+        all.iter_mut().for_each(|tablet| self.engine.layout.locate(tablet));
+        all
+    }
+
+    /// Why the node works with none of its peers, if it knows a reason.
+    #[must_use]
+    pub fn isolation(&self) -> Option<String> {
+        self.admission.isolation()
+    }
+
+    /// The newest membership that this node has seen.
+    #[must_use]
+    pub fn membership(&self) -> Arc<Membership> {
+        self.roster.membership()
+    }
+
+    /// Follows [`Node::membership`].
+    #[must_use]
+    pub fn watch_membership(&self) -> watch::Receiver<Arc<Membership>> {
+        self.roster.subscribe()
+    }
+
+    /// The nodes that belong to the cluster now, including this one.
+    #[must_use]
+    pub fn current_members(&self) -> Arc<[Member]> {
+        self.roster.members()
+    }
+
+    /// A member, if there is one with this id.
+    #[must_use]
+    pub fn member(&self, id: NodeId) -> Option<Member> {
+        self.current_members().iter().find(|member| member.id == id).cloned()
+    }
+
+    /// The nodes that this node was started with. [`Node::current_members`] includes later changes.
+    #[must_use]
+    pub fn members(&self) -> &[Member] {
+        self.roster.configured()
+    }
+
+    /// Stands for election in every tablet that this node should lead, without waiting for a
+    /// timeout. Groups that hear from a leader refuse. To be called when the other nodes of a
+    /// cluster have started, as far as one knows.
+    pub async fn claim_leadership(&self) {
+        self.engine.maintenance.claim_leadership(self).await;
+    }
+
+    /// Waits until the system tablet serves.
+    ///
+    /// # Errors
+    /// When it doesn't within several elections.
+    pub async fn ready(&self) -> Result<(), TxnError> {
+        self.refresh_directory().await
+    }
+
+    /// Stops serving and ends the replicas' tasks. What was acknowledged is on disk.
+    pub async fn shutdown(&self) {
+        self.host.shutdown().await;
+        self.engine.maintenance.stop(self);
+    }
+
+    /// The locks in the tablets that this node leads; of many, the first.
+    #[must_use]
+    pub fn locks(&self) -> Vec<TabletLock> {
+        self.engine.maintenance.locks(self)
+    }
+
+    /// How this node's replicas stand.
+    ///
+    /// # Errors
+    /// When the data can't be read.
+    pub fn replicas(&self) -> Result<Vec<TabletStatus>, TxnError> {
+        self.engine.maintenance.replicas(self)
+    }
+
+    /// The state of this node's replicas in their Raft groups, whether tablets or sequencers.
+    #[must_use]
+    pub fn raft_groups(&self) -> Vec<ReplicaStatus> {
+        self.host.replicas().iter().map(Replica::status).collect()
+    }
+
+    /// The size of one of the node's files in bytes; `None` if it cannot be read.
+    #[must_use]
+    pub fn file_size(&self, file: StorageFile) -> Option<u64> {
+        self.storage.file_size(file)
+    }
+
+    /// The Raft groups that sequence transactions, one for each region; none if tablets have leaders.
+    #[must_use]
+    pub fn sequencers(&self) -> Vec<TabletDescriptor> {
+        self.engine.maintenance.groups().unwrap_or_default()
+    }
+}

@@ -1,0 +1,81 @@
+//! Beginning transactions, and the catalog version that they depend on.
+
+use std::sync::Arc;
+
+use meridian_truetime::{Moment, Timestamp};
+
+use crate::api::{Age, CatalogVersion, CommitProtocol, Procedures, TxnError, WriteRequest};
+use crate::gateway::Node;
+use crate::gateway::transaction::{self, Transaction, validation};
+
+impl Node {
+    /// Begins a transaction, as old as `age` says if it is another attempt at one that has failed.
+    /// Its commit timestamp will lie above `after`.
+    pub fn begin(
+        self: &Arc<Self>,
+        age: Option<Age>,
+        protocol: CommitProtocol,
+        after: Timestamp,
+    ) -> Transaction {
+        transaction::begin(self, age, protocol, after)
+    }
+
+    /// Has procedures run by this, where transactions are sequenced.
+    pub fn set_procedures(&self, procedures: Arc<dyn Procedures>) {
+        self.engine.commits.set_procedures(procedures);
+    }
+
+    /// Carries out a write, as a transaction of its own; its commit timestamp.
+    ///
+    /// # Errors
+    /// [`TxnError::Unknown`] when the write may have been carried out; otherwise it was not.
+    pub async fn write(&self, request: WriteRequest) -> Result<Timestamp, TxnError> {
+        self.engine.commits.write(self, request, None).await
+    }
+
+    /// The catalog version at a timestamp, if this node knows it without asking another.
+    #[must_use]
+    pub fn catalog_version_at(&self, at: Timestamp) -> Option<CatalogVersion> {
+        self.engine.catalog.catalog_version_at(at)
+    }
+
+    /// The catalog version that a statement may be planned with, if this node knows it without
+    /// asking another. With `privileges`, it includes every revocation that was acknowledged.
+    #[must_use]
+    pub fn recent_catalog_version(&self, privileges: bool) -> Option<CatalogVersion> {
+        self.engine.catalog.recent_catalog_version(self, privileges)
+    }
+
+    /// A catalog version that includes every change that was acknowledged before `since`.
+    ///
+    /// # Errors
+    /// When the system tablet or a sequencer is unavailable.
+    pub async fn catalog_version(&self, since: Moment) -> Result<CatalogVersion, TxnError> {
+        self.engine.catalog.catalog_version(self, since).await
+    }
+
+    /// Keeps [`Self::recent_catalog_version`] available, if it is called at least once a second.
+    ///
+    /// # Errors
+    /// When the system tablet is unavailable.
+    pub async fn renew_catalog_version(&self) -> Result<CatalogVersion, TxnError> {
+        self.engine.catalog.renew_catalog_version(self).await
+    }
+
+    /// Waits until no unreachable gateway would delay a change of the catalog. A transaction calls
+    /// this before it locks tables, so that it blocks no other while it waits.
+    ///
+    /// # Errors
+    /// When the system tablet is unavailable.
+    pub async fn prepare_catalog_change(&self) -> Result<CatalogVersion, TxnError> {
+        self.engine.catalog.prepare_catalog_change(self).await
+    }
+
+    /// Begins a transaction that reads as of a timestamp, for [`Procedures::run`]. It can't commit.
+    ///
+    /// # Errors
+    /// When the disk can't be read.
+    pub fn begin_at(self: &Arc<Self>, at: Timestamp) -> Result<Transaction, TxnError> {
+        validation::begin_at(self, at)
+    }
+}

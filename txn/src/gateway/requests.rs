@@ -1,0 +1,84 @@
+//! The requests that every engine serves: reads of rows and of status.
+
+use meridian_storage::{KeyRange, NodeId, TabletId};
+use meridian_truetime::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::Node;
+use super::rpc::{Effect, ask};
+use crate::api::{ReadAt, ScanRequest, TxnError, TxnLock};
+use crate::tablets::map::SYSTEM_TABLET;
+
+/// A request that needs no commit protocol.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Request {
+    Get {
+        tablet: TabletId,
+        keys: Vec<Vec<u8>>,
+        at: ReadAt,
+    },
+    Scan {
+        tablet: TabletId,
+        scan: ScanRequest,
+    },
+    /// How the node's replicas stand.
+    Status,
+    /// The locks in the tablets that the node leads.
+    Locks,
+    /// The oldest timestamp at which somebody reads through the node.
+    OldestRead,
+    /// Read under locks on the keys.
+    LockedGet {
+        tablet: TabletId,
+        lock: TxnLock,
+        keys: Vec<Vec<u8>>,
+    },
+    /// Read under a lock on the range.
+    LockedScan {
+        tablet: TabletId,
+        lock: TxnLock,
+        scan: ScanRequest,
+    },
+    Stale(Stale),
+    /// These tables were [abandoned](super::abandonment) at that time.
+    Abandoned {
+        tables: Vec<u64>,
+        at: Timestamp,
+    },
+}
+
+/// A request to a replica that need not lead.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Stale {
+    /// Read, if the replica has everything up to that timestamp.
+    Get {
+        tablet: TabletId,
+        keys: Vec<Vec<u8>>,
+        at: Timestamp,
+    },
+    Scan {
+        tablet: TabletId,
+        scan: ScanRequest,
+    },
+    /// Read under a read lease.
+    Leased {
+        tablet: TabletId,
+        keys: Vec<Vec<u8>>,
+        at: ReadAt,
+    },
+    /// Up to which timestamp does it have everything?
+    SafeTime {
+        tablet: TabletId,
+    },
+    /// A checksum of the first rows of a range (`crate::gateway::comparison`).
+    Digest {
+        tablet: TabletId,
+        range: KeyRange,
+        at: Timestamp,
+    },
+}
+
+/// The oldest timestamp at which somebody reads through a node; [`Timestamp::MAX`] if nobody does.
+pub(crate) async fn oldest_read(node: &Node, peer: NodeId) -> Result<Timestamp, TxnError> {
+    ask(node, peer, SYSTEM_TABLET, Request::OldestRead, Effect::Repeatable).await
+}

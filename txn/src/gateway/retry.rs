@@ -1,0 +1,47 @@
+//! Deadlines and backoff for loops that repeat requests.
+
+use std::time::Duration;
+
+use meridian_truetime::{Env, EnvironmentExt, Moment};
+
+use super::Node;
+use crate::api::TxnError;
+
+/// How long a gateway looks for a leader that serves: several elections.
+pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(12);
+
+/// The first and the longest pause of exponential backoff.
+pub(crate) const MIN_BACKOFF: Duration = Duration::from_millis(10);
+pub(crate) const MAX_BACKOFF: Duration = Duration::from_millis(320);
+
+/// The state of one retry loop.
+pub(crate) struct Retry<'n> {
+    env: &'n Env,
+    pub(crate) deadline: Moment,
+    backoff: Duration,
+}
+
+impl<'n> Retry<'n> {
+    /// The deadline is `timeout` from now, plus the time that two requests may lose to clock uncertainty.
+    pub(crate) fn new(node: &'n Node, timeout: Duration) -> Self {
+        let deadline = node.env().moment().plus(timeout + node.uncertainty().allowance() * 2);
+        Self { env: node.env(), deadline, backoff: MIN_BACKOFF }
+    }
+
+    /// Sleeps before the next attempt, or returns `error` if that attempt would be past the deadline.
+    pub(crate) async fn pause(&self, pause: Duration, error: TxnError) -> Result<(), TxnError> {
+        if self.env.moment().plus(pause) > self.deadline {
+            let TxnError::NotLeader { tablet, .. } = error else { return Err(error) };
+            return Err(TxnError::Unavailable { tablet, reason: "it has no leader".into() });
+        }
+        self.env.sleep(pause).await;
+        Ok(())
+    }
+
+    /// As [`Self::pause`], with a pause that doubles with each call.
+    pub(crate) async fn back_off(&mut self, error: TxnError) -> Result<(), TxnError> {
+        self.pause(self.backoff, error).await?;
+        self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
+        Ok(())
+    }
+}

@@ -1,0 +1,143 @@
+//! A node's copy of the cluster's [`Membership`], with the distances to the other members.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use meridian_replication::Placement;
+use meridian_storage::NodeId;
+use tokio::sync::watch;
+
+use crate::api::{Member, TxnError};
+use crate::sync::lock;
+use crate::tablets::membership::{Membership, NodeRecord, NodeState};
+use crate::tablets::placement::{Current, Target, allocate};
+
+/// What a cluster does by itself about its nodes. The node that leads the system tablet or the first
+/// sequencer applies its own policy, so all nodes should have the same.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Policy {
+    /// After how long without an answer a node's replicas are recreated on other nodes.
+    pub replace_after: Option<Duration>,
+    /// Whether replicas and leaders are spread evenly over the nodes.
+    pub balance: bool,
+}
+
+/// The membership as this node knows it.
+#[derive(Debug)]
+pub(crate) struct Roster {
+    /// This node as it was started. It counts as a member even while it is not listed.
+    own: NodeRecord,
+    /// The nodes that it was started with.
+    configured: Vec<Member>,
+    /// The round trips to regions.
+    distances: BTreeMap<String, Duration>,
+    membership: watch::Sender<Arc<Membership>>,
+    /// Follows from `membership`, and is locked while that is replaced.
+    members: Mutex<Arc<[Member]>>,
+}
+
+impl Roster {
+    pub(crate) fn new(
+        own: NodeRecord,
+        configured: Vec<Member>,
+        distances: BTreeMap<String, Duration>,
+        membership: Membership,
+    ) -> Self {
+        let membership = watch::Sender::new(Arc::new(membership));
+        let roster = Self { own, configured, distances, membership, members: Mutex::default() };
+        *lock(&roster.members) = roster.members_of(&roster.membership());
+        roster
+    }
+
+    pub(crate) fn own(&self) -> &NodeRecord {
+        &self.own
+    }
+
+    pub(crate) fn configured(&self) -> &[Member] {
+        &self.configured
+    }
+
+    pub(crate) fn membership(&self) -> Arc<Membership> {
+        Arc::clone(&self.membership.borrow())
+    }
+
+    pub(crate) fn members(&self) -> Arc<[Member]> {
+        Arc::clone(&lock(&self.members))
+    }
+
+    /// Adds an engine's groups to version 0, before the node starts.
+    pub(crate) fn complete(&self, add: impl FnOnce(&mut Membership)) {
+        self.membership.send_modify(|membership| add(Arc::make_mut(membership)));
+    }
+
+    fn members_of(&self, membership: &Membership) -> Arc<[Member]> {
+        let own = membership.members().all(|node| node.id != self.own.id).then_some(&self.own);
+        let member = |node: &NodeRecord| Member {
+            id: node.id,
+            region: node.region.clone(),
+            round_trip: self.round_trip(node),
+        };
+        membership.members().chain(own).map(member).collect()
+    }
+
+    fn round_trip(&self, node: &NodeRecord) -> Duration {
+        let same = self.configured.iter().find(|member| member.id == node.id);
+        let beside = || self.configured.iter().find(|member| member.region == node.region);
+        let known = same.map(|member| member.round_trip);
+        let known = known.or_else(|| self.distances.get(&node.region).copied());
+        known.or_else(|| Some(beside()?.round_trip)).unwrap_or_default()
+    }
+
+    /// The ids of the other members.
+    pub(crate) fn peers(&self) -> Vec<NodeId> {
+        let members = self.members();
+        members.iter().map(|member| member.id).filter(|id| *id != self.own.id).collect()
+    }
+
+    /// Whether a member is in another region than this node.
+    pub(crate) fn is_remote(&self, id: NodeId) -> bool {
+        self.members().iter().any(|it| it.id == id && it.region != self.own.region)
+    }
+
+    /// The round trip to a member.
+    pub(crate) fn distance(&self, id: NodeId) -> Option<Duration> {
+        self.members().iter().find(|member| member.id == id).map(|it| it.round_trip)
+    }
+
+    /// Places replicas on active nodes. Nodes that are away are used only if there is no other way.
+    pub(crate) fn allocate(
+        &self,
+        placement: &Placement,
+        current: Current<'_>,
+    ) -> Result<(Target, NodeId), TxnError> {
+        let (membership, members) = (self.membership(), self.members());
+        let among = |with_away: bool| {
+            let usable =
+                |node: &NodeRecord| node.state == NodeState::Active && (with_away || !node.is_away);
+            let members = members.iter().filter(|it| membership.node(it.id).is_none_or(usable));
+            allocate(placement, &members.cloned().collect::<Vec<_>>(), current)
+        };
+        among(false).or_else(|_| among(true))
+    }
+
+    pub(super) fn subscribe(&self) -> watch::Receiver<Arc<Membership>> {
+        self.membership.subscribe()
+    }
+
+    /// Replaces the membership by a newer one. `prepare` runs first, and may prevent that by failing.
+    pub(super) fn replace(
+        &self,
+        membership: Membership,
+        prepare: impl FnOnce(&Membership, &[Member]) -> Result<(), TxnError>,
+    ) -> Result<(), TxnError> {
+        let mut members = lock(&self.members);
+        if membership.version > self.membership().version {
+            let new_members = self.members_of(&membership);
+            prepare(&membership, &new_members)?;
+            *members = new_members;
+            self.membership.send_replace(Arc::new(membership));
+        }
+        Ok(())
+    }
+}

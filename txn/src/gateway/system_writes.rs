@@ -1,0 +1,48 @@
+//! Conditional writes to the system tablet, each as a transaction of its own.
+
+use meridian_truetime::Timestamp;
+
+use super::Node;
+use crate::api::{Age, Mutation, ReadSet, TxnError, WriteRequest};
+use crate::tablets::map::SYSTEM_TABLET;
+
+fn request(reads: ReadSet, mutations: Vec<Mutation>) -> WriteRequest {
+    let (schema, after) = (Vec::new(), Timestamp::MIN);
+    WriteRequest { tablet: SYSTEM_TABLET, schema, reads, mutations, after, txn: None }
+}
+
+/// Changes rows of the system tablet, if what was read still holds.
+pub(crate) async fn write_system(
+    node: &Node,
+    reads: ReadSet,
+    mutations: Vec<Mutation>,
+) -> Result<Timestamp, TxnError> {
+    write_system_for(node, None, reads, mutations).await
+}
+
+/// The same, with the priority of a transaction that holds locks while it waits for the write.
+pub(super) async fn write_system_for(
+    node: &Node,
+    waiter: Option<Age>,
+    reads: ReadSet,
+    mutations: Vec<Mutation>,
+) -> Result<Timestamp, TxnError> {
+    let written = node.engine.commits.write(node, request(reads, mutations), waiter).await;
+    written.map_err(|error| match error {
+        // No caller has set a lock timeout, and the write can be repeated.
+        TxnError::Locked => TxnError::Unavailable {
+            tablet: SYSTEM_TABLET,
+            reason: "other changes of the cluster keep it locked".to_owned(),
+        },
+        error => error,
+    })
+}
+
+/// As [`Self::write_system`], unless a transaction has locked any of it.
+pub(super) async fn try_write_system(
+    node: &Node,
+    reads: ReadSet,
+    mutations: Vec<Mutation>,
+) -> Result<Timestamp, TxnError> {
+    node.engine.commits.try_write(node, request(reads, mutations)).await
+}

@@ -1,0 +1,49 @@
+//! A transaction's dependency on the [catalog version](CatalogVersion).
+
+use std::sync::Arc;
+
+use meridian_truetime::Timestamp;
+
+use super::Transaction;
+use crate::api::{CatalogAccess, CatalogCheck, CatalogDependency, CatalogVersion, TxnError};
+
+impl Transaction {
+    /// Makes the transaction commit above a timestamp.
+    pub fn commit_after(&self, at: Timestamp) {
+        let mut state = self.state();
+        state.after = state.after.max(at);
+    }
+
+    /// Makes the transaction commit only under `version`, or under a later one that `check` accepts.
+    pub fn depend_on_catalog(
+        &self,
+        version: CatalogVersion,
+        access: CatalogAccess,
+        check: Arc<dyn CatalogCheck>,
+    ) {
+        if access != CatalogAccess::Read {
+            self.put(CatalogVersion::key(), Vec::new());
+        }
+        self.commit_after(version.since());
+        self.state().catalog = Some(CatalogDependency { version, access, check });
+    }
+
+    pub(crate) fn catalog_dependency(&self) -> Option<(CatalogVersion, CatalogAccess)> {
+        self.state().catalog.as_ref().map(|dependency| (dependency.version, dependency.access))
+    }
+
+    /// Moves the dependency forward to `version` or beyond, and returns the version that it has then.
+    pub(crate) async fn accept_catalog(
+        &self,
+        version: CatalogVersion,
+    ) -> Result<CatalogVersion, TxnError> {
+        let Some(dependency) = self.state().catalog.clone() else { return Ok(version) };
+        if dependency.version >= version {
+            return Ok(dependency.version);
+        }
+        let version = dependency.check.revalidate(version).await?;
+        self.commit_after(version.since());
+        self.state().catalog = Some(CatalogDependency { version, ..dependency });
+        Ok(version)
+    }
+}

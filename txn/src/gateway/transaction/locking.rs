@@ -1,0 +1,162 @@
+//! A transaction's lock requests to tablet leaders.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_storage::{KeyRange, TabletId};
+use meridian_truetime::{Env, Moment, Timestamp};
+
+use super::Transaction;
+use super::state::Wait;
+use crate::api::{
+    Grant, LockEpoch, Mode, ReadAt, Row, ScanRequest, ScanResult, TxnError, TxnLock, TxnMeta,
+};
+use crate::gateway::active_transactions::LockEpochs;
+use crate::gateway::requests::Request;
+use crate::gateway::rpc::{Effect, Rpc};
+
+/// Longer than anybody waits.
+const UNLIMITED_WAIT: Duration = Duration::from_secs(u32::MAX as u64);
+
+/// A request for locks in one tablet.
+#[derive(Debug)]
+pub struct Locking {
+    env: Env,
+    stamp: TxnMeta,
+    mode: Mode,
+    tablet: TabletId,
+    held: Arc<LockEpochs>,
+    began: Moment,
+    until: Option<Moment>,
+    snapshot: Option<Timestamp>,
+}
+
+impl Locking {
+    /// What to send to the tablet.
+    #[must_use]
+    pub fn lock(&self) -> TxnLock {
+        let held = self.held.get(self.tablet);
+        let (stamp, mode) = (self.stamp, self.mode);
+        let wait = self.until.map_or(UNLIMITED_WAIT, |until| until.since(self.env.moment()));
+        TxnLock { stamp, mode, held, wait, snapshot: self.snapshot }
+    }
+
+    /// How long it has been going on: before the last time of asking, that was spent waiting.
+    #[must_use]
+    pub fn waited(&self) -> Duration {
+        self.env.moment().since(self.began)
+    }
+
+    /// Whether to ask again after this error: another has the locks, and there is time left.
+    #[must_use]
+    pub fn goes_on(&self, error: &TxnError) -> bool {
+        *error == TxnError::Locked && self.until.is_none_or(|until| self.env.moment() < until)
+    }
+}
+
+impl Transaction {
+    /// Prepares to ask for locks in a tablet; from here on it is one that this transaction concerns.
+    /// What comes of it is to be told by [`Transaction::granted`].
+    ///
+    /// # Errors
+    /// [`TxnError::Conflict`] when it is over.
+    pub fn locking(&self, tablet: TabletId, mode: Mode, wait: Wait) -> Result<Locking, TxnError> {
+        if self.state().over {
+            return Err(TxnError::Conflict);
+        }
+        Ok(self.enlist(tablet, mode, wait))
+    }
+
+    /// The same when its commit has begun.
+    pub(crate) fn enlist(&self, tablet: TabletId, mode: Mode, wait: Wait) -> Locking {
+        if self.snapshot().is_none() {
+            self.node.transactions.enlist(self.id(), &self.held, tablet);
+        }
+        self.lock_request(tablet, mode, wait)
+    }
+
+    /// Prepares a lock request without adding the tablet to those that get heartbeats.
+    pub(crate) fn lock_request(&self, tablet: TabletId, mode: Mode, wait: Wait) -> Locking {
+        let env = Arc::clone(self.node.env());
+        let (began, until, held) = (env.moment(), wait.until(&env), Arc::clone(&self.held));
+        let snapshot = self.snapshot();
+        Locking { env, stamp: self.stamp, mode, tablet, held, began, until, snapshot }
+    }
+
+    /// A tablet has granted locks, and answered what it had then.
+    ///
+    /// # Errors
+    /// [`TxnError::Conflict`] when those that it granted before are lost.
+    pub fn granted(
+        &self,
+        locking: &Locking,
+        at: Timestamp,
+        hold: Option<LockEpoch>,
+    ) -> Result<(), TxnError> {
+        let hold = hold.ok_or_else(|| TxnError::Internal("a read without locks".to_owned()))?;
+        self.answered(locking.tablet, locking.began);
+        let mut state = self.state();
+        state.after = state.after.max(at);
+        if locking.snapshot.is_some() {
+            return Ok(());
+        }
+        self.held.on_grant(locking.tablet, hold)
+    }
+
+    /// Makes sure that all that it has read is so still, by asking for its locks: who is about to conclude
+    /// something for good from what several tablets said does that first. What one tablet has said needs
+    /// none of it, for every answer depends on the locks there. Where there are no locks, the sequencers are asked.
+    ///
+    /// # Errors
+    /// [`TxnError::Conflict`] when it has lost locks: begin anew.
+    pub async fn check_locks(&self) -> Result<(), TxnError> {
+        self.concurrency().check_reads(self).await
+    }
+}
+
+pub(crate) async fn ask_locked<T, R, F>(
+    txn: &Transaction,
+    locking: &Locking,
+    request: F,
+) -> Result<T, TxnError>
+where
+    T: serde::de::DeserializeOwned + Send,
+    R: Rpc,
+    F: Fn(TxnLock) -> R + Send,
+{
+    loop {
+        let waited = locking.waited();
+        let request = request(locking.lock());
+        match txn.ask::<(Grant, T)>(locking.tablet, request, Effect::Repeatable).await {
+            Err(error) if locking.goes_on(&error) => {}
+            Err(error) => return Err(txn.read_error(error)),
+            Ok((((at, hold, last), answer), _)) => {
+                txn.waited(waited + last);
+                txn.granted(locking, at, hold)?;
+                return Ok(answer);
+            }
+        }
+    }
+}
+
+/// Fails if the transaction has lost its locks in a tablet.
+pub(crate) async fn check_locks_in(txn: &Transaction, tablet: TabletId) -> Result<(), TxnError> {
+    let request = |lock| Request::LockedGet { tablet, lock, keys: Vec::new() };
+    let locking = txn.locking(tablet, Mode::Shared, Wait::Forever)?;
+    ask_locked::<Vec<Option<Row>>, _, _>(txn, &locking, request).await.map(drop)
+}
+
+/// Locks a range of one tablet exclusively, after the commit has begun.
+pub(crate) async fn lock_for_commit(
+    txn: &Transaction,
+    tablet: TabletId,
+    range: &KeyRange,
+) -> Result<(), TxnError> {
+    let locking = txn.enlist(tablet, Mode::Exclusive, txn.state().wait);
+    let request = |lock| {
+        let (range, at) = (range.clone(), ReadAt::Exact(Timestamp::MAX));
+        let scan = ScanRequest { range, at, limit: 0, reverse: false };
+        Request::LockedScan { tablet, lock, scan }
+    };
+    ask_locked::<ScanResult, _, _>(txn, &locking, request).await.map(drop)
+}

@@ -1,0 +1,174 @@
+//! A transaction's reads of keys and ranges, which include its own writes.
+
+use std::collections::BTreeMap;
+
+use futures::future::join_all;
+use meridian_replication::TabletDescriptor;
+use meridian_storage::{KeyRange, TabletId};
+use meridian_truetime::Timestamp;
+
+use super::Transaction;
+use super::locking::ask_locked;
+use super::state::Wait;
+use crate::api::{Mode, ReadAt, Row, ScanRequest, ScanResult, TxnError, changes_within, row_of};
+use crate::gateway::requests::{Request, Stale};
+use crate::gateway::rpc::{Effect, ask};
+use crate::gateway::tablet_map::tablet_of;
+
+/// How often a read looks for the tablets that cover it, after they were split or merged.
+const MAX_REROUTES: u32 = 20;
+
+impl Transaction {
+    /// Reads rows by their keys, its own changes included; nobody else writes them until it ends. With
+    /// [`Mode::Update`] for those that it is about to change.
+    ///
+    /// # Errors
+    /// [`TxnError::Conflict`] when it has lost its locks: begin anew.
+    pub async fn get(
+        &self,
+        keys: Vec<Vec<u8>>,
+        mode: Mode,
+        wait: Wait,
+    ) -> Result<Vec<Option<Row>>, TxnError> {
+        let mut found: BTreeMap<Vec<u8>, Option<Row>> = BTreeMap::new();
+        let own = self.own_writes();
+        self.reads(keys.iter().map(|key| KeyRange::point(key.clone())));
+        for key in &keys {
+            if let Some(mutation) = own.get(key)? {
+                found.insert(key.clone(), row_of(&mutation));
+            }
+        }
+        for _ in 0..MAX_REROUTES {
+            let mut by_tablet: BTreeMap<TabletId, Vec<Vec<u8>>> = BTreeMap::new();
+            let mut previous: Option<TabletDescriptor> = None;
+            for key in keys.iter().filter(|key| !found.contains_key(*key)) {
+                let tablet = match &previous {
+                    Some(tablet) if tablet.range.contains(key) => tablet,
+                    _ => previous.insert(tablet_of(&self.node, key).await?),
+                };
+                by_tablet.entry(tablet.id).or_default().push(key.clone());
+            }
+            if by_tablet.is_empty() {
+                self.check_leased_reads().await?;
+                return Ok(keys.iter().map(|key| found.get(key).cloned().flatten()).collect());
+            }
+            let reads = by_tablet.into_iter().map(|(tablet, keys)| async move {
+                if mode == Mode::Shared
+                    && let Some(rows) = get_leased(self, tablet, &keys).await
+                {
+                    return Ok((keys, rows));
+                }
+                let request = |lock| Request::LockedGet { tablet, lock, keys: keys.clone() };
+                let rows: Vec<Option<Row>> =
+                    ask_locked(self, &self.locking(tablet, mode, wait)?, request).await?;
+                Ok((keys, rows))
+            });
+            for read in join_all(reads).await {
+                match read {
+                    Ok((keys, rows)) => found.extend(keys.into_iter().zip(rows)),
+                    Err(TxnError::Moved { .. } | TxnError::NoSuchTablet { .. }) => {
+                        self.node.refresh_directory().await?;
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        if self.state().read.is_fixed {
+            // Other nodes, which have found them, don't take it for a conflict.
+            let reason = "its tablets keep changing".to_owned();
+            return Err(TxnError::Unavailable { tablet: TabletId::new(0), reason });
+        }
+        Err(TxnError::Conflict)
+    }
+
+    /// Reads the rows of a range in the order of their keys, its own changes included; nobody else
+    /// writes there until it ends.
+    ///
+    /// # Errors
+    /// [`TxnError::Conflict`] when it has lost its locks: begin anew.
+    pub async fn scan(
+        &self,
+        range: KeyRange,
+        mode: Mode,
+        wait: Wait,
+    ) -> Result<Vec<Row>, TxnError> {
+        let own = self.own_writes().within(std::slice::from_ref(&range))?;
+        let mut rows = read_range(self, &range, mode, wait, u64::MAX).await?;
+        for (key, mutation) in changes_within(&own, &range) {
+            match row_of(mutation) {
+                Some(row) => drop(rows.insert(key.clone(), row)),
+                None => drop(rows.remove(key)),
+            }
+        }
+        Ok(rows.into_values().collect())
+    }
+
+    /// Keeps everybody else out of a range until it ends.
+    ///
+    /// # Errors
+    /// [`TxnError::Conflict`] when it has lost its locks: begin anew.
+    pub async fn lock(&self, range: &KeyRange, wait: Wait) -> Result<(), TxnError> {
+        read_range(self, range, Mode::Exclusive, wait, 0).await.map(drop)
+    }
+}
+
+/// Locks all of a range; of each of its tablets, the first rows, without its own changes.
+async fn read_range(
+    txn: &Transaction,
+    range: &KeyRange,
+    mode: Mode,
+    wait: Wait,
+    limit: u64,
+) -> Result<BTreeMap<Vec<u8>, Row>, TxnError> {
+    if limit > 0 {
+        txn.reads([range.clone()]);
+    }
+    let mut rows: BTreeMap<Vec<u8>, Row> = BTreeMap::new();
+    let mut rest = range.clone();
+    let mut attempts = 0;
+    while !rest.is_empty() {
+        let tablets = txn.node.tablets(&rest).await?;
+        let Some(first) = tablets.first() else { break };
+        let (tablet, part) = (first.id, rest.intersect(&first.range));
+        let request = |lock| {
+            let read = ReadAt::Exact(Timestamp::MAX);
+            let scan = ScanRequest { range: part.clone(), at: read, limit, reverse: false };
+            Request::LockedScan { tablet, lock, scan }
+        };
+        let page: ScanResult =
+            match ask_locked(txn, &txn.locking(tablet, mode, wait)?, request).await {
+                Ok(page) => page,
+                Err(TxnError::Moved { .. } | TxnError::NoSuchTablet { .. })
+                    if attempts < MAX_REROUTES =>
+                {
+                    attempts += 1;
+                    txn.node.refresh_directory().await?;
+                    continue;
+                }
+                Err(error) => return Err(error),
+            };
+        let last = page.rows.last().map(|row| row.key.clone());
+        rows.extend(page.rows.into_iter().map(|row| (row.key.clone(), row)));
+        rest.start = match (page.more, last, part.end) {
+            (true, Some(last), _) => [&last[..], &[0]].concat(),
+            (_, _, Some(end)) => end,
+            (_, _, None) => break,
+        };
+    }
+    Ok(rows)
+}
+
+/// Reads rows of one tablet under a lease, if it is global and the nearest replica has one.
+async fn get_leased(
+    txn: &Transaction,
+    tablet: TabletId,
+    keys: &[Vec<u8>],
+) -> Option<Vec<Option<Row>>> {
+    let (node, holder) = (&txn.node, txn.node.lease_holder(tablet)?);
+    let request = Stale::Leased { tablet, keys: keys.to_vec(), at: txn.lease_read()? };
+    let ask = ask(node, holder, tablet, Request::Stale(request), Effect::Repeatable);
+    let (valid, rows) = node.at_lease_holder(holder, Box::pin(ask)).await?;
+    txn.visited(tablet, holder, u32::from(holder != node.id()));
+    txn.read_under_lease(tablet, keys.iter().map(|key| KeyRange::point(key.clone())), valid);
+    Some(rows)
+}

@@ -1,0 +1,84 @@
+//! The requests about the membership. A node can send them before it has started.
+
+use std::time::Duration;
+
+use meridian_replication::net::{ServiceName, Transport};
+use meridian_storage::{NodeId, TabletId};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::api::{TxnError, decode, encode, not_executed};
+use crate::gateway::Node;
+use crate::gateway::departures::Departure;
+use crate::tablets::balance::Group;
+use crate::tablets::map::SYSTEM_TABLET;
+use crate::tablets::membership::{Contact, EngineSettings, Membership};
+
+pub(crate) const SERVICE: ServiceName = "membership";
+
+/// All of them can be repeated safely.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) enum Request {
+    /// Returns the receiver's [`Membership`].
+    Get,
+    /// Lists the sender, or updates its record. Returns the [`Membership`].
+    Admit(Applicant),
+    /// From the controller, with its membership unless the receiver has that. Returns a [`Report`].
+    Probe(Option<Membership>),
+    /// The sender is stopping, or has started. Returns whether the receiver can take leaderships.
+    Announce(Option<Departure>),
+    /// Returns the applied index of each group that the receiver leads and the sender votes in.
+    Applied,
+    /// Returns the receiver's replicas, for [`lost_quorum`](super::lost_quorum).
+    Logs,
+    /// These nodes are lost.
+    Exclude(Vec<NodeId>),
+    /// The receiver becomes the only voter of a group.
+    Force { group: TabletId, term: u64, learners: Vec<NodeId> },
+}
+
+/// What a node tells the controller.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Report {
+    /// The version of its membership.
+    pub(super) version: u64,
+    /// The groups that it leads.
+    pub(super) groups: Vec<Group>,
+    pub(super) is_stopping: bool,
+    /// Whether its copy of the rows is complete. Checked only while a node is being decommissioned.
+    pub(super) has_caught_up: bool,
+}
+
+pub(super) async fn call<T: DeserializeOwned>(
+    transport: &dyn Transport,
+    to: NodeId,
+    request: &Request,
+    patience: Duration,
+) -> Result<T, TxnError> {
+    let reply = transport.call(to, SERVICE, encode(request)?.into(), patience).await;
+    decode::<Result<T, TxnError>>(&reply.map_err(|error| not_executed(SYSTEM_TABLET, &error))?)?
+}
+
+/// A node that asks to be listed.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Applicant {
+    pub(super) region: String,
+    pub(super) contact: Contact,
+    /// Its partition, if it already runs.
+    pub(super) partition: Option<usize>,
+    pub(super) engine: EngineSettings,
+}
+
+/// Sends a request that is answered at once.
+pub(super) async fn ask_member<T: DeserializeOwned>(
+    node: &Node,
+    to: NodeId,
+    request: &Request,
+) -> Result<T, TxnError> {
+    call(&**node.transport(), to, request, response_timeout(node)).await
+}
+
+/// How long such an answer may take.
+pub(super) fn response_timeout(node: &Node) -> Duration {
+    Duration::from_secs(1) + node.timing().deadline()
+}
