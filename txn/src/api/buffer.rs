@@ -2,16 +2,13 @@
 //! transaction read its own writes, and rolls back to savepoints. On request it moves its changes to a
 //! scratch file ([`super::spill`]).
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meridian_storage::{DataStore, KeyRange};
-use meridian_truetime::Timestamp;
 
-use super::{Mutation, OwnWrites, Row, Spilled, TxnError};
-
-/// Changes by key, at most one each.
-pub type Changes = BTreeMap<Vec<u8>, Mutation>;
+use super::data::{Changes, Mutation};
+use super::error::TxnError;
+use super::spill::{OwnWrites, Spilled};
 
 /// A place in a transaction to go back to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,25 +31,6 @@ pub struct WriteBuffer {
     failure: Option<TxnError>,
     /// Counts the changes, including those that were undone.
     count: u64,
-}
-
-/// The row that a change leaves.
-#[must_use]
-pub fn row_of(mutation: &Mutation) -> Option<Row> {
-    match mutation {
-        Mutation::Insert { key, value } | Mutation::Put { key, value } => {
-            Some(Row { key: key.clone(), ts: Timestamp::MAX, value: value.clone() })
-        }
-        Mutation::Delete { .. } => None,
-    }
-}
-
-/// The changes in a range.
-pub fn changes_within<'c>(
-    changes: &'c Changes,
-    range: &'c KeyRange,
-) -> impl Iterator<Item = (&'c Vec<u8>, &'c Mutation)> {
-    changes.range(range.start.clone()..).take_while(|(key, _)| range.contains(key))
 }
 
 fn undo_size((key, before): &(Vec<u8>, Option<Mutation>)) -> usize {
@@ -219,6 +197,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::changes_within;
 
     fn key(k: u8) -> Vec<u8> {
         vec![k]

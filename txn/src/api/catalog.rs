@@ -12,7 +12,8 @@ use meridian_storage::KeyBuilder;
 use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{Row, TxnError};
+use super::data::Row;
+use super::error::TxnError;
 
 /// The table id of the version row. It follows the catalog's tables, so one scan reads both.
 pub(crate) const CATALOG_VERSION: u64 = 34;

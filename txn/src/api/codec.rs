@@ -3,7 +3,7 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::TxnError;
+use super::error::TxnError;
 
 pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, TxnError> {
     postcard::to_stdvec(value).map_err(|error| TxnError::Internal(error.to_string()))

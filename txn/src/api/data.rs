@@ -1,12 +1,14 @@
 //! Reads and writes of rows, as the layers above ask for them.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use meridian_storage::{DataSnapshot, KeyRange, TabletId, WriteBatch};
 use meridian_truetime::{Timestamp, TtInterval};
 use serde::{Deserialize, Serialize};
 
-use super::{CommitProtocol, LockEpoch, Mode, TxnMeta};
+use super::commit::CommitProtocol;
+use super::locks::{LockEpoch, Mode, TxnMeta};
 
 /// A change of one row or index entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -241,3 +243,25 @@ pub(crate) struct Leased {
 /// How far ahead a read lease ends. It bounds the wait of a writer, and the length of a transaction that
 /// needs no lock.
 pub(crate) const READ_LEASE: Duration = Duration::from_secs(2);
+
+/// Changes by key, at most one each.
+pub type Changes = BTreeMap<Vec<u8>, Mutation>;
+
+/// The row that a change leaves.
+#[must_use]
+pub fn row_of(mutation: &Mutation) -> Option<Row> {
+    match mutation {
+        Mutation::Insert { key, value } | Mutation::Put { key, value } => {
+            Some(Row { key: key.clone(), ts: Timestamp::MAX, value: value.clone() })
+        }
+        Mutation::Delete { .. } => None,
+    }
+}
+
+/// The changes in a range.
+pub fn changes_within<'c>(
+    changes: &'c Changes,
+    range: &'c KeyRange,
+) -> impl Iterator<Item = (&'c Vec<u8>, &'c Mutation)> {
+    changes.range(range.start.clone()..).take_while(|(key, _)| range.contains(key))
+}

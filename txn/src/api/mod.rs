@@ -13,19 +13,17 @@ mod procedures;
 mod spill;
 mod status;
 
-pub use buffer::{Changes, Savepoint, WriteBuffer, changes_within, row_of};
+pub use buffer::{Savepoint, WriteBuffer};
 pub(crate) use catalog::{CATALOG_VERSION, CatalogDependency};
 pub use catalog::{CatalogAccess, CatalogCheck, CatalogVersion};
 pub(crate) use codec::{decode, encode};
 pub(crate) use commit::Committed;
 pub use commit::{CommitPath, CommitProtocol, CommitReport, Phases};
-pub(crate) use data::Grant;
-pub use data::LeasedRead;
-pub(crate) use data::{Leased, READ_LEASE};
 pub use data::{
-    Mutation, OnePhaseTxn, ReadAt, ReadSet, Row, SOON, ScanRequest, ScanResult, TabletRead,
-    TxnLock, WriteRequest,
+    Changes, LeasedRead, Mutation, OnePhaseTxn, ReadAt, ReadSet, Row, SOON, ScanRequest,
+    ScanResult, TabletRead, TxnLock, WriteRequest, changes_within, row_of,
 };
+pub(crate) use data::{Grant, Leased, READ_LEASE};
 pub use error::TxnError;
 pub(crate) use error::not_executed;
 pub use locks::{Age, Lock, LockEpoch, Mode, TxnId, TxnMeta};

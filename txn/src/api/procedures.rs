@@ -1,12 +1,13 @@
 //! The callback with which an engine re-executes a stored procedure.
 
+use std::fmt::Debug;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use meridian_truetime::Timestamp;
 
-use super::{Mutation, TxnError};
-use std::fmt::Debug;
+use super::data::Mutation;
+use super::error::TxnError;
 
 /// What a procedure has come to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use meridian_storage::{DataSnapshot, Direction, KeyRange, Scratch, WriteBatch};
 use meridian_truetime::Timestamp;
 
-use super::buffer::{Changes, changes_within};
-use super::{Mutation, TxnError};
+use super::data::{Changes, Mutation, changes_within};
+use super::error::TxnError;
 
 const INSERT: u8 = 0;
 const PUT: u8 = 1;

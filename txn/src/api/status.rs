@@ -7,7 +7,7 @@ use meridian_storage::{NodeId, TabletId};
 use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::Lock;
+use super::locks::Lock;
 
 /// A member of the cluster, as one node sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]

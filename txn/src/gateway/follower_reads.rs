@@ -33,7 +33,7 @@ where
     if !matches!(node.engine.reads.route(tablet), Route::Leader) {
         return node.at_leader(tablet, attempt).await;
     }
-    for peer in nearest(node, &routing::replicas_of(&node, tablet).await?) {
+    for peer in nearest(node, &routing::replicas_of(node, tablet).await?) {
         let began = node.env().moment();
         match attempt(peer).await {
             Ok(done) => return Ok(done),

@@ -14,9 +14,12 @@ use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::{Elapsed, EnvironmentExt, Timestamp, Work};
 
 use super::command::{Command, Unchanged};
+use super::requests::Request;
 use super::tablet::{Tablet, commands};
 use crate::api::TxnError;
 use crate::gateway::Node;
+use crate::gateway::routing::ask_leader;
+use crate::gateway::rpc::Effect;
 use crate::tablets::autosplit::load::{Balance, Rate};
 use crate::tablets::autosplit::middle::{Middle, directory_of};
 use crate::tablets::autosplit::{Decision, Policy, SplitOptions, Standing};
@@ -270,7 +273,9 @@ async fn merge(
     let Some(right) = right.filter(|right| belong_together(node, &left, right)) else {
         return Ok(());
     };
-    let (right, others) = node.measured(right.id).await?;
+    let (right, others): (TabletDescriptor, Standing) =
+        ask_leader(node, right.id, Request::Measure { tablet: right.id }, Effect::Repeatable)
+            .await?;
     policy.looked_right(node.env().moment(), Some(&others));
     if right.range.start != *end
         || !belong_together(node, &left, &right)
@@ -280,7 +285,8 @@ async fn merge(
     }
     tracing::info!(tablet = %left.id, with = %right.id, "are merged, because they are small");
     let unchanged = Unchanged { left: left.generation, right: right.generation };
-    node.freeze(right.id, left.id, Some(unchanged)).await.map(drop)
+    let freeze = Request::Freeze { tablet: right.id, into: left.id, unchanged: Some(unchanged) };
+    ask_leader::<Timestamp>(node, right.id, freeze, Effect::Repeatable).await.map(drop)
 }
 
 /// Whether two neighbours may be merged: they were neither split nor placed apart by hand.

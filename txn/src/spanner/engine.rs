@@ -13,7 +13,7 @@ use meridian_truetime_macros::async_impl;
 use super::reconfiguration::reconfigure;
 use super::requests::Request;
 use super::tablet::reads;
-use super::{commit, reconcile};
+use super::{commit, leased_reads, reconcile};
 use crate::api::{
     Age, CommitProtocol, Committed, LeasedRead, OnePhaseTxn, OwnWrites, ReadAt, TabletLock,
     TabletRead, TabletStatus, TxnError, TxnLock, WriteRequest,
@@ -25,7 +25,6 @@ use crate::gateway::retry::{RETRY_TIMEOUT, Retry};
 use crate::gateway::routing::ask_leader;
 use crate::gateway::rpc::{ANSWER, Effect};
 use crate::gateway::transaction::{Transaction, locking, new_meta};
-use crate::sync::lock;
 use crate::tablets::map::SYSTEM_TABLET;
 
 /// A node tells of so many locks at most.
@@ -86,7 +85,7 @@ impl Reads for TabletReads {
         range: &KeyRange,
     ) -> Result<TabletRead, TxnError> {
         let tablet = node.tablet(tablet)?;
-        let safe = node.safe_time_here(&tablet);
+        let safe = node.spanner().safe_time.of(&tablet);
         if at > safe && tablet.replica().leader_term().is_some() {
             // What isn't closed yet, a leader promises to this reader alone.
             return reads::snapshot(&tablet, ReadAt::Exact(at), range).await;
@@ -103,7 +102,7 @@ impl Reads for TabletReads {
         range: &KeyRange,
     ) -> Result<LeasedRead, TxnError> {
         let tablet = node.tablet(tablet)?;
-        reads::leased(&tablet.context, at, range, node.safe_time_here(&tablet))
+        reads::leased(&tablet.context, at, range, node.spanner().safe_time.of(&tablet))
     }
 
     fn check_schema(
@@ -117,14 +116,14 @@ impl Reads for TabletReads {
     }
 
     fn safe_time(&self, node: &Node, tablet: TabletId) -> Option<Timestamp> {
-        Some(node.past_safe_time(&node.tablet(tablet).ok()?))
+        Some(node.spanner().safe_time.in_the_past(node, &node.tablet(tablet).ok()?))
     }
 
     fn fresh_safe_time(&self, node: &Node, tablet: TabletId) -> Result<Timestamp, TxnError> {
         let tablet = node.tablet(tablet)?;
         let closed = reads::close_timestamp(&tablet, node.clock().now().earliest.prev());
         let closed = closed.map_or(Timestamp::MIN, |(_, closed)| closed.at);
-        let safe = node.past_safe_time(&tablet).max(closed);
+        let safe = node.spanner().safe_time.in_the_past(node, &tablet).max(closed);
         if safe > Timestamp::MIN {
             return Ok(safe);
         }
@@ -146,7 +145,7 @@ impl ConcurrencyControl for TwoPhaseLocking {
     }
 
     async fn check_reads(&self, txn: &Transaction) -> Result<(), TxnError> {
-        txn.secure_leased_reads(false).await?;
+        leased_reads::secure(txn, false).await?;
         let held = txn.held.granted();
         if held.len() < 2 {
             return Ok(());
@@ -233,7 +232,7 @@ impl Maintenance for TabletMaintenance {
     }
 
     fn stop(&self, node: &Node) {
-        lock(&node.spanner().tablets).clear();
+        node.spanner().replicas.clear();
     }
 
     fn replicas(&self, node: &Node) -> Result<Vec<TabletStatus>, TxnError> {

@@ -3,14 +3,11 @@
 //! Each change is a command in the tablet's own log. The tablet's leader carries out what takes more
 //! than one command ([`super::reconfiguration`]); the gateway waits for that here.
 
-use std::collections::BTreeSet;
-
 use meridian_replication::{PlacementChange, TabletDescriptor};
 use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_truetime::Timestamp;
 use meridian_truetime_macros::async_impl;
 
-use super::command::{Absorb, Content, Unchanged, Versions};
 use super::requests::Request;
 use crate::api::TxnError;
 use crate::gateway::admin::{self, MOVE};
@@ -20,11 +17,7 @@ use crate::gateway::routing::ask_leader;
 use crate::gateway::rpc::{Effect, ask};
 use crate::gateway::tablet_map::tablet_of;
 use crate::gateway::{Node, membership};
-use crate::tablets::autosplit::Standing;
 use crate::tablets::placement::Target;
-
-/// How large a part of a tablet is that is staged in another's log.
-const PART: usize = 256 << 10;
 
 pub(super) struct TabletLayout;
 
@@ -40,10 +33,7 @@ impl Layout for TabletLayout {
         descriptor: &TabletDescriptor,
     ) -> Result<(), TxnError> {
         let others = descriptor.replicas().filter(|other| *other != descriptor.preferred_leader);
-        let opened = others.map(|other| async move {
-            let request = Request::Ensure { descriptor: descriptor.clone(), lead: false };
-            ask::<()>(node, other, descriptor.id, request, Effect::Repeatable).await
-        });
+        let opened = others.map(|other| ask_to_open(node, other, descriptor));
         for result in futures::future::join_all(opened).await {
             if let Err(error) = result {
                 tracing::warn!(tablet = %descriptor.id, %error, "a replica was not opened yet");
@@ -74,14 +64,14 @@ impl Layout for TabletLayout {
         };
         if !is_done(tablet) {
             let child = node.new_tablet_id().await?;
-            node.command_at(key, |descriptor| {
+            command_at(node, key, |descriptor| {
                 let tablet = descriptor.id;
                 let split = || Request::Split { tablet, key: key.to_vec(), child, sticky };
                 Ok((!is_done(descriptor)).then(split))
             })
             .await?;
         }
-        node.serving_from(key).await
+        await_split(node, key).await
     }
 
     async fn merge(
@@ -93,7 +83,8 @@ impl Layout for TabletLayout {
     ) -> Result<TabletId, TxnError> {
         let (tablet, right) = neighbours;
         loop {
-            match node.freeze(right, tablet, None).await {
+            let freeze = Request::Freeze { tablet: right, into: tablet, unchanged: None };
+            match ask_leader::<Timestamp>(node, right, freeze, Effect::Repeatable).await {
                 // The right one's leader does the rest, and may be over by now.
                 Ok(_) | Err(TxnError::NoSuchTablet { .. } | TxnError::Unknown { .. }) => {}
                 Err(error @ TxnError::Unavailable { .. }) => {
@@ -133,14 +124,13 @@ impl Layout for TabletLayout {
         let mut placed = Vec::new();
         let mut next = Some(range.start.clone());
         while let Some(key) = next.filter(|key| range.contains(key)) {
-            let descriptor = node
-                .command_at(&key, |descriptor| {
-                    let (placement, preferred_leader, target) =
-                        admin::plan_placement(node, descriptor, &change)?;
-                    let tablet = descriptor.id;
-                    Ok(Some(Request::Place { tablet, placement, preferred_leader, target }))
-                })
-                .await?;
+            let descriptor = command_at(node, &key, |descriptor| {
+                let (placement, preferred_leader, target) =
+                    admin::plan_placement(node, descriptor, &change)?;
+                let tablet = descriptor.id;
+                Ok(Some(Request::Place { tablet, placement, preferred_leader, target }))
+            })
+            .await?;
             placed.push(descriptor.id);
             next = descriptor.range.end;
         }
@@ -195,7 +185,7 @@ impl Layout for TabletLayout {
             let settled = target.clone();
             let change = Request::Move { tablet, generation, preferred_leader, target };
             match ask_leader::<Timestamp>(node, tablet, change, Effect::Repeatable).await {
-                Ok(_) => return node.settled(tablet, &settled).await,
+                Ok(_) => return await_move(node, tablet, &settled).await,
                 // Something else changed, or is on its way: one change at a time.
                 Err(error @ (TxnError::Moved { .. } | TxnError::Unavailable { .. })) => {
                     retry.pause(MAX_BACKOFF, error).await?;
@@ -206,137 +196,72 @@ impl Layout for TabletLayout {
     }
 }
 
-impl Node {
-    /// What a command for the tablet that holds `key` answers, wherever that is by now.
-    async fn command_at<F>(&self, key: &[u8], mut request: F) -> Result<TabletDescriptor, TxnError>
-    where
-        F: FnMut(&TabletDescriptor) -> Result<Option<Request>, TxnError> + Send,
-    {
-        let retry = Retry::new(self, RETRY_TIMEOUT);
-        loop {
-            let descriptor = tablet_of(self, key).await?;
-            let Some(request) = request(&descriptor)? else { return Ok(descriptor) };
-            match ask_leader::<Timestamp>(self, descriptor.id, request, Effect::Repeatable).await {
-                Ok(_) => return Ok(descriptor),
-                // Or absorbed meanwhile; if its table is gone, the key has no tablet at all.
-                Err(error @ (TxnError::Moved { .. } | TxnError::NoSuchTablet { .. })) => {
-                    retry.pause(MIN_BACKOFF, error).await?;
-                }
+/// What a command for the tablet that holds `key` answers, wherever that is by now.
+async fn command_at<F>(
+    node: &Node,
+    key: &[u8],
+    mut request: F,
+) -> Result<TabletDescriptor, TxnError>
+where
+    F: FnMut(&TabletDescriptor) -> Result<Option<Request>, TxnError> + Send,
+{
+    let retry = Retry::new(node, RETRY_TIMEOUT);
+    loop {
+        let descriptor = tablet_of(node, key).await?;
+        let Some(request) = request(&descriptor)? else { return Ok(descriptor) };
+        match ask_leader::<Timestamp>(node, descriptor.id, request, Effect::Repeatable).await {
+            Ok(_) => return Ok(descriptor),
+            // Or absorbed meanwhile; if its table is gone, the key has no tablet at all.
+            Err(error @ (TxnError::Moved { .. } | TxnError::NoSuchTablet { .. })) => {
+                retry.pause(MIN_BACKOFF, error).await?;
+            }
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// Waits until the tablet that begins at `key` serves.
+async fn await_split(node: &Node, key: &[u8]) -> Result<TabletId, TxnError> {
+    let retry = Retry::new(node, RETRY_TIMEOUT);
+    loop {
+        let descriptor = tablet_of(node, key).await?;
+        if descriptor.range.start == key {
+            let confirm = Request::Confirm { tablet: descriptor.id };
+            match ask_leader::<()>(node, descriptor.id, confirm, Effect::Repeatable).await {
+                Ok(()) => return Ok(descriptor.id),
+                Err(TxnError::NoSuchTablet { .. }) => {}
                 Err(error) => return Err(error),
             }
         }
+        // This node's copy of the directory is older than the split.
+        node.refresh_directory().await?;
+        let late = TxnError::Unavailable { tablet: descriptor.id, reason: "it lags".into() };
+        retry.pause(MIN_BACKOFF, late).await?;
     }
+}
 
-    /// Waits until the tablet that begins at `key` serves.
-    async fn serving_from(&self, key: &[u8]) -> Result<TabletId, TxnError> {
-        let retry = Retry::new(self, RETRY_TIMEOUT);
-        loop {
-            let descriptor = tablet_of(self, key).await?;
-            if descriptor.range.start == key {
-                let confirm = Request::Confirm { tablet: descriptor.id };
-                match ask_leader::<()>(self, descriptor.id, confirm, Effect::Repeatable).await {
-                    Ok(()) => return Ok(descriptor.id),
-                    Err(TxnError::NoSuchTablet { .. }) => {}
-                    Err(error) => return Err(error),
-                }
-            }
-            // This node's copy of the directory is older than the split.
-            self.refresh_directory().await?;
-            let late = TxnError::Unavailable { tablet: descriptor.id, reason: "it lags".into() };
-            retry.pause(MIN_BACKOFF, late).await?;
+/// Waits until a tablet's replicas are where they should be.
+async fn await_move(node: &Node, tablet: TabletId, target: &Target) -> Result<(), TxnError> {
+    let retry = Retry::new(node, MOVE);
+    loop {
+        let now = admin::look_up(node, tablet).await?;
+        if target.is_met_by(&now) {
+            return Ok(());
         }
+        let late = TxnError::Unavailable {
+            tablet,
+            reason: "its replicas are still being moved".to_owned(),
+        };
+        retry.pause(MAX_BACKOFF, late).await?;
     }
+}
 
-    /// Waits until a tablet's replicas are where they should be.
-    async fn settled(&self, tablet: TabletId, target: &Target) -> Result<(), TxnError> {
-        let retry = Retry::new(self, MOVE);
-        loop {
-            let now = admin::look_up(self, tablet).await?;
-            if target.is_met_by(&now) {
-                return Ok(());
-            }
-            let late = TxnError::Unavailable {
-                tablet,
-                reason: "its replicas are still being moved".to_owned(),
-            };
-            retry.pause(MAX_BACKOFF, late).await?;
-        }
-    }
-
-    /// Freezes a tablet, so that its left neighbour absorbs it.
-    pub(super) async fn freeze(
-        &self,
-        tablet: TabletId,
-        into: TabletId,
-        unchanged: Option<Unchanged>,
-    ) -> Result<Timestamp, TxnError> {
-        let freeze = Request::Freeze { tablet, into, unchanged };
-        ask_leader(self, tablet, freeze, Effect::Repeatable).await
-    }
-
-    /// A tablet's descriptor as its leader has it, and how large and how hot it is.
-    pub(super) async fn measured(
-        &self,
-        tablet: TabletId,
-    ) -> Result<(TabletDescriptor, Standing), TxnError> {
-        ask_leader(self, tablet, Request::Measure { tablet }, Effect::Repeatable).await
-    }
-
-    /// A tablet's descriptor as its leader has it, and the tablets that it has absorbed.
-    pub(super) async fn describe(
-        &self,
-        tablet: TabletId,
-    ) -> Result<(TabletDescriptor, BTreeSet<TabletId>), TxnError> {
-        ask_leader(self, tablet, Request::Describe { tablet }, Effect::Repeatable).await
-    }
-
-    /// Whether a tablet's leader counts on a node's replica.
-    pub(super) async fn is_wanted(&self, tablet: TabletId, on: NodeId) -> Result<bool, TxnError> {
-        ask_leader(self, tablet, Request::Wants { tablet, on }, Effect::Repeatable).await
-    }
-
-    /// Stages what this node holds of `range` in the log of another tablet; in how many parts.
-    pub(super) async fn stage(
-        &self,
-        tablet: TabletId,
-        content: Content,
-        range: &KeyRange,
-    ) -> Result<u64, TxnError> {
-        let view = self.storage.data.snapshot()?;
-        let mut rows = view.versions(range)?.peekable();
-        let mut part = 0;
-        while part == 0 || rows.peek().is_some() {
-            let (mut versions, mut size) = (Versions::new(), 0);
-            while size < PART
-                && let Some(version) = rows.next()
-            {
-                let (key, at, value) = version?;
-                size += key.len() + value.as_ref().map_or(0, Vec::len) + 16;
-                versions.push((key, at, value));
-            }
-            let stage = Request::Stage { tablet, content, part, versions };
-            ask_leader::<Timestamp>(self, tablet, stage, Effect::Repeatable).await?;
-            part += 1;
-        }
-        Ok(part)
-    }
-
-    pub(super) async fn ask_to_absorb(
-        &self,
-        tablet: TabletId,
-        absorb: Absorb,
-    ) -> Result<Timestamp, TxnError> {
-        let request = Request::Absorb { tablet, absorb };
-        ask_leader(self, tablet, request, Effect::Once).await
-    }
-
-    /// Opens a replica of a tablet on a node that is to be a member.
-    pub(super) async fn ask_to_open(
-        &self,
-        node: NodeId,
-        descriptor: &TabletDescriptor,
-    ) -> Result<(), TxnError> {
-        let request = Request::Ensure { descriptor: descriptor.clone(), lead: false };
-        ask(self, node, descriptor.id, request, Effect::Repeatable).await
-    }
+/// Opens a replica of a tablet on a node that is to be a member.
+pub(super) async fn ask_to_open(
+    node: &Node,
+    peer: NodeId,
+    descriptor: &TabletDescriptor,
+) -> Result<(), TxnError> {
+    let request = Request::Ensure { descriptor: descriptor.clone(), lead: false };
+    ask(node, peer, descriptor.id, request, Effect::Repeatable).await
 }

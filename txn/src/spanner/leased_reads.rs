@@ -23,87 +23,79 @@ use crate::waits::{Cause, Span};
 /// A commit relies on a lease only if it has this much time left.
 const MARGIN: Duration = Duration::from_millis(500);
 
-impl Transaction {
-    /// Waits until the global tablets among these have no read leases. The leaders would keep the commit
-    /// above them anyway, but the votes of other tablets would expire meanwhile.
-    pub(super) async fn outwait_read_leases(&self, written: Vec<TabletId>) -> Result<(), TxnError> {
-        let node = &self.node;
-        let global = written.into_iter().filter(|tablet| node.tablet_map.is_global(*tablet));
-        let pause = |tablet| {
-            self.ask::<Timestamp>(tablet, Request::PauseReadLeases { tablet }, Effect::Repeatable)
-        };
-        if let Some((end, _)) = try_join_all(global.map(pause)).await?.into_iter().max() {
-            let _span = Span::of(Cause::Lock);
-            node.env().sleep(end.since(node.clock().now().latest)).await;
-        }
-        Ok(())
+/// Waits until the global tablets among these have no read leases. The leaders would keep the commit
+/// above them anyway, but the votes of other tablets would expire meanwhile.
+pub(super) async fn await_expiry(
+    txn: &Transaction,
+    written: Vec<TabletId>,
+) -> Result<(), TxnError> {
+    let node = &txn.node;
+    let global = written.into_iter().filter(|tablet| node.tablet_map.is_global(*tablet));
+    let pause = |tablet| {
+        txn.ask::<Timestamp>(tablet, Request::PauseReadLeases { tablet }, Effect::Repeatable)
+    };
+    if let Some((end, _)) = try_join_all(global.map(pause)).await?.into_iter().max() {
+        let _span = Span::of(Cause::Lock);
+        node.env().sleep(end.since(node.clock().now().latest)).await;
     }
+    Ok(())
+}
 
-    /// Locks the reads whose leases end too soon, or all of them. Returns the highest timestamp at which
-    /// the others are still valid.
-    pub(super) async fn secure_leased_reads(&self, locks_all: bool) -> Result<Timestamp, TxnError> {
-        if mutants::is("leased-reads-unchecked") {
+/// Locks the reads whose leases end too soon, or all of them. Returns the highest timestamp at which
+/// the others are still valid.
+pub(super) async fn secure(txn: &Transaction, locks_all: bool) -> Result<Timestamp, TxnError> {
+    if mutants::is("leased-reads-unchecked") {
+        return Ok(Timestamp::MAX);
+    }
+    let now = txn.node.clock().now().latest;
+    let (expiring, schema, wait) = {
+        let state = txn.state();
+        if state.leased.is_empty() {
             return Ok(Timestamp::MAX);
         }
-        let now = self.node.clock().now().latest;
-        let (expiring, schema, wait) = {
-            let state = self.state();
-            if state.leased.is_empty() {
-                return Ok(Timestamp::MAX);
-            }
-            let needed = now.max(state.after).plus(MARGIN);
-            let expiring = state.leased.iter().filter(|(_, it)| locks_all || it.until < needed);
-            let expiring: Vec<(TabletId, Leased)> =
-                expiring.map(|(tablet, leased)| (*tablet, leased.clone())).collect();
-            let schema: Vec<(u64, u64)> = state.schema.clone().into_iter().collect();
-            (expiring, schema, state.wait)
-        };
-        let schema = &schema;
-        let relock = |(tablet, leased): (TabletId, Leased)| async move {
-            let request = |lock| Request::Relock {
-                tablet,
-                lock,
-                leased: leased.clone(),
-                schema: schema.clone(),
-            };
-            ask_locked::<(), _, _>(self, &self.enlist(tablet, Mode::Shared, wait), request).await?;
-            // Another read of the same statement may have added ranges meanwhile.
-            self.state().leased.retain(|of, now| *of != tablet || *now != leased);
-            Ok(())
-        };
-        match try_join_all(expiring.into_iter().map(relock)).await.err() {
-            Some(TxnError::Moved { .. } | TxnError::NoSuchTablet { .. }) => Err(TxnError::Conflict),
-            Some(error) => Err(error),
-            None => {
-                Ok(self.state().leased.values().map(|it| it.until).min().unwrap_or(Timestamp::MAX))
-            }
-        }
+        let needed = now.max(state.after).plus(MARGIN);
+        let expiring = state.leased.iter().filter(|(_, it)| locks_all || it.until < needed);
+        let expiring: Vec<(TabletId, Leased)> =
+            expiring.map(|(tablet, leased)| (*tablet, leased.clone())).collect();
+        let schema: Vec<(u64, u64)> = state.schema.clone().into_iter().collect();
+        (expiring, schema, state.wait)
+    };
+    let schema = &schema;
+    let relock = |(tablet, leased): (TabletId, Leased)| async move {
+        let request =
+            |lock| Request::Relock { tablet, lock, leased: leased.clone(), schema: schema.clone() };
+        ask_locked::<(), _, _>(txn, &txn.enlist(tablet, Mode::Shared, wait), request).await?;
+        // Another read of the same statement may have added ranges meanwhile.
+        txn.state().leased.retain(|of, now| *of != tablet || *now != leased);
+        Ok(())
+    };
+    match try_join_all(expiring.into_iter().map(relock)).await.err() {
+        Some(TxnError::Moved { .. } | TxnError::NoSuchTablet { .. }) => Err(TxnError::Conflict),
+        Some(error) => Err(error),
+        None => Ok(txn.state().leased.values().map(|it| it.until).min().unwrap_or(Timestamp::MAX)),
     }
 }
 
-impl Node {
-    /// Locks ranges that were read under a lease, and fails if they were written after its end.
-    pub(super) async fn serve_relock(
-        &self,
-        tablet: TabletId,
-        lock: TxnLock,
-        Leased { until, ranges }: Leased,
-        schema: &[(u64, u64)],
-    ) -> Result<(Grant, ()), TxnError> {
-        let tablet = self.tablet(tablet)?;
-        let read =
-            reads::locked(&tablet, lock, ranges.iter().map(|it| it.0.clone()).collect()).await?;
-        self.env().note(failpoints::RELOCKED);
-        // A deletion below the horizon may have left no trace.
-        tablet.machine().check_horizon(until).map_err(|_| TxnError::Conflict)?;
-        for (table, version) in schema {
-            tablet.machine().check_schema(*table, *version, Timestamp::MAX)?;
-        }
-        for (range, until) in &ranges {
-            if read.snapshot.changed_between(range, *until, Timestamp::MAX)? {
-                return Err(TxnError::Conflict);
-            }
-        }
-        Ok(((read.at, read.hold, read.lock_wait), ()))
+/// Locks ranges that were read under a lease, and fails if they were written after its end.
+pub(super) async fn relock(
+    node: &Node,
+    tablet: TabletId,
+    lock: TxnLock,
+    Leased { until, ranges }: Leased,
+    schema: &[(u64, u64)],
+) -> Result<(Grant, ()), TxnError> {
+    let tablet = node.tablet(tablet)?;
+    let read = reads::locked(&tablet, lock, ranges.iter().map(|it| it.0.clone()).collect()).await?;
+    node.env().note(failpoints::RELOCKED);
+    // A deletion below the horizon may have left no trace.
+    tablet.machine().check_horizon(until).map_err(|_| TxnError::Conflict)?;
+    for (table, version) in schema {
+        tablet.machine().check_schema(*table, *version, Timestamp::MAX)?;
     }
+    for (range, until) in &ranges {
+        if read.snapshot.changed_between(range, *until, Timestamp::MAX)? {
+            return Err(TxnError::Conflict);
+        }
+    }
+    Ok(((read.at, read.hold, read.lock_wait), ()))
 }

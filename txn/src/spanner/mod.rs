@@ -32,19 +32,20 @@ mod tablet;
 mod timestamp_policy;
 pub(crate) mod timestamps;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use meridian_storage::{DataSnapshot, TabletId};
 use meridian_truetime::EnvironmentExt;
-use tokio::sync::mpsc::{self, UnboundedSender};
+use tokio::sync::mpsc;
 
+use self::catalog::holder::LeaseHolder;
 use self::engine::{TabletCommit, TabletMaintenance, TabletReads, TwoPhaseLocking};
 use self::layout::TabletLayout;
-use self::ownership::Ownership;
+use self::reconfiguration::Reconfigurations;
 use self::relocation::TabletRelocation;
+use self::replicas::Replicas;
 use self::safe_time::publisher::{self, ClosedService, SafeTime};
-use self::tablet::{Event, Tablet, stored_tablets};
+use self::tablet::{Tablet, stored_tablets};
 use crate::api::TxnError;
 use crate::gateway::engine::Engine;
 use crate::gateway::startup::{self, NodeParts};
@@ -54,24 +55,25 @@ use crate::tablets::map::system_tablet;
 
 /// The state of the engine on one node.
 pub(crate) struct Spanner {
-    tablets: Mutex<BTreeMap<TabletId, Tablet>>,
-    /// Held while a replica is opened or removed.
-    opening: tokio::sync::Mutex<()>,
-    ownership: Arc<Ownership>,
+    replicas: Replicas,
     safe_time: SafeTime,
-    catalog: Arc<catalog::LeaseHolder>,
-    /// Where the replicas' state machines report splits and other changes.
-    events: UnboundedSender<Event>,
-    /// The tablets that are being reconfigured.
-    reconfiguring: Mutex<BTreeSet<TabletId>>,
-    /// Held while the leadership of a tablet is transferred to its preferred leader.
-    handing_over: tokio::sync::Mutex<()>,
+    catalog: Arc<LeaseHolder>,
+    reconfigurations: Reconfigurations,
 }
 
 impl Node {
     /// Only this module calls it, and its tasks and services exist only on a node with this engine.
     fn spanner(&self) -> &Spanner {
         self.engine.state.downcast_ref().expect("the node has the Spanner engine")
+    }
+
+    fn open_tablets(&self) -> Vec<Tablet> {
+        self.spanner().replicas.all()
+    }
+
+    /// This node's replica of a tablet.
+    fn tablet(&self, tablet: TabletId) -> Result<Tablet, TxnError> {
+        self.spanner().replicas.get(tablet)
     }
 }
 
@@ -92,14 +94,10 @@ pub(crate) async fn start(
     let retention = parts.retention;
     let (events, occurred) = mpsc::unbounded_channel();
     let state = Spanner {
-        tablets: Mutex::default(),
-        opening: tokio::sync::Mutex::default(),
-        ownership: Arc::default(),
+        replicas: Replicas::new(events),
         safe_time: SafeTime::default(),
-        catalog: Arc::new(catalog::LeaseHolder::new(parts.id, parts.clock.now().latest)),
-        events,
-        reconfiguring: Mutex::default(),
-        handing_over: tokio::sync::Mutex::default(),
+        catalog: Arc::new(LeaseHolder::new(parts.id, parts.clock.now().latest)),
+        reconfigurations: Reconfigurations::default(),
     };
     let engine = Engine {
         reads: Box::new(TabletReads),
@@ -115,9 +113,9 @@ pub(crate) async fn start(
     let weak = || Arc::downgrade(&node);
     rpc::register::<requests::Request>(&node);
     node.registry().register(publisher::SERVICE, Arc::new(ClosedService(weak())));
-    node.open_stored().await?;
+    node.spanner().replicas.open_stored(&node).await?;
     if system.voters.contains(&node.id()) {
-        node.open_tablet(&system, false).await?;
+        node.spanner().replicas.open(&node, &system, false).await?;
     }
     node.spawn_vital("the tablet event handler", reconfiguration::follow_events(weak(), occurred));
     node.spawn_vital("the transaction resolver", recovery::resolve_transactions(weak()));

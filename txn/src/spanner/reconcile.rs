@@ -14,9 +14,13 @@ use futures::future::join_all;
 use meridian_storage::TabletId;
 use meridian_truetime::EnvironmentExt;
 
-use super::reconfiguration::is_stray;
+use super::layout;
+use super::replicas::is_stray;
+use super::requests::Request;
 use crate::api::TxnError;
 use crate::gateway::Node;
+use crate::gateway::routing::ask_leader;
+use crate::gateway::rpc::Effect;
 
 /// How long a leader may take to say whether it wants a replica.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -27,13 +31,13 @@ pub(super) async fn follow_map(
 ) -> Result<(), TxnError> {
     for tablet in node.open_tablets() {
         if is_stray(node, &tablet) && !is_wanted(node, tablet.id()).await {
-            node.remove_stray(tablet.id()).await?;
+            node.spanner().replicas.remove_stray(node, tablet.id()).await?;
         }
     }
     for descriptor in node.tablet_map.all().iter() {
         let here = descriptor.replicas().any(|replica| replica == node.id());
         if here && node.tablet(descriptor.id).is_err() {
-            match node.open_tablet(descriptor, false).await {
+            match node.spanner().replicas.open(node, descriptor, false).await {
                 Ok(()) => {
                     tracing::info!(node = %node.id(), tablet = %descriptor.id, "opens a replica");
                 }
@@ -53,7 +57,9 @@ async fn is_wanted(node: &Arc<Node>, tablet: TabletId) -> bool {
     if node.tablet_map.is_gone(tablet) {
         return false;
     }
-    let asked = node.env().timeout(PATIENCE, Box::pin(node.is_wanted(tablet, node.id()))).await;
+    let wants =
+        ask_leader(node, tablet, Request::Wants { tablet, on: node.id() }, Effect::Repeatable);
+    let asked = node.env().timeout(PATIENCE, Box::pin(wants)).await;
     !matches!(asked, Ok(Ok(false) | Err(TxnError::NoSuchTablet { .. })))
 }
 
@@ -70,7 +76,7 @@ async fn announce_unlisted(node: &Node, listed: &BTreeSet<TabletId>) {
         .collect();
     let requests = unlisted.iter().flat_map(|descriptor| {
         let others = descriptor.voters.iter().filter(|voter| **voter != node.id());
-        others.map(move |voter| node.ask_to_open(*voter, descriptor))
+        others.map(move |voter| layout::ask_to_open(node, *voter, descriptor))
     });
     // What fails is asked again in the next round.
     join_all(requests.collect::<Vec<_>>()).await;

@@ -5,7 +5,7 @@ use meridian_storage::NodeId;
 use meridian_truetime::{EnvironmentExt, Timestamp};
 use meridian_truetime_macros::async_impl;
 
-use super::reconfiguration::is_near;
+use super::reconfiguration::moves::is_caught_up;
 use super::requests::Request;
 use super::tablet::Tablet;
 use crate::api::TxnError;
@@ -72,7 +72,7 @@ async fn hand_over(node: &Node, tablet: &Tablet, successors: &[NodeId]) {
     let descriptor = tablet.descriptor();
     let region = descriptor.placement.leader_region.as_ref();
     let is_ready = |to: &NodeId| {
-        successors.contains(to) && node.departures.get(*to).is_none() && is_near(tablet, *to)
+        successors.contains(to) && node.departures.get(*to).is_none() && is_caught_up(tablet, *to)
     };
     let rank = |to: &NodeId| {
         let member = node.member(*to);

@@ -1,43 +1,65 @@
 //! The replicas of tablets on this node: opening, bootstrapping and removing them.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
 
 use meridian_replication::{Generation, TabletDescriptor};
 use meridian_storage::{TabletId, WriteBatch};
 use meridian_truetime::{EnvironmentExt, Timestamp};
+use tokio::sync::mpsc::UnboundedSender;
 
-use super::reconfiguration::is_stray;
+use super::ownership::Ownership;
 use super::tablet::context::TabletContext;
 use super::tablet::takeover::follow_leadership;
 use super::tablet::{
-    Tablet, TabletMachine, creation, is_stored, removal, stored_tablets, wanted_record,
+    Event, Tablet, TabletMachine, creation, is_stored, removal, stored_tablets, wanted_record,
 };
 use crate::api::TxnError;
 use crate::gateway::Node;
 use crate::sync::lock;
+use crate::tablets::map::SYSTEM_TABLET;
 
-impl Node {
-    pub(super) fn open_tablets(&self) -> Vec<Tablet> {
-        lock(&self.spanner().tablets).values().cloned().collect()
+#[derive(Debug)]
+pub(super) struct Replicas {
+    tablets: Mutex<BTreeMap<TabletId, Tablet>>,
+    /// Held while a replica is opened or removed.
+    opening: tokio::sync::Mutex<()>,
+    ownership: Arc<Ownership>,
+    /// Where the replicas' state machines report splits and other changes.
+    events: UnboundedSender<Event>,
+}
+
+impl Replicas {
+    pub(super) fn new(events: UnboundedSender<Event>) -> Self {
+        let (tablets, opening, ownership) = Default::default();
+        Self { tablets, opening, ownership, events }
     }
 
-    /// This node's replica of a tablet.
-    pub(super) fn tablet(&self, tablet: TabletId) -> Result<Tablet, TxnError> {
-        lock(&self.spanner().tablets).get(&tablet).cloned().ok_or(TxnError::NoSuchTablet { tablet })
+    /// The open replicas, ordered by tablet id.
+    pub(super) fn all(&self) -> Vec<Tablet> {
+        lock(&self.tablets).values().cloned().collect()
+    }
+
+    pub(super) fn get(&self, tablet: TabletId) -> Result<Tablet, TxnError> {
+        lock(&self.tablets).get(&tablet).cloned().ok_or(TxnError::NoSuchTablet { tablet })
+    }
+
+    /// Drops the handles of all replicas when the node stops.
+    pub(super) fn clear(&self) {
+        lock(&self.tablets).clear();
     }
 
     /// Opens the replicas that the disk has.
-    pub(super) async fn open_stored(&self) -> Result<(), TxnError> {
-        let stored = stored_tablets(&self.storage.data.snapshot()?)?;
+    pub(super) async fn open_stored(&self, node: &Node) -> Result<(), TxnError> {
+        let stored = stored_tablets(&node.storage.data.snapshot()?)?;
         // All of them before any is opened: one that absorbs another when its log is replayed must
         // know that the other is here.
         for descriptor in &stored {
-            self.spanner().ownership.hold(descriptor.id, Some(descriptor));
+            self.ownership.hold(descriptor.id, Some(descriptor));
         }
         for descriptor in &stored {
-            match self.open_tablet(descriptor, false).await {
-                Err(_) if self.spanner().ownership.is_over(descriptor.id) => {}
+            match self.open(node, descriptor, false).await {
+                Err(_) if self.ownership.is_over(descriptor.id) => {}
                 opened => opened?,
             }
         }
@@ -47,18 +69,19 @@ impl Node {
     /// Opens this node's replica of a tablet unless it is open: as the data file has it; or born, if
     /// this node is one of the tablet's first members; or else blank, to be filled by the leader.
     /// With `lead`, stands for election.
-    pub(super) async fn open_tablet(
+    pub(super) async fn open(
         &self,
+        node: &Node,
         descriptor: &TabletDescriptor,
         lead: bool,
     ) -> Result<(), TxnError> {
-        let _one_at_a_time = self.spanner().opening.lock().await;
-        let tablet = match self.tablet(descriptor.id) {
+        let _one_at_a_time = self.opening.lock().await;
+        let tablet = match self.get(descriptor.id) {
             Ok(tablet) => {
-                self.want(&tablet, descriptor.generation).await?;
+                record_wanted(node, &tablet, descriptor.generation).await?;
                 tablet
             }
-            Err(_) => self.open_replica(descriptor, None, Timestamp::MIN).await?,
+            Err(_) => self.open_replica(node, descriptor, None, Timestamp::MIN).await?,
         };
         if lead {
             tablet.replica().campaign().await;
@@ -66,143 +89,157 @@ impl Node {
         Ok(())
     }
 
-    /// Remembers as of which generation a leader wants the replica that is here. It counts on what
-    /// the replica holds; and the directory may still say that there should be none.
-    async fn want(&self, tablet: &Tablet, generation: Generation) -> Result<(), TxnError> {
-        if generation <= tablet.wanted() {
-            return Ok(());
-        }
-        let mut batch = WriteBatch::default();
-        batch.put_record(wanted_record(tablet.id()), generation.get().to_be_bytes().to_vec());
-        self.storage.data.commit(batch)?;
-        self.host.flush().await.map_err(|error| TxnError::Internal(error.to_string()))?;
-        tablet.set_wanted(generation);
-        Ok(())
-    }
-
     /// Opens the replica of a tablet that was just split from one here.
     pub(super) async fn open_child(
         &self,
+        node: &Node,
         parent: TabletId,
         child: &TabletDescriptor,
     ) -> Result<(), TxnError> {
-        let _one_at_a_time = self.spanner().opening.lock().await;
-        if self.tablet(child.id).is_ok() {
+        let _one_at_a_time = self.opening.lock().await;
+        if self.get(child.id).is_ok() {
             return Ok(());
         }
         // Its log must not remember what the data file has forgotten: what makes the split again may
         // be gone by then.
-        self.host.flush().await.map_err(|error| TxnError::Internal(error.to_string()))?;
-        let open = self.tablet(parent).ok();
+        node.flush().await?;
+        let open = self.get(parent).ok();
         let floor = open.as_ref().and_then(Tablet::high_water_mark);
         let inherited = floor.unwrap_or(Timestamp::MIN);
-        let opened = self.open_replica(child, Some(parent), inherited).await?;
+        let opened = self.open_replica(node, child, Some(parent), inherited).await?;
         if let (Some(parent), Some(_)) = (open, floor) {
             // The followers open theirs when they have applied the split, too.
             parent.replica().send_heartbeat().await;
-            self.env().spawn(async move { opened.campaign_until_led().await });
+            node.env().spawn(async move { opened.campaign_until_led().await });
         }
         Ok(())
     }
 
     async fn open_replica(
         &self,
+        node: &Node,
         descriptor: &TabletDescriptor,
         split_from: Option<TabletId>,
         inherited: Timestamp,
     ) -> Result<Tablet, TxnError> {
         let id = descriptor.id;
         let internal = |error: std::io::Error| TxnError::Internal(error.to_string());
-        let stored = is_stored(&self.storage.data.snapshot()?, id)?;
+        let stored = is_stored(&node.storage.data.snapshot()?, id)?;
         // What is stored is opened even so: only then can it be removed, or be absorbed as elsewhere.
-        if !stored && self.tablet_map.is_gone(id) {
+        if !stored && node.tablet_map.is_gone(id) {
             return Err(TxnError::NoSuchTablet { tablet: id });
         }
         if !stored {
-            let claimed =
-                self.spanner().ownership.offer(id, descriptor.range.clone(), &BTreeSet::new());
+            let claimed = self.ownership.offer(id, descriptor.range.clone(), &BTreeSet::new());
             claimed.map_err(|overlap| TxnError::Unavailable {
                 tablet: id,
                 reason: overlap.to_string(),
             })?;
             // Of an earlier replica here, whose removal was interrupted.
-            self.host.forget(id).await.map_err(internal)?;
-            let first_member = descriptor.replicas().any(|node| node == self.id());
+            node.host.forget(id).await.map_err(internal)?;
+            let first_member = descriptor.replicas().any(|peer| peer == node.id());
             let born = descriptor.generation == Generation::FIRST && first_member;
             let mut batch = if born { creation(descriptor)? } else { WriteBatch::default() };
             batch.put_record(wanted_record(id), descriptor.generation.get().to_be_bytes().to_vec());
-            self.storage.data.commit(batch)?;
+            node.storage.data.commit(batch)?;
             // The log must not remember what the data file has forgotten.
-            self.host.flush().await.map_err(internal)?;
+            node.flush().await?;
         }
         // Alone: another replica, which replays its log, may be about to take over its rows.
-        let machine = self.host.with_apply_paused(|| {
-            if self.spanner().ownership.is_over(id) {
+        let machine = node.host.with_apply_paused(|| {
+            if self.ownership.is_over(id) {
                 return Err(TxnError::NoSuchTablet { tablet: id });
             }
-            let view = self.storage.data.snapshot()?;
-            TabletMachine::open(
-                id,
-                &view,
-                Arc::clone(&self.spanner().ownership),
-                self.spanner().events.clone(),
-            )
+            let view = node.storage.data.snapshot()?;
+            TabletMachine::open(id, &view, Arc::clone(&self.ownership), self.events.clone())
         });
         let machine = Arc::new(machine?);
-        let replica = self.host.open(id, Arc::clone(&machine) as Arc<_>, split_from).await;
+        let replica = node.host.open(id, Arc::clone(&machine) as Arc<_>, split_from).await;
         let replica = replica.map_err(internal)?;
-        let context = TabletContext::new(&self.this()?, replica, machine);
+        let context = TabletContext::new(&node.this()?, replica, machine);
         let tablet = Tablet::new(context, descriptor.clone());
         let follow = follow_leadership(tablet.clone(), inherited);
-        self.env().spawn(self.watchdog().vital("the leadership of a tablet", follow));
-        lock(&self.spanner().tablets).insert(id, tablet.clone());
+        node.env().spawn(node.watchdog().vital("the leadership of a tablet", follow));
+        lock(&self.tablets).insert(id, tablet.clone());
         Ok(tablet)
     }
 
     /// Closes this node's replica of a tablet that is gone, or elsewhere now, and deletes its data.
-    pub(super) async fn remove_tablet(&self, tablet: TabletId) -> Result<(), TxnError> {
-        let _one_at_a_time = self.spanner().opening.lock().await;
-        self.remove_replica(tablet).await
+    pub(super) async fn remove(&self, node: &Node, tablet: TabletId) -> Result<(), TxnError> {
+        let _one_at_a_time = self.opening.lock().await;
+        self.remove_replica(node, tablet).await
     }
 
     /// The same, if the directory says so and no leader has wanted the replica meanwhile.
-    pub(super) async fn remove_stray(&self, tablet: TabletId) -> Result<(), TxnError> {
-        let _one_at_a_time = self.spanner().opening.lock().await;
-        if self.tablet(tablet).is_ok_and(|tablet| is_stray(self, &tablet)) {
-            tracing::info!(node = %self.id(), %tablet, "removes a replica");
-            self.remove_replica(tablet).await?;
+    pub(super) async fn remove_stray(&self, node: &Node, tablet: TabletId) -> Result<(), TxnError> {
+        let _one_at_a_time = self.opening.lock().await;
+        if self.get(tablet).is_ok_and(|tablet| is_stray(node, &tablet)) {
+            tracing::info!(peer = %node.id(), %tablet, "removes a replica");
+            self.remove_replica(node, tablet).await?;
         }
         Ok(())
     }
 
-    async fn remove_replica(&self, tablet: TabletId) -> Result<(), TxnError> {
-        let removed = lock(&self.spanner().tablets).remove(&tablet);
-        if removed.is_none() && !self.spanner().ownership.is_over(tablet) {
+    async fn remove_replica(&self, node: &Node, tablet: TabletId) -> Result<(), TxnError> {
+        let removed = lock(&self.tablets).remove(&tablet);
+        if removed.is_none() && !self.ownership.is_over(tablet) {
             return Ok(());
         }
         let internal = |error: std::io::Error| TxnError::Internal(error.to_string());
-        if let Some(removed) = removed.as_ref().filter(|_| self.spanner().ownership.is_over(tablet))
-        {
+        if let Some(removed) = removed.as_ref().filter(|_| self.ownership.is_over(tablet)) {
             removed.set_absorbed();
         }
         let retired = |removed: &Tablet| removed.machine().state().is_some_and(|s| s.retired);
-        let is_over =
-            self.spanner().ownership.is_over(tablet) || removed.as_ref().is_some_and(retired);
-        self.host.close(tablet, is_over).await;
+        let is_over = self.ownership.is_over(tablet) || removed.as_ref().is_some_and(retired);
+        node.host.close(tablet, is_over).await;
         // Alone: another tablet may be about to take over what this one held.
-        self.host.with_apply_paused(|| {
-            if !self.spanner().ownership.is_over(tablet) {
+        node.host.with_apply_paused(|| {
+            if !self.ownership.is_over(tablet) {
                 let state = removed.as_ref().and_then(|removed| removed.machine().state());
-                let own = state.map(|state| self.spanner().ownership.own(&state.descriptor));
+                let own = state.map(|state| self.ownership.own(&state.descriptor));
                 let batch =
-                    removal(tablet, own.unwrap_or_default(), &self.storage.data.snapshot()?)?;
-                self.storage.data.commit(batch)?;
+                    removal(tablet, own.unwrap_or_default(), &node.storage.data.snapshot()?)?;
+                node.storage.data.commit(batch)?;
             }
-            self.spanner().ownership.release(tablet);
+            self.ownership.release(tablet);
             Ok::<(), TxnError>(())
         })?;
         // The data file must not come back, after a crash, without the log.
-        self.host.flush().await.map_err(internal)?;
-        self.host.forget(tablet).await.map_err(internal)
+        node.flush().await?;
+        node.host.forget(tablet).await.map_err(internal)
     }
+}
+
+/// Remembers as of which generation a leader wants the replica that is here. It counts on what
+/// the replica holds; and the directory may still say that there should be none.
+async fn record_wanted(
+    node: &Node,
+    tablet: &Tablet,
+    generation: Generation,
+) -> Result<(), TxnError> {
+    if generation <= tablet.wanted() {
+        return Ok(());
+    }
+    let mut batch = WriteBatch::default();
+    batch.put_record(wanted_record(tablet.id()), generation.get().to_be_bytes().to_vec());
+    node.storage.data.commit(batch)?;
+    node.flush().await?;
+    tablet.set_wanted(generation);
+    Ok(())
+}
+
+/// Whether this node's replica of a tablet serves nobody: the tablet is gone, or elsewhere since a
+/// leader last wanted the replica, as the directory has it or the replica itself.
+pub(crate) fn is_stray(node: &Node, tablet: &Tablet) -> bool {
+    let id = tablet.id();
+    let own = tablet.machine().state().map(|state| state.descriptor);
+    let latest = match id {
+        // Only the stored membership keeps a restarted node from creating the replica anew.
+        SYSTEM_TABLET => node.membership().system.clone(),
+        _ => node.tablet_map.get(id).into_iter().chain(own).max_by_key(|d| d.generation),
+    };
+    node.tablet_map.is_gone(id)
+        || latest.is_some_and(|latest| {
+            latest.generation > tablet.wanted() && !latest.replicas().any(|at| at == node.id())
+        })
 }

@@ -12,6 +12,7 @@ use super::commit::two_phase::participant::Outcomes;
 use super::commit::two_phase::{decide, prepare, resolve};
 use super::commit::{one_entry, one_phase, read_only, staged};
 use super::leader::Leader;
+use super::leased_reads;
 use super::requests::{CatalogRequest, Request};
 use super::tablet::{catalog, commands};
 use crate::api::{Committed, TxnError};
@@ -88,7 +89,7 @@ async fn serve(node: &Node, request: Request) -> Result<Bytes, TxnError> {
             answer(Ok(leader.timestamps.read_leases.pause(node.clock().now().latest)))
         }
         Request::Relock { tablet, lock, leased, schema } => {
-            answer(node.serve_relock(tablet, lock, leased, &schema).await)
+            answer(leased_reads::relock(node, tablet, lock, leased, &schema).await)
         }
         Request::Lock { tablet, lock, ranges } => {
             let read = node.open_locked(tablet, lock, ranges).await?;
@@ -120,7 +121,9 @@ async fn serve_catalog(node: &Node, request: CatalogRequest) -> Result<Bytes, Tx
 async fn serve_administration(node: &Node, request: Request) -> Result<Bytes, TxnError> {
     let run = |tablet, command| async move { commands::run(&node.tablet(tablet)?, command).await };
     Ok(match request {
-        Request::Ensure { descriptor, lead } => answer(node.open_tablet(&descriptor, lead).await),
+        Request::Ensure { descriptor, lead } => {
+            answer(node.spanner().replicas.open(node, &descriptor, lead).await)
+        }
         Request::Confirm { tablet } => answer(node.tablet(tablet)?.confirm().await),
         Request::Describe { tablet } => answer(node.tablet(tablet)?.describe().await),
         Request::Wants { tablet, on } => answer(node.tablet(tablet)?.wants(on).await),

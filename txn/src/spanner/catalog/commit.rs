@@ -7,7 +7,8 @@ use futures::future::try_join_all;
 use meridian_storage::TabletId;
 use meridian_truetime::Timestamp;
 
-use super::{Pin, TERM};
+use super::TERM;
+use super::holder::Pin;
 use crate::api::{CatalogAccess, CatalogVersion, Mode, ReadAt, TxnError};
 use crate::gateway::transaction::Transaction;
 use crate::gateway::transaction::locking::ask_locked;
@@ -22,89 +23,87 @@ const MARGIN: Duration = Duration::from_secs(1);
 /// How often a commit looks for a lease before it locks the row.
 const ATTEMPTS: u32 = 3;
 
-impl Transaction {
-    /// Makes sure that the catalog has an accepted version at the commit timestamp. Returns the
-    /// lease that limits the timestamp, if the commit relies on one.
-    pub(in crate::spanner) async fn secure_catalog(
-        &self,
-        parts: &BTreeMap<TabletId, TabletWrites>,
-    ) -> Result<Option<Pin<'_>>, TxnError> {
-        let Some((_, access)) = self.catalog_dependency() else { return Ok(None) };
-        if access != CatalogAccess::Read {
-            return self.lock_catalog(parts, Mode::Exclusive).await.map(|()| None);
-        }
-        // A large commit may take longer than any lease.
-        if parts.values().all(|(_, staged)| staged.is_none()) {
-            if parts.values().all(|(mutations, _)| mutations.is_empty()) {
-                return self.check_catalog_read_only().await.map(|()| None);
-            }
-            if let Some(pin) = self.pin_catalog().await? {
-                return Ok(Some(pin));
-            }
-        }
-        self.lock_catalog(parts, Mode::Shared).await.map(|()| None)
+/// Makes sure that the catalog has an accepted version at the commit timestamp. Returns the
+/// lease that limits the timestamp, if the commit relies on one.
+pub(crate) async fn secure_catalog<'t>(
+    txn: &'t Transaction,
+    parts: &BTreeMap<TabletId, TabletWrites>,
+) -> Result<Option<Pin<'t>>, TxnError> {
+    let Some((_, access)) = txn.catalog_dependency() else { return Ok(None) };
+    if access != CatalogAccess::Read {
+        return lock_catalog(txn, parts, Mode::Exclusive).await.map(|()| None);
     }
+    // A large commit may take longer than any lease.
+    if parts.values().all(|(_, staged)| staged.is_none()) {
+        if parts.values().all(|(mutations, _)| mutations.is_empty()) {
+            return check_read_only(txn).await.map(|()| None);
+        }
+        if let Some(pin) = pin_catalog(txn).await? {
+            return Ok(Some(pin));
+        }
+    }
+    lock_catalog(txn, parts, Mode::Shared).await.map(|()| None)
+}
 
-    /// A transaction without writes is serialized at the highest timestamp that it has seen.
-    async fn check_catalog_read_only(&self) -> Result<(), TxnError> {
-        let at = self.seen().max(self.began);
-        let version = match self.node.catalog_version_at(at) {
+/// A transaction without writes is serialized at the highest timestamp that it has seen.
+async fn check_read_only(txn: &Transaction) -> Result<(), TxnError> {
+    let at = txn.seen().max(txn.began);
+    let version = match txn.node.catalog_version_at(at) {
+        Some(version) => version,
+        None => {
+            let (keys, at) = (vec![CatalogVersion::key()], ReadAt::Exact(at));
+            let (_, rows) = txn.node.get(SYSTEM_TABLET, keys, at).await?;
+            CatalogVersion::of(rows.iter().flatten().next())
+        }
+    };
+    txn.accept_catalog(version).await.map(drop)
+}
+
+/// Begins a commit under the lease. Returns `None` if this gateway gets none that lasts.
+pub(crate) async fn pin_catalog(txn: &Transaction) -> Result<Option<Pin<'_>>, TxnError> {
+    let (node, holder) = (&txn.node, &txn.node.spanner().catalog);
+    let needed = || -> Timestamp { node.clock().now().latest.max(txn.seen()).plus(MARGIN) };
+    for _ in 0..ATTEMPTS {
+        let version = match holder.held(needed()) {
             Some(version) => version,
-            None => {
-                let (keys, at) = (vec![CatalogVersion::key()], ReadAt::Exact(at));
-                let (_, rows) = self.node.get(SYSTEM_TABLET, keys, at).await?;
-                CatalogVersion::of(rows.iter().flatten().next())
-            }
+            None => holder.renew(node, true).await?,
         };
-        self.accept_catalog(version).await.map(drop)
-    }
-
-    /// Begins a commit under the lease. Returns `None` if this gateway gets none that lasts.
-    pub(in crate::spanner) async fn pin_catalog(&self) -> Result<Option<Pin<'_>>, TxnError> {
-        let (node, holder) = (&self.node, &self.node.spanner().catalog);
-        let needed = || -> Timestamp { node.clock().now().latest.max(self.seen()).plus(MARGIN) };
-        for _ in 0..ATTEMPTS {
-            let version = match holder.held(needed()) {
-                Some(version) => version,
-                None => holder.renew(node, true).await?,
-            };
-            if let Some(pin) = holder.pin(self.accept_catalog(version).await?, needed()) {
-                return Ok(Some(pin));
-            }
+        if let Some(pin) = holder.pin(txn.accept_catalog(version).await?, needed()) {
+            return Ok(Some(pin));
         }
-        Ok(None)
     }
+    Ok(None)
+}
 
-    /// Locks all that the transaction writes, and then the version row.
-    async fn lock_catalog(
-        &self,
-        parts: &BTreeMap<TabletId, TabletWrites>,
-        mode: Mode,
-    ) -> Result<(), TxnError> {
-        let (wait, key) = (self.state().wait, CatalogVersion::key());
-        let mut writes: BTreeMap<_, _> = parts
-            .iter()
-            .filter(|(_, (mutations, _))| !mutations.is_empty())
-            .map(|(tablet, (mutations, _))| (*tablet, write_locks(mutations)))
-            .collect();
-        let mut own = writes.remove(&SYSTEM_TABLET).unwrap_or_default();
-        own.retain(|range| !range.is_point() || range.start != key);
-        let others = writes.into_iter().map(|(tablet, ranges)| async move {
-            let request = |lock| Request::Lock { tablet, lock, ranges: ranges.clone() };
-            ask_locked::<(), _, _>(self, &self.enlist(tablet, Mode::Exclusive, wait), request).await
-        });
-        try_join_all(others).await?;
+/// Locks all that the transaction writes, and then the version row.
+async fn lock_catalog(
+    txn: &Transaction,
+    parts: &BTreeMap<TabletId, TabletWrites>,
+    mode: Mode,
+) -> Result<(), TxnError> {
+    let (wait, key) = (txn.state().wait, CatalogVersion::key());
+    let mut writes: BTreeMap<_, _> = parts
+        .iter()
+        .filter(|(_, (mutations, _))| !mutations.is_empty())
+        .map(|(tablet, (mutations, _))| (*tablet, write_locks(mutations)))
+        .collect();
+    let mut own = writes.remove(&SYSTEM_TABLET).unwrap_or_default();
+    own.retain(|range| !range.is_point() || range.start != key);
+    let others = writes.into_iter().map(|(tablet, ranges)| async move {
+        let request = |lock| Request::Lock { tablet, lock, ranges: ranges.clone() };
+        ask_locked::<(), _, _>(txn, &txn.enlist(tablet, Mode::Exclusive, wait), request).await
+    });
+    try_join_all(others).await?;
 
-        let locking = self.enlist(SYSTEM_TABLET, mode, wait);
-        let request = |lock| {
-            // One lock on a span of many catalog rows includes the version row too early, so a
-            // deadlock is possible after all. Wound-wait resolves it.
-            let wounds = locking.waited() > 2 * TERM;
-            Request::Catalog(CatalogRequest::Lock { lock, writes: own.clone(), wounds })
-        };
-        let version = ask_locked(self, &locking, request).await?;
+    let locking = txn.enlist(SYSTEM_TABLET, mode, wait);
+    let request = |lock| {
+        // One lock on a span of many catalog rows includes the version row too early, so a
+        // deadlock is possible after all. Wound-wait resolves it.
+        let wounds = locking.waited() > 2 * TERM;
+        Request::Catalog(CatalogRequest::Lock { lock, writes: own.clone(), wounds })
+    };
+    let version = ask_locked(txn, &locking, request).await?;
 
-        // If the catalog has moved further, the lock is lost and the commit fails.
-        self.accept_catalog(version).await.map(drop)
-    }
+    // If the catalog has moved further, the lock is lost and the commit fails.
+    txn.accept_catalog(version).await.map(drop)
 }

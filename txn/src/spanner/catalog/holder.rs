@@ -7,17 +7,17 @@ use std::time::Duration;
 use meridian_storage::NodeId;
 use meridian_truetime::{EnvironmentExt, Moment, Timestamp};
 use meridian_truetime_macros::async_impl;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 
-use super::HolderId;
-use super::extension::Extension;
 use super::lease::{Lease, Ticket};
+use super::{HolderId, Window};
 use crate::api::{CatalogVersion, Committed, TxnError, TxnId};
 use crate::gateway::Node;
 use crate::gateway::engine::CatalogVersions;
 use crate::gateway::routing::ask_leader;
 use crate::gateway::rpc::Effect;
 use crate::spanner::requests::{CatalogRequest, Request};
+use crate::sync::lock;
 use crate::tablets::map::SYSTEM_TABLET;
 
 /// How long a holder waits for its commits in flight before it answers that it still has some.
@@ -29,7 +29,7 @@ pub(crate) struct LeaseHolder {
     /// Notifies when a commit ends.
     lease: watch::Sender<Lease>,
     /// The two-phase commits that can ask for a later window.
-    pub(super) commits: Mutex<BTreeMap<TxnId, mpsc::UnboundedSender<Extension>>>,
+    commits: Mutex<BTreeMap<TxnId, mpsc::UnboundedSender<Extension>>>,
 }
 
 /// A commit that relies on the lease. If it is dropped without an outcome, the lease cannot be
@@ -126,6 +126,21 @@ impl LeaseHolder {
         let drained = async { lease.wait_for(|it| it.returned().is_some()).await.ok()?.returned() };
         Ok(node.env().timeout(DRAIN, Box::pin(drained)).await.ok().flatten())
     }
+
+    /// Passes a coordinator's request to the transaction, if that still waits for its commit.
+    pub(crate) async fn extend(&self, txn: TxnId, above: Timestamp) -> Result<Window, TxnError> {
+        let (reply, window) = oneshot::channel();
+        let commit = lock(&self.commits).get(&txn).cloned().ok_or(TxnError::Conflict)?;
+        commit.send((above, reply)).map_err(|_| TxnError::Conflict)?;
+        window.await.unwrap_or(Err(TxnError::Conflict))
+    }
+
+    pub(super) fn listen(&self, txn: TxnId) -> mpsc::UnboundedReceiver<Extension> {
+        let ((sender, receiver), mut commits) = (mpsc::unbounded_channel(), lock(&self.commits));
+        commits.retain(|_, commit| !commit.is_closed());
+        commits.insert(txn, sender);
+        receiver
+    }
 }
 
 #[async_impl]
@@ -159,3 +174,6 @@ impl CatalogVersions for LeaseHolder {
         }
     }
 }
+
+/// A coordinator's request for a window above a timestamp.
+pub(super) type Extension = (Timestamp, oneshot::Sender<Result<Window, TxnError>>);

@@ -27,10 +27,10 @@
 //! * A change waits up to [`TERM`] after a gateway has died or the system tablet has a new leader.
 //! * A commit that waits for locks delays a change by a few round trips and 200 ms ([`extension`]).
 
-mod commit;
-mod extension;
+pub(super) mod commit;
+pub(super) mod extension;
 pub(super) mod grants;
-mod holder;
+pub(super) mod holder;
 mod lease;
 #[cfg(test)]
 mod tests;
@@ -41,9 +41,6 @@ use meridian_storage::NodeId;
 use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
-pub(super) use extension::Window;
-pub(super) use holder::{LeaseHolder, Pin};
-
 /// How far ahead a lease ends.
 pub(super) const TERM: Duration = Duration::from_secs(3);
 
@@ -52,4 +49,13 @@ pub(super) const TERM: Duration = Duration::from_secs(3);
 pub(crate) struct HolderId {
     pub(super) node: NodeId,
     started: Timestamp,
+}
+
+/// The timestamps at which a transaction's catalog lookups are known to hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Window {
+    gateway: NodeId,
+    /// Exclusive.
+    pub(crate) after: Timestamp,
+    pub(crate) until: Timestamp,
 }

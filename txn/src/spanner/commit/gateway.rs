@@ -16,7 +16,10 @@ use crate::gateway::Node;
 use crate::gateway::routing::ask_leader;
 use crate::gateway::rpc::Effect;
 use crate::gateway::transaction::Transaction;
-use crate::spanner::catalog::Pin;
+use crate::spanner::catalog::commit::secure_catalog;
+use crate::spanner::catalog::extension::commit_in_windows;
+use crate::spanner::catalog::holder::Pin;
+use crate::spanner::leased_reads;
 use crate::spanner::requests::Request;
 use crate::tablets::map::SYSTEM_TABLET;
 
@@ -86,7 +89,7 @@ async fn run_path<'t>(
             let staged_in: Vec<_> =
                 parts.iter().filter(|it| it.staged.is_some()).map(|it| it.tablet).collect();
             let commit = |window| two_phase::gateway::commit(txn, parts, path, latest, window);
-            let committed = txn.commit_in_windows(pin, commit).await?;
+            let committed = commit_in_windows(txn, pin, commit).await?;
             if !staged_in.is_empty() {
                 staged::gateway::await_applied(txn, staged_in, committed.at).await;
             }
@@ -106,11 +109,11 @@ async fn secure_leases<'t>(
     let is_written =
         |(inline, staged): &TabletWrites| alters || !inline.is_empty() || staged.is_some();
     let written = writes.iter().filter(|(_, it)| is_written(it)).map(|(tablet, _)| *tablet);
-    txn.outwait_read_leases(written.collect()).await?;
+    leased_reads::await_expiry(txn, written.collect()).await?;
     let changes_catalog = txn.catalog_dependency().is_some_and(|it| it.1 != CatalogAccess::Read);
     let is_large = writes.values().any(|(_, staged)| staged.is_some());
-    let latest = txn.secure_leased_reads(is_large || changes_catalog).await?;
-    let pin = Box::pin(txn.secure_catalog(writes)).await?;
+    let latest = leased_reads::secure(txn, is_large || changes_catalog).await?;
+    let pin = Box::pin(secure_catalog(txn, writes)).await?;
     for tablet in txn.held.granted().into_keys() {
         writes.entry(tablet).or_default();
     }

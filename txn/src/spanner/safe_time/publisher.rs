@@ -33,99 +33,25 @@ pub(crate) struct SafeTime {
 }
 
 /// Where a tablet's replicas are, as of a generation.
-type Replicas = BTreeMap<TabletId, (Generation, Vec<NodeId>)>;
+type Locations = BTreeMap<TabletId, (Generation, Vec<NodeId>)>;
 
 /// For one node: the tablets that are closed up to the one timestamp, and the others.
-type ToSay = (BTreeMap<TabletId, u64>, BTreeMap<TabletId, Closed>);
+type Update = (BTreeMap<TabletId, u64>, BTreeMap<TabletId, Closed>);
 
 /// Closes for as long as the node lives.
 pub(crate) async fn run(node: Weak<Node>) {
-    let mut replicas = Replicas::new();
+    let mut replicas = Locations::new();
     loop {
         let Some(node) = node.upgrade() else { return };
         let pause = node.env().sleep(INTERVAL);
-        for (peer, closing) in node.close_all(&mut replicas) {
-            let telling = Arc::clone(&node);
-            node.env().spawn(async move { telling.tell_closed(peer, closing).await });
+        for (peer, closing) in node.spanner().safe_time.close_all(&node, &mut replicas) {
+            let sender = Arc::clone(&node);
+            node.env().spawn(async move {
+                sender.spanner().safe_time.send(&sender, peer, closing).await;
+            });
         }
         drop(node);
         pause.await;
-    }
-}
-
-impl Node {
-    /// Closes what is led here; what to say to whom.
-    fn close_all(&self, replicas: &mut Replicas) -> Vec<(NodeId, Closing)> {
-        let tablets = self.open_tablets();
-        let is_here = |id: TabletId| tablets.binary_search_by_key(&id, Tablet::id).is_ok();
-        lock(&self.spanner().safe_time.received).retain(is_here);
-        replicas.retain(|id, _| is_here(*id));
-        let at = self.clock().now().earliest.prev();
-        let mut to_say: BTreeMap<NodeId, ToSay> = BTreeMap::new();
-        for tablet in tablets.iter().filter(|tablet| tablet.id() != SYSTEM_TABLET) {
-            let closed =
-                reads::grant_read_lease(tablet).or_else(|| reads::close_timestamp(tablet, at));
-            let Some((generation, closed)) = closed else { continue };
-            let id = tablet.id();
-            let (known, nodes) = replicas.entry(id).or_default();
-            if *known != generation {
-                (*known, *nodes) = (generation, tablet.descriptor().replicas().collect());
-            }
-            for node in nodes {
-                let (set, own) = to_say.entry(*node).or_default();
-                if closed.at == at {
-                    set.insert(id, closed.index);
-                } else {
-                    own.insert(id, closed);
-                }
-            }
-        }
-        let mut senders = lock(&self.spanner().safe_time.senders);
-        for peer in to_say.keys() {
-            senders.entry(*peer).or_insert_with(|| Sender::new(self.env().random()));
-        }
-        let mut said = Vec::new();
-        for (peer, sender) in senders.iter_mut() {
-            let (set, own) = to_say.remove(peer).unwrap_or_default();
-            said.extend(sender.next(at, set, own).map(|closing| (*peer, closing)));
-        }
-        said
-    }
-
-    async fn tell_closed(&self, peer: NodeId, closing: Closing) {
-        let session = closing.session();
-        let taken = if peer == self.id() {
-            self.hear_closed(peer, closing)
-        } else {
-            let Ok(message) = encode(&closing) else { return };
-            let answer = self.transport().call(peer, SERVICE, message.into(), DEADLINE).await;
-            answer.is_ok_and(|answer| decode(&answer) == Ok(true))
-        };
-        if !taken && let Some(sender) = lock(&self.spanner().safe_time.senders).get_mut(&peer) {
-            sender.failed(session);
-        }
-    }
-
-    fn hear_closed(&self, from: NodeId, closing: Closing) -> bool {
-        let applied = |tablet| self.tablet(tablet).map_or(0, |tablet| tablet.replica().applied());
-        lock(&self.spanner().safe_time.received).receive(from, closing, applied)
-    }
-
-    /// The safe time of a replica here, without the part of a read lease that lies ahead.
-    pub(in crate::spanner) fn past_safe_time(&self, tablet: &Tablet) -> Timestamp {
-        let (safe, now) = (self.safe_time_here(tablet), self.clock().now());
-        if tablet.machine().is_global() || safe > now.latest {
-            safe.min(now.earliest.prev())
-        } else {
-            safe
-        }
-    }
-
-    /// The safe time of a replica here.
-    pub(in crate::spanner) fn safe_time_here(&self, tablet: &Tablet) -> Timestamp {
-        let applied = tablet.replica().applied();
-        let safe = lock(&self.spanner().safe_time.received).safe(tablet.id(), applied);
-        safe.unwrap_or(Timestamp::MIN)
     }
 }
 
@@ -140,7 +66,83 @@ impl Service for ClosedService {
             return Err(ServiceError::new("the node has stopped"));
         };
         let closing = decode(&request).map_err(ServiceError::new)?;
-        let taken = node.hear_closed(from, closing);
-        encode(&taken).map(Bytes::from).map_err(ServiceError::new)
+        let accepted = node.spanner().safe_time.receive(&node, from, closing);
+        encode(&accepted).map(Bytes::from).map_err(ServiceError::new)
+    }
+}
+
+impl SafeTime {
+    /// Closes what is led here; what to say to whom.
+    fn close_all(&self, node: &Node, replicas: &mut Locations) -> Vec<(NodeId, Closing)> {
+        let tablets = node.open_tablets();
+        let is_here = |id: TabletId| tablets.binary_search_by_key(&id, Tablet::id).is_ok();
+        lock(&self.received).retain(is_here);
+        replicas.retain(|id, _| is_here(*id));
+        let at = node.clock().now().earliest.prev();
+        let mut updates: BTreeMap<NodeId, Update> = BTreeMap::new();
+        for tablet in tablets.iter().filter(|tablet| tablet.id() != SYSTEM_TABLET) {
+            let closed =
+                reads::grant_read_lease(tablet).or_else(|| reads::close_timestamp(tablet, at));
+            let Some((generation, closed)) = closed else { continue };
+            let id = tablet.id();
+            let (known, nodes) = replicas.entry(id).or_default();
+            if *known != generation {
+                (*known, *nodes) = (generation, tablet.descriptor().replicas().collect());
+            }
+            for peer in nodes {
+                let (set, own) = updates.entry(*peer).or_default();
+                if closed.at == at {
+                    set.insert(id, closed.index);
+                } else {
+                    own.insert(id, closed);
+                }
+            }
+        }
+        let mut senders = lock(&self.senders);
+        for peer in updates.keys() {
+            senders.entry(*peer).or_insert_with(|| Sender::new(node.env().random()));
+        }
+        let mut messages = Vec::new();
+        for (peer, sender) in senders.iter_mut() {
+            let (set, own) = updates.remove(peer).unwrap_or_default();
+            messages.extend(sender.next(at, set, own).map(|closing| (*peer, closing)));
+        }
+        messages
+    }
+
+    async fn send(&self, node: &Node, peer: NodeId, closing: Closing) {
+        let session = closing.session();
+        let accepted = if peer == node.id() {
+            self.receive(node, peer, closing)
+        } else {
+            let Ok(message) = encode(&closing) else { return };
+            let answer = node.transport().call(peer, SERVICE, message.into(), DEADLINE).await;
+            answer.is_ok_and(|answer| decode(&answer) == Ok(true))
+        };
+        if !accepted && let Some(sender) = lock(&self.senders).get_mut(&peer) {
+            sender.failed(session);
+        }
+    }
+
+    fn receive(&self, node: &Node, from: NodeId, closing: Closing) -> bool {
+        let applied = |tablet| node.tablet(tablet).map_or(0, |tablet| tablet.replica().applied());
+        lock(&self.received).receive(from, closing, applied)
+    }
+
+    /// The safe time of a replica here, without the part of a read lease that lies ahead.
+    pub(in crate::spanner) fn in_the_past(&self, node: &Node, tablet: &Tablet) -> Timestamp {
+        let (safe, now) = (self.of(tablet), node.clock().now());
+        if tablet.machine().is_global() || safe > now.latest {
+            safe.min(now.earliest.prev())
+        } else {
+            safe
+        }
+    }
+
+    /// The safe time of a replica here.
+    pub(in crate::spanner) fn of(&self, tablet: &Tablet) -> Timestamp {
+        let applied = tablet.replica().applied();
+        let safe = lock(&self.received).safe(tablet.id(), applied);
+        safe.unwrap_or(Timestamp::MIN)
     }
 }

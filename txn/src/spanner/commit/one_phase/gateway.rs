@@ -6,7 +6,8 @@ use meridian_truetime::Timestamp;
 
 use crate::api::{Committed, Mode, OnePhaseTxn, ReadSet, TxnError, TxnLock, WriteRequest};
 use crate::gateway::transaction::Transaction;
-use crate::spanner::catalog::Pin;
+use crate::spanner::catalog::commit::pin_catalog;
+use crate::spanner::catalog::holder::Pin;
 use crate::spanner::commit::rpc::request_commit;
 use crate::spanner::commit::two_phase::messages::Part;
 use crate::spanner::requests::Request;
@@ -48,7 +49,7 @@ pub(crate) async fn commit<'t>(
             return Ok(committed);
         }
         if is_leased {
-            pin = Some(Box::pin(txn.pin_catalog()).await?.ok_or(TxnError::Conflict)?);
+            pin = Some(Box::pin(pin_catalog(txn)).await?.ok_or(TxnError::Conflict)?);
             request.after = txn.seen();
         }
     }

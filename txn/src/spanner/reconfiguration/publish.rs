@@ -1,0 +1,124 @@
+//! Records a tablet's descriptor in the tablet map, or that of the system tablet in the membership.
+
+use std::sync::Arc;
+
+use meridian_replication::TabletDescriptor;
+
+use crate::api::{ReadAt, ReadSet, Row, TxnError};
+use crate::gateway::system_writes::write_system;
+use crate::gateway::{Node, membership};
+use crate::spanner::command::Command;
+use crate::spanner::tablet::{State, Tablet, commands};
+use crate::tablets::map::{
+    DirectoryRow, SYSTEM_TABLET, directory_delete, directory_gone, directory_key, directory_put,
+};
+use crate::tablets::membership::Membership;
+
+/// Records the system tablet's descriptor in the membership, unless that has it or a newer one.
+pub(super) async fn publish_system(
+    node: &Node,
+    descriptor: &TabletDescriptor,
+) -> Result<(), TxnError> {
+    let is_behind = |membership: &Membership| {
+        membership.system.as_ref().is_none_or(|known| known.generation < descriptor.generation)
+    };
+    if !is_behind(&node.membership()) {
+        return Ok(());
+    }
+    membership::change(node, |membership| {
+        if is_behind(membership) {
+            membership.system = Some(descriptor.clone());
+        }
+        Ok(())
+    })
+    .await
+}
+
+/// Enters the descriptor into the directory, unless that knows it, or a newer one. A tablet that is
+/// gone there is retired.
+pub(super) async fn publish_descriptor(
+    node: &Arc<Node>,
+    tablet: &Tablet,
+    state: &State,
+) -> Result<(), TxnError> {
+    loop {
+        match try_publish(node, tablet, state).await {
+            // A tablet that was just split off and its parent enter each other's way; until both
+            // are there, whoever reads the directory finds a gap.
+            Err(TxnError::Conflict) => {}
+            done => return done,
+        }
+    }
+}
+
+async fn try_publish(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result<(), TxnError> {
+    let id = state.descriptor.id;
+    if tablet.published() >= Some(state.descriptor.generation) {
+        return Ok(());
+    }
+    // The tablet's own row; and if it has none, its parent's, or that of who absorbed its parent.
+    let mut keys = vec![directory_key(id)];
+    keys.extend(state.parent.map(directory_key));
+    let (at, rows, own, last) = loop {
+        let at = ReadAt::strong(node.clock().now());
+        let (at, rows) = node.get(SYSTEM_TABLET, keys.clone(), at).await?;
+        let decode = |row: Option<&Option<Row>>| match row {
+            Some(Some(row)) => DirectoryRow::decode(&row.value).map(Some),
+            _ => Ok(None),
+        };
+        let own = decode(rows.first())?;
+        let last = decode(rows.last())?;
+        match (&own, &last) {
+            (None, Some(DirectoryRow::Gone { into: Some(into), .. })) => {
+                keys.push(directory_key(*into));
+            }
+            _ => break (at, rows, own, last),
+        }
+    };
+    let gone = match (&own, &last) {
+        (Some(DirectoryRow::Gone { .. }), _) | (None, Some(DirectoryRow::Gone { .. })) => true,
+        (Some(DirectoryRow::Live(known)), _) => {
+            if known.generation >= state.descriptor.generation {
+                node.tablet_map.learn([DirectoryRow::Live(state.descriptor.clone())]);
+                tablet.set_published(known.generation);
+                return Ok(());
+            }
+            false
+        }
+        (None, Some(DirectoryRow::Live(_))) => false,
+        (Some(DirectoryRow::Planned { .. }), _) => {
+            let reason = "its table is being created".to_owned();
+            return Err(TxnError::Unavailable { tablet: id, reason });
+        }
+        // Its parent has to enter it first; until then, those who want it ask the parent.
+        (None, None | Some(DirectoryRow::Planned { .. })) => {
+            return Err(TxnError::Unavailable {
+                tablet: id,
+                reason: "its parent is not in the tablet map yet".to_owned(),
+            });
+        }
+    };
+    let versions = rows.iter().map(|row| row.as_ref().map(|row| row.ts));
+    let reads = ReadSet { at, keys: keys.into_iter().zip(versions).collect(), ranges: Vec::new() };
+    let mut mutations =
+        vec![if gone { directory_delete(id)? } else { directory_put(&state.descriptor)? }];
+    let mut learned = vec![DirectoryRow::Live(state.descriptor.clone())];
+    // Who drove a merge may have crashed, with all that was left of the right tablet, before the
+    // directory was told.
+    for absorbed in state.absorbed.iter().filter(|other| !node.tablet_map.is_gone(**other)) {
+        mutations.push(directory_gone(*absorbed, Some(id))?);
+        learned.push(DirectoryRow::Gone { tablet: *absorbed, into: Some(id) });
+    }
+    if !(gone && own.is_some()) {
+        write_system(node, reads, mutations).await?;
+    }
+    if gone {
+        tracing::info!(tablet = %id, "its table was dropped");
+        commands::run(tablet, Command::Retire).await?;
+        node.tablet_map.learn([own.unwrap_or(DirectoryRow::Gone { tablet: id, into: None })]);
+    } else {
+        node.tablet_map.learn(learned);
+        tablet.set_published(state.descriptor.generation);
+    }
+    Ok(())
+}
