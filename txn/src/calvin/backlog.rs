@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::Input;
+use super::input::Input;
 
 /// The most bytes of input that wait in memory for each sequencer, and that are being executed.
 pub(super) const MAX_BYTES: usize = 8 << 20;

@@ -18,6 +18,8 @@ use std::time::Duration;
 use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use crate::tablets::membership::EngineSettings;
+
 /// The length of epochs, and how many sequencers share them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Calendar {
@@ -80,6 +82,25 @@ impl Calendar {
     /// That of the input at this place behind it.
     pub(crate) fn at(first: Timestamp, place: usize) -> Timestamp {
         Timestamp::from_nanos(first.as_nanos().saturating_add(place as u64))
+    }
+}
+
+/// How long epochs last where nothing else is asked for (Thomson et al., section 3.1).
+pub const EPOCH: Duration = Duration::from_millis(10);
+
+/// How transactions are sequenced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CalvinOptions {
+    /// How long epochs are.
+    pub epoch: Duration,
+    /// Into how many partitions rows are divided among the nodes of a region; with one, each node has everything.
+    pub partitions: usize,
+}
+
+impl From<CalvinOptions> for EngineSettings {
+    fn from(CalvinOptions { epoch, partitions }: CalvinOptions) -> Self {
+        let description = format!("calvin with epochs of {epoch:?} and {partitions} partitions");
+        Self { description, partitions }
     }
 }
 

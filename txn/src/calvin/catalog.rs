@@ -8,14 +8,15 @@
 //! An open transaction reads what its node has executed, and is validated only at its commit. So that
 //! the next statement anywhere sees a change, the change returns when all reachable nodes have it.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_truetime::{EnvironmentExt, Moment, Timestamp};
 use meridian_truetime_macros::async_impl;
 
 use super::node::Calvin;
-use super::requests::Request;
+use super::requests::{Request, broadcast};
+use super::snapshots;
 use crate::api::{CATALOG_VERSION, CatalogAccess, CatalogVersion, TxnError};
 use crate::gateway::Node;
 use crate::gateway::engine::CatalogVersions;
@@ -24,41 +25,6 @@ use crate::sync::lock;
 /// How long a node relies on its privileges after it has heard from the sequencers. This limits only
 /// what a node that is cut off still shows; no commit depends on it.
 const PRIVILEGES_LAST: Duration = Duration::from_secs(1);
-
-/// When a node last made sure that it has executed everything that was acknowledged.
-#[derive(Debug, Default)]
-pub(super) struct Confirmations {
-    /// When the latest successful confirmation began.
-    succeeded: Mutex<Option<Moment>>,
-    /// When one was last started in the background.
-    started: Mutex<Option<Moment>>,
-}
-
-impl Confirmations {
-    pub(super) fn record(&self, began: Moment) {
-        let mut succeeded = lock(&self.succeeded);
-        *succeeded = (*succeeded).max(Some(began));
-    }
-}
-
-impl Calvin {
-    /// The version of the last change that this node has executed.
-    pub(super) fn catalog_version(&self) -> CatalogVersion {
-        CatalogVersion(self.progress().rules.fences.raised_at(CATALOG_VERSION, Timestamp::MAX))
-    }
-}
-
-impl Node {
-    /// Waits until the other nodes have executed a change, or no longer rely on what it has revoked.
-    pub(super) async fn announce_catalog_change(&self, at: Timestamp, access: CatalogAccess) {
-        // The margin allows for timers that run at different rates.
-        let expired = self.env().moment().plus(PRIVILEGES_LAST + PRIVILEGES_LAST / 20);
-        let answers = self.broadcast::<Timestamp>(Request::Reach(at)).await;
-        if access == CatalogAccess::ChangePrivileges && answers.contains(&None) {
-            self.env().sleep_until(expired).await;
-        }
-    }
-}
 
 pub(super) struct FencedCatalog(pub(super) Arc<Calvin>);
 
@@ -82,7 +48,7 @@ impl CatalogVersions for FencedCatalog {
                 // A busy gateway confirms in the background, so that no statement waits.
                 *started = Some(now);
                 let own = node.this().ok()?;
-                node.env().spawn(async move { drop(own.sequenced_present().await) });
+                node.env().spawn(async move { drop(snapshots::present(&own).await) });
             }
         }
         Some(self.0.catalog_version())
@@ -95,7 +61,7 @@ impl CatalogVersions for FencedCatalog {
     ) -> Result<CatalogVersion, TxnError> {
         let succeeded = *lock(&self.0.confirmations.succeeded);
         if succeeded < Some(since) {
-            node.sequenced_present().await?;
+            snapshots::present(node).await?;
         }
         Ok(self.0.catalog_version())
     }
@@ -106,5 +72,15 @@ impl CatalogVersions for FencedCatalog {
 
     async fn prepare_catalog_change(&self, _: &Node) -> Result<CatalogVersion, TxnError> {
         Ok(self.0.catalog_version())
+    }
+}
+
+/// Waits until the other nodes have executed a change, or no longer rely on what it has revoked.
+pub(super) async fn announce_change(node: &Node, at: Timestamp, access: CatalogAccess) {
+    // The margin allows for timers that run at different rates.
+    let expired = node.env().moment().plus(PRIVILEGES_LAST + PRIVILEGES_LAST / 20);
+    let answers = broadcast::<Timestamp>(node, Request::Reach(at)).await;
+    if access == CatalogAccess::ChangePrivileges && answers.contains(&None) {
+        node.env().sleep_until(expired).await;
     }
 }

@@ -8,52 +8,18 @@ use meridian_storage::{DataSnapshot, KeyRange, NodeId, TabletId};
 use meridian_truetime::Timestamp;
 use meridian_truetime_macros::async_impl;
 
-use super::catalog::FencedCatalog;
-use super::layout::PartitionLayout;
+use super::input::Change;
+use super::large::sequence_change;
 use super::node::Calvin;
-use super::relocation::SequencerRelocation;
-use super::requests::Request;
-use super::{CalvinOptions, Change, maintenance, partitions};
+use super::{partitions, reexecution, reservations, snapshots, transaction};
 use crate::api::{
     Age, CommitProtocol, Committed, LockEpoch, OwnWrites, Procedures, ReadAt, TabletLock,
     TabletRead, TabletStatus, TxnError, TxnLock, WriteRequest,
 };
-use crate::gateway::engine::{AtomicCommit, ConcurrencyControl, Engine, Maintenance, Reads, Route};
-use crate::gateway::startup::{self, NodeParts};
+use crate::gateway::Node;
+use crate::gateway::engine::{AtomicCommit, ConcurrencyControl, Maintenance, Reads, Route};
 use crate::gateway::transaction::Transaction;
-use crate::gateway::{Node, rpc};
 use crate::tablets::map::system_tablet;
-
-impl Node {
-    pub(super) fn calvin(&self) -> Option<&Arc<Calvin>> {
-        self.engine.state.downcast_ref()
-    }
-}
-
-/// Starts a node. Unless the sequencers are given, each has that many voters. Every node has the system tablet.
-pub(crate) async fn start(
-    parts: NodeParts,
-    voters: (usize, Option<super::Sequencers>),
-    options: CalvinOptions,
-) -> Result<Arc<Node>, TxnError> {
-    let system = system_tablet(parts.roster.members().iter().map(|member| member.id).collect());
-    let retention = parts.retention;
-    let (calvin, epochs) = Calvin::start(&parts, voters, options).await?;
-    let engine = Engine {
-        reads: Box::new(SnapshotReads(Arc::clone(&calvin))),
-        concurrency: Box::new(Validation(Arc::clone(&calvin))),
-        commits: Box::new(SequencedCommit(Arc::clone(&calvin))),
-        catalog: Arc::new(FencedCatalog(Arc::clone(&calvin))),
-        layout: Box::new(PartitionLayout(Arc::clone(&calvin))),
-        maintenance: Box::new(SequencerMaintenance(Arc::clone(&calvin))),
-        relocation: Box::new(SequencerRelocation(Arc::clone(&calvin))),
-        state: Box::new(calvin),
-    };
-    let node = startup::assemble(parts, system, engine);
-    rpc::register::<Request>(&node);
-    maintenance::start(&node, epochs, retention);
-    Ok(node)
-}
 
 pub(super) struct SnapshotReads(pub(super) Arc<Calvin>);
 
@@ -78,7 +44,7 @@ impl Reads for SnapshotReads {
     }
 
     async fn present(&self, node: &Node, _: CommitProtocol) -> Result<Timestamp, TxnError> {
-        node.sequenced_present().await
+        snapshots::present(node).await
     }
 
     async fn check_leads(&self, _: &Node, _: TabletId, _: &KeyRange) -> Result<(), TxnError> {
@@ -93,11 +59,11 @@ impl Reads for SnapshotReads {
         range: &KeyRange,
     ) -> Result<TabletRead, TxnError> {
         let at = match at {
-            ReadAt::Exact(at) => return node.sequenced_read(tablet, at, &[range], None).await,
-            ReadAt::Strong { min, .. } => node.sequenced_present().await?.max(min),
+            ReadAt::Exact(at) => return snapshots::read(node, tablet, at, &[range], None).await,
+            ReadAt::Strong { min, .. } => snapshots::present(node).await?.max(min),
             ReadAt::Unconfirmed => self.0.visible(),
         };
-        node.sequenced_read_from(tablet, at, range).await
+        snapshots::read_at_least(node, tablet, at, range).await
     }
 
     async fn open_locked(
@@ -109,7 +75,7 @@ impl Reads for SnapshotReads {
     ) -> Result<TabletRead, TxnError> {
         let at = lock.snapshot.unwrap_or_else(|| self.0.visible());
         let read: Vec<&KeyRange> = ranges.iter().collect();
-        node.sequenced_read(tablet, at, &read, Some(LockEpoch::NONE)).await
+        snapshots::read(node, tablet, at, &read, Some(LockEpoch::NONE)).await
     }
 
     async fn open_stale(
@@ -119,7 +85,7 @@ impl Reads for SnapshotReads {
         at: Timestamp,
         range: &KeyRange,
     ) -> Result<TabletRead, TxnError> {
-        node.sequenced_read(tablet, at, &[range], None).await
+        snapshots::read(node, tablet, at, &[range], None).await
     }
 
     fn check_schema(
@@ -154,11 +120,11 @@ impl ConcurrencyControl for Validation {
     }
 
     async fn check_reads(&self, txn: &Transaction) -> Result<(), TxnError> {
-        txn.check_snapshot().await
+        transaction::check_snapshot(txn).await
     }
 
     async fn reserve(&self, txn: &Transaction, range: &KeyRange) -> Result<(), TxnError> {
-        txn.reserve_range(range).await
+        reservations::reserve(txn, range).await
     }
 
     fn release(&self, txn: &Transaction) {
@@ -178,7 +144,7 @@ impl AtomicCommit for SequencedCommit {
     ) -> Result<Timestamp, TxnError> {
         let WriteRequest { schema, reads, mutations, .. } = request;
         let change = Change { reads, schema, fences: Vec::new(), mutations, call: None };
-        Ok(node.sequence_change(&change).await?.at)
+        Ok(sequence_change(node, &change).await?.at)
     }
 
     async fn try_write(&self, node: &Node, request: WriteRequest) -> Result<Timestamp, TxnError> {
@@ -191,7 +157,7 @@ impl AtomicCommit for SequencedCommit {
         writes: OwnWrites,
         _: usize,
     ) -> Result<Committed, TxnError> {
-        txn.commit_sequenced(writes.into_changes()?).await
+        transaction::commit(txn, writes.into_changes()?).await
     }
 
     async fn cancel(&self, txn: &Transaction) -> bool {
@@ -204,7 +170,7 @@ impl AtomicCommit for SequencedCommit {
     }
 
     fn before_reexecution(&self, node: &Node) -> Result<(), TxnError> {
-        self.0.teach(&node.tablet_map)
+        reexecution::refresh_tablet_map(&self.0, &node.tablet_map)
     }
 }
 
@@ -268,8 +234,7 @@ impl Maintenance for SequencerMaintenance {
 
     fn check_converged(&self, nodes: &[Arc<Node>]) -> Result<(), String> {
         // All have executed the same input with the same outcome, and sequencers are led from their regions.
-        let all: BTreeMap<_, _> =
-            nodes.iter().filter_map(|node| Some((node.id(), node.calvin()?))).collect();
+        let all: BTreeMap<_, _> = nodes.iter().map(|node| (node.id(), node.calvin())).collect();
         for (id, own) in &all {
             own.check().map_err(|error| error.to_string())?;
             for other in own.partitions.equals() {

@@ -17,36 +17,17 @@ use tokio::sync::{oneshot, watch};
 
 use super::backlog::{self, EpochInput};
 use super::calendar::Calendar;
-use super::execute::Turn;
+use super::events::{EXECUTOR, Event};
+use super::execute::{self, Turn};
+use super::input::{Change, Input, Task};
 use super::merge::Merge;
 use super::node::Calvin;
-use super::reads::{Read, Reads};
+use super::progress::is_complete;
+use super::reads::Reads;
 use super::schedule::{Lock, Schedule};
 use super::sequencer::Wish;
-use super::{Change, Input, Task, checkpoint, sequencer};
+use super::{checkpoint, input_log};
 use crate::api::TxnError;
-
-/// The name under which its failure is reported.
-pub(super) const EXECUTOR: &str = "the Calvin executor";
-
-/// What the executor hears of.
-#[derive(Debug)]
-pub(super) enum Event {
-    /// A sequencer has closed an epoch and all before it.
-    Closed { sequencer: usize, epoch: Timestamp, inputs: Option<EpochInput> },
-    /// The input at this place is done.
-    Done(Timestamp),
-    /// An input can't be done here any more: others have forgotten what this node has to know of it.
-    Lost,
-    /// A sequencer's inputs up to this one, or some of them, may never be heard of: they aren't kept any more.
-    Forgotten(Timestamp),
-    /// Somebody waits until everything up to there is executed.
-    Wanted(Timestamp),
-    /// Nobody needs rows any more that have gone to other partitions.
-    Moved,
-    /// Somebody wants to know when rows are as they will be as of a timestamp.
-    Read(Read<oneshot::Sender<()>>),
-}
 
 /// What nobody else may change, or see, while an input is executed here.
 fn locks(turn: &Turn) -> Vec<Lock> {
@@ -102,7 +83,7 @@ impl Executor {
             alone: None,
             last: calvin.last(),
             wanted: Timestamp::MIN,
-            lacking: (!checkpoint::is_complete(*calvin.copies.borrow())).then(|| calvin.last()),
+            lacking: (!is_complete(*calvin.copies.borrow())).then(|| calvin.last()),
             calvin: Arc::downgrade(calvin),
         }
     }
@@ -174,7 +155,7 @@ impl Executor {
             let event = tokio::select! {
                 biased;
                 _ = abandoned.changed() => Event::Lost,
-                executed = executing.execute(at, turn) => match executed {
+                executed = execute::execute(&executing, at, turn) => match executed {
                     Ok(()) => Event::Done(at),
                     Err(TxnError::TooOld { .. }) => Event::Lost,
                     Err(error) => return executing.watchdog.task_failed(EXECUTOR, error),
@@ -219,7 +200,7 @@ impl Executor {
                 self.lacking = self.lacking.max(Some(self.last));
             }
             Event::Moved if self.alone.is_none() && self.lacking.is_none() => {
-                if let Err(error) = calvin.clear_moved() {
+                if let Err(error) = checkpoint::clear_moved(calvin) {
                     tracing::warn!(%error, "rows of other partitions are still here");
                 }
             }
@@ -257,10 +238,10 @@ impl Executor {
             EpochInput::Stored => {
                 let (view, (epoch, place, _)) =
                     (calvin.data.snapshot()?, calvin.calendar.place(first));
-                let Some(inputs) = sequencer::inputs_of(&view, place, epoch)? else {
+                let Some(inputs) = input_log::inputs_of(&view, place, epoch)? else {
                     // Either it was executed, or a snapshot has replaced the records.
                     self.lacking =
-                        Some(sequencer::floor(&view, place)?).filter(|floor| *floor > self.last);
+                        Some(input_log::floor(&view, place)?).filter(|floor| *floor > self.last);
                     return Ok(self.lacking.is_none());
                 };
                 inputs
@@ -295,8 +276,8 @@ impl Executor {
                 break;
             }
             let Some((at, input, ordered)) = self.coming.pop_front() else { break };
-            let turn = calvin.turn(input, ordered)?;
-            if !turn.share.here && !calvin.is_expected(turn.input.id) {
+            let turn = execute::prepare(calvin, input, ordered)?;
+            if !turn.share.here && !calvin.outcomes.is_awaited(turn.input.id) {
                 calvin.progress().finish(at, None);
                 continue;
             }

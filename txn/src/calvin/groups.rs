@@ -6,10 +6,9 @@
 use std::time::Duration;
 
 use meridian_replication::{Generation, Placement, TabletDescriptor};
-use meridian_storage::{KeyRange, NodeId, Storage};
+use meridian_storage::{DataSnapshot, KeyRange, NodeId, Storage, TabletId};
 
-use super::sequencer;
-use crate::api::Member;
+use crate::api::{Member, TxnError};
 use crate::tablets::membership::SequencerRecord;
 
 /// The voters of each sequencer, its preferred leader first. Sequencers take their turns within an
@@ -70,7 +69,7 @@ impl Sequencers {
     /// Whether a node's data has its cluster's sequencers.
     #[must_use]
     pub fn are_stored_in(storage: &Storage) -> bool {
-        storage.data.snapshot().is_ok_and(|view| super::has_data(&view).unwrap_or(false))
+        storage.data.snapshot().is_ok_and(|view| has_data(&view).unwrap_or(false))
     }
 
     /// For nodes that do not know the distances between the others: each sequencer votes with the regions
@@ -114,7 +113,7 @@ impl Sequencers {
 /// The group of a sequencer with these voters. All other members follow without voting.
 pub(super) fn group(place: usize, voters: &[NodeId], members: &[Member]) -> TabletDescriptor {
     TabletDescriptor {
-        id: sequencer::group_id(place),
+        id: group_id(place),
         generation: Generation::FIRST,
         range: KeyRange::new([], Some(Vec::new())),
         sticky: false,
@@ -135,6 +134,26 @@ pub(super) fn home(region: &str, sequencers: &[SequencerRecord], members: &[Memb
     };
     sequencers.iter().enumerate().min_by_key(distance).map_or(0, |(place, _)| place)
 }
+
+/// The groups' ids begin here, above those of all tablets.
+const FIRST: u64 = 1 << 40;
+
+/// The group of a sequencer.
+pub(super) fn group_id(sequencer: usize) -> TabletId {
+    TabletId::new(FIRST + sequencer as u64)
+}
+
+pub(super) fn unavailable(reason: &str) -> TxnError {
+    TxnError::Unavailable { tablet: group_id(0), reason: reason.to_owned() }
+}
+
+/// Whether a node's data was written by this engine.
+pub(crate) fn has_data(view: &DataSnapshot) -> Result<bool, TxnError> {
+    Ok(view.record(CALENDAR)?.is_some())
+}
+
+/// Where a node remembers how the cluster counts epochs.
+pub(super) const CALENDAR: &[u8] = b"calvin/calendar";
 
 #[cfg(test)]
 mod tests {

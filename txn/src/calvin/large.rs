@@ -20,8 +20,9 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use meridian_storage::{DataSnapshot, KeyRange};
 use meridian_truetime::Timestamp;
 
-use super::gateway::{Sequenced, unavailable};
-use super::{Change, Task};
+use super::gateway::{Sequenced, sequence};
+use super::groups::unavailable;
+use super::input::{Change, Task};
 use crate::api::{TxnError, decode, encode};
 use crate::gateway::Node;
 
@@ -52,23 +53,20 @@ pub(super) fn assemble(
     decode(&whole).map(Some)
 }
 
-impl Node {
-    /// Has a change of any size sequenced, and executed.
-    pub(super) async fn sequence_change(&self, change: &Change) -> Result<Sequenced, TxnError> {
-        if change.size() <= self.chunk_bytes * AT_ONCE {
-            return self.sequence(Task::Change(change.clone())).await;
-        }
-        let whole = Bytes::from(encode(change)?);
-        let pieces: Vec<Bytes> =
-            whole.chunks(self.chunk_bytes).map(|it| whole.slice_ref(it)).collect();
-        let sent = stream::iter(pieces).map(|piece| self.sequence(Task::Piece(piece)));
-        let places = sent.buffered(AT_ONCE).map_ok(|piece| piece.at).try_collect().await;
-        drop(whole);
-        match places {
-            Ok(places) => self.sequence(Task::Large(places)).await,
-            // Whatever became of that piece, nothing will of the transaction.
-            Err(TxnError::Unknown { reason }) => Err(unavailable(&reason)),
-            Err(error) => Err(error),
-        }
+/// Has a change of any size sequenced, and executed.
+pub(super) async fn sequence_change(node: &Node, change: &Change) -> Result<Sequenced, TxnError> {
+    if change.size() <= node.chunk_bytes * AT_ONCE {
+        return sequence(node, Task::Change(change.clone())).await;
+    }
+    let whole = Bytes::from(encode(change)?);
+    let pieces: Vec<Bytes> = whole.chunks(node.chunk_bytes).map(|it| whole.slice_ref(it)).collect();
+    let sent = stream::iter(pieces).map(|piece| sequence(node, Task::Piece(piece)));
+    let places = sent.buffered(AT_ONCE).map_ok(|piece| piece.at).try_collect().await;
+    drop(whole);
+    match places {
+        Ok(places) => sequence(node, Task::Large(places)).await,
+        // Whatever became of that piece, nothing will of the transaction.
+        Err(TxnError::Unknown { reason }) => Err(unavailable(&reason)),
+        Err(error) => Err(error),
     }
 }

@@ -54,7 +54,7 @@ impl Layout for PartitionLayout {
         key: &[u8],
         sticky: bool,
     ) -> Result<TabletId, TxnError> {
-        node.split_sequenced(&self.0, key, sticky).await
+        split(node, &self.0, key, sticky).await
     }
 
     async fn merge(
@@ -64,7 +64,7 @@ impl Layout for PartitionLayout {
         _: Vec<u8>,
         _: Retry<'_>,
     ) -> Result<TabletId, TxnError> {
-        node.merge_sequenced(neighbours.0, neighbours.1).await
+        merge(node, neighbours.0, neighbours.1).await
     }
 
     async fn place(
@@ -101,105 +101,94 @@ impl Layout for PartitionLayout {
         let (voters, placement) = (self.0.sorted_holders(tablet), Placement::default());
         let now = TabletDescriptor { voters, read_only: Vec::new(), placement, ..known };
         admin::plan_move(node, &now, from, to)?;
-        node.move_sequenced(&self.0, tablet, to).await
+        move_tablet(node, &self.0, tablet, to).await
     }
 }
 
-impl Calvin {
-    /// The nodes that have a tablet's rows, by id.
-    fn sorted_holders(&self, tablet: TabletId) -> Vec<NodeId> {
-        let mut nodes = self.partitions.holders(tablet);
-        nodes.sort_unstable();
-        nodes
+/// A tablet's row in the directory, and its version.
+async fn row_of(node: &Node, tablet: TabletId) -> Result<(TabletDescriptor, Timestamp), TxnError> {
+    let keys = vec![directory_key(tablet)];
+    let (_, rows) = node.get(SYSTEM_TABLET, keys, ReadAt::Unconfirmed).await?;
+    let row = rows.into_iter().next().flatten();
+    let row = row.ok_or(TxnError::NoSuchTablet { tablet })?;
+    match DirectoryRow::decode(&row.value)? {
+        DirectoryRow::Live(descriptor) => Ok((descriptor, row.ts)),
+        _ => Err(TxnError::NoSuchTablet { tablet }),
     }
 }
 
-impl Node {
-    /// A tablet's row in the directory, and its version.
-    async fn row_of(&self, tablet: TabletId) -> Result<(TabletDescriptor, Timestamp), TxnError> {
-        let keys = vec![directory_key(tablet)];
-        let (_, rows) = self.get(SYSTEM_TABLET, keys, ReadAt::Unconfirmed).await?;
-        let row = rows.into_iter().next().flatten();
-        let row = row.ok_or(TxnError::NoSuchTablet { tablet })?;
-        match DirectoryRow::decode(&row.value)? {
-            DirectoryRow::Live(descriptor) => Ok((descriptor, row.ts)),
-            _ => Err(TxnError::NoSuchTablet { tablet }),
+/// Splits a tablet in front of `key`; the one that begins there.
+async fn split(
+    node: &Node,
+    calvin: &Calvin,
+    key: &[u8],
+    sticky: bool,
+) -> Result<TabletId, TxnError> {
+    let retry = Retry::new(node, RETRY_TIMEOUT);
+    loop {
+        node.refresh_directory().await?;
+        let (left, version) = row_of(node, tablet_of(node, key).await?.id).await?;
+        let (id, seen) = (left.id, vec![(directory_key(left.id), Some(version))]);
+        if left.range.start == key && left.sticky >= sticky {
+            return Ok(id);
+        }
+        let child = node.new_tablet_id().await?;
+        let (left, mut right) = divide(left, key, child, sticky)?;
+        if let Some(right) = &mut right {
+            right.voters = calvin.sorted_holders(child);
+        }
+        let begins = right.as_ref().map_or(id, |right| right.id);
+        let changed: Vec<TabletDescriptor> = [left].into_iter().chain(right).collect();
+        let mutations = changed.iter().map(directory_put).collect::<Result<_, _>>()?;
+        let reads = ReadSet { keys: seen, ..ReadSet::default() };
+        match write_system(node, reads, mutations).await {
+            Ok(_) => {
+                node.tablet_map.learn(changed.into_iter().map(DirectoryRow::Live));
+                return Ok(begins);
+            }
+            Err(TxnError::Conflict) => {
+                retry.pause(MIN_BACKOFF, TxnError::Conflict).await?;
+            }
+            Err(error) => return Err(error),
         }
     }
+}
 
-    /// Splits a tablet in front of `key`; the one that begins there.
-    async fn split_sequenced(
-        &self,
-        calvin: &Calvin,
-        key: &[u8],
-        sticky: bool,
-    ) -> Result<TabletId, TxnError> {
-        let retry = Retry::new(self, RETRY_TIMEOUT);
-        loop {
-            self.refresh_directory().await?;
-            let (left, version) = self.row_of(tablet_of(self, key).await?.id).await?;
-            let (id, seen) = (left.id, vec![(directory_key(left.id), Some(version))]);
-            if left.range.start == key && left.sticky >= sticky {
-                return Ok(id);
-            }
-            let child = self.new_tablet_id().await?;
-            let (left, mut right) = divide(left, key, child, sticky)?;
-            if let Some(right) = &mut right {
-                right.voters = calvin.sorted_holders(child);
-            }
-            let begins = right.as_ref().map_or(id, |right| right.id);
-            let changed: Vec<TabletDescriptor> = [left].into_iter().chain(right).collect();
-            let mutations = changed.iter().map(directory_put).collect::<Result<_, _>>()?;
-            let reads = ReadSet { keys: seen, ..ReadSet::default() };
-            match write_system(self, reads, mutations).await {
-                Ok(_) => {
-                    self.tablet_map.learn(changed.into_iter().map(DirectoryRow::Live));
-                    return Ok(begins);
-                }
-                Err(TxnError::Conflict) => {
-                    retry.pause(MIN_BACKOFF, TxnError::Conflict).await?;
-                }
-                Err(error) => return Err(error),
-            }
-        }
-    }
+/// Moves a tablet into the partition of a node: one whose number lies there takes its place.
+async fn move_tablet(
+    node: &Node,
+    calvin: &Calvin,
+    tablet: TabletId,
+    to: NodeId,
+) -> Result<(), TxnError> {
+    let there = |least| calvin.partitions.next_on(to, least);
+    let id = tablet_map::take_tablet_id(node, None, there, |_| Ok(None)).await?;
+    let (old, version) = row_of(node, tablet).await?;
+    let (generation, voters) = (old.generation.next(), calvin.sorted_holders(id));
+    let new = TabletDescriptor { id, generation, voters, preferred_leader: to, ..old };
+    let keys = vec![(directory_key(tablet), Some(version))];
+    let mutations = vec![directory_gone(tablet, Some(id))?, directory_put(&new)?];
+    write_system(node, ReadSet { keys, ..ReadSet::default() }, mutations).await?;
+    let gone = DirectoryRow::Gone { tablet, into: Some(id) };
+    node.tablet_map.learn([gone, DirectoryRow::Live(new)]);
+    Ok(())
+}
 
-    /// Moves a tablet into the partition of a node: one whose number lies there takes its place.
-    async fn move_sequenced(
-        &self,
-        calvin: &Calvin,
-        tablet: TabletId,
-        to: NodeId,
-    ) -> Result<(), TxnError> {
-        let there = |least| calvin.partitions.next_on(to, least);
-        let id = tablet_map::take_tablet_id(self, None, there, |_| Ok(None)).await?;
-        let (old, version) = self.row_of(tablet).await?;
-        let (generation, voters) = (old.generation.next(), calvin.sorted_holders(id));
-        let new = TabletDescriptor { id, generation, voters, preferred_leader: to, ..old };
-        let keys = vec![(directory_key(tablet), Some(version))];
-        let mutations = vec![directory_gone(tablet, Some(id))?, directory_put(&new)?];
-        write_system(self, ReadSet { keys, ..ReadSet::default() }, mutations).await?;
-        let gone = DirectoryRow::Gone { tablet, into: Some(id) };
-        self.tablet_map.learn([gone, DirectoryRow::Live(new)]);
-        Ok(())
+/// Merges two neighbours; the left one.
+async fn merge(node: &Node, left: TabletId, right: TabletId) -> Result<TabletId, TxnError> {
+    let (mut whole, left_version) = row_of(node, left).await?;
+    let (gone, right_version) = row_of(node, right).await?;
+    if whole.range.end.as_ref() != Some(&gone.range.start) {
+        // One of them was split or merged meanwhile.
+        return Err(TxnError::Conflict);
     }
-
-    /// Merges two neighbours; the left one.
-    async fn merge_sequenced(&self, left: TabletId, right: TabletId) -> Result<TabletId, TxnError> {
-        let (mut whole, left_version) = self.row_of(left).await?;
-        let (gone, right_version) = self.row_of(right).await?;
-        if whole.range.end.as_ref() != Some(&gone.range.start) {
-            // One of them was split or merged meanwhile.
-            return Err(TxnError::Conflict);
-        }
-        whole.range.end = gone.range.end;
-        whole.generation = whole.generation.max(gone.generation).next();
-        let keys = [(left, left_version), (right, right_version)];
-        let keys = keys.map(|(tablet, version)| (directory_key(tablet), Some(version))).to_vec();
-        let mutations = vec![directory_put(&whole)?, directory_gone(right, Some(left))?];
-        write_system(self, ReadSet { keys, ..ReadSet::default() }, mutations).await?;
-        let gone = DirectoryRow::Gone { tablet: right, into: Some(left) };
-        self.tablet_map.learn([gone, DirectoryRow::Live(whole)]);
-        Ok(left)
-    }
+    whole.range.end = gone.range.end;
+    whole.generation = whole.generation.max(gone.generation).next();
+    let keys = [(left, left_version), (right, right_version)];
+    let keys = keys.map(|(tablet, version)| (directory_key(tablet), Some(version))).to_vec();
+    let mutations = vec![directory_put(&whole)?, directory_gone(right, Some(left))?];
+    write_system(node, ReadSet { keys, ..ReadSet::default() }, mutations).await?;
+    let gone = DirectoryRow::Gone { tablet: right, into: Some(left) };
+    node.tablet_map.learn([gone, DirectoryRow::Live(whole)]);
+    Ok(left)
 }

@@ -17,7 +17,7 @@ use meridian_replication::TabletDescriptor;
 use meridian_storage::{DataSnapshot, Direction, KeyRange, NodeId, TabletId};
 use meridian_truetime::Timestamp;
 
-use super::Change;
+use super::input::Change;
 use crate::api::{Member, Mutation, ReadSet, TxnError};
 use crate::tablets::map::{DirectoryRow, SYSTEM_TABLET, directory_range, system_tablet};
 use crate::tablets::membership::{Membership, NodeRecord};
@@ -290,12 +290,6 @@ impl Tablets {
         self.0.insert(range.start.clone(), (range, id));
     }
 
-    /// Whether a change makes, splits, merges or removes any.
-    pub(super) fn change_with(change: &Change) -> bool {
-        let rows = directory_range();
-        change.mutations.iter().any(|mutation| rows.contains(mutation.key()))
-    }
-
     /// As they are with a change.
     pub(super) fn with(&self, change: &Change) -> Result<Self, TxnError> {
         let rows = directory_range();
@@ -421,7 +415,7 @@ mod tests {
         let middle = [start, &[7][..]].concat();
         let whole = Tablets::default().with(&puts(&[descriptor(2, start, end)])).expect("decodes");
         let split = puts(&[descriptor(2, start, &middle), descriptor(3, &middle, end)]);
-        assert!(Tablets::change_with(&split));
+        assert!(split.changes_tablets());
         let tablets = whole.with(&split).expect("decodes");
         let parts = tablets.parts(&table);
         assert_eq!(parts.iter().map(|(id, _)| id.get()).collect::<Vec<_>>(), [2, 3]);

@@ -1,12 +1,15 @@
 //! Execution progress: how far a node has executed the order, and the digest of the results.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
 
 use meridian_storage::NodeId;
-use meridian_truetime::Timestamp;
+use meridian_truetime::{Moment, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::validate::Rules;
+use crate::api::encode;
+use crate::sync::lock;
 
 /// So many digests are kept to be compared.
 const HISTORY: usize = 20_000;
@@ -93,6 +96,37 @@ impl Progress {
             self.history.pop_first();
         }
     }
+}
+
+/// When a node last made sure that it has executed everything that was acknowledged.
+#[derive(Debug, Default)]
+pub(super) struct Confirmations {
+    /// When the latest successful confirmation began.
+    pub(super) succeeded: Mutex<Option<Moment>>,
+    /// When one was last started in the background.
+    pub(super) started: Mutex<Option<Moment>>,
+}
+
+impl Confirmations {
+    pub(super) fn record(&self, began: Moment) {
+        let mut succeeded = lock(&self.succeeded);
+        *succeeded = (*succeeded).max(Some(began));
+    }
+}
+
+/// A record that is there while a node's rows are neither its old ones nor another's.
+pub(super) const COPYING: &[u8] = b"calvin/copying";
+
+/// Whether as many copies were finished as were begun.
+pub(super) fn is_complete(copies: u64) -> bool {
+    copies.is_multiple_of(2)
+}
+
+/// Rows that had come into other partitions by then are removed here.
+pub(super) const CLEARED: &[u8] = b"calvin/cleared";
+
+pub(super) fn record<T: Serialize>(value: &T) -> Vec<u8> {
+    encode(value).expect("a record can be encoded")
 }
 
 #[cfg(test)]

@@ -20,81 +20,48 @@
 use std::collections::BTreeSet;
 
 use meridian_storage::Direction;
-use meridian_truetime::{EnvironmentExt, Timestamp};
+use meridian_truetime::Timestamp;
 
-use super::Change;
-use super::execute::{Effects, Turn};
+use super::input::Change;
 use super::node::Calvin;
-use super::validate::validate;
-use super::votes::Round;
 use crate::api::{Computed, Mutation, TxnError};
-use crate::failpoints;
 use crate::tablets::map::{DirectoryRow, TabletMap, directory_range};
 
-impl Calvin {
-    /// Brings a copy of the directory up to what is executed. Tablets are changed by inputs that run alone, so all nodes then
-    /// divide a procedure's scans alike, and meet the same rows before a limit ends one.
-    pub(crate) fn teach(&self, directory: &TabletMap) -> Result<(), TxnError> {
-        let mut progress = self.progress();
-        if !progress.is_taught {
-            let (view, mut rows) = (self.data.snapshot()?, Vec::new());
-            for row in view.scan(&directory_range(), progress.done.through, Direction::Forward)? {
-                rows.push(DirectoryRow::decode(&row?.value)?);
-            }
-            directory.learn(rows);
-            progress.is_taught = true;
+/// Brings a copy of the directory up to what is executed. Tablets are changed by inputs that run alone, so all nodes then
+/// divide a procedure's scans alike, and meet the same rows before a limit ends one.
+pub(super) fn refresh_tablet_map(calvin: &Calvin, directory: &TabletMap) -> Result<(), TxnError> {
+    let mut progress = calvin.progress();
+    if !progress.is_taught {
+        let (view, mut rows) = (calvin.data.snapshot()?, Vec::new());
+        for row in view.scan(&directory_range(), progress.done.through, Direction::Forward)? {
+            rows.push(DirectoryRow::decode(&row?.value)?);
         }
-        Ok(())
+        directory.learn(rows);
+        progress.is_taught = true;
     }
+    Ok(())
+}
 
-    /// Runs a change's procedure anew at its place; what it comes to, or why it can't be.
-    pub(super) async fn compute(
-        &self,
-        at: Timestamp,
-        change: &Change,
-        call: &[u8],
-    ) -> Result<Result<Computed, TxnError>, TxnError> {
-        let stops = |_| TxnError::Internal("the node is stopping".to_owned());
-        let mut known = self.procedures.subscribe();
-        let procedures = known.wait_for(Option::is_some).await.map_err(stops)?.clone();
-        let Some(procedures) = procedures else { return Ok(Err(TxnError::Conflict)) };
-        let Some(computed) = procedures.run(call, at.prev()).await? else {
-            return Ok(Err(TxnError::Conflict));
-        };
-        let locked: BTreeSet<_> = change.mutations.iter().map(Mutation::key).collect();
-        let planned = |own: &(u64, u64)| change.schema.contains(own);
-        if !computed.mutations.iter().all(|mutation| locked.contains(mutation.key()))
-            || !computed.schema.iter().all(planned)
-        {
-            return Ok(Err(TxnError::Conflict));
-        }
-        Ok(Ok(computed))
+/// Runs a change's procedure anew at its place; what it comes to, or why it can't be.
+pub(super) async fn compute(
+    calvin: &Calvin,
+    at: Timestamp,
+    change: &Change,
+    call: &[u8],
+) -> Result<Result<Computed, TxnError>, TxnError> {
+    let stops = |_| TxnError::Internal("the node is stopping".to_owned());
+    let mut known = calvin.procedures.subscribe();
+    let procedures = known.wait_for(Option::is_some).await.map_err(stops)?.clone();
+    let Some(procedures) = procedures else { return Ok(Err(TxnError::Conflict)) };
+    let Some(computed) = procedures.run(call, at.prev()).await? else {
+        return Ok(Err(TxnError::Conflict));
+    };
+    let locked: BTreeSet<_> = change.mutations.iter().map(Mutation::key).collect();
+    let planned = |own: &(u64, u64)| change.schema.contains(own);
+    if !computed.mutations.iter().all(|mutation| locked.contains(mutation.key()))
+        || !computed.schema.iter().all(planned)
+    {
+        return Ok(Err(TxnError::Conflict));
     }
-
-    /// Computes a change anew, together with all others who take part in it.
-    pub(super) async fn repeat(
-        &self,
-        at: Timestamp,
-        change: &Change,
-        call: &[u8],
-        turn: &Turn,
-        effects: &mut Effects,
-    ) -> Result<Result<Computed, TxnError>, TxnError> {
-        self.env.reach(failpoints::REPEATS).await;
-        let computed = match self.compute(at, change, call).await? {
-            Ok(computed) => computed,
-            refused => return Ok(refused),
-        };
-        effects.remote += computed.remote;
-        // Nothing is left to vote on but whether a row is there that it adds.
-        if !computed.mutations.iter().any(|it| matches!(it, Mutation::Insert { .. })) {
-            return Ok(Ok(computed));
-        }
-        let mutations = computed.mutations.clone();
-        let anew = Change { mutations, ..Change::default() };
-        let part = self.partitions.part(&anew, &turn.tablets);
-        let own = validate(&part, at, &self.data.snapshot()?)?;
-        let vote = self.agree(at, Round::Anew, own, &turn.share, effects).await?;
-        Ok(vote.map(|()| computed))
-    }
+    Ok(Ok(computed))
 }

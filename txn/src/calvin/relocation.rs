@@ -14,10 +14,11 @@ use meridian_storage::NodeId;
 use meridian_truetime::{EnvironmentExt, Timestamp};
 use meridian_truetime_macros::async_impl;
 
-use super::checkpoint::is_complete;
+use super::calendar::CalvinOptions;
+use super::groups::{self, group_id};
 use super::node::Calvin;
-use super::sequencer::{Sequencer, group_id};
-use super::{CalvinOptions, groups};
+use super::progress::is_complete;
+use super::sequencer::Sequencer;
 use crate::api::{Member, TxnError, decode};
 use crate::gateway::engine::Relocation;
 use crate::gateway::{Node, membership};

@@ -7,7 +7,7 @@ use meridian_storage::{DataSnapshot, KeyReader, StorageError};
 use meridian_truetime::{Timestamp, mutants};
 use serde::{Deserialize, Serialize};
 
-use super::Change;
+use super::input::Change;
 use crate::api::{Mutation, TxnError};
 use crate::tablets::fences::Fences;
 

@@ -1,0 +1,73 @@
+//! Passes the outcome of an input from the executor to the gateway task that waits for it.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use meridian_truetime::{Moment, Timestamp};
+use tokio::sync::oneshot;
+
+use crate::api::{TxnError, TxnId};
+use crate::sync::lock;
+
+/// What its gateway learns of an input that was executed.
+#[derive(Clone, Debug)]
+pub(super) struct Executed {
+    pub(super) at: Timestamp,
+    /// How long it had to wait until its epoch was over.
+    pub(super) epoch: Duration,
+    /// When this node knew its place in the order.
+    pub(super) ordered: Moment,
+    /// How long it had its locks.
+    pub(super) held: Duration,
+    /// How much of that it waited for other partitions.
+    pub(super) remote: Duration,
+    /// How many partitions took part.
+    pub(super) partitions: usize,
+    /// What a procedure says that was run anew.
+    pub(super) answer: Option<Vec<u8>>,
+}
+
+pub(super) type Outcome = Result<Executed, TxnError>;
+
+#[derive(Debug, Default)]
+pub(super) struct PendingOutcomes(Mutex<BTreeMap<TxnId, oneshot::Sender<Outcome>>>);
+
+impl PendingOutcomes {
+    pub(super) fn register(&self, id: TxnId) -> (Registration<'_>, oneshot::Receiver<Outcome>) {
+        let (sender, receiver) = oneshot::channel();
+        lock(&self.0).insert(id, sender);
+        (Registration(self, id), receiver)
+    }
+
+    pub(super) fn is_awaited(&self, id: TxnId) -> bool {
+        lock(&self.0).contains_key(&id)
+    }
+
+    /// Stops waiting for an input. Returns false if its outcome was already delivered.
+    pub(super) fn cancel(&self, id: TxnId) -> bool {
+        lock(&self.0).remove(&id).is_some()
+    }
+
+    pub(super) fn deliver(&self, id: TxnId, outcome: Outcome) {
+        if let Some(waiting) = lock(&self.0).remove(&id) {
+            let _ = waiting.send(outcome);
+        }
+    }
+
+    /// Reports an unknown outcome for all inputs.
+    pub(super) fn fail_all(&self, reason: &str) {
+        for waiting in std::mem::take(&mut *lock(&self.0)).into_values() {
+            let _ = waiting.send(Err(TxnError::Unknown { reason: reason.to_owned() }));
+        }
+    }
+}
+
+/// Cancels the wait when it is dropped.
+pub(super) struct Registration<'p>(&'p PendingOutcomes, TxnId);
+
+impl Drop for Registration<'_> {
+    fn drop(&mut self) {
+        self.0.cancel(self.1);
+    }
+}

@@ -1,0 +1,95 @@
+//! The [reservations](super::reservations) that one gateway observes, and its commits in flight.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use meridian_storage::KeyRange;
+use meridian_truetime::{Env, EnvironmentExt, Moment};
+use tokio::sync::watch;
+
+use super::requests::BROADCAST;
+use crate::api::{Changes, TxnError, TxnId, changes_within};
+use crate::gateway::transaction::Transaction;
+use crate::waits::{Cause, Span};
+
+/// How long a reservation lasts without a renewal.
+const TERM: Duration = Duration::from_secs(3);
+
+/// The reservations that a gateway observes: a pure state machine.
+#[derive(Debug, Default)]
+struct Reservations {
+    reserved: BTreeMap<TxnId, (Vec<KeyRange>, Moment)>,
+    /// This gateway's commits that may be in a sequencer's log.
+    in_flight: BTreeSet<TxnId>,
+}
+
+impl Reservations {
+    /// Starts a commit, or returns when the reservation in its way expires. A transaction with a
+    /// reservation of its own never waits, so there are no deadlocks.
+    fn admit(&mut self, txn: TxnId, writes: &Changes, now: Moment) -> Result<(), Moment> {
+        self.reserved.retain(|_, (_, until)| *until > now);
+        let is_written = |range| changes_within(writes, range).next().is_some();
+        match self.reserved.values().find(|(ranges, _)| ranges.iter().any(is_written)) {
+            Some((_, until)) if !self.reserved.contains_key(&txn) => Err(*until),
+            _ => {
+                self.in_flight.insert(txn);
+                Ok(())
+            }
+        }
+    }
+}
+
+/// A commit in flight, until this is dropped.
+pub(super) struct Admitted<'t>(&'t ReservationTable, TxnId);
+
+impl Drop for Admitted<'_> {
+    fn drop(&mut self) {
+        self.0.0.send_if_modified(|all| all.in_flight.remove(&self.1));
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct ReservationTable(watch::Sender<Reservations>);
+
+impl ReservationTable {
+    /// Replaces a transaction's reservation, and waits for the commits that were already in flight.
+    pub(super) async fn observe(&self, env: &Env, txn: TxnId, ranges: Vec<KeyRange>) {
+        let (mut earlier, now) = (BTreeSet::new(), env.moment());
+        self.0.send_modify(|all| {
+            all.reserved.retain(|_, (_, until)| *until > now);
+            if !ranges.is_empty() && all.reserved.get(&txn).is_none_or(|(old, _)| *old != ranges) {
+                earlier.clone_from(&all.in_flight);
+            }
+            all.reserved.insert(txn, (ranges, now.plus(TERM)));
+        });
+        let mut all = self.0.subscribe();
+        let drained =
+            async { all.wait_for(|all| all.in_flight.is_disjoint(&earlier)).await.is_ok() };
+        let _ = env.timeout(BROADCAST * 4 / 5, Box::pin(drained)).await;
+    }
+
+    /// Waits until no other transaction has reserved a key that this one writes.
+    pub(super) async fn admit(
+        &self,
+        txn: &Transaction,
+        writes: &Changes,
+    ) -> Result<Admitted<'_>, TxnError> {
+        let env = txn.node.env();
+        let (mut changes, deadline) = (self.0.subscribe(), txn.state().wait.until(env));
+        loop {
+            let (now, mut admitted) = (env.moment(), Ok(()));
+            self.0.send_if_modified(|all| {
+                admitted = all.admit(txn.id(), writes, now);
+                false
+            });
+            let Err(expires) = admitted else { return Ok(Admitted(self, txn.id())) };
+            if deadline.is_some_and(|deadline| deadline <= now) {
+                return Err(TxnError::Locked);
+            }
+            let until = deadline.map_or(expires, |deadline| deadline.min(expires));
+            let _span = Span::of(Cause::Lock);
+            let _ = env.timeout(until.since(now), Box::pin(changes.changed())).await;
+            txn.waited(env.moment().since(now));
+        }
+    }
+}
