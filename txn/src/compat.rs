@@ -31,3 +31,12 @@ impl oracle::Oracle {
         self.high_water_mark()
     }
 }
+
+pub(crate) mod failpoint_names {
+    pub use crate::failpoints::{
+        BEFORE_SPLIT as ALONE, DUPLICATE_COMMIT as AGAIN, LOCKS_RESTORED as TAKEN_UP,
+        NEW_LEADER as LEADS, OUTCOME_RECEIVED as TOLD, PREPARE_REQUESTED as ASKED,
+        REEXECUTES as REPEATS, RESTORED as COPIED, STAGES_CHUNK as KEEPS,
+        STATUS_REQUESTED as INQUIRED, WOUND_REQUESTED as PRESSED,
+    };
+}

@@ -15,32 +15,32 @@ use crate::api::{TabletStatus, TxnError};
 use crate::gateway::{Node, tablet_map};
 use crate::tablets::map::{DirectoryRow, SYSTEM_TABLET};
 
-/// Between two looks.
+/// The pause between two checks.
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Waits until the cluster of these nodes has converged.
 ///
 /// # Errors
-/// Why it isn't, when it wasn't in time.
-pub async fn wait(nodes: &[Arc<Node>], patience: Duration) -> Result<(), String> {
-    wait_until(nodes, patience, true).await
+/// The remaining difference, if the cluster has not converged in time.
+pub async fn wait(nodes: &[Arc<Node>], timeout: Duration) -> Result<(), String> {
+    wait_until(nodes, timeout, true).await
 }
 
 /// Waits until all replicas are in place and have applied their logs. Unlike [`wait`], it reads no rows.
 ///
 /// # Errors
 /// What is still missing when the time is over.
-pub async fn wait_for_logs(nodes: &[Arc<Node>], patience: Duration) -> Result<(), String> {
-    wait_until(nodes, patience, false).await
+pub async fn wait_for_logs(nodes: &[Arc<Node>], timeout: Duration) -> Result<(), String> {
+    wait_until(nodes, timeout, false).await
 }
 
 async fn wait_until(
     nodes: &[Arc<Node>],
-    patience: Duration,
+    timeout: Duration,
     compares_rows: bool,
 ) -> Result<(), String> {
     let Some(first) = nodes.first() else { return Ok(()) };
-    let give_up = first.env().moment().plus(patience);
+    let give_up = first.env().moment().plus(timeout);
     loop {
         let why = match check(nodes, compares_rows).await {
             Ok(()) => return Ok(()),
@@ -53,7 +53,7 @@ async fn wait_until(
     }
 }
 
-/// What the nodes say of their replicas.
+/// The status of all replicas on these nodes, by tablet.
 ///
 /// # Errors
 /// When data can't be read.

@@ -1,18 +1,22 @@
 //! Failpoints: the steps of the protocols that a simulation counts and can delay
 //! ([`meridian_truetime::failpoints`]).
 
+#[doc(hidden)]
+pub use crate::compat::failpoint_names::*;
+
+// These texts are released: they identify the failpoints in traces and in seeded simulations.
 meridian_truetime::points! {
-    LEADS: "a new leader takes up what earlier ones have left",
-    TAKEN_UP: "a prepared transaction has its locks again under a new leader",
+    NEW_LEADER: "a new leader takes up what earlier ones have left",
+    LOCKS_RESTORED: "a prepared transaction has its locks again under a new leader",
     WRITES: "a write within one tablet has its locks",
     WRITTEN: "a write within one tablet is applied",
     READS: "a read has its timestamp",
-    ALONE: "a tablet is about to be split or frozen",
+    BEFORE_SPLIT: "a tablet is about to be split or frozen",
     SPLIT: "a tablet was split",
     MERGED: "a tablet has absorbed its neighbour",
-    KEEPS: "a tablet is about to keep a piece of a large transaction",
+    STAGES_CHUNK: "a tablet is about to keep a piece of a large transaction",
     DISCARDED: "what was sent ahead is thrown away",
-    ASKED: "a participant is asked for its vote",
+    PREPARE_REQUESTED: "a participant is asked for its vote",
     REFUSED: "a participant refuses",
     VOTES: "a participant has its locks and is about to log its vote",
     PREPARED: "a participant has logged its vote",
@@ -21,11 +25,11 @@ meridian_truetime::points! {
     AGREED: "a coordinator has all votes",
     LATE: "a coordinator has all votes, but too late",
     DECIDED: "a coordinator has logged a commit",
-    AGAIN: "a commit is asked for whose outcome is known",
-    TOLD: "a participant hears of an outcome",
-    INQUIRED: "a coordinator is asked what became of a transaction",
+    DUPLICATE_COMMIT: "a commit is asked for whose outcome is known",
+    OUTCOME_RECEIVED: "a participant hears of an outcome",
+    STATUS_REQUESTED: "a coordinator is asked what became of a transaction",
     ABORTED: "a coordinator aborts what it knows nothing of",
-    PRESSED: "an older transaction waits for one that is about to commit",
+    WOUND_REQUESTED: "an older transaction waits for one that is about to commit",
     COMMITS: "a gateway asks for a commit over several tablets",
     CONFIRMS: "a gateway asks whether locks are held that a transaction has only read under",
     STALE: "a replica serves a read in the past by itself",
@@ -34,6 +38,6 @@ meridian_truetime::points! {
     SEQUENCES: "a sequencer has a new leader",
     EXECUTES: "an input has its locks",
     ASSEMBLED: "a large transaction is put together from its pieces",
-    COPIED: "a node has another's copy of everything",
-    REPEATS: "a procedure is re-executed at its sequence position",
+    RESTORED: "a node has another's copy of everything",
+    REEXECUTES: "a procedure is re-executed at its sequence position",
 }

@@ -21,54 +21,53 @@ use crate::tablets::membership::{Contact, Membership, NodeRecord};
 use crate::tablets::placement::{default_placement, unchecked_placement};
 use crate::{operation, rebuild, spanner};
 
-/// The services that a node uses before it can run, and therefore without an [`Admission`].
+/// The services that a node needs in order to start, and that therefore bypass the [`Admission`]
+/// check of its peers.
 const BEFORE_ADMISSION: &[&str] = &[clock_monitor::SERVICE, operation::SERVICE, rebuild::SERVICE];
 
-/// What a node is made of.
+/// The configuration and resources of a node.
 #[derive(Debug)]
 pub struct NodeOptions {
     /// Its identity.
     pub id: NodeId,
-    /// All nodes of the cluster with itself, in the same order on every node. The first ones are
-    /// the first replicas of the system tablet. A replicated [`Membership`] overrides this list.
+    /// All nodes of the cluster including this one, in the same order on every node. The system
+    /// tablet starts on the first of them. A replicated [`Membership`] overrides this list.
     pub members: Vec<Member>,
-    /// Timers, tasks, chance.
+    /// Timers, tasks and randomness.
     pub env: Env,
     /// Its clock.
     pub clock: Arc<dyn TrueTime>,
     /// Its disk.
     pub storage: Storage,
-    /// Its way to the others.
+    /// The transport to other nodes.
     pub transport: Arc<dyn Transport>,
-    /// Its services.
+    /// The registry for its network services.
     pub registry: Registry,
     /// Raft's timeouts.
     pub timing: Timing,
-    /// How many replicas of the system tablet vote, and of other tablets where nothing else is asked
-    /// for.
+    /// The number of voters of the system tablet, and the default for other tablets.
     pub voters: usize,
-    /// What else is asked for where a table asks for nothing.
+    /// The rest of the default placement.
     pub placement: PlacementChange,
-    /// When its tablets are split and merged by themselves.
+    /// The thresholds for automatic splits and merges.
     pub splits: SplitOptions,
-    /// For how long old versions are kept, at least: [`DEFAULT_RETENTION`](crate::DEFAULT_RETENTION).
-    /// Each node has its own; they should be equal.
+    /// How long old versions are kept, usually [`DEFAULT_RETENTION`](crate::DEFAULT_RETENTION). All
+    /// nodes should have the same value.
     pub retention: Duration,
-    /// Transactions write so many bytes in a tablet with one request: [`CHUNK_BYTES`](crate::CHUNK_BYTES). What is
-    /// more goes ahead in pieces.
+    /// The most bytes that a transaction sends to a tablet in one request, usually
+    /// [`CHUNK_BYTES`](crate::CHUNK_BYTES). Larger writes are staged in chunks.
     pub piece: usize,
-    /// If it is given, transactions are sequenced ([`CommitProtocol::Calvin`](crate::CommitProtocol::Calvin)). All nodes must
-    /// say the same, for as long as the cluster lives.
+    /// If set, the node runs [`CommitProtocol::Calvin`](crate::CommitProtocol::Calvin). The value
+    /// must be the same on all nodes, and cannot change.
     pub calvin: Option<CalvinOptions>,
 }
 
-/// How a node finds the cluster's current nodes, and what it does about them.
+/// How a node finds the cluster's current members, and how it manages them.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct MembershipOptions {
-    /// What another node has said ([`join`](crate::join), [`discover`](crate::discover)). The node
-    /// uses this or its stored copy, whichever is newer, and [`NodeOptions::members`] only if it has
-    /// neither.
+    /// A membership from [`join`](crate::join) or [`discover`](crate::discover). The node uses this
+    /// or its stored copy, whichever is newer, and [`NodeOptions::members`] only if it has neither.
     pub known: Option<Membership>,
     /// How to reach the nodes of [`NodeOptions::members`].
     pub contacts: BTreeMap<NodeId, Contact>,
@@ -76,15 +75,16 @@ pub struct MembershipOptions {
     pub distances: BTreeMap<String, Duration>,
     /// The sequencers of a new Calvin cluster; see [`Node::start_with_sequencers`].
     pub sequencers: Option<calvin::Sequencers>,
-    /// What the cluster does by itself.
+    /// Automatic repair and balancing.
     pub policy: Policy,
-    /// What its peers check before they work with it. All nodes must have them, or none.
+    /// The checks that nodes apply before they accept a peer. They must be enabled on all nodes or
+    /// on none.
     pub safeguards: Safeguards,
 }
 
 impl Node {
-    /// Starts a node: opens the replicas that its disk has, and the system tablet's if it is one of
-    /// its nodes.
+    /// Starts a node. It opens its stored replicas, and creates that of the system tablet if it is
+    /// one of its first voters.
     ///
     /// # Errors
     /// When the disk can't be read, or holds the data of another engine.
@@ -92,8 +92,8 @@ impl Node {
         Self::start_with_sequencers(options, None).await
     }
 
-    /// The same, with the sequencers that a Calvin node without data begins with. They must be those of
-    /// the cluster's other nodes.
+    /// As [`Node::start`], with the sequencers for a Calvin node that has no data yet. They must
+    /// match those of the other nodes.
     ///
     /// # Errors
     /// As for [`Node::start`].

@@ -38,15 +38,15 @@ use crate::tablets::membership::Membership;
 pub(crate) const SERVICE: &str = "rebuild";
 
 /// How long another node may take to answer.
-const ANSWER: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Between two surveys of a damaged node.
+/// How often a damaged node asks its peers whether they can restore its data.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// For how long a node counts as intact after it has read all its data.
 const VERIFIED: Duration = Duration::from_mins(1);
 
-/// A verification lets other tasks run after so many rows, or bytes of the log.
+/// A verification yields after this many rows, or this many bytes of the log.
 const ROWS_AT_ONCE: usize = 1_024;
 const BYTES_AT_ONCE: usize = 1 << 20;
 
@@ -70,25 +70,28 @@ pub enum RebuildError {
 /// The request: the groups that the asking node's log knows, or `None` if that is lost.
 type Groups = Option<Vec<TabletId>>;
 
-/// What a node tells a damaged one.
+/// A peer's response to a damaged node.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Report {
-    /// Only voters count as holding a group: no other replica could lead and refill it.
+    /// The state of the peer's Raft logs. Only its voting replicas count as copies, because others
+    /// cannot become leader and send a snapshot.
     raft: RaftSummary,
-    /// It has recently read all its data and found no damage.
+    /// Whether the peer has recently read all its data and found no damage.
     is_intact: bool,
-    /// It can give the asking node its rows. With partitions, only a node of the same one can.
+    /// Whether the peer can supply the damaged node's rows. With partitions, it must have the same
+    /// partition.
     has_rows: bool,
-    /// The groups of which the asking node should have a replica, if it has asked for them and the
-    /// directory could be read.
+    /// The groups in which the damaged node should have a replica. Set only if its log is lost and
+    /// the tablet map could be read.
     assigned: Option<BTreeSet<TabletId>>,
     /// Those of the asking node's groups that were dropped or merged away.
     gone: BTreeSet<TabletId>,
-    /// The last mark that it has seen of the asking node's folder.
+    /// The latest mark that the peer has seen from the damaged node, which reveals a data folder
+    /// that has gone back in time.
     mark: Option<Mark>,
     /// A node with the asking one's id is running. Checked only if the asking node's log is lost.
     is_running: bool,
-    /// Without it, a rebuilt node could not find groups that have moved.
+    /// The current membership, which a rebuilt node needs to find groups that have moved.
     membership: Membership,
 }
 
@@ -105,7 +108,7 @@ pub async fn rebuild(
 ) -> Result<(), RebuildError> {
     let own = match Storage::open_logs(env, disk) {
         Ok(logs) => {
-            let own = Own::read(&logs);
+            let own = KeptState::read(&logs);
             logs.release();
             own
         }
@@ -126,13 +129,13 @@ pub async fn rebuild(
     Ok(Storage::rebuild(disk, contents)?)
 }
 
-/// What a node's log says about its past.
-struct Own {
+/// The state that a node must keep across a rebuild.
+struct KeptState {
     raft: RaftSummary,
     history: History,
 }
 
-impl Own {
+impl KeptState {
     /// `None` if the log is unreadable or outdated.
     fn read(logs: &LogStore) -> Option<Self> {
         let history = History::read(logs).ok().filter(|history| history.is_current(&[]))?;
@@ -140,24 +143,25 @@ impl Own {
     }
 }
 
-/// What the other nodes have said.
+/// The conclusion from the peers' reports.
 struct Survey {
-    /// What the new files must begin with.
-    own: Own,
+    /// The initial contents of the new files.
+    own: KeptState,
     membership: Option<Membership>,
     is_running: bool,
 }
 
-/// Asks the other nodes, and [judges](judge) their reports.
+/// Collects the peers' reports, and checks that the node can be rebuilt.
 async fn survey(
     transport: &dyn Transport,
     (node, others): (NodeId, &[NodeId]),
-    own: Option<Own>,
+    own: Option<KeptState>,
 ) -> Result<Survey, RebuildError> {
     let groups: Groups = own.as_ref().map(|own| own.raft.groups.keys().copied().collect());
     let request = Bytes::from(encode(&groups).map_err(std::io::Error::other)?);
-    let answers =
-        others.iter().map(|other| transport.call(*other, SERVICE, request.clone(), ANSWER));
+    let answers = others
+        .iter()
+        .map(|other| transport.call(*other, SERVICE, request.clone(), RESPONSE_TIMEOUT));
     let answers = others.iter().zip(join_all(answers).await);
     let (answered, reports): (Vec<NodeId>, Vec<Report>) = answers
         .filter_map(|(other, answer)| Some((*other, decode::<Report>(&answer.ok()?).ok()?)))
@@ -165,8 +169,8 @@ async fn survey(
     let marks: Vec<Mark> = reports.iter().filter_map(|report| report.mark).collect();
     let membership = Membership::newest(reports.iter().map(|report| report.membership.clone()));
     let own = match own {
-        Some(Own { raft, history }) if history.is_current(&marks) => {
-            Own { raft: judge(Some(raft), &reports)?, history }
+        Some(KeptState { raft, history }) if history.is_current(&marks) => {
+            KeptState { raft: check_copies(Some(raft), &reports)?, history }
         }
         Some(_) => return Box::pin(survey(transport, (node, others), None)).await,
         None => {
@@ -179,15 +183,15 @@ async fn survey(
             if let Some(silent) = needed.find(|it| !answered.contains(it)) {
                 return Err(RebuildError::Unreachable(silent));
             }
-            Own { raft: judge(None, &reports)?, history: History::succeeding(&marks) }
+            KeptState { raft: check_copies(None, &reports)?, history: History::succeeding(&marks) }
         }
     };
     Ok(Survey { own, membership, is_running: reports.iter().any(|report| report.is_running) })
 }
 
-/// What the node must remember, if it can discard its files without losing data. `own` is `None`
-/// if its log is lost; then there must be a report from every other node.
-fn judge(own: Option<RaftSummary>, reports: &[Report]) -> Result<RaftSummary, RebuildError> {
+/// Checks that discarding the files loses no data, and returns the Raft state that the node must
+/// keep. `own` is `None` if its log is lost, and `reports` must then include every other node.
+fn check_copies(own: Option<RaftSummary>, reports: &[Report]) -> Result<RaftSummary, RebuildError> {
     let mut of_others = RaftSummary::default();
     reports.iter().for_each(|report| of_others.include(&report.raft));
     let needed: BTreeMap<TabletId, Option<Position>> = match &own {
@@ -235,7 +239,7 @@ async fn stop_when_rebuildable(node: Weak<Node>, health: Health) {
             tracing::error!("node {}: {damage}", node.id().get());
         }
         let others = node.roster.peers();
-        let own = Own::read(&node.storage.logs);
+        let own = KeptState::read(&node.storage.logs);
         match survey(&**node.transport(), (node.id(), &others), own).await {
             Ok(_) => return node.watchdog().report(Failure::Storage(damage)),
             Err(why) if round % 60 == 10 => {
@@ -315,7 +319,7 @@ impl RebuildService {
             Some(_) => (None, false),
         };
         let Storage { logs, data } = &node.storage;
-        // A damaged node still tells its terms and how far its logs reach.
+        // Even if this node is damaged too, it reports its terms and log positions.
         let view = data.snapshot().ok().filter(|_| self.is_intact(&node));
         let raft = RaftSummary::read(logs, view.as_ref());
         let mut raft = raft.map_err(|error| TxnError::Internal(error.to_string()))?;
@@ -346,7 +350,11 @@ async fn assigned(node: &Node, other: NodeId) -> Option<BTreeSet<TabletId>> {
     let all = match node.engine.maintenance.groups() {
         Some(groups) => groups,
         None => {
-            node.env().timeout(ANSWER / 2, Box::pin(node.refresh_directory())).await.ok()?.ok()?;
+            node.env()
+                .timeout(RESPONSE_TIMEOUT / 2, Box::pin(node.refresh_directory()))
+                .await
+                .ok()?
+                .ok()?;
             node.tablet_map.all().to_vec()
         }
     };
@@ -383,7 +391,7 @@ mod tests {
 
     #[test]
     fn files_are_discarded_only_if_an_intact_copy_is_as_recent() {
-        let allows = |reports: &[Report]| judge(Some(holding(2, 10)), reports).is_ok();
+        let allows = |reports: &[Report]| check_copies(Some(holding(2, 10)), reports).is_ok();
         assert!(allows(&[report(holding(2, 10), true)]));
         assert!(allows(&[report(holding(3, 8), true)]));
         assert!(!allows(&[]));
@@ -399,8 +407,11 @@ mod tests {
         let mut candidate = holding(2, 7);
         candidate.groups.entry(GROUP).and_modify(|group| group.term = 4);
         let reports = [report(holding(2, 10), true), report(candidate, false)];
-        let group = judge(None, &reports).expect("there is a copy").groups[&GROUP];
+        let group = check_copies(None, &reports).expect("there is a copy").groups[&GROUP];
         assert_eq!((group.term, group.acknowledged), (5, Some(Position { term: 2, index: 10 })));
-        assert!(judge(None, &[report(RaftSummary::default(), true)]).is_err(), "the only replica");
+        assert!(
+            check_copies(None, &[report(RaftSummary::default(), true)]).is_err(),
+            "the only replica"
+        );
     }
 }

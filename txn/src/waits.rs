@@ -27,7 +27,7 @@ pub enum Cause {
     Network,
     /// Another transaction: its locks, its pending writes, or its turn in Calvin's order.
     Lock,
-    /// A log entry's way to a majority, and its application.
+    /// Replicating a log entry to a majority, and applying it.
     Replication,
     /// A timestamp that has not passed yet.
     CommitWait,
@@ -73,7 +73,7 @@ impl WaitTimes {
         Duration::from_nanos(self.nanos.into_iter().fold(0, u64::saturating_add))
     }
 
-    /// The requests to other regions, and the log entries whose majority needed another region.
+    /// The number of cross-region round trips, for requests and for replication.
     #[must_use]
     pub fn round_trips(&self) -> u64 {
         self.round_trips
@@ -89,7 +89,8 @@ impl WaitTimes {
         Self { round_trips: self.round_trips.saturating_add(crosses_regions.into()), ..self }
     }
 
-    /// The last `limit` of these times. A request meets the causes in about their order.
+    /// Shortens these times to a total of `limit`, keeping the causes that come last in a typical
+    /// request.
     fn last(self, mut limit: Duration) -> Self {
         let none = Self { round_trips: self.round_trips, ..Self::default() };
         Cause::ALL.iter().rfold(none, |kept, cause| {
@@ -181,7 +182,8 @@ pub struct Served {
     pub(crate) waits: WaitTimes,
 }
 
-/// One wait, which ends when this is dropped. It replaces the waits inside it.
+/// One wait, which ends when this is dropped. Waits that are recorded during it are not counted
+/// separately.
 #[derive(Debug)]
 #[must_use]
 pub struct Span {
@@ -200,7 +202,8 @@ impl Span {
         span
     }
 
-    /// Begins to wait for an answer that names the causes. Without one, the span counts for nothing.
+    /// Starts waiting for a response that will report its own wait times. Without a response,
+    /// nothing is recorded.
     pub fn begin() -> Self {
         let start = current().map(|tracker| {
             let (now, before) = (tracker.0.env.moment(), tracker.times());
@@ -251,7 +254,7 @@ mod tests {
     use super::Cause::{CommitWait, Lock, Network};
     use super::*;
 
-    /// The milliseconds by cause, of waits that are given with their start and end.
+    /// The milliseconds of each cause on the critical path through the given waits.
     fn critical_path(waits: &[(Cause, u64, u64)]) -> [u64; 5] {
         World::run_virtual(1, CostModel::default(), |world| async move {
             let env: &Env = &(world.node(1) as _);

@@ -56,7 +56,8 @@ impl Connection {
         decode(&response.map_err(|error| unreachable(&error))?).map_err(|error| broken(&error))
     }
 
-    /// Completes once the peer's node does not answer heartbeats, after one deadline at the least.
+    /// Completes when the peer's node has stopped responding to heartbeats, but not before one
+    /// request timeout has passed.
     pub(super) fn silence(&self) -> BoxFuture<'static, RpcError> {
         let Group { env, node_leases, timing, .. } = &*self.group;
         let (env, detector) = (Arc::clone(env), Arc::clone(&node_leases.detector));

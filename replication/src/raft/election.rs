@@ -91,12 +91,13 @@ pub(super) async fn on_vote(
         if let Some(refusal) = response.filter(|response| !response.vote_granted) {
             return refuse(refusal);
         }
-        // This flag makes openraft ignore its own lease, which `check_leader` replaces.
+        // This flag disables openraft's own check for a live leader, because `check_leader` has
+        // already made that decision.
         request.leadership_transfer = true;
     }
     let (response, prior) = group.lease.vote(instance, candidate, request).await?;
-    // Only a transfer has no rival candidates. Withdrawing a promise from a candidate that has lost
-    // would end its node's epoch, and so interrupt the leases of all its groups.
+    // Attach a lease promise only in a leadership transfer, where the candidate has no rivals.
+    // Withdrawing it from a losing candidate would interrupt the leases of all groups on that node.
     let promise = (is_transfer && response.vote_granted)
         .then(|| group.lease.bind_and_promise(candidate, epoch, term))
         .flatten();

@@ -54,7 +54,8 @@ impl FailureDetector {
 
     pub(super) fn on_response(&self, from: NodeId, epoch: Epoch) {
         if lock(&self.liveness).on_response(self.env.moment(), from, epoch) {
-            // The peer is back. Local leaders must fortify again, and their leases may depend on that.
+            // The peer is reachable again. Local leaders must send it group heartbeats before its
+            // support counts towards their leases.
             self.heartbeat_due.notify_one();
         }
     }

@@ -33,14 +33,14 @@ pub(super) struct GroupLease {
 struct State {
     /// As a voter: the leader that it supports.
     binding: Binding,
-    /// As a voter: the last relinquished lease that it knows of.
+    /// As a voter: the last lease that a leader gave up before its expiry.
     relinquished: Option<Relinquished>,
     /// As a candidate: its term, and the earlier leases that its voters have reported.
     prior: (u64, PriorLeases),
     /// As the leader: whether it is serving, and its highest timestamp.
     tenure: Tenure,
-    /// As the leader: the voters that are bound to it. Their promises count only while the recorded
-    /// term, the leader's epoch and the voter's incarnation are current.
+    /// As the leader: the voters that support its lease. An entry counts only while its term, this
+    /// node's epoch and the voter's incarnation are unchanged.
     supporters: BTreeMap<NodeId, ((u64, Epoch), Incarnation)>,
     /// As the leader: the voters of a configuration that it is about to propose.
     next_voters: Vec<NodeId>,
@@ -60,18 +60,18 @@ impl GroupLease {
         Self { group, node: leases.detector.node, leases, state: state.into() }
     }
 
-    /// Changes the replica's state and the node's promises in one atomic step.
+    /// Changes this replica's lease state and the node's lease promises in one atomic step.
     fn update<T>(&self, change: impl FnOnce(&mut State, &mut Promises) -> T) -> T {
         self.leases.with_made(|promises| change(&mut lock(&self.state), promises))
     }
 
-    /// Binds this voter to a leader that has fortified itself under an epoch of its node.
+    /// Makes this voter support the lease of a leader whose group heartbeat it has received.
     pub(super) fn bind(&self, leader: NodeId, epoch: Epoch, term: u64) {
         self.update(|state, promises| state.binding.bind(promises, leader, epoch, term));
     }
 
-    /// Makes this voter support the target of a leadership transfer, and returns a promise for one
-    /// lease length. Returns `None` if the support for that epoch was withdrawn.
+    /// Makes this voter support the target of a leadership transfer, and returns a lease promise
+    /// for it. Returns `None` if this node has withdrawn its support for the target's node epoch.
     pub(super) fn bind_and_promise(&self, to: NodeId, epoch: Epoch, term: u64) -> Option<Promise> {
         let now = self.leases.clock.now();
         let wanted = now.earliest.plus(self.leases.length());
@@ -99,8 +99,8 @@ impl GroupLease {
         Ok((response, prior))
     }
 
-    /// Stops supporting any leader but `candidate`, including this replica itself. Returns the earlier
-    /// leases, and the token for [`Self::resume`].
+    /// Stops supporting the lease of any leader other than `candidate`, also if this replica is
+    /// that leader. Returns the bounds of the earlier leases, and the token for [`Self::resume`].
     fn withdraw_support(&self, instance: &Instance, candidate: NodeId) -> (PriorLeases, u64) {
         let epoch = self.leases.detector.epoch_of(candidate);
         self.update(|State { binding, tenure, .. }, promises| {
@@ -140,7 +140,8 @@ impl GroupLease {
         lock(&self.state).relinquished
     }
 
-    /// Records the earlier leases, and the promise, that came with a vote for this replica.
+    /// Records what a voter sent with its vote: the bounds of earlier leases, and possibly a
+    /// promise for the new one.
     pub(super) fn on_vote(
         &self,
         voter: NodeId,
@@ -161,7 +162,8 @@ impl GroupLease {
         }
     }
 
-    /// Records that a voter is bound to this leader, so that its node's promises count for this group.
+    /// Records that a voter supports this leader, so that its node's lease promises count for this
+    /// group.
     pub(super) fn add_supporter(&self, voter: NodeId, life: Incarnation, term: u64, epoch: Epoch) {
         lock(&self.state).supporters.insert(voter, ((term, epoch), life));
     }
@@ -170,7 +172,8 @@ impl GroupLease {
     /// the timestamp above which it must assign its own.
     pub(super) async fn acquire(&self, instance: &Instance, term: u64) -> Timestamp {
         let NodeLeases { detector, clock, .. } = &*self.leases;
-        // If the node has led no group so far, it has not asked for promises yet.
+        // Send a heartbeat now. A node that has led no group so far has not requested any lease
+        // promises.
         detector.heartbeat_due.notify_one();
         let (vote_term, reported) = lock(&self.state).prior;
         let (own, _) = self.withdraw_support(instance, self.node);
@@ -188,7 +191,8 @@ impl GroupLease {
         self.add_supporter(self.node, self.leases.incarnation, term, epoch);
     }
 
-    /// Makes a leader that has acquired its lease support itself again if the node's epoch has changed.
+    /// After the node's epoch has changed, makes a serving leader count as a supporter of its own
+    /// lease again.
     pub(super) fn follow_epoch(&self, term: u64, epoch: Epoch) {
         let state = lock(&self.state);
         let is_outdated = state.supporters.get(&self.node).is_none_or(|it| it.0 != (term, epoch));

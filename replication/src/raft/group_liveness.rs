@@ -67,8 +67,8 @@ impl GroupLiveness {
         lock(&self.state).fortification = Some(fortification);
     }
 
-    /// Stops relying on the leader of a term, which is transferring leadership. If the transfer
-    /// fails, an election follows although that leader's node is alive.
+    /// Stops treating the leader of a term as alive, because it is transferring leadership. If the
+    /// transfer fails, this replica then starts an election.
     pub(super) fn defortify(&self, term: u64) {
         lock(&self.state).fortification.take_if(|it| it.term == term);
     }

@@ -57,8 +57,8 @@ pub(super) struct Handover {
     instance: Instance,
     /// Whether this replica is the target of a transfer in progress.
     is_taking_over: watch::Sender<bool>,
-    /// The last term that this replica won with early votes, and the index of the old leader's last
-    /// entry, which those votes have committed.
+    /// The last term that this replica won through a fast leadership transfer, and the old leader's
+    /// last log index, which is known to be committed.
     inherited: Mutex<Option<(u64, u64)>>,
 }
 
@@ -125,7 +125,8 @@ impl Handover {
             }
             return;
         }
-        // This ends openraft's own lease, within which the replica would not vote.
+        // Tell openraft of the transfer. Otherwise it would refuse to vote while it considers the
+        // old leader alive.
         let _ = self.instance.raft.handle_transfer_leader(request.clone()).await;
         if vote_early {
             self.group.env.spawn(async move { this.vote_as_follower(&request, epoch).await });
@@ -234,8 +235,8 @@ impl Handover {
         was_in_progress
     }
 
-    /// Lets openraft use the cached votes of a new leader, and closes the cache. Returns true if the
-    /// term was won with early votes and all earlier entries are applied; otherwise the leader must
+    /// Completes an election, and discards the votes that were sent in advance. Returns true if
+    /// those votes won the term and all earlier entries are applied. Otherwise the leader must
     /// still confirm itself with a majority.
     pub(super) async fn finish_election(&self, term: u64) -> Result<bool, WaitError> {
         let Self { group, instance, .. } = self;

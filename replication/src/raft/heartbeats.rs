@@ -61,7 +61,8 @@ struct Heartbeat {
 struct Response {
     epoch: Epoch,
     incarnation: Incarnation,
-    /// The end of the promise, or `None` if the receiver has withdrawn its support for the sender's epoch.
+    /// The end of the lease promise, or `None` if the receiver has withdrawn its support for the
+    /// sender's epoch.
     promised: Option<Timestamp>,
 }
 
@@ -109,7 +110,7 @@ impl Heartbeats {
         }
     }
 
-    /// Adapts the recorded lease length once per interval, until a write fails.
+    /// Periodically updates the stored upper bound on the lease length, until a write fails.
     pub(super) async fn record_loop(this: Weak<Self>, mut record: LeaseRecord) {
         while let Some(this) = this.upgrade()
             && record.adapt(&this.leases).await.is_ok()
@@ -128,7 +129,8 @@ impl Heartbeats {
         let response = self.transport.call(peer, SERVICE, request, self.timing.deadline()).await;
         let response = response.ok().and_then(|response| decode(&response).ok());
         let Some(Response { epoch, incarnation, promised }) = response else { return };
-        // The incarnation comes first: leaders use it as soon as the detector reports the peer alive.
+        // Record the peer's incarnation first, because leaders use it as soon as the peer counts as
+        // alive.
         leases.set_incarnation(peer, incarnation);
         leases.detector.on_response(peer, epoch);
         leases.on_reply(peer, own_epoch, incarnation, promised);

@@ -54,8 +54,8 @@ pub struct Host {
     watchdog: Watchdog,
 }
 
-/// Reports the elections that a replica wins, and the end of its Raft instance unless it was closed
-/// or absorbed.
+/// Watches a replica: reports the elections that it wins, and reports a failure if its Raft
+/// instance stops unexpectedly.
 async fn watch(replica: Replica, replicas: Weak<Replicas>, watchdog: Watchdog) {
     let mut metrics = replica.instance.raft.server_metrics();
     let mut last_led = None;
@@ -251,9 +251,9 @@ impl Host {
         }
     }
 
-    /// Removes a group's log, except for its vote and floor. Its data must have been removed
-    /// durably before, or a crash could bring back a replica that has forgotten the entries that it
-    /// acknowledged.
+    /// Removes a group's log, but keeps its vote and the position of its last entry. The group's
+    /// data must already be durably removed, or a crash could bring back a replica without the
+    /// entries that it acknowledged.
     ///
     /// # Errors
     /// When the log can't be written.

@@ -29,7 +29,8 @@ pub(super) struct Instance {
     /// The last entry that the replica may have acknowledged before it was removed or
     /// [rebuilt](super::rebuild).
     pub(super) floor: Option<LogId>,
-    /// Whether the replica may have been removed by a release that did not record `floor`.
+    /// Whether the replica may have been removed by an older version of Meridian, which did not
+    /// record `floor`.
     pub(super) may_lack_floor: bool,
 }
 
@@ -112,7 +113,8 @@ impl Instance {
         last.await.map_err(io::Error::other)
     }
 
-    /// Whether the log has reached the floor, so that the replica may vote for itself.
+    /// Whether the log again has every entry that the replica acknowledged before it was removed or
+    /// rebuilt, so that it may campaign.
     pub(super) async fn may_lead(&self) -> bool {
         self.floor.is_none() || self.last_log_id().await.is_ok_and(|last| last >= self.floor)
     }

@@ -44,7 +44,7 @@ use super::liveness::{Epoch, Incarnation};
 #[doc(hidden)]
 pub use crate::compat::lease::*;
 
-/// A promise as its maker records it.
+/// A lease promise, as the node that made it records it.
 #[derive(Clone, Copy, Debug)]
 struct Made {
     until: Timestamp,
@@ -75,8 +75,8 @@ impl Promises {
         Self { before_restart: now.latest.plus(length), ..Self::new(length) }
     }
 
-    /// Sets the maximum length of new promises. Until [`Promises::are_within_length`] holds, a
-    /// restart must assume the greater of the old and new lengths.
+    /// Sets the maximum length of new promises. The stored bound must keep the greater of the old
+    /// and new lengths until [`Promises::are_within_length`] holds.
     pub fn set_length(&mut self, length: Duration) {
         self.length = length;
     }
@@ -140,7 +140,7 @@ impl PriorLeases {
     /// No earlier lease.
     pub const NONE: Self = Self { until: Timestamp::MIN, taken: Timestamp::MIN };
 
-    /// A lease that may have been used up to its end.
+    /// The bounds for a lease that was not relinquished, and so may have been used up to its end.
     fn promised(until: Timestamp) -> Self {
         Self { until, taken: until }
     }
@@ -168,7 +168,7 @@ impl Default for Binding {
 }
 
 impl Binding {
-    /// The node of the supported leader, and the epoch in which that leader has fortified itself.
+    /// The supported leader's node, and that node's epoch in the leader's last group heartbeat.
     #[must_use]
     pub fn leader(&self) -> Option<(NodeId, Epoch)> {
         self.to
@@ -203,9 +203,8 @@ impl Binding {
         self.prior.and(PriorLeases::promised(promises.before_restart))
     }
 
-    /// Ends the support for a leader that has relinquished its lease with `taken` as its highest
-    /// timestamp. Unlike a withdrawal, this leaves the promises to its node in force for other
-    /// groups.
+    /// Stops supporting a leader that has given up its lease with `taken` as its highest timestamp.
+    /// The promises to its node stay in force for other groups.
     pub fn release(&mut self, node: NodeId, term: u64, taken: Timestamp) {
         if self.term == term && self.to.is_some_and(|(to, _)| to == node) {
             self.release_own(taken);
@@ -257,9 +256,9 @@ impl ReceivedPromises {
         }
     }
 
-    /// The time until which a majority of `voters` has promised its support, or `None` if there is
-    /// no majority. `bound` gives the incarnation in which a voter was bound to the leader; only
-    /// the promises of that incarnation count.
+    /// The end of a lease: the time until which a majority of `voters` has promised support. `None`
+    /// without a majority. `bound` gives the incarnation in which each voter acknowledged this
+    /// leader, and promises from other incarnations are ignored.
     pub fn lease(
         &self,
         voters: &[NodeId],
@@ -283,7 +282,7 @@ pub struct Tenure {
     highest_reserved: Timestamp,
     /// The number of calls of [`Tenure::relinquish`].
     relinquish_count: u64,
-    /// The last relinquished term. The replica does not begin to serve it, unless
+    /// The last term whose lease was given up. The replica does not serve in it, unless
     /// [`Tenure::resume`] is called.
     relinquished_term: u64,
 }
@@ -353,9 +352,9 @@ impl Tenure {
         self.relinquish_count
     }
 
-    /// Undoes a [`Tenure::relinquish`] that preceded a refused vote, unless another has happened
-    /// since `relinquish_count` was read. Returns whether the leader is serving again; it is not if
-    /// it has yet to begin its term.
+    /// Undoes [`Tenure::relinquish`] after this replica has refused the vote that caused it. Does
+    /// nothing if the lease was relinquished again since `relinquish_count` was read. Returns
+    /// whether the leader is serving again.
     pub fn resume(&mut self, term: u64, relinquish_count: u64) -> bool {
         if self.relinquish_count != relinquish_count {
             return false;

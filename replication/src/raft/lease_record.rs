@@ -20,16 +20,17 @@ use crate::uncertainty::Uncertainty;
 
 const NAME: &[u8] = b"lease-length";
 
-/// A restart that delays leaders by this much more than usual is logged.
+/// A warning is logged if the wait for leases from before a restart exceeds the usual one by this
+/// much.
 const NOTICEABLE: Duration = Duration::from_secs(2);
 
-/// The bound, and the store that keeps it.
+/// The stored upper bound on the length of this node's lease promises.
 #[derive(Debug)]
 pub(crate) struct LeaseRecord {
     data: DataStore,
     /// The longest promise that the node may make.
     bound: Duration,
-    /// The longest that it can have made before this start, if it ran before.
+    /// The bound from before this start, if the node has run before.
     before_restart: Option<Duration>,
 }
 
@@ -39,7 +40,7 @@ impl LeaseRecord {
         let data = storage.data.clone();
         let (bound, longest) = match data.snapshot().map_err(to_io).and_then(|view| stored(&view)) {
             Ok(Some(bound)) => (bound, bound),
-            // Versions that kept no record promised for the configured length.
+            // Older versions stored no bound, and always used the configured length.
             Ok(None) => (SHORTEST_LEASE, configured.max(SHORTEST_LEASE)),
             Err(error) => {
                 tracing::warn!(%error, "cannot read the lease length; assuming the longest");
@@ -50,7 +51,8 @@ impl LeaseRecord {
         Self { data, bound, before_restart: ran_before.then_some(longest) }
     }
 
-    /// The promises that the node starts with. Deadlines must cover the wait for earlier ones.
+    /// The node's initial promise state. After a restart, request timeouts are extended to cover
+    /// the wait for its earlier promises.
     pub(crate) fn promises(
         &self,
         now: TtInterval,

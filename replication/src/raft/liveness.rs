@@ -51,7 +51,8 @@ use meridian_truetime::Moment;
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-/// A period in which a node's leaders stay fortified. No two starts of a node share an epoch.
+/// A node's liveness epoch. Followers trust its leaders only while it is unchanged, and every
+/// restart changes it.
 pub(crate) type Epoch = u64;
 
 /// Identifies one run of a node, from a start to the next stop.
@@ -125,7 +126,8 @@ impl Liveness {
         self.epoch
     }
 
-    /// Starts a new epoch, which voids the fortifications of all local leaders.
+    /// Starts a new epoch. Followers then trust this node's leaders only after a new group
+    /// heartbeat.
     pub(super) fn next_epoch(&mut self) {
         self.epoch = self.epoch.wrapping_add(1);
     }

@@ -79,11 +79,12 @@ impl GroupLog {
         Ok(Some(decode::<Entry>(bytes)?.log_id()))
     }
 
-    /// Removes the log. Its last entry becomes the floor, because the node may get a replica again.
+    /// Removes the log, but records its last position. If the node gets a replica again, that must
+    /// not vote for a shorter log.
     pub(super) async fn remove(&self) -> io::Result<()> {
         let Some(last) = self.last_log_id()? else { return Ok(()) };
         if self.floor()? < Some(last) && !mutants::is("removal-forgets-floor") {
-            // The store keeps the order, so the removal's outcome covers this.
+            // Writes become durable in order, so waiting for the removal also waits for this one.
             self.store.put_meta(self.group, LogMeta::Floor, encode(&last)?, Box::new(|_| {}));
         }
         self.durably(LogStore::remove_group).await

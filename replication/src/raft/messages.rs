@@ -18,7 +18,8 @@ pub(super) const SERVICE: &str = "raft";
 /// A request of one replica to another of its group.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Call {
-    /// A group heartbeat: an empty append, which fortifies the leader under its node's epoch.
+    /// A group heartbeat: an empty append with the epoch of the leader's node. The follower starts
+    /// no election while that node stays alive in that epoch.
     Heartbeat {
         epoch: Epoch,
         append: AppendEntriesRequest<RaftTypes>,
@@ -55,7 +56,7 @@ pub(super) struct Relinquished {
 pub(super) struct Ballot {
     pub(super) response: VoteResponse<RaftTypes>,
     pub(super) prior: PriorLeases,
-    /// The voter's promise to the candidate's node. It is made only in a leadership transfer.
+    /// The voter's lease promise to the candidate's node. It is made only in a leadership transfer.
     pub(super) promise: Option<Promise>,
 }
 

@@ -49,7 +49,7 @@ impl RaftNetworkFactory<RaftTypes> for Network {
 impl RaftNetworkV2<RaftTypes> for Connection {
     type SnapshotData = NumberedSnapshot;
 
-    /// Sends a group heartbeat. Entries never take this way.
+    /// Sends a group heartbeat. Log entries go through a pipeline instead.
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<RaftTypes>,
@@ -64,8 +64,8 @@ impl RaftNetworkV2<RaftTypes> for Connection {
         let term = rpc.vote.leader_id.term;
         let sent = liveness.heartbeat(self.target, term, matched.min(committed));
         let epoch = node_leases.detector.epoch();
-        // This is read before the call. If the follower restarts after its response, it forgets its
-        // binding, and the promises of its next incarnation must not count.
+        // Read the incarnation before the call. If the follower restarts after responding, it has
+        // forgotten this leader, and its new lease promises must not count.
         let incarnation = node_leases.incarnation_of(self.target);
         let response = self.call(Call::Heartbeat { epoch, append: rpc }).await?;
         if matches!(response, AppendEntriesResponse::Success) {

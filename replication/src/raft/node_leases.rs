@@ -93,7 +93,7 @@ impl NodeLeases {
     }
 
     /// Starts a new epoch, unless `epoch` has ended already. All local leaders lose their leases
-    /// until they have fortified again and received new promises.
+    /// until their followers have acknowledged the new epoch.
     pub(super) fn end_epoch(&self, epoch: Epoch) {
         let reset = |next| lock(&self.state).received = ReceivedPromises::new(next);
         self.detector.end_epoch(epoch, reset);

@@ -20,8 +20,8 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use crate::codec::{decode, encode};
 use crate::net::{Incoming, NetError, Outgoing, ServiceError, ServiceName, Transport};
 
-/// The most bytes of unanswered appends in one channel. In all channels together, only small appends may
-/// exceed it.
+/// The most bytes of unacknowledged appends in one channel. The same limit applies to the whole
+/// stream, except that small appends are exempt.
 const UNANSWERED_BYTES: usize = 256 << 10;
 const SMALL_APPEND: usize = 2 << 10;
 
@@ -97,7 +97,7 @@ struct PeerStream {
 struct Channels {
     last: u64,
     answers: BTreeMap<u64, UnboundedSender<Result<Bytes, NetError>>>,
-    /// It takes no new channels, because it broke or the peer was silent.
+    /// Whether the stream has failed or timed out, so that new channels must use another.
     is_abandoned: bool,
 }
 
@@ -120,7 +120,8 @@ impl PeerStreams {
         Self { env, transport, opening, open: Mutex::default() }
     }
 
-    /// Opens a channel to a group's replica on `peer`. A failure shows among its answers.
+    /// Opens a channel to a group's replica on `peer`. A connection failure is reported when a
+    /// response is read.
     pub(super) fn channel(&self, peer: NodeId, group: TabletId) -> Channel {
         let mut open = lock(&self.open);
         if let Some(channel) = open.get(&peer).and_then(|stream| stream.upgrade()?.channel(group)) {
@@ -207,7 +208,7 @@ impl PeerStream {
 
 impl Channel {
     fn queue(&self, content: Content) {
-        // If the stream has ended, the answers say why.
+        // If the stream has ended, reading the next response reports the error.
         let _ = self.stream.queue.send(Frame { channel: self.number, content });
     }
 

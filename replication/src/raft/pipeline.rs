@@ -148,7 +148,8 @@ where
         select(pin!(receive), pin!(send)).await.factor_first().0
     }
 
-    /// Returns the request if it is to be sent now. It supersedes any notice that is held.
+    /// Returns the request if it should be sent now, or holds it back if it only updates the commit
+    /// index. It replaces any request that was held back.
     fn unless_held_back(&mut self, request: Request) -> Option<Request> {
         let Group { env, machine, .. } = &*self.connection.group;
         self.notice = None;
@@ -163,13 +164,14 @@ where
         Some(request)
     }
 
-    /// The last entry of a request that the follower has, if its [cached vote](super::vote_cache)
-    /// shows that.
+    /// If the follower's [vote in a leadership transfer](super::vote_cache) shows that it already
+    /// has a request's entries, returns the last of them.
     fn matched(&self, request: &Request) -> Option<LogId> {
         let Connection { group, target, .. } = self.connection;
         let last = request.entries.last()?.log_id;
         let matched = group.votes.matched(*target, &request.vote)?;
-        // A local response must not overtake those of the requests in flight.
+        // Respond from the cache only when no request is in flight, so that responses stay in
+        // order.
         (self.in_flight == 0 && request.prev_log_id < Some(matched)).then_some(last.min(matched))
     }
 

@@ -72,8 +72,8 @@ impl RaftSummary {
         Ok(summary)
     }
 
-    /// Raises the terms, the acknowledged entries and the lease to what a node can have reached
-    /// together with another that has this summary.
+    /// Raises the terms, log positions and lease length to the most that a node with a lost log can
+    /// have reached, given a peer's summary.
     pub fn include(&mut self, other: &Self) {
         for (group, theirs) in &other.groups {
             let own = self.groups.entry(*group).or_default();
@@ -83,7 +83,8 @@ impl RaftSummary {
         self.lease = self.lease.max(other.lease);
     }
 
-    /// The files with which `node` can safely start again, if this bounds all that it has done.
+    /// The initial contents of a rebuilt node's files. This summary must be an upper bound on its
+    /// earlier votes and acknowledgements.
     ///
     /// # Errors
     /// When something cannot be encoded.

@@ -210,8 +210,8 @@ impl Replica {
         let Some(term) = self.leader_term() else {
             return Err(ConfirmError::NotLeader { leader: self.probable_leader() });
         };
-        // Cached votes must not confirm the leader, because the voters may follow another one by
-        // now.
+        // Votes cached from a leadership transfer must not count as a confirmation, because those
+        // voters may follow another leader by now.
         if !self.group.votes.is_closed(term) {
             let finished = self.handover.finish_election(term).await;
             finished.map_err(|error| ConfirmError::Unavailable(error.to_string()))?;

@@ -45,7 +45,7 @@ pub(super) struct RaftService {
 /// The most bytes of large appends that all groups together hold until they are durable.
 const APPEND_BUDGET: u32 = 16 << 20;
 
-/// For each group, the number and the received chunks of an interrupted snapshot transfer.
+/// For each group, the id and the received chunks of an interrupted snapshot transfer.
 type Partial = BTreeMap<TabletId, (u64, Spool)>;
 
 fn malformed(error: impl std::fmt::Display) -> ServiceError {
@@ -127,7 +127,8 @@ impl Service for RaftService {
             StreamHeader::Snapshot { group, vote, meta, number } => {
                 let replica = self.replica(group)?;
                 let image = self.receive(&replica, number, incoming, &outgoing).await?;
-                // A lagging neighbor may have claimed the rows during the transfer.
+                // Check the range again, because a lagging replica of another tablet may have taken
+                // it over during the transfer.
                 replica
                     .group
                     .machine
@@ -141,7 +142,8 @@ impl Service for RaftService {
     }
 }
 
-/// Passes a group heartbeat to Raft. Unless it is stale, it fortifies the leader and binds this voter to it.
+/// Passes a group heartbeat to Raft. Unless it is stale, this replica then treats the leader as
+/// alive and supports its lease.
 async fn on_group_heartbeat(
     replica: &Replica,
     epoch: Epoch,

@@ -110,7 +110,8 @@ fn a_transfer_to_a_learner_is_refused_or_undone() {
         leader.transfer_leader(learner).await;
         write(leader, 1).await;
 
-        // As if the target had lost its vote just after the check.
+        // Start the transfer directly in openraft, as if the target had become a learner just after
+        // it was checked.
         leader.group.lease.start_transfer(leader.leader_term().unwrap(), learner);
         leader.instance.raft.trigger().transfer_leader(learner.get()).await.unwrap();
         world.node(0).sleep(SETTLE).await;

@@ -5,9 +5,9 @@ use std::time::Duration;
 use meridian_truetime::Environment;
 use openraft::{Config, SnapshotPolicy};
 
-/// The length of openraft's own lease: how long after a majority's acknowledgement it lets a leader
-/// propose. `raft::liveness` detects a lost majority much sooner. The lease is long because each
-/// renewal touches more memory of a ring buffer that openraft never rewinds.
+/// The length of openraft's own lease, within which it lets a leader propose. `raft::liveness`
+/// detects a lost majority much sooner. A long lease is renewed rarely, which matters because
+/// openraft's memory use grows with each renewal.
 pub(crate) const OPENRAFT_LEASE: Duration = Duration::from_hours(24);
 
 /// The length of a lease where regions are close and clocks are good.
@@ -74,9 +74,10 @@ impl Timing {
             enable_pre_vote: Some(true),
             // A restarted leader has forgotten its lease, so it must win an election again.
             enable_leader_restore: Some(false),
-            // A rebuilt follower has lost its log, and without this its leader would panic. openraft warns
-            // against it because such a follower could vote. Here it has a floor (`rebuild`), and a folder
-            // that has lost entries without a rebuild is not admitted (`crate::admission`).
+            // Let a leader accept that a rebuilt follower has lost its log, instead of panicking.
+            // That is safe here, because such a follower votes as if it still had the lost entries
+            // (`rebuild`). A node that lost entries without a rebuild is refused by its peers
+            // (`crate::admission`).
             allow_log_reversion: Some(true),
             backoff: format!("{0}ms {0}ms ..{0}ms", env.tokio_millis(self.heartbeat)),
             ..Config::default()

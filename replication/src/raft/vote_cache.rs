@@ -52,8 +52,9 @@ impl Votes {
         self.by.insert(by, vote);
     }
 
-    /// Whether `node` has a majority, counting itself and the [early votes](super::handover) of
-    /// followers of `from` whose logs end at `last`. It is always false during joint consensus.
+    /// Whether `node` and the senders of [early votes](super::handover) form a majority. A vote
+    /// counts only if its log ended at `last` under the old leader `from`. Always false during
+    /// joint consensus.
     fn elect(&self, node: NodeId, from: Vote, last: LogId, members: &Membership) -> bool {
         let has_voted = |voter: &&u64| {
             let vote = self.by.get(&NodeId::new(**voter));

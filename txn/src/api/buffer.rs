@@ -10,19 +10,19 @@ use super::data::{Changes, Mutation};
 use super::error::TxnError;
 use super::spill::{OwnWrites, Spilled};
 
-/// A place in a transaction to go back to.
+/// A point in a transaction to which its writes can be rolled back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Savepoint(usize);
 
 /// The changes of one transaction.
 #[derive(Debug, Default)]
 pub struct WriteBuffer {
-    /// Shared with those who read them; they go on to see what was there when they began.
+    /// Copied on write, so a scan keeps seeing the changes as they were when it began.
     changes: Arc<Changes>,
     size: usize,
-    /// What was there before each change, since the first savepoint.
+    /// The undo log: for each change since the first savepoint, the key and its previous change.
     undo: Option<Vec<(Vec<u8>, Option<Mutation>)>>,
-    /// About how many bytes that takes.
+    /// The approximate size of the undo log in bytes.
     undo_size: usize,
     spilled: Option<Spilled>,
     /// No spilled change is in this range, so ascending keys need no lookups.
@@ -90,7 +90,8 @@ impl WriteBuffer {
         self.size
     }
 
-    /// The same, plus what savepoints need once it was spilled: that is never spilled itself.
+    /// The memory use in bytes. After a spill it includes the undo log, which always stays in
+    /// memory.
     pub(crate) fn memory(&self) -> usize {
         self.size + if self.spilled.is_some() { self.undo_size } else { 0 }
     }
@@ -98,7 +99,7 @@ impl WriteBuffer {
     /// Adds a row.
     ///
     /// # Errors
-    /// [`TxnError::DuplicateKey`] if there is one of its own.
+    /// [`TxnError::DuplicateKey`] if the buffer already has a row with this key.
     pub fn insert(&mut self, key: Vec<u8>, value: Vec<u8>) -> Result<(), TxnError> {
         let spilled = self.spilled_change(&key);
         let new = match self.changes.get(&key).or(spilled.as_ref()) {
@@ -110,7 +111,8 @@ impl WriteBuffer {
         Ok(())
     }
 
-    /// Adds or replaces a row. What was inserted stays to be inserted.
+    /// Adds or replaces a row. A buffered insert stays an insert, so the commit still checks that
+    /// the key is new.
     pub fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
         let spilled = self.spilled_change(&key);
         let before = self.changes.get(&key).or(spilled.as_ref());
@@ -128,7 +130,7 @@ impl WriteBuffer {
         self.change(key.clone(), Some(Mutation::Delete { key }));
     }
 
-    /// Leaves a row as others have it.
+    /// Removes the buffered change of a key.
     pub fn discard(&mut self, key: Vec<u8>) {
         self.change(key, None);
     }
@@ -158,12 +160,12 @@ impl WriteBuffer {
         self.count
     }
 
-    /// Where the transaction stands.
+    /// Creates a savepoint.
     pub fn savepoint(&mut self) -> Savepoint {
         Savepoint(self.undo.get_or_insert_default().len())
     }
 
-    /// Takes back what was changed since.
+    /// Undoes the changes since a savepoint.
     pub fn roll_back(&mut self, to: Savepoint) {
         let since = match &mut self.undo {
             Some(undo) if undo.len() > to.0 => undo.split_off(to.0),
@@ -184,7 +186,7 @@ impl WriteBuffer {
 
     /// Empties the buffer, and returns its changes: either all in memory, or all spilled.
     pub(crate) fn finish(&mut self) -> OwnWrites {
-        // The view reports a failure.
+        // A failure is kept in `self.failure`, and the returned value reports it when it is read.
         let _ = self.spill_rest();
         std::mem::take(self).own_writes()
     }
@@ -204,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_that_is_new_stays_to_be_inserted_and_one_that_was_there_is_replaced() {
+    fn changes_of_one_key_are_combined() {
         let mut buffer = WriteBuffer::default();
         buffer.insert(key(1), vec![1]).expect("new");
         buffer.put(key(1), vec![2]);
@@ -223,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_after_a_savepoint_is_taken_back() {
+    fn rollback_undoes_the_changes_after_a_savepoint() {
         let mut buffer = WriteBuffer::default();
         buffer.put(key(1), vec![1]);
         let (size, before) = (buffer.size(), Arc::clone(buffer.changes()));
@@ -242,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn who_reads_the_changes_sees_none_that_come_later() {
+    fn a_snapshot_excludes_later_changes() {
         let mut buffer = WriteBuffer::default();
         buffer.put(key(1), vec![1]);
         let seen = Arc::clone(buffer.changes());

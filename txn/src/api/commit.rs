@@ -5,21 +5,25 @@ use std::time::Duration;
 use meridian_truetime::{Timestamp, TtInterval};
 use serde::{Deserialize, Serialize};
 
-/// How a commit timestamp is chosen and released.
+/// How a commit timestamp is chosen, and when the commit becomes visible.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CommitProtocol {
-    /// Above `TT.now().latest`, released when it has certainly passed: external consistency.
+    /// The timestamp is at least `TT.now().latest`, and the commit waits until that has certainly
+    /// passed. This gives external consistency.
     #[default]
     CommitWait,
-    /// From the middle of the coordinator's clock, released without commit wait: serializable.
+    /// The timestamp comes from the middle of the coordinator's clock interval, and there is no
+    /// commit wait. This gives serializability.
     TwoPhase,
-    /// From the transaction's place in an order that is agreed on before it is executed: external consistency, whatever
-    /// clocks say. Only for clusters that are created with it, and then the only one.
+    /// The timestamp is the transaction's position in an order that is agreed before execution.
+    /// This gives external consistency without relying on clocks. A cluster that is created with
+    /// this protocol supports no other.
     Calvin,
 }
 
 impl CommitProtocol {
-    /// What was acknowledged before now lies below this; under [`Self::TwoPhase`], where clocks agree.
+    /// A timestamp above all commits that were acknowledged before `now`. Under [`Self::TwoPhase`],
+    /// that holds only if the clocks agree.
     #[must_use]
     pub fn present(self, now: TtInterval) -> Timestamp {
         match self {
@@ -28,7 +32,7 @@ impl CommitProtocol {
         }
     }
 
-    /// Whether tablets have leaders, each of which can choose a timestamp for what it alone is asked.
+    /// Whether tablets have leaders, which can choose the timestamp of a single-tablet operation.
     #[must_use]
     pub fn has_leaders(self) -> bool {
         self != Self::Calvin
@@ -53,14 +57,14 @@ impl CommitProtocol {
     }
 }
 
-/// The way that a commit took.
+/// The commit path that a transaction took.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CommitPath {
     /// Nothing was written.
     ReadOnly,
     /// One entry in the log of its only tablet.
     OneTablet,
-    /// One entry for several tablets with the same leader.
+    /// One log entry committed the writes to several tablets that have the same leader.
     OneEntry,
     /// Two-phase commit.
     TwoPhase,
@@ -86,27 +90,28 @@ impl CommitPath {
 /// Where a commit spends its time at the leader that coordinates it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Phases {
-    /// Waiting for locks there.
+    /// Waiting for locks in the coordinator's tablet.
     pub locks: Duration,
-    /// Waiting for the votes of the others, who may be waiting for locks. If nothing was written, nobody
-    /// coordinates: then the gateway waits until all have said that its locks were there.
+    /// Waiting for the participants' votes, including their lock waits. For a transaction without
+    /// writes, this is the gateway's check that its locks were still held.
     pub prepare: Duration,
-    /// Until the entry that commits it was applied, and whatever else the leader does for it.
+    /// Replicating and applying the commit's log entry, plus the leader's other work.
     pub replicate: Duration,
-    /// What was left of the commit wait then, and of the wait for earlier commits to be visible.
+    /// The rest of the commit wait after replication, and the wait for earlier commits to become
+    /// visible.
     pub wait: Duration,
-    /// Where input is sequenced: until the epoch was over that it was collected in.
+    /// With sequencers: waiting for the end of the transaction's epoch.
     pub epoch: Duration,
-    /// Waiting for those before it in the order: for their locks, and until they are done, too.
+    /// With sequencers: waiting for earlier transactions to release their locks and finish.
     pub schedule: Duration,
-    /// Under its locks, waiting for other partitions: for their votes on what it has read, and for their rows.
+    /// With sequencers: waiting, with the locks held, for the votes and rows of other partitions.
     pub remote: Duration,
-    /// The rest of the time under its locks.
+    /// With sequencers: the remaining time with the locks held.
     pub execute: Duration,
 }
 
 impl Phases {
-    /// All of it.
+    /// The sum of all phases.
     #[must_use]
     pub fn total(&self) -> Duration {
         let Self { locks, prepare, replicate, wait, epoch, schedule, remote, execute } = *self;
@@ -114,31 +119,31 @@ impl Phases {
     }
 }
 
-/// What became of a transaction that was committed.
+/// The timestamp of a commit, and where its time went.
 ///
-/// The gateway measures the whole, and the coordinating leader its own part; what is left of the last
-/// request's time is that of the ways there and back. Which of these took how much the two clocks tell, and
-/// are off by as much as they differ.
+/// The gateway measures the total, and the coordinator its own phases. The difference is network
+/// time. It is divided between request and response by comparing the two nodes' clocks, so that
+/// division is off by their offset.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommitReport {
     /// The commit timestamp; [`Timestamp::MIN`] if it wrote nothing.
     pub at: Timestamp,
-    /// ε at the leader that chose the timestamp, when it did; `None` if there is none, or the leader is
-    /// gone.
+    /// The ε of the leader's clock when it chose the timestamp. `None` if no leader chose one, or
+    /// if its response was lost.
     pub epsilon: Option<Duration>,
-    /// The tablets concerned; where input is sequenced, the partitions.
+    /// The number of tablets that took part, or with sequencers the number of partitions.
     pub participants: usize,
-    /// Where input is sequenced: from when it began until its commit was asked for, in which its gateway has found out
-    /// what it reads and writes. No part of [`CommitReport::took`].
+    /// With sequencers: the time from the transaction's start to its commit request, in which the
+    /// gateway determined its read and write sets. [`CommitReport::took`] does not include it.
     pub reconnaissance: Duration,
-    /// Waiting for locks since the transaction began, [`Phases::locks`] and those of the other participants
-    /// included. Of all tablets together, also where they were asked at the same time.
+    /// The total lock wait since the transaction began, including that of the commit. Concurrent
+    /// waits in different tablets are added up.
     pub lock_wait: Duration,
-    /// At the gateway, and on the way to the leader.
+    /// The time at the gateway, plus the request's trip to the leader.
     pub gateway: Duration,
-    /// At the leader.
+    /// The time at the leader.
     pub phases: Phases,
-    /// On the way back.
+    /// The response's trip back to the gateway.
     pub notify: Duration,
 }
 
@@ -150,24 +155,25 @@ impl CommitReport {
     }
 }
 
-/// The answer of a leader that has committed.
+/// A leader's response to a successful commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Committed {
     pub(crate) at: Timestamp,
-    /// Of the clock that this was taken from.
+    /// The uncertainty of the clock from which the timestamp was taken.
     pub(crate) epsilon: Option<Duration>,
     /// How long all participants together have waited for locks.
     pub(crate) lock_wait: Duration,
     pub(crate) phases: Phases,
-    /// For how many other tablets the coordinator's entry carried the writes.
+    /// The number of other tablets whose writes were in the coordinator's log entry (one-entry
+    /// commit).
     pub(crate) carried: usize,
     /// When this was sent, by the leader's clock.
     pub(crate) answered: Timestamp,
 }
 
 impl Committed {
-    /// Nobody knows any more what it took.
-    pub(crate) fn before(at: Timestamp) -> Self {
+    /// A commit without timing information.
+    pub(crate) fn untimed(at: Timestamp) -> Self {
         let (epsilon, lock_wait, phases, carried) = Default::default();
         Self { at, epsilon, lock_wait, phases, carried, answered: Timestamp::MIN }
     }

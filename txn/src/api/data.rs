@@ -48,7 +48,7 @@ impl Mutation {
         }
     }
 
-    /// Adds to a batch what it leaves at a timestamp.
+    /// Adds the change to a batch, as a version at `at`.
     pub(crate) fn write(self, at: Timestamp, batch: &mut WriteBatch) {
         match self {
             Self::Insert { key, value } | Self::Put { key, value } => {
@@ -58,7 +58,7 @@ impl Mutation {
         }
     }
 
-    /// The bytes that it adds to a request, about.
+    /// The approximate encoded size in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
         match self {
@@ -68,31 +68,32 @@ impl Mutation {
     }
 }
 
-/// What a write was computed from. Apply refuses the write if any of it has changed.
+/// The reads that a conditional write depends on. The write is refused if any of them has changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadSet {
     /// The timestamp that the ranges were read at.
     pub at: Timestamp,
     /// Keys, each with the version that was seen; `None` for a key that had no row.
     pub keys: Vec<(Vec<u8>, Option<Timestamp>)>,
-    /// Ranges of which everything was seen as of `at`, absences included.
+    /// Ranges that were scanned at `at`. Any later insert, update or deletion in them is a
+    /// conflict.
     pub ranges: Vec<KeyRange>,
 }
 
-/// A write to one tablet, carried out whole or not at all.
+/// An atomic write to one tablet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteRequest {
     /// The tablet.
     pub tablet: TabletId,
     /// The tables concerned, each with the schema version that the write was planned under.
     pub schema: Vec<(u64, u64)>,
-    /// What it was computed from.
+    /// The reads that must still be valid.
     pub reads: ReadSet,
     /// The changes, at most one per key.
     pub mutations: Vec<Mutation>,
     /// The commit timestamp lies above this: the highest timestamp that the session has seen.
     pub after: Timestamp,
-    /// The transaction that it is all of; if there is none, it is one of its own.
+    /// The transaction that this write commits. With `None`, the write is a transaction of its own.
     pub txn: Option<OnePhaseTxn>,
 }
 
@@ -101,23 +102,24 @@ pub struct WriteRequest {
 pub struct OnePhaseTxn {
     /// The transaction's identity.
     pub stamp: TxnMeta,
-    /// The locks that it has in the tablet already; without them it is over.
+    /// The epoch of the transaction's existing locks in the tablet. The write fails if they were
+    /// lost.
     pub held: Option<LockEpoch>,
-    /// How its timestamp is chosen and released.
+    /// How the commit timestamp is chosen, and whether there is commit wait.
     pub protocol: CommitProtocol,
-    /// How long it waits for locks.
+    /// How long the write may wait for locks.
     pub wait: Duration,
 }
 
 impl WriteRequest {
-    /// From the first key that changes to the last.
+    /// The smallest range that contains all written keys.
     pub(crate) fn span(&self) -> KeyRange {
         let keys = || self.mutations.iter().map(Mutation::key);
         let start = keys().min().unwrap_or_default().to_vec();
         KeyRange { start, end: keys().max().map(|last| [last, &[0]].concat()) }
     }
 
-    /// The request's size in bytes, about.
+    /// The approximate encoded size in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
         let keys: usize = self.reads.keys.iter().map(|(key, _)| key.len() + 16).sum();
@@ -128,17 +130,18 @@ impl WriteRequest {
 /// Which versions a read sees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReadAt {
-    /// Everything acknowledged before the read began; the leader picks the timestamp, no lower than
-    /// `min`, and no later write to what is read gets one up to `began`.
+    /// Sees every commit that was acknowledged before the read began. The leader chooses a
+    /// timestamp of at least `min`. Later writes to the same keys get timestamps above `began`.
     Strong {
         /// The highest timestamp that the session has seen.
         min: Timestamp,
         /// When the read began, by [`CommitProtocol::present`](crate::CommitProtocol::present).
         began: Timestamp,
     },
-    /// As of this timestamp, which no later write to what is read will get.
+    /// Reads at this timestamp. Later writes to the same keys get higher timestamps.
     Exact(Timestamp),
-    /// What the leader has, however old: for the reading part of a write, which apply validates.
+    /// Reads the leader's latest data without checking its lease, so the data may be stale. Use it
+    /// only for a conditional write, whose [`ReadSet`] is validated.
     Unconfirmed,
 }
 
@@ -155,11 +158,11 @@ impl ReadAt {
 pub struct ScanRequest {
     /// The keys.
     pub range: KeyRange,
-    /// Which versions.
+    /// The versions to read.
     pub at: ReadAt,
-    /// At most so many rows; `u64::MAX` for all that fit into one answer.
+    /// The maximum number of rows; `u64::MAX` for as many as fit into one response.
     pub limit: u64,
-    /// From the end.
+    /// Whether to scan in descending key order.
     pub reverse: bool,
 }
 
@@ -187,39 +190,40 @@ pub struct ScanResult {
     pub more: bool,
 }
 
-/// For whom a read takes locks.
+/// The lock request that accompanies a transaction's read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TxnLock {
     pub(crate) stamp: TxnMeta,
     pub(crate) mode: Mode,
-    /// The locks that the transaction has in the tablet already; without them it is over.
+    /// The epoch of the transaction's existing locks in the tablet. The read fails if they were
+    /// lost.
     pub(crate) held: Option<LockEpoch>,
-    /// So long it waits for them.
+    /// How long the read may wait for locks.
     pub(crate) wait: Duration,
-    /// Where there are no locks: all that the transaction reads is as of then.
+    /// The transaction's snapshot timestamp, if the engine validates reads instead of locking.
     pub snapshot: Option<Timestamp>,
 }
 
-/// What a read under locks is answered with beside its rows: when all was committed that it has seen, the
-/// locks that the transaction has there, and how long it has waited for them.
+/// The part of a locked read's response besides the rows: a timestamp at or above every commit that
+/// the read saw, the transaction's lock epoch in the tablet, and the time spent waiting for locks.
 pub(crate) type Grant = (Timestamp, Option<LockEpoch>, Duration);
 
 /// A view of a tablet's rows at one timestamp.
 #[derive(Debug)]
 pub struct TabletRead {
-    /// The timestamp: versions above it are not to be seen.
+    /// The read timestamp. The reader must ignore newer versions.
     pub at: Timestamp,
-    /// Under which locks, if any.
+    /// The transaction's lock epoch, if the read took locks.
     pub hold: Option<LockEpoch>,
-    /// So long it has waited for them.
+    /// How long the read waited for locks.
     pub lock_wait: Duration,
     /// The node's data as of now; read it at `at`.
     pub snapshot: DataSnapshot,
 }
 
-/// So long a read waits for its timestamp to have certainly passed by this node's clock. Without commit
-/// wait a commit may be told of before that: where a clock is ahead, and where a new leader begins above
-/// the end of the last one's lease.
+/// How far in the future a read timestamp may be. Without commit wait, a client can learn a commit
+/// timestamp that has not passed yet: the leader's clock may be ahead, or a new leader starts above
+/// the end of its predecessor's lease.
 pub const SOON: Duration = Duration::from_secs(3);
 
 /// A view of a global tablet, from a replica with a read lease.
@@ -227,27 +231,27 @@ pub const SOON: Duration = Duration::from_secs(3);
 pub struct LeasedRead {
     /// The view.
     pub read: TabletRead,
-    /// Nothing is written to the tablet after the view up to this timestamp.
+    /// The end of the lease. No write that the view lacks gets a timestamp at or below it.
     pub until: Timestamp,
 }
 
 /// What a transaction has read in one tablet under read leases.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Leased {
-    /// The end of the first lease.
+    /// The earliest end of any of these leases.
     pub(crate) until: Timestamp,
-    /// Each with the end of the lease under which it was read.
+    /// The ranges that were read, each with the end of its lease.
     pub(crate) ranges: Vec<(KeyRange, Timestamp)>,
 }
 
-/// How far ahead a read lease ends. It bounds the wait of a writer, and the length of a transaction that
-/// needs no lock.
+/// The length of a read lease. A writer waits at most this long for leases to expire, and a
+/// transaction that runs longer has to lock what it read under one.
 pub(crate) const READ_LEASE: Duration = Duration::from_secs(2);
 
 /// Changes by key, at most one each.
 pub type Changes = BTreeMap<Vec<u8>, Mutation>;
 
-/// The row that a change leaves.
+/// The row that results from a change; `None` for a deletion.
 #[must_use]
 pub fn row_of(mutation: &Mutation) -> Option<Row> {
     match mutation {

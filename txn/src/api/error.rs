@@ -8,15 +8,15 @@ use serde::{Deserialize, Serialize};
 
 /// Why a request to a tablet was not carried out.
 ///
-/// Each variant is something that a caller reacts to in its own way. All but
-/// [`TxnError::Unknown`] promise that nothing was changed and nothing will be.
+/// Every variant except [`TxnError::Unknown`] guarantees that the request had no effect and never
+/// will.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum TxnError {
     /// What the request had read has changed, a concurrent write came first, or an older transaction
     /// needed the locks. Retry from the read.
     #[error("conflict with a concurrent transaction")]
     Conflict,
-    /// Another transaction holds locks, for longer than this one waits.
+    /// The request timed out while it waited for another transaction's locks.
     #[error("another transaction has locked the keys")]
     Locked,
     /// A row with this key exists.
@@ -30,22 +30,21 @@ pub enum TxnError {
     SchemaChanged {
         /// The table.
         table: u64,
-        /// The catalog has the new version as of then, or before.
+        /// A timestamp at which the catalog has the new version.
         at: Timestamp,
     },
-    /// The tablet doesn't exist, or no longer. Read the directory again.
+    /// The tablet does not exist. Refresh the tablet map.
     #[error("{tablet} does not exist")]
     NoSuchTablet {
         /// The tablet.
         tablet: TabletId,
     },
-    /// The tablet doesn't cover what was asked for, or no longer: it was split or merged.
+    /// The tablet does not cover the requested keys, because it was split or merged.
     #[error("{tablet} does not cover the keys any more")]
     Moved {
         /// The tablet.
         tablet: TabletId,
-        /// What the tablet knows: its own descriptor, and that of the tablet that was split from it
-        /// last.
+        /// The tablet's current descriptor, and that of the tablet that was last split from it.
         known: Vec<TabletDescriptor>,
     },
     /// The replica that was asked doesn't lead.
@@ -53,7 +52,7 @@ pub enum TxnError {
     NotLeader {
         /// The tablet.
         tablet: TabletId,
-        /// Who leads, if the replica knows.
+        /// The leader, if the replica knows it.
         leader: Option<NodeId>,
     },
     /// No majority could be reached in time; nothing was done.
@@ -61,16 +60,16 @@ pub enum TxnError {
     Unavailable {
         /// The tablet.
         tablet: TabletId,
-        /// What was tried last.
+        /// Why the last attempt failed.
         reason: String,
     },
     /// The write may have been carried out, or may yet be.
     #[error("the outcome of the write is unknown: {reason}")]
     Unknown {
-        /// What happened to the answer.
+        /// Why there was no response.
         reason: String,
     },
-    /// The write is larger than a tablet takes at once.
+    /// The write exceeds a size limit.
     #[error("the write has {size} bytes, but the limit is {limit}")]
     TooLarge {
         /// The request's size in bytes.
@@ -78,26 +77,25 @@ pub enum TxnError {
         /// The limit in bytes.
         limit: usize,
     },
-    /// The request makes no sense as the cluster stands; nothing was changed.
+    /// The request is invalid for the cluster's current state.
     #[error("{message}")]
     Refused {
-        /// What is wrong, as a user is told.
+        /// The message for the user.
         message: String,
-        /// What would help.
+        /// A suggested remedy.
         hint: Option<String>,
     },
-    /// The replica can't serve reads at that timestamp yet. Another one may, or the leader, or this
-    /// one a moment later.
+    /// The read timestamp is above the replica's safe time. Try another replica, or this one later.
     #[error("this replica of {tablet} can serve reads up to {safe} only")]
     TooFresh {
         /// The tablet.
         tablet: TabletId,
         /// Its safe time.
         safe: Timestamp,
-        /// Who leads, if the replica knows.
+        /// The leader, if the replica knows it.
         leader: Option<NodeId>,
     },
-    /// The versions that a read at that timestamp would see may be gone.
+    /// Garbage collection may have removed versions that the read would see.
     #[error(
         "{tablet} has versions as of {horizon}, and none that are older: the timestamp is older than the retention period"
     )]
@@ -111,7 +109,7 @@ pub enum TxnError {
     /// the tablet, or be about to lead it.
     #[error("a node's storage has failed: {0}")]
     Storage(String),
-    /// Something is not as it must be.
+    /// An unexpected internal error.
     #[error("{0}")]
     Internal(String),
     /// The node that was asked has met damaged data; nothing was done.
@@ -120,12 +118,10 @@ pub enum TxnError {
 }
 
 impl TxnError {
-    /// A read of what is yet to come.
     pub(crate) fn in_the_future() -> Self {
         Self::refused("the read timestamp is in the future", "Read at a timestamp that has passed.")
     }
 
-    /// A request that makes no sense, with a hint.
     pub(crate) fn refused(message: impl Into<String>, hint: impl Into<String>) -> Self {
         Self::Refused { message: message.into(), hint: Some(hint.into()) }
     }
@@ -144,7 +140,7 @@ impl From<StorageError> for TxnError {
     }
 }
 
-/// A failed call of which is known that it wasn't carried out.
+/// The error for a call that certainly was not executed.
 pub(crate) fn not_executed(tablet: TabletId, error: &NetError) -> TxnError {
     TxnError::Unavailable { tablet, reason: error.to_string() }
 }

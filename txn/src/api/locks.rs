@@ -17,12 +17,12 @@ impl LockEpoch {
     pub(crate) const NONE: Self = Self(0);
 }
 
-/// A transaction: a number that its gateway has drawn.
+/// Identifies one attempt of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TxnId {
     /// The gateway.
     pub gateway: NodeId,
-    /// Its number there.
+    /// A number that is unique at that gateway.
     pub number: u64,
 }
 
@@ -32,12 +32,13 @@ impl fmt::Display for TxnId {
     }
 }
 
-/// How old a transaction is: the smaller, the older. A retry has the age of its first attempt.
+/// A transaction's wound-wait priority. Smaller values are older and win. A retry keeps the value
+/// of its first attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Age {
     /// When the first attempt began, by its gateway's clock.
     pub began: Timestamp,
-    /// The first attempt: no two transactions are of one age.
+    /// The id of the first attempt, which breaks ties.
     pub first: TxnId,
 }
 
@@ -62,7 +63,7 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// Whether two transactions may hold such locks on one key.
+    /// Whether two transactions must not hold these modes on the same key at once.
     #[must_use]
     pub fn conflicts(self, other: Self) -> bool {
         use Mode::{Shared, Update};

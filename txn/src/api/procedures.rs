@@ -9,27 +9,27 @@ use meridian_truetime::Timestamp;
 use super::data::Mutation;
 use super::error::TxnError;
 
-/// What a procedure has come to.
+/// The result of re-executing a procedure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Computed {
-    /// At most one per key.
+    /// Its writes, at most one per key.
     pub mutations: Vec<Mutation>,
     /// The tables that it has used, each with the version of its schema.
     pub schema: Vec<(u64, u64)>,
-    /// What its client is told.
+    /// The encoded result for the client.
     pub answer: Vec<u8>,
     /// How long this node has waited for rows of other partitions.
     pub remote: Duration,
 }
 
-/// Runs procedures, on each node for itself.
+/// Re-executes stored procedures. Every node runs them independently.
 #[async_trait]
 pub trait Procedures: Debug + Send + Sync {
-    /// Runs what [`Transaction::repeats`](crate::Transaction::repeats) was given, where everything is read as of `at`
-    /// ([`Node::begin_at`](crate::Node::begin_at)). The result depends on these two alone; there is none if it would depend on
-    /// anything else.
+    /// Runs a call that was passed to [`Transaction::repeats`](crate::Transaction::repeats), with
+    /// all reads at `at` ([`Node::begin_at`](crate::Node::begin_at)). The result must depend only
+    /// on these two arguments. Returns `None` if it would not be deterministic.
     ///
     /// # Errors
-    /// [`TxnError::TooOld`] when what it has to read isn't kept any more.
+    /// [`TxnError::TooOld`] if the versions that it needs were garbage collected.
     async fn run(&self, call: &[u8], at: Timestamp) -> Result<Option<Computed>, TxnError>;
 }

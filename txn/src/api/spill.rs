@@ -35,10 +35,10 @@ fn restored(key: Vec<u8>, mut value: Vec<u8>) -> Result<Mutation, TxnError> {
 /// Changes in a scratch file. A clone does not see later ones.
 #[derive(Clone, Debug)]
 pub(crate) struct Spilled {
-    /// Dropped before its file.
+    /// Declared before `file`, so that it is dropped first.
     view: DataSnapshot,
     file: Arc<Scratch>,
-    /// How many bytes of them a read may bring back into memory.
+    /// How many bytes of spilled changes one read may load into memory.
     read_limit: usize,
 }
 
@@ -47,7 +47,8 @@ impl Spilled {
         Ok(Self { view: file.write(WriteBatch::new())?, file: Arc::new(file), read_limit })
     }
 
-    /// Stores changes in place of those of the same keys; `None` leaves a key unchanged.
+    /// Stores changes, replacing earlier ones of the same keys. `None` discards the key's earlier
+    /// change.
     pub(super) fn write<'c>(
         &mut self,
         changes: impl Iterator<Item = (&'c [u8], Option<&'c Mutation>)>,

@@ -14,9 +14,9 @@ use super::locks::Lock;
 pub struct Member {
     /// The node.
     pub id: NodeId,
-    /// Where it is.
+    /// Its region.
     pub region: String,
-    /// How far it is from the node that has this list.
+    /// The round-trip time from the local node.
     pub round_trip: Duration,
 }
 
@@ -29,7 +29,7 @@ pub struct TabletLock {
     pub lock: Lock,
 }
 
-/// How one replica of a tablet stands.
+/// The status of one replica of a tablet.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TabletStatus {
     /// The tablet's descriptor as this replica has it.
@@ -46,9 +46,10 @@ pub struct TabletStatus {
     pub applied_index: u64,
     /// The timestamp of the last applied write here.
     pub last_write: Timestamp,
-    /// The bytes of rows with all their versions here, about.
+    /// The approximate size of its rows in bytes, with all their versions.
     pub size_bytes: u64,
-    /// How many requests per second, reads and writes, the tablet is asked, if this replica leads;
-    /// over [`SplitOptions::load_window`](crate::SplitOptions::load_window).
+    /// The rate of reads and writes over
+    /// [`SplitOptions::load_window`](crate::SplitOptions::load_window), if this replica is the
+    /// leader.
     pub requests_per_second: Option<f64>,
 }

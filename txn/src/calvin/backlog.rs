@@ -9,7 +9,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::input::Input;
 
-/// The most bytes of input that wait in memory for each sequencer, and that are being executed.
+/// The memory limit for each sequencer's waiting input, and separately for all input that is being
+/// executed.
 pub(super) const MAX_BYTES: usize = 8 << 20;
 
 /// The input of one sequencer in one epoch.
@@ -19,12 +20,13 @@ pub(super) enum EpochInput {
         inputs: Vec<Input>,
         _permit: Option<OwnedSemaphorePermit>,
     },
-    /// It is in the epoch's record.
+    /// The input must be read from the data file.
     Stored,
 }
 
 impl EpochInput {
-    /// Input that is not stored on this node; `None` if it is empty.
+    /// Input that a peer has relayed. It is not in the data file, so it always stays in memory.
+    /// `None` if it is empty.
     pub(super) fn relayed(inputs: Vec<Input>) -> Option<Self> {
         (!inputs.is_empty()).then_some(Self::InMemory { inputs, _permit: None })
     }

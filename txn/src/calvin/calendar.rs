@@ -1,7 +1,8 @@
-//! How places in the merged order are numbered: by timestamps.
+//! Maps positions in the global order to timestamps.
 //!
-//! An epoch is named by when it begins, a multiple of its length. It is divided evenly among the sequencers, and the inputs
-//! of each take the timestamps from where its part begins:
+//! An epoch is identified by its start time, which is a multiple of the epoch length. Its
+//! timestamps are divided evenly among the sequencers, and each sequencer's inputs take consecutive
+//! timestamps from the start of its share:
 //!
 //! ```text
 //!   epoch 70 ms                          epoch 80 ms
@@ -9,8 +10,8 @@
 //!    a b                c                d
 //! ```
 //!
-//! So an input's timestamp follows from its place alone, and reads at a timestamp see all before it. Neither the length
-//! nor the number of sequencers ever changes.
+//! A read at a timestamp therefore sees exactly the inputs before it. The epoch length and the
+//! number of sequencers never change.
 
 use std::fmt;
 use std::time::Duration;
@@ -55,12 +56,12 @@ impl Calendar {
     }
 
     /// The last epoch that is over at this time.
-    pub(crate) fn over(self, now: Timestamp) -> Timestamp {
+    pub(crate) fn last_ended(self, now: Timestamp) -> Timestamp {
         self.epoch_of(now).minus(self.length())
     }
 
     /// How many inputs a sequencer may have in an epoch.
-    pub(crate) fn most(self) -> usize {
+    pub(crate) fn max_inputs(self) -> usize {
         usize::try_from(self.length / self.sequencers).unwrap_or(usize::MAX)
     }
 
@@ -70,8 +71,9 @@ impl Calendar {
         Timestamp::from_nanos(epoch.as_nanos().saturating_add(before).saturating_add(1))
     }
 
-    /// The epoch, the sequencer and the place there that a timestamp stands for.
-    pub(crate) fn place(self, at: Timestamp) -> (Timestamp, usize, usize) {
+    /// Decomposes a timestamp into its epoch, its sequencer, and its index among that sequencer's
+    /// inputs.
+    pub(crate) fn decompose(self, at: Timestamp) -> (Timestamp, usize, usize) {
         let epoch = self.epoch_of(at.prev());
         let (inside, share) =
             (at.prev().as_nanos() - epoch.as_nanos(), self.length / self.sequencers);
@@ -79,13 +81,13 @@ impl Calendar {
         (epoch, number(inside / share), number(inside % share))
     }
 
-    /// That of the input at this place behind it.
-    pub(crate) fn at(first: Timestamp, place: usize) -> Timestamp {
-        Timestamp::from_nanos(first.as_nanos().saturating_add(place as u64))
+    /// The timestamp of the input with this index, given the timestamp of input 0.
+    pub(crate) fn at(first: Timestamp, index: usize) -> Timestamp {
+        Timestamp::from_nanos(first.as_nanos().saturating_add(index as u64))
     }
 }
 
-/// How long epochs last where nothing else is asked for (Thomson et al., section 3.1).
+/// The default epoch length (Thomson et al., section 3.1).
 pub const EPOCH: Duration = Duration::from_millis(10);
 
 /// How transactions are sequenced.
@@ -93,7 +95,8 @@ pub const EPOCH: Duration = Duration::from_millis(10);
 pub struct CalvinOptions {
     /// How long epochs are.
     pub epoch: Duration,
-    /// Into how many partitions rows are divided among the nodes of a region; with one, each node has everything.
+    /// The number of partitions into which each region's nodes divide the rows. With one, every
+    /// node has all rows.
     pub partitions: usize,
 }
 
@@ -109,23 +112,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_follow_each_other_by_epoch_by_sequencer_and_by_place() {
+    fn timestamps_are_ordered_by_epoch_sequencer_and_index() {
         let calendar = Calendar::new(Duration::from_micros(10), 3);
         let epoch = Timestamp::from_micros(70);
         assert_eq!(calendar.epoch_of(Timestamp::from_nanos(79_999)), epoch);
-        assert_eq!(calendar.over(Timestamp::from_micros(80)), epoch);
-        assert_eq!(calendar.most(), 3_333);
-        let mut places = Vec::new();
+        assert_eq!(calendar.last_ended(Timestamp::from_micros(80)), epoch);
+        assert_eq!(calendar.max_inputs(), 3_333);
+        let mut positions = Vec::new();
         for epoch in [epoch, calendar.next(epoch)] {
             for sequencer in 0..3 {
                 let first = calendar.first(epoch, sequencer);
-                places.extend([0, 1, calendar.most() - 1].map(|place| Calendar::at(first, place)));
+                positions.extend(
+                    [0, 1, calendar.max_inputs() - 1].map(|index| Calendar::at(first, index)),
+                );
             }
         }
-        assert!(places.is_sorted_by(|a, b| a < b), "{places:?}");
-        assert_eq!(calendar.place(places[0]), (epoch, 0, 0));
-        assert_eq!(calendar.place(places[8]), (epoch, 2, calendar.most() - 1));
-        assert_eq!(calendar.place(places[10]), (calendar.next(epoch), 0, 1));
-        assert!(places[..9].iter().all(|at| *at > epoch && *at <= calendar.next(epoch)));
+        assert!(positions.is_sorted_by(|a, b| a < b), "{positions:?}");
+        assert_eq!(calendar.decompose(positions[0]), (epoch, 0, 0));
+        assert_eq!(calendar.decompose(positions[8]), (epoch, 2, calendar.max_inputs() - 1));
+        assert_eq!(calendar.decompose(positions[10]), (calendar.next(epoch), 0, 1));
+        assert!(positions[..9].iter().all(|at| *at > epoch && *at <= calendar.next(epoch)));
     }
 }

@@ -22,8 +22,8 @@ use crate::gateway::Node;
 use crate::gateway::engine::CatalogVersions;
 use crate::sync::lock;
 
-/// How long a node relies on its privileges after it has heard from the sequencers. This limits only
-/// what a node that is cut off still shows; no commit depends on it.
+/// How long a node trusts its cached privileges after its last contact with all sequencers. This
+/// bounds the reads of a partitioned node after a REVOKE. Commits are validated regardless.
 const PRIVILEGES_LAST: Duration = Duration::from_secs(1);
 
 pub(super) struct FencedCatalog(pub(super) Arc<Calvin>);
@@ -32,9 +32,9 @@ pub(super) struct FencedCatalog(pub(super) Arc<Calvin>);
 impl CatalogVersions for FencedCatalog {
     fn catalog_version_at(&self, at: Timestamp) -> Option<CatalogVersion> {
         let visible = self.0.visible();
-        let rules = &self.0.progress().rules;
-        let is_known = (rules.horizon..=visible).contains(&at);
-        is_known.then(|| CatalogVersion(rules.fences.raised_at(CATALOG_VERSION, at)))
+        let metadata = &self.0.progress().metadata;
+        let is_known = (metadata.horizon..=visible).contains(&at);
+        is_known.then(|| CatalogVersion(metadata.fences.raised_at(CATALOG_VERSION, at)))
     }
 
     fn recent_catalog_version(&self, node: &Node, privileges: bool) -> Option<CatalogVersion> {
@@ -45,7 +45,8 @@ impl CatalogVersions for FencedCatalog {
             let mut started = lock(&confirmations.started);
             let last = started.map_or(succeeded, |started| started.max(succeeded));
             if now.since(last) > PRIVILEGES_LAST / 2 {
-                // A busy gateway confirms in the background, so that no statement waits.
+                // Contact the sequencers in the background before the privileges expire, so that no
+                // statement waits.
                 *started = Some(now);
                 let own = node.this().ok()?;
                 node.env().spawn(async move { drop(snapshots::present(&own).await) });
@@ -75,7 +76,8 @@ impl CatalogVersions for FencedCatalog {
     }
 }
 
-/// Waits until the other nodes have executed a change, or no longer rely on what it has revoked.
+/// Waits until the other nodes have executed a catalog change. If it revokes privileges and a node
+/// does not respond, waits until that node's cached privileges have expired.
 pub(super) async fn announce_change(node: &Node, at: Timestamp, access: CatalogAccess) {
     // The margin allows for timers that run at different rates.
     let expired = node.env().moment().plus(PRIVILEGES_LAST + PRIVILEGES_LAST / 20);

@@ -1,13 +1,14 @@
-//! Checkpoints: a node that is too far behind to replay the input takes a snapshot of another
-//! node's rows.
+//! Checkpoints: a node that cannot replay the input log copies the rows of another node of its
+//! partition.
 //!
-//! Nodes keep the input that others haven't executed yet, but not for ever: what a node has missed that was away for long is
-//! forgotten. Such a node takes another's rows and goes on from where the other is; what it was in the middle of is given
-//! up. So does a new node, and one that has lost its disk, if it only follows the sequencers' groups: who votes in one must not forget that.
-//! The other goes on, too: a copy is as of one moment there.
+//! That applies to a new node, to a rebuilt one, and to one that was down until its peers truncated
+//! their logs. It abandons the inputs in progress, and continues from the peer's position. The peer
+//! sends a consistent snapshot, and keeps executing meanwhile.
 //!
-//! What the other has executed out of order by then is in its copy, and is executed again here. That changes nothing, for the
-//! same reason that it doesn't after a crash.
+//! The snapshot may contain inputs that the peer finished out of order. They are executed again,
+//! which is harmless because execution is idempotent.
+//!
+//! The same transfer moves rows between partitions when tablets change.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -21,54 +22,55 @@ use serde::{Deserialize, Serialize};
 
 use super::groups::group_id;
 use super::node::Calvin;
-use super::partitions::{Maps, Tablets};
-use super::progress::{CLEARED, COPYING, DONE, Done, Progress, RULES, is_complete};
+use super::partitions::{Boundaries, BoundaryHistory};
+use super::progress::{CLEARED, DONE, Done, METADATA, Progress, RESTORING, is_complete};
 use super::requests::SERVICE;
-use super::validate::Rules;
+use super::validate::Metadata;
 use crate::api::{TxnError, decode, encode};
 use crate::failpoints;
 
-/// After nobody had a copy that will do, or none came through.
+/// The pause after all peers have failed to supply a checkpoint.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// For so long the next part of a copy is waited for.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long to wait for the next message of a checkpoint.
+const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What is asked for: rows as of a moment when everything was executed up to there.
+/// A request for the rows of `range`, from a state in which all inputs up to `through` are
+/// executed.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Wanted {
+pub(super) struct RowsRequest {
     range: KeyRange,
     through: Timestamp,
 }
 
-/// What comes before the rows.
+/// The first message of a checkpoint: the sender's execution state.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Head {
+pub(super) struct Header {
     done: Done,
-    rules: Rules,
+    metadata: Metadata,
 }
 
-/// What a copy consists of.
+/// The messages of a checkpoint.
 pub(super) type Parts = Box<dyn Iterator<Item = std::io::Result<Bytes>> + Send>;
 
-/// Why a copy didn't come.
 fn failed(error: impl std::fmt::Display) -> TxnError {
     TxnError::Internal(error.to_string())
 }
 
-/// Takes a copy from whoever has one, the nearest first; where it ends, unless the node stops before.
-pub(super) async fn take(calvin: &Weak<Calvin>, lacking: Timestamp) -> Option<Timestamp> {
+/// Restores a checkpoint from the nearest peer that has one. Returns the last input that it
+/// includes, or `None` if the node stops first.
+pub(super) async fn restore(calvin: &Weak<Calvin>, needed: Timestamp) -> Option<Timestamp> {
     loop {
-        let others: Vec<NodeId> = calvin.upgrade()?.partitions.equals().collect();
+        let others: Vec<NodeId> = calvin.upgrade()?.partitions.peers().collect();
         for other in others {
             let calvin: Arc<Calvin> = calvin.upgrade()?;
-            match restore_from(&calvin, other, lacking).await {
+            match restore_from(&calvin, other, needed).await {
                 Ok(()) => {
                     let through = calvin.progress().done.through;
                     tracing::info!(from = %other, %through, "this node has restarted from a checkpoint");
                     return Some(through);
                 }
-                Err(error) => tracing::info!(from = %other, %error, "no copy"),
+                Err(error) => tracing::info!(from = %other, %error, "could not fetch a checkpoint"),
             }
         }
         let pause = calvin.upgrade()?.env.sleep(PAUSE);
@@ -76,83 +78,90 @@ pub(super) async fn take(calvin: &Weak<Calvin>, lacking: Timestamp) -> Option<Ti
     }
 }
 
-/// A copy of what is here now.
-pub(super) async fn produce(calvin: &Calvin, wanted: Wanted) -> Result<Parts, TxnError> {
-    let maps = calvin.maps();
+/// Creates a checkpoint of this node's rows for a peer.
+pub(super) async fn produce(calvin: &Calvin, wanted: RowsRequest) -> Result<Parts, TxnError> {
+    let history = calvin.history();
     let view = calvin.view(wanted.through).await?;
-    let have = || maps.have(&calvin.partitions, [&wanted.range], wanted.through);
+    let have = || history.have(&calvin.partitions, [&wanted.range], wanted.through);
     if wanted.range != KeyRange::all() {
-        if !Arc::ptr_eq(&maps, &calvin.maps()) {
+        if !Arc::ptr_eq(&history, &calvin.history()) {
             return Err(failed("tablets are being changed"));
         }
         if !have() {
-            let horizon = maps.since();
+            let horizon = history.since();
             return Err(TxnError::TooOld { tablet: group_id(0), horizon });
         }
     }
-    let (Some(done), rules) = (view.record(DONE)?, view.record(RULES)?) else {
+    let (Some(done), metadata) = (view.record(DONE)?, view.record(METADATA)?) else {
         return Err(failed("nothing was executed here"));
     };
-    let rules = rules.map_or(Ok(Rules::default()), |rules| decode(&rules))?;
-    let head = Bytes::from(encode(&Ok::<_, TxnError>(Head { done: decode(&done)?, rules }))?);
+    let metadata = metadata.map_or(Ok(Metadata::default()), |metadata| decode(&metadata))?;
+    let head = Bytes::from(encode(&Ok::<_, TxnError>(Header { done: decode(&done)?, metadata }))?);
     let rows = rows_in_chunks(&view, &wanted.range).map_err(failed)?;
     Ok(Box::new(std::iter::once(Ok(head)).chain(rows)))
 }
 
-/// Replaces everything here by another node's copy, if that has executed more than the input up to `lacking`.
-async fn restore_from(calvin: &Calvin, from: NodeId, lacking: Timestamp) -> Result<(), TxnError> {
-    let (Head { done, rules }, mut rows) =
+/// Replaces all local rows by a peer's checkpoint, if the peer has executed the inputs up to
+/// `needed`.
+async fn restore_from(calvin: &Calvin, from: NodeId, needed: Timestamp) -> Result<(), TxnError> {
+    let (Header { done, metadata }, mut rows) =
         request_rows(calvin, from, KeyRange::all(), Timestamp::MIN).await?;
-    if done.through < lacking {
-        return Err(failed("it lacks the same"));
+    if done.through < needed {
+        return Err(failed("the peer is too far behind"));
     }
-    // From here on until the copy is complete this node has nothing to show, not even after a crash.
-    calvin.copies.send_if_modified(|copies| {
-        let first = is_complete(*copies);
-        *copies += u64::from(first);
+    // Mark the rows as incomplete, in memory and on disk, so that no read sees them even after a
+    // crash.
+    calvin.restores.send_if_modified(|restores| {
+        let first = is_complete(*restores);
+        *restores += u64::from(first);
         first
     });
     let mut batch = WriteBatch::new();
-    batch.put_record(COPYING, []);
+    batch.put_record(RESTORING, []);
     replace_rows(calvin, KeyRange::all(), batch, &mut rows).await?;
     let mut batch = WriteBatch::new();
     batch.put_record(CLEARED, encode(&done.through)?);
-    batch.put_record(RULES, encode(&rules)?);
+    batch.put_record(METADATA, encode(&metadata)?);
     batch.put_record(DONE, encode(&done)?);
-    batch.delete_record(COPYING);
+    batch.delete_record(RESTORING);
     {
-        // Nobody may record in between how far the old rows were.
+        // The lock keeps other tasks from storing the old progress after the new one.
         let mut progress = calvin.progress();
         calvin.data.commit(batch)?;
-        *progress = Progress::new(done, rules);
+        *progress = Progress::new(done, metadata);
     }
-    calvin.set_maps(Maps::read(&calvin.data.snapshot()?, &calvin.partitions, done.through)?);
+    calvin.set_history(BoundaryHistory::read(
+        &calvin.data.snapshot()?,
+        &calvin.partitions,
+        done.through,
+    )?);
     calvin.outcomes.fail_all("the node was far behind, and has restarted from a checkpoint");
-    calvin.copies.send_modify(|copies| *copies += 1);
-    calvin.env.reach(failpoints::COPIED).await;
+    calvin.restores.send_modify(|restores| *restores += 1);
+    calvin.env.reach(failpoints::RESTORED).await;
     Ok(())
 }
 
-/// Asks another node for rows; the first part of its answer.
+/// Requests rows from a peer, and returns the header with the stream of rows.
 async fn request_rows(
     calvin: &Calvin,
     from: NodeId,
     range: KeyRange,
     through: Timestamp,
-) -> Result<(Head, Incoming), TxnError> {
+) -> Result<(Header, Incoming), TxnError> {
     let (outgoing, mut rows) = calvin.transport.open(from, SERVICE).await.map_err(failed)?;
-    let wanted = encode(&Wanted { range, through })?;
+    let wanted = encode(&RowsRequest { range, through })?;
     outgoing.send(wanted.into()).await.map_err(failed)?;
-    let head = next_part(calvin, &mut rows).await?.ok_or_else(|| failed("it has none"))?;
-    Ok((decode::<Result<Head, TxnError>>(&head)??, rows))
+    let head =
+        next_part(calvin, &mut rows).await?.ok_or_else(|| failed("the peer sent no rows"))?;
+    Ok((decode::<Result<Header, TxnError>>(&head)??, rows))
 }
 
 async fn next_part(calvin: &Calvin, rows: &mut Incoming) -> Result<Option<Bytes>, TxnError> {
-    let part = calvin.uncertainty.timeout(PATIENCE, Box::pin(rows.next())).await;
-    part.map_err(|_| failed("nothing comes"))?.transpose().map_err(failed)
+    let part = calvin.uncertainty.timeout(TIMEOUT, Box::pin(rows.next())).await;
+    part.map_err(|_| failed("the peer timed out"))?.transpose().map_err(failed)
 }
 
-/// Replaces the rows of a range by what comes, after what is in the batch.
+/// Commits `batch`, and replaces the rows of a range by those from the stream.
 async fn replace_rows(
     calvin: &Calvin,
     range: KeyRange,
@@ -169,11 +178,11 @@ async fn replace_rows(
     intake.finish().map_err(failed)
 }
 
-/// Gets the rows that come into this partition when tablets are changed, as they are just before. [`TxnError::TooOld`]:
-/// those who had them have removed them; this node was away for long.
+/// Fetches the rows that the tablet change at `at` moves into this partition. Fails with
+/// [`TxnError::TooOld`] if this node lags so far that their old partition has deleted them.
 pub(super) async fn fetch_moved(
     calvin: &Calvin,
-    after: &Tablets,
+    after: &Boundaries,
     at: Timestamp,
 ) -> Result<(), TxnError> {
     let before = calvin.tablets();
@@ -187,7 +196,7 @@ pub(super) async fn fetch_moved(
     Ok(())
 }
 
-/// Until one of them has given them.
+/// Asks the holders of a range in turn until one sends its rows.
 async fn fetch_from(
     calvin: &Calvin,
     holders: &[NodeId],
@@ -204,7 +213,7 @@ async fn fetch_from(
             match copied.await {
                 Ok(()) => return Ok(()),
                 Err(error @ TxnError::TooOld { .. }) => gone = Some(error),
-                Err(error) => tracing::info!(from = %holder, %error, "no rows to be moved"),
+                Err(error) => tracing::info!(from = %holder, %error, "could not fetch moved rows"),
             }
         }
         if let Some(gone) = gone {
@@ -214,12 +223,13 @@ async fn fetch_from(
     }
 }
 
-/// Removes the rows of other partitions.
+/// Deletes the rows that have moved to other partitions.
 pub(super) fn clear_moved(calvin: &Calvin) -> Result<(), TxnError> {
-    // Before they go: who reads looks at this before and afterwards.
-    let maps = calvin.maps().present();
-    let (tablets, since) = (maps.last(), maps.since());
-    calvin.set_maps(maps);
+    // Replace the history first. A reader compares it before and after taking a snapshot, and so
+    // notices the deletion.
+    let history = calvin.history().present();
+    let (tablets, since) = (history.last(), history.since());
+    calvin.set_history(history);
     let (view, mut batch) = (calvin.data.snapshot()?, WriteBatch::new());
     batch.put_record(CLEARED, encode(&since)?);
     for (range, tablet) in tablets.all() {

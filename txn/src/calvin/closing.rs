@@ -11,116 +11,121 @@ use super::backlog::EpochInput;
 use super::events::Event;
 use super::groups::{group_id, unavailable};
 use super::input_log::Closed;
-use super::requests::{Ask, Request, ask_sequencer};
+use super::requests::{Request, SequencerRequest, ask_sequencer};
 use crate::api::TxnError;
 use crate::gateway::rpc::{Effect, ask};
 use crate::gateway::{Node, tick_after};
 use crate::waits::{Cause, Span};
 
-/// Whoever waits for epochs to be closed asks again after so long.
-const ASK_AGAIN: Duration = Duration::from_millis(250);
+/// How often a request to close an epoch is repeated.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How long another node may take to pass on what a sequencer has closed.
-const RELAYED: Duration = Duration::from_secs(1);
+/// How long a peer may take to relay a sequencer's epochs.
+const RELAY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Tells the other sequencers of epochs with input in one.
-pub(crate) async fn spread(node: Weak<Node>, mut waiting: UnboundedReceiver<(usize, Timestamp)>) {
-    while let Some((place, epoch)) = waiting.recv().await {
+/// When one sequencer gets input after an idle period, asks the others to close that epoch too.
+pub(crate) async fn announce(node: Weak<Node>, mut waiting: UnboundedReceiver<(usize, Timestamp)>) {
+    while let Some((index, epoch)) = waiting.recv().await {
         let Some(node) = node.upgrade() else { return };
-        request_all(&node, epoch, Some(place));
+        request_all(&node, epoch, Some(index));
     }
 }
 
-/// Gets from other nodes what this one can't hear of from a sequencer's leader, and has epochs closed for them: two nodes
-/// that can't hear each other may both be heard by a third.
+/// Fetches a sequencer's epochs from other nodes when execution is stalled on them. In a partial
+/// network partition, a third node may reach a leader that this node cannot.
 pub(crate) async fn relay(node: Weak<Node>) {
     let (mut before, mut turn) = (None, 0);
-    while let Some(node) = tick_after(ASK_AGAIN, &node).await {
+    while let Some(node) = tick_after(RETRY_INTERVAL, &node).await {
         let calvin = node.calvin();
         let missing = calvin.missing();
-        // It may be on its way.
-        let Some((place, after, wanted)) = missing.filter(|_| missing == before) else {
+        // Act only if the same epoch was already missing in the last round.
+        let Some((index, after, wanted)) = missing.filter(|_| missing == before) else {
             before = missing;
             continue;
         };
-        request(&node, place, wanted);
+        request(&node, index, wanted);
         let others = node.roster.peers();
         let Some(other) = others.get(turn % others.len().max(1)) else { continue };
         turn += 1;
-        let epochs = Request::Epochs { place, after, wanted };
-        let asked = ask::<Closed>(&node, *other, group_id(place), epochs, Effect::Repeatable);
-        // Who can't be heard is not waited for.
-        let Ok(Ok(closed)) = node.env().timeout(RELAYED, Box::pin(asked)).await else { continue };
+        let epochs = Request::Epochs { index, after, wanted };
+        let asked = ask::<Closed>(&node, *other, group_id(index), epochs, Effect::Repeatable);
+        // If the peer does not respond, the next round tries another.
+        let Ok(Ok(closed)) = node.env().timeout(RELAY_TIMEOUT, Box::pin(asked)).await else {
+            continue;
+        };
         for (epoch, inputs) in closed.into_iter().filter(|(epoch, _)| *epoch > after) {
             let inputs = EpochInput::relayed(inputs);
-            let _ = calvin.events.send(Event::Closed { sequencer: place, epoch, inputs });
+            let _ = calvin.events.send(Event::Closed { sequencer: index, epoch, inputs });
         }
     }
 }
 
-/// Has all sequencers but one close their epochs up to this one, without waiting for that.
+/// Asks all sequencers except `but` to close their epochs up to `epoch`. Does not wait for them.
 fn request_all(node: &Node, epoch: Timestamp, but: Option<usize>) {
     let sequencers = node.calvin().sequencers.len();
-    for place in (0..sequencers).filter(|place| Some(*place) != but) {
-        request(node, place, epoch);
+    for index in (0..sequencers).filter(|index| Some(*index) != but) {
+        request(node, index, epoch);
     }
 }
 
-fn request(node: &Node, place: usize, epoch: Timestamp) {
+fn request(node: &Node, index: usize, epoch: Timestamp) {
     let Ok(sender) = node.this() else { return };
     node.env().spawn(async move {
-        // If it isn't heard, who needs it will ask again.
-        let _ = ask_sequencer(&sender, place, Ask::Close(epoch), Effect::Repeatable).await;
+        // If the request is lost, the task that waits for the epoch repeats it.
+        let _ =
+            ask_sequencer(&sender, index, SequencerRequest::Close(epoch), Effect::Repeatable).await;
     });
 }
 
-/// What a sequencer has closed behind an epoch, as far as this node knows. If that isn't as much as is wanted, it asks in
-/// the other's place.
+/// Returns a sequencer's epochs after `after`, for a peer that cannot reach its leader. If `wanted`
+/// is not closed yet, asks the leader to close it.
 pub(super) fn closed_after(
     node: &Node,
-    place: usize,
+    index: usize,
     after: Timestamp,
     wanted: Timestamp,
 ) -> Result<Closed, TxnError> {
     let calvin = node.calvin();
-    let Some(sequencer) = calvin.sequencers.get(place) else { return Ok(Vec::new()) };
+    let Some(sequencer) = calvin.sequencers.get(index) else { return Ok(Vec::new()) };
     let closed = sequencer.log.closed_after(&calvin.data, after)?;
     if closed.last().is_none_or(|(epoch, _)| *epoch < wanted) {
-        request(node, place, wanted);
+        request(node, index, wanted);
     }
     Ok(closed)
 }
 
-/// Waits until everything up to a timestamp is executed here, and nothing more can come; has epochs closed for that.
+/// Waits until this node has executed all inputs up to `at`, and asks the sequencers to close the
+/// epochs that this needs.
 pub(super) async fn await_executed(
     node: &Node,
     at: Timestamp,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<(), TxnError> {
     let calvin = node.calvin();
-    let (mut since, mut strides) = (node.env().moment(), calvin.progress().strides);
-    // If the epochs are ahead of the clock, they tell when the time has come.
+    let (mut since, mut batches_written) = (node.env().moment(), calvin.progress().batches_written);
+    // A fast clock elsewhere may have put the epochs ahead of the local clock. `at` then counts as
+    // reached when enough time has passed since the newest epoch.
     let due = since.plus(at.since(calvin.newest_epoch()));
     while calvin.visible() < at {
         calvin.check()?;
         let is_ordered = {
             let progress = calvin.progress();
-            if progress.strides != strides {
-                (since, strides) = (node.env().moment(), progress.strides);
+            if progress.batches_written != batches_written {
+                (since, batches_written) = (node.env().moment(), progress.batches_written);
             }
             at < progress.frontier
         };
-        if node.env().moment().since(since) > patience + node.uncertainty().allowance() {
+        if node.env().moment().since(since) > timeout + node.uncertainty().allowance() {
             return Err(unavailable("a sequencer is not closing epochs"));
         }
-        // An epoch that isn't over yet is closed by itself, if anything is in it.
+        // Do not ask to close an epoch that is still in the future.
         let ahead = at.since(node.clock().now().middle()).min(due.since(node.env().moment()));
         if ahead.is_zero() && !is_ordered {
             request_all(node, at, None);
             let _ = calvin.events.send(Event::Wanted(at));
         }
         let _span = Span::of(Cause::Replication);
-        let pause = if ahead.is_zero() { ASK_AGAIN } else { ahead.min(ASK_AGAIN) };
+        let pause = if ahead.is_zero() { RETRY_INTERVAL } else { ahead.min(RETRY_INTERVAL) };
         let mut visible = calvin.visible.subscribe();
         let shown = Box::pin(visible.wait_for(|visible| *visible >= at));
         let _ = node.env().timeout(pause, shown).await;

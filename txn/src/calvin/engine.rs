@@ -28,7 +28,8 @@ impl Reads for SnapshotReads {
     fn route(&self, tablet: TabletId) -> Route {
         match self.0.descriptor(tablet) {
             Some(mut sequencer) => {
-                // After a lost quorum, the leader may be none of the wanted voters.
+                // After recovery from a lost quorum, the leader may be a node that the membership
+                // does not list as a voter.
                 let leader = self.0.sequencer(tablet).and_then(|it| it.replica.leader());
                 let unlisted = leader.filter(|leader| !sequencer.voters.contains(leader));
                 sequencer.voters.extend(unlisted);
@@ -39,7 +40,7 @@ impl Reads for SnapshotReads {
     }
 
     fn map_read(&self, _: &Node) -> ReadAt {
-        // What this node has executed is what it needs to know.
+        // Every node has the tablet map, and routes by the version that it has executed.
         ReadAt::Unconfirmed
     }
 
@@ -162,7 +163,7 @@ impl AtomicCommit for SequencedCommit {
 
     async fn cancel(&self, txn: &Transaction) -> bool {
         // An input that was sent cannot be taken back.
-        txn.state().asked.is_none()
+        txn.state().commit_sent_to.is_none()
     }
 
     fn set_procedures(&self, procedures: Arc<dyn Procedures>) {
@@ -190,7 +191,7 @@ impl Maintenance for SequencerMaintenance {
         let mut tablets = vec![system_tablet(nodes)];
         let live = partitions::live(&view, through)?.into_iter();
         for mut tablet in live.filter(|tablet| calvin.partitions.has(tablet.id)) {
-            // Nodes may have joined or left since its row was written.
+            // Nodes may have joined or left since the descriptor was stored.
             node.engine.layout.locate(&mut tablet);
             tablets.push(tablet);
         }
@@ -225,7 +226,7 @@ impl Maintenance for SequencerMaintenance {
     }
 
     fn leads_map(&self, _: &Node) -> bool {
-        self.0.is_first()
+        self.0.leads_first_sequencer()
     }
 
     fn has_rows_for(&self, other: NodeId, view: &DataSnapshot) -> bool {
@@ -233,11 +234,12 @@ impl Maintenance for SequencerMaintenance {
     }
 
     fn check_converged(&self, nodes: &[Arc<Node>]) -> Result<(), String> {
-        // All have executed the same input with the same outcome, and sequencers are led from their regions.
+        // All nodes of a partition must have executed the same inputs with the same results, and
+        // each sequencer must have its preferred leader.
         let all: BTreeMap<_, _> = nodes.iter().map(|node| (node.id(), node.calvin())).collect();
         for (id, own) in &all {
             own.check().map_err(|error| error.to_string())?;
-            for other in own.partitions.equals() {
+            for other in own.partitions.peers() {
                 let Some(theirs) = all.get(&other) else { continue };
                 if theirs.last() != own.last() {
                     return Err(format!("{id} and {other} have not executed the same"));
@@ -246,7 +248,7 @@ impl Maintenance for SequencerMaintenance {
                     return Err(format!("the digests of {id} and {other} differ"));
                 }
             }
-            if !own.is_led_at_home() {
+            if !own.has_preferred_leaders() {
                 return Err(format!("{id} knows of a sequencer that isn't led from its region"));
             }
         }

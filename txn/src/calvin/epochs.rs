@@ -1,12 +1,13 @@
-//! When a sequencer closes its epochs, and what is in them: a pure state machine.
+//! Decides when a sequencer closes its epochs, and which inputs they contain: a pure state machine.
 //!
-//! While nobody has any input, nothing happens. As soon as one sequencer has some, the others have to say that they have
-//! none in that epoch: they are told ([`Epochs::close_through`]), and close it at once. For a while after the last input
-//! anywhere each sequencer closes every epoch by itself when it is over, so that nobody has to be told.
+//! An idle cluster closes no epochs. When one sequencer gets input, the others are asked to close
+//! that epoch too ([`Epochs::close_through`]). For a while after the last input in any region, each
+//! sequencer closes every epoch when it ends, which saves those requests.
 //!
-//! The clock proposes an epoch's name. It is always later than the last one in the log, however wrong the clock is.
-//! Sequencers whose clocks differ can thus each open a new epoch within one epoch's time. They slow down when that has
-//! taken the epochs ahead of their clocks, because all inputs would otherwise expire.
+//! The clock only suggests the next epoch, which is always later than the last logged one.
+//! Sequencers with different clocks can therefore each advance the epoch within one epoch length.
+//! They slow down when the epochs get ahead of their clocks, because all inputs would otherwise
+//! expire.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,27 +16,29 @@ use meridian_truetime::Timestamp;
 
 use super::calendar::Calendar;
 
-/// For so long after the last input anywhere epochs are closed as they pass.
+/// For this long after the last input in any region, the leader closes every epoch without being
+/// asked.
 const LINGER: Duration = Duration::from_millis(500);
 
 /// If the last epoch is this far ahead of the clock, the next one lasts a whole epoch length.
 const MAX_LEAD: Duration = Duration::from_millis(500);
-/// An entry has about so many bytes at most, unless a single input is larger.
-const ENTRY: usize = 1 << 20;
+/// The size limit of a log entry in bytes. A single input may exceed it.
+const MAX_ENTRY_BYTES: usize = 1 << 20;
 
-/// What a sequencer's leader collects.
+/// The inputs that a sequencer's leader has collected, and the state that decides when it logs
+/// them.
 #[derive(Debug)]
 pub(super) struct Epochs<I> {
     calendar: Calendar,
-    /// The last epoch that is in the log, or on the way there.
+    /// The last epoch that was proposed to the log.
     closed: Timestamp,
-    /// What the clock showed when that was closed.
+    /// The clock's time when `closed` was proposed.
     closed_at: Timestamp,
-    /// Each with its size.
+    /// The inputs for the next epochs, each with its size.
     waiting: VecDeque<(I, usize)>,
-    /// Others wait for this one to be closed.
+    /// The latest epoch that another node waits for.
     wanted: Timestamp,
-    /// Until then epochs are closed as they pass.
+    /// Until this time, even empty epochs are closed when they end.
     ticks_until: Timestamp,
 }
 
@@ -46,49 +49,51 @@ impl<I> Epochs<I> {
         Self { calendar, closed, closed_at: Timestamp::MIN, waiting, wanted, ticks_until }
     }
 
-    /// Takes an input in. True if others may have to be told of the present epoch.
+    /// Adds an input. Returns true if the other sequencers may be idle, and must be asked to close
+    /// the current epoch.
     pub(super) fn add(&mut self, input: I, size: usize, now: Timestamp) -> bool {
         let first = self.waiting.is_empty();
         self.waiting.push_back((input, size));
         first && now >= self.ticks_until
     }
 
-    /// Others wait for an epoch.
+    /// Records that another node waits for this epoch.
     pub(super) fn close_through(&mut self, epoch: Timestamp) {
         self.wanted = self.wanted.max(self.calendar.epoch_of(epoch));
     }
 
-    /// Somebody's input in an epoch is in a log.
+    /// Records that some sequencer has logged input in this epoch.
     pub(super) fn saw_input(&mut self, epoch: Timestamp) {
         self.close_through(epoch);
         self.ticks_until = self.ticks_until.max(epoch.plus(LINGER));
     }
 
-    /// When the next epoch is to be closed; never, as things stand, if nobody has any input.
+    /// When to close the next epoch; `None` while the cluster is idle.
     pub(super) fn due(&self, now: Timestamp) -> Option<Timestamp> {
         if self.wanted > self.closed {
             return Some(now);
         }
         let ticks = !self.waiting.is_empty() || now < self.ticks_until;
         let mut due = self.calendar.next(self.calendar.epoch_of(now));
-        // If the clock has been set back, `closed_at` says nothing.
+        // Ignore `closed_at` if it is in the future, which means that the clock was set back.
         if self.closed > now.plus(MAX_LEAD) && self.closed_at <= due {
             due = due.max(self.closed_at.plus(self.calendar.length()));
         }
         ticks.then_some(due)
     }
 
-    /// Closes an epoch, and with it all before; what is in it. To be called when it is due.
+    /// Closes the epoch that is due, and with it all earlier ones. Returns the epoch with its
+    /// inputs.
     pub(super) fn close(&mut self, now: Timestamp) -> Option<(Timestamp, Vec<I>)> {
         let (mut inputs, mut size) = (Vec::new(), 0);
-        while inputs.len() < self.calendar.most()
+        while inputs.len() < self.calendar.max_inputs()
             && let Some((_, next)) = self.waiting.front()
-            && (inputs.is_empty() || size + next <= ENTRY)
+            && (inputs.is_empty() || size + next <= MAX_ENTRY_BYTES)
         {
             size += next;
             inputs.extend(self.waiting.pop_front().map(|(input, _)| input));
         }
-        let mut epoch = self.calendar.over(now).max(self.wanted);
+        let mut epoch = self.calendar.last_ended(now).max(self.wanted);
         if !inputs.is_empty() {
             epoch = epoch.max(self.calendar.next(self.closed));
         }
@@ -99,7 +104,7 @@ impl<I> Epochs<I> {
         Some((epoch, inputs))
     }
 
-    /// What was not logged.
+    /// The inputs that were not logged.
     pub(super) fn rest(self) -> impl Iterator<Item = I> {
         self.waiting.into_iter().map(|(input, _)| input)
     }
@@ -118,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_sequencer_does_nothing_until_somebody_has_input() {
+    fn an_idle_sequencer_closes_no_epochs() {
         let mut epochs = epochs(0);
         assert_eq!(epochs.due(ms(1_003)), None);
         assert!(epochs.add("a", 1, ms(1_003)), "the others have to be told");
@@ -126,7 +131,7 @@ mod tests {
         assert_eq!(epochs.due(ms(1_004)), Some(ms(1_010)));
         assert_eq!(epochs.close(ms(1_010)), Some((ms(1_000), vec!["a", "b"])));
         assert_eq!(epochs.due(ms(1_011)), None);
-        // What it has logged itself it sees, too.
+        // The leader is also notified of its own logged input.
         epochs.saw_input(ms(1_000));
         assert_eq!(epochs.due(ms(1_011)), Some(ms(1_020)));
         assert_eq!(epochs.close(ms(1_020)), Some((ms(1_010), vec![])));
@@ -179,9 +184,11 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_much_for_one_entry_goes_into_the_next() {
+    fn inputs_beyond_the_size_limit_go_into_the_next_epoch() {
         let mut epochs = epochs(0);
-        for (input, size) in [("a", ENTRY + 1), ("b", 1), ("c", ENTRY - 1), ("d", 1)] {
+        for (input, size) in
+            [("a", MAX_ENTRY_BYTES + 1), ("b", 1), ("c", MAX_ENTRY_BYTES - 1), ("d", 1)]
+        {
             epochs.add(input, size, ms(1_000));
         }
         assert_eq!(epochs.close(ms(1_010)), Some((ms(1_000), vec!["a"])));

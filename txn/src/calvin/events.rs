@@ -6,24 +6,25 @@ use tokio::sync::oneshot;
 use super::backlog::EpochInput;
 use super::reads::Read;
 
-/// The name under which its failure is reported.
+/// The executor task's name in failure reports.
 pub(super) const EXECUTOR: &str = "the Calvin executor";
 
-/// What the executor hears of.
 #[derive(Debug)]
 pub(super) enum Event {
     /// A sequencer has closed an epoch and all before it.
     Closed { sequencer: usize, epoch: Timestamp, inputs: Option<EpochInput> },
-    /// The input at this place is done.
+    /// The input with this timestamp was executed.
     Done(Timestamp),
-    /// An input can't be done here any more: others have forgotten what this node has to know of it.
-    Lost,
-    /// A sequencer's inputs up to this one, or some of them, may never be heard of: they aren't kept any more.
-    Forgotten(Timestamp),
-    /// Somebody waits until everything up to there is executed.
+    /// An input cannot be executed, because other partitions no longer have the votes or rows that
+    /// it needs. This node must restore a checkpoint.
+    NeedsCheckpoint,
+    /// A sequencer's log was truncated up to this timestamp. If that is beyond this node's
+    /// progress, it must restore a checkpoint.
+    Truncated(Timestamp),
+    /// A task waits for the execution of all inputs up to this timestamp.
     Wanted(Timestamp),
-    /// Nobody needs rows any more that have gone to other partitions.
+    /// The rows that have moved to other partitions may now be deleted.
     Moved,
-    /// Somebody wants to know when rows are as they will be as of a timestamp.
+    /// A read waits for the earlier inputs that write its keys.
     Read(Read<oneshot::Sender<()>>),
 }

@@ -1,4 +1,4 @@
-//! Executes an input whose turn has come.
+//! Executes an input that holds its locks: validates it, exchanges votes, and applies its writes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,8 +10,8 @@ use meridian_truetime::{EnvironmentExt, Moment, Timestamp, Work};
 use super::input::{Change, Input, Task};
 use super::node::Calvin;
 use super::outcomes::Executed;
-use super::partitions::{Share, Tablets};
-use super::progress::{DONE, RULES, record};
+use super::partitions::{Boundaries, Participants};
+use super::progress::{DONE, METADATA, record};
 use super::validate::validate;
 use super::vote_cache::Round;
 use super::{checkpoint, large, reexecution, votes};
@@ -19,85 +19,86 @@ use crate::api::{Computed, Mutation, TxnError};
 use crate::failpoints;
 use crate::tablets::map::{directory_delete, directory_range};
 
-/// A transaction's rows are written so many at a time: others have to write, too.
-const STRIDE: usize = 4_096;
+/// A large transaction writes this many rows per batch, and lets other tasks run in between.
+const BATCH_ROWS: usize = 4_096;
 
-/// An input as this node is about to execute it.
+/// An input that is ready to request its locks.
 #[derive(Debug)]
-pub(super) struct Turn {
+pub(super) struct Job {
     pub(super) input: Input,
-    /// When this node knew its place in the order.
+    /// When this node learned the input's position in the order.
     pub(super) ordered: Moment,
-    pub(super) share: Share,
-    /// Where tablets are with it.
-    pub(super) tablets: Arc<Tablets>,
-    /// Whether it changes that.
+    pub(super) share: Participants,
+    /// The tablet boundaries, including any change that this input makes.
+    pub(super) tablets: Arc<Boundaries>,
+    /// Whether the input may move rows between partitions.
     moves_tablets: bool,
 }
 
-/// What comes of an input while it is executed.
+/// The results that accumulate while an input is executed.
 #[derive(Default)]
 struct Effects {
-    /// What is committed together with the note that it is done.
+    /// The writes that are committed atomically with the record of the node's progress.
     batch: WriteBatch,
-    /// Of all that it writes here.
+    /// The checksum of the input's writes in this partition.
     checksum: crc32fast::Hasher,
-    /// How long it has waited for other partitions.
+    /// The time spent waiting for other partitions.
     remote: Duration,
-    /// What a procedure says that was run anew.
+    /// The procedure's result, if it was re-executed.
     answer: Option<Vec<u8>>,
 }
 
-/// Who takes part in an input, behind all that is executed alone before it.
-pub(super) fn prepare(calvin: &Calvin, input: Input, ordered: Moment) -> Result<Turn, TxnError> {
-    let moves_tablets = !calvin.partitions.is_whole() && input.task.changes_tablets();
+/// Determines the partitions that take part in an input. All earlier tablet changes must be
+/// executed.
+pub(super) fn prepare(calvin: &Calvin, input: Input, ordered: Moment) -> Result<Job, TxnError> {
+    let moves_tablets = !calvin.partitions.is_unpartitioned() && input.task.changes_tablets();
     let mut tablets = calvin.tablets();
-    let mut share = Share { here: true, ..Share::default() };
+    let mut share = Participants { here: true, ..Participants::default() };
     if let Task::Change(change) = &input.task {
         if moves_tablets {
             tablets = Arc::new(tablets.with(change)?);
         }
         share = calvin.partitions.share(change, &tablets);
     }
-    Ok(Turn { input, ordered, share, tablets, moves_tablets })
+    Ok(Job { input, ordered, share, tablets, moves_tablets })
 }
 
-/// Executes what has all its locks. [`TxnError::TooOld`]: this node is so far behind that it can't.
-pub(super) async fn execute(
-    calvin: &Calvin,
-    at: Timestamp,
-    mut turn: Turn,
-) -> Result<(), TxnError> {
+/// Executes an input that holds all its locks. Fails with [`TxnError::TooOld`] if this node lags
+/// too far to do so.
+pub(super) async fn execute(calvin: &Calvin, at: Timestamp, mut job: Job) -> Result<(), TxnError> {
     let began = calvin.env.moment();
     calvin.env.reach(failpoints::EXECUTES).await;
-    if let Task::Large(pieces) = &turn.input.task
-        && let Some(change) = large::assemble(&calvin.data.snapshot()?, pieces)?
+    if let Task::Large(chunks) = &job.input.task
+        && let Some(change) = large::assemble(&calvin.data.snapshot()?, chunks)?
     {
         calvin.env.reach(failpoints::ASSEMBLED).await;
-        turn = prepare(calvin, Input { task: Task::Change(change), ..turn.input }, turn.ordered)?;
-        calvin.progress().strides += 1;
+        job = prepare(calvin, Input { task: Task::Change(change), ..job.input }, job.ordered)?;
+        calvin.progress().batches_written += 1;
     }
     let mut effects = Effects::default();
-    let outcome = run_task(calvin, at, &turn, &mut effects).await?;
+    let outcome = run_task(calvin, at, &job, &mut effects).await?;
     let Effects { mut batch, mut checksum, remote, answer } = effects;
-    let Turn { input, ordered, share, moves_tablets, .. } = turn;
+    let Job { input, ordered, share, moves_tablets, .. } = job;
     checksum.update(&record(&(at, outcome.is_ok())));
     let same_tablets = !input.task.changes_tablets();
     let mut progress = calvin.progress();
-    progress.is_taught &= same_tablets;
+    progress.is_map_current &= same_tablets;
     progress.finish(at, share.here.then(|| checksum.finalize()));
     if share.here {
         batch.put_record(DONE, record(&progress.done));
         calvin.data.commit(batch)?;
     }
     if moves_tablets {
-        calvin.set_maps(calvin.maps().with(at, Tablets::read(&calvin.data.snapshot()?, at)?));
+        calvin.set_history(
+            calvin.history().with(at, Boundaries::read(&calvin.data.snapshot()?, at)?),
+        );
     }
     let (epoch, held) = (input.waited, calvin.env.moment().since(began));
     let partitions = share.others.len() + usize::from(share.here);
     let executed = Executed { at, epoch, ordered, held, remote, partitions, answer };
-    // Before anybody can see that it is done: who waits would take it for lost, and send it again.
-    // An expired input may be a late duplicate of one that commits, so it proves nothing.
+    // Deliver the outcome while `progress` is locked. Otherwise the gateway could see execution
+    // pass the input without an outcome, and would submit it again. An expired input reports
+    // nothing, because it may be a late duplicate of one that commits.
     if !has_expired(calvin, &input, at) {
         calvin.outcomes.deliver(input.id, outcome.map(|()| executed));
     }
@@ -109,35 +110,36 @@ pub(super) async fn execute(
 }
 
 fn has_expired(calvin: &Calvin, input: &Input, at: Timestamp) -> bool {
-    calvin.calendar.place(at).0 > input.expires
+    calvin.calendar.decompose(at).0 > input.expires
 }
 
-/// What all nodes make of an input; the outer error is this node's own.
+/// The inner result is the input's outcome, which is the same on all nodes. The outer error is a
+/// local failure.
 async fn run_task(
     calvin: &Calvin,
     at: Timestamp,
-    turn: &Turn,
+    job: &Job,
     effects: &mut Effects,
 ) -> Result<Result<(), TxnError>, TxnError> {
-    Ok(match &turn.input.task {
-        // Whoever sent it has stopped waiting, and may have tried again.
-        _ if has_expired(calvin, &turn.input, at) => Err(TxnError::Conflict),
-        Task::Change(change) => run_transaction(calvin, at, change, turn, effects).await?,
+    Ok(match &job.input.task {
+        // The gateway has stopped waiting for an expired input, and may have submitted it again.
+        _ if has_expired(calvin, &job.input, at) => Err(TxnError::Conflict),
+        Task::Change(change) => run_transaction(calvin, at, change, job, effects).await?,
         Task::Remove(descriptor) => remove_tablet(calvin, at, descriptor, &mut effects.batch),
         Task::Collect(horizon) => {
             let mut progress = calvin.progress();
-            progress.rules.horizon = progress.rules.horizon.max(*horizon);
-            let horizon = progress.rules.horizon;
-            progress.rules.fences.forget(horizon);
-            effects.batch.put_record(RULES, record(&progress.rules));
+            progress.metadata.horizon = progress.metadata.horizon.max(*horizon);
+            let horizon = progress.metadata.horizon;
+            progress.metadata.fences.forget(horizon);
+            effects.batch.put_record(METADATA, record(&progress.metadata));
             effects.batch.clear_range(large::before(horizon));
             Ok(())
         }
-        Task::Piece(piece) => {
-            effects.batch.put(large::key(at), at, Some(piece.to_vec()));
+        Task::Chunk(chunk) => {
+            effects.batch.put(large::key(at), at, Some(chunk.to_vec()));
             Ok(())
         }
-        // It could not be put together.
+        // A large transaction gets here only if one of its chunks is missing.
         Task::Large(_) => Err(TxnError::Conflict),
     })
 }
@@ -149,7 +151,7 @@ fn remove_tablet(
     batch: &mut WriteBatch,
 ) -> Result<(), TxnError> {
     let progress = calvin.progress();
-    if progress.rules.dropped(descriptor).is_none_or(|since| since > progress.rules.horizon) {
+    if progress.metadata.dropped(descriptor).is_none_or(|since| since > progress.metadata.horizon) {
         return Err(TxnError::Conflict);
     }
     batch.clear_range(descriptor.range.clone());
@@ -161,35 +163,35 @@ async fn run_transaction(
     calvin: &Calvin,
     at: Timestamp,
     change: &Change,
-    turn: &Turn,
+    job: &Job,
     effects: &mut Effects,
 ) -> Result<Result<(), TxnError>, TxnError> {
-    let Turn { share, tablets, .. } = turn;
+    let Job { share, tablets, .. } = job;
     let part = share.part.as_ref().unwrap_or(change);
     let reads = part.reads.keys.len() + part.reads.ranges.len();
     calvin.env.work(Work::Read(reads as u64)).await;
-    let allowed = calvin.progress().rules.check(change, at);
+    let allowed = calvin.progress().metadata.check(change, at);
     if let Err(refused) = allowed {
         return Ok(Err(refused));
     }
     let own = validate(part, at, &calvin.data.snapshot()?)?;
-    let anew = match (
+    let rerun = match (
         votes::exchange(calvin, at, Round::First, own, share, &mut effects.remote).await?,
         &change.call,
     ) {
         (Ok(()), _) => None,
         (Err(TxnError::Conflict), Some(call)) => {
-            match reexecute(calvin, at, change, call, turn, effects).await? {
+            match reexecute(calvin, at, change, call, job, effects).await? {
                 Ok(computed) => Some(computed),
                 Err(refused) => return Ok(Err(refused)),
             }
         }
         (refused, _) => return Ok(refused),
     };
-    if turn.moves_tablets {
+    if job.moves_tablets {
         checkpoint::fetch_moved(calvin, tablets, at).await?;
     }
-    let all = anew.as_ref().map_or(&change.mutations, |anew| &anew.mutations);
+    let all = rerun.as_ref().map_or(&change.mutations, |rerun| &rerun.mutations);
     let is_here = |mutation: &&Mutation| {
         share.part.is_none()
             || tablets.at(mutation.key()).is_some_and(|id| calvin.partitions.has(id))
@@ -199,16 +201,17 @@ async fn run_transaction(
     if !change.fences.is_empty() {
         let mut progress = calvin.progress();
         for (table, version) in &change.fences {
-            progress.rules.fences.raise(*table, *version, at);
+            progress.metadata.fences.raise(*table, *version, at);
         }
-        effects.batch.put_record(RULES, record(&progress.rules));
+        effects.batch.put_record(METADATA, record(&progress.metadata));
     }
-    effects.answer = anew.map(|anew| anew.answer);
+    effects.answer = rerun.map(|rerun| rerun.answer);
     Ok(Ok(()))
 }
 
-/// Writes a transaction's rows. Many go before it is done: nobody reads at its timestamp until then, and after a crash
-/// it is executed again. But those of the directory don't, for a node that starts goes by all that it finds there.
+/// Writes a transaction's rows. Full batches are committed early. That is safe because no read sees
+/// the timestamp until the input is finished, and a crash causes it to be executed again. Rows of
+/// the tablet map are never written early, because a restarting node loads all their versions.
 async fn write(
     calvin: &Calvin,
     at: Timestamp,
@@ -216,51 +219,53 @@ async fn write(
     effects: &mut Effects,
 ) -> Result<(), TxnError> {
     let directory = directory_range();
-    for stride in mutations.chunks(STRIDE) {
-        calvin.env.work(Work::Write(stride.len() as u64)).await;
+    for rows in mutations.chunks(BATCH_ROWS) {
+        calvin.env.work(Work::Write(rows.len() as u64)).await;
         let mut ahead = WriteBatch::new();
-        for mutation in stride {
+        for mutation in rows {
             effects.checksum.update(mutation.key());
             if let Mutation::Insert { value, .. } | Mutation::Put { value, .. } = mutation {
                 effects.checksum.update(value);
             }
-            let goes_ahead = stride.len() == STRIDE && !directory.contains(mutation.key());
-            let batch = if goes_ahead { &mut ahead } else { &mut effects.batch };
+            let is_early = rows.len() == BATCH_ROWS && !directory.contains(mutation.key());
+            let batch = if is_early { &mut ahead } else { &mut effects.batch };
             (*mutation).clone().write(at, batch);
         }
         if !ahead.is_empty() {
             calvin.data.commit(ahead)?;
-            calvin.progress().strides += 1;
+            calvin.progress().batches_written += 1;
             tokio::task::yield_now().await;
         }
     }
     Ok(())
 }
 
-/// Computes a change anew, together with all others who take part in it.
+/// Re-executes a procedure call, and agrees on its outcome with the other partitions.
 async fn reexecute(
     calvin: &Calvin,
     at: Timestamp,
     change: &Change,
     call: &[u8],
-    turn: &Turn,
+    job: &Job,
     effects: &mut Effects,
 ) -> Result<Result<Computed, TxnError>, TxnError> {
-    calvin.env.reach(failpoints::REPEATS).await;
+    calvin.env.reach(failpoints::REEXECUTES).await;
     let computed = match reexecution::compute(calvin, at, change, call).await? {
         Ok(computed) => computed,
         refused => return Ok(refused),
     };
     effects.remote += computed.remote;
-    // Nothing is left to vote on but whether a row is there that it adds.
+    // The new reads are current by construction, so only a duplicate key could still cause a
+    // refusal.
     if !computed.mutations.iter().any(|it| matches!(it, Mutation::Insert { .. })) {
         return Ok(Ok(computed));
     }
     let mutations = computed.mutations.clone();
-    let anew = Change { mutations, ..Change::default() };
-    let part = calvin.partitions.part(&anew, &turn.tablets);
+    let rerun = Change { mutations, ..Change::default() };
+    let part = calvin.partitions.part(&rerun, &job.tablets);
     let own = validate(&part, at, &calvin.data.snapshot()?)?;
     let vote =
-        votes::exchange(calvin, at, Round::Anew, own, &turn.share, &mut effects.remote).await?;
+        votes::exchange(calvin, at, Round::Reexecution, own, &job.share, &mut effects.remote)
+            .await?;
     Ok(vote.map(|()| computed))
 }

@@ -1,11 +1,13 @@
-//! Puts the merged input into execution.
+//! Schedules the merged input for execution.
 //!
-//! One task puts what the sequencers have logged into its order and has locks granted in that order; whatever has its locks
-//! is executed in a task of its own. So what doesn't conflict goes on side by side, and may be done out of order; readers see
-//! all up to the first that isn't done ([`Calvin::visible`]).
+//! One task merges the sequencers' logs, and requests each input's locks in that order. An input
+//! that holds its locks runs in a task of its own, so inputs without conflicts run concurrently and
+//! may finish out of order. Readers see everything before the first unfinished input
+//! ([`Calvin::visible`]).
 //!
-//! Who takes part in what depends on where tablets are, and what is valid on schemas and the horizon. What changes these is
-//! executed alone ([`Task::is_alone`]): after all before it, and nothing behind it is looked at before it is done.
+//! All inputs depend on the tablet boundaries, the schema versions and the garbage collection
+//! horizon. An input that changes these runs *exclusively* ([`Task::is_exclusive`]): after all
+//! earlier inputs have finished, and before any later one is scheduled.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
@@ -18,115 +20,118 @@ use tokio::sync::{oneshot, watch};
 use super::backlog::{self, EpochInput};
 use super::calendar::Calendar;
 use super::events::{EXECUTOR, Event};
-use super::execute::{self, Turn};
+use super::execute::{self, Job};
 use super::input::{Change, Input, Task};
 use super::merge::Merge;
 use super::node::Calvin;
 use super::progress::is_complete;
 use super::reads::Reads;
 use super::schedule::{Lock, Schedule};
-use super::sequencer::Wish;
+use super::sequencer::LeaderMessage;
 use super::{checkpoint, input_log};
 use crate::api::TxnError;
 
-/// What nobody else may change, or see, while an input is executed here.
-fn locks(turn: &Turn) -> Vec<Lock> {
-    let Task::Change(change) = &turn.input.task else { return Vec::new() };
-    let Change { reads, mutations, .. } = turn.share.part.as_ref().unwrap_or(change);
+/// The locks that an input needs in this partition.
+fn locks(job: &Job) -> Vec<Lock> {
+    let Task::Change(change) = &job.input.task else { return Vec::new() };
+    let Change { reads, mutations, .. } = job.share.part.as_ref().unwrap_or(change);
     let read = reads.keys.iter().map(|(key, _)| (KeyRange::point(key.clone()), false));
     let read = read.chain(reads.ranges.iter().map(|range| (range.clone(), false)));
     let written = mutations.iter().map(|mutation| (KeyRange::point(mutation.key()), true));
     read.chain(written).collect()
 }
 
-/// What a node executes, and what it is about to.
+/// The scheduler: tracks each input from the merged order until it is executed.
 pub(super) struct Executor {
     calvin: Weak<Calvin>,
-    tell: UnboundedSender<Event>,
+    sender: UnboundedSender<Event>,
     merge: Merge<EpochInput>,
-    /// For each epoch that was taken from the merge and is not done: its last place, and its bytes.
+    /// For each epoch that was taken from the merge and is not finished: its last timestamp and its
+    /// size.
     window: VecDeque<(Timestamp, usize)>,
     window_bytes: usize,
-    /// In order, behind something that is executed alone.
-    coming: VecDeque<(Timestamp, Input, Moment)>,
+    /// Inputs that have not requested locks yet, because an exclusive input comes first.
+    queued: VecDeque<(Timestamp, Input, Moment)>,
     schedule: Schedule,
-    /// Those that wait for locks.
-    waiting: BTreeMap<Timestamp, Turn>,
-    /// How many have theirs.
+    /// Inputs that wait for locks.
+    waiting: BTreeMap<Timestamp, Job>,
+    /// The number of inputs that are executing.
     running: usize,
-    /// Ends those where they stand, as a crash would.
+    /// Cancels the executing inputs before a checkpoint is restored.
     abandon: watch::Sender<()>,
     reads: Reads<oneshot::Sender<()>>,
-    /// What is executed alone.
-    alone: Option<Timestamp>,
-    /// The last that is in order.
+    /// The exclusive input that is executing, if any.
+    exclusive: Option<Timestamp>,
+    /// The last input that was taken from the merge.
     last: Timestamp,
-    /// Up to where somebody wants to be sure that nothing comes.
+    /// The highest timestamp whose execution a task waits for.
     wanted: Timestamp,
-    /// A copy of another node's has to have executed everything up to there, for this one can't.
-    lacking: Option<Timestamp>,
+    /// If set, this node must restore a checkpoint that includes this timestamp.
+    needed: Option<Timestamp>,
 }
 
 impl Executor {
-    pub(super) fn new(calvin: &Arc<Calvin>, tell: UnboundedSender<Event>) -> Self {
+    pub(super) fn new(calvin: &Arc<Calvin>, sender: UnboundedSender<Event>) -> Self {
         Self {
-            tell,
+            sender,
             merge: Merge::new(calvin.calendar, calvin.sequencers.len()),
             window: VecDeque::new(),
             window_bytes: 0,
-            coming: VecDeque::new(),
+            queued: VecDeque::new(),
             schedule: Schedule::default(),
             waiting: BTreeMap::new(),
             running: 0,
             abandon: watch::Sender::new(()),
             reads: Reads::new(),
-            alone: None,
+            exclusive: None,
             last: calvin.last(),
             wanted: Timestamp::MIN,
-            lacking: (!is_complete(*calvin.copies.borrow())).then(|| calvin.last()),
+            needed: (!is_complete(*calvin.restores.borrow())).then(|| calvin.last()),
             calvin: Arc::downgrade(calvin),
         }
     }
 
-    /// Executes for as long as the node lives.
+    /// Handles events until the node stops.
     pub(super) async fn run(mut self, mut events: UnboundedReceiver<Event>) {
         while let Some(event) = events.recv().await {
             let calvin = self.calvin.upgrade().filter(|calvin| calvin.check().is_ok());
             let Some(calvin) = calvin else { return };
-            let mut free = self.hear(&calvin, event);
-            if let Some(lacking) = self.lacking {
-                // What is under way may be waiting for what will never be done here.
+            let mut free = self.on_event(&calvin, event);
+            if let Some(needed) = self.needed {
+                // Cancel the executing inputs, because they may wait for one that will never run
+                // here.
                 self.abandon.send_replace(());
                 if self.running == 0 {
                     drop(calvin);
-                    let Some(through) = checkpoint::take(&self.calvin, lacking).await else {
+                    let Some(through) = checkpoint::restore(&self.calvin, needed).await else {
                         return;
                     };
-                    (self.last, self.lacking, self.alone) = (through, None, None);
+                    (self.last, self.needed, self.exclusive) = (through, None, None);
                     (self.schedule, self.waiting) = (Schedule::default(), BTreeMap::new());
-                    (self.coming, self.reads) = (VecDeque::new(), Reads::new());
+                    (self.queued, self.reads) = (VecDeque::new(), Reads::new());
                     (self.window, self.window_bytes) = (VecDeque::new(), 0);
-                    let _ = self.tell.send(Event::Wanted(Timestamp::MIN));
+                    let _ = self.sender.send(Event::Wanted(Timestamp::MIN));
                 }
                 continue;
             }
             if let Err(error) = self.order(&calvin, &mut free) {
                 return calvin.watchdog.task_failed(EXECUTOR, error);
             }
-            if self.lacking.is_some() {
-                let _ = self.tell.send(Event::Wanted(Timestamp::MIN));
+            if self.needed.is_some() {
+                let _ = self.sender.send(Event::Wanted(Timestamp::MIN));
                 continue;
             }
-            // Before anything begins: a procedure looks for tablets in what is visible.
-            self.show(&calvin);
-            for (at, turn) in free {
-                self.begin(&calvin, at, turn);
+            // Publish the progress first, because a re-executed procedure reads the tablet map at
+            // the visible timestamp.
+            self.publish(&calvin);
+            for (at, job) in free {
+                self.begin(&calvin, at, job);
             }
         }
     }
 
-    /// Lets readers know how far it has come.
-    fn show(&mut self, calvin: &Calvin) {
+    /// Publishes the visible timestamp, and wakes the reads that can proceed.
+    fn publish(&mut self, calvin: &Calvin) {
         calvin.set_missing(self.merge.missing(self.wanted));
         let frontier = self.merge.frontier();
         let visible = {
@@ -135,45 +140,45 @@ impl Executor {
             progress.visible(frontier)
         };
         calvin.visible.send_if_modified(|shown| {
-            let goes_on = *shown < visible;
+            let advances = *shown < visible;
             *shown = visible.max(*shown);
-            goes_on
+            advances
         });
-        let unscheduled = self.alone.or(self.coming.front().map(|(at, ..)| *at));
+        let unscheduled = self.exclusive.or(self.queued.front().map(|(at, ..)| *at));
         for reader in self.reads.ready(unscheduled.unwrap_or(frontier), &self.schedule) {
             let _ = reader.send(());
         }
     }
 
-    /// Executes what has all its locks, in a task of its own.
-    fn begin(&mut self, calvin: &Arc<Calvin>, at: Timestamp, turn: Turn) {
+    /// Spawns a task for an input that holds all its locks.
+    fn begin(&mut self, calvin: &Arc<Calvin>, at: Timestamp, job: Job) {
         self.running += 1;
-        let (executing, tell) = (Arc::clone(calvin), self.tell.clone());
+        let (executing, sender) = (Arc::clone(calvin), self.sender.clone());
         let mut abandoned = self.abandon.subscribe();
-        let is_large = matches!(turn.input.task, Task::Large(_));
+        let is_large = matches!(job.input.task, Task::Large(_));
         let task = async move {
             let event = tokio::select! {
                 biased;
-                _ = abandoned.changed() => Event::Lost,
-                executed = execute::execute(&executing, at, turn) => match executed {
+                _ = abandoned.changed() => Event::NeedsCheckpoint,
+                executed = execute::execute(&executing, at, job) => match executed {
                     Ok(()) => Event::Done(at),
-                    Err(TxnError::TooOld { .. }) => Event::Lost,
+                    Err(TxnError::TooOld { .. }) => Event::NeedsCheckpoint,
                     Err(error) => return executing.watchdog.task_failed(EXECUTOR, error),
                 },
             };
-            let _ = tell.send(event);
+            let _ = sender.send(event);
         };
         let task = calvin.watchdog.vital(EXECUTOR, task);
         if is_large { calvin.env.compute(task) } else { calvin.env.spawn(task) }
     }
 
-    /// Takes note of something; who has got all locks by that.
-    fn hear(&mut self, calvin: &Calvin, event: Event) -> Vec<(Timestamp, Turn)> {
+    /// Handles an event, and returns the inputs that now hold all their locks.
+    fn on_event(&mut self, calvin: &Calvin, event: Event) -> Vec<(Timestamp, Job)> {
         match event {
             Event::Closed { sequencer, epoch, inputs } => {
                 if inputs.is_some() {
                     for sequencer in &calvin.sequencers {
-                        let _ = sequencer.wishes.send(Wish::Saw(epoch));
+                        let _ = sequencer.inbox.send(LeaderMessage::InputLogged(epoch));
                     }
                 }
                 self.merge.close(sequencer, epoch, inputs);
@@ -183,47 +188,49 @@ impl Executor {
                     sequencers.for_each(|other| self.merge.close(other, silent, None));
                 }
             }
-            Event::Forgotten(through) if through > self.last => {
-                self.lacking = self.lacking.max(Some(through));
+            Event::Truncated(through) if through > self.last => {
+                self.needed = self.needed.max(Some(through));
             }
             Event::Wanted(at) => self.wanted = self.wanted.max(at),
             Event::Read(read) => self.reads.add(read),
             Event::Done(at) => {
                 self.running -= 1;
                 self.reads.done(at);
-                self.alone = self.alone.filter(|alone| *alone != at);
+                self.exclusive = self.exclusive.filter(|exclusive| *exclusive != at);
                 let next = self.schedule.done(at).into_iter();
                 return next.filter_map(|next| self.waiting.remove_entry(&next)).collect();
             }
-            Event::Lost => {
+            Event::NeedsCheckpoint => {
                 self.running -= 1;
-                self.lacking = self.lacking.max(Some(self.last));
+                self.needed = self.needed.max(Some(self.last));
             }
-            Event::Moved if self.alone.is_none() && self.lacking.is_none() => {
+            Event::Moved if self.exclusive.is_none() && self.needed.is_none() => {
                 if let Err(error) = checkpoint::clear_moved(calvin) {
-                    tracing::warn!(%error, "rows of other partitions are still here");
+                    tracing::warn!(%error, "could not delete moved rows");
                 }
             }
-            Event::Forgotten(_) | Event::Moved => {}
+            Event::Truncated(_) | Event::Moved => {}
         }
         Vec::new()
     }
 
-    /// Puts what is known into order, and has it ask for locks; adds those who have got theirs.
+    /// Takes inputs from the merge and requests their locks. Adds those that get them at once to
+    /// `free`.
     fn order(
         &mut self,
         calvin: &Arc<Calvin>,
-        free: &mut Vec<(Timestamp, Turn)>,
+        free: &mut Vec<(Timestamp, Job)>,
     ) -> Result<(), TxnError> {
         loop {
-            self.schedule_coming(calvin, free)?;
+            self.schedule_queued(calvin, free)?;
             if !self.take_epoch(calvin)? {
                 return Ok(());
             }
         }
     }
 
-    /// Takes the next input from the merge, if there is room for it. Returns whether it did.
+    /// Takes the next sequencer's share of an epoch from the merge, if the memory limit allows.
+    /// Returns whether the caller should continue.
     fn take_epoch(&mut self, calvin: &Calvin) -> Result<bool, TxnError> {
         let (now, done) = (calvin.env.moment(), calvin.last());
         while let Some((_, bytes)) = self.window.pop_front_if(|(last, _)| *last <= done) {
@@ -236,26 +243,27 @@ impl Executor {
         let inputs = match input {
             EpochInput::InMemory { inputs, .. } => inputs,
             EpochInput::Stored => {
-                let (view, (epoch, place, _)) =
-                    (calvin.data.snapshot()?, calvin.calendar.place(first));
-                let Some(inputs) = input_log::inputs_of(&view, place, epoch)? else {
-                    // Either it was executed, or a snapshot has replaced the records.
-                    self.lacking =
-                        Some(input_log::floor(&view, place)?).filter(|floor| *floor > self.last);
-                    return Ok(self.lacking.is_none());
+                let (view, (epoch, index, _)) =
+                    (calvin.data.snapshot()?, calvin.calendar.decompose(first));
+                let Some(inputs) = input_log::inputs_of(&view, index, epoch)? else {
+                    // The epoch's record is gone. Unless this node has already executed it, a
+                    // checkpoint is needed.
+                    self.needed = Some(input_log::truncated(&view, index)?)
+                        .filter(|truncated| *truncated > self.last);
+                    return Ok(self.needed.is_none());
                 };
                 inputs
             }
         };
         let bytes = inputs.iter().map(Input::size).sum();
 
-        for (place, input) in inputs.into_iter().enumerate() {
-            let at = Calendar::at(first, place);
-            // Else it was done before the node was started.
+        for (index, input) in inputs.into_iter().enumerate() {
+            let at = Calendar::at(first, index);
+            // Skip inputs that were executed before a restart.
             if at > self.last {
                 self.last = at;
                 calvin.progress().begin(at);
-                self.coming.push_back((at, input, now));
+                self.queued.push_back((at, input, now));
             }
         }
         self.window.push_back((self.last, bytes));
@@ -263,29 +271,29 @@ impl Executor {
         Ok(true)
     }
 
-    fn schedule_coming(
+    fn schedule_queued(
         &mut self,
         calvin: &Arc<Calvin>,
-        free: &mut Vec<(Timestamp, Turn)>,
+        free: &mut Vec<(Timestamp, Job)>,
     ) -> Result<(), TxnError> {
-        while self.alone.is_none()
-            && let Some((at, input, _)) = self.coming.front()
+        while self.exclusive.is_none()
+            && let Some((at, input, _)) = self.queued.front()
         {
-            let is_alone = input.task.is_alone();
-            if is_alone && !calvin.progress().is_next(*at) {
+            let is_exclusive = input.task.is_exclusive();
+            if is_exclusive && !calvin.progress().is_next(*at) {
                 break;
             }
-            let Some((at, input, ordered)) = self.coming.pop_front() else { break };
-            let turn = execute::prepare(calvin, input, ordered)?;
-            if !turn.share.here && !calvin.outcomes.is_awaited(turn.input.id) {
+            let Some((at, input, ordered)) = self.queued.pop_front() else { break };
+            let job = execute::prepare(calvin, input, ordered)?;
+            if !job.share.here && !calvin.outcomes.is_awaited(job.input.id) {
                 calvin.progress().finish(at, None);
                 continue;
             }
-            self.alone = is_alone.then_some(at);
-            if self.schedule.add(at, locks(&turn)) || mutants::is("locks-out-of-order") {
-                free.push((at, turn));
+            self.exclusive = is_exclusive.then_some(at);
+            if self.schedule.add(at, locks(&job)) || mutants::is("locks-out-of-order") {
+                free.push((at, job));
             } else {
-                self.waiting.insert(at, turn);
+                self.waiting.insert(at, job);
             }
         }
         Ok(())

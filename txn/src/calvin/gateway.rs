@@ -10,31 +10,31 @@ use super::closing;
 use super::groups::unavailable;
 use super::input::{Input, Task};
 use super::outcomes::{Executed, Outcome};
-use super::requests::{Ask, ask_sequencer};
+use super::requests::{SequencerRequest, ask_sequencer};
 use crate::api::{Phases, TxnError};
 use crate::gateway::Node;
 use crate::gateway::retry::{RETRY_TIMEOUT, Retry};
 use crate::gateway::rpc::Effect;
 use crate::waits::{self, Cause, Span, WaitTimes};
 
-/// An input that isn't in an epoch by then has no effect.
-const EXPIRES: Duration = Duration::from_secs(2);
+/// An input has no effect unless it is sequenced within this time.
+const INPUT_LIFETIME: Duration = Duration::from_secs(2);
 
-/// What was sequenced and executed.
+/// The result of an input that was executed successfully.
 pub(crate) struct Sequenced {
-    /// Its place.
+    /// The input's position in the order, which is its commit timestamp.
     pub(crate) at: Timestamp,
-    /// What took how long.
     pub(crate) phases: Phases,
     /// How many partitions took part.
     pub(crate) partitions: usize,
-    /// What a procedure says that was run anew.
+    /// The procedure's result, if it was re-executed.
     pub(crate) answer: Option<Vec<u8>>,
 }
 
-/// Has something sequenced, and executed.
+/// Submits a task to the sequencer, and waits until it is executed.
 pub(super) async fn sequence(node: &Node, task: Task) -> Result<Sequenced, TxnError> {
-    // Every region has a sequencer that must close the epoch. A refused input has no phases.
+    // The wait crosses regions if there are several, because each region's sequencer must close the
+    // epoch. If the input is refused, the whole wait counts as replication.
     let region = &node.roster.own().region;
     let span = Span::replication(node.current_members().iter().any(|it| it.region != *region));
     let sequenced = waits::ignore(send_to_sequencer(node, task)).await?;
@@ -56,13 +56,13 @@ async fn send_to_sequencer(node: &Node, task: Task) -> Result<Sequenced, TxnErro
     loop {
         calvin.check()?;
         let id = node.transactions.next_id();
-        // The fastest clock names the epochs, and a wrong one may have left them far ahead.
-        let lifetime = EXPIRES + node.uncertainty().excess();
+        // Epochs follow the fastest clock, so the newest one may be far ahead of this node's clock.
+        let lifetime = INPUT_LIFETIME + node.uncertainty().excess();
         let expires = calvin
             .calendar
             .epoch_of(node.clock().now().latest.max(calvin.newest_epoch()).plus(lifetime));
         let (_registration, mut outcome) = calvin.outcomes.register(id);
-        let ask = Ask::Sequence(Box::new(Input {
+        let ask = SequencerRequest::Sequence(Box::new(Input {
             id,
             expires,
             waited: Duration::ZERO,
@@ -74,9 +74,10 @@ async fn send_to_sequencer(node: &Node, task: Task) -> Result<Sequenced, TxnErro
             Either::Right((Ok(_) | Err(TxnError::Unknown { .. }), _)) => {}
             Either::Right((Err(error), _)) => return Err(error),
         }
-        // Behind the epoch in which it expires, everybody knows what became of it.
+        // Once the expiry epoch is executed, the input either has an outcome or can never take
+        // effect.
         let over = calvin.calendar.next(expires);
-        let expired = Box::pin(closing::await_executed(node, over, EXPIRES + RETRY_TIMEOUT));
+        let expired = Box::pin(closing::await_executed(node, over, INPUT_LIFETIME + RETRY_TIMEOUT));
         match select(&mut outcome, expired).await {
             Either::Left((outcome, _)) => return await_visible(node, outcome, began).await,
             Either::Right((passed, _)) => {
@@ -92,7 +93,8 @@ async fn send_to_sequencer(node: &Node, task: Task) -> Result<Sequenced, TxnErro
     }
 }
 
-/// What became of an input that was sent at that moment, once everybody here sees it.
+/// Waits until an executed input is visible to reads on this node, and computes the durations of
+/// its phases.
 async fn await_visible(
     node: &Node,
     outcome: Result<Outcome, oneshot::error::RecvError>,

@@ -33,8 +33,8 @@ fn spread<D: Ord>(
     voters: usize,
     distance: impl Fn(&Member) -> D,
 ) -> Vec<NodeId> {
-    let rank = |(place, member): (usize, &Member)| {
-        let before = members[..place].iter().filter(|other| other.region == member.region).count();
+    let rank = |(index, member): (usize, &Member)| {
+        let before = members[..index].iter().filter(|other| other.region == member.region).count();
         (before, distance(member), member.id)
     };
     let mut ranked: Vec<_> = members.iter().enumerate().map(rank).collect();
@@ -43,9 +43,9 @@ fn spread<D: Ord>(
 }
 
 impl Sequencers {
-    /// Each sequencer votes with the regions nearest to its own. The most remote takes the last turn,
-    /// because no earlier one waits for it in the same epoch. Ties go by the regions' names, so the order
-    /// of the members does not matter.
+    /// Gives each sequencer voters in the regions nearest to its own. The most remote sequencer
+    /// comes last within an epoch, so that the others' inputs need not wait for its share of that
+    /// epoch. Ties are broken by region name, so the order of `members` does not matter.
     #[must_use]
     pub fn nearest(
         members: &[Member],
@@ -66,20 +66,20 @@ impl Sequencers {
         Self(leaders.into_iter().map(group).collect())
     }
 
-    /// Whether a node's data has its cluster's sequencers.
+    /// Whether a node's storage already records the cluster's sequencers.
     #[must_use]
     pub fn are_stored_in(storage: &Storage) -> bool {
         storage.data.snapshot().is_ok_and(|view| has_data(&view).unwrap_or(false))
     }
 
-    /// For nodes that do not know the distances between the others: each sequencer votes with the regions
-    /// that follow its own in the list of members.
+    /// The fallback when distances are unknown: each sequencer gets voters in the regions that
+    /// follow its own in the list of members.
     pub(super) fn in_order(members: &[Member], voters: usize) -> Self {
         let regions = first_nodes(members);
         let group = |own: usize| {
             spread(members, voters, |member| {
-                let place = regions.iter().position(|first| first.region == member.region);
-                (place.unwrap_or_default() + regions.len() - own) % regions.len()
+                let index = regions.iter().position(|first| first.region == member.region);
+                (index.unwrap_or_default() + regions.len() - own) % regions.len()
             })
         };
         Self((0..regions.len()).map(group).collect())
@@ -111,9 +111,9 @@ impl Sequencers {
 }
 
 /// The group of a sequencer with these voters. All other members follow without voting.
-pub(super) fn group(place: usize, voters: &[NodeId], members: &[Member]) -> TabletDescriptor {
+pub(super) fn group(index: usize, voters: &[NodeId], members: &[Member]) -> TabletDescriptor {
     TabletDescriptor {
-        id: group_id(place),
+        id: group_id(index),
         generation: Generation::FIRST,
         range: KeyRange::new([], Some(Vec::new())),
         sticky: false,
@@ -132,10 +132,10 @@ pub(super) fn home(region: &str, sequencers: &[SequencerRecord], members: &[Memb
         let is_elsewhere = leader.is_none_or(|leader| leader.region != region);
         (sequencer.region != region, is_elsewhere, leader.map_or(Duration::MAX, |it| it.round_trip))
     };
-    sequencers.iter().enumerate().min_by_key(distance).map_or(0, |(place, _)| place)
+    sequencers.iter().enumerate().min_by_key(distance).map_or(0, |(index, _)| index)
 }
 
-/// The groups' ids begin here, above those of all tablets.
+/// The id of the first sequencer's Raft group, above all tablet ids.
 const FIRST: u64 = 1 << 40;
 
 /// The group of a sequencer.
@@ -152,7 +152,7 @@ pub(crate) fn has_data(view: &DataSnapshot) -> Result<bool, TxnError> {
     Ok(view.record(CALENDAR)?.is_some())
 }
 
-/// Where a node remembers how the cluster counts epochs.
+/// The record with the epoch length and the number of sequencers.
 pub(super) const CALENDAR: &[u8] = b"calvin/calendar";
 
 #[cfg(test)]

@@ -10,18 +10,19 @@ use serde::{Deserialize, Serialize};
 use crate::api::{Mutation, ReadSet, TxnId};
 use crate::tablets::map::directory_range;
 
-/// What a transaction comes to.
+/// A transaction's read set and writes, as its gateway computed them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Change {
-    /// What it was computed from.
+    /// The reads that must be unchanged at the transaction's position in the order.
     pub(crate) reads: ReadSet,
     /// The tables concerned, each with the schema version that it was planned under.
     pub(crate) schema: Vec<(u64, u64)>,
-    /// From here on nobody may plan for these tables under older versions.
+    /// The tables whose schemas it changes, each with the new version. Later inputs with older
+    /// versions are refused.
     pub(crate) fences: Vec<(u64, u64)>,
-    /// At most one per key.
+    /// The writes, at most one per key.
     pub(crate) mutations: Vec<Mutation>,
-    /// The call to re-execute if its reads have changed ([`reexecution`]).
+    /// The procedure call to [re-execute](super::reexecution) if the reads have changed.
     pub(crate) call: Option<Vec<u8>>,
 }
 
@@ -34,68 +35,69 @@ impl Change {
         ranges.chain(keys).chain(call).chain(self.mutations.iter().map(Mutation::size)).sum()
     }
 
-    /// Whether a change makes, splits, merges or removes any.
+    /// Whether the transaction writes to the tablet map.
     pub(super) fn changes_tablets(&self) -> bool {
         let rows = directory_range();
         self.mutations.iter().any(|mutation| rows.contains(mutation.key()))
     }
 }
 
-/// What is to be done.
+/// The work that an input asks for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Task {
-    /// A transaction, validated and written.
+    /// Validate a transaction's reads, and apply its writes.
     Change(Change),
-    /// From here on nobody reads below this horizon: each node may remove versions that only such reads see.
+    /// Raise the garbage collection horizon. Reads below it are refused from here on.
     Collect(Timestamp),
     /// Remove the rows of a tablet whose table was dropped before the horizon.
     Remove(TabletDescriptor),
-    /// Keep a part of a transaction that is too large for one entry ([`large`]).
-    Piece(Bytes),
-    /// The transaction whose pieces are at these places.
+    /// Store one chunk of a [large transaction](super::large).
+    Chunk(Bytes),
+    /// Execute the large transaction whose chunks were sequenced at these timestamps.
     Large(Vec<Timestamp>),
 }
 
 impl Task {
-    /// Whether it changes where tablets are.
+    /// Whether the task writes to the tablet map.
     pub(super) fn changes_tablets(&self) -> bool {
         match self {
             Self::Change(change) => change.changes_tablets(),
             Self::Remove(_) => true,
-            Self::Collect(_) | Self::Piece(_) | Self::Large(_) => false,
+            Self::Collect(_) | Self::Chunk(_) | Self::Large(_) => false,
         }
     }
 
-    /// Whether nothing else may be under way on a node while it is: it changes what everybody goes by (tablets, schemas, the
-    /// horizon), or nobody knows yet what it does.
-    pub(super) fn is_alone(&self) -> bool {
+    /// Whether the task must run exclusively. That applies to changes of tablets, schemas and the
+    /// horizon, which all inputs depend on, and to a large transaction, whose keys are not known
+    /// yet.
+    pub(super) fn is_exclusive(&self) -> bool {
         match self {
             Self::Change(change) => !change.fences.is_empty() || self.changes_tablets(),
             Self::Collect(_) | Self::Remove(_) | Self::Large(_) => true,
-            Self::Piece(_) => false,
+            Self::Chunk(_) => false,
         }
     }
 }
 
-/// What is sequenced.
+/// One element of the global order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Input {
-    /// Whose it is.
+    /// Identifies the input to the gateway that waits for its outcome.
     pub(crate) id: TxnId,
-    /// In a later epoch it has no effect.
+    /// The last epoch in which the input takes effect.
     pub(crate) expires: Timestamp,
-    /// How long its sequencer has kept it until the epoch was over.
+    /// How long the input waited at the sequencer for its epoch to end.
     pub(crate) waited: Duration,
     pub(crate) task: Task,
 }
 
 impl Input {
-    /// The bytes that it adds to an entry, about.
+    /// The approximate encoded size in bytes.
     pub(super) fn size(&self) -> usize {
         match &self.task {
             Task::Change(change) => change.size() + 64,
-            Task::Piece(piece) => piece.len() + 64,
-            Task::Large(pieces) => pieces.len() * 9 + 64,
+            Task::Chunk(chunk) => chunk.len() + 64,
+            Task::Large(chunks) => chunks.len() * 9 + 64,
             Task::Collect(_) | Task::Remove(_) => 64,
         }
     }

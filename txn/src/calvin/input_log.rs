@@ -20,26 +20,27 @@ use super::input::Input;
 use crate::api::{TxnError, decode, encode};
 use crate::sync::lock;
 
-/// An entry of its log: an epoch, and with it all before that are not in the log.
+/// An entry of a sequencer's log. It closes `epoch`, and any skipped earlier epochs as empty.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Entry {
     pub(super) epoch: Timestamp,
     pub(super) inputs: Vec<Input>,
 }
 
-/// Of entries without input, one in so many is recorded: the log can be purged up to there.
-const RECORDED: u64 = 256;
+/// Empty epochs normally write nothing. Every entry whose index is a multiple of this is recorded
+/// anyway, so that the Raft log can be truncated.
+const RECORD_INTERVAL: u64 = 256;
 
-/// An answer has about so many bytes.
-const ANSWER: usize = 4 << 20;
+/// The approximate size limit of a response with relayed epochs.
+const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
-/// Epochs with what is in them.
+/// Closed epochs, each with its inputs.
 pub(super) type Closed = Vec<(Timestamp, Vec<Input>)>;
 
-/// What its log has come to.
+/// The end of a sequencer's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Head {
-    /// The last epoch.
+    /// The last closed epoch.
     pub(super) closed: Timestamp,
     /// The timestamp of the last input.
     pub(super) last: Timestamp,
@@ -65,12 +66,12 @@ fn epoch_record(sequencer: usize, epoch: Timestamp) -> Vec<u8> {
     [&records(sequencer)[..], b"epoch/", &epoch.as_nanos().to_be_bytes()].concat()
 }
 
-fn floor_record(sequencer: usize) -> Vec<u8> {
+fn truncation_record(sequencer: usize) -> Vec<u8> {
     [&records(sequencer)[..], b"floor"].concat()
 }
 
-/// The records of the epochs with input that a node has kept of a sequencer, up to a timestamp.
-fn kept(
+/// The stored non-empty epochs of a sequencer, up to `through`.
+fn stored_epochs(
     view: &DataSnapshot,
     sequencer: usize,
     through: Timestamp,
@@ -95,24 +96,24 @@ pub(super) fn inputs_of(
         .transpose()
 }
 
-/// The last input that a node has forgotten of a sequencer, and all before it.
-pub(super) fn floor(view: &DataSnapshot, sequencer: usize) -> Result<Timestamp, TxnError> {
-    let floor = view.record(&floor_record(sequencer))?;
-    floor.map_or(Ok(Timestamp::MIN), |floor| decode(&floor))
+/// The timestamp up to which this node has deleted a sequencer's inputs.
+pub(super) fn truncated(view: &DataSnapshot, sequencer: usize) -> Result<Timestamp, TxnError> {
+    let truncated = view.record(&truncation_record(sequencer))?;
+    truncated.map_or(Ok(Timestamp::MIN), |truncated| decode(&truncated))
 }
 
-/// What a node has kept of the input at a place.
+/// The input with this timestamp, if it is still stored.
 pub(super) fn input_at(
     view: &DataSnapshot,
     calendar: Calendar,
     at: Timestamp,
 ) -> Result<Option<Input>, TxnError> {
-    let (epoch, sequencer, place) = calendar.place(at);
-    Ok(inputs_of(view, sequencer, epoch)?.and_then(|inputs| inputs.into_iter().nth(place)))
+    let (epoch, sequencer, index) = calendar.decompose(at);
+    Ok(inputs_of(view, sequencer, epoch)?.and_then(|inputs| inputs.into_iter().nth(index)))
 }
 
-/// Adds to a batch that a sequencer's epochs needn't be kept any more, up to a timestamp.
-pub(super) fn forget(
+/// Adds the deletion of a sequencer's epochs up to `through` to a batch.
+pub(super) fn truncate(
     view: &DataSnapshot,
     calendar: Calendar,
     sequencer: usize,
@@ -120,18 +121,18 @@ pub(super) fn forget(
     batch: &mut WriteBatch,
 ) -> Result<(), TxnError> {
     let mut last = None;
-    for record in kept(view, sequencer, through)? {
+    for record in stored_epochs(view, sequencer, through)? {
         batch.delete_record(epoch_record(sequencer, last.insert(record?).0));
     }
     let Some((epoch, last)) = &last else { return Ok(()) };
     let inputs = decode::<Entry>(last)?.inputs.len();
-    let floor = Calendar::at(calendar.first(*epoch, sequencer), inputs.saturating_sub(1));
-    batch.put_record(floor_record(sequencer), encode(&floor)?);
+    let truncated = Calendar::at(calendar.first(*epoch, sequencer), inputs.saturating_sub(1));
+    batch.put_record(truncation_record(sequencer), encode(&truncated)?);
 
     Ok(())
 }
 
-/// Adds to a batch what each first member begins with.
+/// Adds the initial state of a sequencer's Raft group to a batch.
 pub(super) fn create(
     sequencer: usize,
     descriptor: &TabletDescriptor,
@@ -140,20 +141,20 @@ pub(super) fn create(
     Head::default().record(sequencer, batch);
     let (voters, learners) = (descriptor.voters.clone(), descriptor.read_only.clone());
     let members = Members { voters, learners, joint: false };
-    let born = bootstrap_group(group_id(sequencer), &members, batch);
-    born.map_err(|error| TxnError::Internal(error.to_string()))
+    let created = bootstrap_group(group_id(sequencer), &members, batch);
+    created.map_err(|error| TxnError::Internal(error.to_string()))
 }
 
 #[derive(Debug)]
 struct Heads {
     committed: Head,
-    /// As of the batch that is being committed.
+    /// The head including the batch that is being applied.
     next: Head,
-    /// What is told when it is committed.
+    /// The event for the executor, sent when that batch is committed.
     event: Option<Event>,
 }
 
-/// The state machine of a sequencer's group on one node: it passes on what was logged.
+/// The Raft state machine of a sequencer. It stores closed epochs, and passes them to the executor.
 #[derive(Debug)]
 pub(super) struct Log {
     sequencer: usize,
@@ -174,7 +175,7 @@ impl Log {
         let head = head.map_or(Ok(Head::default()), |head| decode(&head))?;
         let heads = Mutex::new(Heads { committed: head, next: head, event: None });
         let log = Self { sequencer, calendar, events, heads, backlog: Backlog::new() };
-        log.tell_all(view)?;
+        log.replay(view)?;
         Ok(log)
     }
 
@@ -182,25 +183,25 @@ impl Log {
         self.lock().committed
     }
 
-    /// What was closed behind an epoch, as far as one answer has room for it: the inputs of each epoch that has any, and the
-    /// last epoch.
+    /// The non-empty epochs after `after`, followed by the last closed epoch, as far as they fit
+    /// into one response.
     pub(super) fn closed_after(
         &self,
         data: &DataStore,
         after: Timestamp,
     ) -> Result<Closed, TxnError> {
-        // Before the view: that has all up to there.
+        // Read the head before taking the snapshot, so that the snapshot has every epoch up to it.
         let last = self.head().closed;
         let view = data.snapshot()?;
         let (mut found, mut size) = (Vec::new(), 0);
-        let (forgotten, ..) = self.calendar.place(floor(&view, self.sequencer)?);
+        let (forgotten, ..) = self.calendar.decompose(truncated(&view, self.sequencer)?);
         if forgotten > after {
             return Ok(found);
         }
-        for record in kept(&view, self.sequencer, last)? {
+        for record in stored_epochs(&view, self.sequencer, last)? {
             let (epoch, entry) = record?;
             if epoch > after {
-                if size > ANSWER {
+                if size > MAX_RESPONSE_BYTES {
                     return Ok(found);
                 }
                 size += entry.len();
@@ -215,11 +216,11 @@ impl Log {
         lock(&self.heads)
     }
 
-    /// Passes on everything that is kept.
-    fn tell_all(&self, view: &DataSnapshot) -> Result<(), TxnError> {
+    /// Sends all stored epochs to the executor.
+    fn replay(&self, view: &DataSnapshot) -> Result<(), TxnError> {
         let sequencer = self.sequencer;
-        let _ = self.events.send(Event::Forgotten(floor(view, sequencer)?));
-        for record in kept(view, sequencer, Timestamp::MAX)? {
+        let _ = self.events.send(Event::Truncated(truncated(view, sequencer)?));
+        for record in stored_epochs(view, sequencer, Timestamp::MAX)? {
             let (epoch, inputs) = (record?.0, Some(EpochInput::Stored));
             let _ = self.events.send(Event::Closed { sequencer, epoch, inputs });
         }
@@ -230,7 +231,8 @@ impl Log {
 }
 
 impl StateMachine for Log {
-    /// Whether the epoch counts: one that isn't later than the last has no effect.
+    /// Returns whether the entry took effect. It has none unless its epoch is later than the last
+    /// one.
     fn apply(
         &self,
         position: Position,
@@ -251,9 +253,10 @@ impl StateMachine for Log {
             let inputs = self.backlog.admit(inputs, command.len());
             heads.event = Some(Event::Closed { sequencer: self.sequencer, epoch, inputs });
         }
-        // Epochs without input come again after a crash. Wherever a position is recorded, the head is of the same: else an
-        // epoch could count here that doesn't elsewhere.
-        if !batch.is_empty() || position.index.is_multiple_of(RECORDED) {
+        // A non-empty batch also stores the applied log position, so it must store the matching
+        // head. Otherwise, after a restart, this replica could accept an epoch that the others
+        // ignore.
+        if !batch.is_empty() || position.index.is_multiple_of(RECORD_INTERVAL) {
             heads.next.record(self.sequencer, batch);
         }
         encode(&counts).expect("an answer can be encoded").into()
@@ -275,14 +278,14 @@ impl StateMachine for Log {
         let mut heads = self.lock();
         heads.committed = heads.next;
         if let Some(event) = heads.event.take() {
-            // Nobody listens on a node that stops.
+            // The executor may be gone if the node is stopping.
             let _ = self.events.send(event);
         }
     }
 
     fn range(&self, view: &DataSnapshot) -> std::io::Result<Option<KeyRange>> {
         let head = view.record(&head_record(self.sequencer)).map_err(text)?;
-        Ok(head.map(|_| nothing()))
+        Ok(head.map(|_| no_rows()))
     }
 
     fn records(&self) -> Vec<u8> {
@@ -290,7 +293,7 @@ impl StateMachine for Log {
     }
 
     fn offered(&self, _: &[(Vec<u8>, Vec<u8>)]) -> std::io::Result<KeyRange> {
-        Ok(nothing())
+        Ok(no_rows())
     }
 
     fn take_over(
@@ -304,13 +307,13 @@ impl StateMachine for Log {
 
     fn restored(&self, view: &DataSnapshot) -> std::io::Result<()> {
         let head = view.record(&head_record(self.sequencer)).map_err(text)?;
-        let head = head.ok_or_else(|| text("an image without a head"))?;
+        let head = head.ok_or_else(|| text("the snapshot has no head record"))?;
         let head: Head = decode(&head).map_err(text)?;
         {
             let mut heads = self.lock();
             (heads.committed, heads.next) = (head, head);
         }
-        self.tell_all(view).map_err(text)
+        self.replay(view).map_err(text)
     }
 }
 
@@ -318,8 +321,8 @@ fn text(error: impl std::fmt::Display) -> std::io::Error {
     std::io::Error::other(error.to_string())
 }
 
-/// A key that no table has: the group has no rows.
-fn nothing() -> KeyRange {
+/// A range that contains no row, because a sequencer's group owns none.
+fn no_rows() -> KeyRange {
     KeyRange::point([0xff; 12])
 }
 
@@ -334,7 +337,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_remembers_a_position_remembers_the_epoch_that_was_closed_there() {
+    fn the_head_is_stored_with_every_applied_position() {
         World::run_virtual(1, CostModel::default(), |world| async move {
             let (env, disk): (Env, _) = (world.node(1), Arc::new(SimulatedDisk::new()));
             let data = Storage::open(env, disk, StorageOptions::default()).expect("it opens").data;
@@ -345,7 +348,7 @@ mod tests {
             };
             let log = open();
             let mut recorded = Vec::new();
-            for index in 1..=2 * RECORDED {
+            for index in 1..=2 * RECORD_INTERVAL {
                 let epoch = Timestamp::from_micros(index * 10_000);
                 let entry = encode(&Entry { epoch, inputs: Vec::new() }).expect("encoded");
                 let (view, mut batch) = (data.snapshot().expect("readable"), WriteBatch::new());
@@ -356,7 +359,7 @@ mod tests {
                     recorded.push(index);
                 }
             }
-            assert_eq!(recorded, [RECORDED, 2 * RECORDED]);
+            assert_eq!(recorded, [RECORD_INTERVAL, 2 * RECORD_INTERVAL]);
             let mut batch = WriteBatch::new();
             log.members_changed(&Members::default(), &mut batch);
             assert!(!batch.is_empty(), "a position is recorded with new members, too");

@@ -1,19 +1,18 @@
-//! Transactions that are too large for one entry of a log.
+//! Transactions that are too large for one log entry.
 //!
-//! The gateway cuts such a change into pieces, and has each sequenced as an input of its own, between other people's. Every
-//! node keeps them as rows that no table has, under their places; so they are in its copies, and outlast a crash. A last
-//! input names these places, and *there* the transaction happens, validated and written like any other.
+//! The gateway cuts the transaction into chunks, and sequences each as an input of its own. Every
+//! node stores them as rows outside any table, so they survive crashes and are part of checkpoints.
+//! A final input lists the chunks, and the transaction is validated and applied at that input's
+//! position.
 //!
 //! ```text
-//!   … piece │ a │ piece │ b │ piece │ c │ large: the three pieces │ d …
+//!   … chunk │ a │ chunk │ b │ chunk │ c │ large: the three chunks │ d …
 //! ```
 //!
-//! Nobody has to clean up after a gateway that dies: pieces are removed when the horizon passes them, used or not, and a
-//! transaction that misses one is refused, everywhere alike.
+//! Chunks are deleted when the garbage collection horizon passes them, so a failed gateway needs no
+//! cleanup. If a chunk is missing, all nodes refuse the transaction.
 //!
-//! # Caveats
-//!
-//! It is executed alone: all transactions and strong reads behind it wait until its rows are written.
+//! The final input runs exclusively: later transactions and strong reads wait until it is written.
 
 use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
@@ -26,46 +25,46 @@ use super::input::{Change, Task};
 use crate::api::{TxnError, decode, encode};
 use crate::gateway::Node;
 
-/// So many pieces are under way at a time; what isn't more than that goes as it is.
-const AT_ONCE: usize = 4;
+/// The number of chunks in flight. A transaction up to this many chunks in size is sent whole.
+const MAX_IN_FLIGHT: usize = 4;
 
-/// The row of the piece at a place.
+/// The key under which the chunk that was sequenced at `at` is stored.
 pub(super) fn key(at: Timestamp) -> Vec<u8> {
     [&[0xff; 10], &at.as_nanos().to_be_bytes()[..]].concat()
 }
 
-/// The rows of all pieces before a place.
+/// The keys of all chunks that were sequenced before `at`.
 pub(super) fn before(at: Timestamp) -> KeyRange {
     KeyRange::new(key(Timestamp::MIN), Some(key(at)))
 }
 
-/// What these pieces come to; nothing, if one of them isn't kept any more.
+/// Reassembles a transaction from its chunks. Returns `None` if one was garbage collected.
 pub(super) fn assemble(
     view: &DataSnapshot,
-    pieces: &[Timestamp],
+    chunks: &[Timestamp],
 ) -> Result<Option<Change>, TxnError> {
     let mut whole = Vec::new();
-    for at in pieces {
-        let piece = view.get(&key(*at), *at)?.and_then(|version| version.value);
-        let Some(piece) = piece else { return Ok(None) };
-        whole.extend(piece);
+    for at in chunks {
+        let chunk = view.get(&key(*at), *at)?.and_then(|version| version.value);
+        let Some(chunk) = chunk else { return Ok(None) };
+        whole.extend(chunk);
     }
     decode(&whole).map(Some)
 }
 
-/// Has a change of any size sequenced, and executed.
+/// Sequences a transaction, in chunks if it is large, and waits until it is executed.
 pub(super) async fn sequence_change(node: &Node, change: &Change) -> Result<Sequenced, TxnError> {
-    if change.size() <= node.chunk_bytes * AT_ONCE {
+    if change.size() <= node.chunk_bytes * MAX_IN_FLIGHT {
         return sequence(node, Task::Change(change.clone())).await;
     }
     let whole = Bytes::from(encode(change)?);
-    let pieces: Vec<Bytes> = whole.chunks(node.chunk_bytes).map(|it| whole.slice_ref(it)).collect();
-    let sent = stream::iter(pieces).map(|piece| sequence(node, Task::Piece(piece)));
-    let places = sent.buffered(AT_ONCE).map_ok(|piece| piece.at).try_collect().await;
+    let chunks: Vec<Bytes> = whole.chunks(node.chunk_bytes).map(|it| whole.slice_ref(it)).collect();
+    let sent = stream::iter(chunks).map(|chunk| sequence(node, Task::Chunk(chunk)));
+    let places = sent.buffered(MAX_IN_FLIGHT).map_ok(|chunk| chunk.at).try_collect().await;
     drop(whole);
     match places {
         Ok(places) => sequence(node, Task::Large(places)).await,
-        // Whatever became of that piece, nothing will of the transaction.
+        // A chunk's outcome is unknown, but the transaction cannot commit without its final input.
         Err(TxnError::Unknown { reason }) => Err(unavailable(&reason)),
         Err(error) => Err(error),
     }

@@ -27,7 +27,7 @@ pub(super) struct PartitionLayout(pub(super) Arc<Calvin>);
 #[async_impl]
 impl Layout for PartitionLayout {
     fn locate(&self, descriptor: &mut TabletDescriptor) {
-        // Partitions decide, whatever placement was asked for.
+        // The tablet's partition determines its nodes, so the requested placement is ignored.
         descriptor.voters = self.0.sorted_holders(descriptor.id);
         descriptor.read_only.clear();
         descriptor.placement =
@@ -73,7 +73,7 @@ impl Layout for PartitionLayout {
         range: &KeyRange,
         _: PlacementChange,
     ) -> Result<Vec<TabletId>, TxnError> {
-        // Every region has a copy, and no node leads.
+        // There is nothing to change: every region has all rows, and tablets have no leaders.
         Ok(node.tablets(range).await?.into_iter().map(|tablet| tablet.id).collect())
     }
 
@@ -97,7 +97,7 @@ impl Layout for PartitionLayout {
         to: NodeId,
     ) -> Result<(), TxnError> {
         let known = admin::look_up(node, tablet).await?;
-        // Partitions say where it is, whatever placement it was made with.
+        // Check the move against the nodes of the tablet's partition, not its stored placement.
         let (voters, placement) = (self.0.sorted_holders(tablet), Placement::default());
         let now = TabletDescriptor { voters, read_only: Vec::new(), placement, ..known };
         admin::plan_move(node, &now, from, to)?;
@@ -105,7 +105,7 @@ impl Layout for PartitionLayout {
     }
 }
 
-/// A tablet's row in the directory, and its version.
+/// A tablet's descriptor in the tablet map, with the row's version.
 async fn row_of(node: &Node, tablet: TabletId) -> Result<(TabletDescriptor, Timestamp), TxnError> {
     let keys = vec![directory_key(tablet)];
     let (_, rows) = node.get(SYSTEM_TABLET, keys, ReadAt::Unconfirmed).await?;
@@ -117,7 +117,7 @@ async fn row_of(node: &Node, tablet: TabletId) -> Result<(TabletDescriptor, Time
     }
 }
 
-/// Splits a tablet in front of `key`; the one that begins there.
+/// Splits a tablet before `key`, and returns the tablet that begins there.
 async fn split(
     node: &Node,
     calvin: &Calvin,
@@ -154,7 +154,7 @@ async fn split(
     }
 }
 
-/// Moves a tablet into the partition of a node: one whose number lies there takes its place.
+/// Moves a tablet to the partition of a node, by giving it a new id that maps to that partition.
 async fn move_tablet(
     node: &Node,
     calvin: &Calvin,
@@ -174,7 +174,7 @@ async fn move_tablet(
     Ok(())
 }
 
-/// Merges two neighbours; the left one.
+/// Merges two neighbours, and returns the id of the result, which is that of the left one.
 async fn merge(node: &Node, left: TabletId, right: TabletId) -> Result<TabletId, TxnError> {
     let (mut whole, left_version) = row_of(node, left).await?;
     let (gone, right_version) = row_of(node, right).await?;

@@ -1,7 +1,7 @@
-//! The sequencers' logs as one order: a pure state machine.
+//! Merges the sequencers' logs into one global order: a pure state machine.
 //!
-//! Each log is a *lane*. What comes next in the whole order is what comes next in the lane where that is earliest; if that
-//! isn't known yet, everybody waits for it.
+//! Each log is a *lane*. The next inputs come from the lane whose next timestamp is lowest. If that
+//! lane's epoch is not closed yet, all other lanes wait for it.
 
 use std::collections::VecDeque;
 
@@ -13,11 +13,11 @@ use super::calendar::Calendar;
 struct Lane<P> {
     /// The last epoch that is closed.
     closed: Timestamp,
-    /// What was not taken out yet, by epoch.
+    /// The sequencer's inputs that have not been merged yet, by epoch.
     parts: VecDeque<(Timestamp, P)>,
 }
 
-/// Puts the parts of epochs into their order.
+/// Merges the sequencers' logs by epoch, and within an epoch by sequencer.
 #[derive(Debug)]
 pub(super) struct Merge<P> {
     calendar: Calendar,
@@ -25,13 +25,13 @@ pub(super) struct Merge<P> {
 }
 
 impl<P> Merge<P> {
-    /// For so many sequencers, none of whose epochs are closed.
     pub(super) fn new(calendar: Calendar, sequencers: usize) -> Self {
         let lane = |_| Lane { closed: Timestamp::MIN, parts: VecDeque::new() };
         Self { calendar, lanes: (0..sequencers).map(lane).collect() }
     }
 
-    /// A sequencer has closed an epoch and all before it, with some input in it or none.
+    /// Records that a sequencer has closed all epochs up to `epoch`. `part` is its input in that
+    /// epoch, if any.
     pub(super) fn close(&mut self, sequencer: usize, epoch: Timestamp, part: Option<P>) {
         let Some(lane) = self.lanes.get_mut(sequencer) else { return };
         if epoch > lane.closed {
@@ -40,20 +40,21 @@ impl<P> Merge<P> {
         }
     }
 
-    /// The part that comes next, with its first timestamp.
+    /// Takes the next inputs in the global order, with their first timestamp. `None` if they are
+    /// not known yet.
     pub(super) fn next(&mut self) -> Option<(Timestamp, P)> {
         let (first, sequencer) = self.earliest()?;
         let (_, part) = self.lanes[sequencer].parts.pop_front()?;
         Some((first, part))
     }
 
-    /// Whatever was not taken out yet, or is yet to come, has this timestamp or a later one.
+    /// The lowest timestamp that an input can have that [`Self::next`] has not returned yet.
     pub(super) fn frontier(&self) -> Timestamp {
         self.earliest().map_or(Timestamp::MIN, |(first, _)| first)
     }
 
-    /// The sequencer that keeps others' input waiting, or those who want to be sure of everything up to a timestamp; the last
-    /// epoch that is known of it, and the one that is waited for.
+    /// The sequencer that blocks other sequencers' inputs, or a read at `wanted`. Returns its
+    /// index, its last closed epoch, and the epoch that it has to close.
     pub(super) fn missing(&self, wanted: Timestamp) -> Option<(usize, Timestamp, Timestamp)> {
         let (frontier, sequencer) = self.earliest()?;
         let lane = &self.lanes[sequencer];
@@ -101,14 +102,15 @@ mod tests {
         assert_eq!((merge.next(), merge.frontier()), (None, first(30, 0)));
         assert_eq!(merge.missing(ms(30)), None, "nobody waits");
         assert_eq!(merge.missing(ms(45)), Some((0, ms(20), ms(40))));
-        // The second one comes later in the same epoch: what it has there isn't waited for.
+        // The first sequencer's input does not wait for the second sequencer's share of the same
+        // epoch.
         merge.close(0, ms(30), Some("c"));
         assert_eq!(merge.next(), Some((first(30, 0), "c")));
         assert_eq!(merge.frontier(), first(30, 1));
     }
 
     #[test]
-    fn whatever_comes_first_the_order_is_the_same() {
+    fn the_merged_order_does_not_depend_on_arrival_order() {
         let parts: Vec<(usize, u64)> = vec![(0, 10), (0, 20), (0, 50), (1, 20), (1, 40), (1, 60)];
         let orders = (0_usize..64).map(|choice| {
             let (mut merge, mut out) = (Merge::new(calendar(), 2), Vec::new());

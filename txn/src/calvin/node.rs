@@ -15,17 +15,17 @@ use super::events::Event;
 use super::groups::unavailable;
 use super::input_log;
 use super::outcomes::PendingOutcomes;
-use super::partitions::{Maps, Partitions, Tablets};
+use super::partitions::{Boundaries, BoundaryHistory, Partitions};
 use super::progress::{Confirmations, Progress, is_complete};
 use super::reservation_table::ReservationTable;
 use super::sequencer::Sequencer;
-use super::vote_cache::Votes;
+use super::vote_cache::VoteCache;
 use crate::api::{CATALOG_VERSION, CatalogVersion, Procedures, TxnError};
 use crate::gateway::Node;
 use crate::sync::lock;
 use crate::waits::{Cause, Span};
 
-/// The sequencers as this node has them, and what it has executed.
+/// The engine's state on one node.
 #[derive(Debug)]
 pub(crate) struct Calvin {
     pub(super) env: Env,
@@ -34,29 +34,32 @@ pub(crate) struct Calvin {
     pub(super) data: DataStore,
     pub(super) transport: Arc<dyn Transport>,
     pub(crate) partitions: Partitions,
-    /// Where tablets are, as far as this node has executed, and were.
-    pub(super) maps: Mutex<Arc<Maps>>,
-    pub(super) votes: Votes,
+    /// The current and recent tablet boundaries.
+    pub(super) history: Mutex<Arc<BoundaryHistory>>,
+    pub(super) votes: VoteCache,
     pub(super) confirmations: Confirmations,
     pub(super) reservations: ReservationTable,
     pub(super) calendar: Calendar,
     pub(super) sequencers: Vec<Arc<Sequencer>>,
-    /// The place of the sequencer of this node's region.
+    /// The index of the sequencer to which this node sends its input.
     pub(super) home: usize,
     pub(super) progress: Mutex<Progress>,
-    /// Up to here everything is executed here, and nothing more will come.
+    /// The visible timestamp: this node has executed all inputs up to it, and no more can arrive
+    /// there.
     pub(super) visible: watch::Sender<Timestamp>,
-    /// What input waits for: a sequencer, the last epoch that is known of it, and the one that is wanted.
+    /// The sequencer that blocks execution, with its last closed epoch and the epoch that is
+    /// needed.
     pub(super) missing: Mutex<Option<Missing>>,
     pub(super) events: mpsc::UnboundedSender<Event>,
     pub(super) outcomes: PendingOutcomes,
-    /// What others have said of how far they are.
-    pub(super) told: Mutex<BTreeMap<NodeId, (Timestamp, u64)>>,
-    /// How often what is here was about to be replaced by another node's copy, and was ([`checkpoint::is_complete`]).
-    pub(super) copies: watch::Sender<u64>,
-    /// Why nothing is executed any more.
+    /// The last executed input and the digest that each peer has reported.
+    pub(super) reported: Mutex<BTreeMap<NodeId, (Timestamp, u64)>>,
+    /// Incremented when the restore of a checkpoint begins and when it ends, so it is odd while the
+    /// rows are incomplete.
+    pub(super) restores: watch::Sender<u64>,
+    /// Set to the reason if this replica has diverged from the others and stopped.
     pub(super) diverged: OnceLock<String>,
-    /// Once the node has them.
+    /// The callback for re-executing procedures, which the SQL layer supplies after the start.
     pub(crate) procedures: watch::Sender<Option<Arc<dyn Procedures>>>,
 }
 
@@ -75,81 +78,84 @@ impl Calvin {
         *lock(&self.missing) = missing;
     }
 
-    /// Where tablets are, as far as this node has executed.
-    pub(super) fn tablets(&self) -> Arc<Tablets> {
-        self.maps().last()
+    /// The current tablet boundaries.
+    pub(super) fn tablets(&self) -> Arc<Boundaries> {
+        self.history().last()
     }
 
-    pub(super) fn maps(&self) -> Arc<Maps> {
-        Arc::clone(&lock(&self.maps))
+    pub(super) fn history(&self) -> Arc<BoundaryHistory> {
+        Arc::clone(&lock(&self.history))
     }
 
-    pub(super) fn set_maps(&self, maps: Maps) {
-        *lock(&self.maps) = Arc::new(maps);
+    pub(super) fn set_history(&self, history: BoundaryHistory) {
+        *lock(&self.history) = Arc::new(history);
     }
 
-    /// Up to here everything is executed here, and nothing more will come.
+    /// The visible timestamp: this node has executed all inputs up to it, and no more can arrive
+    /// there.
     pub(crate) fn visible(&self) -> Timestamp {
         *self.visible.borrow()
     }
 
-    /// The last input that was executed, with all before it.
+    /// The timestamp of the last input up to which all inputs are executed.
     pub(crate) fn last(&self) -> Timestamp {
         self.progress().done.through
     }
 
-    /// Of all that was decided and written here up to [`Self::last`].
+    /// The digest of all outcomes and writes up to [`Self::last`].
     pub(crate) fn digest(&self) -> u64 {
         self.progress().done.digest
     }
 
     /// Whether each sequencer is led from its region, as far as this node knows.
-    pub(crate) fn is_led_at_home(&self) -> bool {
+    pub(crate) fn has_preferred_leaders(&self) -> bool {
         self.sequencers.iter().all(|it| it.replica.leader() == Some(it.wanted().preferred_leader))
     }
 
-    /// The sequencer whose group that is.
+    /// The sequencer with this Raft group id.
     pub(super) fn sequencer(&self, group: TabletId) -> Option<&Arc<Sequencer>> {
         self.sequencers.iter().find(|sequencer| sequencer.replica.group() == group)
     }
 
-    /// All sequencers' groups, as they should be.
+    /// The sequencers' Raft groups, with the voters that the membership specifies.
     pub(crate) fn groups(&self) -> Vec<TabletDescriptor> {
         self.sequencers.iter().map(|sequencer| sequencer.wanted()).collect()
     }
 
-    /// A sequencer's group, as it should be.
+    /// One of [`Self::groups`].
     pub(crate) fn descriptor(&self, group: TabletId) -> Option<TabletDescriptor> {
         self.sequencer(group).map(|sequencer| sequencer.wanted())
     }
 
-    /// Whether this node has the same partition as another, and needs no copy itself.
+    /// Whether this node could supply a checkpoint to `other`: it has the same partition, and its
+    /// own rows are complete.
     pub(crate) fn has_rows_of(&self, other: NodeId, view: &DataSnapshot) -> bool {
-        let has_input = |place| input_log::floor(view, place).is_ok_and(|gone| gone <= self.last());
-        is_complete(*self.copies.borrow())
+        let has_input =
+            |index| input_log::truncated(view, index).is_ok_and(|gone| gone <= self.last());
+        is_complete(*self.restores.borrow())
             && self.check().is_ok()
             && (0..self.sequencers.len()).all(has_input)
-            && self.partitions.equals().any(|equal| equal == other)
+            && self.partitions.peers().any(|same| same == other)
     }
 
-    /// Refuses to go on if this copy has turned out to be another than the others'.
+    /// Fails if this replica has diverged from the others.
     pub(crate) fn check(&self) -> Result<(), TxnError> {
         self.diverged.get().map_or(Ok(()), |why| Err(TxnError::Storage(why.clone())))
     }
 
-    /// Refuses to read as of `at` what was planned under an older version of a table's schema than there was then.
+    /// Fails if a read at `at` was planned under a schema version that was outdated by then.
     pub(crate) fn check_schema(
         &self,
         (table, version): (u64, u64),
         at: Timestamp,
     ) -> Result<(), TxnError> {
-        if version < self.progress().rules.fences.as_of(table, at) {
+        if version < self.progress().metadata.fences.as_of(table, at) {
             return Err(TxnError::SchemaChanged { table, at: self.visible() });
         }
         Ok(())
     }
 
-    /// Stands for election in the sequencer of this node's region, if it should lead that.
+    /// Campaigns in each sequencer of which this node is the preferred leader.
     pub(crate) async fn claim_leadership(&self) {
         for sequencer in &self.sequencers {
             if sequencer.wanted().preferred_leader == sequencer.replica.node() {
@@ -163,7 +169,7 @@ impl Calvin {
         self.sequencers.iter().map(|it| it.log.head().closed).fold(self.visible(), Ord::max)
     }
 
-    /// Waits until everything up to a timestamp is executed; how far that is by then.
+    /// Waits until all inputs up to `at` are executed, and returns the visible timestamp.
     pub(super) async fn reached(&self, at: Timestamp) -> Result<Timestamp, TxnError> {
         let mut visible = self.visible.subscribe();
         loop {
@@ -172,42 +178,42 @@ impl Calvin {
                 return Ok(self.visible());
             }
             let _span = Span::of(Cause::Replication);
-            let strides = self.progress().strides;
+            let batches_written = self.progress().batches_written;
             let shown = Box::pin(visible.wait_for(|visible| *visible >= at));
-            let is_late = self.uncertainty.timeout(READ, shown).await.is_err();
-            if is_late && self.progress().strides == strides {
+            let is_late = self.uncertainty.timeout(READ_TIMEOUT, shown).await.is_err();
+            if is_late && self.progress().batches_written == batches_written {
                 return Err(unavailable("sequenced transactions are not being executed"));
             }
         }
     }
 
-    /// What is here once everything up to a timestamp is executed.
+    /// Waits until all inputs up to `at` are executed, and returns a snapshot of the local data.
     pub(super) async fn view(&self, at: Timestamp) -> Result<DataSnapshot, TxnError> {
         self.reached(at).await?;
         self.snapshot().await
     }
 
-    /// What is here, and not while that is being replaced by a copy.
+    /// A snapshot of the local data. Waits while a checkpoint is being restored.
     pub(super) async fn snapshot(&self) -> Result<DataSnapshot, TxnError> {
         loop {
             self.check()?;
-            let before = *self.copies.borrow();
+            let before = *self.restores.borrow();
             let snapshot = self.data.snapshot()?;
-            // Else something may be missing in it.
-            if is_complete(before) && *self.copies.borrow() == before {
+            // The snapshot is complete only if no restore was running or began while it was taken.
+            if is_complete(before) && *self.restores.borrow() == before {
                 return Ok(snapshot);
             }
-            let mut copies = self.copies.subscribe();
-            let copied = Box::pin(copies.wait_for(|copies| is_complete(*copies)));
-            if !matches!(self.env.timeout(READ, copied).await, Ok(Ok(_))) {
+            let mut restores = self.restores.subscribe();
+            let copied = Box::pin(restores.wait_for(|restores| is_complete(*restores)));
+            if !matches!(self.env.timeout(READ_TIMEOUT, copied).await, Ok(Ok(_))) {
                 return Err(unavailable("the node is catching up from a checkpoint"));
             }
         }
     }
 
-    /// The version of the last change that this node has executed.
+    /// The catalog version as of this node's execution.
     pub(super) fn catalog_version(&self) -> CatalogVersion {
-        CatalogVersion(self.progress().rules.fences.raised_at(CATALOG_VERSION, Timestamp::MAX))
+        CatalogVersion(self.progress().metadata.fences.raised_at(CATALOG_VERSION, Timestamp::MAX))
     }
 
     /// The nodes that have a tablet's rows, by id.
@@ -217,8 +223,9 @@ impl Calvin {
         nodes
     }
 
-    /// Whether this node leads the first sequencer: it does what one node has to do for all.
-    pub(crate) fn is_first(&self) -> bool {
+    /// Whether this node leads the first sequencer, which makes it responsible for cluster-wide
+    /// maintenance.
+    pub(crate) fn leads_first_sequencer(&self) -> bool {
         self.sequencers.first().is_some_and(|first| first.replica.leader_term().is_some())
     }
 }
@@ -230,5 +237,5 @@ impl Node {
     }
 }
 
-/// For how long a read waits for what it wants to see.
-pub(super) const READ: Duration = Duration::from_secs(5);
+/// How long a read waits for execution to reach its timestamp.
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(5);

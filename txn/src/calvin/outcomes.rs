@@ -10,21 +10,21 @@ use tokio::sync::oneshot;
 use crate::api::{TxnError, TxnId};
 use crate::sync::lock;
 
-/// What its gateway learns of an input that was executed.
+/// The result and timing of an executed input, for its gateway.
 #[derive(Clone, Debug)]
 pub(super) struct Executed {
     pub(super) at: Timestamp,
-    /// How long it had to wait until its epoch was over.
+    /// How long the input waited for its epoch to end.
     pub(super) epoch: Duration,
-    /// When this node knew its place in the order.
+    /// When this node learned the input's position in the order.
     pub(super) ordered: Moment,
-    /// How long it had its locks.
+    /// How long the input held its locks.
     pub(super) held: Duration,
-    /// How much of that it waited for other partitions.
+    /// The part of `held` that was spent waiting for other partitions.
     pub(super) remote: Duration,
     /// How many partitions took part.
     pub(super) partitions: usize,
-    /// What a procedure says that was run anew.
+    /// The procedure's result, if it was re-executed.
     pub(super) answer: Option<Vec<u8>>,
 }
 

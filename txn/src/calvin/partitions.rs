@@ -1,12 +1,12 @@
-//! Who has what.
+//! Partitioning: which nodes store which tablets (Thomson et al., section 2).
 //!
-//! The nodes of a region have one copy of everything between them, a *replica group*, or several: each has one *partition*,
-//! the nth node of a region that of that number, and they are counted anew where there are more nodes than partitions
-//! (Thomson et al., section 2). A node that joins later gets the partition with the fewest nodes. In which partition a tablet lies follows from its number, so that all know it without being
-//! told; one that is moved gets a new number. The system tablet is on every node: the catalog, the directory, sequences.
+//! Each node has one partition, and each region has all partitions. A region's first nodes get the
+//! partitions in turn, and a node that joins later gets the one with the fewest nodes. A tablet's
+//! partition is its id modulo the number of partitions, so moving a tablet changes its id. Every
+//! node has the system tablet.
 //!
-//! Where tablets begin and end is as of a place in the order ([`Tablets`]): it changes with the directory's rows, and nothing
-//! else is under way on a node while those are changed.
+//! Tablet boundaries are changed only by inputs that run exclusively, so they are well defined at
+//! each position in the order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -26,15 +26,16 @@ use crate::tablets::membership::{Membership, NodeRecord};
 #[derive(Debug)]
 pub(crate) struct Partitions {
     count: usize,
-    /// That of this node.
+    /// This node's partition.
     own: usize,
     id: NodeId,
-    /// Each node with its own: this one, then the nearest first, and those that are away last.
+    /// Each node with its partition. This node is first, the others follow by distance, and
+    /// unresponsive ones are last.
     nodes: RwLock<Arc<[(NodeId, usize)]>>,
 }
 
 impl Partitions {
-    /// Checks that a new cluster with these nodes can have so many partitions.
+    /// Checks that a new cluster with these nodes can have `count` partitions.
     ///
     /// # Errors
     /// When a region has fewer nodes than there are partitions.
@@ -66,7 +67,7 @@ impl Partitions {
         partitions
     }
 
-    /// A node never changes its partition, so this changes only who can be asked.
+    /// Updates the list of nodes. Existing nodes never change their partitions.
     pub(super) fn set_members(&self, membership: &Membership, members: &[Member]) {
         let mut others: Vec<(&NodeRecord, Duration)> = members
             .iter()
@@ -89,15 +90,15 @@ impl Partitions {
         self.count
     }
 
-    /// Whether every node has everything.
-    pub(super) fn is_whole(&self) -> bool {
+    /// Whether there is only one partition, so that every node has all rows.
+    pub(super) fn is_unpartitioned(&self) -> bool {
         self.count <= 1
     }
 
     /// The partition of a tablet; none if every node has it.
     fn of(&self, tablet: TabletId) -> Option<usize> {
         let number = usize::try_from(tablet.get()).unwrap_or_default();
-        (tablet != SYSTEM_TABLET && !self.is_whole()).then(|| number % self.count)
+        (tablet != SYSTEM_TABLET && !self.is_unpartitioned()).then(|| number % self.count)
     }
 
     /// Whether this node has a tablet.
@@ -111,7 +112,7 @@ impl Partitions {
         self.nodes(|own| partition.is_none_or(|partition| partition == own))
     }
 
-    /// The least number from this one on whose tablet lies on a node.
+    /// The lowest tablet id from `least` on that maps to a node's partition.
     pub(crate) fn next_on(&self, node: NodeId, least: TabletId) -> TabletId {
         let mut numbers = (least.get()..).take(self.count).map(TabletId::new);
         numbers.find(|tablet| self.holders(*tablet).contains(&node)).unwrap_or(least)
@@ -122,8 +123,8 @@ impl Partitions {
         self.nodes(|own| own == partition).into_iter()
     }
 
-    /// The other nodes that have what this one has, the nearest first.
-    pub(crate) fn equals(&self) -> impl Iterator<Item = NodeId> {
+    /// The other nodes of this node's partition, the nearest first.
+    pub(crate) fn peers(&self) -> impl Iterator<Item = NodeId> {
         self.with(self.own).skip(1)
     }
 
@@ -134,10 +135,11 @@ impl Partitions {
         best.min().unwrap_or(Timestamp::MAX)
     }
 
-    /// Who takes part in a change, where tablets are as they are with it.
-    pub(super) fn share(&self, change: &Change, tablets: &Tablets) -> Share {
-        if self.is_whole() {
-            return Share { here: true, others: BTreeSet::new(), part: None };
+    /// Determines the partitions that a transaction reads or writes, given the tablet boundaries
+    /// after it.
+    pub(super) fn share(&self, change: &Change, tablets: &Boundaries) -> Participants {
+        if self.is_unpartitioned() {
+            return Participants { here: true, others: BTreeSet::new(), part: None };
         }
         let points = change.reads.keys.iter().map(|(key, _)| key.as_slice());
         let points = points.chain(change.mutations.iter().map(Mutation::key));
@@ -149,16 +151,16 @@ impl Partitions {
         let touched: BTreeSet<Option<usize>> = touched.into_iter().map(|id| self.of(id)).collect();
         let others: BTreeSet<usize> =
             touched.iter().flatten().copied().filter(|other| *other != self.own).collect();
-        // Everybody has to know which plans will do.
+        // Every node executes changes of the system tablet and of schema versions.
         let here = touched.contains(&None)
             || touched.contains(&Some(self.own))
             || !change.fences.is_empty();
         let part = (!others.is_empty()).then(|| self.part(change, tablets));
-        Share { here, others, part }
+        Participants { here, others, part }
     }
 
-    /// What of a change concerns this node.
-    pub(super) fn part(&self, change: &Change, tablets: &Tablets) -> Change {
+    /// The reads and writes of a transaction that fall into this node's partition.
+    pub(super) fn part(&self, change: &Change, tablets: &Boundaries) -> Change {
         let is_here = |key: &[u8]| tablets.at(key).is_some_and(|tablet| self.has(tablet));
         let Change { reads, schema, fences, mutations, call: _ } = change;
         let keys = reads.keys.iter().filter(|(key, _)| is_here(key)).cloned().collect();
@@ -178,73 +180,76 @@ impl Partitions {
     }
 }
 
-/// Who takes part in something.
+/// The partitions that take part in an input.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Share {
-    /// Whether this node does.
+pub(super) struct Participants {
+    /// Whether this node's partition takes part.
     pub(super) here: bool,
-    /// Which other partitions do.
+    /// The other partitions that take part.
     pub(super) others: BTreeSet<usize>,
-    /// What of the change concerns this node, unless that is all of it.
+    /// The local reads and writes, if other partitions take part too.
     pub(super) part: Option<Change>,
 }
 
-/// Where tablets were, by when they came to be so: as far back as rows that have come into other partitions since are still
-/// here, for nodes that are behind.
+/// The successive tablet boundaries, each with the timestamp from which they applied. The history
+/// reaches back as far as this node still has rows that have moved away, which lagging nodes may
+/// fetch.
 #[derive(Debug, Default)]
-pub(super) struct Maps(Vec<(Timestamp, Arc<Tablets>)>);
+pub(super) struct BoundaryHistory(Vec<(Timestamp, Arc<Boundaries>)>);
 
-impl Maps {
-    /// What a node finds that starts. `cleared`: from then on, no rows were removed because they are elsewhere.
+impl BoundaryHistory {
+    /// Loads the history from the versions of the tablet map. Rows that moved away before `cleared`
+    /// are already deleted.
     pub(super) fn read(
         view: &DataSnapshot,
         partitions: &Partitions,
         cleared: Timestamp,
     ) -> Result<Self, TxnError> {
-        if partitions.is_whole() {
+        if partitions.is_unpartitioned() {
             return Ok(Self::default());
         }
         let mut changed = BTreeSet::from([cleared]);
         for version in view.versions(&directory_range())? {
             changed.insert(version?.1.max(cleared));
         }
-        let read = |at: Timestamp| Ok((at, Arc::new(Tablets::read(view, at)?)));
+        let read = |at: Timestamp| Ok((at, Arc::new(Boundaries::read(view, at)?)));
         changed.into_iter().map(read).collect::<Result<_, TxnError>>().map(Self)
     }
 
-    /// As they are now.
-    pub(super) fn last(&self) -> Arc<Tablets> {
+    /// The current boundaries.
+    pub(super) fn last(&self) -> Arc<Boundaries> {
         self.0.last().map(|(_, tablets)| Arc::clone(tablets)).unwrap_or_default()
     }
 
-    /// Whether they were elsewhere before, as far as anybody here remembers.
+    /// Whether the history has earlier boundaries, so that moved rows may still be stored here.
     pub(super) fn has_past(&self) -> bool {
         self.0.len() > 1
     }
 
-    /// Whether rows that were here at a timestamp still are.
+    /// Whether the history goes back to this timestamp.
     pub(super) fn reach(&self, at: Timestamp) -> bool {
         self.0.first().is_none_or(|(since, _)| *since <= at)
     }
 
-    /// Since when.
+    /// The timestamp of the last change.
     pub(super) fn since(&self) -> Timestamp {
         self.0.last().map_or(Timestamp::MIN, |(since, _)| *since)
     }
 
-    /// With a change.
-    pub(super) fn with(&self, since: Timestamp, tablets: Tablets) -> Self {
-        let mut maps = self.0.clone();
-        maps.push((since, Arc::new(tablets)));
-        Self(maps)
+    /// This history with one more change.
+    pub(super) fn with(&self, since: Timestamp, tablets: Boundaries) -> Self {
+        let mut history = self.0.clone();
+        history.push((since, Arc::new(tablets)));
+        Self(history)
     }
 
-    /// Without what was before.
+    /// A history with only the current boundaries.
     pub(super) fn present(&self) -> Self {
         Self(self.0.last().cloned().into_iter().collect())
     }
 
-    /// Whether rows are here as they were at a timestamp: they were here then, or have come since.
+    /// Whether this node can read these ranges at `at`. They must have been in its partition then,
+    /// or be in it now, because rows move with all their versions.
     pub(super) fn have<'r>(
         &self,
         partitions: &Partitions,
@@ -252,16 +257,16 @@ impl Maps {
         at: Timestamp,
     ) -> bool {
         let then = self.0.iter().rfind(|(since, _)| *since <= at).or_else(|| self.0.first());
-        let maps = then.into_iter().chain(self.0.last());
-        partitions.is_whole()
-            || maps.into_iter().any(|(_, tablets)| {
+        let history = then.into_iter().chain(self.0.last());
+        partitions.is_unpartitioned()
+            || history.into_iter().any(|(_, tablets)| {
                 let mut parts = ranges.clone().into_iter().flat_map(|range| tablets.parts(range));
                 parts.all(|(tablet, _)| partitions.has(tablet))
             })
     }
 }
 
-/// The tablets as the directory has them, but for the system tablet.
+/// The tablets in the tablet map at a timestamp, without the system tablet.
 pub(crate) fn live(view: &DataSnapshot, at: Timestamp) -> Result<Vec<TabletDescriptor>, TxnError> {
     let mut tablets = Vec::new();
     for row in view.scan(&directory_range(), at, Direction::Forward)? {
@@ -272,12 +277,12 @@ pub(crate) fn live(view: &DataSnapshot, at: Timestamp) -> Result<Vec<TabletDescr
     Ok(tablets)
 }
 
-/// The tablets, by where they begin.
+/// The range and id of each tablet, by start key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Tablets(BTreeMap<Vec<u8>, (KeyRange, TabletId)>);
+pub(super) struct Boundaries(BTreeMap<Vec<u8>, (KeyRange, TabletId)>);
 
-impl Tablets {
-    /// As they were just when something was done.
+impl Boundaries {
+    /// The boundaries at a timestamp.
     pub(super) fn read(view: &DataSnapshot, at: Timestamp) -> Result<Self, TxnError> {
         let mut tablets = Self::default();
         tablets.add(&system_tablet(Vec::new()));
@@ -290,7 +295,7 @@ impl Tablets {
         self.0.insert(range.start.clone(), (range, id));
     }
 
-    /// As they are with a change.
+    /// The boundaries after a transaction's writes to the tablet map.
     pub(super) fn with(&self, change: &Change) -> Result<Self, TxnError> {
         let rows = directory_range();
         let mut written = Vec::new();
@@ -316,18 +321,18 @@ impl Tablets {
         Ok(tablets)
     }
 
-    /// The last that begins at a key or before.
+    /// The last tablet that begins at or before a key.
     fn before(&self, key: &[u8]) -> Option<&(KeyRange, TabletId)> {
         let through = (Bound::Unbounded, Bound::Included(key));
         self.0.range::<[u8], _>(through).next_back().map(|(_, tablet)| tablet)
     }
 
-    /// The one that has a key.
+    /// The tablet that contains a key.
     pub(super) fn at(&self, key: &[u8]) -> Option<TabletId> {
         self.before(key).filter(|(range, _)| range.contains(key)).map(|(_, id)| *id)
     }
 
-    /// A range, by tablets.
+    /// Splits a range at the tablet boundaries.
     pub(super) fn parts(&self, range: &KeyRange) -> Vec<(TabletId, KeyRange)> {
         let behind = (Bound::Excluded(range.start.as_slice()), Bound::Unbounded);
         let behind = self.0.range::<[u8], _>(behind).map(|(_, tablet)| tablet);
@@ -391,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn each_region_has_everything() {
+    fn each_region_has_every_partition() {
         let members = members(&["a", "a", "b", "b", "b"]);
         let id = |node: NodeId| node.get();
         let at = |node| partitions(2, node, &members);
@@ -402,18 +407,19 @@ mod tests {
                 assert_eq!(at(node).has(tablet), holders.contains(&node), "{tablet} on {node}");
             }
         }
-        assert_eq!(at(3).equals().map(id).collect::<Vec<_>>(), [1, 5]);
+        assert_eq!(at(3).peers().map(id).collect::<Vec<_>>(), [1, 5]);
         assert_eq!(at(3).holders(TabletId::new(2))[0].get(), 3, "nobody is nearer");
         let few = Partitions::check(3, &members).expect_err("a has two");
         assert!(few.to_string().contains("a has 2"), "{few}");
     }
 
     #[test]
-    fn who_takes_part_is_who_has_something_of_it() {
+    fn participants_are_the_partitions_that_are_read_or_written() {
         let table = table_range(100);
         let [start, end] = [&table.start, table.end.as_ref().expect("it ends")];
         let middle = [start, &[7][..]].concat();
-        let whole = Tablets::default().with(&puts(&[descriptor(2, start, end)])).expect("decodes");
+        let whole =
+            Boundaries::default().with(&puts(&[descriptor(2, start, end)])).expect("decodes");
         let split = puts(&[descriptor(2, start, &middle), descriptor(3, &middle, end)]);
         assert!(split.changes_tablets());
         let tablets = whole.with(&split).expect("decodes");
@@ -426,7 +432,7 @@ mod tests {
         let members = members(&["a", "a", "a"]);
         let share = |node, change: &Change| {
             let partitions = partitions(3, node, &members);
-            let Share { here, others, part } = partitions.share(change, &tablets);
+            let Participants { here, others, part } = partitions.share(change, &tablets);
             (here, others.into_iter().collect::<Vec<_>>(), part.map(|part| part.reads.ranges.len()))
         };
         let reads = ReadSet { ranges: vec![table.clone()], ..ReadSet::default() };

@@ -7,77 +7,79 @@ use meridian_storage::NodeId;
 use meridian_truetime::{Moment, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::validate::Rules;
+use super::validate::Metadata;
 use crate::api::encode;
 use crate::sync::lock;
 
-/// So many digests are kept to be compared.
+/// The number of past digests that are kept for comparison with peers.
 const HISTORY: usize = 20_000;
 
-/// Where a node remembers how far it has come, and what is agreed on besides the rows.
+/// The records that store this node's progress, and the schema fences with the horizon.
 pub(super) const DONE: &[u8] = b"calvin/done";
-pub(super) const RULES: &[u8] = b"calvin/rules";
+pub(super) const METADATA: &[u8] = b"calvin/rules";
 
-/// Up to where everything was executed, and the digest of what came of it.
+/// The last input up to which all inputs are executed, and the digest of their results.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Done {
     pub(super) through: Timestamp,
     pub(super) digest: u64,
 }
 
-/// How far execution is.
+/// Tracks which inputs are finished. They may finish out of order.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     pub(super) done: Done,
-    /// What is ordered and not done.
+    /// The inputs that are in the order but not finished.
     open: BTreeSet<Timestamp>,
-    /// What is done before something that comes earlier.
+    /// The inputs that finished before an earlier one, with their checksums.
     ahead: BTreeMap<Timestamp, Option<u32>>,
-    pub(super) rules: Rules,
-    /// Whether the node's copy of the directory has all changes of tablets that are done.
-    pub(super) is_taught: bool,
-    /// Below this the order is known.
+    pub(super) metadata: Metadata,
+    /// Whether the node's cached tablet map includes all executed tablet changes.
+    pub(super) is_map_current: bool,
+    /// All inputs below this timestamp were taken from the merge.
     pub(super) frontier: Timestamp,
-    /// How many parts of large transactions were gone through: who waits behind one sees that it gets on.
-    pub(super) strides: u64,
-    /// The last digests.
+    /// Counts the batches that large transactions have written. Waiting reads do not time out while
+    /// it rises.
+    pub(super) batches_written: u64,
+    /// The digest after each of the most recent inputs.
     history: BTreeMap<Timestamp, u64>,
 }
 
 impl Progress {
-    pub(super) fn new(done: Done, rules: Rules) -> Self {
+    pub(super) fn new(done: Done, metadata: Metadata) -> Self {
         let history = BTreeMap::from([(done.through, done.digest)]);
-        Self { done, rules, history, ..Self::default() }
+        Self { done, metadata, history, ..Self::default() }
     }
 
-    /// Up to here everything is done, if nothing else comes below `frontier`.
+    /// The highest timestamp up to which all inputs are finished, given that all inputs below
+    /// `frontier` are known.
     pub(super) fn visible(&self, frontier: Timestamp) -> Timestamp {
         self.open.first().copied().unwrap_or(frontier).min(frontier).prev()
     }
 
-    /// What is at this place has to be done.
+    /// Records that an input has entered the order.
     pub(super) fn begin(&mut self, at: Timestamp) {
         self.open.insert(at);
     }
 
-    /// Whether everything is done that comes before.
+    /// Whether all inputs before this one are finished.
     pub(super) fn is_next(&self, at: Timestamp) -> bool {
         self.open.first() == Some(&at)
     }
 
-    /// The nodes whose copies aren't like this one, and as of when. Those that were elsewhere when they said how they are
-    /// can't be compared.
+    /// The peers whose reported digests differ from this node's at the same timestamp. Reports
+    /// outside this node's history are ignored.
     pub(super) fn differing(
         &self,
-        told: &BTreeMap<NodeId, (Timestamp, u64)>,
+        reported: &BTreeMap<NodeId, (Timestamp, u64)>,
     ) -> Vec<(NodeId, Timestamp)> {
-        let differing = told.iter().filter_map(|(other, (through, digest))| {
+        let differing = reported.iter().filter_map(|(other, (through, digest))| {
             (self.history.get(through)? != digest).then_some((*other, *through))
         });
         differing.collect()
     }
 
-    /// What is at this place is done: it has come to something with that checksum, or was none of this node's.
+    /// Records that an input is finished. `checksum` is `None` if this partition took no part.
     pub(super) fn finish(&mut self, at: Timestamp, checksum: Option<u32>) {
         self.open.remove(&at);
         self.ahead.insert(at, checksum);
@@ -98,12 +100,12 @@ impl Progress {
     }
 }
 
-/// When a node last made sure that it has executed everything that was acknowledged.
+/// When this node last confirmed with all sequencers that it had executed every acknowledged input.
 #[derive(Debug, Default)]
 pub(super) struct Confirmations {
     /// When the latest successful confirmation began.
     pub(super) succeeded: Mutex<Option<Moment>>,
-    /// When one was last started in the background.
+    /// When the last background confirmation was started.
     pub(super) started: Mutex<Option<Moment>>,
 }
 
@@ -114,15 +116,15 @@ impl Confirmations {
     }
 }
 
-/// A record that is there while a node's rows are neither its old ones nor another's.
-pub(super) const COPYING: &[u8] = b"calvin/copying";
+/// This record exists while a checkpoint is being restored.
+pub(super) const RESTORING: &[u8] = b"calvin/copying";
 
-/// Whether as many copies were finished as were begun.
-pub(super) fn is_complete(copies: u64) -> bool {
-    copies.is_multiple_of(2)
+/// Whether no restore is in progress, given the number of starts and ends of restores.
+pub(super) fn is_complete(restores: u64) -> bool {
+    restores.is_multiple_of(2)
 }
 
-/// Rows that had come into other partitions by then are removed here.
+/// The record with the timestamp up to which rows that moved to other partitions were deleted here.
 pub(super) const CLEARED: &[u8] = b"calvin/cleared";
 
 pub(super) fn record<T: Serialize>(value: &T) -> Vec<u8> {
@@ -138,9 +140,9 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_done_first_the_digest_is_that_of_the_order() {
+    fn the_digest_does_not_depend_on_completion_order() {
         let orders = [[1, 2, 3, 4], [4, 3, 2, 1], [2, 4, 1, 3]];
-        let books = orders.map(|order| {
+        let results = orders.map(|order| {
             let mut progress = Progress::default();
             progress.open.extend([1, 2, 3, 4].map(at));
             for done in order {
@@ -148,32 +150,32 @@ mod tests {
             }
             progress
         });
-        assert_eq!(books[0].done.through, at(4));
-        assert!(books.iter().all(|progress| progress.done == books[0].done));
-        assert!(books.iter().all(|progress| progress.history == books[0].history));
+        assert_eq!(results[0].done.through, at(4));
+        assert!(results.iter().all(|progress| progress.done == results[0].done));
+        assert!(results.iter().all(|progress| progress.history == results[0].history));
     }
 
     #[test]
-    fn copies_are_compared_at_equal_places() {
+    fn digests_are_compared_at_equal_timestamps() {
         let mut progress = Progress::default();
         for place in 1..=3 {
             progress.finish(at(place), u32::try_from(place).ok());
         }
-        let (equal, wrong) = (progress.history[&at(2)], progress.history[&at(2)] + 1);
+        let (same, wrong) = (progress.history[&at(2)], progress.history[&at(2)] + 1);
         let differs = |digests: [(u64, u64); 2]| {
-            let told = (1..)
+            let reported = (1..)
                 .zip(digests)
                 .map(|(node, (place, digest))| (NodeId::new(node), (at(place), digest)));
             progress
-                .differing(&told.collect())
+                .differing(&reported.collect())
                 .iter()
                 .map(|(node, _)| node.get())
                 .collect::<Vec<_>>()
         };
-        assert!(differs([(2, equal), (2, equal)]).is_empty());
-        assert_eq!(differs([(2, equal), (2, wrong)]), [2]);
+        assert!(differs([(2, same), (2, same)]).is_empty());
+        assert_eq!(differs([(2, same), (2, wrong)]), [2]);
         assert_eq!(differs([(2, wrong), (2, wrong)]), [1, 2]);
-        assert!(differs([(9, wrong), (2, equal)]).is_empty(), "it is further than this one");
+        assert!(differs([(9, wrong), (2, same)]).is_empty(), "it is further than this one");
     }
 
     #[test]

@@ -1,9 +1,10 @@
-//! Reads as of a place up to which not everything is executed yet: a pure state machine.
+//! Reads above the visible timestamp: a pure state machine.
 //!
-//! Rows have versions, so what comes later is never in a reader's way. Of what comes earlier, only that is which may write
-//! to what it reads; and who that is, the [`Schedule`] knows as soon as all up to the read's place have asked for their
-//! locks. So procedures that are run anew wait for nobody but those they conflict with, on their own node and on those of
-//! other partitions (Thomson et al., section 3.2). A read only ever waits for earlier places: never in a circle.
+//! Rows are versioned, so later inputs never affect a read. It waits only for the earlier inputs
+//! that may write its keys, which the [`Schedule`] knows once all of them have requested their
+//! locks. A re-executed procedure therefore waits only for conflicting inputs, also in other
+//! partitions (Thomson et al., section 3.2). Reads cannot deadlock, because they only wait for
+//! earlier inputs.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ use meridian_truetime::Timestamp;
 
 use super::schedule::Schedule;
 
-/// What somebody wants to read, and as of when.
+/// A read of some ranges at a timestamp.
 #[derive(Debug)]
 pub(super) struct Read<R> {
     pub(super) at: Timestamp,
@@ -20,12 +21,12 @@ pub(super) struct Read<R> {
     pub(super) reader: R,
 }
 
-/// Reads that wait.
+/// The reads that wait for earlier inputs.
 #[derive(Debug)]
 pub(super) struct Reads<R> {
-    /// To be looked at once everything up to their timestamp has asked for its locks.
+    /// Reads that wait until all inputs up to their timestamp have requested their locks.
     due: BTreeMap<Timestamp, Vec<Read<R>>>,
-    /// By the writer that they wait for.
+    /// Reads that wait for a conflicting writer, by that writer's timestamp.
     blocked: BTreeMap<Timestamp, Vec<Read<R>>>,
 }
 
@@ -38,14 +39,15 @@ impl<R> Reads<R> {
         self.due.entry(read.at).or_default().push(read);
     }
 
-    /// The input at this place is done.
+    /// Records that an input is finished, so that the reads it blocked are checked again.
     pub(super) fn done(&mut self, at: Timestamp) {
         for read in self.blocked.remove(&at).unwrap_or_default() {
             self.add(read);
         }
     }
 
-    /// Who may read now, where everything below `frontier` is done or in the schedule.
+    /// Takes the reads that can proceed. Every input below `frontier` must be finished or in the
+    /// schedule.
     pub(super) fn ready(&mut self, frontier: Timestamp, schedule: &Schedule) -> Vec<R> {
         let mut ready = Vec::new();
         while let Some(due) = self.due.first_entry().filter(|due| *due.key() < frontier) {
@@ -65,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_read_waits_for_earlier_writers_of_its_rows_and_for_nobody_else() {
+    fn a_read_waits_only_for_earlier_writers_of_its_rows() {
         let (at, key) = (Timestamp::from_nanos, |key: u8| KeyRange::point([key]));
         let (mut schedule, mut reads) = (Schedule::default(), Reads::new());
         schedule.add(at(1), vec![(key(1), true), (key(3), false)]);

@@ -1,21 +1,20 @@
-//! Deterministic re-execution: a procedure call whose reads have changed is run again at its
-//! position in the order.
+//! Deterministic re-execution: a procedure call whose reads have changed runs again at its position
+//! in the order, instead of aborting.
 //!
-//! A transaction was computed at its gateway, on a snapshot. Where something that it has read is another by the time that
-//! its turn comes, all nodes would refuse it. If it was one CALL of a procedure, they compute its writes anew instead, each
-//! for itself, as of just before its place. That is Calvin as its paper has it (Thomson et al., section 3.2; what it writes
-//! must be known beforehand, so the first run is their reconnaissance, section 3.2.1); only that nobody does it in vain.
+//! This is the execution model of the Calvin paper (section 3.2), with the gateway's first run as
+//! the reconnaissance that finds the write set (section 3.2.1). Unlike in the paper, the second run
+//! is skipped if the first is still valid.
 //!
-//! # Why all come to the same
+//! # Why all nodes get the same result
 //!
-//! Each read waits for what comes before and writes there ([`reads`](super::reads)), and nothing that comes later is seen.
-//! Whatever else a procedure could
-//! depend on is in the input, or the procedure is refused (`Procedures::run`). What it writes must lie under the locks that
-//! the first run's writes have got it: what comes later may be executed already where those don't reach. Else it ends with
-//! [`TxnError::Conflict`], everywhere alike, and its gateway begins anew.
+//! Each read waits for the earlier writers of its keys ([`reads`](super::reads)), and sees no later
+//! input. Anything else that the procedure depends on must be in the input, or `Procedures::run`
+//! refuses it. It may write only the keys that its first run wrote, because only those are locked,
+//! and later inputs may already have used others. Otherwise all nodes abort it with
+//! [`TxnError::Conflict`], and the gateway retries.
 //!
-//! Where rows are partitioned, each node of a partition that takes part runs all of it, reads what others have from them, and
-//! writes what lies in its own.
+//! With several partitions, each participating node runs the whole procedure, fetches remote rows
+//! from their partitions, and applies its own share of the writes.
 
 use std::collections::BTreeSet;
 
@@ -27,22 +26,23 @@ use super::node::Calvin;
 use crate::api::{Computed, Mutation, TxnError};
 use crate::tablets::map::{DirectoryRow, TabletMap, directory_range};
 
-/// Brings a copy of the directory up to what is executed. Tablets are changed by inputs that run alone, so all nodes then
-/// divide a procedure's scans alike, and meet the same rows before a limit ends one.
+/// Updates the cached tablet map to the executed state. All nodes then split a procedure's scans at
+/// the same boundaries, so a scan with a limit reads the same rows everywhere.
 pub(super) fn refresh_tablet_map(calvin: &Calvin, directory: &TabletMap) -> Result<(), TxnError> {
     let mut progress = calvin.progress();
-    if !progress.is_taught {
+    if !progress.is_map_current {
         let (view, mut rows) = (calvin.data.snapshot()?, Vec::new());
         for row in view.scan(&directory_range(), progress.done.through, Direction::Forward)? {
             rows.push(DirectoryRow::decode(&row?.value)?);
         }
         directory.learn(rows);
-        progress.is_taught = true;
+        progress.is_map_current = true;
     }
     Ok(())
 }
 
-/// Runs a change's procedure anew at its place; what it comes to, or why it can't be.
+/// Re-executes a procedure call just before `at`. The inner result is a conflict if the call is not
+/// deterministic, or writes keys that its first run did not lock.
 pub(super) async fn compute(
     calvin: &Calvin,
     at: Timestamp,

@@ -28,11 +28,11 @@ use crate::tablets::map::membership_key;
 use crate::tablets::membership::{EngineSettings, Membership};
 use crate::tablets::placement::{Target, same_nodes};
 
-/// How long one step may take. One that fails is taken again.
+/// The timeout of one membership change. A failed change is retried in the next round.
 const STEP: Duration = Duration::from_secs(1);
 
-/// A follower that lacks at most so many entries has caught up.
-const NEARLY: u64 = 200;
+/// A follower has caught up if it lacks at most this many entries.
+const MAX_LAG: u64 = 200;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -43,8 +43,8 @@ impl Relocation for SequencerRelocation {
     fn membership_changed(&self, membership: &Membership, members: &[Member]) {
         self.0.partitions.set_members(membership, members);
         let sequencers = self.0.sequencers.iter().zip(&membership.sequencers);
-        for (place, (sequencer, record)) in sequencers.enumerate() {
-            *lock(&sequencer.wanted) = groups::group(place, &record.voters, members);
+        for (index, (sequencer, record)) in sequencers.enumerate() {
+            *lock(&sequencer.wanted) = groups::group(index, &record.voters, members);
         }
     }
 
@@ -80,8 +80,8 @@ impl Relocation for SequencerRelocation {
         let (before, mut voters) = (group.wanted().voters, next.target.voters);
         voters.sort_by_key(|voter| *voter != next.preferred_leader);
         membership::change(node, |membership| {
-            for (place, record) in membership.sequencers.iter_mut().enumerate() {
-                if group_id(place) == next.group && same_nodes(&record.voters, &before) {
+            for (index, record) in membership.sequencers.iter_mut().enumerate() {
+                if group_id(index) == next.group && same_nodes(&record.voters, &before) {
                     record.voters.clone_from(&voters);
                 }
             }
@@ -91,14 +91,14 @@ impl Relocation for SequencerRelocation {
     }
 
     async fn has_caught_up(&self, node: &Node) -> bool {
-        // The node has executed everything up to the transaction that wrote its membership.
+        // The latest membership version whose transaction this node has executed.
         let executed = || {
             let row =
                 self.0.data.snapshot().ok()?.get(&membership_key(), Timestamp::MAX).ok()??;
             let version = decode::<Membership>(&row.value?).ok()?.version;
             (row.ts <= self.0.last()).then_some(version)
         };
-        let has_rows = is_complete(*self.0.copies.borrow()) && self.0.check().is_ok();
+        let has_rows = is_complete(*self.0.restores.borrow()) && self.0.check().is_ok();
         has_rows && executed() >= Some(node.membership().version)
     }
 
@@ -121,15 +121,17 @@ impl Relocation for SequencerRelocation {
     }
 }
 
-/// Whether a follower could vote or lead at once.
+/// Whether a follower is reachable and has nearly the whole log, so that it could become a voter or
+/// leader.
 fn is_ready(node: &Node, replica: &Replica, follower: NodeId) -> bool {
     let status = replica.status();
     let matched = status.matched.get(&follower).copied().unwrap_or_default();
-    let is_near = matched > 0 && status.last_index.saturating_sub(matched) <= NEARLY;
+    let is_near = matched > 0 && status.last_index.saturating_sub(matched) <= MAX_LAG;
     is_near && replica.is_reachable(follower) && node.departures.get(follower).is_none()
 }
 
-/// Takes a sequencer that this node leads one step towards what the membership wants.
+/// Makes one change to the Raft group of a sequencer that this node leads, towards the voters in
+/// the membership.
 pub(super) async fn reconfigure(node: &Node, sequencer: &Sequencer) {
     let (replica, wanted, here) = (&sequencer.replica, sequencer.wanted(), node.id());
     let (status, membership) = (replica.status(), node.membership());
@@ -148,7 +150,7 @@ pub(super) async fn reconfigure(node: &Node, sequencer: &Sequencer) {
         voters.retain(|voter| !membership.is_removed(*voter));
         voters.extend(Some(here).filter(|here| !wanted.voters.contains(here)));
         let is_fit = |it: &NodeId| status.voters.contains(it) || is_ready(node, replica, *it);
-        // Without a replicated membership this node may not know what is wanted.
+        // Version 0 is only this node's configuration file, which may be outdated.
         let is_due = membership.version > 0 && !same_nodes(&status.voters, &voters);
         if is_due && voters.iter().all(is_fit) {
             return replica.replace_voters_without_lease(&voters).await;
@@ -164,7 +166,8 @@ pub(super) async fn reconfigure(node: &Node, sequencer: &Sequencer) {
     let may_lead = |to: &&NodeId| {
         voters.contains(to) && replica.is_stable(**to) && node.departures.get(**to).is_none()
     };
-    // Any wanted voter will do if this node is none; otherwise only the preferred leader.
+    // If this node is no longer meant to vote, any new voter may take over. Otherwise only the
+    // preferred leader may.
     let candidates = if wanted.voters.contains(&here) { 1 } else { wanted.voters.len() };
     let successor = wanted.voters.iter().take(candidates).filter(|to| **to != here).find(may_lead);
     if let Some(to) = successor {

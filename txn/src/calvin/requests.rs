@@ -19,59 +19,61 @@ use crate::gateway::rpc::{Effect, ask};
 use crate::tablets::map::SYSTEM_TABLET;
 
 /// How long a broadcast waits for a node, beside the round trip.
-pub(super) const BROADCAST: Duration = Duration::from_secs(1);
-/// For how long broadcasts then do not wait for that node.
+pub(super) const BROADCAST_TIMEOUT: Duration = Duration::from_secs(1);
+/// After a timeout, broadcasts do not wait for that node for this long.
 const AVOIDED: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Request {
     /// To a sequencer's leader.
-    Sequencer { group: TabletId, ask: Ask },
-    /// What has a sequencer closed behind that epoch?
-    Epochs { place: usize, after: Timestamp, wanted: Timestamp },
-    /// A node has executed all input up to there, durably, with that digest.
+    Sequencer { group: TabletId, ask: SequencerRequest },
+    /// Return a sequencer's closed epochs after `after`. The sender needs them up to `wanted`.
+    Epochs { index: usize, after: Timestamp, wanted: Timestamp },
+    /// Reports that a node has durably executed all inputs up to `through`, with this digest.
     Executed { from: NodeId, through: Timestamp, digest: u64 },
     /// Answer when everything up to this timestamp is executed.
     Reach(Timestamp),
-    /// Delay the commits of other transactions that write to these ranges. No ranges end that.
+    /// Delay the commits of other transactions that write to these ranges. An empty list ends the
+    /// reservation.
     Reserve { txn: TxnId, ranges: Vec<KeyRange> },
 }
 
 /// A request to a sequencer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Ask {
-    /// Take that into the next epoch; answered when it is in the log.
+pub(crate) enum SequencerRequest {
+    /// Add an input to the next epoch, and respond when it is logged.
     Sequence(Box<Input>),
     /// Close all epochs up to this one.
     Close(Timestamp),
-    /// The place of the last input that is certainly in the log.
+    /// Confirm leadership, and return the timestamp of the last committed input.
     Last,
 }
 
-/// What nodes ask each other.
+/// A request to a node of another partition.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Question {
-    /// How does your partition vote on what is at this place?
+pub(super) enum PartitionRequest {
+    /// Return the partition's vote on the input with this timestamp.
     Vote(Timestamp, Round),
-    /// Has anything changed in these ranges behind the first timestamp, up to the second?
+    /// Return whether these ranges have no writes after the first timestamp and up to the second.
     Unchanged(Vec<KeyRange>, Timestamp, Timestamp),
 }
 
 pub(super) const SERVICE: ServiceName = "calvin";
 
-/// Boxed, for a node may have to ask this to answer what it is asked.
+/// Sends a request to a sequencer's leader. The future is boxed because request handlers call this
+/// recursively.
 pub(super) fn ask_sequencer(
     node: &Node,
-    place: usize,
-    ask: Ask,
+    index: usize,
+    ask: SequencerRequest,
     effect: Effect,
 ) -> BoxFuture<'_, Result<Timestamp, TxnError>> {
-    let group = group_id(place);
+    let group = group_id(index);
     ask_leader(node, group, Request::Sequencer { group, ask }, effect).boxed()
 }
 
-/// Sends a request to all other nodes. The answer is `None` for a node that is late, or was late
-/// last time.
+/// Sends a request to all peers. A peer's result is `None` if it fails, times out, or recently
+/// timed out.
 pub(super) async fn broadcast<T: DeserializeOwned + Send + 'static>(
     node: &Node,
     request: Request,
@@ -81,8 +83,8 @@ pub(super) async fn broadcast<T: DeserializeOwned + Send + 'static>(
         let is_silent = sender.hints.is_avoided(peer, sender.env().moment());
         let asked = async move {
             let asked = Box::pin(ask(&sender, peer, SYSTEM_TABLET, request, Effect::Repeatable));
-            let patience = BROADCAST + sender.roster.distance(peer).unwrap_or_default();
-            let answer = sender.env().timeout(patience, asked).await;
+            let timeout = BROADCAST_TIMEOUT + sender.roster.distance(peer).unwrap_or_default();
+            let answer = sender.env().timeout(timeout, asked).await;
             let avoided = if answer.is_ok() { Duration::ZERO } else { AVOIDED };
             sender.hints.avoid(peer, sender.env().moment().plus(avoided));
             answer.ok()?.ok()

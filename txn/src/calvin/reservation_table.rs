@@ -7,7 +7,7 @@ use meridian_storage::KeyRange;
 use meridian_truetime::{Env, EnvironmentExt, Moment};
 use tokio::sync::watch;
 
-use super::requests::BROADCAST;
+use super::requests::BROADCAST_TIMEOUT;
 use crate::api::{Changes, TxnError, TxnId, changes_within};
 use crate::gateway::transaction::Transaction;
 use crate::waits::{Cause, Span};
@@ -24,8 +24,8 @@ struct Reservations {
 }
 
 impl Reservations {
-    /// Starts a commit, or returns when the reservation in its way expires. A transaction with a
-    /// reservation of its own never waits, so there are no deadlocks.
+    /// Admits a commit, or returns the expiry of the reservation that blocks it. A transaction with
+    /// a reservation of its own never waits, so there are no deadlocks.
     fn admit(&mut self, txn: TxnId, writes: &Changes, now: Moment) -> Result<(), Moment> {
         self.reserved.retain(|_, (_, until)| *until > now);
         let is_written = |range| changes_within(writes, range).next().is_some();
@@ -65,7 +65,7 @@ impl ReservationTable {
         let mut all = self.0.subscribe();
         let drained =
             async { all.wait_for(|all| all.in_flight.is_disjoint(&earlier)).await.is_ok() };
-        let _ = env.timeout(BROADCAST * 4 / 5, Box::pin(drained)).await;
+        let _ = env.timeout(BROADCAST_TIMEOUT * 4 / 5, Box::pin(drained)).await;
     }
 
     /// Waits until no other transaction has reserved a key that this one writes.

@@ -25,10 +25,11 @@ use crate::gateway::transaction::Transaction;
 
 const RENEWAL: Duration = Duration::from_millis(500);
 
-/// A first attempt reserves only a range that was written within this time.
+/// On its first attempt, a transaction reserves a range only if that was written within this time.
 const BUSY: Duration = Duration::from_secs(5);
 
-/// Sends a reservation to all gateways, and returns the highest of their timestamps.
+/// Sends a reservation to all gateways. Returns a timestamp at or above all commits that they had
+/// in flight.
 async fn send(node: &Node, txn: TxnId, ranges: Vec<KeyRange>) -> Timestamp {
     let calvin = node.calvin();
     let own =

@@ -1,12 +1,11 @@
 //! The deterministic lock manager (Thomson et al., section 3.4): a pure state machine.
 //!
-//! Inputs ask for all of their locks at once, in the agreed order, and are granted them when nobody before them who needs
-//! any of the same is left. So conflicting inputs are executed in their order, others side by side, and nobody ever waits
-//! in a circle.
+//! Inputs request all their locks at once, in the global order. An input gets them when every
+//! earlier input that conflicts with it has finished. Conflicting inputs therefore run in order,
+//! others run concurrently, and there are no deadlocks.
 //!
-//! # Caveats
-//!
-//! An input remembers each earlier one that it waits for: very many on one key cost the square of their number.
+//! The wait graph has an edge for each conflicting pair, so n inputs that wait for one key cost
+//! O(n²).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,13 +18,13 @@ pub(super) type Lock = (KeyRange, bool);
 #[derive(Debug, Default)]
 struct Active {
     locks: Vec<Lock>,
-    /// How many before it are in the way.
+    /// The number of earlier inputs that this one waits for.
     before: usize,
-    /// Who waits for it.
+    /// The later inputs that wait for this one.
     after: Vec<Timestamp>,
 }
 
-/// Who has locks, and who waits for them.
+/// The locks that inputs hold or wait for.
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
     active: BTreeMap<Timestamp, Active>,
@@ -36,7 +35,7 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    /// Who has a lock, or waits for one, that doesn't go with this one.
+    /// The inputs that hold or wait for a conflicting lock.
     fn conflicts(&self, range: &KeyRange, writes: bool) -> impl Iterator<Item = Timestamp> {
         let inside = self.keys.range(range.start.clone()..);
         let inside = inside.take_while(|(key, _)| range.contains(key)).flat_map(|(_, held)| held);
@@ -46,13 +45,13 @@ impl Schedule {
         on_keys.chain(on_ranges.map(|(at, _)| *at))
     }
 
-    /// The last input up to a place that isn't done, and may write into these ranges.
+    /// The last unfinished input up to `through` that may write to these ranges.
     pub(super) fn last_writer(&self, ranges: &[KeyRange], through: Timestamp) -> Option<Timestamp> {
         let writers = ranges.iter().flat_map(|range| self.conflicts(range, false));
         writers.filter(|writer| *writer <= through).max()
     }
 
-    /// An input, behind all others so far, asks for its locks. Whether it has them all.
+    /// Requests all locks of the next input in the order. Returns whether they are granted at once.
     pub(super) fn add(&mut self, at: Timestamp, locks: Vec<Lock>) -> bool {
         let before: BTreeSet<Timestamp> =
             locks.iter().flat_map(|(range, writes)| self.conflicts(range, *writes)).collect();
@@ -74,7 +73,7 @@ impl Schedule {
         before == 0
     }
 
-    /// An input is done; who has all locks now, in their order.
+    /// Releases an input's locks, and returns the inputs that now hold all of theirs, in order.
     pub(super) fn done(&mut self, at: Timestamp) -> Vec<Timestamp> {
         let Some(Active { locks, after, .. }) = self.active.remove(&at) else { return Vec::new() };
         self.ranges.remove(&at);
@@ -148,13 +147,13 @@ mod tests {
                 (0..30).map(|count| (0..count % 4).map(&mut lock).collect()).collect();
             let mut rng = StdRng::seed_from_u64(seed);
             let (mut schedule, mut running, mut over) = (Schedule::default(), vec![], vec![]);
-            let mut coming = inputs.iter().enumerate();
+            let mut queued = inputs.iter().enumerate();
             while over.len() < inputs.len() {
                 if (running.is_empty() || rng.random_bool(0.6))
-                    && let Some((place, locks)) = coming.next()
+                    && let Some((index, locks)) = queued.next()
                 {
-                    if schedule.add(at(place as u64), locks.clone()) {
-                        running.push(place);
+                    if schedule.add(at(index as u64), locks.clone()) {
+                        running.push(index);
                     }
                     continue;
                 }
@@ -169,8 +168,8 @@ mod tests {
                 };
                 inputs[a].iter().any(meets)
             };
-            for (place, later) in over.iter().enumerate() {
-                let overtaken = over[..place].iter().find(|o| *o > later && conflict(**o, *later));
+            for (index, later) in over.iter().enumerate() {
+                let overtaken = over[..index].iter().find(|o| *o > later && conflict(**o, *later));
                 assert_eq!(overtaken, None, "seed {seed}: {later} came after it");
             }
         }

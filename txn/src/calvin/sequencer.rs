@@ -17,28 +17,29 @@ use crate::api::{TxnError, decode, encode};
 use crate::failpoints;
 use crate::sync::lock;
 
-/// A leader that can't be sure of it looks again after so long.
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+/// The pause before a leader tries again to confirm its leadership.
+const CONFIRM_RETRY: Duration = Duration::from_millis(50);
 
-/// What a sequencer is told.
+/// A message to a sequencer's leader task.
 #[derive(Debug)]
-pub(super) enum Wish {
-    /// Take an input in, and say when it is logged.
+pub(super) enum LeaderMessage {
+    /// Add an input, and report when it is logged.
     Add(Box<Input>, oneshot::Sender<Result<(), TxnError>>),
     /// Close all epochs up to this one: others wait for it.
     Close(Timestamp),
-    /// There is input in that epoch, somewhere.
-    Saw(Timestamp),
+    /// Some sequencer has logged input in this epoch.
+    InputLogged(Timestamp),
 }
 
-/// A sequencer as one node has it.
+/// This node's replica of a sequencer.
 #[derive(Debug)]
 pub(super) struct Sequencer {
-    /// Its group as the membership wants it. The Raft configuration follows.
+    /// The voters that the membership specifies. The leader changes the Raft configuration to
+    /// match.
     pub(super) wanted: Mutex<TabletDescriptor>,
     pub(super) replica: Replica,
     pub(super) log: Arc<Log>,
-    pub(super) wishes: UnboundedSender<Wish>,
+    pub(super) inbox: UnboundedSender<LeaderMessage>,
 }
 
 impl Sequencer {
@@ -47,18 +48,18 @@ impl Sequencer {
     }
 }
 
-/// What a sequencer's leader works with.
+/// The task that collects and logs a sequencer's epochs while this node is its leader.
 pub(super) struct Driver {
-    pub(super) place: usize,
+    pub(super) index: usize,
     pub(super) env: Env,
     pub(super) clock: Arc<dyn TrueTime>,
     pub(super) calendar: Calendar,
     pub(super) sequencer: Arc<Sequencer>,
-    /// Tells the other sequencers of an epoch with input.
+    /// Receives the epochs that the other sequencers must be asked to close.
     pub(super) others: UnboundedSender<(usize, Timestamp)>,
 }
 
-/// An input, since when it waits, and who wants to know when it is logged.
+/// An input, its arrival time, and the channel that reports when it is logged.
 type Collected = (Input, Moment, oneshot::Sender<Result<(), TxnError>>);
 
 impl Driver {
@@ -67,10 +68,10 @@ impl Driver {
         TxnError::NotLeader { tablet: replica.group(), leader: replica.probable_leader() }
     }
 
-    /// Closes epochs whenever this node leads, for as long as it lives.
-    pub(super) async fn run(self, mut wishes: UnboundedReceiver<Wish>) {
+    /// Runs until the node stops.
+    pub(super) async fn run(self, mut inbox: UnboundedReceiver<LeaderMessage>) {
         let replica = &self.sequencer.replica;
-        // What was wanted of a leader that is gone, its successor has to do.
+        // Followers also track the latest requested epoch, so that a new leader can close it.
         let mut wanted = Timestamp::MIN;
         loop {
             if let Some(term) = replica.leader_term() {
@@ -80,18 +81,19 @@ impl Driver {
                         let mut epochs =
                             Epochs::new(self.calendar, self.sequencer.log.head().closed);
                         epochs.saw_input(wanted);
-                        if self.lead(term, &mut epochs, &mut wishes, &mut wanted).await.is_none() {
+                        if self.lead(term, &mut epochs, &mut inbox, &mut wanted).await.is_none() {
                             return;
                         }
-                        for (.., tell) in epochs.rest() {
-                            let _ = tell.send(Err(self.not_leader()));
+                        for (.., sender) in epochs.rest() {
+                            let _ = sender.send(Err(self.not_leader()));
                         }
                         if replica.leader_term() == Some(term) {
-                            // It takes nothing while it reaches no majority.
-                            self.env.sleep(LOOK_AGAIN).await;
+                            // The leader cannot reach a majority, so its proposals are refused for
+                            // now.
+                            self.env.sleep(CONFIRM_RETRY).await;
                         }
                     }
-                    _ => self.env.sleep(LOOK_AGAIN).await,
+                    _ => self.env.sleep(CONFIRM_RETRY).await,
                 }
                 continue;
             }
@@ -102,21 +104,21 @@ impl Driver {
                         return;
                     }
                 }
-                wish = wishes.recv() => match wish {
+                message = inbox.recv() => match message {
                     None => return,
-                    Some(Wish::Add(_, tell)) => drop(tell.send(Err(self.not_leader()))),
-                    Some(Wish::Close(epoch) | Wish::Saw(epoch)) => wanted = wanted.max(epoch),
+                    Some(LeaderMessage::Add(_, sender)) => drop(sender.send(Err(self.not_leader()))),
+                    Some(LeaderMessage::Close(epoch) | LeaderMessage::InputLogged(epoch)) => wanted = wanted.max(epoch),
                 },
             }
         }
     }
 
-    /// Leads until the term is over; nothing if the node is.
+    /// Closes epochs until the term ends. Returns `None` if the node is stopping.
     async fn lead(
         &self,
         term: u64,
         epochs: &mut Epochs<Collected>,
-        wishes: &mut UnboundedReceiver<Wish>,
+        inbox: &mut UnboundedReceiver<LeaderMessage>,
         wanted: &mut Timestamp,
     ) -> Option<()> {
         let replica = &self.sequencer.replica;
@@ -140,25 +142,25 @@ impl Driver {
                 changed = replica.leadership_changed(Some(term)) => {
                     return changed.map(drop);
                 }
-                wish = wishes.recv() => match wish? {
-                    Wish::Add(input, tell) => {
+                message = inbox.recv() => match message? {
+                    LeaderMessage::Add(input, sender) => {
                         let size = input.size();
                         let now = self.clock.now().middle();
-                        if epochs.add((*input, self.env.moment(), tell), size, now) {
-                            let _ = self.others.send((self.place, self.calendar.epoch_of(now)));
+                        if epochs.add((*input, self.env.moment(), sender), size, now) {
+                            let _ = self.others.send((self.index, self.calendar.epoch_of(now)));
                         }
                     }
-                    Wish::Close(epoch) => {
+                    LeaderMessage::Close(epoch) => {
                         *wanted = epoch.max(*wanted);
                         epochs.close_through(epoch);
                     }
-                    Wish::Saw(epoch) => {
+                    LeaderMessage::InputLogged(epoch) => {
                         *wanted = epoch.max(*wanted);
                         epochs.saw_input(epoch);
                     }
                 },
                 () = timer => {
-                    // The clock may say that it is not over yet; then the next one is closed early.
+                    // The timer may fire before the clock reaches `due`. Close the epoch anyway.
                     let now = self.clock.now().middle().max(due.unwrap_or_default());
                     if !self.close(term, epochs, now).await {
                         return Some(());
@@ -168,13 +170,14 @@ impl Driver {
         }
     }
 
-    /// Logs an epoch. False if this node doesn't lead any more.
+    /// Proposes an epoch to the log. Returns false if this node is no longer the leader.
     async fn close(&self, term: u64, epochs: &mut Epochs<Collected>, now: Timestamp) -> bool {
         let Some((epoch, collected)) = epochs.close(now) else { return true };
         let over = self.env.moment();
-        let waited =
-            |(input, since, tell): Collected| (Input { waited: over.since(since), ..input }, tell);
-        let (inputs, tells): (Vec<_>, Vec<_>) = collected.into_iter().map(waited).unzip();
+        let waited = |(input, since, sender): Collected| {
+            (Input { waited: over.since(since), ..input }, sender)
+        };
+        let (inputs, senders): (Vec<_>, Vec<_>) = collected.into_iter().map(waited).unzip();
         let submitted = match encode(&Entry { epoch, inputs }) {
             Ok(entry) => self.sequencer.replica.submit(term, entry.into()).await,
             Err(error) => Err(ProposeError::Unknown(error.to_string())),
@@ -183,15 +186,15 @@ impl Driver {
         let id = self.sequencer.replica.group();
         self.env.spawn(async move {
             let logged = logged(id, submitted).await;
-            for tell in tells {
-                let _ = tell.send(logged.clone());
+            for sender in senders {
+                let _ = sender.send(logged.clone());
             }
         });
         leads
     }
 }
 
-/// Whether an entry is in the log, and counts.
+/// Waits until a proposed epoch is applied, and fails unless it took effect.
 async fn logged(
     group: TabletId,
     submitted: Result<Submitted, ProposeError>,

@@ -11,13 +11,13 @@ use meridian_truetime::{Timestamp, Work};
 use meridian_truetime_macros::async_impl;
 use tokio::sync::oneshot;
 
-use super::checkpoint::{self, Head, Parts};
+use super::checkpoint::{self, Header, Parts};
 use super::groups::group_id;
 use super::input::{Change, Task};
 use super::node::Calvin;
-use super::partitions::Tablets;
-use super::requests::{Ask, Question, Request};
-use super::sequencer::Wish;
+use super::partitions::Boundaries;
+use super::requests::{PartitionRequest, Request, SequencerRequest};
+use super::sequencer::LeaderMessage;
 use super::validate::validate;
 use super::vote_cache::{Round, Vote};
 use super::{closing, input_log, large, reexecution, snapshots};
@@ -33,8 +33,8 @@ impl Rpc for Request {
         Box::pin(async move {
             match self {
                 Self::Sequencer { group, ask } => answer(serve_sequencer(node, group, ask).await),
-                Self::Epochs { place, after, wanted } => {
-                    answer(closing::closed_after(node, place, after, wanted))
+                Self::Epochs { index, after, wanted } => {
+                    answer(closing::closed_after(node, index, after, wanted))
                 }
                 Self::Reach(at) => answer(node.calvin().reached(at).await),
                 Self::Reserve { txn, ranges } => {
@@ -42,7 +42,7 @@ impl Rpc for Request {
                     answer(Ok(node.calvin().visible()))
                 }
                 Self::Executed { from, through, digest } => {
-                    lock(&node.calvin().told).insert(from, (through, digest));
+                    lock(&node.calvin().reported).insert(from, (through, digest));
                     answer(Ok(()))
                 }
             }
@@ -50,7 +50,7 @@ impl Rpc for Request {
     }
 }
 
-/// Gives copies, and answers what other nodes ask while they execute ([`Question`](super::votes::Question)).
+/// Streams checkpoints, and serves the votes and validations that other partitions request.
 #[derive(Debug)]
 pub(super) struct CalvinService(pub(super) Weak<Calvin>);
 
@@ -79,7 +79,7 @@ impl Service for CalvinService {
         let wanted = decode(&wanted).map_err(ServiceError::new)?;
         let uncertainty = Arc::clone(&self.calvin()?.uncertainty);
         let copy = checkpoint::produce(&*self.calvin()?, wanted).await;
-        let copy = copy.or_else(|refused| encode(&Err::<Head, _>(refused)).map(only));
+        let copy = copy.or_else(|refused| encode(&Err::<Header, _>(refused)).map(only));
         let copy = copy.map_err(ServiceError::new)?;
         for part in copy {
             let part = part.map_err(ServiceError::new)?;
@@ -94,8 +94,12 @@ fn only(head: Vec<u8>) -> Parts {
     Box::new(std::iter::once(Ok(head.into())))
 }
 
-/// Answers what a sequencer is asked, if this node leads it.
-async fn serve_sequencer(node: &Node, group: TabletId, ask: Ask) -> Result<Timestamp, TxnError> {
+/// Serves a request to a sequencer, if this node is its leader.
+async fn serve_sequencer(
+    node: &Node,
+    group: TabletId,
+    ask: SequencerRequest,
+) -> Result<Timestamp, TxnError> {
     let calvin = node.calvin();
     let known = calvin.sequencer(group).ok_or(TxnError::NoSuchTablet { tablet: group })?;
     let not_leader = |leader| TxnError::NotLeader { tablet: group, leader };
@@ -104,13 +108,13 @@ async fn serve_sequencer(node: &Node, group: TabletId, ask: Ask) -> Result<Times
     }
     let stops = || TxnError::Unknown { reason: "the sequencer's leader is stopping".to_owned() };
     match ask {
-        Ask::Sequence(input) => {
-            let (tell, logged) = oneshot::channel();
-            known.wishes.send(Wish::Add(input, tell)).map_err(|_| stops())?;
+        SequencerRequest::Sequence(input) => {
+            let (sender, logged) = oneshot::channel();
+            known.inbox.send(LeaderMessage::Add(input, sender)).map_err(|_| stops())?;
             logged.await.map_err(|_| stops())??;
         }
-        Ask::Close(epoch) => drop(known.wishes.send(Wish::Close(epoch))),
-        Ask::Last => {
+        SequencerRequest::Close(epoch) => drop(known.inbox.send(LeaderMessage::Close(epoch))),
+        SequencerRequest::Last => {
             let _span = rpc::majority_span(node, &known.wanted().voters);
             known.replica.confirm().await.map_err(|error| match error {
                 ConfirmError::NotLeader { leader } => not_leader(leader),
@@ -124,12 +128,11 @@ async fn serve_sequencer(node: &Node, group: TabletId, ask: Ask) -> Result<Times
     Ok(Timestamp::MIN)
 }
 
-/// Answers another node.
 async fn answer_question(calvin: &Calvin, question: &[u8]) -> Result<Vec<u8>, TxnError> {
     calvin.env.work(Work::Request).await;
     match decode(question)? {
-        Question::Vote(at, round) => encode(&own_vote(calvin, at, round).await),
-        Question::Unchanged(ranges, since, until) => {
+        PartitionRequest::Vote(at, round) => encode(&own_vote(calvin, at, round).await),
+        PartitionRequest::Unchanged(ranges, since, until) => {
             encode(&snapshots::is_unchanged_locally(calvin, &ranges, since, until).await)
         }
     }
@@ -139,35 +142,35 @@ async fn own_vote(calvin: &Calvin, at: Timestamp, round: Round) -> Result<Vote, 
     calvin.check()?;
     let past = at <= calvin.last();
     match calvin.votes.subscribe(at, round, past) {
-        Some(vote) => vote.await.map_err(|_| TxnError::Internal("it stops".to_owned())),
+        Some(vote) => vote.await.map_err(|_| TxnError::Internal("the vote was evicted".to_owned())),
         None => recompute_vote(calvin, at, round).await,
     }
 }
 
-/// How this node has voted on what it has executed.
+/// Recomputes this partition's vote on an executed input, after the vote has left the cache.
 async fn recompute_vote(calvin: &Calvin, at: Timestamp, round: Round) -> Result<Vote, TxnError> {
     let view = calvin.snapshot().await?;
-    let horizon = calvin.progress().rules.horizon;
+    let horizon = calvin.progress().metadata.horizon;
     let gone = || TxnError::TooOld { tablet: group_id(0), horizon };
     let input = input_log::input_at(&view, calvin.calendar, at)?.ok_or_else(gone)?;
     let change = &match input.task {
         Task::Change(change) => change,
-        Task::Large(pieces) => large::assemble(&view, &pieces)?.ok_or_else(gone)?,
-        Task::Collect(_) | Task::Remove(_) | Task::Piece(_) => return Ok(Ok(())),
+        Task::Large(chunks) => large::assemble(&view, &chunks)?.ok_or_else(gone)?,
+        Task::Collect(_) | Task::Remove(_) | Task::Chunk(_) => return Ok(Ok(())),
     };
     let too_old = change.reads.at < horizon && !change.reads.ranges.is_empty();
-    if too_old || at.prev() < horizon || !calvin.maps().reach(at) {
+    if too_old || at.prev() < horizon || !calvin.history().reach(at) {
         return Err(gone());
     }
-    let tablets = Tablets::read(&view, at.prev())?.with(change)?;
+    let tablets = Boundaries::read(&view, at.prev())?.with(change)?;
     let computed = match (round, &change.call) {
-        (Round::Anew, Some(call)) => reexecution::compute(calvin, at, change, call).await?,
+        (Round::Reexecution, Some(call)) => reexecution::compute(calvin, at, change, call).await?,
         _ => return Ok(validate(&calvin.partitions.part(change, &tablets), at, &view)?),
     };
     match computed {
         Ok(computed) => {
-            let anew = Change { mutations: computed.mutations, ..Change::default() };
-            Ok(validate(&calvin.partitions.part(&anew, &tablets), at, &view)?)
+            let rerun = Change { mutations: computed.mutations, ..Change::default() };
+            Ok(validate(&calvin.partitions.part(&rerun, &tablets), at, &view)?)
         }
         Err(refused) => Ok(Err(refused)),
     }

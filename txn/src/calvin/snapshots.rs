@@ -12,26 +12,27 @@ use tokio::sync::oneshot;
 
 use super::events::Event;
 use super::input::Change;
-use super::node::{Calvin, READ};
+use super::node::{Calvin, READ_TIMEOUT};
 use super::reads::Read;
-use super::requests::{Ask, Question, ask_sequencer};
+use super::requests::{PartitionRequest, SequencerRequest, ask_sequencer};
 use super::{closing, partitions, votes};
 use crate::api::{LockEpoch, TabletRead, TxnError};
 use crate::gateway::rpc::Effect;
 use crate::gateway::{Node, routing};
 
-/// A timestamp at which this node sees everything that was acknowledged before the call, anywhere.
+/// A timestamp at which this node sees every commit that any node acknowledged before the call.
 pub(super) async fn present(node: &Node) -> Result<Timestamp, TxnError> {
     let calvin = node.calvin();
-    let (places, began) = (0..calvin.sequencers.len(), node.env().moment());
-    let last = places.map(|place| ask_sequencer(node, place, Ask::Last, Effect::Repeatable));
+    let (positions, began) = (0..calvin.sequencers.len(), node.env().moment());
+    let last = positions
+        .map(|index| ask_sequencer(node, index, SequencerRequest::Last, Effect::Repeatable));
     let last: Vec<Timestamp> = try_join_all(last).await?;
     let last = last.into_iter().max().unwrap_or_default();
-    // Whoever has no input in that epoch closes it without being asked.
+    // The other sequencers see that input in the log, and close its epoch without being asked.
     calvin.reached(last).await.inspect(|_| calvin.confirmations.record(began))
 }
 
-/// A view in which these ranges have everything up to a timestamp.
+/// A snapshot in which these ranges have all writes up to `at`.
 async fn view(
     node: &Node,
     at: Timestamp,
@@ -43,15 +44,16 @@ async fn view(
         if calvin.visible() >= at {
             break calvin.snapshot().await?;
         }
-        let copies = *calvin.copies.borrow();
+        let restores = *calvin.restores.borrow();
         let (reader, ready) = oneshot::channel();
         let ranges = ranges.iter().copied().cloned().collect();
         let _ = calvin.events.send(Event::Read(Read { at, ranges, reader }));
-        match select(ready, Box::pin(closing::await_executed(node, at, READ))).await {
+        match select(ready, Box::pin(closing::await_executed(node, at, READ_TIMEOUT))).await {
             Either::Left((Ok(()), _)) => {
                 let snapshot = calvin.snapshot().await?;
-                // Another node's copy may lack what was done here out of order.
-                if *calvin.copies.borrow() == copies {
+                // If a checkpoint was restored meanwhile, it may lack inputs that this node had
+                // finished out of order.
+                if *calvin.restores.borrow() == restores {
                     break snapshot;
                 }
             }
@@ -59,14 +61,14 @@ async fn view(
             Either::Right((executed, _)) => executed?,
         }
     };
-    let horizon = calvin.progress().rules.horizon;
+    let horizon = calvin.progress().metadata.horizon;
     if at < horizon {
         return Err(TxnError::TooOld { tablet: TabletId::new(0), horizon });
     }
     Ok(TabletRead { at, hold, lock_wait: Duration::ZERO, snapshot })
 }
 
-/// A view of these ranges of a tablet, if this node has it.
+/// Reads ranges at a timestamp. Fails with [`TxnError::Moved`] if they are in another partition.
 pub(super) async fn read(
     node: &Node,
     tablet: TabletId,
@@ -76,13 +78,13 @@ pub(super) async fn read(
 ) -> Result<TabletRead, TxnError> {
     let calvin = node.calvin();
     loop {
-        let maps = calvin.maps();
+        let history = calvin.history();
         let read = view(node, at, ranges, hold).await?;
-        // Else what has come here since, or gone, may be missing in the view.
-        if !Arc::ptr_eq(&maps, &calvin.maps()) {
+        // If the tablets changed meanwhile, the snapshot may lack rows that have moved.
+        if !Arc::ptr_eq(&history, &calvin.history()) {
             continue;
         }
-        if maps.have(&calvin.partitions, ranges.iter().copied(), at) {
+        if history.have(&calvin.partitions, ranges.iter().copied(), at) {
             return Ok(read);
         }
         let mut known = partitions::live(&read.snapshot, Timestamp::MAX)?;
@@ -91,8 +93,8 @@ pub(super) async fn read(
     }
 }
 
-/// The same at `at`, or later if that is below the horizon. A node that was away can get
-/// another node's rows and horizon after the timestamp was chosen.
+/// Reads at `at`, or at the garbage collection horizon if that is later. Restoring a checkpoint can
+/// raise the horizon after the caller has chosen its timestamp.
 pub(super) async fn read_at_least(
     node: &Node,
     tablet: TabletId,
@@ -107,7 +109,7 @@ pub(super) async fn read_at_least(
     }
 }
 
-/// Whether everything that was read at a timestamp is so still, and means the same.
+/// Whether a transaction's reads and schema versions are still current.
 pub(super) async fn is_unchanged(node: &Node, change: &Change) -> Result<bool, TxnError> {
     if change.reads.ranges.is_empty() && change.schema.is_empty() {
         return Ok(true);
@@ -130,7 +132,7 @@ pub(super) async fn is_unchanged_between(
     if ranges.is_empty() {
         return Ok(true);
     }
-    if calvin.partitions.is_whole() {
+    if calvin.partitions.is_unpartitioned() {
         return is_unchanged_locally(calvin, ranges, since, now).await;
     }
     let mut parts: BTreeMap<Vec<NodeId>, Vec<KeyRange>> = BTreeMap::new();
@@ -140,7 +142,7 @@ pub(super) async fn is_unchanged_between(
     }
     let asked = parts.into_iter().map(async |(holders, ranges)| {
         let asked = |peer| {
-            let question = Question::Unchanged(ranges.clone(), since, now);
+            let question = PartitionRequest::Unchanged(ranges.clone(), since, now);
             async move { votes::ask_peer(calvin, peer, &question).await }
         };
         routing::at_copies(node, &holders, asked).await
@@ -149,21 +151,22 @@ pub(super) async fn is_unchanged_between(
     Ok(unchanged.into_iter().all(|unchanged| unchanged))
 }
 
-/// Whether nothing in these ranges has changed behind `since`, up to `until`.
+/// Whether these ranges of this node's partition have no writes after `since` and up to `until`.
 pub(super) async fn is_unchanged_locally(
     calvin: &Calvin,
     ranges: &[KeyRange],
     since: Timestamp,
     until: Timestamp,
 ) -> Result<bool, TxnError> {
-    let maps = calvin.maps();
+    let history = calvin.history();
     let view = calvin.view(until).await?;
-    // What was removed since may be gone without a trace.
-    if since < calvin.progress().rules.horizon {
+    // Garbage collection may have removed the tombstones that would show a change.
+    if since < calvin.progress().metadata.horizon {
         return Ok(false);
     }
-    // Rows may have come here, or gone, without a trace in the view.
-    if !Arc::ptr_eq(&maps, &calvin.maps()) || !maps.have(&calvin.partitions, ranges, until) {
+    // The snapshot may lack rows that have moved into or out of this partition.
+    if !Arc::ptr_eq(&history, &calvin.history()) || !history.have(&calvin.partitions, ranges, until)
+    {
         return Ok(false);
     }
     for range in ranges {

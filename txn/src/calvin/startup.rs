@@ -18,15 +18,15 @@ use super::layout::PartitionLayout;
 use super::maintenance;
 use super::node::Calvin;
 use super::outcomes::PendingOutcomes;
-use super::partitions::{Maps, Partitions};
-use super::progress::{CLEARED, COPYING, Confirmations, DONE, Done, Progress, RULES};
+use super::partitions::{BoundaryHistory, Partitions};
+use super::progress::{CLEARED, Confirmations, DONE, Done, METADATA, Progress, RESTORING};
 use super::relocation::SequencerRelocation;
 use super::requests::{self, Request};
 use super::reservation_table::ReservationTable;
 use super::sequencer::{Driver, Sequencer};
 use super::service::CalvinService;
-use super::validate::Rules;
-use super::vote_cache::Votes;
+use super::validate::Metadata;
+use super::vote_cache::VoteCache;
 use crate::api::{TxnError, decode, encode};
 use crate::gateway::engine::Engine;
 use crate::gateway::roster::Roster;
@@ -35,15 +35,15 @@ use crate::gateway::{Node, rpc};
 use crate::tablets::map::system_tablet;
 use crate::tablets::membership::SequencerRecord;
 
-/// And into how many partitions everything is divided.
+/// The record with the number of partitions.
 const PARTITIONS: &[u8] = b"calvin/partitions";
 
-/// And who voted in each sequencer's group at first.
+/// The record with the initial voters of each sequencer.
 const VOTERS: &[u8] = b"calvin/voters";
 
-/// Writes what a new node begins with, and refuses the data of a cluster with other options. Returns the
-/// cluster's sequencers: those of the replicated membership, or else the stored ones, or else those that are
-/// `given`, or else those of the members' order.
+/// Writes a new node's initial state, or checks that the stored settings match. The returned
+/// sequencers come from the first source that has them: the replicated membership, the data file,
+/// `given`, or the order of the members.
 fn create(
     data: &DataStore,
     (epoch, partitions): (Duration, usize),
@@ -71,7 +71,8 @@ fn create(
         }
         let stored = view.record(VOTERS)?.map(|voters| decode(&voters).map(Sequencers));
         let stored = stored.transpose()?.unwrap_or_else(|| in_order.clone());
-        // A node that is added later derives the voters from the same list, unless it is told.
+        // Without `given`, a new node derives the voters from the list of members, so that list
+        // must still yield the stored voters.
         if !stored.fit(&members) || (given.is_none() && stored != in_order) {
             return Err(TxnError::refused(
                 "this list of nodes would change the voters of the sequencers",
@@ -87,14 +88,15 @@ fn create(
     batch.put_record(CALENDAR, encode(&calendar)?);
     batch.put_record(VOTERS, encode(&first_voters)?);
     batch.put_record(PARTITIONS, encode(&partitions)?);
-    for (place, voters) in first_voters.iter().enumerate() {
-        input_log::create(place, &groups::group(place, voters, &members), &mut batch)?;
+    for (index, voters) in first_voters.iter().enumerate() {
+        input_log::create(index, &groups::group(index, voters, &members), &mut batch)?;
     }
     data.commit(batch)?;
     Ok((calendar, sequencers))
 }
 
-/// Starts a node. Unless the sequencers are given, each has that many voters. Every node has the system tablet.
+/// Starts a node. `voters` is the number of voters for each sequencer, with the explicit sequencers
+/// if there are any.
 pub(crate) async fn start(
     parts: NodeParts,
     voters: (usize, Option<Sequencers>),
@@ -119,8 +121,8 @@ pub(crate) async fn start(
     Ok(node)
 }
 
-/// Opens this node's replicas of all sequencers, and begins to execute. Beside it comes what tells of epochs with input
-/// that others may have to close.
+/// Opens this node's replicas of all sequencers, and starts the executor. The returned channel
+/// yields the epochs that other sequencers must be asked to close.
 async fn open(
     parts: &NodeParts,
     (voters, given): (usize, Option<Sequencers>),
@@ -133,30 +135,29 @@ async fn open(
     roster.complete(|membership| membership.sequencers.clone_from(&records));
     let partitions = Partitions::new(count, roster.own(), &roster.membership(), &members);
     let internal = |error: std::io::Error| TxnError::Internal(error.to_string());
-    // The logs must not remember what the data file has forgotten.
+    // The initial state must be durable before the Raft logs get any entries.
     host.flush().await.map_err(internal)?;
     let (events, occurred) = mpsc::unbounded_channel();
     let (others, waiting) = mpsc::unbounded_channel();
     let (mut sequencers, mut drivers) = (Vec::new(), Vec::new());
-    for (place, record) in records.iter().enumerate() {
-        let descriptor = groups::group(place, &record.voters, &members);
-        let log = Arc::new(Log::open(place, calendar, &data.snapshot()?, events.clone())?);
+    for (index, record) in records.iter().enumerate() {
+        let descriptor = groups::group(index, &record.voters, &members);
+        let log = Arc::new(Log::open(index, calendar, &data.snapshot()?, events.clone())?);
         let replica = host.open(descriptor.id, Arc::clone(&log) as Arc<_>, None).await;
-        let (wishes, wished) = mpsc::unbounded_channel();
+        let (inbox, messages) = mpsc::unbounded_channel();
         let replica = replica.map_err(internal)?;
-        let sequencer =
-            Arc::new(Sequencer { wanted: Mutex::new(descriptor), replica, log, wishes });
+        let sequencer = Arc::new(Sequencer { wanted: Mutex::new(descriptor), replica, log, inbox });
         sequencers.push(Arc::clone(&sequencer));
         let (env, clock, others) = (Arc::clone(env), Arc::clone(clock), others.clone());
-        drivers.push((Driver { place, env, clock, calendar, sequencer, others }, wished));
+        drivers.push((Driver { index, env, clock, calendar, sequencer, others }, messages));
     }
     let view = data.snapshot()?;
     let read = |name: &[u8]| view.record(name);
     let done = read(DONE)?.map_or(Ok(Done::default()), |done| decode(&done))?;
-    let rules = read(RULES)?.map_or(Ok(Rules::default()), |rules| decode(&rules))?;
-    let progress = Progress::new(done, rules);
+    let metadata = read(METADATA)?.map_or(Ok(Metadata::default()), |metadata| decode(&metadata))?;
+    let progress = Progress::new(done, metadata);
     let cleared = read(CLEARED)?.map_or(Ok(Timestamp::MIN), |cleared| decode(&cleared))?;
-    let maps = Maps::read(&view, &partitions, cleared)?;
+    let history = BoundaryHistory::read(&view, &partitions, cleared)?;
     let calvin = Arc::new(Calvin {
         env: Arc::clone(env),
         uncertainty: Arc::clone(host.uncertainty()),
@@ -164,8 +165,8 @@ async fn open(
         data: data.clone(),
         transport: Arc::clone(transport),
         partitions,
-        maps: Mutex::new(Arc::new(maps)),
-        votes: Votes::default(),
+        history: Mutex::new(Arc::new(history)),
+        votes: VoteCache::default(),
         confirmations: Confirmations::default(),
         reservations: ReservationTable::default(),
         calendar,
@@ -176,15 +177,15 @@ async fn open(
         missing: Mutex::default(),
         events: events.clone(),
         outcomes: PendingOutcomes::default(),
-        told: Mutex::default(),
-        copies: watch::Sender::new(u64::from(read(COPYING)?.is_some())),
+        reported: Mutex::default(),
+        restores: watch::Sender::new(u64::from(read(RESTORING)?.is_some())),
         diverged: OnceLock::new(),
         procedures: watch::Sender::new(None),
     });
     registry.register(requests::SERVICE, Arc::new(CalvinService(Arc::downgrade(&calvin))));
     env.spawn(host.watchdog().vital(EXECUTOR, Executor::new(&calvin, events).run(occurred)));
-    for (driver, wished) in drivers {
-        env.spawn(host.watchdog().vital("a sequencer", driver.run(wished)));
+    for (driver, messages) in drivers {
+        env.spawn(host.watchdog().vital("a sequencer", driver.run(messages)));
     }
     Ok((calvin, waiting))
 }

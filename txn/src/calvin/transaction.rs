@@ -10,7 +10,7 @@ use crate::api::{CATALOG_VERSION, CatalogAccess, Changes, Committed, Phases, Rea
 use crate::gateway::transaction::Transaction;
 use crate::tablets::map::SYSTEM_TABLET;
 
-/// What it has read so far, and under which schemas.
+/// The transaction's reads and schema versions so far, as a change without writes.
 pub(super) fn read_set(txn: &Transaction) -> Change {
     let at = txn.snapshot().unwrap_or_default();
     let state = txn.state();
@@ -23,9 +23,9 @@ pub(super) fn read_set(txn: &Transaction) -> Change {
     }
 }
 
-/// Refuses unless its snapshot has, of all that it has read, whatever was acknowledged so far anywhere.
+/// Fails if any acknowledged commit has changed what the transaction has read.
 pub(super) async fn check_snapshot(txn: &Transaction) -> Result<(), TxnError> {
-    // At its place in the order it reads what is so.
+    // A re-executed procedure reads at its own position in the order, so it needs no check.
     let is_fixed = txn.state().read.is_fixed;
     if is_fixed || snapshots::is_unchanged(&txn.node, &read_set(txn)).await? {
         return Ok(());
@@ -33,7 +33,8 @@ pub(super) async fn check_snapshot(txn: &Transaction) -> Result<(), TxnError> {
     Err(TxnError::Conflict)
 }
 
-/// Has it validated and written at its place in the order.
+/// Submits the transaction to the sequencer. If only the catalog version was outdated, revalidates
+/// the catalog lookups and submits it again.
 pub(super) async fn commit(txn: &Transaction, writes: Changes) -> Result<Committed, TxnError> {
     let began = txn.node.env().moment();
     let reserved = txn.state().read.reserved.take();
@@ -60,7 +61,7 @@ pub(super) async fn commit(txn: &Transaction, writes: Changes) -> Result<Committ
             change.fences.splice(fences.., [(CATALOG_VERSION, number + 1)]);
         }
         match submit(txn, &change).await {
-            // This node has executed the change that raised the fence.
+            // The catalog has changed, and this node already has the new version: try again.
             Err(TxnError::SchemaChanged { table: CATALOG_VERSION, .. })
                 if calvin.catalog_version() > version => {}
             outcome => break outcome?,
@@ -76,16 +77,17 @@ pub(super) async fn commit(txn: &Transaction, writes: Changes) -> Result<Committ
 async fn submit(txn: &Transaction, change: &Change) -> Result<Committed, TxnError> {
     let (env, began) = (txn.node.env(), txn.node.env().moment());
     if change.mutations.is_empty() && change.fences.is_empty() {
-        // It comes after everything that was over when its end was asked for.
+        // A transaction without writes is not sequenced. If its reads are still current, it is
+        // serialized now.
         if !snapshots::is_unchanged(&txn.node, change).await? {
             return Err(TxnError::Conflict);
         }
         let phases = Phases { prepare: env.moment().since(began), ..Phases::default() };
-        return Ok(Committed { phases, ..Committed::before(Timestamp::MIN) });
+        return Ok(Committed { phases, ..Committed::untimed(Timestamp::MIN) });
     }
-    txn.state().asked = Some(SYSTEM_TABLET);
+    txn.state().commit_sent_to = Some(SYSTEM_TABLET);
     let Sequenced { at, phases, partitions, answer } = sequence_change(&txn.node, change).await?;
     let mut state = txn.state();
     (state.read.answer, state.report.participants) = (answer, partitions);
-    Ok(Committed { phases, ..Committed::before(at) })
+    Ok(Committed { phases, ..Committed::untimed(at) })
 }

@@ -1,6 +1,7 @@
-//! Whether an input may do what it wants to, at its place in the order.
+//! Validates a transaction at its position in the order.
 //!
-//! Everything is looked at as of just before that: what comes later may be there already, after a crash.
+//! All checks read just before its timestamp, because after a crash the data may already contain
+//! later inputs.
 
 use meridian_replication::TabletDescriptor;
 use meridian_storage::{DataSnapshot, KeyReader, StorageError};
@@ -11,22 +12,22 @@ use super::input::Change;
 use crate::api::{Mutation, TxnError};
 use crate::tablets::fences::Fences;
 
-/// What all nodes agree on besides the rows.
+/// The replicated state besides the rows, which validation depends on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Rules {
-    /// Which plans will do, as of when.
+pub(super) struct Metadata {
+    /// The oldest accepted schema version of each table, over time.
     pub(super) fences: Fences,
     /// Below this, old versions may have been collected.
     pub(super) horizon: Timestamp,
 }
 
-impl Rules {
-    /// Since when the table is dropped whose rows are in a tablet.
+impl Metadata {
+    /// When a tablet's table was dropped, if it was.
     pub(super) fn dropped(&self, tablet: &TabletDescriptor) -> Option<Timestamp> {
         self.fences.dropped(KeyReader::new(&tablet.range.start).table().ok()?)
     }
 
-    /// Refuses what was planned under an older schema, and what was read too long ago.
+    /// Refuses a transaction that has an outdated schema version, or a snapshot below the horizon.
     pub(super) fn check(&self, change: &Change, at: Timestamp) -> Result<(), TxnError> {
         for (table, version) in &change.schema {
             if *version < self.fences.as_of(*table, at.prev()) {
@@ -40,7 +41,8 @@ impl Rules {
     }
 }
 
-/// Whether all that a change was computed from is still so, and no row is there that it adds. An I/O error is neither.
+/// Checks that a transaction's reads are unchanged and its inserted keys are new. The inner result
+/// is the verdict, and the outer error a local I/O failure.
 pub(super) fn validate(
     change: &Change,
     at: Timestamp,

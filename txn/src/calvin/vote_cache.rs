@@ -10,33 +10,33 @@ use tokio::sync::oneshot;
 use crate::api::TxnError;
 use crate::sync::lock;
 
-/// So many votes are remembered.
-const REMEMBERED: usize = 10_000;
+/// The number of votes that the cache keeps.
+const CAPACITY: usize = 10_000;
 
-/// What a partition finds: that is so, or why it can't be.
+/// The result of one partition's validation.
 pub(super) type Vote = Result<(), TxnError>;
 
-/// Which vote on a transaction: the first is on what its gateway has computed, the second on what came of running its
-/// procedure anew.
+/// A transaction has a first vote on its gateway's writes, and possibly a second after its
+/// procedure was re-executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Round {
     First,
-    Anew,
+    Reexecution,
 }
 
 #[derive(Debug)]
 enum Known {
     Cast(Vote),
-    /// Who waits for it.
+    /// The vote is not cast yet, and these requests wait for it.
     Awaited(Vec<oneshot::Sender<Vote>>),
 }
 
 /// The votes of this node.
 #[derive(Debug, Default)]
-pub(super) struct Votes(Mutex<BTreeMap<(Timestamp, Round), Known>>);
+pub(super) struct VoteCache(Mutex<BTreeMap<(Timestamp, Round), Known>>);
 
-impl Votes {
-    /// This node has found out how it votes.
+impl VoteCache {
+    /// Records this node's vote, and passes it to the waiting requests.
     pub(super) fn cast(&self, at: Timestamp, round: Round, vote: &Vote) {
         let mut votes = lock(&self.0);
         if let Some(Known::Awaited(others)) = votes.insert((at, round), Known::Cast(vote.clone())) {
@@ -44,27 +44,28 @@ impl Votes {
                 let _ = other.send(vote.clone());
             }
         }
-        while votes.len() > REMEMBERED {
+        while votes.len() > CAPACITY {
             votes.pop_first();
         }
     }
 
-    /// The vote, now or later; nothing if it isn't remembered and is `past`.
+    /// A channel that yields the vote once it is cast. `None` if the input is already executed
+    /// (`past`) and its vote has left the cache.
     pub(super) fn subscribe(
         &self,
         at: Timestamp,
         round: Round,
         past: bool,
     ) -> Option<oneshot::Receiver<Vote>> {
-        let (tell, told) = oneshot::channel();
+        let (sender, reported) = oneshot::channel();
         let mut votes = lock(&self.0);
         match votes.get_mut(&(at, round)) {
-            Some(Known::Cast(vote)) => drop(tell.send(vote.clone())),
+            Some(Known::Cast(vote)) => drop(sender.send(vote.clone())),
             _ if past => return None,
-            Some(Known::Awaited(others)) => others.push(tell),
-            None => drop(votes.insert((at, round), Known::Awaited(vec![tell]))),
+            Some(Known::Awaited(others)) => others.push(sender),
+            None => drop(votes.insert((at, round), Known::Awaited(vec![sender]))),
         }
-        Some(told)
+        Some(reported)
     }
 }
 
@@ -73,14 +74,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_vote_is_heard_whoever_comes_first() {
-        let (votes, at) = (Votes::default(), Timestamp::from_nanos(7));
+    fn a_vote_can_be_requested_before_or_after_it_is_cast() {
+        let (votes, at) = (VoteCache::default(), Timestamp::from_nanos(7));
         let mut early = votes.subscribe(at, Round::First, false).expect("it will come");
         votes.cast(at, Round::First, &Err(TxnError::Conflict));
         let mut late = votes.subscribe(at, Round::First, true).expect("it is remembered");
-        for told in [&mut early, &mut late] {
-            assert_eq!(told.try_recv(), Ok(Err(TxnError::Conflict)));
+        for reported in [&mut early, &mut late] {
+            assert_eq!(reported.try_recv(), Ok(Err(TxnError::Conflict)));
         }
-        assert!(votes.subscribe(at, Round::Anew, true).is_none());
+        assert!(votes.subscribe(at, Round::Reexecution, true).is_none());
     }
 }

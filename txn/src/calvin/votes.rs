@@ -1,13 +1,13 @@
-//! Votes: what partitions say to each other while they execute one transaction.
+//! The exchange of votes between the partitions that execute one transaction.
 //!
-//! Each partition validates what it has of a transaction; that is its vote. All who take part ask one node of each other
-//! partition, the nearest, and come to the same: everybody writes, or nobody does. (In the paper only a transaction's reads
-//! are exchanged, section 3.2, for none is ever refused; a transaction that was computed beforehand may be.) Nobody prepares
-//! anything and nobody has to be heard again: whoever crashes before it has written asks again.
+//! Each partition validates its share of the transaction, and the result is its vote. Each
+//! participating node fetches the vote of every other partition from that partition's nearest node,
+//! so all reach the same outcome. The paper exchanges reads instead (section 3.2), because its
+//! transactions are never refused.
 //!
-//! A vote is a function of the input and of what comes before it. So any node of a partition can give it, and one that has
-//! forgotten it, for the others it is long past, finds it out anew; for as long as it has the input, and the versions that
-//! the transaction has read.
+//! Votes are not logged, because they are a function of the input and of the state before it. A
+//! node that crashes asks again. Any node of a partition can recompute a vote, as long as it has
+//! the input and the row versions that the transaction read.
 
 use std::time::Duration;
 
@@ -18,19 +18,19 @@ use serde::de::DeserializeOwned;
 
 use super::groups::unavailable;
 use super::node::Calvin;
-use super::partitions::Share;
-use super::requests::{self, Question};
+use super::partitions::Participants;
+use super::requests::{self, PartitionRequest};
 use super::vote_cache::{Round, Vote};
 use crate::api::{TxnError, decode, encode};
 
-/// Another node has so long to answer; then the next one is asked.
-const ANSWER: Duration = Duration::from_secs(2);
+/// How long to wait for a peer before asking the next one.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// After nobody has answered.
+/// The pause after no node of a partition has responded.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// What all votes come to. What was read too early to count comes before all else: who computes it anew may find no other
-/// fault.
+/// Combines the votes. A conflict takes precedence over other errors, because those may result from
+/// the stale reads and vanish in a retry.
 fn outcome(votes: impl IntoIterator<Item = Vote>) -> Vote {
     let mut refused = Ok(());
     for vote in votes {
@@ -43,17 +43,17 @@ fn outcome(votes: impl IntoIterator<Item = Vote>) -> Vote {
     refused
 }
 
-/// What all partitions that take part find, of which this node has found its own. An error says that nobody can tell any
-/// more: this node is far behind.
+/// Publishes this partition's vote, collects those of the others, and returns the outcome. The
+/// outer error means that a vote can no longer be computed, because this node lags too far.
 pub(super) async fn exchange(
     calvin: &Calvin,
     at: Timestamp,
     round: Round,
     own: Vote,
-    share: &Share,
+    share: &Participants,
     waited: &mut Duration,
 ) -> Result<Vote, TxnError> {
-    if share.here && !calvin.partitions.is_whole() {
+    if share.here && !calvin.partitions.is_unpartitioned() {
         calvin.votes.cast(at, round, &own);
     }
     let asked = calvin.env.moment();
@@ -74,10 +74,10 @@ async fn vote_of(
     loop {
         let mut gone = None;
         for node in calvin.partitions.with(other) {
-            match ask_peer(calvin, node, &Question::Vote(at, round)).await {
+            match ask_peer(calvin, node, &PartitionRequest::Vote(at, round)).await {
                 Ok(vote) => return Ok(vote),
                 Err(error @ TxnError::TooOld { .. }) => gone = Some(error),
-                Err(error) => tracing::debug!(%node, %at, %error, "no vote"),
+                Err(error) => tracing::debug!(%node, %at, %error, "could not fetch a vote"),
             }
         }
         if let Some(gone) = gone {
@@ -87,15 +87,14 @@ async fn vote_of(
     }
 }
 
-/// Asks another node.
 pub(super) async fn ask_peer<T: DeserializeOwned>(
     calvin: &Calvin,
     node: NodeId,
-    question: &Question,
+    question: &PartitionRequest,
 ) -> Result<T, TxnError> {
     let question = encode(question)?;
     calvin.uncertainty.expect_transfer(question.len());
-    let deadline = ANSWER + calvin.uncertainty.transfers();
+    let deadline = RESPONSE_TIMEOUT + calvin.uncertainty.transfers();
     let answer = calvin.transport.call(node, requests::SERVICE, question.into(), deadline).await;
     let answer = answer.map_err(|error| unavailable(&error.to_string()))?;
     decode::<Result<T, TxnError>>(&answer)?

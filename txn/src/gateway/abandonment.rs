@@ -1,12 +1,12 @@
 //! Drops a table although one of its tablets has no majority.
 //!
-//! Such a tablet cannot raise its fence, so after its return it would serve a gateway with an old
-//! catalog. The transaction therefore records in the tablet map that the table is *abandoned*, and its
-//! commit returns only when every gateway knows that or is not running. A node that is merely silent may
-//! be serving the table behind a partition, and prevents all this until it is removed.
+//! Such a tablet cannot record the DROP, so after its return it would still serve a gateway with an
+//! old catalog. The transaction therefore marks the table as *abandoned* in the tablet map, and its
+//! commit returns only when every running gateway knows that. An unreachable node that is not known
+//! to be down may still be using the table, so it prevents the DROP until it is removed.
 //!
-//! The tablet stays in the map, because it may know outcomes that other tablets wait for. Its leader
-//! removes it when it returns, and the controller does when its nodes leave the cluster.
+//! The tablet stays in the map, because it may have commit decisions that other tablets wait for.
+//! If it returns, its leader removes it. If its nodes leave the cluster, the controller does.
 
 use futures::future::{join_all, try_join_all};
 use meridian_replication::TabletDescriptor;
@@ -48,7 +48,8 @@ impl Transaction {
     }
 }
 
-/// Before the commit: returns the tables that it abandons, whose tablets must still be lost.
+/// Before the commit, checks that the tablets that could not be locked are still lost. Returns
+/// their tables.
 pub(super) async fn confirm(txn: &Transaction) -> Result<Vec<u64>, TxnError> {
     let mut tables = Vec::new();
     let abandoned = {
@@ -74,7 +75,8 @@ async fn is_gone(node: &Node, peer: NodeId) -> bool {
     node.membership().is_removed(peer) || node.transport().is_down(peer).await
 }
 
-/// Whether a tablet's voters are too few without the nodes that are gone, and all others answer.
+/// Whether a tablet has no majority because its nodes are down or removed, and every other node
+/// responds.
 async fn is_lost(node: &Node, tablet: TabletId) -> bool {
     let has_leader =
         tablet != SYSTEM_TABLET && matches!(node.engine.reads.route(tablet), Route::Leader);
@@ -83,28 +85,29 @@ async fn is_lost(node: &Node, tablet: TabletId) -> bool {
         return false;
     };
     let gone = join_all(voters.iter().map(|voter| is_gone(node, *voter))).await;
-    let told = node.roster.peers().into_iter().map(|peer| notify(node, peer, &[], Timestamp::MIN));
+    let notified =
+        node.roster.peers().into_iter().map(|peer| notify(node, peer, &[], Timestamp::MIN));
     gone.into_iter().filter(|is_gone| *is_gone).count() * 2 >= voters.len()
-        && try_join_all(told).await.is_ok()
+        && try_join_all(notified).await.is_ok()
 }
 
 async fn notify(node: &Node, peer: NodeId, tables: &[u64], at: Timestamp) -> Result<(), TxnError> {
     let request = Request::Abandoned { tables: tables.to_vec(), at };
     match ask(node, peer, SYSTEM_TABLET, request, Effect::Repeatable).await {
         Err(_) if is_gone(node, peer).await => Ok(()),
-        told => told,
+        notified => notified,
     }
 }
 
 /// After the commit: waits until no running gateway uses these tables.
 pub(super) async fn announce(node: &Node, tables: &[u64], at: Timestamp) -> Result<(), TxnError> {
     let retry = &Retry::new(node, RETRY_TIMEOUT);
-    let told = node.roster.peers().into_iter().chain([node.id()]).map(|peer| async move {
+    let notified = node.roster.peers().into_iter().chain([node.id()]).map(|peer| async move {
         while notify(node, peer, tables, at).await.is_err() {
             let reason = format!("node {} has not confirmed that the table is dropped", peer.get());
             retry.pause(MAX_BACKOFF, TxnError::Unknown { reason }).await?;
         }
         Ok(())
     });
-    try_join_all(told).await.map(drop)
+    try_join_all(notified).await.map(drop)
 }

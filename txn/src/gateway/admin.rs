@@ -16,8 +16,8 @@ use crate::tablets::membership::NodeState;
 use crate::tablets::placement::{Current, Target};
 use crate::tablets::split::directory_begins;
 
-/// How long a replica may take to move, before whoever waits for it is told that it goes on.
-pub(crate) const MOVE: Duration = Duration::from_mins(2);
+/// How long a caller waits for a move or merge. The change continues after this timeout.
+pub(crate) const MOVE_TIMEOUT: Duration = Duration::from_mins(2);
 
 pub(super) async fn split(node: &Node, key: Vec<u8>, sticky: bool) -> Result<TabletId, TxnError> {
     let descriptor = tablet_of(node, &key).await?;
@@ -32,8 +32,8 @@ pub(super) async fn split(node: &Node, key: Vec<u8>, sticky: bool) -> Result<Tab
 
 /// See [`Node::merge`].
 pub(super) async fn merge(node: &Node, tablet: TabletId) -> Result<TabletId, TxnError> {
-    let retry = Retry::new(node, MOVE);
-    // This one and no other, whatever the left tablet's neighbour is by then.
+    let retry = Retry::new(node, MOVE_TIMEOUT);
+    // Determine the neighbour once, so that a retry cannot merge a second tablet.
     let (end, right) = loop {
         let left = look_up(node, tablet).await?;
         let end = left.range.end.clone().filter(|end| table_of(&left.range).contains(end));
@@ -47,7 +47,7 @@ pub(super) async fn merge(node: &Node, tablet: TabletId) -> Result<TabletId, Txn
         if right != tablet {
             break (end, right);
         }
-        // What was known of it was older than its last merge.
+        // The cached descriptor is from before the tablet's last merge.
         node.refresh_directory().await?;
     };
     node.engine.layout.merge(node, (tablet, right), end, retry).await
@@ -98,7 +98,7 @@ pub(crate) fn plan_placement(
     Ok((placement, preferred_leader, target))
 }
 
-/// A tablet as the directory has it now.
+/// A user tablet's descriptor from a fresh read of the tablet map.
 pub(crate) async fn look_up(node: &Node, tablet: TabletId) -> Result<TabletDescriptor, TxnError> {
     node.refresh_directory().await?;
     match node.tablet_map.get(tablet) {
@@ -114,7 +114,7 @@ pub(crate) async fn look_up(node: &Node, tablet: TabletId) -> Result<TabletDescr
     }
 }
 
-/// The replicas after one has moved.
+/// Checks that a replica may move between two nodes, and returns the resulting replica set.
 pub(crate) fn plan_move(
     node: &Node,
     descriptor: &TabletDescriptor,

@@ -114,8 +114,8 @@ fn digest(
     Ok((Digest { rows, checksum: hasher.finalize(), end }, versions))
 }
 
-/// Records what the digests of one piece say about the replicas that sent them.
-fn judge(
+/// Updates the replicas' verdicts by comparing their digests of one piece of the range.
+fn compare_digests(
     checks: &mut BTreeMap<NodeId, ReplicaCheck>,
     piece: &KeyRange,
     digests: &BTreeMap<NodeId, Digest>,
@@ -141,7 +141,7 @@ fn judge(
 struct Comparison<'n> {
     node: &'n Node,
     at: Timestamp,
-    /// Nodes that answer nothing. They are waited for once, not once per tablet.
+    /// The unreachable nodes, so that each causes only one timeout.
     down: BTreeMap<NodeId, TxnError>,
 }
 
@@ -184,7 +184,7 @@ impl Comparison<'_> {
             if digests.len() < asked.len() {
                 continue;
             }
-            judge(&mut checks, &piece, &std::mem::take(&mut digests));
+            compare_digests(&mut checks, &piece, &std::mem::take(&mut digests));
             match piece.end {
                 Some(end) if rest.contains(&end) => rest.start = end,
                 _ => break,
@@ -208,7 +208,7 @@ impl Comparison<'_> {
         loop {
             let request = Stale::Digest { tablet, range: range.clone(), at: self.at };
             match ask(self.node, node, tablet, Request::Stale(request), Effect::Repeatable).await {
-                Err(error) if may_pass(&error) && self.node.env().moment() < deadline => {
+                Err(error) if is_transient(&error) && self.node.env().moment() < deadline => {
                     self.node.env().sleep(PAUSE).await;
                 }
                 answer => return (node, answer),
@@ -216,7 +216,8 @@ impl Comparison<'_> {
         }
     }
 
-    /// What an error says about a replica. `None` if the tablet has changed since it was looked up.
+    /// The verdict for a replica whose request has failed. `None` if the tablet has changed since
+    /// it was looked up.
     async fn failure(
         &mut self,
         tablet: &TabletDescriptor,
@@ -226,7 +227,7 @@ impl Comparison<'_> {
         if matches!(error, TxnError::TooOld { .. }) {
             return Err(error);
         }
-        if !may_pass(&error) {
+        if !is_transient(&error) {
             return Ok(Some(Verdict::Failed(error)));
         }
         if !self.down.contains_key(&node) {
@@ -244,7 +245,7 @@ impl Comparison<'_> {
 }
 
 /// Whether the replica may be able to answer later.
-fn may_pass(error: &TxnError) -> bool {
+fn is_transient(error: &TxnError) -> bool {
     matches!(
         error,
         TxnError::TooFresh { .. }
@@ -303,7 +304,7 @@ mod tests {
             digests
                 .extend(checksum.map(|checksum| (node, Digest { rows: 1, checksum, end: None })));
         }
-        judge(&mut checks, &KeyRange::all(), &digests);
+        compare_digests(&mut checks, &KeyRange::all(), &digests);
         let letter = |node| match checks[node].verdict {
             Verdict::Same => '=',
             Verdict::Unverified => '?',

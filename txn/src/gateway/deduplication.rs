@@ -23,10 +23,10 @@ use tokio::sync::watch;
 use crate::sync::lock;
 
 /// How long an answer is kept.
-const LASTS: Duration = Duration::from_secs(30);
+const RETENTION: Duration = Duration::from_secs(30);
 
 /// How many answers are kept.
-const MOST: usize = 1 << 14;
+const CAPACITY: usize = 1 << 14;
 
 /// Identifies a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -37,7 +37,7 @@ pub(crate) struct RequestId {
     number: u64,
 }
 
-/// Numbers a node's own requests and recognizes copies of others'.
+/// Numbers this node's requests, and detects duplicates among those of other nodes.
 #[derive(Debug)]
 pub(crate) struct Deduplicator {
     sender: u64,
@@ -49,16 +49,17 @@ pub(crate) struct Deduplicator {
 struct Received {
     answers: BTreeMap<RequestId, watch::Receiver<Option<Bytes>>>,
     order: VecDeque<(Moment, RequestId)>,
-    /// The highest forgotten number of each sender.
+    /// For each sender, the highest request number whose response was evicted.
     forgotten: BTreeMap<u64, u64>,
 }
 
 /// What to do with a request.
-pub(crate) enum Turn {
-    /// Carry it out and publish the answer.
+pub(crate) enum Lookup {
+    /// The request is new: execute it, and publish the response here.
     First(watch::Sender<Option<Bytes>>),
-    /// Wait for the answer; it never comes if the original has none.
-    Copy(watch::Receiver<Option<Bytes>>),
+    /// The request is a duplicate: wait for the original's response. The channel closes if that has
+    /// none.
+    Duplicate(watch::Receiver<Option<Bytes>>),
     /// It may have been carried out before. Do nothing, and report an unknown outcome.
     Forgotten,
 }
@@ -73,26 +74,26 @@ impl Deduplicator {
         RequestId { sender: self.sender, number: self.next.fetch_add(1, Ordering::Relaxed) }
     }
 
-    pub(crate) fn begin(&self, id: RequestId, now: Moment) -> Turn {
+    pub(crate) fn begin(&self, id: RequestId, now: Moment) -> Lookup {
         let mut received = lock(&self.received);
         if let Some(answer) = received.answers.get(&id).filter(|_| !mutants::is("done-twice")) {
-            return Turn::Copy(answer.clone());
+            return Lookup::Duplicate(answer.clone());
         }
         if received.forgotten.get(&id.sender).is_some_and(|highest| id.number <= *highest) {
-            return Turn::Forgotten;
+            return Lookup::Forgotten;
         }
-        while received.order.len() >= MOST
-            || received.order.front().is_some_and(|(at, _)| now.since(*at) > LASTS)
+        while received.order.len() >= CAPACITY
+            || received.order.front().is_some_and(|(at, _)| now.since(*at) > RETENTION)
         {
             let Some((_, old)) = received.order.pop_front() else { break };
             received.answers.remove(&old);
             let highest = received.forgotten.entry(old.sender).or_default();
             *highest = old.number.max(*highest);
         }
-        let (tell, answer) = watch::channel(None);
+        let (respond, answer) = watch::channel(None);
         received.answers.insert(id, answer);
         received.order.push_back((now, id));
-        Turn::First(tell)
+        Lookup::First(respond)
     }
 }
 
@@ -102,30 +103,32 @@ mod tests {
 
     #[test]
     fn a_copy_gets_the_answer_of_the_original() {
-        let (once, id) = (Deduplicator::new(1), Deduplicator::new(2).next_id());
-        let Turn::First(tell) = once.begin(id, Moment::START) else { panic!("it is new") };
-        tell.send_replace(Some(Bytes::from_static(b"done")));
-        let Turn::Copy(answer) = once.begin(id, Moment::START) else { panic!("it has begun") };
+        let (cache, id) = (Deduplicator::new(1), Deduplicator::new(2).next_id());
+        let Lookup::First(respond) = cache.begin(id, Moment::START) else { panic!("it is new") };
+        respond.send_replace(Some(Bytes::from_static(b"done")));
+        let Lookup::Duplicate(answer) = cache.begin(id, Moment::START) else {
+            panic!("it has begun")
+        };
         assert_eq!(answer.borrow().as_deref(), Some(&b"done"[..]));
         assert!(matches!(
-            once.begin(Deduplicator::new(3).next_id(), Moment::START),
-            Turn::First(_)
+            cache.begin(Deduplicator::new(3).next_id(), Moment::START),
+            Lookup::First(_)
         ));
     }
 
     #[test]
     fn a_copy_does_not_run_after_its_original_is_forgotten() {
-        for (wait, others) in [(LASTS * 2, 1), (Duration::ZERO, 2 * MOST)] {
-            let (once, sender, other) =
+        for (wait, others) in [(RETENTION * 2, 1), (Duration::ZERO, 2 * CAPACITY)] {
+            let (cache, sender, other) =
                 (Deduplicator::new(1), Deduplicator::new(2), Deduplicator::new(3));
             let (id, later) = (sender.next_id(), Moment::START.plus(wait));
-            once.begin(id, Moment::START);
+            cache.begin(id, Moment::START);
             for _ in 0..others {
-                assert!(matches!(once.begin(other.next_id(), later), Turn::First(_)));
+                assert!(matches!(cache.begin(other.next_id(), later), Lookup::First(_)));
             }
-            assert!(matches!(once.begin(id, later), Turn::Forgotten));
-            assert!(matches!(once.begin(sender.next_id(), later), Turn::First(_)));
-            assert!(once.received.lock().expect("unharmed").answers.len() <= MOST);
+            assert!(matches!(cache.begin(id, later), Lookup::Forgotten));
+            assert!(matches!(cache.begin(sender.next_id(), later), Lookup::First(_)));
+            assert!(cache.received.lock().expect("unharmed").answers.len() <= CAPACITY);
         }
     }
 }

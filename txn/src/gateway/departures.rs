@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::sync::lock;
 
-/// How far a node is with stopping.
+/// The stage that a stopping node has reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Departure {
     /// It is handing over its leaderships, and must not be given any.
@@ -49,7 +49,8 @@ impl Departures {
         (self.env.moment() < expires).then_some(departure)
     }
 
-    /// Whether this node and those successors that are not stopping too could elect a leader.
+    /// Whether at least one successor is a voter that is not stopping, and those voters form a
+    /// majority together with this node.
     pub(crate) fn can_hand_over(&self, voters: &[NodeId], successors: &[NodeId]) -> bool {
         let stays = |it: &&NodeId| successors.contains(it) && self.get(**it).is_none();
         let staying = voters.iter().filter(stays).count();

@@ -52,7 +52,7 @@ pub(crate) enum Route {
 pub(crate) trait Reads: Send + Sync {
     fn route(&self, tablet: TabletId) -> Route;
 
-    /// How a gateway has to read the tablet map to be up to date.
+    /// The kind of read with which a gateway refreshes its tablet map.
     fn map_read(&self, node: &Node) -> ReadAt;
 
     async fn present(&self, node: &Node, protocol: CommitProtocol) -> Result<Timestamp, TxnError>;
@@ -88,7 +88,7 @@ pub(crate) trait Reads: Send + Sync {
         range: &KeyRange,
     ) -> Result<TabletRead, TxnError>;
 
-    /// An engine without read leases refuses.
+    /// The default, for engines without read leases, always fails.
     fn open_leased(
         &self,
         _node: &Node,
@@ -138,8 +138,8 @@ pub(crate) trait ConcurrencyControl: Send + Sync {
 /// Makes the writes of a transaction take effect on all tablets or on none.
 #[async_trait]
 pub(crate) trait AtomicCommit: Send + Sync {
-    /// Commits one write as a transaction of its own. It has the priority of the transaction
-    /// that waits for it, if there is one.
+    /// Commits one write as a transaction of its own. `waiter` is the age of a transaction that is
+    /// blocked on this write, whose priority the write inherits.
     async fn write(
         &self,
         node: &Node,
@@ -147,7 +147,7 @@ pub(crate) trait AtomicCommit: Send + Sync {
         waiter: Option<Age>,
     ) -> Result<Timestamp, TxnError>;
 
-    /// The same, but fails with [`TxnError::Locked`] instead of waiting for a lock.
+    /// As [`Self::write`], but fails with [`TxnError::Locked`] instead of waiting for a lock.
     async fn try_write(&self, node: &Node, request: WriteRequest) -> Result<Timestamp, TxnError>;
 
     /// Whether a commit needs only a few of its writes in memory at a time.
@@ -190,11 +190,11 @@ pub(crate) trait CatalogVersions: Send + Sync {
     async fn prepare_catalog_change(&self, node: &Node) -> Result<CatalogVersion, TxnError>;
 }
 
-/// Changes tablets. [`Node`] has looked them up in the tablet map, except for `move_replica`, where
-/// the engine validates each attempt with `Node::moved`.
+/// Splits, merges and moves tablets. The caller has looked them up in the tablet map, except for
+/// `move_replica`, where the engine checks each attempt with `admin::plan_move`.
 #[async_trait]
 pub(crate) trait Layout: Send + Sync {
-    /// Changes the replicas of a new tablet, if the engine does not follow its placement.
+    /// Overrides a descriptor's replicas, for an engine that does not follow placements.
     fn locate(&self, _descriptor: &mut TabletDescriptor) {}
 
     /// Whether a new table's tablet has to be opened before its transaction commits. It is then listed
@@ -306,8 +306,8 @@ pub(crate) trait Relocation: Send + Sync {
     /// Starts a move, unless the group has changed since it was reported.
     async fn relocate(&self, node: &Node, group: &Group, next: Move) -> Result<(), TxnError>;
 
-    /// Whether this node has the rows that no Raft group would copy to it, as of its
-    /// membership.
+    /// Whether this node has all rows up to its current membership version. This matters only if
+    /// rows are not replicated by Raft.
     async fn has_caught_up(&self, _node: &Node) -> bool {
         true
     }

@@ -16,8 +16,8 @@ use super::{Node, routing};
 use crate::api::TxnError;
 use crate::tablets::map::DirectoryRow;
 
-/// A node that takes longer to say that it can't is asked last for a while.
-const SILENT: Duration = Duration::from_secs(1);
+/// A replica that takes longer than this to fail is tried last for a while.
+const SLOW_FAILURE: Duration = Duration::from_secs(1);
 const AVOIDED: Duration = Duration::from_secs(10);
 
 /// See [`Node::at_nearest`].
@@ -52,7 +52,7 @@ where
             Err(error) => return Err(error),
         }
         let now = node.env().moment();
-        if peer != node.id() && now.since(began) > SILENT {
+        if peer != node.id() && now.since(began) > SLOW_FAILURE {
             node.hints.avoid(peer, now.plus(AVOIDED));
         }
     }
@@ -68,7 +68,7 @@ pub(super) async fn at_lease_holder<T>(
     let began = node.env().moment();
     let answer = attempt.await.ok();
     let now = node.env().moment();
-    if answer.is_none() && holder != node.id() && now.since(began) > SILENT {
+    if answer.is_none() && holder != node.id() && now.since(began) > SLOW_FAILURE {
         node.hints.avoid(holder, now.plus(AVOIDED));
     }
     answer

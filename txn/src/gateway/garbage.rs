@@ -12,25 +12,28 @@ use super::{Node, requests};
 use crate::api::TxnError;
 use crate::tablets::protected_timestamps::horizon;
 
-/// Tablets are looked through four times in a retention period, but no more and no less often than
-/// this.
+/// The shortest and longest interval of garbage collection. Within these limits it is a quarter of
+/// the retention period.
 pub(crate) const INTERVAL: (Duration, Duration) =
     (Duration::from_millis(250), Duration::from_mins(15));
 
-/// So many bytes are looked through at a time: about what one entry of the log has every replica do.
+/// The bytes that one step scans. This also bounds the work that one log entry causes on each
+/// replica.
 const SLICE: usize = 1 << 20;
 
-/// Between two slices: others want the disk, too.
-const BREATH: Duration = Duration::from_millis(2);
+/// The pause between two slices, which leaves the disk to other work.
+const SLICE_PAUSE: Duration = Duration::from_millis(2);
 
-/// Finds out below which timestamp nobody reads any more; none if a gateway doesn't say that did so before.
-/// Those who don't are `silent`.
+/// Computes the garbage collection horizon from the retention period and the oldest read of each
+/// gateway. Returns `None` the first time that a gateway fails to respond. It is then added to
+/// `silent`, and no longer delays collection.
 pub(crate) async fn find_horizon(
     node: &Node,
     retention: Duration,
     silent: &mut BTreeSet<NodeId>,
 ) -> Option<Timestamp> {
-    // Taken before the gateways are asked, and as early as any of their clocks may have it.
+    // Read the clock before asking the gateways, and allow for the slowest clock among them. A read
+    // that begins later is then above the horizon.
     let now = node.clock().now().earliest.minus(node.uncertainty().margin());
     let members = node.current_members();
     let asks = members
@@ -54,34 +57,38 @@ pub(crate) async fn find_horizon(
     Some(horizon)
 }
 
-/// What was found in a slice.
+/// The result of scanning one slice of keys.
 #[derive(Debug, Default)]
 pub(crate) struct Slice {
     versions: u64,
-    /// Versions that can be collected.
+    /// The number of obsolete versions.
     pub(crate) garbage: u64,
-    /// Where the next one begins.
+    /// The first key of the next slice.
     pub(crate) next: Option<Vec<u8>>,
 }
 
 impl Slice {
-    /// Takes the time that looking at it has cost, and lets others go on.
-    pub(crate) async fn rest(&self, node: &Node) {
+    /// Accounts for the scan's CPU time in simulations, and pauses.
+    pub(crate) async fn pause(&self, node: &Node) {
         node.env().work(Work::Read(self.versions)).await;
-        node.env().sleep(BREATH).await;
+        node.env().sleep(SLICE_PAUSE).await;
     }
 }
 
-/// Looks at the beginning of a range.
-pub(crate) fn look_at(node: &Node, rest: &KeyRange, horizon: Timestamp) -> Result<Slice, TxnError> {
+/// Counts the obsolete versions in the first slice of a range.
+pub(crate) fn scan_slice(
+    node: &Node,
+    rest: &KeyRange,
+    horizon: Timestamp,
+) -> Result<Slice, TxnError> {
     let mut slice = Slice::default();
     let mut bytes = 0;
-    // The key, and whether its newest version at or below the horizon has passed by.
+    // The current key, and whether its newest version at or below the horizon was already seen.
     let mut last: Option<(Vec<u8>, bool)> = None;
     for version in node.storage.data.snapshot()?.versions(rest)? {
         let (key, at, value) = version?;
-        let settled = match &last {
-            Some((before, settled)) if *before == key => *settled,
+        let is_shadowed = match &last {
+            Some((before, is_shadowed)) if *before == key => *is_shadowed,
             // All versions of a key are in one slice.
             _ if bytes >= SLICE => {
                 slice.next = Some(key);
@@ -91,10 +98,10 @@ pub(crate) fn look_at(node: &Node, rest: &KeyRange, horizon: Timestamp) -> Resul
         };
         bytes += key.len() + value.as_ref().map_or(0, Vec::len) + 8;
         slice.versions += 1;
-        if at <= horizon && (settled || value.is_none()) {
+        if at <= horizon && (is_shadowed || value.is_none()) {
             slice.garbage += 1;
         }
-        last = Some((key, settled || at <= horizon));
+        last = Some((key, is_shadowed || at <= horizon));
     }
     Ok(slice)
 }

@@ -13,10 +13,10 @@ use crate::api::{Mutation, ReadAt, ReadSet, TxnError, decode, encode};
 use crate::tablets::map::{DirectoryRow, SYSTEM_TABLET, membership_key};
 use crate::tablets::membership::Membership;
 
-/// Makes a membership this node's copy, if it is newer.
+/// Replaces this node's copy of the membership, if the given one is newer.
 pub(crate) fn adopt(node: &Node, membership: Membership) -> Result<(), TxnError> {
     node.roster.replace(membership, |membership, members| {
-        // Whatever the node writes because of it then reaches the disk later.
+        // Store it first, so that it is durable no later than any write that results from it.
         let mut batch = WriteBatch::new();
         membership.store(&mut batch)?;
         node.storage.data.commit(batch)?;
@@ -28,8 +28,8 @@ pub(crate) fn adopt(node: &Node, membership: Membership) -> Result<(), TxnError>
     })
 }
 
-/// Changes the replicated membership. `change` may be called several times, and must have no
-/// effect on a membership that it was applied to. The first call writes version 1 in any case.
+/// Updates the replicated membership. `change` must be idempotent, because conflicts cause retries.
+/// If no membership is stored yet, this stores version 1 even if nothing changes.
 pub(crate) async fn change(
     node: &Node,
     change: impl Fn(&mut Membership) -> Result<(), TxnError> + Send + Sync,
@@ -62,15 +62,15 @@ pub(crate) async fn change(
     }
 }
 
-/// Waits until this node's copy satisfies a condition, for at most `patience`.
+/// Waits until this node's copy satisfies a condition, for at most `timeout`.
 pub(crate) async fn wait_for(
     node: &Node,
-    patience: Duration,
+    timeout: Duration,
     condition: impl Fn(&Membership) -> bool + Send + Sync,
 ) -> bool {
     let mut copies = node.watch_membership();
     let met = async { copies.wait_for(|membership| condition(membership)).await.is_ok() };
-    node.env().timeout(patience, Box::pin(met)).await == Ok(true)
+    node.env().timeout(timeout, Box::pin(met)).await == Ok(true)
 }
 
 /// Excludes keys from balancing, or includes them again.

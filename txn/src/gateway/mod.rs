@@ -1,7 +1,20 @@
 //! The part of a node that all engines share.
 //!
-//! [`Node`] routes requests to tablets, runs [transactions](Transaction) for its clients, and serves
-//! reads. Wherever protocols differ, it asks its [`Engine`].
+//! [`Node`] only holds the components below. Its public methods are in [`interface`], and wherever
+//! protocols differ they call its [`Engine`].
+//!
+//! | component | state | used by |
+//! |---|---|---|
+//! | [`Roster`] | the cluster's members | [`membership`] |
+//! | [`TabletMap`] | the cached tablet descriptors | [`tablet_map`], [`admin`] |
+//! | [`RoutingHints`], [`Departures`] | known leaders; slow and stopping nodes | [`routing`], [`follower_reads`] |
+//! | [`Deduplicator`] | recent responses | [`rpc`] |
+//! | [`ActiveTransactions`] | the tablets in which transactions have locks | [`transaction`] |
+//! | [`Readers`] | the timestamps of running reads | [`garbage`] |
+//!
+//! The tablet map is stored in the system tablet, so routing a request may read the map, which is
+//! itself a routed request. That recursion ends because the membership lists the system tablet's
+//! replicas.
 
 mod abandonment;
 mod active_transactions;
@@ -82,7 +95,7 @@ impl fmt::Debug for Node {
 }
 
 impl Node {
-    /// Tells when the node can no longer work. Its owner must then stop it.
+    /// Reports a fatal failure, after which the node's owner must stop it.
     #[must_use]
     pub fn watchdog(&self) -> &Watchdog {
         self.host.watchdog()
@@ -103,7 +116,7 @@ impl Node {
         self.id
     }
 
-    /// The node's timers, tasks and chance.
+    /// The node's timers, tasks and randomness.
     #[must_use]
     pub fn env(&self) -> &Env {
         &self.env
@@ -121,13 +134,13 @@ impl Node {
         self.host.uncertainty()
     }
 
-    /// The node's way to the others.
+    /// The transport to other nodes.
     #[must_use]
     pub fn transport(&self) -> &Arc<dyn Transport> {
         &self.transport
     }
 
-    /// The node's services, for those of the layers above.
+    /// The registry in which higher layers add their network services.
     #[must_use]
     pub fn registry(&self) -> &Registry {
         &self.registry
@@ -139,13 +152,13 @@ impl Node {
         self.timing
     }
 
-    /// The node itself, unless it is about to go.
+    /// A shared handle to this node. Fails if the node is being dropped.
     pub(crate) fn this(&self) -> Result<Arc<Self>, TxnError> {
         let stopped = || TxnError::Internal("the node has stopped".to_owned());
         self.this.upgrade().ok_or_else(stopped)
     }
 
-    /// The timestamps at which this gateway reads: what is there is kept for them.
+    /// The timestamps of this gateway's running reads, which garbage collection must preserve.
     #[must_use]
     pub fn readers(&self) -> &Arc<Readers> {
         &self.readers
@@ -167,7 +180,7 @@ impl Node {
         self.hints.forget_leader(tablet);
     }
 
-    /// The placement of a table for which none is asked for.
+    /// The placement of tables that specify none.
     #[must_use]
     pub fn default_placement(&self) -> Placement {
         self.default_placement.clone()

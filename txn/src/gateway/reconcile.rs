@@ -13,10 +13,10 @@ use super::{Node, tablet_map};
 use crate::api::{ReadSet, TxnError};
 use crate::tablets::map::{DirectoryRow, directory_delete, directory_key};
 
-/// Between two comparisons.
+/// The interval between refreshes.
 const INTERVAL: Duration = Duration::from_secs(3);
 
-/// Compares for as long as the node lives.
+/// Runs until the node stops.
 pub(crate) async fn run(node: Weak<Node>) {
     loop {
         let Some(node) = node.upgrade() else { return };
@@ -30,11 +30,11 @@ pub(crate) async fn run(node: Weak<Node>) {
     }
 }
 
-/// A transaction that plans a tablet has locked its row within this time.
+/// How long a transaction has to lock the row of a tablet that it has planned.
 const PLANNED: Duration = Duration::from_secs(15);
 
-/// Gives up what was planned for tables that nobody creates any more.
-async fn give_up_plans(
+/// Removes planned tablets whose transactions ended without committing their tables.
+async fn remove_unused_plans(
     node: &Arc<Node>,
     rows: &[(Timestamp, DirectoryRow)],
 ) -> Result<(), TxnError> {
@@ -62,7 +62,7 @@ async fn give_up_plans(
 
 async fn reconcile(node: &Arc<Node>) -> Result<(), TxnError> {
     let rows = tablet_map::read_rows(node).await?;
-    give_up_plans(node, &rows).await?;
+    remove_unused_plans(node, &rows).await?;
     let listed = rows.iter().map(|(_, row)| row.tablet()).collect();
     node.tablet_map.learn(rows.into_iter().map(|(_, row)| row));
     node.engine.maintenance.follow_map(node, &listed).await

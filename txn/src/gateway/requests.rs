@@ -21,11 +21,11 @@ pub(super) enum Request {
         tablet: TabletId,
         scan: ScanRequest,
     },
-    /// How the node's replicas stand.
+    /// The status of the node's replicas.
     Status,
     /// The locks in the tablets that the node leads.
     Locks,
-    /// The oldest timestamp at which somebody reads through the node.
+    /// The timestamp of the gateway's oldest running read.
     OldestRead,
     /// Read under locks on the keys.
     LockedGet {
@@ -50,7 +50,7 @@ pub(super) enum Request {
 /// A request to a replica that need not lead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Stale {
-    /// Read, if the replica has everything up to that timestamp.
+    /// Read, if the replica's safe time has reached `at`.
     Get {
         tablet: TabletId,
         keys: Vec<Vec<u8>>,
@@ -66,7 +66,7 @@ pub(super) enum Stale {
         keys: Vec<Vec<u8>>,
         at: ReadAt,
     },
-    /// Up to which timestamp does it have everything?
+    /// Return the replica's safe time.
     SafeTime {
         tablet: TabletId,
     },
@@ -78,7 +78,7 @@ pub(super) enum Stale {
     },
 }
 
-/// The oldest timestamp at which somebody reads through a node; [`Timestamp::MAX`] if nobody does.
+/// The timestamp of a gateway's oldest running read; [`Timestamp::MAX`] if it has none.
 pub(crate) async fn oldest_read(node: &Node, peer: NodeId) -> Result<Timestamp, TxnError> {
     ask(node, peer, SYSTEM_TABLET, Request::OldestRead, Effect::Repeatable).await
 }

@@ -13,11 +13,11 @@ use crate::sync::lock;
 use crate::tablets::membership::{Membership, NodeRecord, NodeState};
 use crate::tablets::placement::{Current, Target, allocate};
 
-/// What a cluster does by itself about its nodes. The node that leads the system tablet or the first
-/// sequencer applies its own policy, so all nodes should have the same.
+/// The settings for automatic repair and balancing. Only those of the node that leads the system
+/// tablet or the first sequencer take effect, so all nodes should have the same.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Policy {
-    /// After how long without an answer a node's replicas are recreated on other nodes.
+    /// How long a node may be unresponsive before its replicas are recreated on other nodes.
     pub replace_after: Option<Duration>,
     /// Whether replicas and leaders are spread evenly over the nodes.
     pub balance: bool,
@@ -26,14 +26,15 @@ pub struct Policy {
 /// The membership as this node knows it.
 #[derive(Debug)]
 pub(crate) struct Roster {
-    /// This node as it was started. It counts as a member even while it is not listed.
+    /// This node's record from its configuration. It is treated as a member even before the
+    /// membership lists it.
     own: NodeRecord,
-    /// The nodes that it was started with.
+    /// The members from this node's configuration.
     configured: Vec<Member>,
     /// The round trips to regions.
     distances: BTreeMap<String, Duration>,
     membership: watch::Sender<Arc<Membership>>,
-    /// Follows from `membership`, and is locked while that is replaced.
+    /// Derived from `membership`. Its lock also serializes changes of `membership`.
     members: Mutex<Arc<[Member]>>,
 }
 
@@ -66,7 +67,7 @@ impl Roster {
         Arc::clone(&lock(&self.members))
     }
 
-    /// Adds an engine's groups to version 0, before the node starts.
+    /// Lets the engine add its Raft groups to the initial membership, before the node starts.
     pub(crate) fn complete(&self, add: impl FnOnce(&mut Membership)) {
         self.membership.send_modify(|membership| add(Arc::make_mut(membership)));
     }

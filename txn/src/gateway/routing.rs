@@ -53,7 +53,7 @@ where
                 return Ok(done);
             }
             Err(TxnError::Unknown { reason }) => {
-                // It doesn't answer: the next request begins elsewhere.
+                // The node did not respond, so the next request should start with another replica.
                 search.next();
                 node.hints.set_leader(tablet, search.node());
                 return Err(TxnError::Unknown { reason });
@@ -87,7 +87,7 @@ where
     }
 }
 
-/// Makes an attempt at these nodes, which all have the same, until one succeeds.
+/// Tries nodes that have the same rows, in order, until one succeeds.
 pub(crate) async fn at_copies<T, F, A>(
     node: &Node,
     nodes: &[NodeId],
@@ -109,8 +109,9 @@ where
                     | TxnError::Damaged(_)),
                 ) => failed = error,
                 Err(TxnError::Moved { tablet, known }) => {
-                    // Another request may have refreshed the map since this one was routed, so a
-                    // map that agrees with the answer counts like one that changes now.
+                    // Let the caller route again if the tablet map has changed. A concurrent
+                    // request may have refreshed the map already, so also do that if it lists the
+                    // tablet that took over.
                     let map = &node.tablet_map;
                     let before = map.get(tablet);
                     Box::pin(node.refresh_directory()).await?;
@@ -124,7 +125,7 @@ where
                     {
                         return Err(TxnError::Moved { tablet, known });
                     }
-                    // Others may still have what this one has removed.
+                    // This node has deleted the moved rows, but another may still have them.
                     failed = TxnError::Moved { tablet, known };
                 }
                 outcome => return outcome,

@@ -19,16 +19,16 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::Node;
-use super::deduplication::{RequestId, Turn};
+use super::deduplication::{Lookup, RequestId};
 use crate::api::{TxnError, decode, encode, not_executed};
 use crate::waits::Span;
 
-/// How long a node waits for one answer, beside the allowance for the clocks' uncertainty.
-pub(crate) const ANSWER: Duration = Duration::from_secs(5);
+/// The timeout of one request. An allowance for clock uncertainty is added to it.
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A request that can't be served in this time (no majority, or a version that stays pending) is
-/// given up; the gateway has given up before.
-const SERVE: Duration = Duration::from_secs(15);
+/// A handler is cancelled after this time, for example without a majority. The sender has timed out
+/// by then.
+const HANDLER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The requests of one service.
 pub(crate) trait Rpc:
@@ -41,12 +41,12 @@ pub(crate) trait Rpc:
     fn serve(self, node: &Node) -> BoxFuture<'_, Bytes>;
 }
 
-/// What a failed call means for the request.
+/// Whether a request may be sent again after its response was lost.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Effect {
-    /// Asking again is harmless.
+    /// The request is idempotent.
     Repeatable,
-    /// If it may have been carried out, the outcome is unknown.
+    /// The request must not run twice, so a lost response means an unknown outcome.
     Once,
 }
 
@@ -79,21 +79,22 @@ impl<R: Rpc> Service for RpcService<R> {
         node.env().work(Work::Request).await;
         let late = || ServiceError::new("not served in time");
         let turn = id.map(|id| node.deduplicator.begin(id, node.env().moment()));
-        let tell = match turn {
+        let respond = match turn {
             None => None,
-            Some(Turn::First(tell)) => Some(tell),
-            Some(Turn::Forgotten) => return Err(late()),
-            Some(Turn::Copy(mut answer)) => {
+            Some(Lookup::First(respond)) => Some(respond),
+            Some(Lookup::Forgotten) => return Err(late()),
+            Some(Lookup::Duplicate(mut answer)) => {
                 let answer = answer.wait_for(Option::is_some).await.map_err(|_| late())?;
                 return answer.clone().ok_or_else(late);
             }
         };
-        let answer = node.uncertainty().timeout(SERVE, tracker.track(request.serve(&node))).await;
+        let answer =
+            node.uncertainty().timeout(HANDLER_TIMEOUT, tracker.track(request.serve(&node))).await;
         let answer = postcard::to_extend(&tracker.served(), Vec::from(answer.map_err(|_| late())?));
         let answer = Bytes::from(answer.map_err(ServiceError::new)?);
         node.uncertainty().expect_transfer(answer.len());
-        if let Some(tell) = tell {
-            tell.send_replace(Some(answer.clone()));
+        if let Some(respond) = respond {
+            respond.send_replace(Some(answer.clone()));
         }
         Ok(answer)
     }
@@ -105,7 +106,7 @@ pub(crate) fn answer<T: Serialize>(result: Result<T, TxnError>) -> Bytes {
     encoded.unwrap_or_default().into()
 }
 
-/// Decodes an answer. That of another node ends with the waits there, which end the request's `span`.
+/// Decodes a response. A remote node appends its own wait times, which are recorded in `span`.
 fn read_answer<T: DeserializeOwned>(answer: &[u8], span: Option<Span>) -> Result<T, TxnError> {
     let (result, rest) =
         postcard::take_from_bytes(answer).map_err(|error| TxnError::Internal(error.to_string()))?;
@@ -119,14 +120,16 @@ fn unknown(error: &NetError) -> TxnError {
     TxnError::Unknown { reason: error.to_string() }
 }
 
-/// Begins to wait for the answers of a majority of these voters.
+/// Starts timing a wait for a majority of these voters. It counts as cross-region unless this
+/// region has a majority.
 pub(crate) fn majority_span(node: &Node, voters: &[NodeId]) -> Span {
     Span::replication(
         voters.iter().filter(|it| !node.roster.is_remote(**it)).count() <= voters.len() / 2,
     )
 }
 
-/// One request to one node. What is harmless to ask again never ends with an unknown outcome.
+/// Sends one request to one node. For an idempotent request, a lost response is reported as
+/// [`TxnError::Unavailable`].
 pub(crate) async fn ask<T: DeserializeOwned>(
     node: &Node,
     peer: NodeId,
@@ -157,17 +160,19 @@ async fn send<R: Rpc>(
         TxnError::Unknown { reason: format!("{peer} did not answer within {waited} s") }
     };
     if peer == node.id() {
-        // As patient as with another node: a leader alone may never hear from a majority.
-        let answer = node.uncertainty().timeout(ANSWER, request.serve(node)).await;
+        // A local request needs the timeout too, because an isolated leader waits indefinitely for
+        // a majority.
+        let answer = node.uncertainty().timeout(RESPONSE_TIMEOUT, request.serve(node)).await;
         return answer.map_err(late);
     }
     let id = (effect == Effect::Once).then(|| node.deduplicator.next_id());
     let message = encode(&Message { id, request })?;
     node.uncertainty().expect_transfer(message.len());
-    // The transport's deadline cannot move, so it gets the latest one possible.
-    let latest = ANSWER + Uncertainty::MAX_ALLOWANCE;
+    // The timeout below grows if ε does. The transport's deadline is fixed, so it must be the
+    // longest possible one.
+    let latest = RESPONSE_TIMEOUT + Uncertainty::MAX_ALLOWANCE;
     let call = node.transport().call(peer, R::SERVICE, message.into(), latest);
-    let answer = node.uncertainty().timeout(ANSWER, call).await.map_err(late)?;
+    let answer = node.uncertainty().timeout(RESPONSE_TIMEOUT, call).await.map_err(late)?;
     answer.map_err(|error| {
         if error.certainly_not_executed() { not_executed(tablet, &error) } else { unknown(&error) }
     })

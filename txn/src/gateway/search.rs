@@ -10,11 +10,11 @@ use super::retry::{MAX_BACKOFF, MIN_BACKOFF};
 /// The order in which a gateway asks a tablet's replicas for their leader.
 pub(super) struct Search {
     pub(super) replicas: Vec<NodeId>,
-    /// Who is asked next.
+    /// The replica to ask next.
     at: NodeId,
-    /// How many were asked since the last pause.
+    /// The number of replicas asked since the last pause.
     asked: usize,
-    /// How many pauses were made.
+    /// The number of pauses so far.
     round: u32,
 }
 
@@ -31,7 +31,8 @@ impl Search {
         self.at
     }
 
-    /// A replica named the leader, or doesn't know it; the pause before that is asked, if any.
+    /// Follows a replica's leader hint, or moves to the next replica without one. Returns the pause
+    /// before the next request, if any.
     pub(super) fn redirected(&mut self, leader: Option<NodeId>) -> Option<Duration> {
         match leader.filter(|leader| *leader != self.at) {
             Some(leader) => {
@@ -42,7 +43,7 @@ impl Search {
         }
     }
 
-    /// On to the next replica; the pause before it is asked, if any.
+    /// Moves to the next replica. Returns a pause if all have been tried.
     pub(super) fn next(&mut self) -> Option<Duration> {
         let here = self.replicas.iter().position(|node| *node == self.at);
         let next = here.map_or(0, |here| (here + 1) % self.replicas.len().max(1));

@@ -12,10 +12,10 @@ use crate::api::{
     Grant, LeasedRead, ReadAt, Row, ScanRequest, ScanResult, TabletRead, TxnError, TxnLock,
 };
 
-/// An answer carries about so many bytes of rows.
+/// The approximate size limit of a scan's response.
 const MAX_ANSWER_BYTES: usize = 4 << 20;
 
-/// From the first key to the last.
+/// The smallest range that contains all these keys.
 fn hull(keys: &[Vec<u8>]) -> Result<KeyRange, TxnError> {
     let (Some(first), Some(last)) = (keys.iter().min(), keys.iter().max()) else {
         return Err(TxnError::Internal("a read of no keys".to_owned()));
@@ -88,7 +88,8 @@ async fn get_locked(
     Ok(((read.at, read.hold, read.lock_wait), rows(&read, keys)?))
 }
 
-/// The rows, with the timestamps from and until which they are valid.
+/// Reads under a read lease, and also returns the interval of timestamps in which the rows are
+/// valid.
 async fn get_leased(
     node: &Node,
     tablet: TabletId,

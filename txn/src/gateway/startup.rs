@@ -20,7 +20,7 @@ use super::{Node, reconcile, rpc, uncertainty};
 use crate::tablets::map::TabletMap;
 use crate::tablets::protected_timestamps::Readers;
 
-/// What a node is assembled from, whichever engine it has.
+/// The parts of a node that do not depend on its engine.
 pub(crate) struct NodeParts {
     pub(crate) id: NodeId,
     pub(crate) roster: Roster,

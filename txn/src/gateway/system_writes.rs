@@ -11,7 +11,7 @@ fn request(reads: ReadSet, mutations: Vec<Mutation>) -> WriteRequest {
     WriteRequest { tablet: SYSTEM_TABLET, schema, reads, mutations, after, txn: None }
 }
 
-/// Changes rows of the system tablet, if what was read still holds.
+/// Writes to the system tablet, unless `reads` have changed.
 pub(crate) async fn write_system(
     node: &Node,
     reads: ReadSet,
@@ -20,7 +20,8 @@ pub(crate) async fn write_system(
     write_system_for(node, None, reads, mutations).await
 }
 
-/// The same, with the priority of a transaction that holds locks while it waits for the write.
+/// As [`write_system`], with the priority of a transaction that holds locks while it waits for this
+/// write.
 pub(super) async fn write_system_for(
     node: &Node,
     waiter: Option<Age>,
@@ -29,7 +30,7 @@ pub(super) async fn write_system_for(
 ) -> Result<Timestamp, TxnError> {
     let written = node.engine.commits.write(node, request(reads, mutations), waiter).await;
     written.map_err(|error| match error {
-        // No caller has set a lock timeout, and the write can be repeated.
+        // The client set no lock timeout, so report this as a temporary failure.
         TxnError::Locked => TxnError::Unavailable {
             tablet: SYSTEM_TABLET,
             reason: "other changes of the cluster keep it locked".to_owned(),
@@ -38,7 +39,7 @@ pub(super) async fn write_system_for(
     })
 }
 
-/// As [`Self::write_system`], unless a transaction has locked any of it.
+/// As [`write_system`], but fails instead of waiting for a lock.
 pub(super) async fn try_write_system(
     node: &Node,
     reads: ReadSet,

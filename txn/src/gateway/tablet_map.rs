@@ -21,7 +21,8 @@ pub(crate) async fn tablet_of(node: &Node, key: &[u8]) -> Result<TabletDescripto
     found.into_iter().next().ok_or(TxnError::NoSuchTablet { tablet: TabletId::new(0) })
 }
 
-/// The tablet that holds a transaction's anchor, also if its table is abandoned.
+/// The coordinator of a two-phase commit: the tablet that now contains its anchor key. Unlike
+/// [`tablet_of`], this also finds tablets of abandoned tables.
 pub(crate) async fn coordinator_of(node: &Node, anchor: &[u8]) -> Result<TabletId, TxnError> {
     let found = find_tablets(node, &KeyRange::point(anchor)).await?;
     found.first().map(|it| it.id).ok_or(TxnError::NoSuchTablet { tablet: TabletId::new(0) })
@@ -48,13 +49,14 @@ pub(super) async fn find_tablets(
     }
 }
 
-/// Whether the table that `key` is of has no tablets any more.
+/// Whether the table that contains `key` no longer has any tablets.
 pub(crate) async fn is_dropped(node: &Node, key: &[u8]) -> bool {
     let table = table_of(&KeyRange::point(key));
     node.refresh_directory().await.is_ok() && !node.tablet_map.touches(&table)
 }
 
-/// The directory's rows, each with its version. Also refreshes the membership.
+/// Reads all rows of the tablet map with their versions. The same scan refreshes the membership and
+/// the abandoned tables.
 pub(crate) async fn read_rows(node: &Node) -> Result<Vec<(Timestamp, DirectoryRow)>, TxnError> {
     let mut range = KeyRange { start: membership_key(), ..directory_range() };
     let mut rows = Vec::new();
@@ -124,7 +126,8 @@ pub(super) async fn plan_tablet(
         |id| id,
         |id| {
             if !plans {
-                // There is nothing to open: the transaction's own row makes the tablet.
+                // This engine opens no replicas in advance, so the creating transaction's own write
+                // suffices.
                 return Ok(None);
             }
             let (descriptor, since) = (planned(id)?, node.clock().now().latest);
@@ -138,7 +141,8 @@ pub(super) async fn plan_tablet(
     Ok(descriptor)
 }
 
-/// Takes a tablet id, together with another change: the one that `choose` makes of the least that is free.
+/// Allocates a tablet id. `choose` maps the lowest free id to the one to take, and `with` supplies
+/// a write that commits together with the allocation.
 pub(crate) async fn take_tablet_id(
     node: &Node,
     waiter: Option<Age>,
@@ -161,7 +165,7 @@ pub(crate) async fn take_tablet_id(
         changes.extend(with(TabletId::new(next))?);
         match write_system_for(node, waiter, reads, changes).await {
             Ok(_) => return Ok(TabletId::new(next)),
-            // An id that was perhaps taken is lost.
+            // If the write did commit, the retry only skips an id.
             Err(error @ (TxnError::Conflict | TxnError::Unknown { .. })) => {
                 retry.back_off(error).await?;
             }

@@ -31,8 +31,8 @@ pub(crate) fn start(node: &Arc<Node>) {
     node.spawn_vital("the uncertainty announcer", announce(Arc::downgrade(node)));
 }
 
-/// Announces this node's excess uncertainty and backlog whenever it has any,
-/// for as long as the node runs.
+/// Periodically tells the peers if this node needs longer timeouts than usual, because of a large ε
+/// or pending transfers.
 async fn announce(node: Weak<Node>) {
     let (mut announced, mut repeat_at) = (None, Moment::START);
     loop {

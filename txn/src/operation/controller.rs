@@ -22,11 +22,12 @@ use crate::tablets::balance::{Availability, Freedom, Group, Site, plan};
 use crate::tablets::map::{directory_delete, table_of};
 use crate::tablets::membership::{Membership, NodeRecord, NodeState};
 
-/// Between two rounds, while nothing moves and while something does.
+/// The intervals between rounds when the cluster is idle, and while replicas are moving.
 const INTERVAL: Duration = Duration::from_secs(2);
 const BUSY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Balancing waits until all nodes have answered for so long, so that restarts do not trigger it.
+/// Balancing waits until all nodes have responded for this long, so that restarts do not trigger
+/// it.
 const STEADY: Duration = Duration::from_secs(10);
 
 /// Runs for as long as the node does, and acts while the node leads the tablet map.
@@ -55,7 +56,7 @@ pub(super) async fn run(node: Weak<Node>) {
 struct Observation {
     /// The version of its membership, if it has answered the last probe.
     version: Option<u64>,
-    /// Since when it has answered every probe, or none.
+    /// When the node last changed between responding and not responding.
     since: Moment,
 }
 
@@ -76,7 +77,8 @@ impl Controller {
         }
         let began = node.env().moment();
         let reports = self.probe(node).await;
-        // After the reports: a tablet is pinned before it is moved by hand.
+        // Refresh after the probes. A manual move pins its tablet first, so every manual move in
+        // the reports has its pin in this membership.
         node.refresh_directory().await?;
         self.note_absences(node, began).await?;
         forget_pins(node).await?;
@@ -178,7 +180,8 @@ impl Controller {
             }
             tracing::warn!("node {} was removed from the cluster", id.get());
             if reports.contains_key(id) {
-                // It is not probed any more. If this is lost, it finds out when it asks.
+                // The node will not be probed again, so notify it now. If this fails, it learns of
+                // its removal from its peers.
                 let notice = Request::Probe(Some(Membership::clone(&node.membership())));
                 let _ = ask_member::<Report>(node, *id, &notice).await;
             }
@@ -187,8 +190,9 @@ impl Controller {
     }
 }
 
-/// Removes the tablets of abandoned tables whose majority is on lost nodes that leave the cluster. That aborts
-/// the transactions that wait for such a tablet's decision, so it needs none to wait, or the operator's consent.
+/// Removes the tablets of abandoned tables whose majority was on lost nodes. That aborts any
+/// transaction that such a tablet was coordinating. It is therefore done only if no such
+/// transaction remains, or if the operator has forcibly removed those nodes.
 async fn remove_abandoned(node: &Node, reports: &Reports) -> Result<(), TxnError> {
     let (map, membership) = (&node.tablet_map, node.membership());
     for tablet in map.all().iter() {
@@ -220,7 +224,7 @@ async fn have_ended(node: &Node, reports: &Reports, before: Timestamp) -> Result
         && locks.iter().flatten().all(|held| held.lock.age.began > before))
 }
 
-/// Drops the pins of tables that no longer exist.
+/// Removes the exemptions from balancing for tables that no longer exist.
 async fn forget_pins(node: &Node) -> Result<(), TxnError> {
     let mut unused = node.membership().pinned.clone();
     unused.retain(|range| !node.tablet_map.touches(&table_of(range)));

@@ -16,7 +16,7 @@ use crate::tablets::membership::{Membership, NodeRecord, NodeState};
 use crate::tablets::placement::{Current, allocate};
 
 /// How long a caller waits before it is told that the node is not removed yet.
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Between two reads of the membership.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -33,11 +33,12 @@ pub(super) async fn decommission(node: &Node, peer: NodeId) -> Result<bool, TxnE
     }
     let silent = &join::silent_peers(node).await;
     if node.membership().version == 0 {
-        // A refusal should not be the reason for writing the membership.
+        // Check on a copy first, so that a refused request does not create the replicated
+        // membership.
         begin(node, &mut Membership::clone(&node.membership()), peer, silent)?;
     }
     membership::change(node, |membership| begin(node, membership, peer, silent)).await?;
-    let deadline = Retry::new(node, PATIENCE).deadline;
+    let deadline = Retry::new(node, TIMEOUT).deadline;
     while !membership::wait_for(node, INTERVAL, |membership| membership.is_removed(peer)).await {
         if node.membership().state_of(peer) == Some(NodeState::Active) {
             let message = format!("the decommissioning of node {} was canceled", peer.get());

@@ -11,7 +11,7 @@ use crate::gateway::Node;
 use crate::gateway::departures::Departure;
 
 /// How long the handover of all groups may take.
-const PATIENCE: Duration = Duration::from_secs(6);
+const TIMEOUT: Duration = Duration::from_secs(6);
 
 /// See [`Node::hand_over`].
 pub(super) async fn hand_over(node: &Node) {
@@ -22,7 +22,7 @@ pub(super) async fn hand_over(node: &Node) {
     }
     if node
         .env()
-        .timeout(PATIENCE, node.engine.relocation.hand_over(node, &successors))
+        .timeout(TIMEOUT, node.engine.relocation.hand_over(node, &successors))
         .await
         .is_err()
     {
@@ -33,11 +33,12 @@ pub(super) async fn hand_over(node: &Node) {
     node.env().sleep(node.timing().heartbeat).await;
 }
 
-/// Tells the other nodes. Returns those that answer and are not stopping themselves.
+/// Announces that this node is stopping or has started. Returns the peers that can take over
+/// leaderships.
 pub(super) async fn announce(node: &Node, departure: Option<Departure>) -> Vec<NodeId> {
     let request = &Request::Announce(departure);
-    let told = node.roster.peers().into_iter().map(|peer| async move {
+    let notified = node.roster.peers().into_iter().map(|peer| async move {
         (ask_member(node, peer, request).await == Ok(true)).then_some(peer)
     });
-    join_all(told).await.into_iter().flatten().collect()
+    join_all(notified).await.into_iter().flatten().collect()
 }

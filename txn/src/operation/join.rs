@@ -17,11 +17,11 @@ use crate::gateway::membership::{self, is_managed};
 use crate::gateway::{Node, requests};
 use crate::tablets::membership::{Contact, EngineSettings, Membership, NodeRecord};
 
-/// How long a node may take to tell its membership, and to change it.
-const ANSWER: Duration = Duration::from_secs(2);
+/// The timeouts for reading a peer's membership, and for being added to it.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 const ADMISSION: Duration = Duration::from_secs(20);
 
-/// Between two checks of the own record. Longer than the controller's interval.
+/// How often a node checks its own membership record. This must exceed the controller's interval.
 const INTERVAL: Duration = Duration::from_secs(4);
 
 /// Asks the member `seed` to add the node that owns `transport`, and returns the membership to start
@@ -44,13 +44,17 @@ pub async fn join(
 /// The newest membership that any of these nodes has, with the node that has it.
 pub async fn discover(transport: &dyn Transport, peers: &[NodeId]) -> Option<(NodeId, Membership)> {
     let asked = peers.iter().map(|peer| async move {
-        Some((*peer, call::<Membership>(transport, *peer, &Request::Get, ANSWER).await.ok()?))
+        Some((
+            *peer,
+            call::<Membership>(transport, *peer, &Request::Get, RESPONSE_TIMEOUT).await.ok()?,
+        ))
     });
     join_all(asked).await.into_iter().flatten().max_by_key(|(_, membership)| membership.version)
 }
 
-/// Runs for as long as the node does. A node that no controller talks to may have missed that it
-/// was removed, or that the system tablet has moved, so it asks its peers.
+/// Keeps this node's copy of the membership and its own record current. If the controller has not
+/// probed it, the node asks its peers: it may have been removed, or the system tablet may have
+/// moved.
 pub(super) async fn stay_listed(node: Weak<Node>, was_probed: Arc<AtomicBool>) {
     let mut has_announced = false;
     loop {
@@ -75,7 +79,7 @@ pub(super) async fn stay_listed(node: Weak<Node>, was_probed: Arc<AtomicBool>) {
     }
 }
 
-/// Lists a node, or updates its contact.
+/// Adds a node to the membership, or updates its addresses.
 pub(super) async fn admit(
     node: &Node,
     id: NodeId,
@@ -110,7 +114,8 @@ pub(super) async fn admit(
 
 pub(super) async fn silent_peers(node: &Node) -> BTreeSet<NodeId> {
     let asked = node.roster.peers().into_iter().map(|peer| async move {
-        // Unlike the requests about the membership, this one needs the peer's admission.
+        // Use an ordinary read request, because membership requests also succeed on a node that has
+        // failed its peers' safety checks.
         let asked =
             node.env().timeout(response_timeout(node), Box::pin(requests::oldest_read(node, peer)));
         (!matches!(asked.await, Ok(Ok(_)))).then_some(peer)
@@ -118,8 +123,8 @@ pub(super) async fn silent_peers(node: &Node) -> BTreeSet<NodeId> {
     join_all(asked).await.into_iter().flatten().collect()
 }
 
-/// Has this node listed with its present contact. It asks other nodes to do so, because with
-/// sequencers a node that is not listed gets no input, and so cannot commit.
+/// Gets this node into the membership with its current addresses. A member has to write the change,
+/// because with sequencers a node outside the membership cannot commit.
 async fn enroll(node: &Node) -> Result<(), TxnError> {
     let (membership, own) = (node.membership(), node.roster.own());
     let is_current = membership.node(own.id).is_some_and(|it| it.contact == own.contact);

@@ -30,7 +30,8 @@ pub struct LostGroup {
     pub id: TabletId,
     /// A tablet's keys; `None` for a sequencer.
     pub range: Option<KeyRange>,
-    /// The node that it continues from, and the last write applied there. `None` if no copy is left.
+    /// The node whose replica becomes the only voter, and its last applied write. `None` if no
+    /// replica is left.
     pub survivor: Option<(NodeId, Timestamp)>,
     term: u64,
     learners: Vec<NodeId>,
@@ -46,12 +47,13 @@ pub(super) struct Survivor {
     last_write: Timestamp,
 }
 
-/// How a group continues, unless it keeps a majority.
+/// Plans the recovery of one group. `None` if it still has a majority.
 fn plan_group(replicas: &[Survivor], is_lost: impl Fn(NodeId) -> bool) -> Option<LostGroup> {
     let best = replicas
         .iter()
         .max_by_key(|it| (it.log.last, it.log.voters.concat().contains(&it.node)))?;
-    // A replica that has acknowledged more than any survivor has would never vote.
+    // A rebuilt replica does not vote for a log that lacks entries it once acknowledged, so it may
+    // not count towards a majority.
     let refuses = |node| replicas.iter().any(|it| it.node == node && it.log.floor > best.log.last);
     let has_majority = |voters: &Vec<NodeId>| {
         voters.iter().filter(|it| !is_lost(**it) && !refuses(**it)).count() * 2 > voters.len()
@@ -143,7 +145,7 @@ async fn ask_survivor<T: serde::de::DeserializeOwned>(
     call(&**node.transport(), peer, &request, RETRY_TIMEOUT).await
 }
 
-/// Requires that exactly the nodes that are not lost answer.
+/// Checks that no node in `lost` responds, and that all others do.
 async fn check_lost(node: &Node, lost: &[NodeId]) -> Result<(), TxnError> {
     let nodes: Vec<NodeId> = survivors(node, &[]).collect();
     let answers =

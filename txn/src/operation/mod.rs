@@ -68,12 +68,14 @@ impl Node {
     /// The groups that [`Node::recover_quorum`] would change or leave without a copy. Changes nothing.
     ///
     /// # Errors
-    /// [`TxnError::Refused`] if a lost node answers, another does not, or too little is left.
+    /// [`TxnError::Refused`] if a node in `lost` responds, another node does not, or no copy of the
+    /// system tablet or of a partition is left.
     pub async fn plan_recovery(&self, lost: &[NodeId]) -> Result<Vec<LostGroup>, TxnError> {
         lost_quorum::plan_recovery(self, lost).await
     }
 
-    /// Removes nodes that will never return, also if groups lose writes by that. Returns those groups.
+    /// Removes nodes that will never return, even if some Raft groups lose committed writes as a
+    /// result. Returns those groups.
     ///
     /// # Errors
     /// As for [`Node::plan_recovery`]. After any other error, call it again.

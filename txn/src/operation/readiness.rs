@@ -31,7 +31,7 @@ pub(super) async fn caught_up(node: &Node) -> Result<(), TxnError> {
     ready.and(present)?;
     let mut applied = Vec::new();
     for (peer, answer) in peers.into_iter().zip(answers) {
-        // A group without a leader has nothing to catch up with.
+        // Ignore an unreachable peer, unless it is the leader of one of this node's groups.
         if answer.is_ok() || node.host.replicas().iter().any(|it| it.live_leader() == Some(peer)) {
             applied.extend(answer?);
         }
@@ -44,7 +44,7 @@ pub(super) async fn caught_up(node: &Node) -> Result<(), TxnError> {
     Ok(())
 }
 
-/// How far the groups are applied that this node leads and another votes in.
+/// The applied index of each group that this node leads and in which `voter` votes.
 pub(super) fn applied_for(node: &Node, voter: NodeId) -> Vec<(TabletId, u64)> {
     let groups = node.raft_groups().into_iter();
     let led = groups.filter(|it| it.leader == Some(node.id()) && it.voters.contains(&voter));

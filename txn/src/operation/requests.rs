@@ -16,14 +16,15 @@ use crate::tablets::membership::{Contact, EngineSettings, Membership};
 
 pub(crate) const SERVICE: ServiceName = "membership";
 
-/// All of them can be repeated safely.
+/// A membership request. All are idempotent.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Request {
     /// Returns the receiver's [`Membership`].
     Get,
-    /// Lists the sender, or updates its record. Returns the [`Membership`].
+    /// Adds the sender to the membership, or updates its record. Returns the [`Membership`].
     Admit(Applicant),
-    /// From the controller, with its membership unless the receiver has that. Returns a [`Report`].
+    /// The controller's probe, with the current membership if the receiver may lack it. Returns a
+    /// [`Report`].
     Probe(Option<Membership>),
     /// The sender is stopping, or has started. Returns whether the receiver can take leaderships.
     Announce(Option<Departure>),
@@ -31,7 +32,7 @@ pub(super) enum Request {
     Applied,
     /// Returns the receiver's replicas, for [`lost_quorum`](super::lost_quorum).
     Logs,
-    /// These nodes are lost.
+    /// Refuse all further messages from these lost nodes.
     Exclude(Vec<NodeId>),
     /// The receiver becomes the only voter of a group.
     Force { group: TabletId, term: u64, learners: Vec<NodeId> },
@@ -53,13 +54,13 @@ pub(super) async fn call<T: DeserializeOwned>(
     transport: &dyn Transport,
     to: NodeId,
     request: &Request,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<T, TxnError> {
-    let reply = transport.call(to, SERVICE, encode(request)?.into(), patience).await;
+    let reply = transport.call(to, SERVICE, encode(request)?.into(), timeout).await;
     decode::<Result<T, TxnError>>(&reply.map_err(|error| not_executed(SYSTEM_TABLET, &error))?)?
 }
 
-/// A node that asks to be listed.
+/// A node that asks to join.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Applicant {
     pub(super) region: String,
@@ -69,7 +70,7 @@ pub(super) struct Applicant {
     pub(super) engine: EngineSettings,
 }
 
-/// Sends a request that is answered at once.
+/// Sends a membership request with a short timeout.
 pub(super) async fn ask_member<T: DeserializeOwned>(
     node: &Node,
     to: NodeId,
@@ -78,7 +79,7 @@ pub(super) async fn ask_member<T: DeserializeOwned>(
     call(&**node.transport(), to, request, response_timeout(node)).await
 }
 
-/// How long such an answer may take.
+/// The timeout for a request that the receiver can serve without waiting.
 pub(super) fn response_timeout(node: &Node) -> Duration {
     Duration::from_secs(1) + node.timing().deadline()
 }

@@ -1,9 +1,8 @@
 //! The task that splits and merges the tablets that this node leads, as
 //! [`crate::tablets::autosplit`] decides.
 //!
-//! A tablet that nothing has happened to costs a look at two counters. One after the other is
-//! measured and split, and one at most is merged in a round, which is limit enough to how much of
-//! that goes on at a time.
+//! An idle tablet costs two counter reads per round. Tablets are measured and split one at a time,
+//! and each round starts at most one merge.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -22,26 +21,27 @@ use crate::gateway::routing::ask_leader;
 use crate::gateway::rpc::Effect;
 use crate::tablets::autosplit::load::{Balance, Rate};
 use crate::tablets::autosplit::middle::{Middle, directory_of};
-use crate::tablets::autosplit::{Decision, Policy, SplitOptions, Standing};
+use crate::tablets::autosplit::{Decision, Policy, SplitOptions, TabletStats};
 use crate::tablets::map::{SYSTEM_TABLET, table_of};
 use crate::tablets::placement::same_nodes;
 
-/// Between two rounds.
+/// The interval between rounds.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Between two slices of a tablet that is read: others want the disk, too.
-const BREATH: Duration = Duration::from_millis(1);
+/// The pause between two slices, which leaves the disk to other work.
+const SLICE_PAUSE: Duration = Duration::from_millis(1);
 
-/// How many slices of a tablet are measured in one round: it may be written to faster than that.
+/// The most slices of one tablet that a round measures. Without a limit, a fast-growing tablet
+/// could stall the round.
 const SLICES: u32 = 256;
 
-/// So many bytes are read at a time.
+/// The bytes that one slice reads.
 const SLICE: u64 = 1 << 20;
 
-/// How long a tablet's log may take to split it, or a neighbour to be asked.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// The timeout for logging a split, or for starting a merge.
+const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What is remembered of a tablet while this node leads it and its range stays the same.
+/// The measurements of one tablet. They are reset when its leader or range changes.
 #[derive(Debug)]
 struct Watched {
     term: u64,
@@ -49,11 +49,11 @@ struct Watched {
     range: KeyRange,
     policy: Policy,
     rate: Rate,
-    /// The bytes, and the tablet's last write when they were counted.
+    /// The tablet's last write at the time of the last measurement, and its size then.
     sized: Option<(Timestamp, u64)>,
 }
 
-/// Looks after the tablets for as long as the node lives.
+/// Runs until the node stops.
 pub(crate) async fn run(node: Weak<Node>, options: SplitOptions) {
     let mut watched: BTreeMap<TabletId, Watched> = BTreeMap::new();
     loop {
@@ -61,13 +61,14 @@ pub(crate) async fn run(node: Weak<Node>, options: SplitOptions) {
         let pause = node.env().sleep(INTERVAL);
         let tablets = node.open_tablets();
         watched.retain(|id, _| tablets.binary_search_by_key(id, Tablet::id).is_ok());
-        // Neighbours may not answer, and there may be many.
+        // Allow one merge attempt per round, because each may wait for an unresponsive neighbour.
         let mut may_merge = true;
         for tablet in tablets {
             let id = tablet.id();
-            let looked = look(&node, &tablet, &options, &mut watched, &mut may_merge).await;
-            if let (Err(error), Some(watched)) = (looked, watched.get_mut(&id)) {
-                tracing::debug!(tablet = %id, %error, "was not split or merged");
+            let checked =
+                check_tablet(&node, &tablet, &options, &mut watched, &mut may_merge).await;
+            if let (Err(error), Some(watched)) = (checked, watched.get_mut(&id)) {
+                tracing::debug!(tablet = %id, %error, "an automatic split or merge failed");
                 watched.policy.failed(node.env().moment());
             }
         }
@@ -76,9 +77,8 @@ pub(crate) async fn run(node: Weak<Node>, options: SplitOptions) {
     }
 }
 
-/// Measures one tablet, if this node leads it, and does what follows; merges it only if none was
-/// merged in this round.
-async fn look(
+/// Measures a tablet that this node leads, and splits or merges it if the policy says so.
+async fn check_tablet(
     node: &Arc<Node>,
     tablet: &Tablet,
     options: &SplitOptions,
@@ -92,7 +92,7 @@ async fn look(
     let Some((term, (generation, last_write))) = led else {
         if all.remove(&id).is_some() {
             tablet.meter().stop_sampling();
-            tablet.meter().set_standing(None);
+            tablet.meter().set_stats(None);
         }
         return Ok(());
     };
@@ -114,8 +114,8 @@ async fn look(
         let size = measure(node, &watched.range).await?;
         watched.sized = size.map(|size| (last_write, size)).or(watched.sized);
     }
-    let standing = watched.policy.measured(now, watched.sized.map(|(_, size)| size), rate);
-    tablet.meter().set_standing(Some(standing));
+    let stats = watched.policy.measured(now, watched.sized.map(|(_, size)| size), rate);
+    tablet.meter().set_stats(Some(stats));
     if id == SYSTEM_TABLET {
         return Ok(());
     }
@@ -124,14 +124,14 @@ async fn look(
     } else {
         tablet.meter().stop_sampling();
     }
-    match watched.policy.decide(now, &standing) {
-        Decision::SplitBySize => split_by_size(node, tablet, &mut watched.policy, &standing).await,
+    match watched.policy.decide(now, &stats) {
+        Decision::SplitBySize => split_by_size(node, tablet, &mut watched.policy, &stats).await,
         Decision::SplitByLoad => split_by_load(node, tablet, &mut watched.policy).await,
         Decision::Merge if *may_merge => {
             *may_merge = false;
-            watched.policy.looked_right(now, None);
-            let merge = merge(node, tablet, &mut watched.policy, &standing);
-            node.uncertainty().timeout(PATIENCE, merge).await.unwrap_or_else(|late| {
+            watched.policy.postpone_merge(now, None);
+            let merge = merge(node, tablet, &mut watched.policy, &stats);
+            node.uncertainty().timeout(TIMEOUT, merge).await.unwrap_or_else(|late| {
                 Err(TxnError::Unavailable { tablet: id, reason: late.to_string() })
             })
         }
@@ -139,7 +139,7 @@ async fn look(
     }
 }
 
-/// The bytes of a range; `None` if that takes longer.
+/// The size of a range in bytes; `None` if measuring it needs another round.
 async fn measure(node: &Node, range: &KeyRange) -> Result<Option<u64>, TxnError> {
     for _ in 0..SLICES {
         let view = node.storage.data.snapshot()?;
@@ -147,13 +147,13 @@ async fn measure(node: &Node, range: &KeyRange) -> Result<Option<u64>, TxnError>
             return Ok(Some(size));
         }
         drop(view);
-        node.env().sleep(BREATH).await;
+        node.env().sleep(SLICE_PAUSE).await;
     }
     Ok(None)
 }
 
-/// The tablet as it is now, unless it is on its way to something else already.
-fn at_rest(tablet: &Tablet) -> Result<TabletDescriptor, TxnError> {
+/// The tablet's descriptor, or an error while it is being merged or moved.
+fn stable_descriptor(tablet: &Tablet) -> Result<TabletDescriptor, TxnError> {
     let state = tablet.machine().state().filter(|state| !state.retired);
     let state = state.ok_or(TxnError::NoSuchTablet { tablet: tablet.id() })?;
     state.check_frozen()?;
@@ -168,10 +168,10 @@ async fn split_by_size(
     node: &Arc<Node>,
     tablet: &Tablet,
     policy: &mut Policy,
-    standing: &Standing,
+    stats: &TabletStats,
 ) -> Result<(), TxnError> {
-    let descriptor = at_rest(tablet)?;
-    let size = standing.size.unwrap_or_default();
+    let descriptor = stable_descriptor(tablet)?;
+    let size = stats.size.unwrap_or_default();
     let middle = find_middle(node, &descriptor, size).await?;
     let counted = middle.total();
     let id = tablet.id();
@@ -181,19 +181,19 @@ async fn split_by_size(
     }
     let Some(key) = middle.key() else {
         if policy.one_directory(size) {
-            tracing::warn!(tablet = %id, bytes = counted, "cannot be split: it is one directory");
+            tracing::warn!(tablet = %id, bytes = counted, "cannot split a single directory");
         }
         return Ok(());
     };
     if tablet.should_delay_split(&key) {
-        let reason = "a transaction has locked it for long".to_owned();
+        let reason = "a long transaction holds locks in it".to_owned();
         return Err(TxnError::Unavailable { tablet: id, reason });
     }
-    tracing::info!(tablet = %id, bytes = counted, "is split, because of its size");
+    tracing::info!(tablet = %id, bytes = counted, "splitting a tablet by size");
     split(node, tablet, key).await
 }
 
-/// Reads a tablet in slices.
+/// Scans a tablet in slices to find the key that halves its size.
 async fn find_middle(
     node: &Node,
     descriptor: &TabletDescriptor,
@@ -218,7 +218,7 @@ async fn find_middle(
             rows += 1;
         }
         node.env().work(Work::Read(rows)).await;
-        node.env().sleep(BREATH).await;
+        node.env().sleep(SLICE_PAUSE).await;
     }
     Ok(middle)
 }
@@ -228,7 +228,7 @@ async fn split_by_load(
     tablet: &Tablet,
     policy: &mut Policy,
 ) -> Result<(), TxnError> {
-    let descriptor = at_rest(tablet)?;
+    let descriptor = stable_descriptor(tablet)?;
     let directory = |key: &[u8]| directory_of(key, &descriptor).map(<[u8]>::to_vec);
     match tablet.meter().balance(directory) {
         Balance::Unknown => Ok(()),
@@ -236,13 +236,13 @@ async fn split_by_load(
             if policy.unbalanced(node.env().moment()) {
                 tracing::warn!(
                     tablet = %tablet.id(),
-                    "is hot, and no boundary of directories divides its requests"
+                    "no split key divides a hot tablet's load"
                 );
             }
             Ok(())
         }
         Balance::At(key) => {
-            tracing::info!(tablet = %tablet.id(), "is split, because of its load");
+            tracing::info!(tablet = %tablet.id(), "splitting a tablet by load");
             split(node, tablet, key).await
         }
     }
@@ -251,19 +251,19 @@ async fn split_by_load(
 async fn split(node: &Arc<Node>, tablet: &Tablet, key: Vec<u8>) -> Result<(), TxnError> {
     let child = node.new_tablet_id().await?;
     let split = Command::Split { key, child, sticky: false };
-    let done = node.uncertainty().timeout(PATIENCE, commands::run(tablet, split)).await;
+    let done = node.uncertainty().timeout(TIMEOUT, commands::run(tablet, split)).await;
     let unknown = |late: Elapsed| TxnError::Unknown { reason: late.to_string() };
     done.map_err(unknown)?.map(drop)
 }
 
-/// Asks the right neighbour whether it should be merged, and for that if so.
+/// Starts a merge with the right neighbour, if that is also small and cold.
 async fn merge(
     node: &Arc<Node>,
     tablet: &Tablet,
     policy: &mut Policy,
-    standing: &Standing,
+    stats: &TabletStats,
 ) -> Result<(), TxnError> {
-    let left = at_rest(tablet)?;
+    let left = stable_descriptor(tablet)?;
     let Some(end) = left.range.end.as_ref() else { return Ok(()) };
     if !table_of(&left.range).contains(end) {
         return Ok(());
@@ -273,23 +273,24 @@ async fn merge(
     let Some(right) = right.filter(|right| belong_together(node, &left, right)) else {
         return Ok(());
     };
-    let (right, others): (TabletDescriptor, Standing) =
+    let (right, others): (TabletDescriptor, TabletStats) =
         ask_leader(node, right.id, Request::Measure { tablet: right.id }, Effect::Repeatable)
             .await?;
-    policy.looked_right(node.env().moment(), Some(&others));
+    policy.postpone_merge(node.env().moment(), Some(&others));
     if right.range.start != *end
         || !belong_together(node, &left, &right)
-        || !policy.may_merge(standing, &others)
+        || !policy.may_merge(stats, &others)
     {
         return Ok(());
     }
-    tracing::info!(tablet = %left.id, with = %right.id, "are merged, because they are small");
+    tracing::info!(tablet = %left.id, with = %right.id, "merging two small tablets");
     let unchanged = Unchanged { left: left.generation, right: right.generation };
     let freeze = Request::Freeze { tablet: right.id, into: left.id, unchanged: Some(unchanged) };
     ask_leader::<Timestamp>(node, right.id, freeze, Effect::Repeatable).await.map(drop)
 }
 
-/// Whether two neighbours may be merged: they were neither split nor placed apart by hand.
+/// Whether two neighbours may be merged: their boundary is not a manual split, and they were not
+/// manually placed on different nodes.
 fn belong_together(node: &Node, left: &TabletDescriptor, right: &TabletDescriptor) -> bool {
     let is_balanced = |tablet: &TabletDescriptor| {
         node.policy.balance && !node.membership().is_pinned(&tablet.range)

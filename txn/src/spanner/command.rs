@@ -63,7 +63,7 @@ pub(crate) enum Command {
     Forget { txns: Vec<TxnId> },
     /// Remove the versions of the range that no read at or above `horizon` sees.
     Collect { horizon: Timestamp, range: KeyRange },
-    /// Bookkeeping of other transactions, and then the command that it travels with.
+    /// A command, preceded by the deferred outcomes and cleanup of earlier transactions.
     Piggybacked { extras: Extras, then: Option<Box<Command>> },
     /// [`Command::Decide`] with the writes of other tablets, for [one-entry
     /// commit](super::commit::one_entry).
@@ -73,7 +73,8 @@ pub(crate) enum Command {
         mutations: Vec<Mutation>,
         carried: Vec<Carried>,
     },
-    /// Refuse the carried writes of a participant's leaders before this term.
+    /// One-entry commit: refuse the unlogged votes that this participant's leaders cast before
+    /// `term`.
     Recall { participant: TabletId, term: u64 },
     /// [`Command::Move`] that also replaces a move that is under way.
     Relocate { generation: Generation, preferred_leader: NodeId, target: Target },
@@ -83,21 +84,23 @@ pub(crate) enum Command {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Extras {
     pub(crate) outcomes: Outcomes,
-    /// Transactions whose carried writes are in their own tablets' logs by now.
+    /// One-entry commits whose participants have logged their writes, so that this coordinator can
+    /// drop its copy.
     pub(crate) delivered: Vec<TxnId>,
-    /// Remove the links to these coordinators.
+    /// Record that these coordinators no longer hold unlogged writes for this tablet.
     pub(crate) unlink: Vec<TabletId>,
-    /// Add a link to this one.
+    /// Record that this coordinator may hold unlogged writes for this tablet (a *link*, see
+    /// [one-entry commit](super::commit::one_entry)).
     pub(crate) link: Option<TabletId>,
 }
 
 impl Extras {
-    /// An entry of their own.
+    /// A log entry with only these changes.
     pub(crate) fn alone(self) -> Command {
         Command::Piggybacked { extras: self, then: None }
     }
 
-    /// An entry with these in front of a command.
+    /// A log entry that applies these changes and then `command`.
     pub(crate) fn before(self, command: Command) -> Command {
         match self == Self::default() {
             true => command,

@@ -23,12 +23,12 @@ use crate::gateway::Node;
 use crate::gateway::engine::{AtomicCommit, ConcurrencyControl, Maintenance, Reads, Route};
 use crate::gateway::retry::{RETRY_TIMEOUT, Retry};
 use crate::gateway::routing::ask_leader;
-use crate::gateway::rpc::{ANSWER, Effect};
+use crate::gateway::rpc::{Effect, RESPONSE_TIMEOUT};
 use crate::gateway::transaction::{Transaction, locking, new_meta};
 use crate::tablets::map::SYSTEM_TABLET;
 
-/// A node tells of so many locks at most.
-const MOST_LOCKS: usize = 10_000;
+/// The most locks that a node reports.
+const MAX_LOCKS: usize = 10_000;
 
 pub(super) struct TabletReads;
 
@@ -87,7 +87,7 @@ impl Reads for TabletReads {
         let tablet = node.tablet(tablet)?;
         let safe = node.spanner().safe_time.of(&tablet);
         if at > safe && tablet.replica().leader_term().is_some() {
-            // What isn't closed yet, a leader promises to this reader alone.
+            // Above the closed timestamp, the leader can still serve an ordinary snapshot read.
             return reads::snapshot(&tablet, ReadAt::Exact(at), range).await;
         }
         node.env().note(failpoints::STALE);
@@ -174,7 +174,7 @@ impl AtomicCommit for TabletCommit {
         waiter: Option<Age>,
     ) -> Result<Timestamp, TxnError> {
         let tablet = request.tablet;
-        let (mut stamp, held, wait) = (new_meta(node), None, ANSWER);
+        let (mut stamp, held, wait) = (new_meta(node), None, RESPONSE_TIMEOUT);
         if let Some(waiter) = waiter {
             // Wound-wait is free of deadlocks only if no transaction waits for a younger one.
             stamp.age.began = waiter.began.minus(Duration::from_nanos(1));
@@ -252,7 +252,7 @@ impl Maintenance for TabletMaintenance {
                 applied_index,
                 last_write,
                 size_bytes,
-                requests_per_second: tablet.meter().standing().map(|standing| standing.rate),
+                requests_per_second: tablet.meter().stats().map(|stats| stats.rate),
             });
         }
         Ok(found)
@@ -264,7 +264,7 @@ impl Maintenance for TabletMaintenance {
             let of = tablet.id();
             tablet.locks().into_iter().map(move |lock| TabletLock { tablet: of, lock })
         });
-        locks.take(MOST_LOCKS).collect()
+        locks.take(MAX_LOCKS).collect()
     }
 
     fn groups(&self) -> Option<Vec<TabletDescriptor>> {

@@ -1,26 +1,19 @@
 //! MVCC garbage collection: old versions are removed after the retention period (Corbett et al.,
 //! *Spanner*, OSDI 2012, section 4.1.4).
 //!
-//! # What is promised
+//! A tablet's leader periodically scans it in slices. For each slice with obsolete versions it logs
+//! a [`Command::Collect`], which all replicas apply. The entry names the *horizon*: at or below it,
+//! only the newest version of each key is kept. The horizon is at most
 //!
-//! A read at a timestamp within the *retention period* finds what was there, and so does one that has begun
-//! within it (`crate::tablets::protected_timestamps`). One at an older timestamp finds the same or is refused
-//! ([`TxnError::TooOld`]); it is never answered from a part of it.
+//! * `TT.now().earliest` minus the retention period,
+//! * the oldest running read ([`crate::tablets::protected_timestamps`]), and
+//! * the tablet's [closed timestamp](super::safe_time), so that no later write lands below it.
 //!
-//! The leader of a tablet looks through it now and then, a slice at a time, and where there is
-//! something to collect, logs an entry for that slice ([`Command::Collect`]), which every replica
-//! applies alike. The entry names the *horizon*, up to which nothing but the newest version of each
-//! key is kept. It lies below `TT.now().earliest` by the retention period, not above what anybody reads,
-//! and where a timestamp is closed (`crate::spanner::safe_time`): no write lands below it later. The tablet's state
-//! keeps the highest horizon, and every read at a timestamp that a client names, at the leader or not, is
-//! held against the one in the view that it reads.
+//! The horizon is part of the tablet's replicated state. Every read checks it in the same storage
+//! snapshot as the rows, so a read that is too old fails with [`TxnError::TooOld`] and never
+//! returns partial data.
 //!
-//! A tablet that nobody has written to since its leader last looked costs a look at two counters, and
-//! where nothing is to be collected, nothing is logged.
-//!
-//! # Caveats
-//!
-//! * A new leader looks through its tablet once, written to or not.
+//! A tablet without new writes is not scanned again, except once by each new leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -33,60 +26,63 @@ use meridian_truetime::{EnvironmentExt, Timestamp};
 use super::command::Command;
 use super::tablet::{Tablet, commands, reads};
 use crate::api::TxnError;
-use crate::gateway::garbage::{INTERVAL, find_horizon, look_at};
+use crate::gateway::garbage::{INTERVAL, find_horizon, scan_slice};
 use crate::gateway::{Node, tick_after};
 
-/// How long a tablet's log may take.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// The timeout for logging the collection of one slice.
+const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How far a tablet was looked through while this node leads it and its range stays the same.
+/// A tablet's collection progress. It is reset when the leader or the descriptor changes.
 #[derive(Clone, Copy, Debug)]
-struct Looked {
+struct Progress {
     term: u64,
     generation: Generation,
-    /// Nothing is to be collected below.
+    /// The horizon of the last complete pass.
     through: Timestamp,
 }
 
-/// Collects for as long as the node lives.
+/// Runs until the node stops.
 pub(crate) async fn run(node: Weak<Node>, retention: Duration) {
     let interval = (retention / 4).clamp(INTERVAL.0, INTERVAL.1);
-    let mut looked: BTreeMap<TabletId, Looked> = BTreeMap::new();
+    let mut progress: BTreeMap<TabletId, Progress> = BTreeMap::new();
     let mut silent = BTreeSet::new();
     while let Some(node) = tick_after(interval, &node).await {
         let tablets = node.open_tablets();
-        looked.retain(|id, _| tablets.binary_search_by_key(id, Tablet::id).is_ok());
-        let due = tablets.into_iter().filter_map(|tablet| Some((due(&tablet, &looked)?, tablet)));
-        let due: Vec<(Looked, Tablet)> = due.collect();
+        progress.retain(|id, _| tablets.binary_search_by_key(id, Tablet::id).is_ok());
+        let due = tablets.into_iter().filter_map(|tablet| Some((due(&tablet, &progress)?, tablet)));
+        let due: Vec<(Progress, Tablet)> = due.collect();
         if due.is_empty() {
             continue;
         }
         let Some(horizon) = find_horizon(&node, retention, &mut silent).await else { continue };
         for (before, tablet) in due {
-            match look(&node, &tablet, horizon, before).await {
-                Ok(now) => drop(looked.insert(tablet.id(), now)),
-                Err(error) => tracing::debug!(tablet = %tablet.id(), %error, "was not collected"),
+            match collect(&node, &tablet, horizon, before).await {
+                Ok(now) => drop(progress.insert(tablet.id(), now)),
+                Err(error) => {
+                    tracing::debug!(tablet = %tablet.id(), %error, "garbage collection failed");
+                }
             }
         }
     }
 }
 
-/// How far a tablet was looked through, if this node leads it and it was written to since.
-fn due(tablet: &Tablet, looked: &BTreeMap<TabletId, Looked>) -> Option<Looked> {
+/// The tablet's progress, if this node leads it and it has writes above the last pass's horizon.
+fn due(tablet: &Tablet, progress: &BTreeMap<TabletId, Progress>) -> Option<Progress> {
     let (term, (generation, last_write)) =
         tablet.replica().leader_term().zip(tablet.machine().progress())?;
-    let before = looked.get(&tablet.id()).filter(|l| (l.term, l.generation) == (term, generation));
-    let through = before.map_or(Timestamp::MIN, |looked| looked.through);
-    (through < last_write).then_some(Looked { term, generation, through })
+    let before =
+        progress.get(&tablet.id()).filter(|l| (l.term, l.generation) == (term, generation));
+    let through = before.map_or(Timestamp::MIN, |progress| progress.through);
+    (through < last_write).then_some(Progress { term, generation, through })
 }
 
-/// Looks through one tablet; how far it has come.
-async fn look(
+/// Collects the garbage of one tablet, and returns the new progress.
+async fn collect(
     node: &Arc<Node>,
     tablet: &Tablet,
     horizon: Timestamp,
-    before: Looked,
-) -> Result<Looked, TxnError> {
+    before: Progress,
+) -> Result<Progress, TxnError> {
     let id = tablet.id();
     let closed = reads::close_timestamp(tablet, node.clock().now().earliest.prev());
     let horizon = closed.map_or(Timestamp::MIN, |(_, closed)| horizon.min(closed.at));
@@ -97,19 +93,19 @@ async fn look(
     let mut next = Some(range.start.clone());
     while let Some(start) = next.take() {
         let rest = KeyRange::new(start.clone(), range.end.clone());
-        let slice = look_at(node, &rest, horizon)?;
+        let slice = scan_slice(node, &rest, horizon)?;
         if slice.garbage > 0 {
             let range = KeyRange::new(start, slice.next.clone().or_else(|| range.end.clone()));
             let collect = Command::Collect { horizon, range };
-            let done = node.env().timeout(PATIENCE, commands::run(tablet, collect)).await;
+            let done = node.env().timeout(TIMEOUT, commands::run(tablet, collect)).await;
             let late = |late: meridian_truetime::Elapsed| TxnError::Unavailable {
                 tablet: id,
                 reason: late.to_string(),
             };
             done.map_err(late)??;
         }
-        slice.rest(node).await;
+        slice.pause(node).await;
         next = slice.next;
     }
-    Ok(Looked { through: horizon, ..before })
+    Ok(Progress { through: horizon, ..before })
 }

@@ -10,7 +10,7 @@ use meridian_truetime_macros::async_impl;
 
 use super::requests::Request;
 use crate::api::TxnError;
-use crate::gateway::admin::{self, MOVE};
+use crate::gateway::admin::{self, MOVE_TIMEOUT};
 use crate::gateway::engine::Layout;
 use crate::gateway::retry::{MAX_BACKOFF, MIN_BACKOFF, RETRY_TIMEOUT, Retry};
 use crate::gateway::routing::ask_leader;
@@ -85,7 +85,7 @@ impl Layout for TabletLayout {
         loop {
             let freeze = Request::Freeze { tablet: right, into: tablet, unchanged: None };
             match ask_leader::<Timestamp>(node, right, freeze, Effect::Repeatable).await {
-                // The right one's leader does the rest, and may be over by now.
+                // The right tablet's leader completes the merge, and may already have done so.
                 Ok(_) | Err(TxnError::NoSuchTablet { .. } | TxnError::Unknown { .. }) => {}
                 Err(error @ TxnError::Unavailable { .. }) => {
                     retry.pause(MAX_BACKOFF, error).await?;
@@ -174,7 +174,7 @@ impl Layout for TabletLayout {
         from: NodeId,
         to: NodeId,
     ) -> Result<(), TxnError> {
-        let retry = Retry::new(node, MOVE);
+        let retry = Retry::new(node, MOVE_TIMEOUT);
         loop {
             let descriptor = admin::look_up(node, tablet).await?;
             let target = admin::plan_move(node, &descriptor, from, to)?;
@@ -182,11 +182,11 @@ impl Layout for TabletLayout {
             let leads = descriptor.preferred_leader;
             let preferred_leader = if leads == from { to } else { leads };
             let generation = descriptor.generation;
-            let settled = target.clone();
+            let wanted = target.clone();
             let change = Request::Move { tablet, generation, preferred_leader, target };
             match ask_leader::<Timestamp>(node, tablet, change, Effect::Repeatable).await {
-                Ok(_) => return await_move(node, tablet, &settled).await,
-                // Something else changed, or is on its way: one change at a time.
+                Ok(_) => return await_move(node, tablet, &wanted).await,
+                // Another change is in progress or has just finished, so plan the move again.
                 Err(error @ (TxnError::Moved { .. } | TxnError::Unavailable { .. })) => {
                     retry.pause(MAX_BACKOFF, error).await?;
                 }
@@ -196,7 +196,8 @@ impl Layout for TabletLayout {
     }
 }
 
-/// What a command for the tablet that holds `key` answers, wherever that is by now.
+/// Sends a request to the tablet that contains `key`, following splits and merges. Returns that
+/// tablet.
 async fn command_at<F>(
     node: &Node,
     key: &[u8],
@@ -211,7 +212,7 @@ where
         let Some(request) = request(&descriptor)? else { return Ok(descriptor) };
         match ask_leader::<Timestamp>(node, descriptor.id, request, Effect::Repeatable).await {
             Ok(_) => return Ok(descriptor),
-            // Or absorbed meanwhile; if its table is gone, the key has no tablet at all.
+            // The tablet was split or merged. If its table was dropped, the next lookup fails.
             Err(error @ (TxnError::Moved { .. } | TxnError::NoSuchTablet { .. })) => {
                 retry.pause(MIN_BACKOFF, error).await?;
             }
@@ -220,7 +221,7 @@ where
     }
 }
 
-/// Waits until the tablet that begins at `key` serves.
+/// Waits until the tablet that begins at `key` has a leader.
 async fn await_split(node: &Node, key: &[u8]) -> Result<TabletId, TxnError> {
     let retry = Retry::new(node, RETRY_TIMEOUT);
     loop {
@@ -233,16 +234,17 @@ async fn await_split(node: &Node, key: &[u8]) -> Result<TabletId, TxnError> {
                 Err(error) => return Err(error),
             }
         }
-        // This node's copy of the directory is older than the split.
+        // The cached tablet map is older than the split.
         node.refresh_directory().await?;
-        let late = TxnError::Unavailable { tablet: descriptor.id, reason: "it lags".into() };
+        let late =
+            TxnError::Unavailable { tablet: descriptor.id, reason: "it is not listed".into() };
         retry.pause(MIN_BACKOFF, late).await?;
     }
 }
 
 /// Waits until a tablet's replicas are where they should be.
 async fn await_move(node: &Node, tablet: TabletId, target: &Target) -> Result<(), TxnError> {
-    let retry = Retry::new(node, MOVE);
+    let retry = Retry::new(node, MOVE_TIMEOUT);
     loop {
         let now = admin::look_up(node, tablet).await?;
         if target.is_met_by(&now) {
@@ -256,7 +258,7 @@ async fn await_move(node: &Node, tablet: TabletId, target: &Target) -> Result<()
     }
 }
 
-/// Opens a replica of a tablet on a node that is to be a member.
+/// Asks a node to open its replica of a tablet.
 pub(super) async fn ask_to_open(
     node: &Node,
     peer: NodeId,

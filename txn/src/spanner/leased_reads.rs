@@ -23,8 +23,8 @@ use crate::waits::{Cause, Span};
 /// A commit relies on a lease only if it has this much time left.
 const MARGIN: Duration = Duration::from_millis(500);
 
-/// Waits until the global tablets among these have no read leases. The leaders would keep the commit
-/// above them anyway, but the votes of other tablets would expire meanwhile.
+/// Waits until the written global tablets have no read leases. Their leaders would also wait during
+/// two-phase commit, but the other participants' votes could expire in that time.
 pub(super) async fn await_expiry(
     txn: &Transaction,
     written: Vec<TabletId>,
@@ -41,8 +41,8 @@ pub(super) async fn await_expiry(
     Ok(())
 }
 
-/// Locks the reads whose leases end too soon, or all of them. Returns the highest timestamp at which
-/// the others are still valid.
+/// Locks the leased reads whose leases end too soon, or all of them with `locks_all`. Returns the
+/// highest commit timestamp that the remaining leases allow.
 pub(super) async fn secure(txn: &Transaction, locks_all: bool) -> Result<Timestamp, TxnError> {
     if mutants::is("leased-reads-unchecked") {
         return Ok(Timestamp::MAX);
@@ -87,7 +87,8 @@ pub(super) async fn relock(
     let tablet = node.tablet(tablet)?;
     let read = reads::locked(&tablet, lock, ranges.iter().map(|it| it.0.clone()).collect()).await?;
     node.env().note(failpoints::RELOCKED);
-    // A deletion below the horizon may have left no trace.
+    // If garbage collection has passed the lease's end, it may have removed the tombstone that
+    // shows a change.
     tablet.machine().check_horizon(until).map_err(|_| TxnError::Conflict)?;
     for (table, version) in schema {
         tablet.machine().check_schema(*table, *version, Timestamp::MAX)?;

@@ -62,7 +62,7 @@ pub(crate) struct Spanner {
 }
 
 impl Node {
-    /// Only this module calls it, and its tasks and services exist only on a node with this engine.
+    /// The engine's state. Its tasks and services exist only on a node that runs this engine.
     fn spanner(&self) -> &Spanner {
         self.engine.state.downcast_ref().expect("the node has the Spanner engine")
     }
@@ -121,7 +121,7 @@ pub(crate) async fn start(
     node.spawn_vital("the transaction resolver", recovery::resolve_transactions(weak()));
     node.spawn_vital("the transaction keep-alive", recovery::send_heartbeats(weak()));
     node.spawn_vital("the closed timestamp publisher", publisher::run(weak()));
-    // These two read much data at times.
+    // These two tasks scan whole tablets, so they run on the threads for long computations.
     let (env, watchdog) = (node.env(), node.watchdog());
     env.compute(watchdog.vital("garbage collection", garbage_collection::run(weak(), retention)));
     env.compute(watchdog.vital("automatic splitting", autosplit::run(weak(), splits)));

@@ -1,16 +1,15 @@
 //! Key-range ownership: which rows of a node's data file belong to which of its replicas.
 //!
-//! The keys of rows say nothing of tablets, so two replicas on one node must never both cover a
-//! key: an image that one of them receives would wipe the other's rows. Ranges of different tablets
-//! don't overlap at any one moment of the cluster, but a replica may lag. One that has not applied
-//! a split yet still holds what belongs to the new tablet elsewhere; the new tablet's replica here
-//! then has to wait until it has (and is born by that), before it may take an image.
+//! All replicas on a node share one key space, so a Raft snapshot for one of them must not
+//! overwrite the rows of another. Current tablets never overlap, but a lagging replica has an
+//! outdated range:
 //!
-//! One that lags may also come to cover what another replica here has already: when it absorbs a
-//! neighbour that was split off again later, and the new tablet came here by an image before. What
-//! it writes there is there already. But those rows aren't its own: they belong to the replica that
-//! is ahead, of the later generation; and what is old there may be collected by now, so it leaves
-//! them alone.
+//! * A replica that has not applied a split still covers the new tablet's keys. The new tablet's
+//!   local replica cannot receive a snapshot until the old one has shrunk.
+//! * A replica that applies an old merge may grow over keys that were later split off again, and
+//!   whose new tablet has already arrived as a snapshot. Those keys belong to the replica with the
+//!   later generation. The lagging replica skips its writes to them: they are already there, or
+//!   were garbage collected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard};
@@ -20,7 +19,7 @@ use meridian_storage::{KeyRange, TabletId};
 
 use crate::sync::lock;
 
-/// The rows are another replica's.
+/// The range belongs to another replica on this node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{holder}, which lags, still holds these rows here")]
 pub(crate) struct Overlap {
@@ -29,28 +28,28 @@ pub(crate) struct Overlap {
 
 #[derive(Clone, Debug, Default)]
 struct Claim {
-    /// What the replica's state covers, in which generation; none for a blank one.
+    /// The replica's range and generation; `None` until it is initialized.
     held: Option<(KeyRange, Generation)>,
-    /// What an image that it was offered covers.
+    /// The range of a Raft snapshot that the replica is receiving.
     offered: Option<KeyRange>,
 }
 
-/// The claims of a node's replicas.
+/// The key ranges that this node's replicas own.
 #[derive(Debug, Default)]
 pub(crate) struct Ownership(Mutex<Claims>);
 
 #[derive(Debug, Default)]
 struct Claims {
     all: BTreeMap<TabletId, Claim>,
-    /// Replicas whose rows were taken over by another's; they are about to be removed.
+    /// Replicas that were merged into another, and are about to be removed.
     over: BTreeSet<TabletId>,
-    /// Some key is held by two.
+    /// Whether the ranges of any two replicas overlap.
     shared: bool,
 }
 
 impl Claims {
-    /// What a tablet holds has changed.
-    fn look(&mut self, changed: TabletId) {
+    /// Recomputes `shared` after a replica's range has changed.
+    fn update_overlap(&mut self, changed: TabletId) {
         let held = |claim: &Claim| claim.held.as_ref().map(|(range, _)| range.clone());
         if self.shared {
             let mut all: Vec<KeyRange> = self.all.values().filter_map(held).collect();
@@ -65,16 +64,16 @@ impl Claims {
 }
 
 impl Ownership {
-    /// The replica covers what the descriptor says from now on, or nothing yet.
+    /// Sets a replica's range. `None` means that it is uninitialized.
     pub(crate) fn hold(&self, tablet: TabletId, descriptor: Option<&TabletDescriptor>) {
         let held = descriptor.map(|descriptor| (descriptor.range.clone(), descriptor.generation));
         let mut claims = self.lock();
         claims.all.insert(tablet, Claim { held, offered: None });
-        claims.look(tablet);
+        claims.update_overlap(tablet);
     }
 
-    /// The part of what a tablet covers that is held by a replica here that is ahead of it. Nearly
-    /// always there is none.
+    /// The parts of a tablet's range that belong to a local replica of a later generation. This is
+    /// almost always empty.
     pub(crate) fn foreign(&self, descriptor: &TabletDescriptor) -> Vec<KeyRange> {
         let claims = self.lock();
         if !claims.shared {
@@ -86,13 +85,13 @@ impl Ownership {
         ahead.map(|(range, _)| range.intersect(&descriptor.range)).collect()
     }
 
-    /// The part of what a tablet covers that isn't held by a replica here that is ahead of it.
+    /// A tablet's range without the [foreign](Self::foreign) parts.
     pub(crate) fn own(&self, descriptor: &TabletDescriptor) -> Vec<KeyRange> {
         own(&self.lock().all, &descriptor.range, descriptor.generation)
     }
 
-    /// Claims `range` for a replica that is about to be born or to get an image, of a tablet that has
-    /// absorbed others: those may still be there.
+    /// Reserves a range for a replica that is about to be created or to receive a snapshot. Only
+    /// the replicas of `absorbed` tablets may overlap it.
     pub(crate) fn offer(
         &self,
         tablet: TabletId,
@@ -105,7 +104,7 @@ impl Ownership {
         Ok(())
     }
 
-    /// The replicas of these tablets that are here, each with what it alone holds.
+    /// The local replicas of these tablets, each with the ranges that it owns.
     pub(crate) fn here(&self, tablets: &BTreeSet<TabletId>) -> Vec<(TabletId, Vec<KeyRange>)> {
         let claims = self.lock();
         let here = claims.all.iter().filter(|(tablet, _)| tablets.contains(tablet));
@@ -116,27 +115,27 @@ impl Ownership {
         here.map(|(tablet, claim)| (*tablet, owned(claim))).collect()
     }
 
-    /// Another replica has taken over what these held.
+    /// Records that these replicas were merged into another.
     pub(crate) fn end(&self, tablets: &[TabletId]) {
         let mut claims = self.lock();
         for tablet in tablets {
             claims.all.remove(tablet);
             claims.over.insert(*tablet);
-            claims.look(*tablet);
+            claims.update_overlap(*tablet);
         }
     }
 
-    /// Whether another replica has taken over what this one held.
+    /// Whether this replica was merged into another.
     pub(crate) fn is_over(&self, tablet: TabletId) -> bool {
         self.lock().over.contains(&tablet)
     }
 
-    /// The replica is gone.
+    /// Records that a replica was removed.
     pub(crate) fn release(&self, tablet: TabletId) {
         let mut claims = self.lock();
         claims.all.remove(&tablet);
         claims.over.remove(&tablet);
-        claims.look(tablet);
+        claims.update_overlap(tablet);
     }
 
     fn lock(&self) -> MutexGuard<'_, Claims> {
@@ -205,14 +204,14 @@ mod tests {
     }
 
     #[test]
-    fn what_a_replica_that_is_ahead_holds_is_not_owned_by_one_that_lags() {
+    fn overlapping_keys_belong_to_the_later_generation() {
         let (ownership, none) = (Ownership::default(), BTreeSet::new());
         ownership.hold(PARENT, Some(&tablet(PARENT, 0, 3, 6)));
-        // The child came by an image, split and shortened by then.
+        // The child arrives as a snapshot, from after a further split.
         ownership.offer(CHILD, range(3, 5), &none).expect("nobody's");
         let child = tablet(CHILD, 3, 5, 11);
         ownership.hold(CHILD, Some(&child));
-        // The parent absorbs what the child was split from.
+        // The lagging parent now applies an earlier merge, whose range includes the child's.
         let parent = tablet(PARENT, 0, 9, 7);
         ownership.hold(PARENT, Some(&parent));
         assert_eq!(ownership.own(&parent), [range(0, 3), range(5, 9)]);
@@ -232,7 +231,7 @@ mod tests {
         ownership.hold(PARENT, Some(&tablet(PARENT, 0, 9, 1)));
         ownership.hold(CHILD, None);
         assert_eq!(ownership.offer(CHILD, range(5, 9), &none), Err(Overlap { holder: PARENT }));
-        // An image behind the split makes room as well as the split itself does.
+        // A snapshot from after the split frees the range, as applying the split would.
         ownership.offer(PARENT, range(0, 5), &none).expect("its own rows");
         assert!(ownership.offer(CHILD, range(5, 9), &none).is_err(), "the image is not there yet");
         ownership.hold(PARENT, Some(&tablet(PARENT, 0, 5, 1)));
@@ -243,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_absorbed_makes_room() {
+    fn a_merged_replica_does_not_block_a_snapshot() {
         let (ownership, none) = (Ownership::default(), BTreeSet::new());
         let absorbed = BTreeSet::from([CHILD]);
         ownership.hold(PARENT, Some(&tablet(PARENT, 0, 5, 1)));

@@ -22,8 +22,8 @@ use crate::gateway::Node;
 use crate::gateway::routing::ask_leader;
 use crate::gateway::rpc::Effect;
 
-/// How long a leader may take to say whether it wants a replica.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// How long to wait for a leader's answer to whether it still needs a replica.
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) async fn follow_map(
     node: &Arc<Node>,
@@ -39,9 +39,9 @@ pub(super) async fn follow_map(
         if here && node.tablet(descriptor.id).is_err() {
             match node.spanner().replicas.open(node, descriptor, false).await {
                 Ok(()) => {
-                    tracing::info!(node = %node.id(), tablet = %descriptor.id, "opens a replica");
+                    tracing::info!(node = %node.id(), tablet = %descriptor.id, "opened a replica");
                 }
-                // Another replica here has to catch up first.
+                // A lagging replica on this node still owns the range.
                 Err(error) => tracing::debug!(tablet = %descriptor.id, %error, "not opened yet"),
             }
         }
@@ -50,23 +50,24 @@ pub(super) async fn follow_map(
     Ok(())
 }
 
-/// Whether the tablet's leader counts on the replica here, for all that is known. The directory may
-/// lag: a leader that has asked for the replica may have changed the tablet since, and be about to
-/// make this node a member.
+/// Whether the tablet's leader may still need the local replica. The tablet map can lag, and the
+/// leader may be about to add this node to the group.
 async fn is_wanted(node: &Arc<Node>, tablet: TabletId) -> bool {
     if node.tablet_map.is_gone(tablet) {
         return false;
     }
     let wants =
         ask_leader(node, tablet, Request::Wants { tablet, on: node.id() }, Effect::Repeatable);
-    let asked = node.env().timeout(PATIENCE, Box::pin(wants)).await;
+    let asked = node.env().timeout(TIMEOUT, Box::pin(wants)).await;
     !matches!(asked, Ok(Ok(false) | Err(TxnError::NoSuchTablet { .. })))
 }
 
-/// Asks the other voters to open the tablets that were split off here and are not in the directory.
+/// Asks the other voters to open the tablets that were split off here and are not in the tablet map
+/// yet.
 ///
-/// Only its leader enters a tablet into the directory. A node that was rebuilt, or got the parent by
-/// a snapshot, has not seen the split, and without that node there may be no majority to elect one.
+/// Only a tablet's leader adds it to the map. A node that was rebuilt, or got the parent by a
+/// snapshot, has not seen the split, and without that node there may be no majority to elect a
+/// leader.
 async fn announce_unlisted(node: &Node, listed: &BTreeSet<TabletId>) {
     let states = node.open_tablets().into_iter().filter_map(|tablet| tablet.machine().state());
     let unlisted: Vec<_> = states
@@ -78,6 +79,6 @@ async fn announce_unlisted(node: &Node, listed: &BTreeSet<TabletId>) {
         let others = descriptor.voters.iter().filter(|voter| **voter != node.id());
         others.map(move |voter| layout::ask_to_open(node, *voter, descriptor))
     });
-    // What fails is asked again in the next round.
+    // Failed requests are repeated in the next round.
     join_all(requests.collect::<Vec<_>>()).await;
 }

@@ -77,7 +77,7 @@ async fn hand_over(node: &Node, tablet: &Tablet, successors: &[NodeId]) {
     let rank = |to: &NodeId| {
         let member = node.member(*to);
         let is_elsewhere = member.as_ref().map(|member| &member.region) != region;
-        // The last term spreads the tablets over equally good successors.
+        // Break ties so that the tablets are spread over equally good successors.
         let turn = (descriptor.id.get() + to.get()) % successors.len().max(1) as u64;
         (*to != descriptor.preferred_leader, is_elsewhere, member.map(|it| it.round_trip), turn)
     };

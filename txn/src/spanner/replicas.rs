@@ -49,11 +49,11 @@ impl Replicas {
         lock(&self.tablets).clear();
     }
 
-    /// Opens the replicas that the disk has.
+    /// Opens the replicas that are stored on disk.
     pub(super) async fn open_stored(&self, node: &Node) -> Result<(), TxnError> {
         let stored = stored_tablets(&node.storage.data.snapshot()?)?;
-        // All of them before any is opened: one that absorbs another when its log is replayed must
-        // know that the other is here.
+        // Register all ranges before opening any replica. One that replays a merge must know that
+        // the absorbed replica is on this node.
         for descriptor in &stored {
             self.ownership.hold(descriptor.id, Some(descriptor));
         }
@@ -66,9 +66,9 @@ impl Replicas {
         Ok(())
     }
 
-    /// Opens this node's replica of a tablet unless it is open: as the data file has it; or born, if
-    /// this node is one of the tablet's first members; or else blank, to be filled by the leader.
-    /// With `lead`, stands for election.
+    /// Opens this node's replica of a tablet, unless it is open. If none is stored, one of the
+    /// tablet's first members creates the initial state, and any other waits for a snapshot. With
+    /// `lead`, the replica campaigns.
     pub(super) async fn open(
         &self,
         node: &Node,
@@ -89,7 +89,7 @@ impl Replicas {
         Ok(())
     }
 
-    /// Opens the replica of a tablet that was just split from one here.
+    /// Opens the replica of a tablet that was just split from a local one.
     pub(super) async fn open_child(
         &self,
         node: &Node,
@@ -100,15 +100,16 @@ impl Replicas {
         if self.get(child.id).is_ok() {
             return Ok(());
         }
-        // Its log must not remember what the data file has forgotten: what makes the split again may
-        // be gone by then.
+        // The split must be durable before the child's log gets entries. After a crash, the parent
+        // may no longer be here to apply it again.
         node.flush().await?;
         let open = self.get(parent).ok();
-        let floor = open.as_ref().and_then(Tablet::high_water_mark);
-        let inherited = floor.unwrap_or(Timestamp::MIN);
+        let mark = open.as_ref().and_then(Tablet::high_water_mark);
+        let inherited = mark.unwrap_or(Timestamp::MIN);
         let opened = self.open_replica(node, child, Some(parent), inherited).await?;
-        if let (Some(parent), Some(_)) = (open, floor) {
-            // The followers open theirs when they have applied the split, too.
+        if let (Some(parent), Some(_)) = (open, mark) {
+            // Send the commit index now, so that the followers apply the split and open their
+            // replicas.
             parent.replica().send_heartbeat().await;
             node.env().spawn(async move { opened.campaign_until_led().await });
         }
@@ -125,7 +126,8 @@ impl Replicas {
         let id = descriptor.id;
         let internal = |error: std::io::Error| TxnError::Internal(error.to_string());
         let stored = is_stored(&node.storage.data.snapshot()?, id)?;
-        // What is stored is opened even so: only then can it be removed, or be absorbed as elsewhere.
+        // A stored replica is opened even if its tablet is gone, because only an open replica can
+        // be removed or merged.
         if !stored && node.tablet_map.is_gone(id) {
             return Err(TxnError::NoSuchTablet { tablet: id });
         }
@@ -135,17 +137,19 @@ impl Replicas {
                 tablet: id,
                 reason: overlap.to_string(),
             })?;
-            // Of an earlier replica here, whose removal was interrupted.
+            // Delete any log that an interrupted removal of an earlier replica has left.
             node.host.forget(id).await.map_err(internal)?;
             let first_member = descriptor.replicas().any(|peer| peer == node.id());
-            let born = descriptor.generation == Generation::FIRST && first_member;
-            let mut batch = if born { creation(descriptor)? } else { WriteBatch::default() };
+            let is_bootstrap = descriptor.generation == Generation::FIRST && first_member;
+            let mut batch =
+                if is_bootstrap { creation(descriptor)? } else { WriteBatch::default() };
             batch.put_record(wanted_record(id), descriptor.generation.get().to_be_bytes().to_vec());
             node.storage.data.commit(batch)?;
-            // The log must not remember what the data file has forgotten.
+            // The initial state must be durable before the log gets entries.
             node.flush().await?;
         }
-        // Alone: another replica, which replays its log, may be about to take over its rows.
+        // Pause the apply loop, because another replica may be replaying a merge that takes over
+        // these rows.
         let machine = node.host.with_apply_paused(|| {
             if self.ownership.is_over(id) {
                 return Err(TxnError::NoSuchTablet { tablet: id });
@@ -164,17 +168,17 @@ impl Replicas {
         Ok(tablet)
     }
 
-    /// Closes this node's replica of a tablet that is gone, or elsewhere now, and deletes its data.
+    /// Closes this node's replica of a tablet, and deletes its data.
     pub(super) async fn remove(&self, node: &Node, tablet: TabletId) -> Result<(), TxnError> {
         let _one_at_a_time = self.opening.lock().await;
         self.remove_replica(node, tablet).await
     }
 
-    /// The same, if the directory says so and no leader has wanted the replica meanwhile.
+    /// Removes a replica if it is still [stray](is_stray) once the lock is held.
     pub(super) async fn remove_stray(&self, node: &Node, tablet: TabletId) -> Result<(), TxnError> {
         let _one_at_a_time = self.opening.lock().await;
         if self.get(tablet).is_ok_and(|tablet| is_stray(node, &tablet)) {
-            tracing::info!(peer = %node.id(), %tablet, "removes a replica");
+            tracing::info!(peer = %node.id(), %tablet, "removing a replica");
             self.remove_replica(node, tablet).await?;
         }
         Ok(())
@@ -192,7 +196,8 @@ impl Replicas {
         let retired = |removed: &Tablet| removed.machine().state().is_some_and(|s| s.retired);
         let is_over = self.ownership.is_over(tablet) || removed.as_ref().is_some_and(retired);
         node.host.close(tablet, is_over).await;
-        // Alone: another tablet may be about to take over what this one held.
+        // Pause the apply loop, because another replica may be applying a merge that takes over
+        // these rows.
         node.host.with_apply_paused(|| {
             if !self.ownership.is_over(tablet) {
                 let state = removed.as_ref().and_then(|removed| removed.machine().state());
@@ -204,14 +209,15 @@ impl Replicas {
             self.ownership.release(tablet);
             Ok::<(), TxnError>(())
         })?;
-        // The data file must not come back, after a crash, without the log.
+        // Make the deletion durable first. Otherwise a crash could restore the replica's state
+        // without its log.
         node.flush().await?;
         node.host.forget(tablet).await.map_err(internal)
     }
 }
 
-/// Remembers as of which generation a leader wants the replica that is here. It counts on what
-/// the replica holds; and the directory may still say that there should be none.
+/// Durably records the generation in which a leader asked for this replica. That prevents its
+/// removal on the basis of an older descriptor.
 async fn record_wanted(
     node: &Node,
     tablet: &Tablet,
@@ -228,13 +234,14 @@ async fn record_wanted(
     Ok(())
 }
 
-/// Whether this node's replica of a tablet serves nobody: the tablet is gone, or elsewhere since a
-/// leader last wanted the replica, as the directory has it or the replica itself.
+/// Whether this node's replica is no longer needed. Either the tablet is gone, or a descriptor that
+/// is newer than the last request for this replica excludes this node.
 pub(crate) fn is_stray(node: &Node, tablet: &Tablet) -> bool {
     let id = tablet.id();
     let own = tablet.machine().state().map(|state| state.descriptor);
     let latest = match id {
-        // Only the stored membership keeps a restarted node from creating the replica anew.
+        // Wait for the stored membership to show the move. Otherwise this node would create the
+        // replica again after a restart.
         SYSTEM_TABLET => node.membership().system.clone(),
         _ => node.tablet_map.get(id).into_iter().chain(own).max_by_key(|d| d.generation),
     };

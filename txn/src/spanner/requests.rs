@@ -84,8 +84,8 @@ pub(crate) enum Request {
         part: u64,
         versions: Versions,
     },
-    /// Absorb the right neighbour. The timestamp is the highest that was assigned or promised there;
-    /// the leader assigns one above it.
+    /// Absorb the right neighbour. The timestamp is its high-water mark, and the leader assigns one
+    /// above it.
     Absorb {
         tablet: TabletId,
         absorb: Absorb,
@@ -181,13 +181,14 @@ pub(crate) enum Request {
 pub(crate) enum CatalogRequest {
     /// Return the version, and grant a lease if possible.
     Renew { holder: HolderId, waits: bool },
-    /// Return the version when no silent gateway holds a lease.
+    /// Wait until the catalog leases of unresponsive gateways have expired, and return the version.
     AwaitSilent { from: HolderId },
     /// Lock `writes` and the version row, and return the version.
     Lock { lock: TxnLock, writes: Vec<KeyRange>, wounds: bool },
-    /// To a holder: answer, and with `revokes` give the lease up.
+    /// To a lease holder: respond, and with `revokes` give up the lease.
     Ping { holder: HolderId, revokes: bool },
-    /// To a holder: let a transaction commit above a timestamp, if its lookups still hold.
+    /// To a gateway: revalidate a transaction's catalog lookups, so that it can commit above a
+    /// timestamp.
     Extend { txn: TxnId, above: Timestamp },
 }
 

@@ -57,7 +57,7 @@ async fn serve(node: &Node, request: Request) -> Result<Bytes, TxnError> {
         }
         Request::Wound { tablet, txn } => {
             leader(node, tablet).await?.coordinator.step(|it| it.wound(txn));
-            node.env().note(failpoints::PRESSED);
+            node.env().note(failpoints::WOUND_REQUESTED);
             answer(Ok(()))
         }
         Request::Contended { tablet, txn, contention } => {

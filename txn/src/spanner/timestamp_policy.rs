@@ -35,15 +35,15 @@ pub(super) async fn wait(protocol: CommitProtocol, at: Timestamp, env: &Env, clo
     match protocol {
         CommitProtocol::CommitWait if mutants::is("no-commit-wait") => {}
         CommitProtocol::CommitWait => wait_until_after(&**env, clock, at).await,
-        // A new leader begins above the end of the last one's lease. Without this wait, readers would
-        // miss such a commit until their clocks got there.
+        // Normally this does not wait. A new leader's timestamps can be ahead of its clock, though,
+        // and readers would miss such a commit until their clocks reached it.
         CommitProtocol::TwoPhase => loop {
             match at.since(clock.now().middle()) {
                 Duration::ZERO => return,
                 ahead => env.sleep(ahead).await,
             }
         },
-        // Another engine's protocol never reaches a tablet.
+        // This engine never gets transactions with that protocol.
         CommitProtocol::Calvin => {}
     }
 }

@@ -20,11 +20,11 @@ use serde::{Deserialize, Serialize};
 
 use super::placement::Target;
 
-/// How many groups may be moving at once for repairs, and for other reasons.
-const MOST_REPAIRS: usize = 16;
+/// The limits on concurrent moves: for repairs, and for all other reasons.
+const MAX_REPAIRS: usize = 16;
 const MOST_MOVES: usize = 4;
 /// How many preferred leaders one plan changes for the sake of balance.
-const MOST_TRANSFERS: usize = 16;
+const MAX_TRANSFERS: usize = 16;
 
 /// What a node can be used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,21 +39,22 @@ pub(crate) enum Availability {
     Up,
 }
 
-/// A node, as the plan needs to know it.
+/// A node's region and availability.
 #[derive(Clone, Debug)]
 pub(crate) struct Site {
     pub(crate) region: String,
     pub(crate) availability: Availability,
 }
 
-/// Which moves apply to a group, besides repairs.
+/// The kinds of move that may apply to a group. Repairs always may.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Freedom {
-    /// None: it was placed by hand.
+    /// Only repairs, because the group was placed manually.
     Pinned,
-    /// Corrections. This is the system tablet or a sequencer, and does not count as load.
+    /// Also moves that restore its placement. This applies to the system tablet and the sequencers,
+    /// which do not count as load.
     Corrected,
-    /// Corrections and balancing.
+    /// Also moves that balance the load.
     Balanced,
 }
 
@@ -61,7 +62,7 @@ pub(crate) enum Freedom {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Group {
     pub(crate) descriptor: TabletDescriptor,
-    /// Where its replicas are moving.
+    /// The replica set that it is moving to, if any.
     pub(crate) target: Option<Target>,
     pub(crate) freedom: Freedom,
 }
@@ -78,7 +79,7 @@ impl Group {
     }
 }
 
-/// Where a group should be.
+/// A new replica set and preferred leader for a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Move {
     pub(crate) group: TabletId,
@@ -95,16 +96,17 @@ pub(crate) fn plan(sites: &BTreeMap<NodeId, Site>, groups: &[Group], balances: b
     let moving = groups.iter().filter(|group| group.target.is_some());
     let room = |most: usize| most.saturating_sub(moving.clone().count());
     let resting = || groups.iter().filter(|group| group.target.is_none());
-    // A move to a node that is lost never ends, so it is redirected however many there are.
+    // A move to a lost node would never finish, so it is redirected regardless of the limit on
+    // concurrent moves.
     planner.apply(moving.clone(), usize::MAX, Planner::repair);
-    planner.apply(resting(), room(MOST_REPAIRS), Planner::repair);
+    planner.apply(resting(), room(MAX_REPAIRS), Planner::repair);
     if balances && planner.moves.is_empty() {
         let free = || resting().filter(|group| group.freedom != Freedom::Pinned);
         let balanced = || free().filter(|group| group.freedom == Freedom::Balanced);
         planner.apply(free(), room(MOST_MOVES), Planner::correct);
         let left = room(MOST_MOVES).saturating_sub(planner.moves.len());
         planner.apply(balanced(), left, Planner::balance_replicas);
-        planner.apply(balanced(), MOST_TRANSFERS, Planner::balance_leaders);
+        planner.apply(balanced(), MAX_TRANSFERS, Planner::balance_leaders);
     }
     planner.moves
 }
@@ -124,7 +126,7 @@ struct Load {
 
 struct Planner<'a> {
     sites: &'a BTreeMap<NodeId, Site>,
-    /// Including the moves that are planned so far.
+    /// Each node's load, including the moves that are planned so far.
     loads: BTreeMap<NodeId, Load>,
     moves: Vec<Move>,
 }
@@ -308,7 +310,7 @@ impl Planner<'_> {
         Some(Move { preferred_leader: to, ..self.replace_voter(group, from, to) })
     }
 
-    /// Moves a voter into a region that has at least two fewer.
+    /// Moves a voter to a region that has at least two voters fewer than its own.
     fn correct_spread(&self, group: &Group) -> Option<Move> {
         let TabletDescriptor { voters, read_only, preferred_leader, .. } = &group.descriptor;
         let crowding = |node: NodeId| self.count_in(voters, self.region(node));

@@ -1,24 +1,23 @@
-//! Schema fences: the oldest version of each table that a read or write may have been planned with,
-//! by timestamp.
+//! Schema fences: the oldest schema version of each table that is accepted, over time.
 //!
-//! Whoever reads or writes names the versions of the schema that it was planned under. A tablet keeps the
-//! oldest one that will do for each table, its *fence*, and from when on that is so: who reads at an earlier
-//! timestamp is held against the fence that there was then. So a schema change puts nobody off who reads as of
-//! before it, not even if the table is dropped.
+//! Every read and write names the schema versions that it was planned under. A tablet refuses it if
+//! a version is below the table's *fence* at the request's timestamp. Reads from before a schema
+//! change therefore keep working, even after the table is dropped.
 
 use std::collections::BTreeMap;
 
 use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// The version that no plan has: the table is dropped.
+/// The fence of a dropped table, which is above every real schema version.
 const DROPPED: u64 = u64::MAX;
 
-/// By the tables' ids. A table that isn't here was never written.
+/// The fences of each table in timestamp order, by table id. A table without an entry accepts any
+/// version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Fences(BTreeMap<u64, Vec<Fence>>);
 
-/// The oldest version that will do from a timestamp on.
+/// From `since` on, schema versions below `version` are refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Fence {
     since: Timestamp,
@@ -26,19 +25,19 @@ struct Fence {
 }
 
 impl Fences {
-    /// From `since` on, no older version of a table will do than this one.
+    /// Refuses a table's schema versions below `version`, from `since` on.
     pub(crate) fn raise(&mut self, table: u64, version: u64, since: Timestamp) {
         let fences = self.0.entry(table).or_default();
         if fences.iter().any(|known| known.since <= since && known.version >= version) {
             return;
         }
-        // Each one stands for more than the one before it.
+        // Keep the versions strictly increasing with time.
         fences.retain(|known| known.since < since || known.version > version);
         fences.push(Fence { since, version });
         fences.sort_unstable();
     }
 
-    /// Takes in those of another tablet.
+    /// Adds the fences of a merged tablet.
     pub(crate) fn absorb(&mut self, others: Self) {
         for (table, fences) in others.0 {
             for Fence { since, version } in fences {
@@ -47,7 +46,7 @@ impl Fences {
         }
     }
 
-    /// The oldest version of a table that will do as of `at`.
+    /// The oldest schema version of a table that is accepted at `at`.
     pub(crate) fn as_of(&self, table: u64, at: Timestamp) -> u64 {
         let fences = self.0.get(&table).into_iter().flatten();
         fences.take_while(|fence| fence.since <= at).last().map_or(0, |fence| fence.version)
@@ -59,13 +58,13 @@ impl Fences {
         fences.map(|fence| fence.since).rfind(|since| *since <= at).unwrap_or_default()
     }
 
-    /// Since when a table is dropped.
+    /// When a table was dropped, if it was.
     pub(crate) fn dropped(&self, table: u64) -> Option<Timestamp> {
         let last = self.0.get(&table)?.last()?;
         (last.version == DROPPED).then_some(last.since)
     }
 
-    /// Nobody reads below the horizon any more.
+    /// Removes the fences that only reads below the garbage collection horizon would need.
     pub(crate) fn forget(&mut self, horizon: Timestamp) {
         for fences in self.0.values_mut() {
             let over = fences.iter().filter(|fence| fence.since <= horizon).count();
@@ -92,13 +91,13 @@ mod tests {
         fences
     }
 
-    /// As of each of these times.
+    /// The fence at each of six timestamps.
     fn seen(fences: &Fences) -> Vec<u64> {
         [5, 10, 15, 20, 25, 30].map(|at| fences.as_of(TABLE, ts(at))).to_vec()
     }
 
     #[test]
-    fn each_time_has_its_own() {
+    fn the_fence_depends_on_the_timestamp() {
         let all = fences(&[(10, 1), (12, 1), (20, 3), (30, DROPPED)]);
         assert_eq!(seen(&all), [0, 1, 1, 3, 3, DROPPED]);
         assert_eq!((all.dropped(TABLE), all.dropped(TABLE + 1)), (Some(ts(30)), None));
@@ -107,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn they_need_not_come_in_order() {
+    fn fences_can_be_raised_in_any_order() {
         let all = [(10, 1), (20, 3), (25, 3), (30, 4)];
         let mut reversed = all;
         reversed.reverse();
@@ -115,12 +114,12 @@ mod tests {
         let mut left = fences(&[(10, 1), (30, 4)]);
         left.absorb(fences(&[(20, 3)]));
         assert_eq!(left, fences(&all));
-        // A later one that is lower says nothing.
+        // A later fence with a lower version has no effect.
         assert_eq!(seen(&fences(&[(20, 1), (10, 3)])), [0, 3, 3, 3, 3, 3]);
     }
 
     #[test]
-    fn what_nobody_reads_any_more_is_forgotten() {
+    fn fences_below_the_horizon_are_removed() {
         let mut all = fences(&[(10, 1), (20, 3), (30, 4)]);
         all.forget(ts(9));
         assert_eq!(seen(&all), [0, 1, 1, 3, 3, 4]);

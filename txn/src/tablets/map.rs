@@ -1,20 +1,18 @@
-//! The tablet map: which tablet covers a key. Its rows are in the system tablet; released names
-//! such as [`DirectoryRow`] call it the directory.
+//! The tablet map: which tablet covers a key. Released names such as [`DirectoryRow`] call it the
+//! directory.
 //!
-//! The directory is rows of the system tablet, one per tablet, and every node keeps a copy of them
-//! that may lag, as the rows themselves may lag behind the tablets' own descriptors. Nothing relies
-//! on either being right: a tablet refuses keys that it doesn't cover and says what it knows of
-//! those who might; a node that is refused learns that, and reads the rows again.
+//! The system tablet has one row for each tablet, and every node caches those rows. Both the rows
+//! and the caches may be stale. That is safe, because a tablet refuses keys outside its range and
+//! returns the descriptors that it knows.
 //!
-//! A row is written by the tablet's leader whenever the descriptor has changed, and never replaced
-//! by one of an older generation. A tablet that is no more leaves a row that says so, for ever: what
-//! isn't in the directory may be about to enter it, but what is gone stays gone. A tablet that was
-//! split from one whose table was dropped meanwhile never enters it (its leader retires it): whoever
-//! dropped the table knew only the other, or the one that had absorbed that.
+//! A tablet's leader rewrites its row when the descriptor changes, and never lowers the generation.
+//! A removed tablet leaves a permanent tombstone, which distinguishes it from one that is not
+//! listed yet. If a table is dropped just after a split, the new tablet's leader finds its parent's
+//! tombstone and retires the tablet.
 //!
-//! A new table's first tablet is *planned* before the transaction commits that creates the table, for
-//! that may write rows to it as well. The commit makes the row a live one. Who has begun the
-//! transaction holds a lock on it; when nobody does, the plan is given up (`crate::gateway::reconcile`).
+//! A new table's first tablet is listed as *planned* before the creating transaction commits, so
+//! that the transaction can write to it. The transaction locks that row, and its commit makes the
+//! row live. A planned row without a lock is removed (`crate::gateway::reconcile`).
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,41 +26,42 @@ use serde::{Deserialize, Serialize};
 use crate::api::{Mutation, TxnError, decode, encode};
 use crate::sync::lock;
 
-/// The tablet that holds the catalog and the directory; it exists from the beginning.
+/// The tablet that holds the catalog and the tablet map. It is created with the cluster.
 pub const SYSTEM_TABLET: TabletId = TabletId::new(1);
 
 /// Root table ids below this belong to the system tablet.
 pub const FIRST_USER_TABLE: u64 = 100;
 
-/// The id of a table that is created with the id of a tablet: no two tablets have the same.
+/// The id of a new table, derived from the unique id of its first tablet.
 #[must_use]
 pub fn new_table(tablet: TabletId) -> u64 {
     FIRST_USER_TABLE + tablet.get()
 }
 
-/// The tablet with whose id a table was created.
+/// The inverse of [`new_table`].
 #[must_use]
 pub fn first_tablet(table: u64) -> TabletId {
     TabletId::new(table.saturating_sub(FIRST_USER_TABLE))
 }
 
-/// The root table id of the directory's rows.
+/// The root table id of the tablet map.
 const DIRECTORY: u64 = 99;
 
 /// The root table id of the counter of tablet ids.
 const TABLET_IDS: u64 = 98;
 
-/// The key of the counter of tablet ids: the next that is free.
+/// The key of the row that holds the next free tablet id.
 pub(crate) fn tablet_counter_key() -> Vec<u8> {
     KeyBuilder::new().table(TABLET_IDS).finish()
 }
 
-/// The key of the membership. It lies just before the directory, so that one scan reads both.
+/// The key of the membership. It lies just before the tablet map, so that one scan reads both.
 pub(crate) fn membership_key() -> Vec<u8> {
     KeyBuilder::new().table(TABLET_IDS).table(1).finish()
 }
 
-/// The key that marks a dropped table as abandoned. It lies between the membership and the directory.
+/// The key that marks a dropped table as abandoned. It lies between the membership and the tablet
+/// map.
 pub(crate) fn abandoned_key(table: u64) -> Vec<u8> {
     KeyBuilder::new().table(TABLET_IDS).table(2).table(table).finish()
 }
@@ -116,29 +115,29 @@ pub(crate) fn directory_range() -> KeyRange {
     table_range(DIRECTORY)
 }
 
-/// The key of a tablet's row.
+/// The key of a tablet's row in the tablet map.
 #[must_use]
 pub fn directory_key(tablet: TabletId) -> Vec<u8> {
     KeyBuilder::new().table(DIRECTORY).table(tablet.get()).finish()
 }
 
-/// A row of the directory.
+/// A row of the tablet map.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DirectoryRow {
-    /// The tablet as it was when its leader entered it.
+    /// The descriptor that the tablet's leader last published.
     Live(TabletDescriptor),
     /// The first tablet of a table that is being created.
     Planned {
         /// The tablet.
         descriptor: TabletDescriptor,
-        /// When that was, by the clock of whoever does it.
+        /// When the creating gateway planned the tablet.
         since: Timestamp,
     },
-    /// The tablet is no more.
+    /// The tablet no longer exists.
     Gone {
         /// The tablet.
         tablet: TabletId,
-        /// Which absorbed it; none if its table was dropped.
+        /// The tablet that it was merged into; `None` if its table was dropped.
         into: Option<TabletId>,
     },
 }
@@ -152,16 +151,16 @@ impl DirectoryRow {
         }
     }
 
-    /// A row's value as it is stored.
+    /// Decodes a stored row.
     ///
     /// # Errors
-    /// When it is none.
+    /// If the value is malformed.
     pub fn decode(value: &[u8]) -> Result<Self, TxnError> {
         decode(value)
     }
 }
 
-/// The mutation of the system tablet that enters a tablet into the directory.
+/// The write that puts a descriptor into the tablet map.
 ///
 /// # Errors
 /// When the descriptor can't be encoded.
@@ -170,13 +169,12 @@ pub fn directory_put(descriptor: &TabletDescriptor) -> Result<Mutation, TxnError
     Ok(Mutation::Put { key: directory_key(descriptor.id), value: encode(&row)? })
 }
 
-/// The mutation of the system tablet that says that a tablet's table was dropped, or never created.
+/// The write that marks a tablet as gone, because its table was dropped or never committed.
 pub(crate) fn directory_delete(tablet: TabletId) -> Result<Mutation, TxnError> {
     directory_gone(tablet, None)
 }
 
-/// The mutation of the system tablet that says that a tablet is gone, absorbed by another if that is
-/// named.
+/// The write that marks a tablet as gone. `into` is the tablet that it was merged into, if any.
 pub(crate) fn directory_gone(
     tablet: TabletId,
     into: Option<TabletId>,
@@ -185,11 +183,11 @@ pub(crate) fn directory_gone(
     Ok(Mutation::Put { key: directory_key(tablet), value: encode(&row)? })
 }
 
-/// A node's copy of the directory.
+/// A node's cached copy of the tablet map.
 #[derive(Debug)]
 pub(crate) struct TabletMap {
     tablets: Mutex<Arc<Vec<TabletDescriptor>>>,
-    /// Each with the tablet that absorbed it, unless its table was dropped.
+    /// The tablets that no longer exist, each with the tablet that it was merged into, if any.
     gone: Mutex<BTreeMap<TabletId, Option<TabletId>>>,
     /// The tables that were dropped without some of their tablets, and when.
     abandoned: Mutex<BTreeMap<u64, Timestamp>>,
@@ -225,7 +223,8 @@ impl TabletMap {
         Some((table, self.abandoned_at(table)?))
     }
 
-    /// Stands in for the fence that an abandoned table's tablets may lack.
+    /// Refuses a table that was dropped while one of its tablets was unavailable. That tablet has
+    /// no schema fence to refuse it.
     pub(crate) fn check_not_abandoned(&self, table: u64) -> Result<(), TxnError> {
         self.abandoned_at(table).map_or(Ok(()), |at| Err(TxnError::SchemaChanged { table, at }))
     }
@@ -239,20 +238,20 @@ impl TabletMap {
         Arc::clone(&lock(&self.tablets))
     }
 
-    /// Whether a tablet is known to be no more.
+    /// Whether a tablet is known to have been merged away or dropped.
     pub(crate) fn is_gone(&self, tablet: TabletId) -> bool {
         self.absorber(tablet).is_some()
     }
 
-    /// What became of a tablet that is known to be no more: another absorbed it, or its table was
-    /// dropped.
+    /// `Some(Some(into))` for a merged tablet, `Some(None)` for a dropped one, and `None` if it is
+    /// not known to be gone.
     pub(crate) fn absorber(&self, tablet: TabletId) -> Option<Option<TabletId>> {
         lock(&self.gone).get(&tablet).copied()
     }
 
-    /// Takes in what was read from the rows, or what a tablet said. Of two descriptors of one
-    /// tablet, or of two tablets whose ranges overlap, the one of the older generation is dropped;
-    /// that may leave a gap, which is filled when somebody knows more.
+    /// Adds rows of the tablet map, or descriptors from a redirect. If two descriptors have the
+    /// same id or overlapping ranges, the later generation wins. That may leave a gap until the
+    /// next refresh.
     pub(crate) fn learn(&self, rows: impl IntoIterator<Item = DirectoryRow>) {
         let mut current = lock(&self.tablets);
         let mut gone = lock(&self.gone);
@@ -272,8 +271,8 @@ impl TabletMap {
         let mut seen = BTreeSet::new();
         let mut kept: BTreeMap<Vec<u8>, TabletDescriptor> = BTreeMap::new();
         for descriptor in all {
-            // What begins last before this one ends is the only one that can overlap it, for those
-            // kept don't overlap each other.
+            // The kept ranges are disjoint, so it is enough to check the last one that starts
+            // before this range ends.
             let before = match &descriptor.range.end {
                 Some(end) => kept.range::<Vec<u8>, _>(..end).next_back(),
                 None => kept.iter().next_back(),
@@ -286,7 +285,7 @@ impl TabletMap {
         *current = Arc::new(kept.into_values().collect());
     }
 
-    /// Whether any tablet is known that has keys of `range`.
+    /// Whether any known tablet overlaps `range`.
     pub(crate) fn touches(&self, range: &KeyRange) -> bool {
         self.all().iter().any(|descriptor| descriptor.range.overlaps(range))
     }

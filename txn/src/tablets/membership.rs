@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::{Member, TxnError, decode, encode};
 
-/// The record with a node's copy.
+/// The record in which a node stores its copy of the membership.
 const RECORD: &[u8] = b"membership";
 
 /// Whether a node belongs to the cluster.
@@ -49,7 +49,7 @@ pub struct NodeRecord {
     pub contact: Contact,
     /// Whether it belongs to the cluster.
     pub state: NodeState,
-    /// It has not answered for so long that its replicas are recreated on other nodes.
+    /// Whether it has been unresponsive for so long that its replicas are recreated on other nodes.
     pub is_away: bool,
     /// Its partition, or 0 if the engine has none.
     pub(crate) partition: usize,
@@ -62,7 +62,7 @@ impl NodeRecord {
     }
 }
 
-/// What the engines of all nodes must have in common. The default is that of tablets with leaders.
+/// The engine settings that all nodes must share. The default describes the Spanner engine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EngineSettings {
     /// The settings in words.
@@ -92,17 +92,18 @@ pub(crate) struct SequencerRecord {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership {
     pub(crate) version: u64,
-    /// In the order in which they joined.
+    /// All nodes, in the order in which they joined.
     pub(crate) nodes: Vec<NodeRecord>,
     /// The system tablet, if it is a Raft group.
     pub(crate) system: Option<TabletDescriptor>,
     pub(crate) sequencers: Vec<SequencerRecord>,
-    /// The keys of the tablets that were placed by hand, and are therefore not balanced.
+    /// The key ranges of manually placed tablets, which balancing leaves alone.
     pub(crate) pinned: Vec<KeyRange>,
 }
 
 impl Membership {
-    /// Version 0. The nodes of each region get the partitions in turn.
+    /// The initial membership (version 0) from a list of members. Each region's nodes get the
+    /// partitions in turn.
     pub(crate) fn configured(
         members: &[Member],
         partitions: usize,

@@ -1,9 +1,9 @@
-//! Replica placement: the nodes that a tablet's replicas go to.
+//! Replica placement: chooses the nodes for a tablet's replicas.
 //!
-//! A pure function of the placement that was asked for, the cluster's nodes and where the replicas
-//! are now. It moves as little as it can: a replica that may stay stays. Beyond that the leader
-//! comes first, then the voters are spread over as many regions as there are, in the order in which
-//! the placement names them, then the nearest first.
+//! The choice is a pure function of the requested placement, the cluster's nodes and the current
+//! replicas. It picks the leader first, and spreads the voters over as many regions as possible.
+//! Among equal candidates it prefers existing replicas, then the placement's order of regions, then
+//! the nearest node.
 
 use meridian_replication::TabletDescriptor;
 use meridian_replication::{Placement, PlacementChange};
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::{Member, TxnError};
 
-/// The replicas that a tablet is to have, while it doesn't have them yet.
+/// The replica set that a tablet is moving to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Target {
     pub(crate) voters: Vec<NodeId>,
@@ -20,24 +20,24 @@ pub(crate) struct Target {
 }
 
 impl Target {
-    /// The replicas that there are.
+    /// A tablet's current replica set.
     pub(crate) fn of(descriptor: &TabletDescriptor) -> Self {
         Self { voters: descriptor.voters.clone(), read_only: descriptor.read_only.clone() }
     }
 
-    /// Whether a node has one of them.
+    /// Whether the set includes a node.
     pub(crate) fn has(&self, node: NodeId) -> bool {
         self.voters.contains(&node) || self.read_only.contains(&node)
     }
 
-    /// Whether the replicas are those.
+    /// Whether a tablet has exactly this replica set.
     pub(crate) fn is_met_by(&self, descriptor: &TabletDescriptor) -> bool {
         same_nodes(&self.voters, &descriptor.voters)
             && same_nodes(&self.read_only, &descriptor.read_only)
     }
 }
 
-/// Whether both name the same nodes, each once, in whatever order.
+/// Whether two lists without duplicates have the same nodes.
 pub(crate) fn same_nodes(a: &[NodeId], b: &[NodeId]) -> bool {
     a.len() == b.len() && a.iter().all(|node| b.contains(node))
 }
@@ -45,7 +45,7 @@ pub(crate) fn same_nodes(a: &[NodeId], b: &[NodeId]) -> bool {
 /// The most voters that a tablet may have.
 const MAX_VOTERS: u8 = 9;
 
-/// Where a tablet's replicas are, or for a new one, where they should begin.
+/// A tablet's current replicas. A new tablet has none, only a preferred leader.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Current<'a> {
     pub(crate) voters: &'a [NodeId],
@@ -53,7 +53,7 @@ pub(crate) struct Current<'a> {
     pub(crate) preferred_leader: NodeId,
 }
 
-/// The placement of tables that ask for nothing, in a cluster of these nodes.
+/// The default placement for a cluster of these nodes.
 ///
 /// # Errors
 /// [`TxnError::Refused`] when the nodes can't satisfy it.
@@ -69,7 +69,7 @@ pub fn default_placement(
     Ok(placement)
 }
 
-/// The same, whether or not any nodes can satisfy it.
+/// As [`default_placement`], without checking that the nodes can satisfy it.
 pub(crate) fn unchecked_placement(voters: usize, change: PlacementChange) -> Placement {
     let voters = u8::try_from(voters).unwrap_or(u8::MAX);
     Placement { voters, ..Placement::default() }.with(change)
@@ -79,7 +79,7 @@ fn refused(message: impl Into<String>) -> TxnError {
     TxnError::refused(message, "meridian.nodes shows the nodes and their regions.")
 }
 
-/// The target that satisfies `placement`, and who should lead.
+/// Chooses a replica set and a preferred leader that satisfy `placement`.
 pub(crate) fn allocate(
     placement: &Placement,
     members: &[Member],
@@ -124,7 +124,7 @@ pub(crate) fn allocate(
     while chosen.len() < wanted {
         let in_region = |region: &str| chosen.iter().filter(|m| m.region == region).count();
         let free = candidates.iter().filter(|m| !chosen.iter().any(|c| c.id == m.id));
-        // The first of those whose region has the fewest; candidates come in order of preference.
+        // Take the most preferred candidate among the regions with the fewest voters so far.
         let Some(next) = free.min_by_key(|member| in_region(&member.region)) else { break };
         chosen.push(next);
     }
@@ -225,14 +225,14 @@ mod tests {
     }
 
     #[test]
-    fn what_may_stay_stays() {
+    fn existing_replicas_are_preferred() {
         assert_eq!(place(&three(), &[6, 4, 5], 4), Ok("4 5 6||4".to_owned()));
         let led = Placement { leader_region: Some("eu".to_owned()), ..three() };
         assert_eq!(place(&led, &[6, 4, 5], 4), Ok("5 4 6||5".to_owned()));
     }
 
     #[test]
-    fn regions_are_kept_to() {
+    fn voters_stay_in_the_listed_regions() {
         let placement = Placement { regions: names(&["eu", "us"]), ..three() };
         assert_eq!(place(&placement, &[1, 2, 3], 1), Ok("1 2 5||1".to_owned()));
         assert_eq!(place(&placement, &[1, 2, 3], 3), Ok("2 1 5||2".to_owned()));
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
+    fn impossible_placements_are_refused() {
         let cases = [
             (Placement { regions: names(&["mars"]), ..three() }, "no node in region mars"),
             (Placement { regions: names(&["eu"]), ..three() }, "but the regions eu have 2 nodes"),

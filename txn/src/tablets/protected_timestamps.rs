@@ -1,42 +1,33 @@
 //! Protected timestamps: a running read keeps its snapshot from MVCC garbage collection.
 //!
-//! Spanner bounds reads in the past by the age of versions that are collected (Corbett et al., OSDI 2012,
-//! section 4.1.4; its manual has an hour). Here, as in PostgreSQL, whoever reads at one timestamp for longer
-//! than that has what is there at that timestamp kept until the read is over.
+//! Spanner refuses reads older than the retention period (Corbett et al., OSDI 2012, section
+//! 4.1.4). Here, as in PostgreSQL, a read or read-only transaction that began within that period
+//! can finish, even if its table is dropped meanwhile. The protection ends after [`LONGEST_READ`]
+//! retention periods, so that a forgotten session cannot fill the disks. The read may then fail
+//! with [`TxnError::TooOld`](crate::TxnError::TooOld).
 //!
-//! # What is promised
-//!
-//! A read that began at a timestamp within the *retention period* is served to its end, however late it comes
-//! to a tablet, and whatever becomes of the tablet's table meanwhile. A transaction that only reads is one
-//! read. This lasts until the timestamp is [`LONGEST_READ`] retention periods old: somebody who forgets a session
-//! must not fill the disks. Then the read may be refused ([`TxnError::TooOld`](crate::TxnError::TooOld)).
-//!
-//! # How
-//!
-//! A gateway has a register of the timestamps at which it reads ([`Readers`]). Whoever is about to collect
-//! versions, or to end the tablets of a dropped table, *first* chooses a horizon that lies below
-//! `TT.now().earliest` by the retention period; *then* it asks all gateways for the oldest timestamp in their
-//! registers, and lowers the horizon to that.
+//! Each gateway registers its running reads in [`Readers`]. A node that wants to collect versions
+//! *first* chooses a horizon h, one retention period below `TT.now().earliest`. It *then* asks all
+//! gateways for their oldest read, and lowers h to that.
 //!
 //! ```text
-//!   collects   chooses h ──── asks ────┐          ┌──── keeps what is read at min(h, t) or above
-//!   gateway         reads at t ────────┴─ says t ─┴──── reads at t' ────▶
+//!   collector  chooses h ──── asks ────┐             ┌──── collects below min(h, t)
+//!   gateway         reads at t ────────┴─ returns t ─┴──── reads at t' ────▶
 //! ```
 //!
-//! A read that began before the question is in the answer. One that begins after it, at t', reads within the
-//! retention period as of then, and so above h, which did as of earlier. Nothing has to be told when a read
-//! begins or ends, and nothing while there is nothing to collect.
+//! A read that began before the request is in the response. One that begins later is within the
+//! retention period at that later time, and so above h. Reads therefore send no messages of their
+//! own.
 //!
-//! # Caveats
+//! # Limits
 //!
-//! * A gateway that doesn't answer puts collection off, but only once: a quarter of the retention period. A
-//!   read through one that was cut off for longer may be refused later; SQL reports that as a
-//!   serialization failure.
-//! * A timestamp that was older than the retention period when the read began is kept from the next question
-//!   on, if it is there still.
-//! * A lone read that leaves its timestamp to a leader has none to register until that has answered; what it
-//!   reads then is one view of the data, which stays as it is.
-//! * What is kept for one reader is kept in all tablets.
+//! * An unresponsive gateway delays collection by one round, a quarter of the retention period. Its
+//!   reads may fail after that, which SQL reports as a serialization failure.
+//! * A read that begins below the retention period is protected only if its versions survive until
+//!   the next round.
+//! * A single-tablet read whose timestamp the leader chooses is not registered. It reads one
+//!   storage snapshot, which collection does not affect.
+//! * One old read holds back collection in all tablets.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -47,24 +38,24 @@ use meridian_truetime::Timestamp;
 
 use crate::sync::lock;
 
-/// For how long old versions are kept where nothing else is asked for.
+/// The default time for which old versions are kept.
 pub const DEFAULT_RETENTION: Duration = Duration::from_hours(1);
 
-/// What is read is kept until it is so many retention periods old.
+/// A running read protects its snapshot until that is this many retention periods old.
 pub const LONGEST_READ: u32 = 24;
 
 /// The timestamps at which a gateway reads.
 #[derive(Debug, Default)]
 pub struct Readers {
-    /// Each with how many read at it.
+    /// The number of running reads at each timestamp.
     reading: Mutex<BTreeMap<Timestamp, usize>>,
-    /// Nobody reads below it, as far as was found out here last.
+    /// The garbage collection horizon that this node last computed.
     horizon: AtomicU64,
     /// The node's retention period.
     retention: Duration,
 }
 
-/// Somebody reads at a timestamp until this is dropped.
+/// Protects a timestamp from garbage collection until it is dropped.
 #[derive(Debug)]
 pub struct Reading {
     readers: Arc<Readers>,
@@ -82,20 +73,20 @@ impl Readers {
         now.since(at) < self.retention.saturating_mul(LONGEST_READ)
     }
 
-    /// Somebody reads at this timestamp from here on.
+    /// Registers a read at a timestamp.
     #[must_use]
     pub fn read_at(self: &Arc<Self>, at: Timestamp) -> Reading {
         *self.lock().entry(at).or_default() += 1;
         Reading { readers: Arc::clone(self), at }
     }
 
-    /// The oldest timestamp that is read at.
+    /// The timestamp of the oldest running read.
     #[must_use]
     pub fn oldest(&self) -> Option<Timestamp> {
         self.lock().first_key_value().map(|(at, _)| *at)
     }
 
-    /// Nobody in the cluster reads below it, as far as this node knows.
+    /// The garbage collection horizon that this node last computed. No protected read is below it.
     pub(crate) fn horizon(&self) -> Timestamp {
         Timestamp::from_nanos(self.horizon.load(Ordering::Acquire))
     }
@@ -110,7 +101,7 @@ impl Readers {
 }
 
 impl Reading {
-    /// When it reads.
+    /// The protected timestamp.
     #[must_use]
     pub fn at(&self) -> Timestamp {
         self.at
@@ -129,7 +120,7 @@ impl Drop for Reading {
     }
 }
 
-/// What is kept at `now` if the oldest read is at that timestamp.
+/// The garbage collection horizon at `now`, given the cluster's oldest running read.
 pub(crate) fn horizon(now: Timestamp, retention: Duration, oldest: Timestamp) -> Timestamp {
     now.minus(retention).min(oldest.max(now.minus(retention * LONGEST_READ)))
 }

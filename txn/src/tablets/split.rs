@@ -5,8 +5,9 @@ use meridian_storage::{KeyReader, TabletId};
 
 use crate::api::TxnError;
 
-/// Whether a directory can begin at `key`: it is a root table's id and at least one of its key's
-/// columns, with nothing behind. (With fewer than all of them, several directories lie behind it.)
+/// Whether a tablet may be split at `key` without dividing a directory, which is a root row with
+/// its interleaved rows. The key must be a root table's id, followed by a non-empty prefix of its
+/// primary key.
 pub(crate) fn directory_begins(key: &[u8], descriptor: &TabletDescriptor) -> bool {
     let mut reader = KeyReader::new(key);
     if reader.table().is_err() {

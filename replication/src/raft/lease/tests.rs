@@ -117,7 +117,7 @@ impl Simulation {
             13 if messages > 0 => drop(model.messages.swap_remove(which % messages)),
             14 => model.heartbeat(one, clock),
             15 if dice % 8 == 0 => model.campaign(one),
-            // This happens when a node closes a replica that is a leader.
+            // A node starts a new epoch, as it does when it closes a leader's replica.
             16 if dice % 16 == 1 => model.next_epoch(one),
             16 if dice % 64 == 0 => model.restart(one, clock),
             17 if dice % 16 == 0 && model.members[one].elected => drop(model.relinquish(one)),

@@ -17,7 +17,7 @@ use crate::tablets::map::{DirectoryRow, SYSTEM_TABLET, directory_range};
 use crate::tablets::membership::Membership;
 
 impl Node {
-    /// How a node's replicas stand.
+    /// The status of a node's replicas.
     ///
     /// # Errors
     /// When the node can't be reached.
@@ -25,7 +25,7 @@ impl Node {
         ask(self, node, SYSTEM_TABLET, Request::Status, Effect::Repeatable).await
     }
 
-    /// The locks in the tablets that a node leads; of very many, some.
+    /// The locks in the tablets that a node leads. A very long list is truncated.
     ///
     /// # Errors
     /// When the node can't be reached.
@@ -37,8 +37,8 @@ impl Node {
     /// replica, ordered by key and node.
     ///
     /// # Errors
-    /// When the directory can't be read; [`TxnError::TooOld`] when the timestamp has been
-    /// collected.
+    /// When the tablet map cannot be read; [`TxnError::TooOld`] if the timestamp is below the
+    /// garbage collection horizon.
     pub async fn compare_replicas(
         &self,
         range: &KeyRange,
@@ -47,7 +47,8 @@ impl Node {
         comparison::compare_replicas(self, range, at).await
     }
 
-    /// The committed rows that this node's replicas have applied in a range; none without a replica.
+    /// The committed rows that this node's replicas have applied in a range. This needs no other
+    /// node, so it works during an outage, but the rows may be stale.
     ///
     /// # Errors
     /// When the data cannot be read.
@@ -62,7 +63,7 @@ impl Node {
     /// All tablets, from the cached tablet map and the local replica of the system tablet.
     #[must_use]
     pub fn known_tablets(&self) -> Vec<TabletDescriptor> {
-        // If the data cannot be read, the node's state says so.
+        // A storage failure is reported through the node's health, so it is ignored here.
         let rows = self.local_rows(&directory_range()).unwrap_or_default();
         let mut all = self
             .tablet_map
@@ -71,7 +72,7 @@ impl Node {
         all
     }
 
-    /// Why the node works with none of its peers, if it knows a reason.
+    /// The reason why this node is cut off from all its peers, if it knows one.
     #[must_use]
     pub fn isolation(&self) -> Option<String> {
         self.admission.isolation()
@@ -83,7 +84,7 @@ impl Node {
         self.roster.membership()
     }
 
-    /// Follows [`Node::membership`].
+    /// A channel that yields each new [`Node::membership`].
     #[must_use]
     pub fn watch_membership(&self) -> watch::Receiver<Arc<Membership>> {
         self.roster.subscribe()
@@ -107,9 +108,8 @@ impl Node {
         self.roster.configured()
     }
 
-    /// Stands for election in every tablet that this node should lead, without waiting for a
-    /// timeout. Groups that hear from a leader refuse. To be called when the other nodes of a
-    /// cluster have started, as far as one knows.
+    /// Campaigns at once in every group of which this node is the preferred leader. A group with a
+    /// live leader refuses. Call it when the cluster's other nodes have started.
     pub async fn claim_leadership(&self) {
         self.engine.maintenance.claim_leadership(self).await;
     }
@@ -117,24 +117,24 @@ impl Node {
     /// Waits until the system tablet serves.
     ///
     /// # Errors
-    /// When it doesn't within several elections.
+    /// If it is still unavailable after several election timeouts.
     pub async fn ready(&self) -> Result<(), TxnError> {
         self.refresh_directory().await
     }
 
-    /// Stops serving and ends the replicas' tasks. What was acknowledged is on disk.
+    /// Stops serving and ends the replicas' tasks. All acknowledged writes are already durable.
     pub async fn shutdown(&self) {
         self.host.shutdown().await;
         self.engine.maintenance.stop(self);
     }
 
-    /// The locks in the tablets that this node leads; of many, the first.
+    /// The locks in the tablets that this node leads. A very long list is truncated.
     #[must_use]
     pub fn locks(&self) -> Vec<TabletLock> {
         self.engine.maintenance.locks(self)
     }
 
-    /// How this node's replicas stand.
+    /// The status of this node's replicas.
     ///
     /// # Errors
     /// When the data can't be read.

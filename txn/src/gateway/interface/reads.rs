@@ -37,7 +37,8 @@ impl Node {
         ask_leader(self, tablet, Request::Get { tablet, keys, at }, Effect::Repeatable).await
     }
 
-    /// When a strong read may read that begins now: all that was acknowledged before is seen then.
+    /// A timestamp for a strong read: it includes every commit that was acknowledged before the
+    /// call.
     ///
     /// # Errors
     /// When the engine has to ask other nodes, and cannot reach them.
@@ -45,7 +46,8 @@ impl Node {
         self.engine.reads.present(self, protocol).await
     }
 
-    /// Refuses unless this node leads a tablet that has these keys, and is about to go on with it.
+    /// Fails unless this node leads the tablet, the tablet covers `range`, and no leadership
+    /// transfer is in progress.
     ///
     /// # Errors
     /// [`TxnError::NotLeader`], [`TxnError::NoSuchTablet`], [`TxnError::Moved`] or, without a majority,
@@ -54,7 +56,8 @@ impl Node {
         self.engine.reads.check_leads(self, tablet, range).await
     }
 
-    /// A view of `range` of a tablet that this node leads, for services that run beside it.
+    /// Opens a view of `range` in a tablet that this node leads, for code that runs at the leader,
+    /// such as a pushed-down scan.
     ///
     /// # Errors
     /// [`TxnError::NotLeader`] when another node leads it.
@@ -67,8 +70,8 @@ impl Node {
         self.engine.reads.open_read(self, tablet, at, range).await
     }
 
-    /// Refuses to have read as of `at` what was planned under an older version of a table's schema than this
-    /// node's replica of a tablet knows of then. To be asked after the view was opened.
+    /// Fails if a read at `at` was planned under a schema version that the local replica knows to
+    /// be outdated by then. Call it after opening the view.
     ///
     /// # Errors
     /// [`TxnError::SchemaChanged`].
@@ -81,10 +84,10 @@ impl Node {
         self.engine.reads.check_schema(self, tablet, (table, version), at)
     }
 
-    /// A view of what is committed in these ranges of a tablet that this node leads, under locks.
+    /// Locks ranges in a tablet that this node leads, and opens a view of their committed rows.
     ///
     /// # Errors
-    /// [`TxnError::Locked`] when another transaction has them for too long.
+    /// [`TxnError::Locked`] if the wait for the locks times out.
     pub async fn open_locked(
         &self,
         tablet: TabletId,
@@ -94,19 +97,20 @@ impl Node {
         self.engine.reads.open_locked(self, tablet, lock, ranges).await
     }
 
-    /// A view of `range` of a tablet at a timestamp in the past, from this node's replica, whether it
-    /// leads or not: for services that run beside it.
+    /// Opens a view of `range` at a past timestamp, from this node's replica. The replica need not
+    /// be the leader.
     ///
     /// # Errors
-    /// [`TxnError::TooFresh`] when the replica doesn't have everything up to that timestamp yet;
-    /// [`TxnError::TooOld`] when it may have something no more.
+    /// [`TxnError::TooFresh`] above the replica's safe time, and [`TxnError::TooOld`] below its
+    /// garbage collection horizon.
     pub async fn open_stale(
         &self,
         tablet: TabletId,
         at: Timestamp,
         range: &KeyRange,
     ) -> Result<TabletRead, TxnError> {
-        // After a wrong clock, the executed epochs can be ahead of the present.
+        // With sequencers, a clock that was too fast may have left committed timestamps ahead of
+        // the present.
         let executed = self.engine.concurrency.snapshot().unwrap_or(Timestamp::MIN);
         if at.since(self.clock().now().latest.max(executed)) > SOON + self.uncertainty().margin() {
             return Err(TxnError::in_the_future());
@@ -127,15 +131,14 @@ impl Node {
         self.engine.reads.open_leased(self, tablet, at, range)
     }
 
-    /// Up to which timestamp this node's replica of a tablet serves reads by itself; `None` if there
-    /// is no replica here.
+    /// The safe time of this node's replica of a tablet; `None` without a replica.
     #[must_use]
     pub fn safe_time(&self, tablet: TabletId) -> Option<Timestamp> {
         self.engine.reads.safe_time(self, tablet)
     }
 
-    /// Reads rows of one tablet by their keys, as they were at a timestamp; `None` for those that
-    /// didn't exist. The nearest replica that can answers.
+    /// Reads rows by key at a past timestamp, from the nearest replica whose safe time has reached
+    /// it. A missing row is `None`.
     ///
     /// # Errors
     /// [`TxnError`].
@@ -150,8 +153,8 @@ impl Node {
         self.at_nearest(tablet, attempt).await
     }
 
-    /// Reads rows of a range of one tablet; as they were at `scan.at`, if that is
-    /// [`ReadAt::Exact`], at the nearest replica that can.
+    /// Scans a range of one tablet. A [`ReadAt::Exact`] scan goes to the nearest replica whose safe
+    /// time allows it, and any other to the leader.
     ///
     /// # Errors
     /// [`TxnError`].
@@ -166,10 +169,9 @@ impl Node {
         self.at_nearest(tablet, attempt).await
     }
 
-    /// Makes `attempt` at replicas of a tablet, those that vote and those that don't, the nearest
-    /// first, until one succeeds; in the end where [`Node::at_leader`] finds its leader.
-    /// [`TxnError::TooFresh`] and what `at_leader` takes for "elsewhere" send it on; any other error
-    /// ends it.
+    /// Calls `attempt` for each replica of a tablet, nearest first, until one succeeds, and finally
+    /// falls back to [`Node::at_leader`]. It continues after the errors that `at_leader` retries,
+    /// and stops at any other.
     ///
     /// # Errors
     /// The last attempt's error.
@@ -181,8 +183,8 @@ impl Node {
         follower_reads::at_nearest(self, tablet, attempt).await
     }
 
-    /// Asks a [lease holder](Self::lease_holder). Returns `None` if it fails, so that the leader has to
-    /// be asked. One that is slow to fail is avoided for a while.
+    /// Awaits a read from a [lease holder](Self::lease_holder). Returns `None` if it fails, and the
+    /// caller must then read from the leader. A holder that is slow to fail is avoided for a while.
     pub async fn at_lease_holder<T>(
         &self,
         holder: NodeId,
@@ -206,9 +208,10 @@ impl Node {
         follower_reads::safe_time_near(self, tablets).await
     }
 
-    /// Finds the leader of a tablet and makes `attempt` there. What certainly wasn't done
-    /// ([`TxnError::NotLeader`], [`TxnError::TooFresh`], [`TxnError::Unavailable`],
-    /// [`TxnError::Storage`], a replica that isn't there) is attempted again elsewhere, for several elections; any other error ends it.
+    /// Calls `attempt` for a tablet's leader, searching for the leader for up to several election
+    /// timeouts. It tries again after [`TxnError::NotLeader`], [`TxnError::TooFresh`],
+    /// [`TxnError::Unavailable`], [`TxnError::Storage`] and [`TxnError::NoSuchTablet`], which all
+    /// mean that nothing was done.
     ///
     /// # Errors
     /// The attempt's last error.

@@ -7,13 +7,12 @@ use crate::api::{Age, TxnError};
 use crate::gateway::{Node, admin, tablet_map};
 
 impl Node {
-    /// The tablets that cover `range`, in the order of their keys. Asks the directory when this
-    /// node's copy of it leaves a gap, for as long as there is one: a tablet that was just split off
-    /// is entered a moment later.
+    /// The tablets that cover `range`, in key order. While the cached tablet map has a gap there,
+    /// as it does just after a split, this refreshes the map and waits.
     ///
     /// # Errors
-    /// [`TxnError::NoSuchTablet`] when the table has no tablet at all, or the directory can't be
-    /// read.
+    /// [`TxnError::NoSuchTablet`] if the table has no tablets; another error if the tablet map
+    /// cannot be read.
     pub async fn tablets(&self, range: &KeyRange) -> Result<Vec<TabletDescriptor>, TxnError> {
         let found = tablet_map::find_tablets(self, range).await;
         match self.tablet_map.abandoned(range) {
@@ -22,7 +21,7 @@ impl Node {
         }
     }
 
-    /// Reads the directory's rows into this node's copy.
+    /// Refreshes this node's cached tablet map from the system tablet.
     ///
     /// # Errors
     /// When the system tablet can't be read.
@@ -32,7 +31,7 @@ impl Node {
         Ok(())
     }
 
-    /// Takes a tablet id that was never used.
+    /// Allocates an unused tablet id.
     ///
     /// # Errors
     /// When the system tablet can't be written.
@@ -40,8 +39,9 @@ impl Node {
         self.new_tablet_id_for(None).await
     }
 
-    /// As [`Self::new_tablet_id`], for a transaction of this age. Without its age, a transaction
-    /// that holds locks can deadlock with one that locks a span of the system tablet.
+    /// As [`Self::new_tablet_id`], with the wound-wait priority of the calling transaction. Without
+    /// that priority, a caller that holds locks could deadlock with a transaction that has locked
+    /// the id counter.
     ///
     /// # Errors
     /// When the system tablet can't be written.
@@ -49,9 +49,9 @@ impl Node {
         tablet_map::take_tablet_id(self, waiter, |id| id, |_| Ok(None)).await
     }
 
-    /// Makes the first tablet of a new root table, whose id is [`new_table`] of the tablet's; it serves
-    /// when this returns. It goes away by itself unless a transaction that has locked its row
-    /// ([`directory_key`]) makes that a live one ([`directory_put`]).
+    /// Creates and opens the first tablet of a new root table, whose id follows from
+    /// [`new_table`](crate::new_table). The tablet is removed again unless a transaction locks its
+    /// row in the tablet map ([`directory_key`]) and commits it as live ([`directory_put`]).
     ///
     /// # Errors
     /// [`TxnError::Refused`] when the nodes can't satisfy the placement.
@@ -66,11 +66,11 @@ impl Node {
         self.plan_tablet_for(None, root_key, change).await
     }
 
-    /// A new tablet: where its replicas go follows from the cluster's default placement with a
-    /// change made to it, and from this node, which leads unless the placement says otherwise.
+    /// Builds the descriptor of a new tablet from the default placement with `change` applied. This
+    /// node is the preferred leader, unless the placement requires another region.
     ///
     /// # Errors
-    /// [`TxnError::Refused`] when the nodes can't satisfy it.
+    /// [`TxnError::Refused`] if the nodes cannot satisfy the placement.
     pub fn new_tablet(
         &self,
         id: TabletId,
@@ -94,42 +94,42 @@ impl Node {
         tablet_map::plan_tablet(self, waiter, root_key, change).await
     }
 
-    /// Opens the replicas of a new tablet that the directory has, and waits until it serves.
+    /// Opens the replicas of a new tablet in the tablet map, and waits until it has a leader.
     ///
     /// # Errors
-    /// When no majority of its replicas could be opened in time. The nodes find the tablet in the
-    /// directory and open it later by themselves.
+    /// If no majority could be opened in time. The nodes will still find the tablet in the map, and
+    /// open it later.
     pub async fn ensure_tablet(&self, descriptor: &TabletDescriptor) -> Result<(), TxnError> {
         self.engine.layout.ensure_tablet(self, descriptor).await
     }
 
-    /// Splits the tablet that holds `key` in front of it, where a directory must begin; the new
-    /// tablet that begins there, which serves when this returns. What is split here stays so until
-    /// [`Node::merge`]; that goes for a tablet that begins there already, too.
+    /// Splits a tablet before `key`, and returns the tablet that begins there once it has a leader.
+    /// The boundary is marked as manual, also if it existed before, so only [`Node::merge`] removes
+    /// it.
     ///
     /// # Errors
-    /// [`TxnError::Refused`] when no directory can begin there.
+    /// [`TxnError::Refused`] if the split would separate a root row from its interleaved rows.
     pub async fn split(&self, key: Vec<u8>) -> Result<TabletId, TxnError> {
         admin::split(self, key, true).await
     }
 
-    /// Hands a tablet's leadership to the replica on `node`, and returns when that leads. It keeps
-    /// it from then on, as far as it can.
+    /// Makes `node` the preferred leader of a tablet, transfers leadership to it, and waits until
+    /// it leads.
     ///
     /// # Errors
-    /// [`TxnError::Refused`] when no voter is there, or the placement wants another region to lead;
-    /// [`TxnError::Unavailable`] when it doesn't take over in time.
+    /// [`TxnError::Refused`] if the node is no voter, or the placement requires another region;
+    /// [`TxnError::Unavailable`] if the transfer times out.
     pub async fn transfer_leader(&self, tablet: TabletId, node: NodeId) -> Result<(), TxnError> {
         let descriptor = admin::look_up(self, tablet).await?;
         self.engine.layout.transfer_leader(self, descriptor, node).await
     }
 
-    /// Moves a tablet's replica from one node to another, and returns when it is there. Where input is
-    /// sequenced, it moves into that node's partition in all regions, and gets a new id.
+    /// Moves a tablet's replica to another node, and waits until the move is complete. With
+    /// sequencers, the tablet moves into that node's partition in all regions, and gets a new id.
     ///
     /// # Errors
-    /// [`TxnError::Refused`] when there is none to be moved, or one is there already, or the
-    /// placement forbids the new place.
+    /// [`TxnError::Refused`] if `from` has no replica, `to` already has one, or the placement
+    /// excludes `to`.
     pub async fn move_replica(
         &self,
         tablet: TabletId,
@@ -139,7 +139,8 @@ impl Node {
         self.engine.layout.move_replica(self, tablet, from, to).await
     }
 
-    /// Merges a tablet with its right neighbour of the same root table; the tablet that is left.
+    /// Merges a tablet with its right neighbour in the same root table, and returns the merged
+    /// tablet.
     ///
     /// # Errors
     /// [`TxnError::Refused`] when it has no such neighbour.
@@ -147,11 +148,11 @@ impl Node {
         admin::merge(self, tablet).await
     }
 
-    /// Changes where the replicas of a range's tablets should be, after splitting at the range's
-    /// ends. Returns when every tablet knows; the replicas move then.
+    /// Splits at both ends of a range, and changes the placement of the tablets in between. Returns
+    /// when they have recorded it; their replicas move afterwards.
     ///
     /// # Errors
-    /// [`TxnError::Refused`] when the nodes can't satisfy it; nothing is changed then.
+    /// [`TxnError::Refused`] if the nodes cannot satisfy the placement. Nothing is changed then.
     pub async fn place(
         &self,
         range: &KeyRange,

@@ -9,8 +9,8 @@ use crate::gateway::Node;
 use crate::gateway::transaction::{self, Transaction, validation};
 
 impl Node {
-    /// Begins a transaction, as old as `age` says if it is another attempt at one that has failed.
-    /// Its commit timestamp will lie above `after`.
+    /// Begins a transaction that will commit above `after`. A retry passes the `age` of its first
+    /// attempt, to keep its wound-wait priority.
     pub fn begin(
         self: &Arc<Self>,
         age: Option<Age>,
@@ -20,15 +20,15 @@ impl Node {
         transaction::begin(self, age, protocol, after)
     }
 
-    /// Has procedures run by this, where transactions are sequenced.
+    /// Sets the callback with which a sequencing engine re-executes procedures.
     pub fn set_procedures(&self, procedures: Arc<dyn Procedures>) {
         self.engine.commits.set_procedures(procedures);
     }
 
-    /// Carries out a write, as a transaction of its own; its commit timestamp.
+    /// Commits a write as a transaction of its own, and returns its timestamp.
     ///
     /// # Errors
-    /// [`TxnError::Unknown`] when the write may have been carried out; otherwise it was not.
+    /// After [`TxnError::Unknown`] the write may have committed. After any other error it has not.
     pub async fn write(&self, request: WriteRequest) -> Result<Timestamp, TxnError> {
         self.engine.commits.write(self, request, None).await
     }

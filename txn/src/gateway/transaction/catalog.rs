@@ -32,7 +32,8 @@ impl Transaction {
         self.state().catalog.as_ref().map(|dependency| (dependency.version, dependency.access))
     }
 
-    /// Moves the dependency forward to `version` or beyond, and returns the version that it has then.
+    /// Revalidates the transaction's catalog lookups against `version` or a later one. Returns the
+    /// version that it now depends on.
     pub(crate) async fn accept_catalog(
         &self,
         version: CatalogVersion,

@@ -7,11 +7,11 @@ use crate::api::{CommitPath, CommitReport, Committed, TxnError};
 use crate::gateway::abandonment;
 
 impl Transaction {
-    /// Commits; the commit timestamp. It is [`Timestamp::MIN`] if nothing was written.
+    /// Commits, and returns the commit timestamp, or [`Timestamp::MIN`] if nothing was written.
     ///
     /// # Errors
-    /// [`TxnError::Unknown`] when it may have been committed; otherwise it was not, and
-    /// [`TxnError::Conflict`] says that it is worth another attempt.
+    /// After [`TxnError::Unknown`] the transaction may have committed. After any other error it has
+    /// not. [`TxnError::Conflict`] means that it should be retried.
     pub async fn commit(&self) -> Result<Timestamp, TxnError> {
         let env = self.node.env();
         let began = env.moment();
@@ -28,27 +28,27 @@ impl Transaction {
         Ok(at)
     }
 
-    /// What its commit came to.
+    /// The timestamp and timing of the commit.
     #[must_use]
     pub fn report(&self) -> CommitReport {
         self.state().report
     }
 
-    /// The way that its commit took.
+    /// The path that the commit took.
     #[must_use]
     pub fn commit_path(&self) -> CommitPath {
         self.state().path
     }
 
-    /// After its commit was given up where it stood: keeps it from taking effect, if that is still
-    /// possible. False if it may have been committed, or may yet be.
+    /// Tries to abort the transaction after the future of [`Self::commit`] was dropped. Returns
+    /// false if it may have committed, or still may.
     pub async fn cancel(&self) -> bool {
         self.node.engine.commits.cancel(self).await
     }
 
-    /// Ends it without effect.
+    /// Aborts the transaction and releases its locks.
     pub fn roll_back(&self) {
-        if !std::mem::replace(&mut self.state().over, true) {
+        if !std::mem::replace(&mut self.state().has_ended, true) {
             self.concurrency().release(self);
         }
     }
@@ -57,7 +57,7 @@ impl Transaction {
 async fn commit_writes(txn: &Transaction) -> Result<Committed, TxnError> {
     let (writes, size) = {
         let mut state = txn.state();
-        if std::mem::replace(&mut state.over, true) {
+        if std::mem::replace(&mut state.has_ended, true) {
             return Err(TxnError::Conflict);
         }
         let size = state.writes.size();

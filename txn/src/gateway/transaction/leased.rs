@@ -6,28 +6,31 @@ use meridian_truetime::Timestamp;
 use super::Transaction;
 use crate::api::{Leased, READ_LEASE, ReadAt, TxnError};
 
-/// A transaction locks what it reads once it has read this many ranges under leases. That bounds the
-/// request that may have to lock them.
-const MOST_RANGES: usize = 4_096;
+/// After this many leased ranges, a transaction locks its further reads. That bounds the size of
+/// the request that locks the leased ranges if a lease expires.
+const MAX_RANGES: usize = 4_096;
 
 impl Transaction {
-    /// How it reads under a lease now, or `None` if it has to lock.
+    /// The timestamp bounds for a read under a read lease, or `None` if the transaction has to lock
+    /// instead.
     #[must_use]
     pub fn lease_read(&self) -> Option<ReadAt> {
         let (state, now) = (self.state(), self.node.clock().now().latest);
         let age = self.age();
-        // Its earlier attempts may have outlasted their leases. Under locks its age protects it.
+        // A retry of a long transaction could outlast its leases again. With locks, wound-wait lets
+        // it finish.
         let may_starve = age.first != self.id() && now.since(age.began) > READ_LEASE;
         let ranges: usize = state.leased.values().map(|leased| leased.ranges.len()).sum();
-        (!may_starve && ranges < MOST_RANGES)
+        (!may_starve && ranges < MAX_RANGES)
             .then_some(ReadAt::Strong { min: state.after, began: now })
     }
 
-    /// To be called after a read. If that may have shown a commit from after the end of one of its leases,
-    /// this makes sure that the commit has not changed what was read under the lease.
+    /// Call this after each read. If the read may have seen a commit from after the end of one of
+    /// the transaction's read leases, this locks the leased ranges and checks that they are
+    /// unchanged.
     ///
     /// # Errors
-    /// [`TxnError::Conflict`] if it has.
+    /// [`TxnError::Conflict`] if they have changed.
     pub async fn check_leased_reads(&self) -> Result<(), TxnError> {
         let has_passed = {
             let state = self.state();
@@ -36,7 +39,8 @@ impl Transaction {
         if has_passed { self.check_locks().await } else { Ok(()) }
     }
 
-    /// It has read ranges of a tablet that stay as they are from `at` to `until`.
+    /// Records that the transaction has read ranges that a lease keeps unchanged from `at` to
+    /// `until`.
     pub fn read_under_lease(
         &self,
         tablet: TabletId,

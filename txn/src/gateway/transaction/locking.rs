@@ -15,14 +15,14 @@ use crate::gateway::active_transactions::LockEpochs;
 use crate::gateway::requests::Request;
 use crate::gateway::rpc::{Effect, Rpc};
 
-/// Longer than anybody waits.
+/// Represents [`Wait::Forever`] in requests.
 const UNLIMITED_WAIT: Duration = Duration::from_secs(u32::MAX as u64);
 
 /// A request for locks in one tablet.
 #[derive(Debug)]
 pub struct Locking {
     env: Env,
-    stamp: TxnMeta,
+    meta: TxnMeta,
     mode: Mode,
     tablet: TabletId,
     held: Arc<LockEpochs>,
@@ -32,22 +32,23 @@ pub struct Locking {
 }
 
 impl Locking {
-    /// What to send to the tablet.
+    /// The lock request to send to the tablet, with the remaining wait time.
     #[must_use]
     pub fn lock(&self) -> TxnLock {
         let held = self.held.get(self.tablet);
-        let (stamp, mode) = (self.stamp, self.mode);
+        let (stamp, mode) = (self.meta, self.mode);
         let wait = self.until.map_or(UNLIMITED_WAIT, |until| until.since(self.env.moment()));
         TxnLock { stamp, mode, held, wait, snapshot: self.snapshot }
     }
 
-    /// How long it has been going on: before the last time of asking, that was spent waiting.
+    /// The time since the first attempt of this request.
     #[must_use]
     pub fn waited(&self) -> Duration {
         self.env.moment().since(self.began)
     }
 
-    /// Whether to ask again after this error: another has the locks, and there is time left.
+    /// Whether to repeat the request after this error: the locks are taken, and the deadline has
+    /// not passed.
     #[must_use]
     pub fn goes_on(&self, error: &TxnError) -> bool {
         *error == TxnError::Locked && self.until.is_none_or(|until| self.env.moment() < until)
@@ -55,19 +56,19 @@ impl Locking {
 }
 
 impl Transaction {
-    /// Prepares to ask for locks in a tablet; from here on it is one that this transaction concerns.
-    /// What comes of it is to be told by [`Transaction::granted`].
+    /// Starts a lock request, and adds the tablet to those that the transaction keeps alive and
+    /// finally releases. Pass the response to [`Transaction::granted`].
     ///
     /// # Errors
-    /// [`TxnError::Conflict`] when it is over.
+    /// [`TxnError::Conflict`] if the transaction has ended.
     pub fn locking(&self, tablet: TabletId, mode: Mode, wait: Wait) -> Result<Locking, TxnError> {
-        if self.state().over {
+        if self.state().has_ended {
             return Err(TxnError::Conflict);
         }
         Ok(self.enlist(tablet, mode, wait))
     }
 
-    /// The same when its commit has begun.
+    /// As [`Self::locking`], but also allowed during the commit.
     pub(crate) fn enlist(&self, tablet: TabletId, mode: Mode, wait: Wait) -> Locking {
         if self.snapshot().is_none() {
             self.node.transactions.enlist(self.id(), &self.held, tablet);
@@ -80,13 +81,13 @@ impl Transaction {
         let env = Arc::clone(self.node.env());
         let (began, until, held) = (env.moment(), wait.until(&env), Arc::clone(&self.held));
         let snapshot = self.snapshot();
-        Locking { env, stamp: self.stamp, mode, tablet, held, began, until, snapshot }
+        Locking { env, meta: self.meta, mode, tablet, held, began, until, snapshot }
     }
 
-    /// A tablet has granted locks, and answered what it had then.
+    /// Records that a tablet has granted a lock request, and served the read at `at`.
     ///
     /// # Errors
-    /// [`TxnError::Conflict`] when those that it granted before are lost.
+    /// [`TxnError::Conflict`] if the transaction has lost its earlier locks in that tablet.
     pub fn granted(
         &self,
         locking: &Locking,
@@ -103,12 +104,13 @@ impl Transaction {
         self.held.on_grant(locking.tablet, hold)
     }
 
-    /// Makes sure that all that it has read is so still, by asking for its locks: who is about to conclude
-    /// something for good from what several tablets said does that first. What one tablet has said needs
-    /// none of it, for every answer depends on the locks there. Where there are no locks, the sequencers are asked.
+    /// Checks that all reads so far are consistent with each other. Call it before reporting a
+    /// result that depends on several tablets, such as a constraint violation. With locking, it
+    /// asks each tablet whether the locks are intact; one tablet alone checks that at every read.
+    /// Otherwise it validates the read set.
     ///
     /// # Errors
-    /// [`TxnError::Conflict`] when it has lost locks: begin anew.
+    /// [`TxnError::Conflict`] if a read is no longer valid. Retry the transaction.
     pub async fn check_locks(&self) -> Result<(), TxnError> {
         self.concurrency().check_reads(self).await
     }

@@ -1,16 +1,11 @@
-//! OptimisticReads-write transactions at their gateway. Reads take locks where the engine has them, and writes
+//! Read-write transactions at their gateway. Reads take locks where the engine has them, and writes
 //! are buffered until the commit (Corbett et al., *Spanner*, OSDI 2012, section 4.2.1).
 //!
-//! A transaction that concerns one tablet commits with one entry of its log; one that writes to several
-//! or reads elsewhere by two-phase commit (`crate::spanner::commit`); one that writes nothing asks every tablet
-//! that it has read from whether its locks held. While it lasts, its gateway tells those tablets that
-//! it lives; when that is silent, the locks go.
+//! While a transaction runs, its gateway sends heartbeats to the tablets in which it has locks.
+//! Without them, the tablets release the locks.
 //!
-//! # Caveats
-//!
-//! * A scan locks all of the range that it asks for.
-//! * A tablet that is split, merged or led by another node takes away the locks of those that have not
-//!   voted yet: they end with [`TxnError::Conflict`].
+//! A scan locks the whole range that it asks for. A split, merge or leader change drops the locks
+//! of transactions that have not voted yet, and those fail with [`TxnError::Conflict`].
 
 mod catalog;
 mod commit;
@@ -35,22 +30,22 @@ use crate::api::{
 };
 use crate::sync::lock;
 
-/// A write buffer is spilled when it has the size of this many staged pieces: 16 MiB by default.
-const SPILL_PIECES: usize = 64;
+/// A write buffer is spilled when it reaches the size of this many chunks: 16 MiB by default.
+const SPILL_CHUNKS: usize = 64;
 
-/// A read-write transaction. Dropped, it is rolled back.
+/// A read-write transaction. Dropping it rolls it back.
 #[derive(Debug)]
 pub struct Transaction {
     pub(crate) node: Arc<Node>,
-    pub(crate) stamp: TxnMeta,
+    pub(crate) meta: TxnMeta,
     pub(crate) protocol: CommitProtocol,
     /// When this attempt began, by [`CommitProtocol::present`].
     pub(crate) began: Timestamp,
-    /// The same by the node's timer.
+    /// When this attempt began, by the node's monotonic timer.
     pub(crate) begun: Moment,
     state: Mutex<State>,
     pub(crate) held: Arc<LockEpochs>,
-    /// The ranges that were passed to [`Transaction::reserve`]. Locked while one is reserved.
+    /// The ranges that were passed to [`Transaction::reserve`]. The mutex serializes those calls.
     pub(crate) announced: tokio::sync::Mutex<Vec<KeyRange>>,
 }
 
@@ -62,25 +57,25 @@ impl Transaction {
     /// The transaction's identity.
     #[must_use]
     pub fn id(&self) -> TxnId {
-        self.stamp.id
+        self.meta.id
     }
 
-    /// How old it is; for another attempt.
+    /// The transaction's wound-wait priority, which a retry should reuse.
     #[must_use]
     pub fn age(&self) -> Age {
-        self.stamp.age
+        self.meta.age
     }
 
-    /// Everything that it has seen was committed up to here.
+    /// A timestamp at or above every commit that the transaction has seen.
     #[must_use]
     pub fn seen(&self) -> Timestamp {
         self.state().after
     }
 
-    /// It was planned under this version of a table's schema.
+    /// Records the schema version of a table that a statement was planned under.
     ///
     /// # Errors
-    /// [`TxnError::SchemaChanged`] if an earlier part of it was planned under another.
+    /// [`TxnError::SchemaChanged`] if an earlier statement used another version.
     pub fn planned_under(&self, table: u64, version: u64) -> Result<(), TxnError> {
         let mut state = self.state();
         let at = state.after;
@@ -101,7 +96,7 @@ impl Transaction {
         self.state().schema.remove(&table);
     }
 
-    /// How many tables it has recorded a schema version for.
+    /// The number of tables with a recorded schema version.
     #[must_use]
     pub fn planned_tables(&self) -> usize {
         self.state().planned.len()
@@ -116,16 +111,17 @@ impl Transaction {
         }
     }
 
-    /// Its commit gives a table this version of the schema: what it writes itself is planned under it.
+    /// Records that the commit gives a table a new schema version, which the transaction's own
+    /// writes already use.
     pub fn alters(&self, table: u64, version: u64) {
         let mut state = self.state();
         state.schema.insert(table, version);
         state.read.raised.insert(table, version);
     }
 
-    /// Its commit gives a table this version of the schema, and from then on the tablets that hold keys
-    /// of `range` serve and take nothing that was planned under an older one; `u64::MAX` ends the table.
-    /// All of the range must be locked ([`Transaction::lock`]).
+    /// Records that the commit gives a table a new schema version, and makes the tablets in `range`
+    /// refuse older versions from then on. `u64::MAX` drops the table. The caller must have locked
+    /// the whole range ([`Transaction::lock`]).
     pub fn fences(&self, table: u64, version: u64, range: KeyRange) {
         let mut state = self.state();
         state.schema.remove(&table);
@@ -133,31 +129,31 @@ impl Transaction {
         state.fences.insert(table, (version, range));
     }
 
-    /// How long its commit waits for the locks that it hasn't got yet.
+    /// Sets how long the commit may wait for its write locks.
     pub fn set_wait(&self, wait: Wait) {
         self.state().wait = wait;
     }
 
-    /// Its changes so far, except those that were [spilled](Self::spill); later ones are not seen there.
+    /// A snapshot of the buffered writes, without those that were [spilled](Self::spill).
     #[must_use]
     pub fn changes(&self) -> Arc<Changes> {
         Arc::clone(self.state().writes.changes())
     }
 
-    /// All its changes so far; later ones are not seen there.
+    /// A snapshot of all buffered writes.
     #[must_use]
     pub fn own_writes(&self) -> OwnWrites {
         self.state().writes.own_writes()
     }
 
-    /// Moves its changes from memory to disk if they are many, and if the engine can commit them from
-    /// there. One read may bring back `read_limit` bytes of them.
+    /// Moves the buffered writes to disk if they are large, and if the engine can commit them from
+    /// there. A later read may load at most `read_limit` bytes of them.
     ///
     /// # Errors
     /// When the disk fails. The transaction can then only be rolled back.
     pub fn spill(&self, read_limit: usize) -> Result<(), TxnError> {
         let (node, writes) = (&self.node, &mut self.state().writes);
-        if writes.size() < node.chunk_bytes.saturating_mul(SPILL_PIECES)
+        if writes.size() < node.chunk_bytes.saturating_mul(SPILL_CHUNKS)
             || !node.engine.commits.streams_writes()
         {
             return Ok(());
@@ -165,18 +161,18 @@ impl Transaction {
         writes.spill(&node.storage.data, read_limit)
     }
 
-    /// About how many bytes its changes take in memory.
+    /// The approximate memory use of the buffered writes in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
         self.state().writes.memory()
     }
 
-    /// A place to go back to.
+    /// Creates a savepoint.
     pub fn savepoint(&self) -> Savepoint {
         self.state().writes.savepoint()
     }
 
-    /// Takes back all changes since; its locks stay.
+    /// Undoes the writes since a savepoint. The locks are kept.
     pub fn roll_back_to(&self, savepoint: Savepoint) {
         self.state().writes.roll_back(savepoint);
     }
@@ -186,7 +182,7 @@ impl Transaction {
         self.state().writes = WriteBuffer::default();
     }
 
-    /// How often it has changed a row since it began or discarded its writes.
+    /// The number of row changes since the transaction began or discarded its writes.
     #[must_use]
     pub fn write_count(&self) -> u64 {
         self.state().writes.count()
@@ -217,7 +213,7 @@ impl Transaction {
         self.state().writes.delete(key);
     }
 
-    /// Takes back what it has written there so far.
+    /// Removes the buffered write of a key.
     pub fn discard(&self, key: Vec<u8>) {
         self.state().writes.discard(key);
     }
@@ -235,7 +231,7 @@ impl Drop for Transaction {
     }
 }
 
-/// Who a new transaction is.
+/// The id and wound-wait priority for a new transaction.
 pub(crate) fn new_meta(node: &Node) -> TxnMeta {
     let id = node.transactions.next_id();
     TxnMeta { id, age: Age { began: node.clock().now().latest, first: id } }
@@ -248,12 +244,12 @@ pub(super) fn begin(
     protocol: CommitProtocol,
     after: Timestamp,
 ) -> Transaction {
-    let mut stamp = new_meta(node);
-    stamp.age = age.unwrap_or(stamp.age);
+    let mut meta = new_meta(node);
+    meta.age = age.unwrap_or(meta.age);
     let state = State { after, ..State::default() };
     Transaction {
         node: Arc::clone(node),
-        stamp,
+        meta,
         protocol,
         began: protocol.present(node.clock().now()),
         begun: node.env().moment(),

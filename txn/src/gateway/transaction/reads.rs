@@ -15,15 +15,15 @@ use crate::gateway::requests::{Request, Stale};
 use crate::gateway::rpc::{Effect, ask};
 use crate::gateway::tablet_map::tablet_of;
 
-/// How often a read looks for the tablets that cover it, after they were split or merged.
+/// How often a read is routed again after tablets were split or merged.
 const MAX_REROUTES: u32 = 20;
 
 impl Transaction {
-    /// Reads rows by their keys, its own changes included; nobody else writes them until it ends. With
-    /// [`Mode::Update`] for those that it is about to change.
+    /// Locks keys until the transaction ends, and reads their rows, including the transaction's own
+    /// writes. Use [`Mode::Update`] for rows that will be written.
     ///
     /// # Errors
-    /// [`TxnError::Conflict`] when it has lost its locks: begin anew.
+    /// [`TxnError::Conflict`] if the transaction has lost its locks, and must be retried.
     pub async fn get(
         &self,
         keys: Vec<Vec<u8>>,
@@ -74,18 +74,19 @@ impl Transaction {
             }
         }
         if self.state().read.is_fixed {
-            // Other nodes, which have found them, don't take it for a conflict.
+            // A re-executed procedure must have the same outcome on all nodes, so a local routing
+            // failure cannot count as a conflict.
             let reason = "its tablets keep changing".to_owned();
             return Err(TxnError::Unavailable { tablet: TabletId::new(0), reason });
         }
         Err(TxnError::Conflict)
     }
 
-    /// Reads the rows of a range in the order of their keys, its own changes included; nobody else
-    /// writes there until it ends.
+    /// Locks a range until the transaction ends, and reads its rows in key order, including the
+    /// transaction's own writes.
     ///
     /// # Errors
-    /// [`TxnError::Conflict`] when it has lost its locks: begin anew.
+    /// [`TxnError::Conflict`] if the transaction has lost its locks, and must be retried.
     pub async fn scan(
         &self,
         range: KeyRange,
@@ -103,16 +104,17 @@ impl Transaction {
         Ok(rows.into_values().collect())
     }
 
-    /// Keeps everybody else out of a range until it ends.
+    /// Locks a range exclusively until the transaction ends.
     ///
     /// # Errors
-    /// [`TxnError::Conflict`] when it has lost its locks: begin anew.
+    /// [`TxnError::Conflict`] if the transaction has lost its locks, and must be retried.
     pub async fn lock(&self, range: &KeyRange, wait: Wait) -> Result<(), TxnError> {
         read_range(self, range, Mode::Exclusive, wait, 0).await.map(drop)
     }
 }
 
-/// Locks all of a range; of each of its tablets, the first rows, without its own changes.
+/// Locks a range and reads its committed rows, in pages of `limit` rows. With a limit of 0, it only
+/// locks.
 async fn read_range(
     txn: &Transaction,
     range: &KeyRange,

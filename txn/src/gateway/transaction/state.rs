@@ -18,7 +18,7 @@ pub enum Wait {
     /// Until it is granted.
     #[default]
     Forever,
-    /// So long; not at all, if that is zero.
+    /// At most this long. Zero means not to wait.
     For(Duration),
 }
 
@@ -33,41 +33,43 @@ impl Wait {
 
 #[derive(Debug, Default)]
 pub(crate) struct State {
-    /// The commit timestamp lies above this: what the session, and this transaction, has seen.
+    /// The highest timestamp that the session or this transaction has seen. The commit must be
+    /// above it.
     pub(crate) after: Timestamp,
     pub(crate) schema: BTreeMap<u64, u64>,
     /// The tables of `schema`, in the order of their first use.
     pub(super) planned: Vec<u64>,
-    /// Tables whose older versions no tablet serves any more that holds these keys.
+    /// For each altered table, its new schema version and the range whose tablets must refuse older
+    /// ones.
     pub(crate) fences: BTreeMap<u64, (u64, KeyRange)>,
     pub(crate) catalog: Option<CatalogDependency>,
     /// The tablets of dropped tables that could not be locked, each with its table.
     pub(crate) abandoned: BTreeMap<TabletId, u64>,
     pub(crate) writes: WriteBuffer,
-    /// What it has read, where there are no locks.
+    /// The read set, if the engine validates reads instead of locking.
     pub(crate) read: OptimisticReads,
-    /// What it has read of global tables without locks.
+    /// The reads of global tables that rely on read leases instead of locks.
     pub(crate) leased: BTreeMap<TabletId, Leased>,
-    /// How long its commit waits for locks.
+    /// How long the commit may wait for locks.
     pub(crate) wait: Wait,
-    /// It has ended, or the commit was asked for.
-    pub(crate) over: bool,
-    /// The tablet that was asked for the commit.
-    pub(crate) asked: Option<TabletId>,
-    /// How long it has waited for locks.
+    /// Whether the commit or rollback has begun.
+    pub(crate) has_ended: bool,
+    /// The tablet to which the commit request was sent.
+    pub(crate) commit_sent_to: Option<TabletId>,
+    /// The total time spent waiting for locks.
     pub(crate) lock_wait: Duration,
-    /// What came of its requests since somebody wanted to know.
+    /// The statistics since the last call of `take_visits`.
     pub(crate) visits: Visits,
     pub(crate) report: CommitReport,
     pub(crate) path: CommitPath,
 }
 
-/// The ranges that a transaction has read without locks, and may go on reading.
+/// A shared handle to the read set of a transaction that takes no locks.
 #[derive(Clone, Debug, Default)]
 pub struct ReadRanges(pub(super) Arc<Mutex<BTreeSet<KeyRange>>>);
 
 impl ReadRanges {
-    /// Something was read.
+    /// Adds ranges to the read set.
     pub fn add(&self, ranges: impl IntoIterator<Item = KeyRange>) {
         self.lock().extend(ranges);
     }
@@ -77,33 +79,32 @@ impl ReadRanges {
     }
 }
 
-/// What a transaction has read without locks.
+/// The state of a transaction that reads a snapshot without locks.
 #[derive(Debug, Default)]
 pub(crate) struct OptimisticReads {
-    /// How long it has waited for other partitions, and until when.
+    /// The total wait for other partitions, and when the last such wait ended.
     pub(super) remote: (Duration, Option<Moment>),
-    /// All of it as of then.
+    /// The snapshot timestamp, protected from garbage collection.
     pub(super) at: Option<Reading>,
-    /// The transaction cannot restart at a later timestamp ([`Node::begin_at`]).
+    /// Whether this is the re-execution of a procedure, which must read at exactly its snapshot.
     pub(crate) is_fixed: bool,
     pub(crate) ranges: ReadRanges,
-    /// The schema versions that it makes the oldest that will do.
+    /// The new schema version of each table that the transaction alters.
     pub(crate) raised: BTreeMap<u64, u64>,
     /// The encoded procedure call, if the transaction consists of that call only.
     pub(crate) call: Option<Vec<u8>>,
     /// The result of `call`, if the procedure was re-executed.
     pub(crate) answer: Option<Vec<u8>>,
-    /// The ranges that it has reserved. Dropping this releases them.
+    /// The reserved ranges. Dropping the sender ends the reservation.
     pub(crate) reserved: Option<watch::Sender<Vec<KeyRange>>>,
 }
 
-/// Which tablets were asked for something, and what that took: of all of them together, also where they were
-/// asked at the same time.
+/// Statistics about a transaction's requests. Concurrent requests are added up.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Visits {
-    /// The tablets.
+    /// The tablets that were used.
     pub tablets: BTreeSet<TabletId>,
-    /// Who has answered for them.
+    /// The nodes that served them.
     pub nodes: BTreeSet<NodeId>,
     /// How many requests went to other nodes.
     pub round_trips: u32,
@@ -112,7 +113,7 @@ pub struct Visits {
 }
 
 impl Visits {
-    /// A node has answered for a tablet, after so many requests to other nodes.
+    /// Records that a node served a tablet, after this many remote requests.
     pub fn add(&mut self, tablet: TabletId, node: NodeId, round_trips: u32) {
         self.tablets.insert(tablet);
         self.nodes.insert(node);

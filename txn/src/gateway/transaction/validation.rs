@@ -14,7 +14,7 @@ use crate::api::{CommitProtocol, Computed, TxnError};
 use crate::gateway::Node;
 
 impl Transaction {
-    /// When it reads, where there are no locks.
+    /// The transaction's snapshot timestamp, chosen at the first call. `None` if it uses locks.
     pub(crate) fn snapshot(&self) -> Option<Timestamp> {
         let visible = self.concurrency().snapshot()?;
         let mut state = self.state();
@@ -22,8 +22,9 @@ impl Transaction {
         Some(state.read.at.get_or_insert_with(|| self.node.readers().read_at(at)).at())
     }
 
-    /// Reads at `at` from now on. The caller has found the `checked` ranges of the read set unchanged.
-    /// Nothing happens if there are more by now, or if an open scan may add some from the old snapshot.
+    /// Moves the snapshot forward to `at`, after the caller has validated `checked` ranges of the
+    /// read set. Does nothing if the read set has grown since, or if an open scan could still add
+    /// to it.
     pub(crate) fn advance_snapshot(&self, at: Timestamp, checked: usize) {
         let read = &mut self.state().read;
         let is_complete =
@@ -33,25 +34,27 @@ impl Transaction {
         }
     }
 
-    /// It is about to read all of these ranges: where there are no locks, they must be the same when it commits.
+    /// Adds ranges to the read set that the commit validates. Does nothing if the transaction uses
+    /// locks.
     pub fn reads(&self, ranges: impl IntoIterator<Item = KeyRange>) {
         if let Some(read) = self.read_ranges() {
             read.add(ranges);
         }
     }
 
-    /// Where to say what it has read, if there are no locks: for who doesn't know that before.
+    /// A handle to the read set, for a scan that learns its extent while it runs. `None` if the
+    /// transaction uses locks.
     #[must_use]
     pub fn read_ranges(&self) -> Option<ReadRanges> {
         self.concurrency().snapshot().map(|_| self.state().read.ranges.clone())
     }
 
-    /// A tablet has answered what it was asked at that moment.
+    /// Accounts for a read that was sent at `asked`, if it went to another partition.
     pub(crate) fn answered(&self, tablet: TabletId, asked: Moment) {
         if self.concurrency().is_remote(tablet) {
             let now = self.node.env().moment();
             let (waited, until) = &mut self.state().read.remote;
-            // Several may be asked at once.
+            // Count overlapping reads only once.
             *waited += now.since(until.replace(now).map_or(asked, |until| until.max(asked)));
         }
     }
@@ -64,7 +67,8 @@ impl Transaction {
         }
     }
 
-    /// What came of a read. If what was there when it began isn't kept any more, it ends as it would when it commits.
+    /// Maps the error of a read. A snapshot that was garbage collected becomes a conflict, as it
+    /// would at the commit, so that the transaction is retried.
     #[must_use]
     pub fn read_error(&self, error: TxnError) -> TxnError {
         match error {
@@ -79,7 +83,7 @@ impl Transaction {
         self.state().read.answer.take()
     }
 
-    /// What it would write, and under which versions of tables' schemas it was planned; it ends with that.
+    /// The buffered writes and schema versions, as the result of a re-executed procedure.
     #[must_use]
     pub fn computed(&self, answer: Vec<u8>) -> Computed {
         let state = self.state();

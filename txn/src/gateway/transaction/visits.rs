@@ -11,24 +11,25 @@ use crate::api::TxnError;
 use crate::gateway::rpc::{Effect, Rpc, ask};
 
 impl Transaction {
-    /// What its requests have come to since this was last asked.
+    /// Returns the request statistics, and resets them.
     pub fn take_visits(&self) -> Visits {
         std::mem::take(&mut self.state().visits)
     }
 
-    /// For it, a node has answered for a tablet, after so many requests to other nodes.
+    /// Records that a node served a tablet, after this many remote requests.
     pub fn visited(&self, tablet: TabletId, node: NodeId, round_trips: u32) {
         self.state().visits.add(tablet, node, round_trips);
     }
 
-    /// It has waited for locks.
+    /// Records time spent waiting for locks.
     pub fn waited(&self, lock_wait: Duration) {
         let mut state = self.state();
         state.lock_wait += lock_wait;
         state.visits.lock_wait += lock_wait;
     }
 
-    /// Asks a tablet's leader; what it says, and how long it took to say so.
+    /// Sends a request to a tablet's leader. Returns the response, and the duration of the attempt
+    /// that succeeded.
     pub(crate) async fn ask<T: DeserializeOwned + Send>(
         &self,
         tablet: TabletId,
@@ -38,7 +39,7 @@ impl Transaction {
         let (node, env) = (&self.node, self.node.env());
         let (mut leader, mut sent, mut round_trips) = (None, env.moment(), 0);
         let asked = node.at_leader(tablet, |to| {
-            // Whoever was asked before didn't lead.
+            // Only the last attempt reaches the leader, so each one overwrites these.
             (leader, sent) = (Some(to), env.moment());
             round_trips += u32::from(to != node.id());
             ask(node, to, tablet, request.clone(), effect)

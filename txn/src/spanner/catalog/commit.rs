@@ -17,14 +17,14 @@ use crate::spanner::leader::locks::write_locks;
 use crate::spanner::requests::{CatalogRequest, Request};
 use crate::tablets::map::SYSTEM_TABLET;
 
-/// A commit relies on the lease only if it has this much time left.
+/// A commit relies on the catalog lease only if that has this much time left.
 const MARGIN: Duration = Duration::from_secs(1);
 
-/// How often a commit looks for a lease before it locks the row.
+/// How often a commit tries to get a catalog lease before it locks the version row instead.
 const ATTEMPTS: u32 = 3;
 
-/// Makes sure that the catalog has an accepted version at the commit timestamp. Returns the
-/// lease that limits the timestamp, if the commit relies on one.
+/// Ensures that the transaction's catalog lookups will be valid at its commit timestamp, with the
+/// catalog lease or with a lock on the version row. Returns the lease, if it is used.
 pub(crate) async fn secure_catalog<'t>(
     txn: &'t Transaction,
     parts: &BTreeMap<TabletId, TabletWrites>,
@@ -45,7 +45,8 @@ pub(crate) async fn secure_catalog<'t>(
     lock_catalog(txn, parts, Mode::Shared).await.map(|()| None)
 }
 
-/// A transaction without writes is serialized at the highest timestamp that it has seen.
+/// Validates the catalog lookups of a transaction without writes, at the timestamp at which it is
+/// serialized.
 async fn check_read_only(txn: &Transaction) -> Result<(), TxnError> {
     let at = txn.seen().max(txn.began);
     let version = match txn.node.catalog_version_at(at) {
@@ -59,7 +60,8 @@ async fn check_read_only(txn: &Transaction) -> Result<(), TxnError> {
     txn.accept_catalog(version).await.map(drop)
 }
 
-/// Begins a commit under the lease. Returns `None` if this gateway gets none that lasts.
+/// Registers a commit under the catalog lease. Returns `None` if the gateway cannot get a lease
+/// that lasts long enough.
 pub(crate) async fn pin_catalog(txn: &Transaction) -> Result<Option<Pin<'_>>, TxnError> {
     let (node, holder) = (&txn.node, &txn.node.spanner().catalog);
     let needed = || -> Timestamp { node.clock().now().latest.max(txn.seen()).plus(MARGIN) };
@@ -97,13 +99,14 @@ async fn lock_catalog(
 
     let locking = txn.enlist(SYSTEM_TABLET, mode, wait);
     let request = |lock| {
-        // One lock on a span of many catalog rows includes the version row too early, so a
-        // deadlock is possible after all. Wound-wait resolves it.
+        // The version row is normally locked last, so waiting for it cannot deadlock. An escalated
+        // range lock can cover it early, though, so fall back to wound-wait after a long wait.
         let wounds = locking.waited() > 2 * TERM;
         Request::Catalog(CatalogRequest::Lock { lock, writes: own.clone(), wounds })
     };
     let version = ask_locked(txn, &locking, request).await?;
 
-    // If the catalog has moved further, the lock is lost and the commit fails.
+    // The catalog can be newer than `version` only if the lock was lost, and the commit then fails
+    // anyway.
     txn.accept_catalog(version).await.map(drop)
 }

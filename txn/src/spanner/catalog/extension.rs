@@ -21,11 +21,11 @@ use crate::gateway::transaction::Transaction;
 use crate::spanner::requests::{CatalogRequest, Request};
 use crate::tablets::map::SYSTEM_TABLET;
 
-/// A window lasts this long, plus the round trips of the prepare phase.
+/// The base length of a [`Window`]. The round trips of the prepare phase are added to it.
 const WINDOW: Duration = Duration::from_millis(200);
 
 impl Window {
-    /// Asks the gateway for a later window, at the coordinator.
+    /// Called by the coordinator to ask the gateway for a window above `above`.
     pub(crate) async fn extend(
         self,
         node: &Node,
@@ -37,7 +37,8 @@ impl Window {
     }
 }
 
-/// Runs a commit with a first window, and grants later ones until it ends.
+/// Runs a two-phase commit with an initial [`Window`], and serves the coordinator's requests for
+/// later ones until it ends.
 pub(crate) async fn commit_in_windows<'t, F: Future<Output = Result<Committed, TxnError>>>(
     txn: &'t Transaction,
     first: Option<Pin<'t>>,

@@ -14,7 +14,7 @@ pub(crate) struct Grants {
     silent: BTreeMap<HolderId, Timestamp>,
     /// The end of the leases that earlier leaders may have granted, until it has passed.
     inherited: Option<Timestamp>,
-    /// No lease that has ended was used above this timestamp.
+    /// The highest timestamp at which a returned or expired lease may have been used.
     highest: Timestamp,
     count: u64,
 }
@@ -27,7 +27,7 @@ pub(crate) struct Granted {
     number: u64,
 }
 
-/// A holder's reaction to a message.
+/// A lease holder's response to a ping or a revocation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Reply {
     Silent,
@@ -48,7 +48,8 @@ pub(crate) enum Step {
 }
 
 impl Grants {
-    /// Those of a new leader, whose predecessors have taken timestamps up to `above`.
+    /// The state of a new leader. Its predecessors may have granted leases at any time up to
+    /// `above`.
     pub(crate) fn inherited(above: Timestamp) -> Self {
         Self { inherited: Some(above.plus(TERM)), ..Self::default() }
     }
@@ -95,7 +96,7 @@ impl Grants {
         match reply {
             Reply::Silent => drop(self.silent.insert(holder, lease.until.plus(TERM))),
             Reply::Alive => drop(self.silent.remove(&holder)),
-            // The reply says nothing about a later grant.
+            // Ignore the reply if the lease was renewed after the request was sent.
             Reply::Returned(_) if self.leases.get(&holder) != Some(&lease) => {}
             Reply::Returned(highest) => {
                 self.leases.remove(&holder);

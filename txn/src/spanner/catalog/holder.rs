@@ -20,7 +20,8 @@ use crate::spanner::requests::{CatalogRequest, Request};
 use crate::sync::lock;
 use crate::tablets::map::SYSTEM_TABLET;
 
-/// How long a holder waits for its commits in flight before it answers that it still has some.
+/// How long a revocation waits for this gateway's commits in flight before it reports that the
+/// lease is still in use.
 const DRAIN: Duration = Duration::from_millis(200);
 
 #[derive(Debug)]
@@ -32,8 +33,8 @@ pub(crate) struct LeaseHolder {
     commits: Mutex<BTreeMap<TxnId, mpsc::UnboundedSender<Extension>>>,
 }
 
-/// A commit that relies on the lease. If it is dropped without an outcome, the lease cannot be
-/// given up before it ends.
+/// Marks the catalog lease as used by a commit in flight. If it is dropped without a known outcome,
+/// the gateway cannot return the lease early.
 #[derive(Debug)]
 pub(crate) struct Pin<'h> {
     holder: &'h LeaseHolder,
@@ -87,8 +88,8 @@ impl LeaseHolder {
         Some(Pin { holder: self, ticket })
     }
 
-    /// Asks the leader for the present version and a lease. With `waits`, the leader first lets a
-    /// change finish that is being committed.
+    /// Asks the system tablet's leader for the current catalog version and a lease. With `waits`,
+    /// the leader first waits for a catalog change that is committing.
     pub(super) async fn renew(&self, node: &Node, waits: bool) -> Result<CatalogVersion, TxnError> {
         let epoch = self.lease.borrow().epoch();
         let request = Request::Catalog(CatalogRequest::Renew { holder: self.id, waits });
@@ -103,7 +104,8 @@ impl LeaseHolder {
         Ok(version)
     }
 
-    /// Answers the leader. Returns the highest timestamp used, if the lease has been given up.
+    /// Handles a ping or a revocation. Once the lease is given up, returns the highest timestamp at
+    /// which it was used.
     pub(crate) async fn answer(
         &self,
         node: &Node,

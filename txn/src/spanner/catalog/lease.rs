@@ -11,11 +11,11 @@ pub(super) struct Lease {
     /// A version, and the timestamp up to which it does not change.
     known: Option<(CatalogVersion, Timestamp)>,
     is_revoked: bool,
-    /// Counts revocations, so that a grant that one of them has overtaken is ignored.
+    /// Counts revocations. A grant that was requested before the latest revocation is ignored.
     epoch: u64,
     /// The highest timestamp at which a read or a commit has relied on a lease.
     highest: Timestamp,
-    /// The upper limits of the commits whose outcome is not known.
+    /// For each commit in flight, the highest timestamp that it may get.
     in_flight: BTreeMap<u64, Timestamp>,
     commits: u64,
 }
@@ -32,14 +32,15 @@ impl Lease {
         self.epoch
     }
 
-    /// Takes a grant that was requested in `epoch`.
+    /// Accepts a granted lease, unless there was a revocation since it was requested in `epoch`.
     pub(super) fn granted(&mut self, epoch: u64, version: CatalogVersion, until: Timestamp) {
         if epoch == self.epoch && self.known < Some((version, until)) {
             (self.known, self.is_revoked) = (Some((version, until)), false);
         }
     }
 
-    /// The version at a timestamp. The next change commits above that timestamp.
+    /// The catalog version at a timestamp, if the lease covers it. This counts as a use of the
+    /// lease, so the next catalog change commits above that timestamp.
     pub(super) fn version_at(&mut self, at: Timestamp) -> Option<CatalogVersion> {
         let (version, _) = self.known.filter(|(of, until)| (of.since()..=*until).contains(&at))?;
         self.highest = self.highest.max(at);
@@ -62,7 +63,7 @@ impl Lease {
         Some(Ticket { number: self.commits, until })
     }
 
-    /// Lowers the limit of a commit that has not been sent yet.
+    /// Lowers the highest timestamp allowed for a commit that has not been sent yet.
     pub(super) fn shorten(&mut self, ticket: &mut Ticket, until: Timestamp) {
         ticket.until = ticket.until.min(until);
         self.in_flight.entry(ticket.number).and_modify(|limit| *limit = ticket.until);
@@ -74,7 +75,7 @@ impl Lease {
         self.highest = self.highest.max(at.unwrap_or_default());
     }
 
-    /// Stops using the lease. Reads in the past stay covered.
+    /// Stops using the lease for new commits. The version stays known for past timestamps.
     pub(super) fn revoke(&mut self, now: TtInterval) {
         self.epoch += 1;
         self.is_revoked = true;
@@ -84,7 +85,8 @@ impl Lease {
         }
     }
 
-    /// Assumes the highest possible timestamp for the undecided commits whose limit has passed.
+    /// Stops waiting for commits whose highest allowed timestamp has passed, and assumes that they
+    /// committed at it.
     pub(super) fn expire(&mut self, now: Timestamp) {
         for (_, until) in self.in_flight.extract_if(.., |_, until| *until < now) {
             self.highest = self.highest.max(until);

@@ -41,10 +41,11 @@ use meridian_storage::NodeId;
 use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// How far ahead a lease ends.
+/// The length of a catalog lease.
 pub(super) const TERM: Duration = Duration::from_secs(3);
 
-/// One run of a gateway. After a restart, a node cannot answer for the commits that it had in flight.
+/// Identifies a gateway process. A restarted gateway does not know its earlier commits, so it
+/// cannot return its earlier lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct HolderId {
     pub(super) node: NodeId,
@@ -55,7 +56,7 @@ pub(crate) struct HolderId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Window {
     gateway: NodeId,
-    /// Exclusive.
+    /// The exclusive lower bound.
     pub(crate) after: Timestamp,
     pub(crate) until: Timestamp,
 }

@@ -46,8 +46,8 @@ pub(crate) async fn commit(
     };
     let outcome = attempt.await;
     match &outcome {
-        // Participants release their own locks, and may still need them. Other tablets may have
-        // granted a lock whose response was lost.
+        // Participants release their locks when they learn the outcome. Release only those in other
+        // tablets, which may have granted a lock whose response was lost.
         Ok(_) | Err(TxnError::Unknown { .. }) => {
             release_locks(txn, txn.held.requested().difference(&participants).copied());
         }
@@ -98,9 +98,10 @@ async fn run_path<'t>(
     }
 }
 
-/// Waits out the read leases of the written tablets, and secures the transaction's own leased reads and
-/// catalog lookups. Tablets in which that takes locks are added to `writes`. Returns the highest commit
-/// timestamp that the leased reads allow, and the catalog lease that the commit relies on.
+/// Waits until the written tablets have no read leases, and ensures that the transaction's own
+/// leased reads and catalog lookups stay valid. Where that needs locks, the tablet becomes a
+/// participant. Returns the highest commit timestamp that the leased reads allow, and the catalog
+/// lease that the commit uses.
 async fn secure_leases<'t>(
     txn: &'t Transaction,
     writes: &mut BTreeMap<TabletId, TabletWrites>,
@@ -132,14 +133,14 @@ fn parts(txn: &Transaction, writes: BTreeMap<TabletId, TabletWrites>) -> Vec<Par
         let (alters, held) = (!fences.is_empty(), epochs.get(&tablet).copied());
         let planned = state.schema.iter().filter(|_| tablet != SYSTEM_TABLET);
         let schema = planned.map(|(table, version)| (*table, *version)).chain(fences).collect();
-        Part { tablet, txn: txn.stamp, held, schema, mutations, staged, alters, large }
+        Part { tablet, txn: txn.meta, held, schema, mutations, staged, alters, large }
     };
     writes.into_iter().map(part).collect()
 }
 
 /// Tries to abort a commit in progress, and returns whether it certainly has no effect.
 pub(crate) async fn cancel(txn: &Transaction) -> bool {
-    let asked = txn.state().asked;
+    let asked = txn.state().commit_sent_to;
     if let Some(tablet) = asked {
         let request = Request::Cancel { tablet, txn: txn.id() };
         let response = Box::pin(ask_leader(&txn.node, tablet, request, Effect::Once));

@@ -29,7 +29,7 @@ pub(super) async fn commit(txn: &Transaction, latest: Timestamp) -> Result<Commi
         return Err(TxnError::Conflict);
     }
     let phases = Phases { prepare: env.moment().since(sent), ..Phases::default() };
-    Ok(Committed { phases, ..Committed::before(Timestamp::MIN) })
+    Ok(Committed { phases, ..Committed::untimed(Timestamp::MIN) })
 }
 
 /// The leader's side: checks that the lock epoch `held` is intact, keeps later writes above `at`, and
@@ -45,7 +45,8 @@ pub(crate) async fn release(
         return Ok(());
     }
     if let Some(epoch) = held {
-        // The lease is checked first, so a gateway's wrong clock cannot push later writes beyond it.
+        // Check the leader's lease before raising the high-water mark, so that a gateway's wrong
+        // clock cannot raise it beyond the lease.
         leader.term.reserve(at).await?;
         leader.timestamps.allocator().promise(at);
         if !leader.locks.holds(txn, epoch) && !mutants::is("read-locks-unconfirmed") {

@@ -24,9 +24,9 @@ pub(crate) const DRAIN_POLL: Duration = Duration::from_millis(2);
 pub(super) struct Admission {
     /// During a drain, only transactions that began before this time are admitted.
     cutoff: Mutex<Timestamp>,
-    /// Each [`Draining`] holds a clone.
+    /// The reference count of this tells how many drains are in progress.
     drains: Arc<()>,
-    /// Each [`Admitted`] holds a clone.
+    /// The reference count of this tells how many admitted requests are in progress.
     admitted: Arc<()>,
 }
 
@@ -72,8 +72,9 @@ impl Admission {
             }
             env.sleep(DRAIN_POLL).await;
         }
-        // A vote reserves timestamps up to the end of the lease. A successor that had to start above
-        // those could not agree on a timestamp with other tablets, whose leases end earlier.
+        // Votes have reserved timestamps up to the end of the lease, and the next leader must start
+        // above them. Wait for that time to come closer, or its votes would not overlap those of
+        // other tablets.
         let reserved = replica.highest_reserved().since(clock.now().latest);
         if !reserved.is_zero() {
             env.sleep(reserved.min(DRAIN_TIMEOUT)).await;

@@ -25,8 +25,8 @@ struct State {
 }
 
 impl CoordinatorDriver {
-    /// Runs a query or an event. The caller must pass any resulting commit or abort to
-    /// [`Self::step`].
+    /// Gives access to the state machine. If the closure yields a decision to commit or abort, the
+    /// caller must pass it to [`Self::step`].
     pub(crate) fn with<T>(&self, run: impl FnOnce(&mut Coordinator) -> T) -> T {
         run(&mut lock(&self.0).machine)
     }

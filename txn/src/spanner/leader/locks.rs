@@ -75,9 +75,9 @@ struct State {
     holders: BTreeMap<TxnId, Holder>,
     /// The next unused lock epoch.
     next: LockEpoch,
-    /// The pinned transactions that block older ones. Only their coordinators can abort them.
+    /// The committing transactions that block older ones. Only their coordinators can abort them.
     wound_requests: Vec<TxnId>,
-    /// How many of `wound_requests` were reported as contention.
+    /// How many of `wound_requests` were already reported to their coordinators.
     reported: usize,
     /// Whether the leader's term has ended.
     closed: bool,
@@ -123,7 +123,7 @@ impl State {
 struct Waiting<'l> {
     locks: &'l Locks,
     request: RequestId,
-    /// When it was made, if it was not granted at once.
+    /// When the request began to wait, if it had to.
     blocked: Option<Moment>,
 }
 
@@ -288,7 +288,8 @@ impl Locks {
         }
     }
 
-    /// Releases the locks of the transactions that have sent no heartbeat for `timeout`, unless they are pinned.
+    /// Releases the locks of transactions that have sent no heartbeat for `timeout`, unless they
+    /// are committing.
     pub(crate) fn release_silent(&self, now: Moment, timeout: Duration) {
         let (mut state, is_alive) = (lock(&self.state), |it: &Holder| now.since(it.at) <= timeout);
         let unpinned = state.table.owners().filter_map(|(txn, pinned)| (!pinned).then_some(txn));
@@ -308,7 +309,8 @@ impl Locks {
         std::mem::take(&mut state.wound_requests)
     }
 
-    /// The wound requests that this method has not returned yet. They remain for periodic recovery.
+    /// The committing transactions that block older ones and were not reported yet. Periodic
+    /// recovery still sees them afterwards.
     pub(crate) fn new_wound_requests(&self) -> Vec<TxnId> {
         let State { wound_requests, reported, .. } = &mut *lock(&self.state);
         wound_requests[std::mem::replace(reported, wound_requests.len())..].to_vec()

@@ -191,10 +191,11 @@ impl Leader {
             || holds_writes(self.context.id, &self.context.data.snapshot()?)?)
     }
 
-    /// A view of the data in which `ranges` also have the writes of transactions that were released early.
+    /// A snapshot of the data, in which `ranges` also show committed writes whose outcome is not
+    /// logged yet.
     pub(crate) fn view(&self, ranges: &[KeyRange]) -> Result<DataSnapshot, TxnError> {
-        // The released transactions are read before the snapshot, so that writes applied in between
-        // are not missed.
+        // Collect those writes before taking the snapshot, so that one that is applied in between
+        // is not missed.
         let released = self.participant().released_in(ranges);
         let view = self.context.data.snapshot()?;
         if released == Outcomes::default() || mutants::is("released-writes-hidden") {
@@ -212,8 +213,9 @@ impl Leader {
         Ok(view.with(&batch))
     }
 
-    /// Proposes the command of a transaction that got the timestamp `at` while it held its locks. The
-    /// entry also carries the outcomes of transactions that were released early, and `link` if it is given.
+    /// Proposes a transaction's command with the timestamp `at`. The entry also records the
+    /// unlogged outcomes of earlier transactions, and the one-entry link to the coordinator `link`
+    /// if that is given.
     pub(crate) async fn propose(
         &self,
         at: Timestamp,

@@ -40,7 +40,8 @@ struct State {
     end: Timestamp,
     /// No lease is granted before this time, because the tablet is being written.
     paused_until: Timestamp,
-    /// Each change of the tablet's range or placement holds a clone while it is in progress.
+    /// The reference count of this tells how many splits, merges or placement changes currently
+    /// suspend new leases.
     suspensions: Arc<()>,
 }
 

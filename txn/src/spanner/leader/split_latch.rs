@@ -25,7 +25,8 @@ impl SplitLatch {
         Arc::clone(&self.latch).read_owned().await
     }
 
-    /// Shares the latch before the leader serves, when no split can hold it.
+    /// Takes the latch in shared mode during a new leader's recovery. This never waits, because no
+    /// split can be running yet.
     pub(crate) fn share_during_recovery(&self) -> Result<SharedLatch, TxnError> {
         let latch = Arc::clone(&self.latch).try_read_owned();
         latch.map_err(|_| TxnError::Internal("a split began during recovery".to_owned()))
@@ -35,7 +36,7 @@ impl SplitLatch {
         self.latch.write().await
     }
 
-    /// Keeps a transaction's guard beyond its request, until [`Self::release`].
+    /// Keeps the latch shared for a transaction in doubt, until [`Self::release`].
     pub(super) fn keep_for(&self, txn: TxnId, latch: SharedLatch) {
         lock(&self.holders).insert(txn, latch);
     }

@@ -93,8 +93,8 @@ impl Term {
             ProposeError::NotLeader { leader } => return context.not_leader(leader),
             ProposeError::Unknown(reason) => reason,
         };
-        // A leader answers its entries in log order. If it stopped because the tablet was retired or
-        // merged, an unanswered entry follows the one that closed the tablet, and so has no effect.
+        // Entries are applied in log order. If the replica stopped because the tablet was retired
+        // or merged, an entry without a result came after that, and had no effect.
         let is_closed = context.machine.state().is_some_and(|state| state.retired)
             || context.is_absorbed.load(Ordering::Acquire);
         if is_closed && *context.serving_term.borrow() == Some(self.number) {

@@ -65,7 +65,8 @@ impl Timestamps {
         overlapping.map(|(_, (txn, _))| *txn).collect()
     }
 
-    /// Records that the write at `at` is applied and past its commit wait, or will never be applied.
+    /// Ends the pending state of the write at `at`: it is applied and past its commit wait, or will
+    /// never be applied.
     pub(crate) fn release(&self, at: Timestamp) {
         let mut allocator = self.allocator();
         allocator.release(at);
@@ -85,9 +86,8 @@ impl Timestamps {
         self.changed.send_replace(());
     }
 
-    /// Waits for a condition, which is checked under the allocator's mutex whenever a write is
-    /// released or resolved. Fails if the term ends first, because its pending writes are then
-    /// never released.
+    /// Waits for a condition, which is checked whenever a pending write or a transaction in doubt
+    /// finishes. Fails if the leader's term ends first.
     pub(crate) async fn wait_until(
         &self,
         mut is_met: impl FnMut(&TabletTimestamps) -> bool + Send,
@@ -104,7 +104,7 @@ impl Timestamps {
         Ok(())
     }
 
-    /// Waits until all assigned timestamps up to `at` are released.
+    /// Waits until no write at or below `at` is pending.
     pub(crate) async fn await_visible(&self, at: Timestamp) -> Result<(), TxnError> {
         self.wait_until(|allocator| allocator.visible() >= at).await
     }

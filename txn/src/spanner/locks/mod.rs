@@ -131,7 +131,7 @@ fn overlap(a: &KeyRange, b: &KeyRange) -> bool {
 }
 
 impl LockTable {
-    /// No locks.
+    /// An empty lock table.
     #[must_use]
     pub fn new() -> Self {
         Self::default()

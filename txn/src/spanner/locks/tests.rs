@@ -45,7 +45,7 @@ struct Script {
     table: LockTable,
     /// The ages of transactions that are retries.
     ages: BTreeMap<u64, u64>,
-    /// What was asked for.
+    /// The lock requests that the script has made.
     asked: BTreeMap<RequestId, String>,
 }
 
@@ -90,10 +90,10 @@ impl Runner for Script {
                 let on = args.next_pos().ok_or("a range")?;
                 let (_, lock) = MODES.iter().find(|(name, _)| *name == mode).ok_or("S, U or X")?;
                 let nowait = command.name == "nowait";
-                let patience = if nowait { WaitPolicy::None } else { WaitPolicy::Wait };
+                let timeout = if nowait { WaitPolicy::None } else { WaitPolicy::Wait };
                 let age = age(*self.ages.get(&of).unwrap_or(&of));
                 let (request, effects) =
-                    self.table.request(txn(of), age, range(on), *lock, patience);
+                    self.table.request(txn(of), age, range(on), *lock, timeout);
                 self.asked.insert(request, format!("t{of} {mode} {on}"));
                 self.effects(&effects)
             }
@@ -152,7 +152,7 @@ fn scripts() {
 /// What a random history does next.
 #[derive(Clone, Debug)]
 enum Step {
-    Lock { txn: u64, mode: Mode, start: u8, length: u8, patience: WaitPolicy },
+    Lock { txn: u64, mode: Mode, start: u8, length: u8, timeout: WaitPolicy },
     Pin(u64),
     Release(u64),
     Cancel(prop::sample::Index),
@@ -162,11 +162,11 @@ const TXNS: u64 = 6;
 
 fn step() -> impl Strategy<Value = Step> {
     let mode = prop::sample::select(vec![Mode::Shared, Mode::Update, Mode::Exclusive]);
-    let patience = prop_oneof![5 => Just(WaitPolicy::Wait), 1 => Just(WaitPolicy::None)];
-    let lock = (0..TXNS, mode, 0..8_u8, 0..4_u8, patience);
+    let timeout = prop_oneof![5 => Just(WaitPolicy::Wait), 1 => Just(WaitPolicy::None)];
+    let lock = (0..TXNS, mode, 0..8_u8, 0..4_u8, timeout);
     prop_oneof![
-        8 => lock.prop_map(|(txn, mode, start, length, patience)| {
-            Step::Lock { txn, mode, start, length, patience }
+        8 => lock.prop_map(|(txn, mode, start, length, timeout)| {
+            Step::Lock { txn, mode, start, length, timeout }
         }),
         1 => (0..TXNS).prop_map(Step::Pin),
         2 => (0..TXNS).prop_map(Step::Release),
@@ -177,13 +177,13 @@ fn step() -> impl Strategy<Value = Step> {
 fn keys(start: u8, length: u8) -> KeyRange {
     match length {
         0 => KeyRange::point([start]),
-        // To the end.
+        // A range without an upper bound.
         3 => KeyRange::new([start], None),
         _ => KeyRange::new([start], Some(vec![start + length])),
     }
 }
 
-/// What must be so between any two steps.
+/// Checks the invariants that hold between any two steps.
 fn check(table: &LockTable) -> Result<(), TestCaseError> {
     let locks = table.locks();
     let (held, wanted): (Vec<_>, Vec<_>) = locks.into_iter().partition(|lock| lock.held);
@@ -207,7 +207,7 @@ fn check(table: &LockTable) -> Result<(), TestCaseError> {
             prop_assert!(other.owner < lock.owner || pinned, "{lock:?} waits for {other:?}");
         }
     }
-    // The index has what the owners have.
+    // The index by key must agree with the owners' lists of locks.
     let indexed: usize = table.keys.values().chain(table.ranges.values()).map(Vec::len).sum();
     prop_assert_eq!(indexed, held.len());
     Ok(())
@@ -215,25 +215,25 @@ fn check(table: &LockTable) -> Result<(), TestCaseError> {
 
 proptest! {
     #[test]
-    fn whatever_happens_locks_keep_others_out_and_nobody_waits_for_nothing(
+    fn random_histories_have_no_conflicting_locks_and_no_needless_waits(
         steps in prop::collection::vec(step(), 1..60)
     ) {
         let mut table = LockTable::new();
         let mut asked = Vec::new();
-        // What each holds, by the effects alone.
+        // Each transaction's locks, reconstructed only from the returned effects.
         let mut held: BTreeMap<TxnId, u64> = BTreeMap::new();
         for step in steps {
             let effects = match step {
-                Step::Lock { txn: number, mode, start, length, patience } => {
+                Step::Lock { txn: number, mode, start, length, timeout } => {
                     let owner = txn(number);
                     let range = keys(start, length);
                     let (request, effects) =
-                        table.request(owner, age(number), range.clone(), mode, patience);
+                        table.request(owner, age(number), range.clone(), mode, timeout);
                     asked.push((request, owner));
                     if effects.contains(&Effect::Granted(request)) {
                         prop_assert!(table.has(owner, &range, mode));
                     }
-                    if patience == WaitPolicy::None {
+                    if timeout == WaitPolicy::None {
                         prop_assert!(effects.len() == 1, "it wounds nobody: {effects:?}");
                     }
                     effects
@@ -267,7 +267,7 @@ proptest! {
             }
             check(&table)?;
         }
-        // Once the pinned ones have ended, everybody gets what it wants, the oldest first.
+        // Once the pinned transactions have ended, all requests are granted, oldest first.
         let pinned = table.owners.iter().filter(|(_, owner)| owner.pinned);
         for owner in pinned.map(|(owner, _)| *owner).collect::<Vec<_>>() {
             table.release(owner);

@@ -19,10 +19,11 @@ use crate::spanner::requests::Request;
 use crate::spanner::tablet::{Frozen, State, Tablet, commands};
 use crate::tablets::map::{DirectoryRow, directory_gone};
 
-/// How large a part of a tablet is that is staged in another's log.
+/// The bytes of rows that one log entry copies to the left neighbour.
 const PART_BYTES: usize = 256 << 10;
 
-/// Takes a merge one step on: this tablet is frozen, so that its left neighbour absorbs it.
+/// Completes the merge of a frozen tablet into its left neighbour, or thaws it if the merge is no
+/// longer possible.
 pub(super) async fn complete_merge(
     node: &Arc<Node>,
     tablet: &Tablet,
@@ -30,7 +31,8 @@ pub(super) async fn complete_merge(
     Frozen { into, left: wanted }: Frozen,
 ) -> Result<(), TxnError> {
     let right = &state.descriptor;
-    // The neighbour may have absorbed it and have been absorbed itself since then.
+    // The neighbour may already have absorbed this tablet, and then been merged into another
+    // itself.
     let mut absorber = into;
     let (left, absorbed): (TabletDescriptor, BTreeSet<TabletId>) = loop {
         let describe = Request::Describe { tablet: absorber };
@@ -39,7 +41,8 @@ pub(super) async fn complete_merge(
             Err(error @ TxnError::NoSuchTablet { .. }) => {
                 match node.tablet_map.absorber(absorber) {
                     Some(Some(next)) => absorber = next,
-                    // Dropped with its table, which this one's row will say, too; or not known.
+                    // The neighbour is unknown, or its table was dropped. A later round handles
+                    // either case.
                     Some(None) | None => return Err(error),
                 }
             }
@@ -54,23 +57,23 @@ pub(super) async fn complete_merge(
         || left.range.end.as_ref() != Some(&right.range.start)
         || wanted.is_some_and(|wanted| wanted != left.generation)
     {
-        // What was asked to absorb this tablet as it is now is refused by now, for that is gone, or
-        // of another generation.
+        // The neighbour has changed or is gone. It would refuse any earlier request to absorb this
+        // tablet, so thawing is safe.
         return commands::run(tablet, Command::Thaw).await.map(drop);
     }
-    tracing::info!(%into, tablet = %right.id, "merges");
-    // Nobody must see there what nobody could have seen here.
+    tracing::info!(%into, tablet = %right.id, "merging tablets");
+    // Finish the commit wait of the last write, because the neighbour will show the rows at once.
     wait_until_after(&**node.env(), &**node.clock(), state.last_write).await;
-    let Some(floor) = tablet.high_water_mark() else {
+    let Some(mark) = tablet.high_water_mark() else {
         let (tablet, leader) = (right.id, tablet.replica().probable_leader());
         return Err(TxnError::NotLeader { tablet, leader });
     };
-    let promised = floor.max(state.last_write);
+    let highest = mark.max(state.last_write);
     let content =
         Content { tablet: right.id, generation: right.generation, last_write: state.last_write };
     let parts = copy_rows(node, into, content, &right.range).await?;
     let absorb = Absorb {
-        at: promised,
+        at: highest,
         generation: left.generation,
         right: right.clone(),
         fences: state.fences.clone(),
@@ -86,7 +89,7 @@ pub(super) async fn complete_merge(
     commands::run(tablet, Command::Retire).await.map(drop)
 }
 
-/// Says in the directory that a tablet was absorbed.
+/// Records in the tablet map that a tablet was merged into another.
 async fn record_merge(node: &Arc<Node>, tablet: TabletId, into: TabletId) -> Result<(), TxnError> {
     let gone = directory_gone(tablet, Some(into))?;
     write_system(node, ReadSet::default(), vec![gone]).await?;
@@ -94,7 +97,7 @@ async fn record_merge(node: &Arc<Node>, tablet: TabletId, into: TabletId) -> Res
     Ok(())
 }
 
-/// Stages what this node holds of `range` in the log of another tablet; in how many parts.
+/// Copies all versions of `range` into another tablet's log, and returns the number of entries.
 async fn copy_rows(
     node: &Node,
     tablet: TabletId,

@@ -1,16 +1,8 @@
-//! Replica reconfiguration: a tablet's leader completes splits, merges and moves, and records them
-//! in the tablet map.
+//! Replica reconfiguration: a tablet's leader [publishes](publish) its descriptor, completes a
+//! [`merge`], [`moves`] replicas, and transfers leadership to the preferred leader.
 //!
-//! A leader enters its tablet's descriptor into the directory, moves the replicas to where they
-//! should be, has it absorbed where it is to be merged, and gives leadership back to the region that
-//! should have it. Everything that it works
-//! from is in the tablet's replicated state (the descriptor, the target that its members are on
-//! their way to), so whoever leads next goes on where it stopped. It takes one step at a time, and
-//! each is one that Raft keeps safe by itself; between them the tablet serves.
-//!
-//! A replica moves as in Raft's dissertation (Ongaro, chapter 4): the new one follows without
-//! voting until it has nearly everything, then the voters change by joint consensus, then the old
-//! one is no longer a member. Its node finds that in the directory and removes it.
+//! All pending work is recorded in the tablet's replicated state, so a new leader continues where
+//! the last one stopped. The leader takes one step at a time, and each step is safe by itself.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, Weak};
@@ -34,7 +26,8 @@ use crate::gateway::system_writes::write_system;
 use crate::sync::lock;
 use crate::tablets::map::{DirectoryRow, SYSTEM_TABLET, directory_delete};
 
-/// A tablet is removed this long after its table was abandoned, when all earlier commits have expired.
+/// An abandoned table's tablet is removed after this time, by which all commits from before the
+/// DROP have expired.
 const ABANDONED: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
@@ -45,7 +38,7 @@ pub(super) struct Reconfigurations {
     handing_over: tokio::sync::Mutex<()>,
 }
 
-/// Opens tablets that were split off here, and sees to what has changed at once.
+/// Handles the events of this node's replicas, such as splits and merges that they have applied.
 pub(crate) async fn follow_events(node: Weak<Node>, mut events: UnboundedReceiver<Event>) {
     while let Some(event) = events.recv().await {
         let Some(node) = node.upgrade() else { return };
@@ -58,9 +51,9 @@ pub(crate) async fn follow_events(node: Weak<Node>, mut events: UnboundedReceive
                 }
             }
             Event::Absorbed(tablet) => {
-                tracing::info!(node = %node.id(), %tablet, "was absorbed");
+                tracing::info!(node = %node.id(), %tablet, "a tablet was merged away");
                 let removing = Arc::clone(&node);
-                // Not here: ending a replica may take as long as its network does.
+                // Use a separate task, because closing a replica may wait for the network.
                 node.env().spawn(async move {
                     if let Err(error) = removing.spanner().replicas.remove(&removing, tablet).await
                     {
@@ -81,10 +74,11 @@ pub(crate) async fn follow_events(node: Weak<Node>, mut events: UnboundedReceive
     }
 }
 
-/// Sees to a tablet, if this node leads it and nobody does yet.
+/// Starts a task that completes a tablet's pending changes, if this node leads it and no such task
+/// is running.
 pub(crate) fn reconfigure(node: &Arc<Node>, tablet: Tablet) {
     if tablet.id() == SYSTEM_TABLET {
-        // Nobody could find it elsewhere before there is a replicated membership.
+        // The system tablet cannot move until a replicated membership exists to record where it is.
         if node.membership().version == 0 {
             return;
         }
@@ -100,13 +94,13 @@ pub(crate) fn reconfigure(node: &Arc<Node>, tablet: Tablet) {
     }
     let (env, node) = (node.env(), Arc::clone(node));
     env.spawn(async move {
-        // What changes meanwhile is seen in the next round.
+        // Repeat until a step leaves the tablet's state unchanged.
         while let Some(before) = tablet.machine().state() {
             if tablet.replica().leader_term().is_none() {
                 break;
             }
             if let Err(error) = step(&node, &tablet, &before).await {
-                tracing::debug!(tablet = %tablet.id(), %error, "could not be reconfigured");
+                tracing::debug!(tablet = %tablet.id(), %error, "could not reconfigure a tablet");
                 break;
             }
             if tablet.machine().state().as_ref() == Some(&before) {
@@ -122,9 +116,9 @@ async fn step(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result<(), Tx
         return Ok(());
     }
     let abandoned = node.tablet_map.abandoned(&state.descriptor.range);
-    let settled = ABANDONED + node.uncertainty().allowance();
+    let delay = ABANDONED + node.uncertainty().allowance();
     if state.dropped().is_some_and(|since| since <= node.readers().horizon())
-        || abandoned.is_some_and(|(_, since)| node.clock().after(since.plus(settled)))
+        || abandoned.is_some_and(|(_, since)| node.clock().after(since.plus(delay)))
     {
         return retire_dropped(node, tablet, state).await;
     }
@@ -143,35 +137,35 @@ async fn step(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result<(), Tx
     Ok(())
 }
 
-/// Ends a tablet whose table was dropped, now that nobody reads as of before that (`crate::tablets::protected_timestamps`), once
-/// everybody knows what it has decided. The nodes find in the directory that it is gone, and remove their
-/// replicas.
+/// Retires a tablet whose table was dropped before the garbage collection horizon. It first waits
+/// until all participants have acknowledged its commit decisions. Nodes then see in the tablet map
+/// that it is gone, and remove their replicas.
 async fn retire_dropped(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result<(), TxnError> {
     let id = state.descriptor.id;
     let give_up = node.env().moment().plus(CATCH_UP_TIMEOUT);
     while tablet.leader().await?.has_unresolved()? {
         if node.env().moment() > give_up {
-            let reason = "others have yet to hear what it has decided".to_owned();
+            let reason = "its commits are not all acknowledged".to_owned();
             return Err(TxnError::Unavailable { tablet: id, reason });
         }
         node.env().sleep(POLL_INTERVAL).await;
     }
     write_system(node, ReadSet::default(), vec![directory_delete(id)?]).await?;
-    tracing::info!(tablet = %id, "its table was dropped");
+    tracing::info!(tablet = %id, "retiring the tablet of a dropped table");
     commands::run(tablet, Command::Retire).await?;
     node.tablet_map.learn([DirectoryRow::Gone { tablet: id, into: None }]);
     Ok(())
 }
 
-/// Between two tablets whose leadership a node hands over: with hundreds at once, who gets it would fall silent
-/// again under so many elections, and they would all begin anew.
+/// The pause between two leadership transfers. Hundreds of simultaneous elections could overload
+/// the receiving node until it appears to have failed.
 const HANDOVER_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Who says by hand where a tablet is to be led hands it over, too, and goes first.
+/// The delay before an automatic transfer, so that a manual transfer of the same tablet goes first.
 const HANDOVER_DELAY: Duration = Duration::from_millis(500);
 
-/// Hands leadership to a replica that should have it rather than this one, if its node has been there for a while and
-/// it has nearly the whole log: the preferred one, or another in the leader's region.
+/// Transfers leadership to the preferred leader, or else to a voter in the placement's leader
+/// region. The successor must have been reachable for a while, and have nearly the whole log.
 async fn hand_over(node: &Node, tablet: &Tablet, descriptor: &TabletDescriptor) {
     let here = node.id();
     if descriptor.preferred_leader == here {
@@ -191,9 +185,9 @@ async fn hand_over(node: &Node, tablet: &Tablet, descriptor: &TabletDescriptor) 
         let may_lead =
             descriptor.voters.contains(&candidate) && node.departures.get(candidate).is_none();
         if may_lead && tablet.replica().is_stable(candidate) && is_caught_up(tablet, candidate) {
-            tracing::info!(tablet = %tablet.id(), to = %candidate, "hands over leadership");
+            tracing::info!(tablet = %tablet.id(), to = %candidate, "transferring leadership");
             let drained = tablet.drain().await;
-            // The node may have begun to stop while the transactions ended.
+            // The successor may have announced its shutdown while the tablet was draining.
             if node.departures.get(candidate).is_none() {
                 tablet.replica().transfer_leader(candidate).await;
             }

@@ -14,17 +14,17 @@ use crate::spanner::layout;
 use crate::spanner::tablet::{State, Tablet};
 use crate::tablets::placement::{Target, same_nodes};
 
-/// A follower with so few entries left to receive has caught up.
+/// A follower has caught up if it lacks at most this many entries.
 const MAX_LAG: u64 = 100;
 
-/// Between two looks at how far a new replica is.
+/// How often a waiting reconfiguration checks its condition.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How long one round of seeing to a tablet waits for others: for a new
-/// replica to catch up, or for participants to hear what was decided.
+/// How long one reconfiguration step waits for a new replica to catch up, or for participants to
+/// acknowledge decisions.
 pub(super) const CATCH_UP_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Takes the members one step towards the target.
+/// Makes one change to the Raft group's members, towards the target.
 pub(super) async fn move_replicas(
     node: &Arc<Node>,
     tablet: &Tablet,
@@ -36,36 +36,36 @@ pub(super) async fn move_replicas(
         tablet: descriptor.id,
         reason: error.to_string(),
     };
-    // A change that is half done comes first, because the target may have changed since it began.
+    // Finish a joint configuration first, because the target may have changed since it began.
     if let Some(voters) = tablet.replica().joint_target() {
         return tablet.replica().replace_voters(&voters).await.map_err(unavailable);
     }
     if state.joint {
-        // The entry that completes it is about to be applied.
+        // The entry that ends the joint configuration is logged, but not applied yet.
         return Ok(());
     }
     let is_member = |node: &NodeId| descriptor.replicas().any(|member| member == *node);
     let new = target.voters.iter().chain(&target.read_only).find(|node| !is_member(node));
     if let Some(&new) = new {
         layout::ask_to_open(node, new, descriptor).await?;
-        tracing::info!(tablet = %descriptor.id, %new, "adds a replica");
+        tracing::info!(tablet = %descriptor.id, %new, "adding a replica");
         return tablet.replica().add_learner(new).await.map_err(unavailable);
     }
     let behind: Vec<NodeId> =
         target.voters.iter().copied().filter(|n| !descriptor.voters.contains(n)).collect();
     await_catch_up(node, tablet, &behind).await?;
-    // Whoever leads stays a voter until another does.
+    // The leader stays a voter until it has transferred its leadership.
     let mut voters = target.voters.clone();
     let leaves = !voters.contains(&node.id());
     if leaves {
         voters.push(node.id());
     }
     if !same_nodes(&descriptor.voters, &voters) {
-        tracing::info!(tablet = %descriptor.id, ?voters, "replaces the voters");
+        tracing::info!(tablet = %descriptor.id, ?voters, "replacing the voters");
         return tablet.replica().replace_voters(&voters).await.map_err(unavailable);
     }
     if leaves {
-        // The next attempt finds a successor that is not ready yet.
+        // If no successor is ready, a later round tries again.
         let is_ready = |to: &NodeId| {
             target.voters.contains(to)
                 && node.departures.get(*to).is_none()
@@ -84,7 +84,7 @@ pub(super) async fn move_replicas(
         .filter(|n| !target.read_only.contains(n) && !target.voters.contains(n))
         .collect();
     if !left.is_empty() {
-        tracing::info!(tablet = %descriptor.id, ?left, "removes replicas");
+        tracing::info!(tablet = %descriptor.id, ?left, "removing replicas");
         return tablet.replica().remove_learners(&left).await.map_err(unavailable);
     }
     Ok(())
@@ -117,6 +117,7 @@ async fn await_catch_up(node: &Node, tablet: &Tablet, replicas: &[NodeId]) -> Re
 pub(crate) fn is_caught_up(tablet: &Tablet, replica: NodeId) -> bool {
     let status = tablet.replica().status();
     let matched = status.matched.get(&replica).copied().unwrap_or(0);
-    // Nobody holds the entry of the birth: whoever has matched nothing waits for an image.
+    // A group's initial state is not in its log, so a replica that has matched nothing still needs
+    // a snapshot.
     matched > 0 && status.last_index.saturating_sub(matched) <= MAX_LAG
 }

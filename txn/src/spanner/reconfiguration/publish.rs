@@ -34,8 +34,8 @@ pub(super) async fn publish_system(
     .await
 }
 
-/// Enters the descriptor into the directory, unless that knows it, or a newer one. A tablet that is
-/// gone there is retired.
+/// Writes the descriptor to the tablet map, unless the map has it or a newer one. Retires the
+/// tablet if the map marks it as gone.
 pub(super) async fn publish_descriptor(
     node: &Arc<Node>,
     tablet: &Tablet,
@@ -43,8 +43,8 @@ pub(super) async fn publish_descriptor(
 ) -> Result<(), TxnError> {
     loop {
         match try_publish(node, tablet, state).await {
-            // A tablet that was just split off and its parent enter each other's way; until both
-            // are there, whoever reads the directory finds a gap.
+            // After a split, the two tablets' updates conflict. Retry at once, because the map has
+            // a gap until both succeed.
             Err(TxnError::Conflict) => {}
             done => return done,
         }
@@ -56,7 +56,8 @@ async fn try_publish(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result
     if tablet.published() >= Some(state.descriptor.generation) {
         return Ok(());
     }
-    // The tablet's own row; and if it has none, its parent's, or that of who absorbed its parent.
+    // Read the tablet's own row. If it has none yet, the row of its parent, or of the tablet that
+    // absorbed the parent, shows whether the table still exists.
     let mut keys = vec![directory_key(id)];
     keys.extend(state.parent.map(directory_key));
     let (at, rows, own, last) = loop {
@@ -90,7 +91,8 @@ async fn try_publish(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result
             let reason = "its table is being created".to_owned();
             return Err(TxnError::Unavailable { tablet: id, reason });
         }
-        // Its parent has to enter it first; until then, those who want it ask the parent.
+        // The parent must be in the map first. Until then, gateways learn of this tablet from the
+        // parent's redirects.
         (None, None | Some(DirectoryRow::Planned { .. })) => {
             return Err(TxnError::Unavailable {
                 tablet: id,
@@ -103,8 +105,7 @@ async fn try_publish(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result
     let mut mutations =
         vec![if gone { directory_delete(id)? } else { directory_put(&state.descriptor)? }];
     let mut learned = vec![DirectoryRow::Live(state.descriptor.clone())];
-    // Who drove a merge may have crashed, with all that was left of the right tablet, before the
-    // directory was told.
+    // Also record past merges, in case the absorbed tablet's leader crashed before it did so.
     for absorbed in state.absorbed.iter().filter(|other| !node.tablet_map.is_gone(**other)) {
         mutations.push(directory_gone(*absorbed, Some(id))?);
         learned.push(DirectoryRow::Gone { tablet: *absorbed, into: Some(id) });
@@ -113,7 +114,7 @@ async fn try_publish(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result
         write_system(node, reads, mutations).await?;
     }
     if gone {
-        tracing::info!(tablet = %id, "its table was dropped");
+        tracing::info!(tablet = %id, "retiring the tablet of a dropped table");
         commands::run(tablet, Command::Retire).await?;
         node.tablet_map.learn([own.unwrap_or(DirectoryRow::Gone { tablet: id, into: None })]);
     } else {

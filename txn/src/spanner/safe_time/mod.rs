@@ -1,15 +1,15 @@
-//! Safe time: up to which timestamp a replica, the leader or not, can serve reads by itself
+//! Safe time: the timestamp up to which a replica can serve reads without asking the leader
 //! (Corbett et al., *Spanner*, OSDI 2012, sections 4.1.3 and 4.2.4).
 //!
 //! # Closed timestamps
 //!
-//! A leader *closes* a timestamp t for its tablet: no write that isn't applied there yet will ever get
-//! a timestamp at or below t. Beside t it names the last entry that it has applied, i:
+//! A leader *closes* a timestamp t by guaranteeing that every write that it has not applied yet
+//! will be above t. It publishes t with its applied log index i:
 //!
-//! > Whoever has applied the tablet's log through i has every version at or below t.
+//! > A replica that has applied the log through i has every version at or below t.
 //!
-//! So a replica's safe time is the highest t of which it was told with an i that it has reached. In the
-//! paper's words `t_paxos_safe` is what i says, and `t_tm_safe` is why t lies where it does.
+//! A replica's safe time is the highest t whose i it has applied. The index corresponds to the
+//! paper's `t_paxos_safe`, and the limit from prepared transactions to `t_tm_safe`.
 //!
 //! ```text
 //!   log of the leader      ── w1 ── w2 ── p ── w3 ── w4 ──▶     p: prepared, at 45 or above
@@ -18,52 +18,41 @@
 //!   may be closed now         up to 44: below p, below w3 and w4, and not above the clock
 //! ```
 //!
-//! For t the leader takes (`reads::close_timestamp`), at one moment,
+//! The leader (`reads::close_timestamp`) chooses t
 //!
-//! * `TT.now().earliest`, so that t is certainly past and no later commit is put off by it: commits get
-//!   timestamps at or above the middle of the clock's interval;
-//! * less than each timestamp that it has assigned and whose write isn't applied yet (`TabletTimestamps::close`),
-//!   and less than the vote of each transaction that is in doubt: it will commit at or above that;
-//! * and only within its lease (`Replica::take`): it promises t as it does to a reader.
+//! * below `TT.now().earliest`, so that t delays no later commit;
+//! * below every assigned timestamp whose write is not applied yet, and below the prepare timestamp
+//!   of every transaction in doubt;
+//! * within its leader lease, so that later leaders start above t.
 //!
-//! After that it looks how far it has applied. What it assigns or votes for from then on is above t, as
-//! is all that later leaders do, because they begin above the end of its lease. Everything else at or
-//! below t was applied by then. So the sentence is true for ever, whoever leads later and whether or
-//! not the replica was there at the time: the entry at i is committed, and nobody has another.
+//! It reads i only afterwards. Entry i is committed, so the statement stays true under any later
+//! leader, and a closed timestamp needs no term. It needs no descriptor generation either:
 //!
-//! Hence a closed timestamp carries no term: i is what was *applied*, not the end of the leader's log,
-//! of which a later leader may overwrite a part. Nor does it carry the tablet's generation:
+//! * *Split.* If the leader closed t before it applied the split, the new tablet inherits t as a
+//!   lower bound, and a replica that has not applied the split may serve the whole old range.
+//!   Otherwise i is after the split. The new tablet starts without closed timestamps.
+//! * *Merge.* The left tablet absorbs the right one's rows at a timestamp m above all that either
+//!   has assigned or closed. It closes nothing at or above m before that entry is applied. The
+//!   right tablet is frozen and closes nothing, because it could otherwise pass the left one's
+//!   later writes.
+//! * Remaining replicas of the right tablet may serve their closed timestamps until they are
+//!   removed. A read takes the range, the rows and the horizon from one storage snapshot.
 //!
-//! * *Split.* The leader promises t before it looks at i. Either it had not applied the split when it
-//!   promised; then the new tablet, which inherits all that was promised before (and taken within the
-//!   lease), assigns nothing at or below t, and whoever hasn't applied the split may serve all of the
-//!   old range. Or it had; then i is behind the split. The new tablet begins without closed timestamps.
-//! * *Merge.* The left tablet takes the right one's rows in with an entry whose timestamp, a, lies above
-//!   all that was assigned or promised in either. The right one was frozen before: its leader doesn't
-//!   close while it is (`TabletMachine::serves`). So nothing is written at or below a to the keys that
-//!   the left one gains, neither before nor after; and no t at or above a is closed before that entry
-//!   is applied. (A right one that closed on while it is frozen could pass a, and then the left one's
-//!   writes.)
-//! * The right one's replicas, wherever there are some still, may serve what was closed there until
-//!   they end: their rows go in the same batch as the record of their state. A read finds the range,
-//!   the rows and the horizon in one view of the data.
+//! # Distribution
 //!
-//! # How nodes tell each other
+//! Every [`INTERVAL`], a node sends each peer one timestamp, and the set of its tablets that are
+//! closed up to it. Only changes of that set are sent ([`Sender`], [`Receiver`]), so an idle tablet
+//! adds nothing to the message. A busy tablet has a timestamp of its own. The messages of a
+//! *session* are numbered, and the first has the whole set. If one is not acknowledged, a new
+//! session begins.
 //!
-//! Each node tells each other node, every [`INTERVAL`], one timestamp and which of the tablets that it
-//! leads, and that have a replica there, it has closed up to that. Only changes of that set are sent
-//! ([`Sender`], [`Receiver`]): a tablet that nobody writes to costs nothing in the message. One that
-//! is busy comes with a timestamp of its own. Messages of a *session* are numbered, and begin with the
-//! whole set. When one isn't acknowledged, the next session begins. What was said before stays true.
+//! # Limits
 //!
-//! # Caveats
-//!
-//! * All of it rests on the clocks' bounds, because leases do: outside them a write may land at or
-//!   below what was closed.
-//! * The system tablet's timestamps aren't closed, so that a cluster without other tablets is silent.
-//!   Its leader serves reads of it at any timestamp.
-//! * A transaction that stays in doubt holds back the safe time of its tablets.
-//! * Safe time isn't durable: a replica that starts learns of it with the next message.
+//! * Like leader leases, closed timestamps are correct only while clocks keep their bounds.
+//! * The system tablet closes no timestamps, so that an empty cluster sends no messages. Its leader
+//!   serves all its reads.
+//! * A transaction in doubt holds back the safe time of its tablets.
+//! * Safe time is not stored. A restarted replica learns it from the next message.
 
 pub(crate) mod publisher;
 #[cfg(test)]
@@ -76,52 +65,55 @@ use meridian_storage::{NodeId, TabletId};
 use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// How often timestamps are closed. With this, and one way between nodes, replicas lag; one lost
-/// message adds another.
+/// How often timestamps are closed. A follower's safe time lags by up to this interval plus the
+/// one-way delay, and by another interval after a lost message.
 pub(crate) const INTERVAL: Duration = Duration::from_millis(300);
 
-/// Whoever has applied a tablet's log through `index` has every version at or below `at`.
+/// A closed timestamp: a replica that has applied the log through `index` has every version at or
+/// below `at`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Closed {
     pub(crate) at: Timestamp,
     pub(crate) index: u64,
 }
 
-/// What a node says to another of the tablets that it leads.
+/// A message with the closed timestamps of the tablets that a node leads. Idle tablets form a set
+/// that shares one timestamp, and only the changes of that set are sent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Closing {
-    /// Never 0.
+    /// Identifies a sequence of messages. It is never 0.
     session: u64,
-    /// Of the message in its session. With the first one, number 0, there is no tablet in the set.
+    /// The message's number in its session. Message 0 starts from an empty set.
     number: u64,
-    /// Up to here, every tablet in the set is closed, with its index.
+    /// The closed timestamp of all tablets in the set.
     at: Timestamp,
-    /// No longer in the set.
+    /// The tablets that leave the set.
     removed: Vec<TabletId>,
-    /// In the set from now on, or with another index.
+    /// The tablets that join the set or have a new log index.
     added: Vec<(TabletId, u64)>,
-    /// Not in the set.
+    /// The tablets with closed timestamps of their own.
     own: Vec<(TabletId, Closed)>,
 }
 
-/// What a node has said to another.
+/// The closed timestamps that this node has sent to one peer, from which it computes the next
+/// message.
 #[derive(Debug)]
 pub(crate) struct Sender {
     session: u64,
-    /// Of the next message.
+    /// The number of the next message.
     number: u64,
     set: BTreeMap<TabletId, u64>,
     own: BTreeMap<TabletId, Closed>,
 }
 
 impl Sender {
-    /// Has said nothing. A node that starts anew begins with another session.
+    /// Starts a session. A restarted node must use a different `session`.
     pub(crate) fn new(session: u64) -> Self {
         Self { session: session.max(1), number: 0, set: BTreeMap::new(), own: BTreeMap::new() }
     }
 
-    /// What to say next, if there is anything: the tablets in `set` are closed up to `at`, the others
-    /// each for itself.
+    /// The next message, if there is anything to send. The tablets in `set` are closed up to `at`,
+    /// and those in `own` have their own timestamps.
     pub(crate) fn next(
         &mut self,
         at: Timestamp,
@@ -143,7 +135,7 @@ impl Sender {
         Some(Closing { session, number, at, removed, added, own: news })
     }
 
-    /// A message of that session was not acknowledged: another one begins.
+    /// Starts a new session, because a message of `session` was not acknowledged.
     pub(crate) fn failed(&mut self, session: u64) {
         if self.session == session {
             *self = Self::new(session.wrapping_add(1));
@@ -157,13 +149,13 @@ impl Closing {
     }
 }
 
-/// What is known of one tablet beside what is in sessions.
+/// A tablet's closed timestamps, apart from those in the current sessions' sets.
 #[derive(Clone, Copy, Debug, Default)]
 struct Known {
-    /// The replica has come so far.
+    /// The highest closed timestamp whose log index the replica has applied.
     reached: Option<Closed>,
-    /// It hadn't when it heard of this. What comes meanwhile is left out: one that is always behind
-    /// would never reach the last.
+    /// A closed timestamp whose index is not applied yet. One with a higher index does not replace
+    /// it, or a replica that always lags would never reach any.
     ahead: Option<Closed>,
 }
 
@@ -195,7 +187,7 @@ struct Session {
     set: BTreeMap<TabletId, u64>,
 }
 
-/// What a node has heard from others, and from itself.
+/// The closed timestamps that this node has received, including those of its own leaders.
 #[derive(Debug, Default)]
 pub(crate) struct Receiver {
     sessions: BTreeMap<NodeId, Session>,
@@ -203,8 +195,8 @@ pub(crate) struct Receiver {
 }
 
 impl Receiver {
-    /// Takes in a message; false if one before it is missing. `applied` says how far this node's
-    /// replica of a tablet is.
+    /// Applies a message, or returns false if an earlier one is missing. `applied` gives the
+    /// applied index of a local replica.
     pub(crate) fn receive(
         &mut self,
         from: NodeId,

@@ -22,23 +22,24 @@ use crate::tablets::map::SYSTEM_TABLET;
 /// The name of the service.
 pub(crate) const SERVICE: &str = "safe time";
 
-/// A message that isn't acknowledged by then is lost.
+/// A message counts as lost if it is not acknowledged within this time.
 const DEADLINE: Duration = Duration::from_secs(2);
 
-/// What a node knows, and has said, of closed timestamps.
+/// The closed timestamps that this node has received and sent.
 #[derive(Debug, Default)]
 pub(crate) struct SafeTime {
     received: Mutex<Receiver>,
     senders: Mutex<BTreeMap<NodeId, Sender>>,
 }
 
-/// Where a tablet's replicas are, as of a generation.
+/// The nodes with a replica of each tablet, cached by descriptor generation.
 type Locations = BTreeMap<TabletId, (Generation, Vec<NodeId>)>;
 
-/// For one node: the tablets that are closed up to the one timestamp, and the others.
+/// The update for one peer: the log indexes of tablets that share the common timestamp, and the
+/// closed timestamps of the others.
 type Update = (BTreeMap<TabletId, u64>, BTreeMap<TabletId, Closed>);
 
-/// Closes for as long as the node lives.
+/// Publishes closed timestamps until the node stops.
 pub(crate) async fn run(node: Weak<Node>) {
     let mut replicas = Locations::new();
     loop {
@@ -55,7 +56,7 @@ pub(crate) async fn run(node: Weak<Node>) {
     }
 }
 
-/// Hears what other nodes have closed.
+/// Receives the closed timestamps of other nodes.
 #[derive(Debug)]
 pub(crate) struct ClosedService(pub(crate) Weak<Node>);
 
@@ -72,7 +73,8 @@ impl Service for ClosedService {
 }
 
 impl SafeTime {
-    /// Closes what is led here; what to say to whom.
+    /// Closes a timestamp for each tablet that this node leads, and returns the message for each
+    /// peer.
     fn close_all(&self, node: &Node, replicas: &mut Locations) -> Vec<(NodeId, Closing)> {
         let tablets = node.open_tablets();
         let is_here = |id: TabletId| tablets.binary_search_by_key(&id, Tablet::id).is_ok();
@@ -129,7 +131,8 @@ impl SafeTime {
         lock(&self.received).receive(from, closing, applied)
     }
 
-    /// The safe time of a replica here, without the part of a read lease that lies ahead.
+    /// The safe time of a local replica, capped at the present. A read lease can put the uncapped
+    /// value in the future.
     pub(in crate::spanner) fn in_the_past(&self, node: &Node, tablet: &Tablet) -> Timestamp {
         let (safe, now) = (self.of(tablet), node.clock().now());
         if tablet.machine().is_global() || safe > now.latest {
@@ -139,7 +142,7 @@ impl SafeTime {
         }
     }
 
-    /// The safe time of a replica here.
+    /// The safe time of a local replica.
     pub(in crate::spanner) fn of(&self, tablet: &Tablet) -> Timestamp {
         let applied = tablet.replica().applied();
         let safe = lock(&self.received).safe(tablet.id(), applied);

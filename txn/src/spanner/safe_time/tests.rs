@@ -26,7 +26,7 @@ struct Script {
     sender: Sender,
     receiver: Receiver,
     wire: VecDeque<Closing>,
-    /// How far the follower's replicas are.
+    /// The applied index of each of the follower's replicas.
     applied: BTreeMap<TabletId, u64>,
 }
 
@@ -47,7 +47,8 @@ impl Runner for Script {
     fn run(&mut self, command: &Command, _: &Context) -> Result<String, Box<dyn Error>> {
         let mut args = command.consume_args();
         let output = match command.name.as_str() {
-            // close AT t2=7 (idle: all is closed up to AT) t3=9@80 (closed for itself up to 80)
+            // Syntax: `close AT t2=7 t3=9@80`. Tablet 2 is closed up to AT at index 7, and tablet 3
+            // up to 80 at index 9.
             "close" => {
                 let at = ts(args.next_pos().ok_or("a timestamp")?.parse()?);
                 let (mut set, mut own) = (BTreeMap::new(), BTreeMap::new());
@@ -87,7 +88,7 @@ impl Runner for Script {
                 self.sender.failed(closing.session);
                 String::new()
             }
-            // It arrives, and its acknowledgement doesn't.
+            // The message arrives, but its acknowledgement is lost.
             "deliver_and_forget" => {
                 let closing = self.wire.pop_front().ok_or("nothing is under way")?;
                 let session = closing.session;
@@ -150,11 +151,11 @@ fn scripts() {
     assert!(scripts > 0);
 }
 
-/// Two leaders whose tablets write, go to and fro between them, and are closed; a follower that lags,
-/// restarts, and hears half of it. What it believes is what one of them has said of an entry that it
-/// has; and once messages pass, it is the last.
+/// Two leaders write to tablets, exchange them and close timestamps. A follower lags, restarts and
+/// loses half of the messages. Its safe time must always be one that a leader sent for an applied
+/// index, and must reach the latest one once messages arrive.
 #[test]
-fn whatever_is_lost_nobody_believes_what_was_not_said_and_in_the_end_all_is_heard() {
+fn safe_time_is_sound_under_message_loss_and_converges() {
     const TABLETS: usize = 5;
     let id = |number: usize| TabletId::new(number as u64);
     let number_of = |id: TabletId| usize::try_from(id.get()).expect("small");
@@ -166,7 +167,7 @@ fn whatever_is_lost_nobody_believes_what_was_not_said_and_in_the_end_all_is_hear
         let mut wire: Vec<(usize, Closing)> = Vec::new();
         let (mut last, mut applied) = ([1_u64; TABLETS], [0_u64; TABLETS]);
         let mut leaders = [0; TABLETS];
-        // All that was ever said of each tablet.
+        // Every closed timestamp that was sent for each tablet.
         let mut said: Vec<Vec<Closed>> = vec![Vec::new(); TABLETS];
         let mut clock = 1_000;
         let pick = |rng: &mut StdRng| rng.random_range(0..TABLETS);
@@ -209,7 +210,7 @@ fn whatever_is_lost_nobody_believes_what_was_not_said_and_in_the_end_all_is_hear
                     let (from, lost) = wire.swap_remove(rng.random_range(0..wire.len()));
                     senders[from].failed(lost.session);
                 }
-                // Mostly in order; some come twice.
+                // Deliver the messages mostly in order, and some of them twice.
                 _ if !wire.is_empty() => {
                     let which =
                         if rng.random_bool(0.9) { 0 } else { rng.random_range(0..wire.len()) };

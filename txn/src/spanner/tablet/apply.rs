@@ -187,7 +187,8 @@ mod tests {
         Timestamp::from_nanos(nanos)
     }
 
-    /// Another replica on the node, of a tablet that was split from this one, is ahead.
+    /// The later versions come from another replica on the same node, whose tablet was split from
+    /// this one.
     #[test]
     fn validation_ignores_later_versions() {
         World::run_virtual(1, CostModel::default(), |world| async move {

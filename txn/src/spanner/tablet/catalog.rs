@@ -59,7 +59,8 @@ pub(crate) async fn renew_lease(
         let (until, is_changing) = {
             let mut leases = lock(&leader.catalog_leases);
             let is_locked = leases.writer.is_some_and(|(txn, hold)| leader.locks.holds(txn, hold));
-            // A write with an unknown outcome, or one from an earlier term, has no such lock.
+            // Also check for pending writes of the version row. One with an unknown outcome, or
+            // from an earlier term, no longer holds a lock.
             match leader.pending_writers(&version_row(), Timestamp::MAX).is_empty() {
                 true => (leases.grants.grant(holder, now, is_locked), is_locked),
                 false => (None, true),
@@ -91,8 +92,8 @@ pub(crate) async fn await_silent_holders(
     leader.locks.with_timeout(Duration::MAX, Box::pin(wait)).await
 }
 
-/// Locks `writes` exclusively, and then the version row in the lock's mode. An exclusive lock
-/// is granted when no lease is left, with a timestamp above all their uses.
+/// Locks `writes` exclusively, and then the catalog's version row in the requested mode. For an
+/// exclusive lock, it also ends all catalog leases, and returns a timestamp above their last use.
 pub(crate) async fn lock_version(
     tablet: &Tablet,
     node: &Node,
@@ -128,8 +129,8 @@ pub(crate) async fn lock_version(
     leader.locks.with_timeout(wait, Box::pin(locked)).await
 }
 
-/// Returns the highest timestamp at which a lease was used. No lease is granted afterwards
-/// while the transaction has its locks.
+/// Revokes all catalog leases, and returns the highest timestamp at which one was used. No new
+/// lease is granted while the transaction holds its locks.
 async fn end_catalog_leases(
     node: &Node,
     leader: &Leader,
@@ -151,7 +152,8 @@ async fn end_catalog_leases(
     }
 }
 
-/// Returns the first step that is not [`Step::Wait`].
+/// Pings unresponsive lease holders until they respond or their leases expire, and returns the next
+/// step.
 async fn outwait_silent(node: &Node, leader: &Leader) -> Step {
     loop {
         let now = node.clock().now().latest;

@@ -50,7 +50,7 @@ async fn shrink(leader: &Leader, command: &Command) -> Outcome {
     let Ok(_latch) = context.uncertainty.timeout(LATCH_TIMEOUT, latch).await else {
         return Err(context.unavailable("transactions are prepared in it"));
     };
-    context.env.reach(failpoints::ALONE).await;
+    context.env.reach(failpoints::BEFORE_SPLIT).await;
     let outcome = leader.term.replicate(command).await;
     if mutants::is("locks-survive-split") {
         return outcome;
@@ -70,8 +70,9 @@ async fn shrink(leader: &Leader, command: &Command) -> Outcome {
 pub(crate) async fn absorb(tablet: Tablet, mut absorb: Absorb) -> Outcome {
     let (context, leader) = (&tablet.context, tablet.leader().await?);
     let in_order = leader.term.log_order.lock().await;
-    // The merge may raise the garbage collection horizon. One-entry writes at or below it that are
-    // not logged here yet would then be skipped.
+    // A merge may raise the garbage collection horizon, and writes below the horizon are skipped
+    // when they are logged. So the merge must wait for one-entry commits that this tablet has not
+    // logged yet.
     if leader.participant().has_unlogged_up_to(absorb.horizon) {
         return Err(context.unavailable("old transactions are in doubt in it"));
     }

@@ -16,7 +16,7 @@ use crate::api::{Lock, TxnError, TxnId, TxnMeta};
 use crate::spanner::leader::Leader;
 use crate::spanner::leader::admission::{Admitted, DRAIN_POLL, Draining};
 use crate::sync::lock;
-use crate::tablets::autosplit::Standing;
+use crate::tablets::autosplit::TabletStats;
 use crate::tablets::autosplit::load::Meter;
 
 /// How many elections a new tablet's first leader starts, and the pause between them. The first
@@ -30,7 +30,7 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the target of a leadership transfer has to take over.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The ages of the transactions that delay an automatic split.
+/// A transaction delays an automatic split only if its age is in this range.
 const LONG_RUNNING: Range<Duration> = Duration::from_secs(1)..Duration::from_mins(10);
 
 /// A node's replica of a tablet.
@@ -86,8 +86,8 @@ impl Tablet {
         applied.unwrap_or_else(|| lock(&self.state).opened_as.clone())
     }
 
-    /// The generation at which a leader last asked for this replica. Only a later descriptor can show
-    /// that the replica was removed.
+    /// The descriptor generation in which a leader last asked this node to open the replica. The
+    /// replica is removed only on the basis of a later descriptor.
     pub(crate) fn wanted(&self) -> Generation {
         lock(&self.state).wanted
     }
@@ -109,8 +109,8 @@ impl Tablet {
     /// Replaces the leader's state, and fails the requests that wait in the old one.
     pub(super) fn set_leader(&self, leader: Option<Arc<Leader>>) {
         let term = leader.as_ref().map(|leader| leader.term.number);
-        // Both change under the mutex. A request that saw the new leader with the old term would stop
-        // waiting for the previous leader's commit wait.
+        // Update the leader and its term together. A request that saw the new leader with the old
+        // term would stop waiting for the previous leader's commit wait.
         let mut state = lock(&self.state);
         let old = std::mem::replace(&mut state.leader, leader);
         self.context.serving_term.send_replace(term);
@@ -185,7 +185,8 @@ impl Tablet {
         Some(self.leader().await.ok()?.drain().await)
     }
 
-    /// On the leader, the highest timestamp that it has assigned to a write or promised to a reader.
+    /// On the leader, the highest timestamp of any write or read so far. Later writes get higher
+    /// ones.
     pub(crate) fn high_water_mark(&self) -> Option<Timestamp> {
         self.try_leader().map(|leader| leader.timestamps.allocator().high_water_mark())
     }
@@ -235,10 +236,10 @@ impl Tablet {
     }
 
     /// The current descriptor, with the tablet's size and load.
-    pub(crate) async fn measure(&self) -> Result<(TabletDescriptor, Standing), TxnError> {
+    pub(crate) async fn measure(&self) -> Result<(TabletDescriptor, TabletStats), TxnError> {
         let (descriptor, _) = self.describe().await?;
         let unmeasured = || self.context.unavailable("it was not measured yet");
-        Ok((descriptor, self.meter().standing().ok_or_else(unmeasured)?))
+        Ok((descriptor, self.meter().stats().ok_or_else(unmeasured)?))
     }
 
     /// Starts elections until the group has a leader, for at most two seconds.

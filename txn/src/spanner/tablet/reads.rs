@@ -65,7 +65,8 @@ pub(crate) async fn snapshot(
         ReadAt::Exact(at) | ReadAt::Strong { began: at, .. } => at,
         ReadAt::Unconfirmed => Timestamp::MIN,
     };
-    // A strong read brings its gateway's time, whose ε may have grown without this node knowing.
+    // A strong read's timestamp comes from its gateway's clock, whose ε may be larger than this
+    // node knows.
     let margin = if is_exact { context.uncertainty.margin() } else { 4 * MAX_EPSILON };
     if promised > context.clock.now().latest.plus(MAX_FUTURE_READ + margin) {
         return Err(TxnError::in_the_future());
@@ -80,8 +81,8 @@ pub(crate) async fn snapshot(
     leader.timestamps.wait_until(is_safe).await?;
     let snapshot = leader.view(std::slice::from_ref(range))?;
     context.env.reach(failpoints::READS).await;
-    // Part of the range may have been split off meanwhile. The new tablet honours only the promises
-    // that were made before the split.
+    // Part of the range may have been split off meanwhile. The new tablet would not know of this
+    // read, and could write below its timestamp.
     context.machine.check(range)?;
     match context.machine.check_horizon(at) {
         // Garbage collection has overtaken a delayed read. The gateway retries with a new timestamp.
@@ -92,7 +93,8 @@ pub(crate) async fn snapshot(
     Ok(TabletRead { at, hold: None, lock_wait: Duration::ZERO, snapshot })
 }
 
-/// Returns the timestamp of a read, and promises that later writes get higher ones.
+/// Chooses the timestamp of a read, and raises the high-water mark so that later writes get higher
+/// ones.
 async fn choose_read_timestamp(
     leader: &Leader,
     wanted: ReadAt,
@@ -149,7 +151,7 @@ pub(crate) async fn closed(
     Ok(TabletRead { at, hold: None, lock_wait: Duration::ZERO, snapshot })
 }
 
-/// Opens a view of `range` at a replica whose read lease lasts `until` then.
+/// Opens a view of `range` at a replica whose read lease ends at `until`.
 pub(crate) fn leased(
     context: &TabletContext,
     at: ReadAt,
@@ -182,9 +184,10 @@ pub(crate) fn close_timestamp(tablet: &Tablet, at_most: Timestamp) -> Option<(Ge
     let safe = leader.participant().safe_time().unwrap_or(Timestamp::MAX);
     let at = leader.timestamps.allocator().close(at_most.min(safe));
     tablet.replica().reserve(leader.term.number, at)?;
-    // This check follows the promise, so a merge that freezes the tablet later inherits the promise.
+    // Check for a freeze only after raising the high-water mark, so that any later merge sees the
+    // raised mark.
     let generation = tablet.machine().serving_generation()?;
-    // The index is read after the promise too, so it covers every write at or below `at`.
+    // Read the applied index last, so that it covers every write at or below `at`.
     Some((generation, Closed { at, index: tablet.replica().applied() }))
 }
 

@@ -97,7 +97,8 @@ impl State {
         Ok(())
     }
 
-    /// Whether the tablet knew all these schema versions at `at`, so that a write with them raises no fence.
+    /// Whether the tablet already knew all these schema versions at `at`, so that a write with them
+    /// changes only rows.
     pub(crate) fn has_schema(&self, schema: &[(u64, u64)], at: Timestamp) -> bool {
         schema.iter().all(|(table, version)| self.fences.as_of(*table, at) >= *version)
     }
@@ -184,7 +185,7 @@ pub(crate) fn stage_records(tablet: TabletId) -> Vec<u8> {
     [&records(tablet), b"stage/".as_slice()].concat()
 }
 
-/// The prefix of the merge records for one frozen state of the neighbour.
+/// The prefix of the records with the rows that one merge attempt has copied.
 pub(crate) fn content_records(tablet: TabletId, content: Content) -> Vec<u8> {
     let mut name = stage_records(tablet);
     name.extend_from_slice(&content.tablet.get().to_be_bytes());
@@ -232,7 +233,8 @@ pub(crate) fn carried_record(tablet: TabletId, txn: TxnId) -> Vec<u8> {
     txn_record(carried_records(tablet), txn)
 }
 
-/// The prefix of the names of a participant's links to coordinators.
+/// The prefix of the records that name the coordinators that may hold unlogged writes for this
+/// tablet.
 pub(crate) fn link_records(tablet: TabletId) -> Vec<u8> {
     [&records(tablet), b"link/".as_slice()].concat()
 }
@@ -241,8 +243,8 @@ pub(crate) fn link_record(tablet: TabletId, coordinator: TabletId) -> Vec<u8> {
     [&link_records(tablet), coordinator.get().to_be_bytes().as_slice()].concat()
 }
 
-/// The name of the record with the term of a participant's last `Recall`. The coordinator refuses
-/// its one-entry votes from earlier terms.
+/// The name of the record with the latest leader term that a participant has reported. The
+/// coordinator refuses its one-entry votes from earlier terms.
 pub(crate) fn recall_record(tablet: TabletId, participant: TabletId) -> Vec<u8> {
     [&records(tablet), b"recall/".as_slice(), &participant.get().to_be_bytes()].concat()
 }

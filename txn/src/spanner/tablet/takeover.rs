@@ -37,7 +37,7 @@ pub(crate) async fn follow_leadership(tablet: Tablet, parent_mark: Timestamp) {
                 None => context.env.sleep(RETRY).await,
             }
         };
-        context.env.reach(failpoints::LEADS).await;
+        context.env.reach(failpoints::NEW_LEADER).await;
         warn_of_future_write(context);
         let leader = Arc::new(Leader::new(context, term, above));
         leader.timestamps.allocator().promise(parent_mark);
@@ -46,7 +46,7 @@ pub(crate) async fn follow_leadership(tablet: Tablet, parent_mark: Timestamp) {
             continue;
         }
         tablet.set_leader(Some(Arc::clone(&leader)));
-        tracing::info!(tablet = %context.id, term, "leads");
+        tracing::info!(tablet = %context.id, term, "became the leader");
         context.machine.notify();
 
         // The old leader may have failed during a commit wait, so this leader completes that wait.
@@ -86,7 +86,7 @@ fn warn_of_future_write(context: &TabletContext) {
 fn recover_transactions(leader: &Leader) -> Result<(), TxnError> {
     let TabletContext { id, env, data, machine, .. } = &*leader.context;
     for prepared in log::all_prepared(*id, &data.snapshot()?)? {
-        env.note(failpoints::TAKEN_UP);
+        env.note(failpoints::LOCKS_RESTORED);
         let in_doubt = InDoubt::logged(&prepared, env.moment());
         let written: Vec<KeyRange> = match prepared.staged {
             // A schema change excludes all other transactions from the tablet.

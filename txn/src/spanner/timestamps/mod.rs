@@ -32,12 +32,12 @@ use meridian_truetime::{Timestamp, mutants};
 /// Assigns commit timestamps, and decides which writes are visible.
 #[derive(Clone, Debug)]
 pub struct TabletTimestamps {
-    /// The highest timestamp that was assigned to a write or promised to a reader.
+    /// The highest timestamp of any write or read so far. Later writes get higher ones.
     high_water_mark: Timestamp,
     /// The timestamps of writes that are not visible yet. `true` means that the write has finished
     /// or failed, and waits only for earlier ones.
     pending: BTreeMap<Timestamp, bool>,
-    /// Every assigned timestamp up to this one is released.
+    /// No write at or below this timestamp is pending.
     visible: Timestamp,
     /// The lowest timestamp of a strong read. Writes up to it may have been acknowledged by an
     /// earlier leader, a coordinator, or a merged neighbour.
@@ -59,7 +59,8 @@ impl TabletTimestamps {
         }
     }
 
-    /// Releases the writes of earlier leaders, once the last one's timestamp has passed.
+    /// Makes the writes of earlier leaders visible. Call it once the last one's timestamp has
+    /// passed.
     pub fn inherited(&mut self, last_applied: Timestamp) {
         let pending = self.pending.range(..=last_applied).map(|(at, _)| *at);
         for at in pending.collect::<Vec<_>>() {
@@ -67,8 +68,8 @@ impl TabletTimestamps {
         }
     }
 
-    /// Assigns the lowest timestamp from `at_least` on that is above the high-water mark. It is
-    /// pending until it is released.
+    /// Assigns the lowest timestamp from `at_least` on that is above the high-water mark. The write
+    /// is pending until [`Self::release`] is called.
     ///
     /// # Panics
     /// At the end of the time axis, in the year 2554.
@@ -80,7 +81,7 @@ impl TabletTimestamps {
         at
     }
 
-    /// The highest timestamp that was assigned to a write or promised to a reader.
+    /// The highest timestamp of any write or read so far. Later writes get higher ones.
     #[must_use]
     pub fn high_water_mark(&self) -> Timestamp {
         self.high_water_mark
@@ -101,7 +102,7 @@ impl TabletTimestamps {
         }
     }
 
-    /// The timestamp up to which all assigned timestamps are released.
+    /// The timestamp up to which no write is pending.
     #[must_use]
     pub fn visible(&self) -> Timestamp {
         self.visible
@@ -120,7 +121,7 @@ impl TabletTimestamps {
         self.min_strong_read = self.min_strong_read.max(at);
     }
 
-    /// Promises that no later write gets a timestamp at or below `at`.
+    /// Raises the high-water mark, so that no later write gets a timestamp at or below `at`.
     pub fn promise(&mut self, at: Timestamp) {
         self.high_water_mark = self.high_water_mark.max(at);
     }

@@ -11,11 +11,11 @@ fn ts(nanos: u64) -> Timestamp {
     Timestamp::from_nanos(nanos)
 }
 
-/// A leader's allocator, and everybody who has asked it.
+/// A leader's allocator, with the script's writers and readers.
 struct Script {
     allocator: TabletTimestamps,
     writes: BTreeMap<Timestamp, String>,
-    /// The last write of the leaders before.
+    /// The last write of earlier leaders.
     inherited: Timestamp,
     /// Readers that wait, and at which timestamps.
     waiting: Vec<(String, Timestamp)>,
@@ -29,7 +29,7 @@ impl Script {
         Self { allocator, writes: BTreeMap::new(), inherited: ts(100), waiting: Vec::new() }
     }
 
-    /// The writes up to `at` that are not released.
+    /// The pending writes up to `at`.
     fn pending(&self, at: Timestamp) -> String {
         let pending = self.allocator.pending.range(..=at).filter(|(_, released)| !**released);
         let names: Vec<&str> = pending.map(|(at, _)| self.writes[at].as_str()).collect();
@@ -86,8 +86,8 @@ impl Runner for Script {
             Ok(args.take_key(key).map(str::parse).transpose()?.map(ts))
         };
         let output = match command.name.as_str() {
-            // Another leader begins, for which nothing has certainly passed above `earliest`. An earlier
-            // one has written NAME last, and may have taken timestamps up to `above`.
+            // Starts a new leader whose clock shows `earliest`. NAME is the last write of its
+            // predecessor, which may have used timestamps up to `above`.
             "lead" => {
                 let last = number("last")?.ok_or("the timestamp of the last write")?;
                 let earliest = number("earliest")?.unwrap_or(last);
@@ -102,9 +102,9 @@ impl Runner for Script {
                 let at = self.allocator.assign(number("now")?.ok_or("now")?);
                 self.write(name, at)
             }
-            // It is applied, and its timestamp has certainly passed.
+            // The write is applied, and its commit wait is over.
             "release" => self.release(name).ok_or("nobody has written that")?,
-            // A strong read, whose session has `seen` something, or one `at` a timestamp.
+            // A strong read above the session's last `seen` timestamp, or a read `at` a timestamp.
             "read" => {
                 let at = match number("at")? {
                     Some(at) => {
@@ -119,9 +119,9 @@ impl Runner for Script {
                 let at = self.allocator.close(number("now")?.ok_or("now")?);
                 format!("closed up to {}\n", at.as_nanos())
             }
-            // A transaction over several tablets.
+            // Prepares a two-phase commit.
             "vote" => format!("{name} gets {} or more\n", self.allocator.vote().as_nanos()),
-            // Its outcome is applied here.
+            // Applies the outcome of a two-phase commit.
             "commit" => {
                 self.allocator.learn(number("at")?.ok_or("at")?);
                 String::new()

@@ -1,8 +1,7 @@
 //! Measures a tablet's request rate, and samples the requested keys.
 //!
-//! Counting a request is an addition. Only of a tablet that is about to be hot requests are also
-//! sampled: a reservoir (Vitter's algorithm R) that slowly forgets, so that it speaks of what is
-//! asked now.
+//! Requests are always counted, but sampled only when the tablet is close to being hot. The sample
+//! is a reservoir (Vitter's algorithm R) that is biased towards recent requests.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard};
@@ -13,29 +12,30 @@ use meridian_truetime::Moment;
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-use super::Standing;
+use super::TabletStats;
 use crate::sync::lock;
 
 /// How many requests a sample has.
 const SAMPLE: usize = 128;
 
-/// With fewer, it says nothing yet.
+/// The fewest sampled requests from which a split key is chosen.
 const ENOUGH: usize = 20;
 
-/// A request replaces another of a full sample with at least the probability of one in so many.
+/// A new request enters a full sample with a probability of at least one divided by this, so old
+/// requests age out.
 const MEMORY: u64 = 8;
 
-/// What a replica counts while it leads.
+/// The request statistics of a tablet's leader.
 #[derive(Debug, Default)]
 pub(crate) struct Meter(Mutex<Metered>);
 
 #[derive(Debug, Default)]
 struct Metered {
-    /// Since they were taken last.
+    /// The number of requests since the last [`Meter::take`].
     requests: u32,
     sample: Option<Sample>,
-    /// What came of it, for those who ask.
-    standing: Option<Standing>,
+    /// The latest measurement, for status reports and merge decisions.
+    stats: Option<TabletStats>,
 }
 
 #[derive(Debug)]
@@ -46,7 +46,7 @@ struct Sample {
 }
 
 impl Meter {
-    /// A request for these keys, all of them between the range's ends.
+    /// Counts a request. `span` gives its key range, and is called only if the request is sampled.
     pub(crate) fn count(&self, span: impl FnOnce() -> KeyRange) {
         let mut metered = self.lock();
         metered.requests = metered.requests.saturating_add(1);
@@ -60,7 +60,7 @@ impl Meter {
         std::mem::take(&mut self.lock().requests)
     }
 
-    /// Begins to sample, or goes on.
+    /// Starts sampling, unless it is already on.
     pub(crate) fn sample(&self, rng: impl FnOnce() -> StdRng) {
         let mut metered = self.lock();
         if metered.sample.is_none() {
@@ -73,7 +73,8 @@ impl Meter {
         self.lock().sample = None;
     }
 
-    /// Where the sampled requests are in balance; `directory` answers where that of a key begins.
+    /// Finds a split key that divides the sampled requests evenly. `directory` maps a key to the
+    /// key of its root row.
     pub(crate) fn balance(&self, directory: impl Fn(&[u8]) -> Option<Vec<u8>>) -> Balance {
         match &self.lock().sample {
             Some(sample) => balance(&sample.spans, directory),
@@ -81,13 +82,13 @@ impl Meter {
         }
     }
 
-    /// How the tablet stands, while this replica leads.
-    pub(crate) fn standing(&self) -> Option<Standing> {
-        self.lock().standing
+    /// The tablet's latest size and load, while this replica leads.
+    pub(crate) fn stats(&self) -> Option<TabletStats> {
+        self.lock().stats
     }
 
-    pub(crate) fn set_standing(&self, standing: Option<Standing>) {
-        self.lock().standing = standing;
+    pub(crate) fn set_stats(&self, stats: Option<TabletStats>) {
+        self.lock().stats = stats;
     }
 
     fn lock(&self) -> MutexGuard<'_, Metered> {
@@ -110,19 +111,19 @@ impl Sample {
     }
 }
 
-/// What a sample says.
+/// The result of searching a sample for a split key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Balance {
-    /// Too little.
+    /// The sample is too small.
     Unknown,
     /// No boundary divides the requests.
     None,
-    /// About half of them are on either side of this key, where a directory begins.
+    /// About half of the requests are on either side of this key.
     At(Vec<u8>),
 }
 
-/// The beginning of a directory that leaves as many of the requests on either side as can be, at
-/// least a quarter.
+/// The directory boundary that divides the requests most evenly, if at least a quarter are on
+/// either side.
 fn balance(spans: &[KeyRange], directory: impl Fn(&[u8]) -> Option<Vec<u8>>) -> Balance {
     if spans.len() < ENOUGH {
         return Balance::Unknown;
@@ -135,7 +136,7 @@ fn balance(spans: &[KeyRange], directory: impl Fn(&[u8]) -> Option<Vec<u8>>) -> 
         left.min(right)
     };
     let best = candidates.into_iter().map(|key| (smaller_side(&key), key)).max_by(
-        // The first of those that are equally good.
+        // Ties go to the lowest key.
         |(a, a_key), (b, b_key)| a.cmp(b).then(b_key.cmp(a_key)),
     );
     match best {
@@ -149,7 +150,7 @@ fn balance(spans: &[KeyRange], directory: impl Fn(&[u8]) -> Option<Vec<u8>>) -> 
 pub(crate) struct Rate(VecDeque<(Moment, u32)>);
 
 impl Rate {
-    /// That many requests came until `now`, since the last call; how many per second there are.
+    /// Adds the requests since the last call, and returns the rate per second.
     pub(crate) fn add(&mut self, now: Moment, requests: u32, window: Duration) -> f64 {
         if requests > 0 {
             self.0.push_back((now, requests));

@@ -4,8 +4,7 @@ use meridian_storage::KeyReader;
 
 use meridian_replication::TabletDescriptor;
 
-/// Directories' beginnings that lie closer together than one in so many parts of the whole are not
-/// told apart.
+/// About this many candidate boundaries are kept, evenly spaced by size.
 const PARTS: u64 = 1_000;
 
 /// Where the directory that has `key` begins: the root table's id and the root's primary key.
@@ -18,30 +17,30 @@ pub(crate) fn directory_of<'a>(key: &'a [u8], descriptor: &TabletDescriptor) -> 
     Some(reader.consumed())
 }
 
-/// Finds the directory boundary nearest to the middle while a tablet's rows pass by once.
+/// Finds the directory boundary that halves a tablet's size, in one pass over its rows.
 #[derive(Debug)]
 pub(crate) struct Middle {
     spacing: u64,
     total: u64,
     /// The directory of the last row.
     directory: Vec<u8>,
-    /// Boundaries, each with how much lies before it.
+    /// The candidate boundaries, each with the number of bytes before it.
     boundaries: Vec<(u64, Vec<u8>)>,
 }
 
 impl Middle {
-    /// For a tablet of about so many bytes.
+    /// `about` is the tablet's estimated size in bytes.
     pub(crate) fn new(about: u64) -> Self {
         let (directory, boundaries) = (Vec::new(), Vec::new());
         Self { spacing: about / PARTS, total: 0, directory, boundaries }
     }
 
-    /// The next version of a row, in the order of keys.
+    /// Adds a row version. Versions must arrive in key order.
     pub(crate) fn add(&mut self, key: &[u8], bytes: u64, descriptor: &TabletDescriptor) {
         if self.directory.is_empty() || !key.starts_with(&self.directory) {
             let directory = directory_of(key, descriptor).unwrap_or_default();
             let last = self.boundaries.last().map_or(0, |(before, _)| *before);
-            // In front of the first one nothing can be split off.
+            // A split before the first directory would leave an empty tablet.
             if self.total > 0 && !directory.is_empty() && self.total - last >= self.spacing {
                 self.boundaries.push((self.total, directory.to_vec()));
             }
@@ -50,12 +49,12 @@ impl Middle {
         self.total += bytes;
     }
 
-    /// How many bytes there were.
+    /// The number of bytes added so far.
     pub(crate) fn total(&self) -> u64 {
         self.total
     }
 
-    /// The boundary; none if it is all one directory.
+    /// The split key; `None` if the tablet is a single directory.
     pub(crate) fn key(self) -> Option<Vec<u8>> {
         let half = self.total / 2;
         let nearest = self.boundaries.into_iter().min_by_key(|(before, _)| before.abs_diff(half));
@@ -91,11 +90,11 @@ mod tests {
             .value(&KeyValue::Text("x".into()), Order::Desc)
     }
 
-    /// The directory that is found to begin in the middle, of directories with so many bytes each.
+    /// The split key for directories of these sizes.
     fn middle(sizes: &[u64]) -> Option<Vec<u8>> {
         let mut middle = Middle::new(sizes.iter().sum());
         for (number, &size) in (0..).zip(sizes) {
-            // In two rows: the root's and one that is interleaved.
+            // Each directory has a root row and an interleaved row.
             for (table, bytes) in [(100, size / 2), (107, size - size / 2)] {
                 middle.add(&directory(number).table(table).finish(), bytes, &descriptor());
             }

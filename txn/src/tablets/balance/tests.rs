@@ -98,7 +98,7 @@ fn replicas_leave_lost_nodes_even_if_they_are_pinned() {
         let mut groups = groups(40, &[1, 2, 3]);
         groups[0].freedom = Freedom::Pinned;
         let sites = sites("abcbaa", &[(1, availability)]);
-        assert_eq!(plan(&sites, &groups, false).len(), MOST_REPAIRS);
+        assert_eq!(plan(&sites, &groups, false).len(), MAX_REPAIRS);
         assert_eq!(settle(&sites, &mut groups, false), 40);
         assert_eq!(replicas(&groups), [0, 40, 40, 0, 20, 20]);
         assert_eq!(leaders(&groups), [0, 0, 0, 0, 20, 20]);

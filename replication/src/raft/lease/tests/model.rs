@@ -85,7 +85,7 @@ pub(super) struct Member {
     promised: ReceivedPromises,
     epoch: Epoch,
     life: Incarnation,
-    /// Durable.
+    /// The Raft term, which survives a restart.
     term: u64,
     binding: Binding,
     votes: Vec<usize>,
@@ -94,7 +94,7 @@ pub(super) struct Member {
     pub(super) leads: bool,
     supporters: Vec<(usize, Incarnation)>,
     pub(super) tenure: Tenure,
-    /// Durable: the bound on the length of its promises.
+    /// The stored bound on the length of its promises, which survives a restart.
     recorded: Duration,
 }
 
@@ -135,8 +135,8 @@ impl Model {
         Self { members, messages, lease, epochs: 100, released: 0, resumed: 0 }
     }
 
-    /// A node asks all nodes for a promise, including itself. If it is the leader, it also
-    /// fortifies.
+    /// A node asks all nodes for a lease promise, including itself. A leader also sends its group
+    /// heartbeat.
     pub(super) fn heartbeat(&mut self, one: usize, clock: TtInterval) {
         let Member { epoch, leads, term, .. } = self.members[one];
         let until = clock.earliest.plus(self.lease);

@@ -5,22 +5,23 @@ use std::sync::Mutex;
 use crate::api::TxnId;
 use crate::sync::lock;
 
-/// Tracks which carried writes can be dropped, and whether any others may remain.
+/// Tracks the writes that a one-entry coordinator stores for its participants until they have
+/// logged them.
 #[derive(Debug, Default)]
 pub(crate) struct Deliveries(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// The transactions whose carried writes the next entry drops. If that entry is refused, the writes
-    /// become overdue and are delivered again.
+    /// The transactions whose participants have logged their writes. The next log entry deletes the
+    /// coordinator's copy; if that entry fails, the writes are sent again.
     delivered: Vec<TxnId>,
-    /// Whether the tablet may hold writes that no round of delivery is handling.
+    /// Whether the periodic task must look for writes to send to participants.
     is_pending: bool,
     is_delivering: bool,
 }
 
 impl Deliveries {
-    /// Records that all participants have logged the writes that a transaction's entry carried.
+    /// Records that all participants of a one-entry commit have logged their writes.
     pub(crate) fn mark_delivered(&self, txn: TxnId) {
         lock(&self.0).delivered.push(txn);
     }
@@ -38,7 +39,8 @@ impl Deliveries {
         lock(&self.0).is_pending
     }
 
-    /// Returns whether a round of delivery must run now. If so, [`Self::end_round`] must follow.
+    /// Returns whether the periodic task should send pending writes to their participants now. If
+    /// so, [`Self::end_round`] must follow.
     pub(super) fn begin_round(&self) -> bool {
         let mut state = lock(&self.0);
         let begins = !state.is_delivering && std::mem::take(&mut state.is_pending);

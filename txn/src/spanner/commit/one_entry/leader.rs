@@ -12,13 +12,15 @@ use crate::spanner::tablet::context::TabletContext;
 /// How a participant makes its writes durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Durability {
-    /// The coordinator's entry carries the writes.
+    /// The coordinator logs the writes with its decision.
     Carried,
-    /// The participant logs them. The entry may also add a link, for later transactions.
+    /// The participant logs the writes itself. The entry may also record a link to the coordinator,
+    /// which allows one-entry commit for later transactions.
     Logged { link: Option<TabletId> },
 }
 
-/// Chooses how to vote on writes that may be carried. The transaction must hold their locks.
+/// Decides whether a participant must log its writes, or can leave that to the coordinator. The
+/// transaction must hold its write locks.
 pub(crate) fn choose_durability(
     leader: &Leader,
     coordinator: TabletId,

@@ -29,7 +29,8 @@ pub(crate) fn apply_extras(apply: &mut Apply<'_>, extras: Extras) -> Result<(), 
         two_phase::log::resolve(apply, txn, Some(at))?;
     }
     for CommittedWrites { at, mut mutations } in outcomes.unlogged {
-        // Writes up to the horizon or outside the range are duplicates, and must not be revived.
+        // Skip writes at or below the garbage collection horizon, and those outside the tablet.
+        // They are duplicates, and could bring back deleted rows.
         if at > apply.state.horizon && !apply.state.retired {
             mutations.retain(|mutation| apply.state.descriptor.range.contains(mutation.key()));
             apply.write(at, Vec::new(), mutations);
@@ -47,8 +48,8 @@ pub(crate) fn apply_extras(apply: &mut Apply<'_>, extras: Extras) -> Result<(), 
     Ok(())
 }
 
-/// Records a decision, and keeps the other tablets' writes if it is a commit. The transaction aborts if
-/// a participant's new leader has recalled its link since the vote, because that leader lacks the locks.
+/// Records a decision, and for a commit stores the other tablets' writes. The transaction aborts if
+/// a participant has reported a new leader since its vote, because that leader lacks the locks.
 pub(crate) fn decide(
     apply: &mut Apply<'_>,
     mut decided: Decided,
@@ -70,7 +71,7 @@ pub(crate) fn decide(
     Ok(outcome)
 }
 
-/// Records the highest term in which a participant has recalled its link.
+/// Records a participant's new term, so that unlogged votes from its earlier terms are refused.
 pub(crate) fn recall(
     apply: &mut Apply<'_>,
     participant: TabletId,

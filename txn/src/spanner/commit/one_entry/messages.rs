@@ -8,10 +8,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::Mutation;
 
-/// A tablet with more transactions in doubt logs its votes. This bounds the answer to a recall.
+/// With more transactions in doubt than this, a tablet logs its votes. That bounds the writes that
+/// a new leader has to fetch from coordinators.
 pub(crate) const MAX_IN_DOUBT: usize = 1_000;
 
-/// How long links outlast their last use.
+/// A participant removes its link to a coordinator after this long without a one-entry commit.
 pub(crate) const LINK_IDLE: Duration = Duration::from_secs(10);
 
 /// The writes of a participant, as they come with its vote.

@@ -25,7 +25,8 @@ use crate::spanner::tablet::state::is_stored;
 /// A coordinator sends a participant its writes if they are not logged this long after the commit.
 const OVERDUE: Duration = Duration::from_secs(1);
 
-/// Fetches and logs the writes that linked coordinators hold for a tablet, before its new leader serves.
+/// Before a new leader serves, fetches and logs the tablet's writes that so far only coordinators
+/// have logged.
 pub(crate) async fn recall_links(context: &TabletContext, term: u64) -> Result<(), TxnError> {
     let participant = context.id;
     let links = log::links(participant, &context.data.snapshot()?)?;
@@ -61,7 +62,8 @@ pub(crate) async fn on_recall(
     Ok(by_tablet(log::undelivered(id, &view)?).remove(&participant).unwrap_or_default())
 }
 
-/// Starts the periodic work that is due: deliveries as a coordinator, and removal of links as a participant.
+/// Starts periodic work: sends overdue writes to participants, and removes idle links to
+/// coordinators.
 pub(crate) fn tick(leader: &Arc<Leader>, now: Moment) {
     let env = &leader.context.env;
     if leader.deliveries.begin_round() {
@@ -76,7 +78,8 @@ pub(crate) fn tick(leader: &Arc<Leader>, now: Moment) {
     }
 }
 
-/// Sends the overdue writes, and drops those that were delivered. Returns whether any remain.
+/// Sends overdue writes to their participants, and drops those that were acknowledged. Returns
+/// whether any remain.
 async fn deliver(leader: &Leader) -> Result<bool, TxnError> {
     let (context, node) = (&leader.context, &leader.context.node()?);
     let mut delivered = BTreeSet::from_iter(leader.deliveries.take_delivered());
@@ -96,12 +99,13 @@ async fn deliver(leader: &Leader) -> Result<bool, TxnError> {
     Ok(log::holds_writes(context.id, &context.data.snapshot()?)?)
 }
 
-/// Logs the removal of links that have not been used for a while.
+/// Logs the removal of the links to coordinators that have had no recent one-entry commit with this
+/// tablet.
 async fn unlink(leader: Arc<Leader>, idle: Vec<TabletId>) {
     let extras = Extras { unlink: idle.clone(), ..Extras::default() };
     let refused = match leader.term.replicate(&extras.alone()).await {
         Ok(_) => None,
-        // The entry may still be applied, so the links stay unusable.
+        // The removal may still take effect, so no one-entry commit may rely on these links.
         Err(TxnError::Unknown { .. }) => return,
         Err(_) => Some(leader.context.env.moment()),
     };
@@ -118,7 +122,8 @@ fn by_tablet(undelivered: Vec<Undelivered>) -> BTreeMap<TabletId, Vec<CommittedW
     writes
 }
 
-/// Asks a tablet's leader. A tablet that was merged away or dropped neither holds nor lacks any writes.
+/// Sends a request to a tablet's leader. A tablet that was merged away or dropped has no
+/// outstanding writes, so it is skipped.
 async fn ask_unless_gone<T: serde::de::DeserializeOwned + Default + Send>(
     node: &Node,
     tablet: TabletId,

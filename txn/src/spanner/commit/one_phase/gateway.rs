@@ -12,8 +12,8 @@ use crate::spanner::commit::rpc::request_commit;
 use crate::spanner::commit::two_phase::messages::Part;
 use crate::spanner::requests::Request;
 
-/// How long a commit waits for locks before it unpins the catalog lease and asks again. The holder of
-/// the locks may be a schema change that waits for that lease.
+/// How long a commit waits for locks before it briefly stops using the catalog lease. The lock
+/// holder may be a schema change that waits for that lease.
 const LEASED_WAIT: Duration = Duration::from_millis(200);
 
 /// Sends the writes to the tablet's leader, and repeats the request while it waits for locks.
@@ -26,7 +26,7 @@ pub(crate) async fn commit<'t>(
     let Part { tablet, schema, mutations, .. } = part;
     let (after, wait) = {
         let mut state = txn.state();
-        state.asked = Some(tablet);
+        state.commit_sent_to = Some(tablet);
         (state.after, state.wait)
     };
     let mut request =

@@ -69,7 +69,8 @@ async fn write(
 ) -> Result<Committed, TxnError> {
     let TabletContext { env, clock, .. } = &*leader.context;
     let began = env.moment();
-    // After these two steps, neither a split nor an older transaction can take the locks away.
+    // Share the split latch and pin the locks, so that neither a split nor an older transaction can
+    // take them away.
     let _latch = leader.split_latch.share().await;
     if !leader.locks.pin(txn, epoch) {
         return Err(TxnError::Conflict);
@@ -95,7 +96,7 @@ async fn write(
     phases.replicate += env.moment().since(began);
     let at = await_commit(leader, at, proposal, protocol, &mut phases).await?;
     let (epsilon, lock_wait) = (Some(now.epsilon()), phases.locks);
-    Ok(Committed { epsilon, lock_wait, phases, ..Committed::before(at) })
+    Ok(Committed { epsilon, lock_wait, phases, ..Committed::untimed(at) })
 }
 
 /// Waits until an entry with the timestamp `at` is applied and past its commit wait, and makes it visible.

@@ -55,7 +55,7 @@ fn span(first: &Mutation, last: &Mutation) -> KeyRange {
 #[derive(Default)]
 struct Share {
     in_memory: Vec<Mutation>,
-    /// Used instead for a large share: a scratch file, and their span in it.
+    /// For writes that are too large for memory: the scratch file, and their key range.
     spilled: Option<(Spilled, KeyRange)>,
 }
 
@@ -131,7 +131,8 @@ pub(crate) async fn divide_and_stage(
 ) -> Result<BTreeMap<TabletId, TabletWrites>, TxnError> {
     let mut parts = txn.held.granted().into_keys().map(|it| (it, Share::default())).collect();
     divide(txn, writes, &mut parts).await?;
-    // The inline writes of all tablets together must arrive before the first vote expires.
+    // Limit the total size of the prepare requests, so that they all arrive before the first vote
+    // expires.
     let max_inline = txn.node.chunk_bytes * MAX_IN_FLIGHT / parts.len().max(MAX_IN_FLIGHT);
     let window = &Semaphore::new(WINDOW as usize);
     let sends = parts.into_iter().map(|(tablet, Share { in_memory, spilled })| async move {

@@ -15,7 +15,7 @@ pub(crate) async fn stage(tablet: &Tablet, chunk: Chunk) -> Result<(), TxnError>
     tablet.context.env.work(Work::Write(mutations.len() as u64)).await;
     check_entry_size(mutations.iter().map(Mutation::size).sum())?;
     let leader = tablet.stable_leader().await?;
-    tablet.context.env.reach(failpoints::KEEPS).await;
+    tablet.context.env.reach(failpoints::STAGES_CHUNK).await;
     let in_order = leader.term.log_order.lock().await;
     if !leader.locks.holds(txn, held) {
         return Err(TxnError::Conflict);

@@ -18,7 +18,8 @@ pub(crate) fn stage(
     mutations: &[Mutation],
 ) -> Result<Outcome, StorageError> {
     let name = chunk_record(apply.id, txn, number);
-    // A prepared transaction has all its chunks, although some may be applied and deleted already.
+    // Ignore a late duplicate for a prepared transaction. The original chunk may already be applied
+    // and deleted.
     if is_prepared(apply, txn)? || apply.view.record(&name)?.is_some() {
         return Ok(Ok(min));
     }

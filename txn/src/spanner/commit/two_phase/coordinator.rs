@@ -77,7 +77,7 @@ pub(crate) struct Coordinator {
 struct Voting {
     since: Moment,
     votes: BTreeMap<TabletId, Vote>,
-    /// The writes that came with those votes.
+    /// The participants' writes that came with their votes, in a one-entry commit.
     carried: Vec<Carried>,
     /// Whether the transaction must abort unless all votes are in.
     is_wounded: bool,
@@ -208,7 +208,7 @@ impl Coordinator {
         self.evaluate(txn)
     }
 
-    /// The writes that the decision to commit has to carry.
+    /// Takes the participants' writes that a one-entry commit must log with its decision.
     pub(crate) fn take_carried(&mut self, txn: TxnId) -> Vec<Carried> {
         self.voting
             .get_mut(&txn)

@@ -75,8 +75,8 @@ async fn coordinate(
     let leader = &tablet.leader().await?;
     // An earlier leader may have decided the same request.
     if let Some(decided) = logged_decision(leader, txn).await? {
-        env.note(failpoints::AGAIN);
-        return decided.commit.map(Committed::before).ok_or(TxnError::Conflict);
+        env.note(failpoints::DUPLICATE_COMMIT);
+        return decided.commit.map(Committed::untimed).ok_or(TxnError::Conflict);
     }
     let phases = Phases { replicate: env.moment().since(began), ..Phases::default() };
     let votes = leader.coordinator.begin(&request, env.moment())?;
@@ -129,7 +129,7 @@ impl<'a> Attempt<'a> {
         drop(in_order);
         let commit = match async { leader.term.outcome(proposal?).await }.await {
             Ok(commit) => commit,
-            // The entry may still be applied, so its timestamp stays pending.
+            // The entry may still be applied, so reads at or above its timestamp must keep waiting.
             Err(error @ TxnError::Unknown { .. }) => return Err(error),
             Err(error) => {
                 leader.timestamps.release(at);
@@ -157,7 +157,7 @@ impl<'a> Attempt<'a> {
         self.phases.replicate += logged.since(voted);
         let phases = Phases { wait: env.moment().since(logged), ..self.phases };
         let (epsilon, lock_wait) = (Some(self.arrival.epsilon()), phases.locks + agreed.lock_wait);
-        Ok(Committed { epsilon, lock_wait, phases, carried, ..Committed::before(commit) })
+        Ok(Committed { epsilon, lock_wait, phases, carried, ..Committed::untimed(commit) })
     }
 
     fn announce(&mut self, decision: Decision) {
@@ -207,7 +207,8 @@ impl<'a> Attempt<'a> {
         Ok((latch, agreed))
     }
 
-    /// Chooses the commit timestamp (Spanner, section 4.2.1), and returns it with the lock on the log's order.
+    /// Chooses the commit timestamp (Spanner, section 4.2.1). Also returns a guard that the caller
+    /// holds until it has proposed the entry, which keeps the log in timestamp order.
     ///
     /// It is at least every prepare timestamp and, under commit wait, `TT.now().latest` at the request's
     /// arrival. It is above all that the transaction has read and that this leader has assigned. It must
@@ -298,7 +299,7 @@ pub(crate) async fn status(
     if leader.coordinator.with(|it| it.is_pending(txn)) {
         return Ok(TxnStatus::Pending);
     }
-    env.reach(failpoints::INQUIRED).await;
+    env.reach(failpoints::STATUS_REQUESTED).await;
     if mutants::is("outcome-forgotten") {
         return Ok(TxnStatus::Aborted);
     }

@@ -33,11 +33,12 @@ use crate::spanner::leader::unlogged_outcomes::UnloggedOutcome;
 use crate::spanner::tablet::context::TabletContext;
 use crate::spanner::timestamp_policy;
 
-/// The least time for which an outcome waits to be piggybacked.
+/// How long an outcome waits to be piggybacked on another entry before it gets its own.
 const LINGER: Duration = Duration::from_millis(10);
 
-/// Releases a committed transaction early, and returns true when its outcome is applied. Returns false if
-/// the transaction must be [resolved](super::resolve::resolve) in the ordinary way.
+/// Releases a committed transaction's locks before its outcome is logged, and returns true once it
+/// is logged. Returns false if the transaction must be [resolved](super::resolve::resolve) in the
+/// ordinary way.
 pub(super) async fn release(
     leader: Arc<Leader>,
     txn: TxnId,
@@ -48,7 +49,7 @@ pub(super) async fn release(
     if !(is_unlogged || can_overlay(&leader, txn, at)) || !leader.participant().begin_resolve(txn) {
         return false;
     }
-    leader.context.env.reach(failpoints::TOLD).await;
+    leader.context.env.reach(failpoints::OUTCOME_RECEIVED).await;
     if timestamp_policy::participants_wait(protocol) {
         leader.context.commit_wait(at, protocol).await;
     }
@@ -63,8 +64,8 @@ pub(super) async fn release(
     is_applied.await.unwrap_or(false)
 }
 
-/// Whether a prepared transaction's commit only adds the row versions in its record. An overlay cannot
-/// show staged writes or a new schema version.
+/// Whether reads can take a committed transaction's writes from its prepare record. That is
+/// impossible for staged writes and schema changes.
 fn can_overlay(leader: &Leader, txn: TxnId, at: Timestamp) -> bool {
     let TabletContext { id, data, machine, .. } = &*leader.context;
     if leader.participant().needs_entry(txn) != Some(true) {
@@ -95,7 +96,8 @@ async fn log_remaining(leader: Arc<Leader>) {
 /// Finishes and removes the outcomes that another entry has applied.
 fn finish_piggybacked(leader: &Leader, due: &mut Vec<UnloggedOutcome>) {
     let TabletContext { id, data, replica, .. } = &*leader.context;
-    // The next closed timestamp names the published index, which must therefore include these outcomes.
+    // Wait until the replica's applied index includes these outcomes, because the next closed
+    // timestamp refers to that index.
     let is_published = |view: &_| replica.applied_in(view).is_ok_and(|it| replica.applied() >= it);
     let Some(view) = data.snapshot().ok().filter(is_published) else { return };
     let is_applied = |UnloggedOutcome { txn, .. }: &mut UnloggedOutcome| {

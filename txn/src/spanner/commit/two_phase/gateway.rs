@@ -52,7 +52,7 @@ pub(crate) async fn commit(
         window,
         expires,
     };
-    txn.state().asked = Some(coordinator);
+    txn.state().commit_sent_to = Some(coordinator);
     let commit = rpc::request_commit(txn, coordinator, Request::Commit(commit));
     let (prepares, commit) = (pin!(join_all(prepares)), pin!(commit));
     // If one participant refuses, the coordinator responds without waiting for the others.
@@ -77,8 +77,8 @@ fn take_coordinator(node: &Node, parts: &mut Vec<Part>) -> Option<(Part, Anchor)
     let distance = |tablet| {
         let preferred = || node.tablet_map.get(tablet).map(|known| known.preferred_leader);
         match node.leader_hint(tablet).or_else(preferred) {
-            // A written system tablet always coordinates. If the tablet map in it were in doubt, no
-            // participant could look up the coordinator.
+            // If the system tablet is written, it coordinates. As a participant in doubt it could
+            // block reads of the tablet map, which are needed to find the coordinator.
             _ if tablet == SYSTEM_TABLET => Duration::ZERO,
             Some(leader) if leader == node.id() => Duration::ZERO,
             leader => leader.and_then(|it| node.roster.distance(it)).unwrap_or(Duration::MAX),
@@ -112,7 +112,7 @@ async fn recover_outcome(
         || mutants::is("forgotten-is-aborted") || node.clock().before(expires.plus(RETENTION));
     while node.clock().now().latest < expires.plus(RETENTION / 2) {
         match rpc::check_status(node, txn.id(), anchor).await {
-            Ok(TxnStatus::Committed(at)) => return Ok(Some(Committed::before(at))),
+            Ok(TxnStatus::Committed(at)) => return Ok(Some(Committed::untimed(at))),
             Ok(TxnStatus::Aborted) if is_retained() => return Err(TxnError::Conflict),
             // A coordinator that has forgotten a commit also reports an abort.
             Ok(TxnStatus::Aborted) => break,

@@ -37,8 +37,9 @@ pub(crate) fn resolve(
 ) -> Result<(), StorageError> {
     let name = prepared_record(apply.id, txn);
     let Some(Prepared { min, schema, mutations, .. }) = apply.get(&name)? else { return Ok(()) };
-    // A commit is never below a vote that it counted. A higher vote comes from a late duplicate of the
-    // prepare request, and writing again could revive a row that was deleted and garbage-collected.
+    // A commit timestamp below the prepare timestamp means that this record comes from a late
+    // duplicate of the prepare request. Its writes are discarded, because they could bring back a
+    // deleted row.
     match commit.filter(|at| *at >= min) {
         Some(at) if staged::log::apply_next_chunk(apply, txn, at)? => {
             apply.write(at, schema, mutations);
@@ -152,7 +153,7 @@ mod tests {
             let mut state = State::new(system_tablet(vec![NodeId::new(1)]));
             state.descriptor.range = KeyRange::all();
             let (ts, txn) = (Timestamp::from_nanos, TxnId { gateway: NodeId::new(1), number: 1 });
-            // Prepares at `min` and commits at 10; whether the row exists afterwards.
+            // Prepares at `min`, commits at 10, and returns whether the row exists.
             let mut commit = |min| {
                 let prepared = Prepared {
                     txn: TxnMeta { id: txn, age: Age { began: ts(1), first: txn } },

@@ -32,7 +32,8 @@ pub(crate) struct Part {
     /// Whether the transaction changes the schema. After its commit, the tablet refuses plans for
     /// older versions than `schema`, even if no row was written there.
     pub(crate) alters: bool,
-    /// Whether the transaction has staged writes in any tablet, so that its votes must not expire.
+    /// Whether the transaction has staged writes in any tablet. Participants then log their locks,
+    /// so that their votes stay valid beyond their leader leases.
     pub(crate) large: bool,
 }
 
@@ -141,13 +142,14 @@ pub(crate) struct Interval {
     pub(crate) until: Timestamp,
     /// How long the participant has waited for its locks.
     pub(crate) lock_wait: Duration,
-    /// The node that has voted, and its waits. Of several votes, those of the last to arrive.
+    /// The voting node and its wait times, for statistics. A combined vote keeps those of the last
+    /// vote to arrive.
     pub(crate) voter: Option<(NodeId, Served)>,
 }
 
 impl Interval {
-    /// An interval that allows no timestamp. It records the prepare timestamp until the end is
-    /// known, and after a leader change.
+    /// A vote with a prepare timestamp that allows no commit. It is a placeholder until the lease's
+    /// end is known, and for votes that a new leader recovers.
     pub(crate) fn empty(min: Timestamp) -> Self {
         Self { min, until: Timestamp::MIN, lock_wait: Duration::ZERO, voter: None }
     }
@@ -156,7 +158,7 @@ impl Interval {
 /// A vote to commit, or the reason to abort.
 pub(crate) type Vote = Result<Interval, TxnError>;
 
-/// A vote, with the writes that the coordinator's entry has to carry if they are not logged.
+/// A vote, with the participant's writes if the coordinator must log them (one-entry commit).
 pub(crate) type Ballot = (Vote, Option<Carried>);
 
 /// The outcome of a transaction, as its coordinator knows it.

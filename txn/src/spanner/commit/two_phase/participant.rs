@@ -36,7 +36,8 @@ pub(crate) struct InDoubt {
 }
 
 impl InDoubt {
-    /// The state for a prepare record that is in the log. Its vote, if it is sent again, allows no commit.
+    /// The state of a transaction that a new leader finds prepared in the log. Its read locks may
+    /// be lost, so a repeated vote allows no commit.
     pub(crate) fn logged(record: &Prepared, since: Moment) -> Self {
         let writes = Writes::of(&record.mutations, record.staged.as_ref(), record.alters);
         let (vote, coordinator, anchor) =
@@ -76,7 +77,7 @@ pub(crate) struct Participant {
     released: BTreeMap<TxnId, Released>,
     /// The writes of one-entry commits in doubt, which are not in this tablet's log yet.
     unlogged: BTreeMap<TxnId, Vec<Mutation>>,
-    /// The coordinators that this leader has made or used a link to.
+    /// The coordinators with which this leader has used one-entry commit.
     links: BTreeMap<TabletId, Link>,
 }
 
@@ -86,7 +87,8 @@ enum Link {
     BeingRemoved,
 }
 
-/// The outcomes of released transactions, as a log entry has them.
+/// The outcomes of transactions whose locks were released early, in the form in which they are
+/// logged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Outcomes {
     /// The transactions whose writes are in a prepare record, with their commit timestamps.
@@ -98,7 +100,7 @@ pub(crate) struct Outcomes {
 #[derive(Clone, Copy, Debug)]
 struct Released {
     at: Timestamp,
-    /// An entry with its outcome was handed to the log, which may have refused it.
+    /// Whether a log entry with the outcome was proposed. Raft may still have refused it.
     is_submitted: bool,
 }
 
@@ -131,15 +133,17 @@ impl Participant {
         }
     }
 
-    /// A transaction's vote, for a coordinator that may have missed it. A vote that came with
-    /// writes is repeated as a refusal, which counts only if the first one was lost.
+    /// A transaction's vote, for a coordinator that may have missed it. A one-entry vote is
+    /// repeated as a refusal, because its writes are not sent again. The coordinator counts only
+    /// the first vote that it receives.
     pub(crate) fn vote_of(&self, txn: TxnId) -> Option<Vote> {
         let in_doubt = self.in_doubt.get(&txn).filter(|_| !self.preparing.contains(&txn))?;
         let is_unlogged = self.unlogged.contains_key(&txn);
         Some(if is_unlogged { Err(TxnError::Conflict) } else { Ok(in_doubt.vote) })
     }
 
-    /// Whether a transaction that is being prepared may use or make the link to its coordinator.
+    /// Records that a one-entry commit wants to use this coordinator. Returns false if the link to
+    /// it is being removed, or too many transactions are in doubt.
     pub(crate) fn use_link(&mut self, coordinator: TabletId, now: Moment) -> bool {
         let link = self.links.entry(coordinator).or_insert(Link::LastUsed(now));
         if *link == Link::BeingRemoved {
@@ -149,9 +153,10 @@ impl Participant {
         self.in_doubt.len() < MAX_IN_DOUBT
     }
 
-    /// The links that are to be removed now. [`Participant::unlinked`] has to follow.
+    /// Selects the coordinators whose one-entry links are idle and should be removed.
+    /// [`Participant::unlinked`] must follow.
     pub(crate) fn unlink(&mut self, now: Moment) -> Vec<TabletId> {
-        // A transaction that is not in doubt yet may have chosen any link.
+        // A transaction that is still preparing may be about to use any of the links.
         if self.preparing.iter().any(|txn| !self.in_doubt.contains_key(txn)) {
             return Vec::new();
         }
@@ -167,7 +172,8 @@ impl Participant {
         idle
     }
 
-    /// The entry that removes these links was applied, or it was refused at `refused`.
+    /// Records that the links to these coordinators were removed, or that the attempt failed at
+    /// `refused`.
     pub(crate) fn unlinked(&mut self, coordinators: &[TabletId], refused: Option<Moment>) {
         for coordinator in coordinators {
             match refused {
@@ -203,7 +209,8 @@ impl Participant {
                 outcomes.prepared.push((txn, at));
                 continue;
             };
-            // A vote above the commit timestamp answers a late duplicate of the request.
+            // A prepare timestamp above the commit timestamp comes from a late duplicate of the
+            // prepare request, so its writes are skipped.
             if self.in_doubt.get(&txn).is_some_and(|txn| txn.vote.min <= at) {
                 outcomes.unlogged.push(CommittedWrites { at, mutations: mutations.clone() });
             }
@@ -225,7 +232,8 @@ impl Participant {
         }
     }
 
-    /// The outcomes of the released transactions that write to any of these ranges.
+    /// The committed transactions that write to any of these ranges, and whose outcomes are not
+    /// applied yet.
     pub(crate) fn released_in(&self, ranges: &[KeyRange]) -> Outcomes {
         let overlaps = |txn: &InDoubt| ranges.iter().any(|range| txn.writes.overlaps(range));
         let found =
@@ -233,9 +241,9 @@ impl Participant {
         self.outcomes(found.map(|(txn, released)| (*txn, released.at)).collect())
     }
 
-    /// The outcomes to piggyback on the next entry. These are the outcomes of prepared transactions
-    /// that no entry has carried yet, and all on which the entry depends, because Raft may have
-    /// refused the entry that carried them first.
+    /// The outcomes to include in the next log entry: those that were not proposed yet, and those
+    /// whose writes the entry depends on. The latter are repeated because Raft may have refused
+    /// their first entry.
     ///
     /// Outcomes at or above the entry's own timestamp `at` are left out. The entry cannot depend on
     /// them, and would fail validation after a write with a higher timestamp.

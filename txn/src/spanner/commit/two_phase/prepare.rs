@@ -48,7 +48,7 @@ pub(crate) async fn start(node: Arc<Node>, mut request: Prepare) -> Result<(), T
 /// request is still in progress, because a vote must not be sent before it is durable.
 async fn prepare_once(tablet: &Tablet, request: Prepare) -> Result<Option<Ballot>, TxnError> {
     let (leader, txn) = (tablet.leader().await?, request.part.txn.id);
-    leader.context.env.reach(failpoints::ASKED).await;
+    leader.context.env.reach(failpoints::PREPARE_REQUESTED).await;
     match leader.participant().begin_prepare(txn) {
         PrepareStatus::InProgress => return Ok(None),
         PrepareStatus::Voted(vote) => return Ok(Some((Ok(vote), None))),
@@ -113,7 +113,8 @@ async fn prepare(
     if locks.is_some() {
         until = Timestamp::MAX;
     } else if held.is_some() {
-        // A successor would not have the read locks, so it must write only above the whole interval.
+        // Read locks are not logged, so a later leader would not know them. Reserve the whole
+        // interval, so that such a leader writes only above it.
         leader.term.reserve(until.prev()).await?;
     }
     let vote = Interval { min, until, lock_wait, voter: None };

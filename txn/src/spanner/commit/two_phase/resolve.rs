@@ -18,8 +18,8 @@ use crate::spanner::timestamp_policy;
 /// How many staged chunks are applied before other transactions get their turn in the log.
 const CHUNKS_PER_TURN: u64 = 16;
 
-/// Sends an outcome to the participants, and records whether all have acknowledged it. Returns those
-/// that this node leads and that have logged it after an early release.
+/// Sends an outcome to the participants, and records whether all have acknowledged it. Returns the
+/// participants on this node that released their locks early and have since logged the outcome.
 pub(crate) async fn notify(
     node: &Node,
     coordinator: &Tablet,
@@ -37,7 +37,8 @@ pub(crate) async fn notify(
         }
         let sent =
             rpc::send(node, tablet, Request::Resolve { tablet, txn, commit, protocol }).await;
-        // A tablet is merged away or removed only when it has no prepared transactions.
+        // A tablet that no longer exists counts as acknowledged, because it cannot be removed with
+        // prepared transactions.
         (sent.is_ok() || node.tablet_map.is_gone(tablet), None)
     };
     let results = join_all(participants.into_iter().map(notify_one)).await;
@@ -56,9 +57,10 @@ pub(crate) async fn resolve(
     protocol: CommitProtocol,
 ) -> Result<(), TxnError> {
     let leader = tablet.leader().await?;
-    tablet.context.env.reach(failpoints::TOLD).await;
+    tablet.context.env.reach(failpoints::OUTCOME_RECEIVED).await;
     let Some(needs_entry) = leader.participant().needs_entry(txn) else {
-        // The transaction could be prepared under a newer leader, unless this one still has its lease.
+        // This leader does not know the transaction. Check the lease before acknowledging, because
+        // a newer leader might have it prepared.
         leader.term.reserve(Timestamp::MIN).await?;
         leader.locks.release(txn);
         return Ok(());

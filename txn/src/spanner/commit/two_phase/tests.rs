@@ -179,7 +179,7 @@ impl Runner for Script {
                 None => "whatever has passed\n".to_owned(),
                 Some(certain) => format!("below {}\n", seconds(certain.next())),
             },
-            // Seconds later; older transactions wait for those named.
+            // Advances the time. The named transactions block older ones.
             "later" => {
                 self.now += args.next_pos().ok_or("how many seconds?")?.parse::<u64>()?;
                 let wounded = std::iter::from_fn(|| args.next_pos()).map(|word| txn(Some(word)));

@@ -37,7 +37,7 @@ pub(crate) struct TabletMachine {
     ownership: Arc<Ownership>,
     events: UnboundedSender<Event>,
     state: Mutex<States>,
-    /// The generation as of which a leader had asked for the replica when it was opened.
+    /// The stored descriptor generation in which a leader last asked this node to open the replica.
     pub(crate) wanted: Generation,
 }
 
@@ -109,8 +109,8 @@ impl TabletMachine {
     }
 
     /// Checks that `view` can serve a follower read of `range` at `at`, and returns the timestamp
-    /// of its last write. A frozen tablet can, because it has all writes up to its closed
-    /// timestamps.
+    /// of its last write. This also succeeds during a merge, because a frozen tablet has all writes
+    /// up to its closed timestamp.
     pub(crate) fn check_view(
         &self,
         view: &DataSnapshot,

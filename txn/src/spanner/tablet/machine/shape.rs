@@ -68,7 +68,8 @@ pub(super) fn split(
     let mut new = state.clone();
     new.descriptor = split::cut(&mut state.descriptor, key, child, sticky);
     new.parent = Some(state.descriptor.id);
-    // Staged chunks stay with the parent, which discards them if the split ends their transactions.
+    // Staged chunks stay with the parent tablet. If the split aborts their transactions, the parent
+    // discards them.
     new.staged.clear();
     new.last_child = None;
     state.last_child = Some(new.descriptor.clone());
