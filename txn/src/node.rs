@@ -127,22 +127,8 @@ impl Node {
         options: NodeOptions,
         mut cluster: MembershipOptions,
     ) -> Result<Arc<Self>, TxnError> {
-        let NodeOptions {
-            id,
-            members,
-            env,
-            clock,
-            storage,
-            transport,
-            registry,
-            timing,
-            voters,
-            placement,
-            splits,
-            retention,
-            piece: chunk_bytes,
-            calvin: sequenced,
-        } = options;
+        let NodeOptions { id, members, env, clock, storage, transport, registry, .. } = options;
+        let NodeOptions { timing, voters, placement, splits, calvin: sequenced, .. } = options;
         let has_other_data = if sequenced.is_some() { spanner::has_data } else { calvin::has_data };
         if has_other_data(&storage.data.snapshot()?)? {
             return Err(another_protocol());
@@ -168,9 +154,7 @@ impl Node {
             transport,
             safeguards,
         );
-        let peers: Vec<NodeId> =
-            roster.members().iter().map(|it| it.id).filter(|it| *it != id).collect();
-        let admitted = admission.start(&registry, &peers, timing.deadline()).await;
+        let admitted = admission.start(&registry, &roster.peers(), timing.deadline()).await;
         admitted.map_err(|error| TxnError::Storage(error.to_string()))?;
         let (transport, registry) = admission.filter(&registry, BEFORE_ADMISSION);
         let host = Host::new(
@@ -196,8 +180,8 @@ impl Node {
             host,
             admission,
             default_placement,
-            chunk_bytes,
-            retention,
+            chunk_bytes: options.piece,
+            retention: options.retention,
         };
         let node = match sequenced {
             Some(options) => calvin::start(parts, (voters, sequencers), options).await?,

@@ -221,6 +221,12 @@ pub struct TabletRead {
     pub snapshot: DataSnapshot,
 }
 
+impl TabletRead {
+    pub(crate) fn grant(&self) -> Grant {
+        (self.at, self.hold, self.lock_wait)
+    }
+}
+
 /// How far in the future a read timestamp may be. Without commit wait, a client can learn a commit
 /// timestamp that has not passed yet: the leader's clock may be ahead, or a new leader starts above
 /// the end of its predecessor's lease.

@@ -15,6 +15,7 @@ use super::requests::{Request, SequencerRequest, ask_sequencer};
 use crate::api::TxnError;
 use crate::gateway::rpc::{Effect, ask};
 use crate::gateway::{Node, tick_after};
+use crate::sync::lock;
 use crate::waits::{Cause, Span};
 
 /// How often a request to close an epoch is repeated.
@@ -37,7 +38,7 @@ pub(crate) async fn relay(node: Weak<Node>) {
     let (mut before, mut turn) = (None, 0);
     while let Some(node) = tick_after(RETRY_INTERVAL, &node).await {
         let calvin = node.calvin();
-        let missing = calvin.missing();
+        let missing = *lock(&calvin.missing);
         // Act only if the same epoch was already missing in the last round.
         let Some((index, after, wanted)) = missing.filter(|_| missing == before) else {
             before = missing;

@@ -26,17 +26,15 @@ pub(super) struct SnapshotReads(pub(super) Arc<Calvin>);
 #[async_impl]
 impl Reads for SnapshotReads {
     fn route(&self, tablet: TabletId) -> Route {
-        match self.0.descriptor(tablet) {
-            Some(mut sequencer) => {
-                // After recovery from a lost quorum, the leader may be a node that the membership
-                // does not list as a voter.
-                let leader = self.0.sequencer(tablet).and_then(|it| it.replica.leader());
-                let unlisted = leader.filter(|leader| !sequencer.voters.contains(leader));
-                sequencer.voters.extend(unlisted);
-                Route::Group(Box::new(sequencer))
-            }
-            None => Route::Copies(self.0.partitions.holders(tablet)),
-        }
+        let Some(sequencer) = self.0.sequencer(tablet) else {
+            return Route::Copies(self.0.partitions.holders(tablet));
+        };
+        let mut group = sequencer.wanted();
+        // After recovery from a lost quorum, the leader may be a node that the membership does not
+        // list as a voter.
+        let unlisted = sequencer.replica.leader().filter(|leader| !group.voters.contains(leader));
+        group.voters.extend(unlisted);
+        Route::Group(Box::new(group))
     }
 
     fn map_read(&self, _: &Node) -> ReadAt {
@@ -217,7 +215,7 @@ impl Maintenance for SequencerMaintenance {
     }
 
     fn groups(&self) -> Option<Vec<TabletDescriptor>> {
-        Some(self.0.groups())
+        Some(self.0.sequencers.iter().map(|it| it.wanted()).collect())
     }
 
     fn group(&self, _: &Node, id: TabletId) -> Option<TabletDescriptor> {
@@ -241,11 +239,9 @@ impl Maintenance for SequencerMaintenance {
             own.check().map_err(|error| error.to_string())?;
             for other in own.partitions.peers() {
                 let Some(theirs) = all.get(&other) else { continue };
-                if theirs.last() != own.last() {
-                    return Err(format!("{id} and {other} have not executed the same"));
-                }
-                if theirs.digest() != own.digest() {
-                    return Err(format!("the digests of {id} and {other} differ"));
+                let done = theirs.progress().done;
+                if done != own.progress().done {
+                    return Err(format!("the progress or the digests of {id} and {other} differ"));
                 }
             }
             if !own.has_preferred_leaders() {

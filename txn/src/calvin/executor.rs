@@ -30,6 +30,7 @@ use super::schedule::{Lock, Schedule};
 use super::sequencer::LeaderMessage;
 use super::{checkpoint, input_log};
 use crate::api::TxnError;
+use crate::sync::lock;
 
 /// The locks that an input needs in this partition.
 fn locks(job: &Job) -> Vec<Lock> {
@@ -132,7 +133,7 @@ impl Executor {
 
     /// Publishes the visible timestamp, and wakes the reads that can proceed.
     fn publish(&mut self, calvin: &Calvin) {
-        calvin.set_missing(self.merge.missing(self.wanted));
+        *lock(&calvin.missing) = self.merge.missing(self.wanted);
         let frontier = self.merge.frontier();
         let visible = {
             let mut progress = calvin.progress();

@@ -3,7 +3,7 @@
 //! Every node has a replica, and therefore all input. Epochs are stored as records beside the rows
 //! until all nodes have executed them. A replica that lags behind the Raft log gets them as a snapshot.
 
-use std::sync::{Mutex, MutexGuard};
+use std::sync::Mutex;
 
 use bytes::Bytes;
 use meridian_replication::{Members, Position, StateMachine, TabletDescriptor, bootstrap_group};
@@ -180,7 +180,7 @@ impl Log {
     }
 
     pub(super) fn head(&self) -> Head {
-        self.lock().committed
+        lock(&self.heads).committed
     }
 
     /// The non-empty epochs after `after`, followed by the last closed epoch, as far as they fit
@@ -212,10 +212,6 @@ impl Log {
         Ok(found)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Heads> {
-        lock(&self.heads)
-    }
-
     /// Sends all stored epochs to the executor.
     fn replay(&self, view: &DataSnapshot) -> Result<(), TxnError> {
         let sequencer = self.sequencer;
@@ -241,7 +237,7 @@ impl StateMachine for Log {
         batch: &mut WriteBatch,
     ) -> Bytes {
         let Entry { epoch, inputs } = decode(command).expect("a replica understands its log");
-        let mut heads = self.lock();
+        let mut heads = lock(&self.heads);
         let counts = epoch > heads.next.closed;
         if counts {
             heads.next.closed = epoch;
@@ -271,11 +267,11 @@ impl StateMachine for Log {
     }
 
     fn members_changed(&self, _: &Members, batch: &mut WriteBatch) {
-        self.lock().next.record(self.sequencer, batch);
+        lock(&self.heads).next.record(self.sequencer, batch);
     }
 
     fn committed(&self) {
-        let mut heads = self.lock();
+        let mut heads = lock(&self.heads);
         heads.committed = heads.next;
         if let Some(event) = heads.event.take() {
             // The executor may be gone if the node is stopping.
@@ -310,7 +306,7 @@ impl StateMachine for Log {
         let head = head.ok_or_else(|| text("the snapshot has no head record"))?;
         let head: Head = decode(&head).map_err(text)?;
         {
-            let mut heads = self.lock();
+            let mut heads = lock(&self.heads);
             (heads.committed, heads.next) = (head, head);
         }
         self.replay(view).map_err(text)

@@ -54,7 +54,34 @@ impl Layout for PartitionLayout {
         key: &[u8],
         sticky: bool,
     ) -> Result<TabletId, TxnError> {
-        split(node, &self.0, key, sticky).await
+        let retry = Retry::new(node, RETRY_TIMEOUT);
+        loop {
+            node.refresh_directory().await?;
+            let (left, version) = row_of(node, tablet_of(node, key).await?.id).await?;
+            let (id, seen) = (left.id, vec![(directory_key(left.id), Some(version))]);
+            if left.range.start == key && left.sticky >= sticky {
+                return Ok(id);
+            }
+            let child = node.new_tablet_id().await?;
+            let (left, mut right) = divide(left, key, child, sticky)?;
+            if let Some(right) = &mut right {
+                right.voters = self.0.sorted_holders(child);
+            }
+            let begins = right.as_ref().map_or(id, |right| right.id);
+            let changed: Vec<TabletDescriptor> = [left].into_iter().chain(right).collect();
+            let mutations = changed.iter().map(directory_put).collect::<Result<_, _>>()?;
+            let reads = ReadSet { keys: seen, ..ReadSet::default() };
+            match write_system(node, reads, mutations).await {
+                Ok(_) => {
+                    node.tablet_map.learn(changed.into_iter().map(DirectoryRow::Live));
+                    return Ok(begins);
+                }
+                Err(TxnError::Conflict) => {
+                    retry.pause(MIN_BACKOFF, TxnError::Conflict).await?;
+                }
+                Err(error) => return Err(error),
+            }
+        }
     }
 
     async fn merge(
@@ -64,7 +91,22 @@ impl Layout for PartitionLayout {
         _: Vec<u8>,
         _: Retry<'_>,
     ) -> Result<TabletId, TxnError> {
-        merge(node, neighbours.0, neighbours.1).await
+        let (left, right) = neighbours;
+        let (mut whole, left_version) = row_of(node, left).await?;
+        let (gone, right_version) = row_of(node, right).await?;
+        if whole.range.end.as_ref() != Some(&gone.range.start) {
+            // One of them was split or merged meanwhile.
+            return Err(TxnError::Conflict);
+        }
+        whole.range.end = gone.range.end;
+        whole.generation = whole.generation.max(gone.generation).next();
+        let keys = [(left, left_version), (right, right_version)];
+        let keys = keys.map(|(tablet, version)| (directory_key(tablet), Some(version))).to_vec();
+        let mutations = vec![directory_put(&whole)?, directory_gone(right, Some(left))?];
+        write_system(node, ReadSet { keys, ..ReadSet::default() }, mutations).await?;
+        let gone = DirectoryRow::Gone { tablet: right, into: Some(left) };
+        node.tablet_map.learn([gone, DirectoryRow::Live(whole)]);
+        Ok(left)
     }
 
     async fn place(
@@ -117,43 +159,6 @@ async fn row_of(node: &Node, tablet: TabletId) -> Result<(TabletDescriptor, Time
     }
 }
 
-/// Splits a tablet before `key`, and returns the tablet that begins there.
-async fn split(
-    node: &Node,
-    calvin: &Calvin,
-    key: &[u8],
-    sticky: bool,
-) -> Result<TabletId, TxnError> {
-    let retry = Retry::new(node, RETRY_TIMEOUT);
-    loop {
-        node.refresh_directory().await?;
-        let (left, version) = row_of(node, tablet_of(node, key).await?.id).await?;
-        let (id, seen) = (left.id, vec![(directory_key(left.id), Some(version))]);
-        if left.range.start == key && left.sticky >= sticky {
-            return Ok(id);
-        }
-        let child = node.new_tablet_id().await?;
-        let (left, mut right) = divide(left, key, child, sticky)?;
-        if let Some(right) = &mut right {
-            right.voters = calvin.sorted_holders(child);
-        }
-        let begins = right.as_ref().map_or(id, |right| right.id);
-        let changed: Vec<TabletDescriptor> = [left].into_iter().chain(right).collect();
-        let mutations = changed.iter().map(directory_put).collect::<Result<_, _>>()?;
-        let reads = ReadSet { keys: seen, ..ReadSet::default() };
-        match write_system(node, reads, mutations).await {
-            Ok(_) => {
-                node.tablet_map.learn(changed.into_iter().map(DirectoryRow::Live));
-                return Ok(begins);
-            }
-            Err(TxnError::Conflict) => {
-                retry.pause(MIN_BACKOFF, TxnError::Conflict).await?;
-            }
-            Err(error) => return Err(error),
-        }
-    }
-}
-
 /// Moves a tablet to the partition of a node, by giving it a new id that maps to that partition.
 async fn move_tablet(
     node: &Node,
@@ -172,23 +177,4 @@ async fn move_tablet(
     let gone = DirectoryRow::Gone { tablet, into: Some(id) };
     node.tablet_map.learn([gone, DirectoryRow::Live(new)]);
     Ok(())
-}
-
-/// Merges two neighbours, and returns the id of the result, which is that of the left one.
-async fn merge(node: &Node, left: TabletId, right: TabletId) -> Result<TabletId, TxnError> {
-    let (mut whole, left_version) = row_of(node, left).await?;
-    let (gone, right_version) = row_of(node, right).await?;
-    if whole.range.end.as_ref() != Some(&gone.range.start) {
-        // One of them was split or merged meanwhile.
-        return Err(TxnError::Conflict);
-    }
-    whole.range.end = gone.range.end;
-    whole.generation = whole.generation.max(gone.generation).next();
-    let keys = [(left, left_version), (right, right_version)];
-    let keys = keys.map(|(tablet, version)| (directory_key(tablet), Some(version))).to_vec();
-    let mutations = vec![directory_put(&whole)?, directory_gone(right, Some(left))?];
-    write_system(node, ReadSet { keys, ..ReadSet::default() }, mutations).await?;
-    let gone = DirectoryRow::Gone { tablet: right, into: Some(left) };
-    node.tablet_map.learn([gone, DirectoryRow::Live(whole)]);
-    Ok(left)
 }

@@ -77,7 +77,7 @@ mod progress;
 mod reads;
 mod reexecution;
 mod relocation;
-mod requests;
+pub(crate) mod requests;
 mod reservation_table;
 mod reservations;
 mod schedule;

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use meridian_replication::net::Transport;
-use meridian_replication::{TabletDescriptor, Uncertainty, Watchdog};
+use meridian_replication::{Uncertainty, Watchdog};
 use meridian_storage::{DataSnapshot, DataStore, NodeId, TabletId};
 use meridian_truetime::{Env, EnvironmentExt, Timestamp};
 use tokio::sync::{mpsc, watch};
@@ -70,14 +70,6 @@ impl Calvin {
         lock(&self.progress)
     }
 
-    pub(super) fn missing(&self) -> Option<Missing> {
-        *lock(&self.missing)
-    }
-
-    pub(super) fn set_missing(&self, missing: Option<Missing>) {
-        *lock(&self.missing) = missing;
-    }
-
     /// The current tablet boundaries.
     pub(super) fn tablets(&self) -> Arc<Boundaries> {
         self.history().last()
@@ -102,11 +94,6 @@ impl Calvin {
         self.progress().done.through
     }
 
-    /// The digest of all outcomes and writes up to [`Self::last`].
-    pub(crate) fn digest(&self) -> u64 {
-        self.progress().done.digest
-    }
-
     /// Whether each sequencer is led from its region, as far as this node knows.
     pub(crate) fn has_preferred_leaders(&self) -> bool {
         self.sequencers.iter().all(|it| it.replica.leader() == Some(it.wanted().preferred_leader))
@@ -115,16 +102,6 @@ impl Calvin {
     /// The sequencer with this Raft group id.
     pub(super) fn sequencer(&self, group: TabletId) -> Option<&Arc<Sequencer>> {
         self.sequencers.iter().find(|sequencer| sequencer.replica.group() == group)
-    }
-
-    /// The sequencers' Raft groups, with the voters that the membership specifies.
-    pub(crate) fn groups(&self) -> Vec<TabletDescriptor> {
-        self.sequencers.iter().map(|sequencer| sequencer.wanted()).collect()
-    }
-
-    /// One of [`Self::groups`].
-    pub(crate) fn descriptor(&self, group: TabletId) -> Option<TabletDescriptor> {
-        self.sequencer(group).map(|sequencer| sequencer.wanted())
     }
 
     /// Whether this node could supply a checkpoint to `other`: it has the same partition, and its

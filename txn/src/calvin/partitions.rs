@@ -304,13 +304,7 @@ impl Boundaries {
                 written.push(DirectoryRow::decode(value)?);
             }
         }
-        let named = |row: &DirectoryRow| match row {
-            DirectoryRow::Live(descriptor) | DirectoryRow::Planned { descriptor, .. } => {
-                descriptor.id
-            }
-            DirectoryRow::Gone { tablet, .. } => *tablet,
-        };
-        let named: BTreeSet<TabletId> = written.iter().map(named).collect();
+        let named: BTreeSet<TabletId> = written.iter().map(DirectoryRow::tablet).collect();
         let mut tablets = self.clone();
         tablets.0.retain(|_, (_, id)| !named.contains(id));
         for row in &written {
@@ -352,8 +346,6 @@ impl Boundaries {
 #[cfg(test)]
 mod tests {
 
-    use meridian_replication::{Generation, Placement};
-
     use super::*;
     use crate::tablets::map::directory_gone;
     use crate::tablets::map::directory_put;
@@ -377,17 +369,8 @@ mod tests {
     }
 
     fn descriptor(id: u64, start: &[u8], end: &[u8]) -> TabletDescriptor {
-        TabletDescriptor {
-            id: TabletId::new(id),
-            range: KeyRange::new(start, Some(end.to_vec())),
-            generation: Generation::FIRST,
-            sticky: false,
-            root_key: Vec::new(),
-            preferred_leader: NodeId::new(1),
-            voters: Vec::new(),
-            read_only: Vec::new(),
-            placement: Placement::default(),
-        }
+        let (id, range) = (TabletId::new(id), KeyRange::new(start, Some(end.to_vec())));
+        TabletDescriptor { id, range, ..system_tablet(Vec::new()) }
     }
 
     fn puts(descriptors: &[TabletDescriptor]) -> Change {

@@ -58,7 +58,7 @@ pub(super) enum PartitionRequest {
     Unchanged(Vec<KeyRange>, Timestamp, Timestamp),
 }
 
-pub(super) const SERVICE: ServiceName = "calvin";
+pub(crate) const SERVICE: ServiceName = "calvin";
 
 /// Sends a request to a sequencer's leader. The future is boxed because request handlers call this
 /// recursively.

@@ -66,28 +66,17 @@ impl Search {
 
 #[cfg(test)]
 mod tests {
-    use meridian_replication::{Generation, Placement};
-    use meridian_storage::{KeyRange, TabletId};
 
     use super::*;
+    use crate::tablets::map::system_tablet;
 
     fn search() -> Search {
         Search::new(descriptor(), None)
     }
 
     fn descriptor() -> TabletDescriptor {
-        let replicas: Vec<NodeId> = (1..=3).map(NodeId::new).collect();
-        TabletDescriptor {
-            id: TabletId::new(7),
-            generation: Generation::FIRST,
-            range: KeyRange { start: Vec::new(), end: None },
-            sticky: false,
-            preferred_leader: replicas[1],
-            voters: replicas,
-            read_only: Vec::new(),
-            root_key: Vec::new(),
-            placement: Placement::default(),
-        }
+        let voters = (1..=3).map(NodeId::new).collect();
+        TabletDescriptor { preferred_leader: NodeId::new(2), ..system_tablet(voters) }
     }
 
     #[test]

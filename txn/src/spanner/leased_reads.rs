@@ -98,5 +98,5 @@ pub(super) async fn relock(
             return Err(TxnError::Conflict);
         }
     }
-    Ok(((read.at, read.hold, read.lock_wait), ()))
+    Ok((read.grant(), ()))
 }

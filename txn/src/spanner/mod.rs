@@ -127,3 +127,15 @@ pub(crate) async fn start(
     env.compute(watchdog.vital("automatic splitting", autosplit::run(weak(), splits)));
     Ok(node)
 }
+
+/// Runs each golden script of a module with a new runner.
+#[cfg(test)]
+fn run_scripts<R: goldenscript::Runner>(module: &str, runner: impl Fn() -> R) {
+    let folder = std::fs::read_dir(format!("src/spanner/{module}/scripts")).expect("a folder");
+    let paths: Vec<_> = folder.map(|script| script.expect("readable").path()).collect();
+    assert!(!paths.is_empty());
+    for path in paths {
+        goldenscript::run(&mut runner(), &path)
+            .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    }
+}

@@ -12,7 +12,7 @@
 //!   were garbage collected.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::Mutex;
 
 use meridian_replication::{Generation, TabletDescriptor};
 use meridian_storage::{KeyRange, TabletId};
@@ -67,7 +67,7 @@ impl Ownership {
     /// Sets a replica's range. `None` means that it is uninitialized.
     pub(crate) fn hold(&self, tablet: TabletId, descriptor: Option<&TabletDescriptor>) {
         let held = descriptor.map(|descriptor| (descriptor.range.clone(), descriptor.generation));
-        let mut claims = self.lock();
+        let mut claims = lock(&self.0);
         claims.all.insert(tablet, Claim { held, offered: None });
         claims.update_overlap(tablet);
     }
@@ -75,7 +75,7 @@ impl Ownership {
     /// The parts of a tablet's range that belong to a local replica of a later generation. This is
     /// almost always empty.
     pub(crate) fn foreign(&self, descriptor: &TabletDescriptor) -> Vec<KeyRange> {
-        let claims = self.lock();
+        let claims = lock(&self.0);
         if !claims.shared {
             return Vec::new();
         }
@@ -87,7 +87,7 @@ impl Ownership {
 
     /// A tablet's range without the [foreign](Self::foreign) parts.
     pub(crate) fn own(&self, descriptor: &TabletDescriptor) -> Vec<KeyRange> {
-        own(&self.lock().all, &descriptor.range, descriptor.generation)
+        own(&lock(&self.0).all, &descriptor.range, descriptor.generation)
     }
 
     /// Reserves a range for a replica that is about to be created or to receive a snapshot. Only
@@ -98,7 +98,7 @@ impl Ownership {
         range: KeyRange,
         absorbed: &BTreeSet<TabletId>,
     ) -> Result<(), Overlap> {
-        let mut claims = self.lock();
+        let mut claims = lock(&self.0);
         free(&claims.all, tablet, &range, absorbed)?;
         claims.all.entry(tablet).or_default().offered = Some(range);
         Ok(())
@@ -106,7 +106,7 @@ impl Ownership {
 
     /// The local replicas of these tablets, each with the ranges that it owns.
     pub(crate) fn here(&self, tablets: &BTreeSet<TabletId>) -> Vec<(TabletId, Vec<KeyRange>)> {
-        let claims = self.lock();
+        let claims = lock(&self.0);
         let here = claims.all.iter().filter(|(tablet, _)| tablets.contains(tablet));
         let owned = |claim: &Claim| {
             let held = claim.held.as_ref();
@@ -117,7 +117,7 @@ impl Ownership {
 
     /// Records that these replicas were merged into another.
     pub(crate) fn end(&self, tablets: &[TabletId]) {
-        let mut claims = self.lock();
+        let mut claims = lock(&self.0);
         for tablet in tablets {
             claims.all.remove(tablet);
             claims.over.insert(*tablet);
@@ -127,19 +127,15 @@ impl Ownership {
 
     /// Whether this replica was merged into another.
     pub(crate) fn is_over(&self, tablet: TabletId) -> bool {
-        self.lock().over.contains(&tablet)
+        lock(&self.0).over.contains(&tablet)
     }
 
     /// Records that a replica was removed.
     pub(crate) fn release(&self, tablet: TabletId) {
-        let mut claims = self.lock();
+        let mut claims = lock(&self.0);
         claims.all.remove(&tablet);
         claims.over.remove(&tablet);
         claims.update_overlap(tablet);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Claims> {
-        lock(&self.0)
     }
 }
 
@@ -178,9 +174,9 @@ fn free(
 
 #[cfg(test)]
 mod tests {
-    use meridian_replication::Placement;
 
     use super::*;
+    use crate::tablets::map::system_tablet;
 
     fn range(start: u8, end: u8) -> KeyRange {
         KeyRange { start: vec![start], end: Some(vec![end]) }
@@ -190,17 +186,8 @@ mod tests {
     const CHILD: TabletId = TabletId::new(3);
 
     fn tablet(id: TabletId, start: u8, end: u8, splits: u64) -> TabletDescriptor {
-        TabletDescriptor {
-            id,
-            generation: Generation::from(splits),
-            range: range(start, end),
-            sticky: false,
-            root_key: Vec::new(),
-            voters: Vec::new(),
-            read_only: Vec::new(),
-            preferred_leader: meridian_storage::NodeId::new(1),
-            placement: Placement::default(),
-        }
+        let (generation, range) = (Generation::from(splits), range(start, end));
+        TabletDescriptor { id, generation, range, ..system_tablet(Vec::new()) }
     }
 
     #[test]
@@ -222,7 +209,7 @@ mod tests {
         let parent = tablet(PARENT, 0, 3, 8);
         ownership.hold(PARENT, Some(&parent));
         assert_eq!(ownership.foreign(&parent), []);
-        assert!(!ownership.lock().shared);
+        assert!(!lock(&ownership.0).shared);
     }
 
     #[test]

@@ -93,7 +93,7 @@ async fn serve(node: &Node, request: Request) -> Result<Bytes, TxnError> {
         }
         Request::Lock { tablet, lock, ranges } => {
             let read = node.open_locked(tablet, lock, ranges).await?;
-            answer(Ok(((read.at, read.hold, read.lock_wait), ())))
+            answer(Ok((read.grant(), ())))
         }
         Request::Catalog(request) => Box::pin(serve_catalog(node, request)).await?,
         other => Box::pin(serve_administration(node, other)).await?,

@@ -31,7 +31,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use meridian_truetime::Timestamp;
@@ -76,14 +76,14 @@ impl Readers {
     /// Registers a read at a timestamp.
     #[must_use]
     pub fn read_at(self: &Arc<Self>, at: Timestamp) -> Reading {
-        *self.lock().entry(at).or_default() += 1;
+        *lock(&self.reading).entry(at).or_default() += 1;
         Reading { readers: Arc::clone(self), at }
     }
 
     /// The timestamp of the oldest running read.
     #[must_use]
     pub fn oldest(&self) -> Option<Timestamp> {
-        self.lock().first_key_value().map(|(at, _)| *at)
+        lock(&self.reading).first_key_value().map(|(at, _)| *at)
     }
 
     /// The garbage collection horizon that this node last computed. No protected read is below it.
@@ -93,10 +93,6 @@ impl Readers {
 
     pub(crate) fn set_horizon(&self, horizon: Timestamp) {
         self.horizon.store(horizon.as_nanos(), Ordering::Release);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Timestamp, usize>> {
-        lock(&self.reading)
     }
 }
 
@@ -110,7 +106,7 @@ impl Reading {
 
 impl Drop for Reading {
     fn drop(&mut self) {
-        let mut reading = self.readers.lock();
+        let mut reading = lock(&self.readers.reading);
         if let Some(count) = reading.get_mut(&self.at) {
             *count -= 1;
             if *count == 0 {

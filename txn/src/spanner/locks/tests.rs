@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::path::Path;
 
 use goldenscript::{Command, Context, Runner};
 use proptest::prelude::*;
@@ -138,15 +137,7 @@ impl Runner for Script {
 
 #[test]
 fn scripts() {
-    let folder = Path::new("src/spanner/locks/scripts");
-    let mut scripts = 0;
-    for script in std::fs::read_dir(folder).expect("the folder is there") {
-        let path = script.expect("can be read").path();
-        goldenscript::run(&mut Script::default(), &path)
-            .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-        scripts += 1;
-    }
-    assert!(scripts > 0);
+    crate::spanner::run_scripts("locks", Script::default);
 }
 
 /// What a random history does next.

@@ -3,7 +3,6 @@
 
 use std::collections::VecDeque;
 use std::error::Error;
-use std::path::Path;
 
 use goldenscript::{Command, Context, Runner};
 use rand::rngs::StdRng;
@@ -134,21 +133,12 @@ impl Runner for Script {
 
 #[test]
 fn scripts() {
-    let folder = Path::new("src/spanner/safe_time/scripts");
-    let mut scripts = 0;
-    for script in std::fs::read_dir(folder).expect("the folder is there") {
-        let path = script.expect("can be read").path();
-        let mut script = Script {
-            sender: Sender::new(1),
-            receiver: Receiver::default(),
-            wire: VecDeque::new(),
-            applied: BTreeMap::new(),
-        };
-        goldenscript::run(&mut script, &path)
-            .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-        scripts += 1;
-    }
-    assert!(scripts > 0);
+    crate::spanner::run_scripts("safe_time", || Script {
+        sender: Sender::new(1),
+        receiver: Receiver::default(),
+        wire: VecDeque::new(),
+        applied: BTreeMap::new(),
+    });
 }
 
 /// Two leaders write to tablets, exchange them and close timestamps. A follower lags, restarts and

@@ -1,7 +1,6 @@
 //! Scripts that show which timestamp each write and each reader gets, and who waits for whom.
 
 use std::error::Error;
-use std::path::Path;
 
 use goldenscript::{Command, Context, Runner};
 
@@ -139,13 +138,5 @@ impl Runner for Script {
 
 #[test]
 fn scripts() {
-    let folder = Path::new("src/spanner/timestamps/scripts");
-    let mut scripts = 0;
-    for script in std::fs::read_dir(folder).expect("the folder is there") {
-        let path = script.expect("can be read").path();
-        goldenscript::run(&mut Script::new(), &path)
-            .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-        scripts += 1;
-    }
-    assert!(scripts > 0);
+    crate::spanner::run_scripts("timestamps", Script::new);
 }

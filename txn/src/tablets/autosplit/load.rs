@@ -4,7 +4,7 @@
 //! is a reservoir (Vitter's algorithm R) that is biased towards recent requests.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use meridian_storage::KeyRange;
@@ -48,7 +48,7 @@ struct Sample {
 impl Meter {
     /// Counts a request. `span` gives its key range, and is called only if the request is sampled.
     pub(crate) fn count(&self, span: impl FnOnce() -> KeyRange) {
-        let mut metered = self.lock();
+        let mut metered = lock(&self.0);
         metered.requests = metered.requests.saturating_add(1);
         if let Some(sample) = &mut metered.sample {
             sample.add(span);
@@ -57,12 +57,12 @@ impl Meter {
 
     /// The requests since the last call.
     pub(crate) fn take(&self) -> u32 {
-        std::mem::take(&mut self.lock().requests)
+        std::mem::take(&mut lock(&self.0).requests)
     }
 
     /// Starts sampling, unless it is already on.
     pub(crate) fn sample(&self, rng: impl FnOnce() -> StdRng) {
-        let mut metered = self.lock();
+        let mut metered = lock(&self.0);
         if metered.sample.is_none() {
             metered.sample = Some(Sample { rng: rng(), seen: 0, spans: Vec::new() });
         }
@@ -70,13 +70,13 @@ impl Meter {
 
     /// Forgets the sample.
     pub(crate) fn stop_sampling(&self) {
-        self.lock().sample = None;
+        lock(&self.0).sample = None;
     }
 
     /// Finds a split key that divides the sampled requests evenly. `directory` maps a key to the
     /// key of its root row.
     pub(crate) fn balance(&self, directory: impl Fn(&[u8]) -> Option<Vec<u8>>) -> Balance {
-        match &self.lock().sample {
+        match &lock(&self.0).sample {
             Some(sample) => balance(&sample.spans, directory),
             None => Balance::Unknown,
         }
@@ -84,15 +84,11 @@ impl Meter {
 
     /// The tablet's latest size and load, while this replica leads.
     pub(crate) fn stats(&self) -> Option<TabletStats> {
-        self.lock().stats
+        lock(&self.0).stats
     }
 
     pub(crate) fn set_stats(&self, stats: Option<TabletStats>) {
-        self.lock().stats = stats;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Metered> {
-        lock(&self.0)
+        lock(&self.0).stats = stats;
     }
 }
 

@@ -1,7 +1,6 @@
 //! Scripts that show what a commit over several tablets waits for, at either end.
 
 use std::error::Error;
-use std::path::Path;
 use std::time::Duration;
 
 use goldenscript::{ArgumentConsumer, Command, Context, Runner};
@@ -203,15 +202,7 @@ impl Runner for Script {
 
 #[test]
 fn scripts() {
-    let folder = Path::new("src/spanner/commit/two_phase/scripts");
-    let mut scripts = 0;
-    for script in std::fs::read_dir(folder).expect("the folder is there") {
-        let path = script.expect("can be read").path();
-        goldenscript::run(&mut Script::default(), &path)
-            .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-        scripts += 1;
-    }
-    assert!(scripts > 0);
+    crate::spanner::run_scripts("commit/two_phase", Script::default);
 }
 
 #[test]

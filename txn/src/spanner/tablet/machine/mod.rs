@@ -10,7 +10,7 @@ mod shape;
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use meridian_replication::{Generation, Members, Position, StateMachine};
@@ -72,38 +72,38 @@ impl TabletMachine {
     /// The state as of the last applied command, or `None` until the replica has its first
     /// snapshot.
     pub(crate) fn state(&self) -> Option<State> {
-        self.lock().committed.clone()
+        lock(&self.state).committed.clone()
     }
 
     /// The timestamp of the last applied write.
     pub(crate) fn last_write(&self) -> Timestamp {
-        self.lock().committed.as_ref().map_or(Timestamp::MIN, |state| state.last_write)
+        lock(&self.state).committed.as_ref().map_or(Timestamp::MIN, |state| state.last_write)
     }
 
     /// The tablet's generation, and the timestamp of the last applied write.
     pub(crate) fn progress(&self) -> Option<(Generation, Timestamp)> {
-        let versions = self.lock();
+        let versions = lock(&self.state);
         let state = versions.committed.as_ref()?;
         Some((state.descriptor.generation, state.last_write))
     }
 
     /// The transactions that have staged chunks in this tablet.
     pub(crate) fn staged(&self) -> Vec<TxnId> {
-        let versions = self.lock();
+        let versions = lock(&self.state);
         let staged = versions.committed.as_ref().map(|state| state.staged.keys().copied());
         staged.into_iter().flatten().collect()
     }
 
     /// The number of a transaction's chunks that are not applied yet.
     pub(crate) fn chunks_left(&self, txn: TxnId) -> u64 {
-        let versions = self.lock();
+        let versions = lock(&self.state);
         let stored = versions.committed.as_ref().and_then(|state| state.staged.get(&txn));
         stored.map_or(0, |stored| stored.end - stored.written)
     }
 
     /// The tablet's generation, unless it is retired or frozen.
     pub(crate) fn serving_generation(&self) -> Option<Generation> {
-        let versions = self.lock();
+        let versions = lock(&self.state);
         let state = versions.committed.as_ref()?;
         (!state.retired && state.frozen.is_none()).then_some(state.descriptor.generation)
     }
@@ -137,22 +137,25 @@ impl TabletMachine {
 
     /// See [`State::has_schema`].
     pub(crate) fn has_schema(&self, schema: &[(u64, u64)], at: Timestamp) -> bool {
-        self.lock().committed.as_ref().is_some_and(|state| state.has_schema(schema, at))
+        lock(&self.state).committed.as_ref().is_some_and(|state| state.has_schema(schema, at))
     }
 
     /// Whether the tablet belongs to a global table.
     pub(crate) fn is_global(&self) -> bool {
-        self.lock().committed.as_ref().is_some_and(|state| state.descriptor.placement.is_global())
+        lock(&self.state)
+            .committed
+            .as_ref()
+            .is_some_and(|state| state.descriptor.placement.is_global())
     }
 
     /// Reads the voters without copying the descriptor.
     pub(crate) fn with_voters<T>(&self, read: impl FnOnce(&[NodeId]) -> T) -> Option<T> {
-        self.lock().committed.as_ref().map(|state| read(&state.descriptor.voters))
+        lock(&self.state).committed.as_ref().map(|state| read(&state.descriptor.voters))
     }
 
     /// The oldest timestamp that can be read.
     pub(crate) fn horizon(&self) -> Timestamp {
-        self.lock().next.as_ref().map_or(Timestamp::MIN, |state| state.horizon)
+        lock(&self.state).next.as_ref().map_or(Timestamp::MIN, |state| state.horizon)
     }
 
     /// Fails if garbage collection may have removed versions at `at` from a view that is already
@@ -160,7 +163,7 @@ impl TabletMachine {
     pub(crate) fn check_horizon(&self, at: Timestamp) -> Result<(), TxnError> {
         // The check uses `next`, because the caller's view may include the batch that is being
         // committed.
-        self.lock().next.as_ref().map_or(Ok(()), |state| state.check_horizon(at))
+        lock(&self.state).next.as_ref().map_or(Ok(()), |state| state.check_horizon(at))
     }
 
     /// Fails if a read at `at` was planned for an older schema version than the table had then.
@@ -171,12 +174,15 @@ impl TabletMachine {
         at: Timestamp,
     ) -> Result<(), TxnError> {
         // As in `check_horizon`, the caller's view may include the batch that is being committed.
-        self.lock().next.as_ref().map_or(Ok(()), |state| state.check_schema(table, version, at))
+        lock(&self.state)
+            .next
+            .as_ref()
+            .map_or(Ok(()), |state| state.check_schema(table, version, at))
     }
 
     /// Refuses to read as of `at` if the table was dropped by then.
     pub(crate) fn check_dropped(&self, at: Timestamp) -> Result<(), TxnError> {
-        self.lock().next.as_ref().map_or(Ok(()), |state| state.check_dropped(at))
+        lock(&self.state).next.as_ref().map_or(Ok(()), |state| state.check_dropped(at))
     }
 
     /// Makes the node check whether the tablet needs reconfiguration.
@@ -191,7 +197,7 @@ impl TabletMachine {
 
     /// Checks that the tablet is serving and contains `range`.
     pub(crate) fn check(&self, range: &KeyRange) -> Result<(), TxnError> {
-        match &self.lock().committed {
+        match &lock(&self.state).committed {
             Some(state) if state.retired => Err(TxnError::NoSuchTablet { tablet: self.id }),
             Some(state) if state.frozen.is_some() => state.check_frozen(),
             Some(state) if !state.descriptor.range.contains_range(range) => Err(state.moved()),
@@ -206,10 +212,6 @@ impl TabletMachine {
         self.check_dropped(Timestamp::MAX)
     }
 
-    fn lock(&self) -> MutexGuard<'_, States> {
-        lock(&self.state)
-    }
-
     /// Applies a command. After an error the state in memory is undefined, and the store must stop.
     fn execute(
         &self,
@@ -217,7 +219,7 @@ impl TabletMachine {
         view: &DataSnapshot,
         batch: &mut WriteBatch,
     ) -> Result<Outcome, StorageError> {
-        let mut versions = self.lock();
+        let mut versions = lock(&self.state);
         let States { next, events, .. } = &mut *versions;
         let state = next.as_mut().expect("a replica is initialized before it applies entries");
         let (id, ownership) = (self.id, &*self.ownership);
@@ -405,11 +407,15 @@ impl StateMachine for TabletMachine {
     }
 
     fn configuration(&self) -> u64 {
-        self.lock().committed.as_ref().map_or(self.wanted, |it| it.descriptor.generation).get()
+        lock(&self.state)
+            .committed
+            .as_ref()
+            .map_or(self.wanted, |it| it.descriptor.generation)
+            .get()
     }
 
     fn members_changed(&self, members: &Members, batch: &mut WriteBatch) {
-        let mut versions = self.lock();
+        let mut versions = lock(&self.state);
         let States { next, events, .. } = &mut *versions;
         let Some(state) = next.as_mut() else { return };
         state.joint = members.joint;
@@ -427,7 +433,7 @@ impl StateMachine for TabletMachine {
     }
 
     fn committed(&self) {
-        let mut versions = self.lock();
+        let mut versions = lock(&self.state);
         let before = versions.committed.as_ref().map(|state| state.absorbed.len());
         let range = versions.committed.as_ref().map(|state| state.descriptor.range.clone());
         let States { committed, next, .. } = &mut *versions;
@@ -493,7 +499,7 @@ impl StateMachine for TabletMachine {
         let restored: State = decode(&bytes).map_err(io::Error::other)?;
         self.stop_absorbed(&restored.absorbed);
         self.ownership.hold(self.id, Some(&restored.descriptor));
-        let mut versions = self.lock();
+        let mut versions = lock(&self.state);
         versions.committed = Some(restored.clone());
         versions.next = Some(restored);
         let _ = self.events.send(Event::Changed(self.id));
