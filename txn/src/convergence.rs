@@ -11,7 +11,7 @@ use meridian_replication::TabletDescriptor;
 use meridian_storage::{NodeId, TabletId};
 use meridian_truetime::EnvironmentExt;
 
-use crate::api::{TabletStatus, TxnError};
+use crate::api::{Result, TabletStatus, TxnError};
 use crate::gateway::{Node, tablet_map};
 use crate::tablets::map::{DirectoryRow, SYSTEM_TABLET};
 
@@ -57,7 +57,7 @@ async fn wait_until(
 ///
 /// # Errors
 /// When data can't be read.
-pub fn replicas(nodes: &[Arc<Node>]) -> Result<BTreeMap<TabletId, Vec<TabletStatus>>, TxnError> {
+pub fn replicas(nodes: &[Arc<Node>]) -> Result<BTreeMap<TabletId, Vec<TabletStatus>>> {
     let mut found: BTreeMap<TabletId, Vec<TabletStatus>> = BTreeMap::new();
     for node in nodes {
         for status in node.replicas()? {

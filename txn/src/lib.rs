@@ -10,12 +10,27 @@
 //! | [`waits`] | measures what a statement waits for |
 //! | `api` | requests, results and errors |
 //! | `tablets` | the membership, the tablet map, placement, balancing, split and merge policy, protected timestamps |
-//! | `gateway` | [`Node`], [`Transaction`], routing, and the `Engine` trait |
+//! | `gateway` | [`Node`], [`Transaction`], routing, and the interfaces of an engine |
 //! | `spanner` | locks, two-phase commit, commit wait, safe time and follower reads |
 //! | `calvin` | sequencers, deterministic scheduling and execution; does not use `spanner` |
 //! | `operation` | joining, decommissioning, replacing lost nodes, balancing, handover |
 //! | [`rebuild`], [`convergence`] | rebuilding a damaged node; checking that replicas agree |
 //! | `node` | [`Node::start`], which chooses the engine |
+//!
+//! # Terms
+//!
+//! | term | meaning |
+//! |---|---|
+//! | gateway | the node to which a client is connected, and which runs its transactions |
+//! | tablet | a range of keys with its replicas |
+//! | system tablet | the tablet with the catalog, the tablet map and the membership |
+//! | generation | the version of a tablet's descriptor, which each split, merge or move raises |
+//! | horizon | the garbage collection threshold: reads below it fail |
+//! | schema fence | the oldest schema version of a table that a tablet accepts |
+//! | in doubt | a transaction that has voted in two-phase commit, until its outcome is applied |
+//! | leader lease | the time in which one replica may serve as a tablet's leader |
+//! | read lease | the time in which a *global table* is not written, so that all its replicas can serve current reads |
+//! | catalog lease | the time in which the catalog does not change, so that a gateway can use its cached copy |
 
 mod api;
 mod calvin;

@@ -11,7 +11,7 @@ use meridian_replication::{Host, PlacementChange, Timing, clock_monitor};
 use meridian_storage::{NodeId, Storage, WriteBatch};
 use meridian_truetime::{Env, TrueTime};
 
-use crate::api::{Member, TxnError};
+use crate::api::{Member, Result, TxnError};
 use crate::calvin::{self, CalvinOptions};
 use crate::gateway::Node;
 use crate::gateway::roster::{Policy, Roster};
@@ -88,7 +88,7 @@ impl Node {
     ///
     /// # Errors
     /// When the disk can't be read, or holds the data of another engine.
-    pub async fn start(options: NodeOptions) -> Result<Arc<Self>, TxnError> {
+    pub async fn start(options: NodeOptions) -> Result<Arc<Self>> {
         Self::start_with_sequencers(options, None).await
     }
 
@@ -100,7 +100,7 @@ impl Node {
     pub async fn start_with_sequencers(
         options: NodeOptions,
         sequencers: Option<calvin::Sequencers>,
-    ) -> Result<Arc<Self>, TxnError> {
+    ) -> Result<Arc<Self>> {
         Self::start_with(options, MembershipOptions { sequencers, ..Default::default() }).await
     }
 
@@ -108,10 +108,7 @@ impl Node {
     ///
     /// # Errors
     /// As for [`Node::start`], and [`TxnError::Refused`] if the node was removed.
-    pub async fn start_with(
-        options: NodeOptions,
-        cluster: MembershipOptions,
-    ) -> Result<Arc<Self>, TxnError> {
+    pub async fn start_with(options: NodeOptions, cluster: MembershipOptions) -> Result<Arc<Self>> {
         Self::start_boxed(options, cluster).await
     }
 
@@ -119,14 +116,14 @@ impl Node {
     fn start_boxed(
         options: NodeOptions,
         cluster: MembershipOptions,
-    ) -> BoxFuture<'static, Result<Arc<Self>, TxnError>> {
+    ) -> BoxFuture<'static, Result<Arc<Self>>> {
         Box::pin(Self::start_engine(options, cluster))
     }
 
     async fn start_engine(
         options: NodeOptions,
         mut cluster: MembershipOptions,
-    ) -> Result<Arc<Self>, TxnError> {
+    ) -> Result<Arc<Self>> {
         let NodeOptions { id, members, env, clock, storage, transport, registry, .. } = options;
         let NodeOptions { timing, voters, placement, splits, calvin: sequenced, .. } = options;
         let has_other_data = if sequenced.is_some() { spanner::has_data } else { calvin::has_data };
@@ -200,7 +197,7 @@ fn roster(
     partitions: usize,
     storage: &Storage,
     MembershipOptions { known, contacts, distances, .. }: MembershipOptions,
-) -> Result<Roster, TxnError> {
+) -> Result<Roster> {
     let contact = |node| contacts.get(&node).cloned().unwrap_or_default();
     let configured = Membership::configured(&members, partitions, contact);
     let unlisted = || NodeRecord::new(id, String::new(), contact(id), 0);

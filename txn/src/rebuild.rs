@@ -30,7 +30,7 @@ use meridian_truetime::{Env, EnvironmentExt, Moment};
 use meridian_truetime_macros::async_impl;
 use serde::{Deserialize, Serialize};
 
-use crate::api::{TxnError, decode, encode};
+use crate::api::{Result, TxnError, decode, encode};
 use crate::gateway::Node;
 use crate::sync::lock;
 use crate::tablets::membership::Membership;
@@ -311,7 +311,7 @@ impl RebuildService {
         false
     }
 
-    async fn report(&self, to: NodeId, groups: Groups) -> Result<Report, TxnError> {
+    async fn report(&self, to: NodeId, groups: Groups) -> Result<Report> {
         let node =
             self.node.upgrade().ok_or_else(|| TxnError::Internal("it has stopped".into()))?;
         let (assigned, is_running) = match groups {

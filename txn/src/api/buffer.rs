@@ -7,7 +7,7 @@ use std::sync::Arc;
 use meridian_storage::{DataStore, KeyRange};
 
 use super::data::{Changes, Mutation};
-use super::error::TxnError;
+use super::error::{Result, TxnError};
 use super::spill::{OwnWrites, Spilled};
 
 /// A point in a transaction to which its writes can be rolled back.
@@ -51,7 +51,7 @@ impl WriteBuffer {
     }
 
     /// Moves the changes from memory to a scratch file, if one is available.
-    pub(crate) fn spill(&mut self, data: &DataStore, read_limit: usize) -> Result<(), TxnError> {
+    pub(crate) fn spill(&mut self, data: &DataStore, read_limit: usize) -> Result<()> {
         if self.spilled.is_none() {
             let file = data.scratch().inspect_err(|error| {
                 tracing::warn!(%error, "could not create a scratch file");
@@ -63,7 +63,7 @@ impl WriteBuffer {
     }
 
     /// Moves the changes in memory to those that were spilled before, if any were.
-    fn spill_rest(&mut self) -> Result<(), TxnError> {
+    fn spill_rest(&mut self) -> Result<()> {
         if let Some(spilled) = &mut self.spilled {
             let changes = self.changes.iter().map(|(key, change)| (&key[..], Some(change)));
             self.failure = self.failure.take().or(spilled.write(changes).err());
@@ -100,7 +100,7 @@ impl WriteBuffer {
     ///
     /// # Errors
     /// [`TxnError::DuplicateKey`] if the buffer already has a row with this key.
-    pub fn insert(&mut self, key: Vec<u8>, value: Vec<u8>) -> Result<(), TxnError> {
+    pub fn insert(&mut self, key: Vec<u8>, value: Vec<u8>) -> Result<()> {
         let spilled = self.spilled_change(&key);
         let new = match self.changes.get(&key).or(spilled.as_ref()) {
             None => Mutation::Insert { key: key.clone(), value },

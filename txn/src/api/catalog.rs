@@ -13,7 +13,7 @@ use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::data::Row;
-use super::error::TxnError;
+use super::error::Result;
 
 /// The table id of the version row. It follows the catalog's tables, so one scan reads both.
 pub(crate) const CATALOG_VERSION: u64 = 34;
@@ -46,11 +46,8 @@ impl CatalogVersion {
 /// Compares what a transaction has looked up with a newer catalog.
 pub trait CatalogCheck: Debug + Send + Sync {
     /// Returns `version` or a later one, under which every lookup has the same result. Fails with
-    /// [`TxnError::SchemaChanged`] if a result differs.
-    fn revalidate(
-        &self,
-        version: CatalogVersion,
-    ) -> BoxFuture<'_, Result<CatalogVersion, TxnError>>;
+    /// [`crate::TxnError::SchemaChanged`] if a result differs.
+    fn revalidate(&self, version: CatalogVersion) -> BoxFuture<'_, Result<CatalogVersion>>;
 }
 
 /// What a transaction does with the catalog.

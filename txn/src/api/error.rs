@@ -117,6 +117,9 @@ pub enum TxnError {
     Damaged(String),
 }
 
+/// The result of an operation of this crate.
+pub(crate) type Result<T, E = TxnError> = std::result::Result<T, E>;
+
 impl TxnError {
     pub(crate) fn in_the_future() -> Self {
         Self::refused("the read timestamp is in the future", "Read at a timestamp that has passed.")

@@ -25,7 +25,7 @@ pub use data::{
 };
 pub(crate) use data::{Grant, Leased, READ_LEASE};
 pub use error::TxnError;
-pub(crate) use error::not_executed;
+pub(crate) use error::{Result, not_executed};
 pub use locks::{Age, Lock, LockEpoch, Mode, TxnId, TxnMeta};
 pub use procedures::{Computed, Procedures};
 pub use spill::OwnWrites;

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use meridian_truetime::Timestamp;
 
 use super::data::Mutation;
-use super::error::TxnError;
+use super::error::Result;
 
 /// The result of re-executing a procedure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,6 +30,6 @@ pub trait Procedures: Debug + Send + Sync {
     /// on these two arguments. Returns `None` if it would not be deterministic.
     ///
     /// # Errors
-    /// [`TxnError::TooOld`] if the versions that it needs were garbage collected.
-    async fn run(&self, call: &[u8], at: Timestamp) -> Result<Option<Computed>, TxnError>;
+    /// [`crate::TxnError::TooOld`] if the versions that it needs were garbage collected.
+    async fn run(&self, call: &[u8], at: Timestamp) -> Result<Option<Computed>>;
 }

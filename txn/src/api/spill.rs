@@ -9,7 +9,7 @@ use meridian_storage::{DataSnapshot, Direction, KeyRange, Scratch, WriteBatch};
 use meridian_truetime::Timestamp;
 
 use super::data::{Changes, Mutation, changes_within};
-use super::error::TxnError;
+use super::error::{Result, TxnError};
 
 const INSERT: u8 = 0;
 const PUT: u8 = 1;
@@ -23,7 +23,7 @@ fn stored(change: &Mutation) -> Vec<u8> {
     }
 }
 
-fn restored(key: Vec<u8>, mut value: Vec<u8>) -> Result<Mutation, TxnError> {
+fn restored(key: Vec<u8>, mut value: Vec<u8>) -> Result<Mutation> {
     match value.pop() {
         Some(INSERT) => Ok(Mutation::Insert { key, value }),
         Some(PUT) => Ok(Mutation::Put { key, value }),
@@ -43,7 +43,7 @@ pub(crate) struct Spilled {
 }
 
 impl Spilled {
-    pub(super) fn new(file: Scratch, read_limit: usize) -> Result<Self, TxnError> {
+    pub(super) fn new(file: Scratch, read_limit: usize) -> Result<Self> {
         Ok(Self { view: file.write(WriteBatch::new())?, file: Arc::new(file), read_limit })
     }
 
@@ -52,7 +52,7 @@ impl Spilled {
     pub(super) fn write<'c>(
         &mut self,
         changes: impl Iterator<Item = (&'c [u8], Option<&'c Mutation>)>,
-    ) -> Result<(), TxnError> {
+    ) -> Result<()> {
         let mut batch = WriteBatch::new();
         for (key, change) in changes {
             batch.put(key, Timestamp::MIN, change.map(stored));
@@ -61,13 +61,13 @@ impl Spilled {
         Ok(())
     }
 
-    pub(super) fn get(&self, key: &[u8]) -> Result<Option<Mutation>, TxnError> {
+    pub(super) fn get(&self, key: &[u8]) -> Result<Option<Mutation>> {
         let value = self.view.get(key, Timestamp::MAX)?.and_then(|version| version.value);
         value.map(|value| restored(key.to_vec(), value)).transpose()
     }
 
     /// The longest range from this key on with no entry in the file. It may be empty.
-    pub(super) fn gap_from(&self, key: &[u8]) -> Result<KeyRange, TxnError> {
+    pub(super) fn gap_from(&self, key: &[u8]) -> Result<KeyRange> {
         Ok(KeyRange::new(key, self.view.first_key(&KeyRange::new(key, None))?))
     }
 
@@ -76,7 +76,7 @@ impl Spilled {
         &self,
         range: &KeyRange,
         direction: Direction,
-    ) -> Result<impl Iterator<Item = Result<Mutation, TxnError>> + Send + use<>, TxnError> {
+    ) -> Result<impl Iterator<Item = Result<Mutation>> + Send + use<>> {
         Ok(self.view.scan(range, Timestamp::MAX, direction)?.map(|row| {
             let row = row?;
             restored(row.key, row.value)
@@ -89,7 +89,7 @@ impl Spilled {
 pub struct OwnWrites {
     pub(super) recent: Arc<Changes>,
     /// An error if the buffer has lost some of its changes.
-    pub(super) spilled: Result<Option<Spilled>, TxnError>,
+    pub(super) spilled: Result<Option<Spilled>>,
 }
 
 impl From<Arc<Changes>> for OwnWrites {
@@ -99,7 +99,7 @@ impl From<Arc<Changes>> for OwnWrites {
 }
 
 impl OwnWrites {
-    pub(crate) fn spilled(&self) -> Result<Option<&Spilled>, TxnError> {
+    pub(crate) fn spilled(&self) -> Result<Option<&Spilled>> {
         self.spilled.as_ref().map(Option::as_ref).map_err(Clone::clone)
     }
 
@@ -107,7 +107,7 @@ impl OwnWrites {
     ///
     /// # Errors
     /// When the scratch file has failed.
-    pub fn get(&self, key: &[u8]) -> Result<Option<Mutation>, TxnError> {
+    pub fn get(&self, key: &[u8]) -> Result<Option<Mutation>> {
         match (self.recent.get(key), self.spilled()?) {
             (None, Some(spilled)) => spilled.get(key),
             (recent, _) => Ok(recent.cloned()),
@@ -119,7 +119,7 @@ impl OwnWrites {
     /// # Errors
     /// [`TxnError::TooLarge`] if too many of them would have to come back into memory, or when the
     /// scratch file has failed.
-    pub fn within(&self, ranges: &[KeyRange]) -> Result<Arc<Changes>, TxnError> {
+    pub fn within(&self, ranges: &[KeyRange]) -> Result<Arc<Changes>> {
         let Some(spilled) = self.spilled()? else { return Ok(Arc::clone(&self.recent)) };
         let (mut found, mut size) = (Changes::new(), 0);
         for range in ranges {
@@ -141,7 +141,7 @@ impl OwnWrites {
     }
 
     /// All changes, in memory.
-    pub(crate) fn into_changes(self) -> Result<Changes, TxnError> {
+    pub(crate) fn into_changes(self) -> Result<Changes> {
         let all = self.within(&[KeyRange::all()])?;
         drop(self);
         Ok(Arc::unwrap_or_clone(all))

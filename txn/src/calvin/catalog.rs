@@ -17,7 +17,7 @@ use meridian_truetime_macros::async_impl;
 use super::node::Calvin;
 use super::requests::{Request, broadcast};
 use super::snapshots;
-use crate::api::{CATALOG_VERSION, CatalogAccess, CatalogVersion, TxnError};
+use crate::api::{CATALOG_VERSION, CatalogAccess, CatalogVersion, Result};
 use crate::gateway::Node;
 use crate::gateway::engine::CatalogVersions;
 use crate::sync::lock;
@@ -55,11 +55,7 @@ impl CatalogVersions for FencedCatalog {
         Some(self.0.catalog_version())
     }
 
-    async fn catalog_version(
-        &self,
-        node: &Node,
-        since: Moment,
-    ) -> Result<CatalogVersion, TxnError> {
+    async fn catalog_version(&self, node: &Node, since: Moment) -> Result<CatalogVersion> {
         let succeeded = *lock(&self.0.confirmations.succeeded);
         if succeeded < Some(since) {
             snapshots::present(node).await?;
@@ -67,11 +63,11 @@ impl CatalogVersions for FencedCatalog {
         Ok(self.0.catalog_version())
     }
 
-    async fn renew_catalog_version(&self, _: &Node) -> Result<CatalogVersion, TxnError> {
+    async fn renew_catalog_version(&self, _: &Node) -> Result<CatalogVersion> {
         Ok(self.0.catalog_version())
     }
 
-    async fn prepare_catalog_change(&self, _: &Node) -> Result<CatalogVersion, TxnError> {
+    async fn prepare_catalog_change(&self, _: &Node) -> Result<CatalogVersion> {
         Ok(self.0.catalog_version())
     }
 }

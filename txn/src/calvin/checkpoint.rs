@@ -26,7 +26,7 @@ use super::partitions::{Boundaries, BoundaryHistory};
 use super::progress::{CLEARED, DONE, Done, METADATA, Progress, RESTORING, is_complete};
 use super::requests::SERVICE;
 use super::validate::Metadata;
-use crate::api::{TxnError, decode, encode};
+use crate::api::{Result, TxnError, decode, encode};
 use crate::failpoints;
 
 /// The pause after all peers have failed to supply a checkpoint.
@@ -79,7 +79,7 @@ pub(super) async fn restore(calvin: &Weak<Calvin>, needed: Timestamp) -> Option<
 }
 
 /// Creates a checkpoint of this node's rows for a peer.
-pub(super) async fn produce(calvin: &Calvin, wanted: RowsRequest) -> Result<Parts, TxnError> {
+pub(super) async fn produce(calvin: &Calvin, wanted: RowsRequest) -> Result<Parts> {
     let history = calvin.history();
     let view = calvin.view(wanted.through).await?;
     let have = || history.have(&calvin.partitions, [&wanted.range], wanted.through);
@@ -103,7 +103,7 @@ pub(super) async fn produce(calvin: &Calvin, wanted: RowsRequest) -> Result<Part
 
 /// Replaces all local rows by a peer's checkpoint, if the peer has executed the inputs up to
 /// `needed`.
-async fn restore_from(calvin: &Calvin, from: NodeId, needed: Timestamp) -> Result<(), TxnError> {
+async fn restore_from(calvin: &Calvin, from: NodeId, needed: Timestamp) -> Result<()> {
     let (Header { done, metadata }, mut rows) =
         request_rows(calvin, from, KeyRange::all(), Timestamp::MIN).await?;
     if done.through < needed {
@@ -147,16 +147,16 @@ async fn request_rows(
     from: NodeId,
     range: KeyRange,
     through: Timestamp,
-) -> Result<(Header, Incoming), TxnError> {
+) -> Result<(Header, Incoming)> {
     let (outgoing, mut rows) = calvin.transport.open(from, SERVICE).await.map_err(failed)?;
     let wanted = encode(&RowsRequest { range, through })?;
     outgoing.send(wanted.into()).await.map_err(failed)?;
     let head =
         next_part(calvin, &mut rows).await?.ok_or_else(|| failed("the peer sent no rows"))?;
-    Ok((decode::<Result<Header, TxnError>>(&head)??, rows))
+    Ok((decode::<Result<Header>>(&head)??, rows))
 }
 
-async fn next_part(calvin: &Calvin, rows: &mut Incoming) -> Result<Option<Bytes>, TxnError> {
+async fn next_part(calvin: &Calvin, rows: &mut Incoming) -> Result<Option<Bytes>> {
     let part = calvin.uncertainty.timeout(TIMEOUT, Box::pin(rows.next())).await;
     part.map_err(|_| failed("the peer timed out"))?.transpose().map_err(failed)
 }
@@ -167,7 +167,7 @@ async fn replace_rows(
     range: KeyRange,
     mut batch: WriteBatch,
     rows: &mut Incoming,
-) -> Result<(), TxnError> {
+) -> Result<()> {
     batch.clear_range(range);
     let mut intake = Intake::default();
     while let Some(part) = next_part(calvin, rows).await? {
@@ -180,11 +180,7 @@ async fn replace_rows(
 
 /// Fetches the rows that the tablet change at `at` moves into this partition. Fails with
 /// [`TxnError::TooOld`] if this node lags so far that their old partition has deleted them.
-pub(super) async fn fetch_moved(
-    calvin: &Calvin,
-    after: &Boundaries,
-    at: Timestamp,
-) -> Result<(), TxnError> {
+pub(super) async fn fetch_moved(calvin: &Calvin, after: &Boundaries, at: Timestamp) -> Result<()> {
     let before = calvin.tablets();
     for (range, _) in after.all().filter(|(_, tablet)| calvin.partitions.has(*tablet)) {
         for (from, range) in before.parts(range) {
@@ -202,7 +198,7 @@ async fn fetch_from(
     holders: &[NodeId],
     range: &KeyRange,
     through: Timestamp,
-) -> Result<(), TxnError> {
+) -> Result<()> {
     loop {
         let mut gone = None;
         for holder in holders {
@@ -224,7 +220,7 @@ async fn fetch_from(
 }
 
 /// Deletes the rows that have moved to other partitions.
-pub(super) fn clear_moved(calvin: &Calvin) -> Result<(), TxnError> {
+pub(super) fn clear_moved(calvin: &Calvin) -> Result<()> {
     // Replace the history first. A reader compares it before and after taking a snapshot, and so
     // notices the deletion.
     let history = calvin.history().present();

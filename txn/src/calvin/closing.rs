@@ -12,7 +12,7 @@ use super::events::Event;
 use super::groups::{group_id, unavailable};
 use super::input_log::Closed;
 use super::requests::{Request, SequencerRequest, ask_sequencer};
-use crate::api::TxnError;
+use crate::api::Result;
 use crate::gateway::rpc::{Effect, ask};
 use crate::gateway::{Node, tick_after};
 use crate::sync::lock;
@@ -85,7 +85,7 @@ pub(super) fn closed_after(
     index: usize,
     after: Timestamp,
     wanted: Timestamp,
-) -> Result<Closed, TxnError> {
+) -> Result<Closed> {
     let calvin = node.calvin();
     let Some(sequencer) = calvin.sequencers.get(index) else { return Ok(Vec::new()) };
     let closed = sequencer.log.closed_after(&calvin.data, after)?;
@@ -97,11 +97,7 @@ pub(super) fn closed_after(
 
 /// Waits until this node has executed all inputs up to `at`, and asks the sequencers to close the
 /// epochs that this needs.
-pub(super) async fn await_executed(
-    node: &Node,
-    at: Timestamp,
-    timeout: Duration,
-) -> Result<(), TxnError> {
+pub(super) async fn await_executed(node: &Node, at: Timestamp, timeout: Duration) -> Result<()> {
     let calvin = node.calvin();
     let (mut since, mut batches_written) = (node.env().moment(), calvin.progress().batches_written);
     // A fast clock elsewhere may have put the epochs ahead of the local clock. `at` then counts as

@@ -13,8 +13,8 @@ use super::large::sequence_change;
 use super::node::Calvin;
 use super::{partitions, reexecution, reservations, snapshots, transaction};
 use crate::api::{
-    Age, CommitProtocol, Committed, LockEpoch, OwnWrites, Procedures, ReadAt, TabletLock,
-    TabletRead, TabletStatus, TxnError, TxnLock, WriteRequest,
+    Age, CommitProtocol, Committed, LockEpoch, OwnWrites, Procedures, ReadAt, Result, TabletLock,
+    TabletRead, TabletStatus, TxnLock, WriteRequest,
 };
 use crate::gateway::Node;
 use crate::gateway::engine::{AtomicCommit, ConcurrencyControl, Maintenance, Reads, Route};
@@ -42,11 +42,11 @@ impl Reads for SnapshotReads {
         ReadAt::Unconfirmed
     }
 
-    async fn present(&self, node: &Node, _: CommitProtocol) -> Result<Timestamp, TxnError> {
+    async fn present(&self, node: &Node, _: CommitProtocol) -> Result<Timestamp> {
         snapshots::present(node).await
     }
 
-    async fn check_leads(&self, _: &Node, _: TabletId, _: &KeyRange) -> Result<(), TxnError> {
+    async fn check_leads(&self, _: &Node, _: TabletId, _: &KeyRange) -> Result<()> {
         Ok(())
     }
 
@@ -56,7 +56,7 @@ impl Reads for SnapshotReads {
         tablet: TabletId,
         at: ReadAt,
         range: &KeyRange,
-    ) -> Result<TabletRead, TxnError> {
+    ) -> Result<TabletRead> {
         let at = match at {
             ReadAt::Exact(at) => return snapshots::read(node, tablet, at, &[range], None).await,
             ReadAt::Strong { min, .. } => snapshots::present(node).await?.max(min),
@@ -71,7 +71,7 @@ impl Reads for SnapshotReads {
         tablet: TabletId,
         lock: TxnLock,
         ranges: Vec<KeyRange>,
-    ) -> Result<TabletRead, TxnError> {
+    ) -> Result<TabletRead> {
         let at = lock.snapshot.unwrap_or_else(|| self.0.visible());
         let read: Vec<&KeyRange> = ranges.iter().collect();
         snapshots::read(node, tablet, at, &read, Some(LockEpoch::NONE)).await
@@ -83,7 +83,7 @@ impl Reads for SnapshotReads {
         tablet: TabletId,
         at: Timestamp,
         range: &KeyRange,
-    ) -> Result<TabletRead, TxnError> {
+    ) -> Result<TabletRead> {
         snapshots::read(node, tablet, at, &[range], None).await
     }
 
@@ -93,7 +93,7 @@ impl Reads for SnapshotReads {
         _: TabletId,
         planned: (u64, u64),
         at: Timestamp,
-    ) -> Result<(), TxnError> {
+    ) -> Result<()> {
         self.0.check_schema(planned, at)
     }
 
@@ -101,7 +101,7 @@ impl Reads for SnapshotReads {
         Some(self.0.visible())
     }
 
-    fn fresh_safe_time(&self, _: &Node, _: TabletId) -> Result<Timestamp, TxnError> {
+    fn fresh_safe_time(&self, _: &Node, _: TabletId) -> Result<Timestamp> {
         Ok(self.0.visible())
     }
 }
@@ -118,11 +118,11 @@ impl ConcurrencyControl for Validation {
         !self.0.partitions.has(tablet)
     }
 
-    async fn check_reads(&self, txn: &Transaction) -> Result<(), TxnError> {
+    async fn check_reads(&self, txn: &Transaction) -> Result<()> {
         transaction::check_snapshot(txn).await
     }
 
-    async fn reserve(&self, txn: &Transaction, range: &KeyRange) -> Result<(), TxnError> {
+    async fn reserve(&self, txn: &Transaction, range: &KeyRange) -> Result<()> {
         reservations::reserve(txn, range).await
     }
 
@@ -135,27 +135,17 @@ pub(super) struct SequencedCommit(pub(super) Arc<Calvin>);
 
 #[async_impl]
 impl AtomicCommit for SequencedCommit {
-    async fn write(
-        &self,
-        node: &Node,
-        request: WriteRequest,
-        _: Option<Age>,
-    ) -> Result<Timestamp, TxnError> {
+    async fn write(&self, node: &Node, request: WriteRequest, _: Option<Age>) -> Result<Timestamp> {
         let WriteRequest { schema, reads, mutations, .. } = request;
         let change = Change { reads, schema, fences: Vec::new(), mutations, call: None };
         Ok(sequence_change(node, &change).await?.at)
     }
 
-    async fn try_write(&self, node: &Node, request: WriteRequest) -> Result<Timestamp, TxnError> {
+    async fn try_write(&self, node: &Node, request: WriteRequest) -> Result<Timestamp> {
         self.write(node, request, None).await
     }
 
-    async fn commit(
-        &self,
-        txn: &Transaction,
-        writes: OwnWrites,
-        _: usize,
-    ) -> Result<Committed, TxnError> {
+    async fn commit(&self, txn: &Transaction, writes: OwnWrites, _: usize) -> Result<Committed> {
         transaction::commit(txn, writes.into_changes()?).await
     }
 
@@ -168,7 +158,7 @@ impl AtomicCommit for SequencedCommit {
         self.0.procedures.send_replace(Some(procedures));
     }
 
-    fn before_reexecution(&self, node: &Node) -> Result<(), TxnError> {
+    fn before_reexecution(&self, node: &Node) -> Result<()> {
         reexecution::refresh_tablet_map(&self.0, &node.tablet_map)
     }
 }
@@ -181,7 +171,7 @@ impl Maintenance for SequencerMaintenance {
         self.0.claim_leadership().await;
     }
 
-    fn replicas(&self, node: &Node) -> Result<Vec<TabletStatus>, TxnError> {
+    fn replicas(&self, node: &Node) -> Result<Vec<TabletStatus>> {
         let calvin = &self.0;
         let through = calvin.visible();
         let view = node.storage.data.snapshot()?;

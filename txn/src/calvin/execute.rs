@@ -15,7 +15,7 @@ use super::progress::{DONE, METADATA, record};
 use super::validate::validate;
 use super::vote_cache::Round;
 use super::{checkpoint, large, reexecution, votes};
-use crate::api::{Computed, Mutation, TxnError};
+use crate::api::{Computed, Mutation, Result, TxnError};
 use crate::failpoints;
 use crate::tablets::map::{directory_delete, directory_range};
 
@@ -50,7 +50,7 @@ struct Effects {
 
 /// Determines the partitions that take part in an input. All earlier tablet changes must be
 /// executed.
-pub(super) fn prepare(calvin: &Calvin, input: Input, ordered: Moment) -> Result<Job, TxnError> {
+pub(super) fn prepare(calvin: &Calvin, input: Input, ordered: Moment) -> Result<Job> {
     let moves_tablets = !calvin.partitions.is_unpartitioned() && input.task.changes_tablets();
     let mut tablets = calvin.tablets();
     let mut share = Participants { here: true, ..Participants::default() };
@@ -65,7 +65,7 @@ pub(super) fn prepare(calvin: &Calvin, input: Input, ordered: Moment) -> Result<
 
 /// Executes an input that holds all its locks. Fails with [`TxnError::TooOld`] if this node lags
 /// too far to do so.
-pub(super) async fn execute(calvin: &Calvin, at: Timestamp, mut job: Job) -> Result<(), TxnError> {
+pub(super) async fn execute(calvin: &Calvin, at: Timestamp, mut job: Job) -> Result<()> {
     let began = calvin.env.moment();
     calvin.env.reach(failpoints::EXECUTES).await;
     if let Task::Large(chunks) = &job.input.task
@@ -120,7 +120,7 @@ async fn run_task(
     at: Timestamp,
     job: &Job,
     effects: &mut Effects,
-) -> Result<Result<(), TxnError>, TxnError> {
+) -> Result<Result<()>> {
     Ok(match &job.input.task {
         // The gateway has stopped waiting for an expired input, and may have submitted it again.
         _ if has_expired(calvin, &job.input, at) => Err(TxnError::Conflict),
@@ -149,7 +149,7 @@ fn remove_tablet(
     at: Timestamp,
     descriptor: &TabletDescriptor,
     batch: &mut WriteBatch,
-) -> Result<(), TxnError> {
+) -> Result<()> {
     let progress = calvin.progress();
     if progress.metadata.dropped(descriptor).is_none_or(|since| since > progress.metadata.horizon) {
         return Err(TxnError::Conflict);
@@ -165,7 +165,7 @@ async fn run_transaction(
     change: &Change,
     job: &Job,
     effects: &mut Effects,
-) -> Result<Result<(), TxnError>, TxnError> {
+) -> Result<Result<()>> {
     let Job { share, tablets, .. } = job;
     let part = share.part.as_ref().unwrap_or(change);
     let reads = part.reads.keys.len() + part.reads.ranges.len();
@@ -217,7 +217,7 @@ async fn write(
     at: Timestamp,
     mutations: &[&Mutation],
     effects: &mut Effects,
-) -> Result<(), TxnError> {
+) -> Result<()> {
     let directory = directory_range();
     for rows in mutations.chunks(BATCH_ROWS) {
         calvin.env.work(Work::Write(rows.len() as u64)).await;
@@ -248,7 +248,7 @@ async fn reexecute(
     call: &[u8],
     job: &Job,
     effects: &mut Effects,
-) -> Result<Result<Computed, TxnError>, TxnError> {
+) -> Result<Result<Computed>> {
     calvin.env.reach(failpoints::REEXECUTES).await;
     let computed = match reexecution::compute(calvin, at, change, call).await? {
         Ok(computed) => computed,

@@ -29,7 +29,7 @@ use super::reads::Reads;
 use super::schedule::{Lock, Schedule};
 use super::sequencer::LeaderMessage;
 use super::{checkpoint, input_log};
-use crate::api::TxnError;
+use crate::api::{Result, TxnError};
 use crate::sync::lock;
 
 /// The locks that an input needs in this partition.
@@ -217,11 +217,7 @@ impl Executor {
 
     /// Takes inputs from the merge and requests their locks. Adds those that get them at once to
     /// `free`.
-    fn order(
-        &mut self,
-        calvin: &Arc<Calvin>,
-        free: &mut Vec<(Timestamp, Job)>,
-    ) -> Result<(), TxnError> {
+    fn order(&mut self, calvin: &Arc<Calvin>, free: &mut Vec<(Timestamp, Job)>) -> Result<()> {
         loop {
             self.schedule_queued(calvin, free)?;
             if !self.take_epoch(calvin)? {
@@ -232,7 +228,7 @@ impl Executor {
 
     /// Takes the next sequencer's share of an epoch from the merge, if the memory limit allows.
     /// Returns whether the caller should continue.
-    fn take_epoch(&mut self, calvin: &Calvin) -> Result<bool, TxnError> {
+    fn take_epoch(&mut self, calvin: &Calvin) -> Result<bool> {
         let (now, done) = (calvin.env.moment(), calvin.last());
         while let Some((_, bytes)) = self.window.pop_front_if(|(last, _)| *last <= done) {
             self.window_bytes -= bytes;
@@ -276,7 +272,7 @@ impl Executor {
         &mut self,
         calvin: &Arc<Calvin>,
         free: &mut Vec<(Timestamp, Job)>,
-    ) -> Result<(), TxnError> {
+    ) -> Result<()> {
         while self.exclusive.is_none()
             && let Some((at, input, _)) = self.queued.front()
         {

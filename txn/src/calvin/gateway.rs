@@ -11,7 +11,7 @@ use super::groups::unavailable;
 use super::input::{Input, Task};
 use super::outcomes::{Executed, Outcome};
 use super::requests::{SequencerRequest, ask_sequencer};
-use crate::api::{Phases, TxnError};
+use crate::api::{Phases, Result, TxnError};
 use crate::gateway::Node;
 use crate::gateway::retry::{RETRY_TIMEOUT, Retry};
 use crate::gateway::rpc::Effect;
@@ -32,7 +32,7 @@ pub(crate) struct Sequenced {
 }
 
 /// Submits a task to the sequencer, and waits until it is executed.
-pub(super) async fn sequence(node: &Node, task: Task) -> Result<Sequenced, TxnError> {
+pub(super) async fn sequence(node: &Node, task: Task) -> Result<Sequenced> {
     // The wait crosses regions if there are several, because each region's sequencer must close the
     // epoch. If the input is refused, the whole wait counts as replication.
     let region = &node.roster.own().region;
@@ -49,7 +49,7 @@ pub(super) async fn sequence(node: &Node, task: Task) -> Result<Sequenced, TxnEr
     Ok(sequenced)
 }
 
-async fn send_to_sequencer(node: &Node, task: Task) -> Result<Sequenced, TxnError> {
+async fn send_to_sequencer(node: &Node, task: Task) -> Result<Sequenced> {
     let calvin = node.calvin();
     let began = node.env().moment();
     let give_up = Retry::new(node, RETRY_TIMEOUT).deadline;
@@ -99,7 +99,7 @@ async fn await_visible(
     node: &Node,
     outcome: Result<Outcome, oneshot::error::RecvError>,
     began: Moment,
-) -> Result<Sequenced, TxnError> {
+) -> Result<Sequenced> {
     let stopped = || TxnError::Unknown { reason: "the node has stopped".to_owned() };
     let Executed { at, epoch, ordered, held, remote, partitions, answer } =
         outcome.map_err(|_| stopped())??;

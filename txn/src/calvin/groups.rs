@@ -8,7 +8,7 @@ use std::time::Duration;
 use meridian_replication::{Generation, Placement, TabletDescriptor};
 use meridian_storage::{DataSnapshot, KeyRange, NodeId, Storage, TabletId};
 
-use crate::api::{Member, TxnError};
+use crate::api::{Member, Result, TxnError};
 use crate::tablets::membership::SequencerRecord;
 
 /// The voters of each sequencer, its preferred leader first. Sequencers take their turns within an
@@ -148,7 +148,7 @@ pub(super) fn unavailable(reason: &str) -> TxnError {
 }
 
 /// Whether a node's data was written by this engine.
-pub(crate) fn has_data(view: &DataSnapshot) -> Result<bool, TxnError> {
+pub(crate) fn has_data(view: &DataSnapshot) -> Result<bool> {
     Ok(view.record(CALENDAR)?.is_some())
 }
 

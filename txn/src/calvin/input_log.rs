@@ -17,7 +17,7 @@ use super::calendar::Calendar;
 use super::events::Event;
 use super::groups::group_id;
 use super::input::Input;
-use crate::api::{TxnError, decode, encode};
+use crate::api::{Result, TxnError, decode, encode};
 use crate::sync::lock;
 
 /// An entry of a sequencer's log. It closes `epoch`, and any skipped earlier epochs as empty.
@@ -75,7 +75,7 @@ fn stored_epochs(
     view: &DataSnapshot,
     sequencer: usize,
     through: Timestamp,
-) -> Result<impl Iterator<Item = Result<(Timestamp, Vec<u8>), TxnError>>, TxnError> {
+) -> Result<impl Iterator<Item = Result<(Timestamp, Vec<u8>)>>> {
     let prefix = [&records(sequencer)[..], b"epoch/"].concat();
     let epochs = view.records(&prefix)?.map(move |record| {
         let (name, value) = record?;
@@ -90,14 +90,14 @@ pub(super) fn inputs_of(
     view: &DataSnapshot,
     sequencer: usize,
     epoch: Timestamp,
-) -> Result<Option<Vec<Input>>, TxnError> {
+) -> Result<Option<Vec<Input>>> {
     view.record(&epoch_record(sequencer, epoch))?
         .map(|entry| Ok(decode::<Entry>(&entry)?.inputs))
         .transpose()
 }
 
 /// The timestamp up to which this node has deleted a sequencer's inputs.
-pub(super) fn truncated(view: &DataSnapshot, sequencer: usize) -> Result<Timestamp, TxnError> {
+pub(super) fn truncated(view: &DataSnapshot, sequencer: usize) -> Result<Timestamp> {
     let truncated = view.record(&truncation_record(sequencer))?;
     truncated.map_or(Ok(Timestamp::MIN), |truncated| decode(&truncated))
 }
@@ -107,7 +107,7 @@ pub(super) fn input_at(
     view: &DataSnapshot,
     calendar: Calendar,
     at: Timestamp,
-) -> Result<Option<Input>, TxnError> {
+) -> Result<Option<Input>> {
     let (epoch, sequencer, index) = calendar.decompose(at);
     Ok(inputs_of(view, sequencer, epoch)?.and_then(|inputs| inputs.into_iter().nth(index)))
 }
@@ -119,7 +119,7 @@ pub(super) fn truncate(
     sequencer: usize,
     through: Timestamp,
     batch: &mut WriteBatch,
-) -> Result<(), TxnError> {
+) -> Result<()> {
     let mut last = None;
     for record in stored_epochs(view, sequencer, through)? {
         batch.delete_record(epoch_record(sequencer, last.insert(record?).0));
@@ -137,7 +137,7 @@ pub(super) fn create(
     sequencer: usize,
     descriptor: &TabletDescriptor,
     batch: &mut WriteBatch,
-) -> Result<(), TxnError> {
+) -> Result<()> {
     Head::default().record(sequencer, batch);
     let (voters, learners) = (descriptor.voters.clone(), descriptor.read_only.clone());
     let members = Members { voters, learners, joint: false };
@@ -170,7 +170,7 @@ impl Log {
         calendar: Calendar,
         view: &DataSnapshot,
         events: UnboundedSender<Event>,
-    ) -> Result<Self, TxnError> {
+    ) -> Result<Self> {
         let head: Option<Vec<u8>> = view.record(&head_record(sequencer))?;
         let head = head.map_or(Ok(Head::default()), |head| decode(&head))?;
         let heads = Mutex::new(Heads { committed: head, next: head, event: None });
@@ -185,11 +185,7 @@ impl Log {
 
     /// The non-empty epochs after `after`, followed by the last closed epoch, as far as they fit
     /// into one response.
-    pub(super) fn closed_after(
-        &self,
-        data: &DataStore,
-        after: Timestamp,
-    ) -> Result<Closed, TxnError> {
+    pub(super) fn closed_after(&self, data: &DataStore, after: Timestamp) -> Result<Closed> {
         // Read the head before taking the snapshot, so that the snapshot has every epoch up to it.
         let last = self.head().closed;
         let view = data.snapshot()?;
@@ -213,7 +209,7 @@ impl Log {
     }
 
     /// Sends all stored epochs to the executor.
-    fn replay(&self, view: &DataSnapshot) -> Result<(), TxnError> {
+    fn replay(&self, view: &DataSnapshot) -> Result<()> {
         let sequencer = self.sequencer;
         let _ = self.events.send(Event::Truncated(truncated(view, sequencer)?));
         for record in stored_epochs(view, sequencer, Timestamp::MAX)? {

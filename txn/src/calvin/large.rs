@@ -22,7 +22,7 @@ use meridian_truetime::Timestamp;
 use super::gateway::{Sequenced, sequence};
 use super::groups::unavailable;
 use super::input::{Change, Task};
-use crate::api::{TxnError, decode, encode};
+use crate::api::{Result, TxnError, decode, encode};
 use crate::gateway::Node;
 
 /// The number of chunks in flight. A transaction up to this many chunks in size is sent whole.
@@ -39,10 +39,7 @@ pub(super) fn before(at: Timestamp) -> KeyRange {
 }
 
 /// Reassembles a transaction from its chunks. Returns `None` if one was garbage collected.
-pub(super) fn assemble(
-    view: &DataSnapshot,
-    chunks: &[Timestamp],
-) -> Result<Option<Change>, TxnError> {
+pub(super) fn assemble(view: &DataSnapshot, chunks: &[Timestamp]) -> Result<Option<Change>> {
     let mut whole = Vec::new();
     for at in chunks {
         let chunk = view.get(&key(*at), *at)?.and_then(|version| version.value);
@@ -53,7 +50,7 @@ pub(super) fn assemble(
 }
 
 /// Sequences a transaction, in chunks if it is large, and waits until it is executed.
-pub(super) async fn sequence_change(node: &Node, change: &Change) -> Result<Sequenced, TxnError> {
+pub(super) async fn sequence_change(node: &Node, change: &Change) -> Result<Sequenced> {
     if change.size() <= node.chunk_bytes * MAX_IN_FLIGHT {
         return sequence(node, Task::Change(change.clone())).await;
     }

@@ -11,7 +11,7 @@ use meridian_truetime::Timestamp;
 use meridian_truetime_macros::async_impl;
 
 use super::node::Calvin;
-use crate::api::{ReadAt, ReadSet, TxnError};
+use crate::api::{ReadAt, ReadSet, Result, TxnError};
 use crate::gateway::engine::Layout;
 use crate::gateway::retry::{MIN_BACKOFF, RETRY_TIMEOUT, Retry};
 use crate::gateway::system_writes::write_system;
@@ -38,11 +38,7 @@ impl Layout for PartitionLayout {
         false
     }
 
-    async fn ensure_tablet(
-        &self,
-        node: &Node,
-        descriptor: &TabletDescriptor,
-    ) -> Result<(), TxnError> {
+    async fn ensure_tablet(&self, node: &Node, descriptor: &TabletDescriptor) -> Result<()> {
         node.tablet_map.learn([DirectoryRow::Live(descriptor.clone())]);
         Ok(())
     }
@@ -53,7 +49,7 @@ impl Layout for PartitionLayout {
         _: &TabletDescriptor,
         key: &[u8],
         sticky: bool,
-    ) -> Result<TabletId, TxnError> {
+    ) -> Result<TabletId> {
         let retry = Retry::new(node, RETRY_TIMEOUT);
         loop {
             node.refresh_directory().await?;
@@ -90,7 +86,7 @@ impl Layout for PartitionLayout {
         neighbours: (TabletId, TabletId),
         _: Vec<u8>,
         _: Retry<'_>,
-    ) -> Result<TabletId, TxnError> {
+    ) -> Result<TabletId> {
         let (left, right) = neighbours;
         let (mut whole, left_version) = row_of(node, left).await?;
         let (gone, right_version) = row_of(node, right).await?;
@@ -114,17 +110,12 @@ impl Layout for PartitionLayout {
         node: &Node,
         range: &KeyRange,
         _: PlacementChange,
-    ) -> Result<Vec<TabletId>, TxnError> {
+    ) -> Result<Vec<TabletId>> {
         // There is nothing to change: every region has all rows, and tablets have no leaders.
         Ok(node.tablets(range).await?.into_iter().map(|tablet| tablet.id).collect())
     }
 
-    async fn transfer_leader(
-        &self,
-        _: &Node,
-        _: TabletDescriptor,
-        _: NodeId,
-    ) -> Result<(), TxnError> {
+    async fn transfer_leader(&self, _: &Node, _: TabletDescriptor, _: NodeId) -> Result<()> {
         Err(TxnError::refused(
             "under the protocol `calvin` tablets have no leaders",
             "Every region has a copy of everything, and executes every transaction.",
@@ -137,7 +128,7 @@ impl Layout for PartitionLayout {
         tablet: TabletId,
         from: NodeId,
         to: NodeId,
-    ) -> Result<(), TxnError> {
+    ) -> Result<()> {
         let known = admin::look_up(node, tablet).await?;
         // Check the move against the nodes of the tablet's partition, not its stored placement.
         let (voters, placement) = (self.0.sorted_holders(tablet), Placement::default());
@@ -148,7 +139,7 @@ impl Layout for PartitionLayout {
 }
 
 /// A tablet's descriptor in the tablet map, with the row's version.
-async fn row_of(node: &Node, tablet: TabletId) -> Result<(TabletDescriptor, Timestamp), TxnError> {
+async fn row_of(node: &Node, tablet: TabletId) -> Result<(TabletDescriptor, Timestamp)> {
     let keys = vec![directory_key(tablet)];
     let (_, rows) = node.get(SYSTEM_TABLET, keys, ReadAt::Unconfirmed).await?;
     let row = rows.into_iter().next().flatten();
@@ -160,12 +151,7 @@ async fn row_of(node: &Node, tablet: TabletId) -> Result<(TabletDescriptor, Time
 }
 
 /// Moves a tablet to the partition of a node, by giving it a new id that maps to that partition.
-async fn move_tablet(
-    node: &Node,
-    calvin: &Calvin,
-    tablet: TabletId,
-    to: NodeId,
-) -> Result<(), TxnError> {
+async fn move_tablet(node: &Node, calvin: &Calvin, tablet: TabletId, to: NodeId) -> Result<()> {
     let there = |least| calvin.partitions.next_on(to, least);
     let id = tablet_map::take_tablet_id(node, None, there, |_| Ok(None)).await?;
     let (old, version) = row_of(node, tablet).await?;

@@ -18,7 +18,7 @@ use super::node::Calvin;
 use super::progress::{DONE, Done, record};
 use super::requests::Request;
 use super::{closing, input_log, relocation};
-use crate::api::TxnError;
+use crate::api::Result;
 use crate::gateway::garbage::{self, find_horizon, scan_slice};
 use crate::gateway::rpc::{Effect, ask};
 use crate::gateway::{Node, tablet_map, tick_after};
@@ -110,7 +110,7 @@ async fn collect(node: Weak<Node>, retention: Duration) {
 }
 
 /// Removes the local versions that are obsolete at the horizon, one slice at a time.
-async fn remove_old_versions(node: &Arc<Node>, horizon: Timestamp) -> Result<(), TxnError> {
+async fn remove_old_versions(node: &Arc<Node>, horizon: Timestamp) -> Result<()> {
     let mut next = Some(Vec::new());
     while let Some(start) = next.take() {
         let slice = scan_slice(node, &KeyRange::new(start.clone(), None), horizon)?;
@@ -126,7 +126,7 @@ async fn remove_old_versions(node: &Arc<Node>, horizon: Timestamp) -> Result<(),
 }
 
 /// Sequences a new horizon, and the removal of tablets whose tables were dropped before it.
-async fn sequence_horizon(node: &Arc<Node>, horizon: Timestamp) -> Result<(), TxnError> {
+async fn sequence_horizon(node: &Arc<Node>, horizon: Timestamp) -> Result<()> {
     if horizon > node.calvin().progress().metadata.horizon {
         sequence(node, Task::Collect(horizon)).await?;
     }
@@ -151,7 +151,7 @@ async fn report_progress(node: &Node, done: Done) -> bool {
 }
 
 /// Stores the progress, which inputs of other partitions advance only in memory.
-fn store_progress(calvin: &Calvin) -> Result<(), TxnError> {
+fn store_progress(calvin: &Calvin) -> Result<()> {
     let progress = calvin.progress();
     let mut batch = WriteBatch::new();
     batch.put_record(DONE, record(&progress.done));
@@ -190,7 +190,7 @@ fn lagging_partition(calvin: &Calvin) -> Option<Timestamp> {
 
 /// Deletes the epochs that all nodes have executed. Epochs older than the retention period are
 /// deleted too, if the lagging nodes can restore a checkpoint from their partition instead.
-fn truncate_logs(calvin: &Calvin, node: &Node, retention: Duration) -> Result<(), TxnError> {
+fn truncate_logs(calvin: &Calvin, node: &Node, retention: Duration) -> Result<()> {
     let reported = lock(&calvin.reported).clone();
     let progress = |peer| reported.get(&peer).map_or(Timestamp::MIN, |reported| reported.0);
     let others = node.roster.peers().into_iter().map(progress);

@@ -20,7 +20,7 @@ use super::progress::{Confirmations, Progress, is_complete};
 use super::reservation_table::ReservationTable;
 use super::sequencer::Sequencer;
 use super::vote_cache::VoteCache;
-use crate::api::{CATALOG_VERSION, CatalogVersion, Procedures, TxnError};
+use crate::api::{CATALOG_VERSION, CatalogVersion, Procedures, Result, TxnError};
 use crate::gateway::Node;
 use crate::sync::lock;
 use crate::waits::{Cause, Span};
@@ -116,16 +116,12 @@ impl Calvin {
     }
 
     /// Fails if this replica has diverged from the others.
-    pub(crate) fn check(&self) -> Result<(), TxnError> {
+    pub(crate) fn check(&self) -> Result<()> {
         self.diverged.get().map_or(Ok(()), |why| Err(TxnError::Storage(why.clone())))
     }
 
     /// Fails if a read at `at` was planned under a schema version that was outdated by then.
-    pub(crate) fn check_schema(
-        &self,
-        (table, version): (u64, u64),
-        at: Timestamp,
-    ) -> Result<(), TxnError> {
+    pub(crate) fn check_schema(&self, (table, version): (u64, u64), at: Timestamp) -> Result<()> {
         if version < self.progress().metadata.fences.as_of(table, at) {
             return Err(TxnError::SchemaChanged { table, at: self.visible() });
         }
@@ -147,7 +143,7 @@ impl Calvin {
     }
 
     /// Waits until all inputs up to `at` are executed, and returns the visible timestamp.
-    pub(super) async fn reached(&self, at: Timestamp) -> Result<Timestamp, TxnError> {
+    pub(super) async fn reached(&self, at: Timestamp) -> Result<Timestamp> {
         let mut visible = self.visible.subscribe();
         loop {
             self.check()?;
@@ -165,13 +161,13 @@ impl Calvin {
     }
 
     /// Waits until all inputs up to `at` are executed, and returns a snapshot of the local data.
-    pub(super) async fn view(&self, at: Timestamp) -> Result<DataSnapshot, TxnError> {
+    pub(super) async fn view(&self, at: Timestamp) -> Result<DataSnapshot> {
         self.reached(at).await?;
         self.snapshot().await
     }
 
     /// A snapshot of the local data. Waits while a checkpoint is being restored.
-    pub(super) async fn snapshot(&self) -> Result<DataSnapshot, TxnError> {
+    pub(super) async fn snapshot(&self) -> Result<DataSnapshot> {
         loop {
             self.check()?;
             let before = *self.restores.borrow();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use meridian_truetime::{Moment, Timestamp};
 use tokio::sync::oneshot;
 
-use crate::api::{TxnError, TxnId};
+use crate::api::{Result, TxnError, TxnId};
 use crate::sync::lock;
 
 /// The result and timing of an executed input, for its gateway.
@@ -28,7 +28,7 @@ pub(super) struct Executed {
     pub(super) answer: Option<Vec<u8>>,
 }
 
-pub(super) type Outcome = Result<Executed, TxnError>;
+pub(super) type Outcome = Result<Executed>;
 
 #[derive(Debug, Default)]
 pub(super) struct PendingOutcomes(Mutex<BTreeMap<TxnId, oneshot::Sender<Outcome>>>);

@@ -18,7 +18,7 @@ use meridian_storage::{DataSnapshot, Direction, KeyRange, NodeId, TabletId};
 use meridian_truetime::Timestamp;
 
 use super::input::Change;
-use crate::api::{Member, Mutation, ReadSet, TxnError};
+use crate::api::{Member, Mutation, ReadSet, Result, TxnError};
 use crate::tablets::map::{DirectoryRow, SYSTEM_TABLET, directory_range, system_tablet};
 use crate::tablets::membership::{Membership, NodeRecord};
 
@@ -39,7 +39,7 @@ impl Partitions {
     ///
     /// # Errors
     /// When a region has fewer nodes than there are partitions.
-    pub(super) fn check(count: usize, members: &[Member]) -> Result<(), TxnError> {
+    pub(super) fn check(count: usize, members: &[Member]) -> Result<()> {
         let mut regions: BTreeMap<&str, usize> = BTreeMap::new();
         for member in members {
             *regions.entry(&member.region).or_default() += 1;
@@ -204,7 +204,7 @@ impl BoundaryHistory {
         view: &DataSnapshot,
         partitions: &Partitions,
         cleared: Timestamp,
-    ) -> Result<Self, TxnError> {
+    ) -> Result<Self> {
         if partitions.is_unpartitioned() {
             return Ok(Self::default());
         }
@@ -213,7 +213,7 @@ impl BoundaryHistory {
             changed.insert(version?.1.max(cleared));
         }
         let read = |at: Timestamp| Ok((at, Arc::new(Boundaries::read(view, at)?)));
-        changed.into_iter().map(read).collect::<Result<_, TxnError>>().map(Self)
+        changed.into_iter().map(read).collect::<Result<_>>().map(Self)
     }
 
     /// The current boundaries.
@@ -267,7 +267,7 @@ impl BoundaryHistory {
 }
 
 /// The tablets in the tablet map at a timestamp, without the system tablet.
-pub(crate) fn live(view: &DataSnapshot, at: Timestamp) -> Result<Vec<TabletDescriptor>, TxnError> {
+pub(crate) fn live(view: &DataSnapshot, at: Timestamp) -> Result<Vec<TabletDescriptor>> {
     let mut tablets = Vec::new();
     for row in view.scan(&directory_range(), at, Direction::Forward)? {
         if let DirectoryRow::Live(descriptor) = DirectoryRow::decode(&row?.value)? {
@@ -283,7 +283,7 @@ pub(super) struct Boundaries(BTreeMap<Vec<u8>, (KeyRange, TabletId)>);
 
 impl Boundaries {
     /// The boundaries at a timestamp.
-    pub(super) fn read(view: &DataSnapshot, at: Timestamp) -> Result<Self, TxnError> {
+    pub(super) fn read(view: &DataSnapshot, at: Timestamp) -> Result<Self> {
         let mut tablets = Self::default();
         tablets.add(&system_tablet(Vec::new()));
         live(view, at)?.iter().for_each(|descriptor| tablets.add(descriptor));
@@ -296,7 +296,7 @@ impl Boundaries {
     }
 
     /// The boundaries after a transaction's writes to the tablet map.
-    pub(super) fn with(&self, change: &Change) -> Result<Self, TxnError> {
+    pub(super) fn with(&self, change: &Change) -> Result<Self> {
         let rows = directory_range();
         let mut written = Vec::new();
         for mutation in change.mutations.iter().filter(|mutation| rows.contains(mutation.key())) {

@@ -23,12 +23,12 @@ use meridian_truetime::Timestamp;
 
 use super::input::Change;
 use super::node::Calvin;
-use crate::api::{Computed, Mutation, TxnError};
+use crate::api::{Computed, Mutation, Result, TxnError};
 use crate::tablets::map::{DirectoryRow, TabletMap, directory_range};
 
 /// Updates the cached tablet map to the executed state. All nodes then split a procedure's scans at
 /// the same boundaries, so a scan with a limit reads the same rows everywhere.
-pub(super) fn refresh_tablet_map(calvin: &Calvin, directory: &TabletMap) -> Result<(), TxnError> {
+pub(super) fn refresh_tablet_map(calvin: &Calvin, directory: &TabletMap) -> Result<()> {
     let mut progress = calvin.progress();
     if !progress.is_map_current {
         let (view, mut rows) = (calvin.data.snapshot()?, Vec::new());
@@ -48,7 +48,7 @@ pub(super) async fn compute(
     at: Timestamp,
     change: &Change,
     call: &[u8],
-) -> Result<Result<Computed, TxnError>, TxnError> {
+) -> Result<Result<Computed>> {
     let stops = |_| TxnError::Internal("the node is stopping".to_owned());
     let mut known = calvin.procedures.subscribe();
     let procedures = known.wait_for(Option::is_some).await.map_err(stops)?.clone();

@@ -19,7 +19,7 @@ use super::groups::{self, group_id};
 use super::node::Calvin;
 use super::progress::is_complete;
 use super::sequencer::Sequencer;
-use crate::api::{Member, TxnError, decode};
+use crate::api::{Member, Result, decode};
 use crate::gateway::engine::Relocation;
 use crate::gateway::{Node, membership};
 use crate::sync::lock;
@@ -76,7 +76,7 @@ impl Relocation for SequencerRelocation {
         groups.collect()
     }
 
-    async fn relocate(&self, node: &Node, group: &Group, next: Move) -> Result<(), TxnError> {
+    async fn relocate(&self, node: &Node, group: &Group, next: Move) -> Result<()> {
         let (before, mut voters) = (group.wanted().voters, next.target.voters);
         voters.sort_by_key(|voter| *voter != next.preferred_leader);
         membership::change(node, |membership| {

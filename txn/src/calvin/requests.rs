@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::groups::group_id;
 use super::input::Input;
 use super::vote_cache::Round;
-use crate::api::{TxnError, TxnId};
+use crate::api::{Result, TxnId};
 use crate::gateway::Node;
 use crate::gateway::routing::ask_leader;
 use crate::gateway::rpc::{Effect, ask};
@@ -67,7 +67,7 @@ pub(super) fn ask_sequencer(
     index: usize,
     ask: SequencerRequest,
     effect: Effect,
-) -> BoxFuture<'_, Result<Timestamp, TxnError>> {
+) -> BoxFuture<'_, Result<Timestamp>> {
     let group = group_id(index);
     ask_leader(node, group, Request::Sequencer { group, ask }, effect).boxed()
 }

@@ -8,7 +8,7 @@ use meridian_truetime::{Env, EnvironmentExt, Moment};
 use tokio::sync::watch;
 
 use super::requests::BROADCAST_TIMEOUT;
-use crate::api::{Changes, TxnError, TxnId, changes_within};
+use crate::api::{Changes, Result, TxnError, TxnId, changes_within};
 use crate::gateway::transaction::Transaction;
 use crate::waits::{Cause, Span};
 
@@ -69,11 +69,7 @@ impl ReservationTable {
     }
 
     /// Waits until no other transaction has reserved a key that this one writes.
-    pub(super) async fn admit(
-        &self,
-        txn: &Transaction,
-        writes: &Changes,
-    ) -> Result<Admitted<'_>, TxnError> {
+    pub(super) async fn admit(&self, txn: &Transaction, writes: &Changes) -> Result<Admitted<'_>> {
         let env = txn.node.env();
         let (mut changes, deadline) = (self.0.subscribe(), txn.state().wait.until(env));
         loop {

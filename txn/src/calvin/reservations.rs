@@ -19,7 +19,7 @@ use tokio::sync::watch;
 
 use super::requests::{Request, broadcast};
 use super::{snapshots, transaction};
-use crate::api::{TxnError, TxnId};
+use crate::api::{Result, TxnError, TxnId};
 use crate::gateway::Node;
 use crate::gateway::transaction::Transaction;
 
@@ -48,7 +48,7 @@ async fn renew(node: &Node, txn: TxnId, mut ranges: watch::Receiver<Vec<KeyRange
 }
 
 /// See [`Transaction::reserve`].
-pub(super) async fn reserve(txn: &Transaction, range: &KeyRange) -> Result<(), TxnError> {
+pub(super) async fn reserve(txn: &Transaction, range: &KeyRange) -> Result<()> {
     let (node, id) = (&txn.node, txn.id());
     let calvin = node.calvin();
     let mut announced = txn.announced.lock().await;

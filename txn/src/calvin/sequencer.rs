@@ -13,7 +13,7 @@ use super::calendar::Calendar;
 use super::epochs::Epochs;
 use super::input::Input;
 use super::input_log::{Entry, Log};
-use crate::api::{TxnError, decode, encode};
+use crate::api::{Result, TxnError, decode, encode};
 use crate::failpoints;
 use crate::sync::lock;
 
@@ -24,7 +24,7 @@ const CONFIRM_RETRY: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(super) enum LeaderMessage {
     /// Add an input, and report when it is logged.
-    Add(Box<Input>, oneshot::Sender<Result<(), TxnError>>),
+    Add(Box<Input>, oneshot::Sender<Result<()>>),
     /// Close all epochs up to this one: others wait for it.
     Close(Timestamp),
     /// Some sequencer has logged input in this epoch.
@@ -60,7 +60,7 @@ pub(super) struct Driver {
 }
 
 /// An input, its arrival time, and the channel that reports when it is logged.
-type Collected = (Input, Moment, oneshot::Sender<Result<(), TxnError>>);
+type Collected = (Input, Moment, oneshot::Sender<Result<()>>);
 
 impl Driver {
     fn not_leader(&self) -> TxnError {
@@ -195,10 +195,7 @@ impl Driver {
 }
 
 /// Waits until a proposed epoch is applied, and fails unless it took effect.
-async fn logged(
-    group: TabletId,
-    submitted: Result<Submitted, ProposeError>,
-) -> Result<(), TxnError> {
+async fn logged(group: TabletId, submitted: Result<Submitted, ProposeError>) -> Result<()> {
     let answer = match submitted {
         Ok(submitted) => submitted.outcome().await,
         Err(error) => Err(error),

@@ -21,7 +21,7 @@ use super::sequencer::LeaderMessage;
 use super::validate::validate;
 use super::vote_cache::{Round, Vote};
 use super::{closing, input_log, large, reexecution, snapshots};
-use crate::api::{TxnError, decode, encode};
+use crate::api::{Result, TxnError, decode, encode};
 use crate::gateway::Node;
 use crate::gateway::rpc::{self, Rpc, answer};
 use crate::sync::lock;
@@ -95,11 +95,7 @@ fn only(head: Vec<u8>) -> Parts {
 }
 
 /// Serves a request to a sequencer, if this node is its leader.
-async fn serve_sequencer(
-    node: &Node,
-    group: TabletId,
-    ask: SequencerRequest,
-) -> Result<Timestamp, TxnError> {
+async fn serve_sequencer(node: &Node, group: TabletId, ask: SequencerRequest) -> Result<Timestamp> {
     let calvin = node.calvin();
     let known = calvin.sequencer(group).ok_or(TxnError::NoSuchTablet { tablet: group })?;
     let not_leader = |leader| TxnError::NotLeader { tablet: group, leader };
@@ -128,7 +124,7 @@ async fn serve_sequencer(
     Ok(Timestamp::MIN)
 }
 
-async fn answer_question(calvin: &Calvin, question: &[u8]) -> Result<Vec<u8>, TxnError> {
+async fn answer_question(calvin: &Calvin, question: &[u8]) -> Result<Vec<u8>> {
     calvin.env.work(Work::Request).await;
     match decode(question)? {
         PartitionRequest::Vote(at, round) => encode(&own_vote(calvin, at, round).await),
@@ -138,7 +134,7 @@ async fn answer_question(calvin: &Calvin, question: &[u8]) -> Result<Vec<u8>, Tx
     }
 }
 
-async fn own_vote(calvin: &Calvin, at: Timestamp, round: Round) -> Result<Vote, TxnError> {
+async fn own_vote(calvin: &Calvin, at: Timestamp, round: Round) -> Result<Vote> {
     calvin.check()?;
     let past = at <= calvin.last();
     match calvin.votes.subscribe(at, round, past) {
@@ -148,7 +144,7 @@ async fn own_vote(calvin: &Calvin, at: Timestamp, round: Round) -> Result<Vote, 
 }
 
 /// Recomputes this partition's vote on an executed input, after the vote has left the cache.
-async fn recompute_vote(calvin: &Calvin, at: Timestamp, round: Round) -> Result<Vote, TxnError> {
+async fn recompute_vote(calvin: &Calvin, at: Timestamp, round: Round) -> Result<Vote> {
     let view = calvin.snapshot().await?;
     let horizon = calvin.progress().metadata.horizon;
     let gone = || TxnError::TooOld { tablet: group_id(0), horizon };

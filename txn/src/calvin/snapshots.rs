@@ -16,12 +16,12 @@ use super::node::{Calvin, READ_TIMEOUT};
 use super::reads::Read;
 use super::requests::{PartitionRequest, SequencerRequest, ask_sequencer};
 use super::{closing, partitions, votes};
-use crate::api::{LockEpoch, TabletRead, TxnError};
+use crate::api::{LockEpoch, Result, TabletRead, TxnError};
 use crate::gateway::rpc::Effect;
 use crate::gateway::{Node, routing};
 
 /// A timestamp at which this node sees every commit that any node acknowledged before the call.
-pub(super) async fn present(node: &Node) -> Result<Timestamp, TxnError> {
+pub(super) async fn present(node: &Node) -> Result<Timestamp> {
     let calvin = node.calvin();
     let (positions, began) = (0..calvin.sequencers.len(), node.env().moment());
     let last = positions
@@ -38,7 +38,7 @@ async fn view(
     at: Timestamp,
     ranges: &[&KeyRange],
     hold: Option<LockEpoch>,
-) -> Result<TabletRead, TxnError> {
+) -> Result<TabletRead> {
     let calvin = node.calvin();
     let snapshot = loop {
         if calvin.visible() >= at {
@@ -75,7 +75,7 @@ pub(super) async fn read(
     at: Timestamp,
     ranges: &[&KeyRange],
     hold: Option<LockEpoch>,
-) -> Result<TabletRead, TxnError> {
+) -> Result<TabletRead> {
     let calvin = node.calvin();
     loop {
         let history = calvin.history();
@@ -100,7 +100,7 @@ pub(super) async fn read_at_least(
     tablet: TabletId,
     mut at: Timestamp,
     range: &KeyRange,
-) -> Result<TabletRead, TxnError> {
+) -> Result<TabletRead> {
     loop {
         match read(node, tablet, at, &[range], None).await {
             Err(TxnError::TooOld { horizon, .. }) => at = horizon,
@@ -110,7 +110,7 @@ pub(super) async fn read_at_least(
 }
 
 /// Whether a transaction's reads and schema versions are still current.
-pub(super) async fn is_unchanged(node: &Node, change: &Change) -> Result<bool, TxnError> {
+pub(super) async fn is_unchanged(node: &Node, change: &Change) -> Result<bool> {
     if change.reads.ranges.is_empty() && change.schema.is_empty() {
         return Ok(true);
     }
@@ -127,7 +127,7 @@ pub(super) async fn is_unchanged_between(
     ranges: &[KeyRange],
     since: Timestamp,
     now: Timestamp,
-) -> Result<bool, TxnError> {
+) -> Result<bool> {
     let calvin = node.calvin();
     if ranges.is_empty() {
         return Ok(true);
@@ -157,7 +157,7 @@ pub(super) async fn is_unchanged_locally(
     ranges: &[KeyRange],
     since: Timestamp,
     until: Timestamp,
-) -> Result<bool, TxnError> {
+) -> Result<bool> {
     let history = calvin.history();
     let view = calvin.view(until).await?;
     // Garbage collection may have removed the tombstones that would show a change.

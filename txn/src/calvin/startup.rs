@@ -27,7 +27,7 @@ use super::sequencer::{Driver, Sequencer};
 use super::service::CalvinService;
 use super::validate::Metadata;
 use super::vote_cache::VoteCache;
-use crate::api::{TxnError, decode, encode};
+use crate::api::{Result, TxnError, decode, encode};
 use crate::gateway::engine::Engine;
 use crate::gateway::roster::Roster;
 use crate::gateway::startup::{self, NodeParts};
@@ -49,7 +49,7 @@ fn create(
     (epoch, partitions): (Duration, usize),
     (roster, voters): (&Roster, usize),
     given: Option<Sequencers>,
-) -> Result<(Calendar, Vec<SequencerRecord>), TxnError> {
+) -> Result<(Calendar, Vec<SequencerRecord>)> {
     let (view, membership, members) = (data.snapshot()?, roster.membership(), roster.members());
     let replicated = Some(membership.sequencers.clone()).filter(|_| membership.version > 0);
     let in_order = Sequencers::in_order(&members, voters);
@@ -101,7 +101,7 @@ pub(crate) async fn start(
     parts: NodeParts,
     voters: (usize, Option<Sequencers>),
     options: CalvinOptions,
-) -> Result<Arc<Node>, TxnError> {
+) -> Result<Arc<Node>> {
     let system = system_tablet(parts.roster.members().iter().map(|member| member.id).collect());
     let retention = parts.retention;
     let (calvin, epochs) = open(&parts, voters, options).await?;
@@ -127,7 +127,7 @@ async fn open(
     parts: &NodeParts,
     (voters, given): (usize, Option<Sequencers>),
     options: CalvinOptions,
-) -> Result<(Arc<Calvin>, mpsc::UnboundedReceiver<(usize, Timestamp)>), TxnError> {
+) -> Result<(Arc<Calvin>, mpsc::UnboundedReceiver<(usize, Timestamp)>)> {
     let NodeParts { roster, env, clock, host, transport, registry, .. } = parts;
     let (data, members) = (&parts.storage.data, roster.members());
     let CalvinOptions { epoch, partitions: count } = options;

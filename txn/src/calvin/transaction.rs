@@ -6,7 +6,9 @@ use super::gateway::Sequenced;
 use super::input::Change;
 use super::large::sequence_change;
 use super::{catalog, snapshots};
-use crate::api::{CATALOG_VERSION, CatalogAccess, Changes, Committed, Phases, ReadSet, TxnError};
+use crate::api::{
+    CATALOG_VERSION, CatalogAccess, Changes, Committed, Phases, ReadSet, Result, TxnError,
+};
 use crate::gateway::transaction::Transaction;
 use crate::tablets::map::SYSTEM_TABLET;
 
@@ -24,7 +26,7 @@ pub(super) fn read_set(txn: &Transaction) -> Change {
 }
 
 /// Fails if any acknowledged commit has changed what the transaction has read.
-pub(super) async fn check_snapshot(txn: &Transaction) -> Result<(), TxnError> {
+pub(super) async fn check_snapshot(txn: &Transaction) -> Result<()> {
     // A re-executed procedure reads at its own position in the order, so it needs no check.
     let is_fixed = txn.state().read.is_fixed;
     if is_fixed || snapshots::is_unchanged(&txn.node, &read_set(txn)).await? {
@@ -35,7 +37,7 @@ pub(super) async fn check_snapshot(txn: &Transaction) -> Result<(), TxnError> {
 
 /// Submits the transaction to the sequencer. If only the catalog version was outdated, revalidates
 /// the catalog lookups and submits it again.
-pub(super) async fn commit(txn: &Transaction, writes: Changes) -> Result<Committed, TxnError> {
+pub(super) async fn commit(txn: &Transaction, writes: Changes) -> Result<Committed> {
     let began = txn.node.env().moment();
     let reserved = txn.state().read.reserved.take();
     let admitted = txn.node.calvin().reservations.admit(txn, &writes).await?;
@@ -74,7 +76,7 @@ pub(super) async fn commit(txn: &Transaction, writes: Changes) -> Result<Committ
     Ok(committed)
 }
 
-async fn submit(txn: &Transaction, change: &Change) -> Result<Committed, TxnError> {
+async fn submit(txn: &Transaction, change: &Change) -> Result<Committed> {
     let (env, began) = (txn.node.env(), txn.node.env().moment());
     if change.mutations.is_empty() && change.fences.is_empty() {
         // A transaction without writes is not sequenced. If its reads are still current, it is

@@ -9,7 +9,7 @@ use meridian_truetime::{Timestamp, mutants};
 use serde::{Deserialize, Serialize};
 
 use super::input::Change;
-use crate::api::{Mutation, TxnError};
+use crate::api::{Mutation, Result, TxnError};
 use crate::tablets::fences::Fences;
 
 /// The replicated state besides the rows, which validation depends on.
@@ -28,7 +28,7 @@ impl Metadata {
     }
 
     /// Refuses a transaction that has an outdated schema version, or a snapshot below the horizon.
-    pub(super) fn check(&self, change: &Change, at: Timestamp) -> Result<(), TxnError> {
+    pub(super) fn check(&self, change: &Change, at: Timestamp) -> Result<()> {
         for (table, version) in &change.schema {
             if *version < self.fences.as_of(*table, at.prev()) {
                 return Err(TxnError::SchemaChanged { table: *table, at });
@@ -47,7 +47,7 @@ pub(super) fn validate(
     change: &Change,
     at: Timestamp,
     view: &DataSnapshot,
-) -> Result<Result<(), TxnError>, StorageError> {
+) -> Result<Result<()>, StorageError> {
     let before = |key: &[u8]| -> Result<_, StorageError> {
         Ok(view.get(key, at.prev())?.filter(|version| version.value.is_some()))
     };

@@ -7,14 +7,14 @@ use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-use crate::api::TxnError;
+use crate::api::Result;
 use crate::sync::lock;
 
 /// The number of votes that the cache keeps.
 const CAPACITY: usize = 10_000;
 
 /// The result of one partition's validation.
-pub(super) type Vote = Result<(), TxnError>;
+pub(super) type Vote = Result<()>;
 
 /// A transaction has a first vote on its gateway's writes, and possibly a second after its
 /// procedure was re-executed.
@@ -72,6 +72,7 @@ impl VoteCache {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::TxnError;
 
     #[test]
     fn a_vote_can_be_requested_before_or_after_it_is_cast() {

@@ -21,7 +21,7 @@ use super::node::Calvin;
 use super::partitions::Participants;
 use super::requests::{self, PartitionRequest};
 use super::vote_cache::{Round, Vote};
-use crate::api::{TxnError, decode, encode};
+use crate::api::{Result, TxnError, decode, encode};
 
 /// How long to wait for a peer before asking the next one.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -52,25 +52,20 @@ pub(super) async fn exchange(
     own: Vote,
     share: &Participants,
     waited: &mut Duration,
-) -> Result<Vote, TxnError> {
+) -> Result<Vote> {
     if share.here && !calvin.partitions.is_unpartitioned() {
         calvin.votes.cast(at, round, &own);
     }
     let asked = calvin.env.moment();
     let others = share.others.iter().map(|other| vote_of(calvin, *other, at, round));
-    let others: Result<Vec<Vote>, TxnError> = join_all(others).await.into_iter().collect();
+    let others: Result<Vec<Vote>> = join_all(others).await.into_iter().collect();
     if !share.others.is_empty() {
         *waited += calvin.env.moment().since(asked);
     }
     Ok(outcome([own].into_iter().chain(others?)))
 }
 
-async fn vote_of(
-    calvin: &Calvin,
-    other: usize,
-    at: Timestamp,
-    round: Round,
-) -> Result<Vote, TxnError> {
+async fn vote_of(calvin: &Calvin, other: usize, at: Timestamp, round: Round) -> Result<Vote> {
     loop {
         let mut gone = None;
         for node in calvin.partitions.with(other) {
@@ -91,13 +86,13 @@ pub(super) async fn ask_peer<T: DeserializeOwned>(
     calvin: &Calvin,
     node: NodeId,
     question: &PartitionRequest,
-) -> Result<T, TxnError> {
+) -> Result<T> {
     let question = encode(question)?;
     calvin.uncertainty.expect_transfer(question.len());
     let deadline = RESPONSE_TIMEOUT + calvin.uncertainty.transfers();
     let answer = calvin.transport.call(node, requests::SERVICE, question.into(), deadline).await;
     let answer = answer.map_err(|error| unavailable(&error.to_string()))?;
-    decode::<Result<T, TxnError>>(&answer)?
+    decode::<Result<T>>(&answer)?
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ use super::retry::{MAX_BACKOFF, RETRY_TIMEOUT, Retry};
 use super::rpc::{Effect, ask};
 use super::transaction::Transaction;
 use super::transaction::state::Wait;
-use crate::api::TxnError;
+use crate::api::{Result, TxnError};
 use crate::tablets::map::{SYSTEM_TABLET, abandoned_key, table_range};
 
 impl Transaction {
@@ -28,7 +28,7 @@ impl Transaction {
     ///
     /// # Errors
     /// As for [`Transaction::lock`].
-    pub async fn lock_to_drop(&self, table: u64, wait: Wait) -> Result<(), TxnError> {
+    pub async fn lock_to_drop(&self, table: u64, wait: Wait) -> Result<()> {
         let range = table_range(table);
         if self.state().abandoned.is_empty() {
             match self.lock(&range, wait).await {
@@ -50,7 +50,7 @@ impl Transaction {
 
 /// Before the commit, checks that the tablets that could not be locked are still lost. Returns
 /// their tables.
-pub(super) async fn confirm(txn: &Transaction) -> Result<Vec<u64>, TxnError> {
+pub(super) async fn confirm(txn: &Transaction) -> Result<Vec<u64>> {
     let mut tables = Vec::new();
     let abandoned = {
         let state = txn.state();
@@ -91,7 +91,7 @@ async fn is_lost(node: &Node, tablet: TabletId) -> bool {
         && try_join_all(notified).await.is_ok()
 }
 
-async fn notify(node: &Node, peer: NodeId, tables: &[u64], at: Timestamp) -> Result<(), TxnError> {
+async fn notify(node: &Node, peer: NodeId, tables: &[u64], at: Timestamp) -> Result<()> {
     let request = Request::Abandoned { tables: tables.to_vec(), at };
     match ask(node, peer, SYSTEM_TABLET, request, Effect::Repeatable).await {
         Err(_) if is_gone(node, peer).await => Ok(()),
@@ -100,7 +100,7 @@ async fn notify(node: &Node, peer: NodeId, tables: &[u64], at: Timestamp) -> Res
 }
 
 /// After the commit: waits until no running gateway uses these tables.
-pub(super) async fn announce(node: &Node, tables: &[u64], at: Timestamp) -> Result<(), TxnError> {
+pub(super) async fn announce(node: &Node, tables: &[u64], at: Timestamp) -> Result<()> {
     let retry = &Retry::new(node, RETRY_TIMEOUT);
     let notified = node.roster.peers().into_iter().chain([node.id()]).map(|peer| async move {
         while notify(node, peer, tables, at).await.is_err() {

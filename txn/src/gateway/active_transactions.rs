@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use meridian_storage::{NodeId, TabletId};
 
-use crate::api::{LockEpoch, TxnError, TxnId};
+use crate::api::{LockEpoch, Result, TxnError, TxnId};
 use crate::sync::lock;
 
 /// The tablets in which a transaction has requested locks, each with the first lock epoch that it granted.
@@ -19,7 +19,7 @@ impl LockEpochs {
     }
 
     /// Records a grant. An epoch other than the tablet's first means that the earlier locks were lost.
-    pub(super) fn on_grant(&self, tablet: TabletId, epoch: LockEpoch) -> Result<(), TxnError> {
+    pub(super) fn on_grant(&self, tablet: TabletId, epoch: LockEpoch) -> Result<()> {
         let first = *lock(&self.0).entry(tablet).or_default().get_or_insert(epoch);
         if first == epoch { Ok(()) } else { Err(TxnError::Conflict) }
     }

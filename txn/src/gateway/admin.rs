@@ -10,7 +10,7 @@ use meridian_storage::{KeyRange, NodeId, TabletId};
 use super::retry::Retry;
 use super::tablet_map::tablet_of;
 use super::{Node, membership};
-use crate::api::TxnError;
+use crate::api::{Result, TxnError};
 use crate::tablets::map::{SYSTEM_TABLET, table_of};
 use crate::tablets::membership::NodeState;
 use crate::tablets::placement::{Current, Target};
@@ -19,7 +19,7 @@ use crate::tablets::split::directory_begins;
 /// How long a caller waits for a move or merge. The change continues after this timeout.
 pub(crate) const MOVE_TIMEOUT: Duration = Duration::from_mins(2);
 
-pub(super) async fn split(node: &Node, key: Vec<u8>, sticky: bool) -> Result<TabletId, TxnError> {
+pub(super) async fn split(node: &Node, key: Vec<u8>, sticky: bool) -> Result<TabletId> {
     let descriptor = tablet_of(node, &key).await?;
     if descriptor.id == SYSTEM_TABLET {
         return Err(TxnError::refused(
@@ -31,7 +31,7 @@ pub(super) async fn split(node: &Node, key: Vec<u8>, sticky: bool) -> Result<Tab
 }
 
 /// See [`Node::merge`].
-pub(super) async fn merge(node: &Node, tablet: TabletId) -> Result<TabletId, TxnError> {
+pub(super) async fn merge(node: &Node, tablet: TabletId) -> Result<TabletId> {
     let retry = Retry::new(node, MOVE_TIMEOUT);
     // Determine the neighbour once, so that a retry cannot merge a second tablet.
     let (end, right) = loop {
@@ -58,7 +58,7 @@ pub(super) async fn place(
     node: &Node,
     range: &KeyRange,
     change: PlacementChange,
-) -> Result<Vec<TabletId>, TxnError> {
+) -> Result<Vec<TabletId>> {
     node.refresh_directory().await?;
     let touched = node.tablets(range).await?;
     for descriptor in &touched {
@@ -87,7 +87,7 @@ pub(crate) fn plan_placement(
     node: &Node,
     descriptor: &TabletDescriptor,
     change: &PlacementChange,
-) -> Result<(Placement, NodeId, Target), TxnError> {
+) -> Result<(Placement, NodeId, Target)> {
     let placement = descriptor.placement.clone().with(change.clone());
     let current = Current {
         voters: &descriptor.voters,
@@ -99,7 +99,7 @@ pub(crate) fn plan_placement(
 }
 
 /// A user tablet's descriptor from a fresh read of the tablet map.
-pub(crate) async fn look_up(node: &Node, tablet: TabletId) -> Result<TabletDescriptor, TxnError> {
+pub(crate) async fn look_up(node: &Node, tablet: TabletId) -> Result<TabletDescriptor> {
     node.refresh_directory().await?;
     match node.tablet_map.get(tablet) {
         Some(_) if tablet == SYSTEM_TABLET => Err(TxnError::refused(
@@ -120,7 +120,7 @@ pub(crate) fn plan_move(
     descriptor: &TabletDescriptor,
     from: NodeId,
     to: NodeId,
-) -> Result<Target, TxnError> {
+) -> Result<Target> {
     let tablet = descriptor.id;
     let hint = "meridian.tablets shows where its replicas are.";
     let Some(member) = node.member(to) else {

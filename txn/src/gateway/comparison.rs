@@ -26,7 +26,7 @@ use super::engine::Route;
 use super::requests::{self, Request, Stale};
 use super::retry::Retry;
 use super::rpc::{Effect, ask};
-use crate::api::TxnError;
+use crate::api::{Result, TxnError};
 
 /// A piece ends after this many versions, or after this many bytes.
 const PIECE_VERSIONS: u64 = 16_384;
@@ -152,7 +152,7 @@ impl Comparison<'_> {
         &mut self,
         tablet: &TabletDescriptor,
         mut rest: KeyRange,
-    ) -> Result<Option<Vec<ReplicaCheck>>, TxnError> {
+    ) -> Result<Option<Vec<ReplicaCheck>>> {
         let mut asked: BTreeSet<NodeId> = match self.node.engine.reads.route(tablet.id) {
             Route::Copies(nodes) => nodes.into_iter().collect(),
             Route::Leader | Route::Group(_) => tablet.replicas().collect(),
@@ -200,7 +200,7 @@ impl Comparison<'_> {
         node: NodeId,
         tablet: TabletId,
         range: &KeyRange,
-    ) -> (NodeId, Result<Digest, TxnError>) {
+    ) -> (NodeId, Result<Digest>) {
         if let Some(error) = self.down.get(&node) {
             return (node, Err(error.clone()));
         }
@@ -223,7 +223,7 @@ impl Comparison<'_> {
         tablet: &TabletDescriptor,
         node: NodeId,
         error: TxnError,
-    ) -> Result<Option<Verdict>, TxnError> {
+    ) -> Result<Option<Verdict>> {
         if matches!(error, TxnError::TooOld { .. }) {
             return Err(error);
         }
@@ -261,7 +261,7 @@ pub(super) async fn compare_replicas(
     node: &Node,
     range: &KeyRange,
     at: Timestamp,
-) -> Result<Vec<ReplicaCheck>, TxnError> {
+) -> Result<Vec<ReplicaCheck>> {
     let _reading = node.readers().read_at(at);
     node.refresh_directory().await?;
     let mut comparison = Comparison { node, at, down: BTreeMap::new() };
@@ -284,7 +284,7 @@ pub(super) async fn serve_digest(
     tablet: TabletId,
     range: &KeyRange,
     at: Timestamp,
-) -> Result<Digest, TxnError> {
+) -> Result<Digest> {
     let read = node.open_stale(tablet, at, range).await?;
     let (digest, versions) = digest(&read.snapshot, range, at)?;
     node.env().work(Work::Read(versions)).await;

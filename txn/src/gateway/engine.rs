@@ -18,7 +18,7 @@ use super::retry::Retry;
 use super::transaction::Transaction;
 use crate::api::{
     Age, CatalogVersion, CommitProtocol, Committed, LeasedRead, Member, OwnWrites, Procedures,
-    ReadAt, TabletLock, TabletRead, TabletStatus, TxnError, TxnLock, WriteRequest,
+    ReadAt, Result, TabletLock, TabletRead, TabletStatus, TxnError, TxnLock, WriteRequest,
 };
 use crate::tablets::balance::{Group, Move};
 use crate::tablets::membership::{EngineSettings, Membership};
@@ -55,14 +55,9 @@ pub(crate) trait Reads: Send + Sync {
     /// The kind of read with which a gateway refreshes its tablet map.
     fn map_read(&self, node: &Node) -> ReadAt;
 
-    async fn present(&self, node: &Node, protocol: CommitProtocol) -> Result<Timestamp, TxnError>;
+    async fn present(&self, node: &Node, protocol: CommitProtocol) -> Result<Timestamp>;
 
-    async fn check_leads(
-        &self,
-        node: &Node,
-        tablet: TabletId,
-        range: &KeyRange,
-    ) -> Result<(), TxnError>;
+    async fn check_leads(&self, node: &Node, tablet: TabletId, range: &KeyRange) -> Result<()>;
 
     async fn open_read(
         &self,
@@ -70,7 +65,7 @@ pub(crate) trait Reads: Send + Sync {
         tablet: TabletId,
         at: ReadAt,
         range: &KeyRange,
-    ) -> Result<TabletRead, TxnError>;
+    ) -> Result<TabletRead>;
 
     async fn open_locked(
         &self,
@@ -78,7 +73,7 @@ pub(crate) trait Reads: Send + Sync {
         tablet: TabletId,
         lock: TxnLock,
         ranges: Vec<KeyRange>,
-    ) -> Result<TabletRead, TxnError>;
+    ) -> Result<TabletRead>;
 
     async fn open_stale(
         &self,
@@ -86,7 +81,7 @@ pub(crate) trait Reads: Send + Sync {
         tablet: TabletId,
         at: Timestamp,
         range: &KeyRange,
-    ) -> Result<TabletRead, TxnError>;
+    ) -> Result<TabletRead>;
 
     /// The default, for engines without read leases, always fails.
     fn open_leased(
@@ -95,7 +90,7 @@ pub(crate) trait Reads: Send + Sync {
         tablet: TabletId,
         _at: ReadAt,
         _range: &KeyRange,
-    ) -> Result<LeasedRead, TxnError> {
+    ) -> Result<LeasedRead> {
         Err(TxnError::TooFresh { tablet, safe: Timestamp::MIN, leader: None })
     }
 
@@ -105,12 +100,12 @@ pub(crate) trait Reads: Send + Sync {
         tablet: TabletId,
         planned: (u64, u64),
         at: Timestamp,
-    ) -> Result<(), TxnError>;
+    ) -> Result<()>;
 
     fn safe_time(&self, node: &Node, tablet: TabletId) -> Option<Timestamp>;
 
     /// The safe time, which a leader first advances to the present.
-    fn fresh_safe_time(&self, node: &Node, tablet: TabletId) -> Result<Timestamp, TxnError>;
+    fn fresh_safe_time(&self, node: &Node, tablet: TabletId) -> Result<Timestamp>;
 }
 
 /// Isolates read-write transactions from each other, with locks or by validating their reads.
@@ -124,10 +119,10 @@ pub(crate) trait ConcurrencyControl: Send + Sync {
     fn is_remote(&self, tablet: TabletId) -> bool;
 
     /// Fails with [`TxnError::Conflict`] if something that a transaction has read may have changed.
-    async fn check_reads(&self, txn: &Transaction) -> Result<(), TxnError>;
+    async fn check_reads(&self, txn: &Transaction) -> Result<()>;
 
     /// See [`Transaction::reserve`]. An engine with locks has nothing to do.
-    async fn reserve(&self, _txn: &Transaction, _range: &KeyRange) -> Result<(), TxnError> {
+    async fn reserve(&self, _txn: &Transaction, _range: &KeyRange) -> Result<()> {
         Ok(())
     }
 
@@ -145,10 +140,10 @@ pub(crate) trait AtomicCommit: Send + Sync {
         node: &Node,
         request: WriteRequest,
         waiter: Option<Age>,
-    ) -> Result<Timestamp, TxnError>;
+    ) -> Result<Timestamp>;
 
     /// As [`Self::write`], but fails with [`TxnError::Locked`] instead of waiting for a lock.
-    async fn try_write(&self, node: &Node, request: WriteRequest) -> Result<Timestamp, TxnError>;
+    async fn try_write(&self, node: &Node, request: WriteRequest) -> Result<Timestamp>;
 
     /// Whether a commit needs only a few of its writes in memory at a time.
     fn streams_writes(&self) -> bool {
@@ -156,12 +151,7 @@ pub(crate) trait AtomicCommit: Send + Sync {
     }
 
     /// Commits a transaction's writes, of which `size` bytes were in memory.
-    async fn commit(
-        &self,
-        txn: &Transaction,
-        writes: OwnWrites,
-        size: usize,
-    ) -> Result<Committed, TxnError>;
+    async fn commit(&self, txn: &Transaction, writes: OwnWrites, size: usize) -> Result<Committed>;
 
     /// Tries to keep an abandoned commit from taking effect. Returns whether it certainly has none.
     async fn cancel(&self, txn: &Transaction) -> bool;
@@ -170,7 +160,7 @@ pub(crate) trait AtomicCommit: Send + Sync {
     fn set_procedures(&self, _procedures: Arc<dyn Procedures>) {}
 
     /// Called before a procedure is re-executed on this node.
-    fn before_reexecution(&self, _node: &Node) -> Result<(), TxnError> {
+    fn before_reexecution(&self, _node: &Node) -> Result<()> {
         Ok(())
     }
 }
@@ -182,12 +172,11 @@ pub(crate) trait CatalogVersions: Send + Sync {
 
     fn recent_catalog_version(&self, node: &Node, privileges: bool) -> Option<CatalogVersion>;
 
-    async fn catalog_version(&self, node: &Node, since: Moment)
-    -> Result<CatalogVersion, TxnError>;
+    async fn catalog_version(&self, node: &Node, since: Moment) -> Result<CatalogVersion>;
 
-    async fn renew_catalog_version(&self, node: &Node) -> Result<CatalogVersion, TxnError>;
+    async fn renew_catalog_version(&self, node: &Node) -> Result<CatalogVersion>;
 
-    async fn prepare_catalog_change(&self, node: &Node) -> Result<CatalogVersion, TxnError>;
+    async fn prepare_catalog_change(&self, node: &Node) -> Result<CatalogVersion>;
 }
 
 /// Splits, merges and moves tablets. The caller has looked them up in the tablet map, except for
@@ -201,11 +190,7 @@ pub(crate) trait Layout: Send + Sync {
     /// as planned, so that it is removed if the transaction never commits.
     fn plans_tablets(&self) -> bool;
 
-    async fn ensure_tablet(
-        &self,
-        node: &Node,
-        descriptor: &TabletDescriptor,
-    ) -> Result<(), TxnError>;
+    async fn ensure_tablet(&self, node: &Node, descriptor: &TabletDescriptor) -> Result<()>;
 
     /// Splits `tablet` before `key`, and returns the tablet that begins there.
     async fn split(
@@ -214,7 +199,7 @@ pub(crate) trait Layout: Send + Sync {
         tablet: &TabletDescriptor,
         key: &[u8],
         sticky: bool,
-    ) -> Result<TabletId, TxnError>;
+    ) -> Result<TabletId>;
 
     /// Merges two neighbours that meet at `boundary`.
     async fn merge(
@@ -223,7 +208,7 @@ pub(crate) trait Layout: Send + Sync {
         neighbours: (TabletId, TabletId),
         boundary: Vec<u8>,
         retry: Retry<'_>,
-    ) -> Result<TabletId, TxnError>;
+    ) -> Result<TabletId>;
 
     /// Changes the placement of the tablets of a range whose ends are tablet boundaries.
     async fn place(
@@ -231,14 +216,14 @@ pub(crate) trait Layout: Send + Sync {
         node: &Node,
         range: &KeyRange,
         change: PlacementChange,
-    ) -> Result<Vec<TabletId>, TxnError>;
+    ) -> Result<Vec<TabletId>>;
 
     async fn transfer_leader(
         &self,
         node: &Node,
         descriptor: TabletDescriptor,
         to: NodeId,
-    ) -> Result<(), TxnError>;
+    ) -> Result<()>;
 
     async fn move_replica(
         &self,
@@ -246,7 +231,7 @@ pub(crate) trait Layout: Send + Sync {
         tablet: TabletId,
         from: NodeId,
         to: NodeId,
-    ) -> Result<(), TxnError>;
+    ) -> Result<()>;
 }
 
 /// Starts, stops and reports on the engine's replicas.
@@ -257,7 +242,7 @@ pub(crate) trait Maintenance: Send + Sync {
     /// Drops the replicas after their Raft groups have stopped.
     fn stop(&self, _node: &Node) {}
 
-    fn replicas(&self, node: &Node) -> Result<Vec<TabletStatus>, TxnError>;
+    fn replicas(&self, node: &Node) -> Result<Vec<TabletStatus>>;
 
     fn locks(&self, node: &Node) -> Vec<TabletLock>;
 
@@ -271,11 +256,7 @@ pub(crate) trait Maintenance: Send + Sync {
     fn leads_map(&self, node: &Node) -> bool;
 
     /// Opens and removes replicas according to the tablet map, which has rows for `listed`.
-    async fn follow_map(
-        &self,
-        _node: &Arc<Node>,
-        _listed: &BTreeSet<TabletId>,
-    ) -> Result<(), TxnError> {
+    async fn follow_map(&self, _node: &Arc<Node>, _listed: &BTreeSet<TabletId>) -> Result<()> {
         Ok(())
     }
 
@@ -304,7 +285,7 @@ pub(crate) trait Relocation: Send + Sync {
     fn led_groups(&self, node: &Node) -> Vec<Group>;
 
     /// Starts a move, unless the group has changed since it was reported.
-    async fn relocate(&self, node: &Node, group: &Group, next: Move) -> Result<(), TxnError>;
+    async fn relocate(&self, node: &Node, group: &Group, next: Move) -> Result<()>;
 
     /// Whether this node has all rows up to its current membership version. This matters only if
     /// rows are not replicated by Raft.

@@ -13,7 +13,7 @@ use super::engine::Route;
 use super::requests::{Request, Stale};
 use super::rpc::{Effect, ask};
 use super::{Node, routing};
-use crate::api::TxnError;
+use crate::api::{Result, TxnError};
 use crate::tablets::map::DirectoryRow;
 
 /// A replica that takes longer than this to fail is tried last for a while.
@@ -21,13 +21,9 @@ const SLOW_FAILURE: Duration = Duration::from_secs(1);
 const AVOIDED: Duration = Duration::from_secs(10);
 
 /// See [`Node::at_nearest`].
-pub(super) async fn at_nearest<T, F, A>(
-    node: &Node,
-    tablet: TabletId,
-    mut attempt: A,
-) -> Result<T, TxnError>
+pub(super) async fn at_nearest<T, F, A>(node: &Node, tablet: TabletId, mut attempt: A) -> Result<T>
 where
-    F: Future<Output = Result<T, TxnError>> + Send,
+    F: Future<Output = Result<T>> + Send,
     A: FnMut(NodeId) -> F + Send,
 {
     if !matches!(node.engine.reads.route(tablet), Route::Leader) {
@@ -63,7 +59,7 @@ where
 pub(super) async fn at_lease_holder<T>(
     node: &Node,
     holder: NodeId,
-    attempt: impl Future<Output = Result<T, TxnError>>,
+    attempt: impl Future<Output = Result<T>>,
 ) -> Option<T> {
     let began = node.env().moment();
     let answer = attempt.await.ok();
@@ -82,10 +78,7 @@ pub(super) fn lease_holder(node: &Node, tablet: TabletId) -> Option<NodeId> {
 }
 
 /// See [`Node::safe_time_near`].
-pub(super) async fn safe_time_near(
-    node: &Node,
-    tablets: &[TabletId],
-) -> Result<Timestamp, TxnError> {
+pub(super) async fn safe_time_near(node: &Node, tablets: &[TabletId]) -> Result<Timestamp> {
     let safe = tablets.iter().map(|tablet| {
         let request = Request::Stale(Stale::SafeTime { tablet: *tablet });
         let ask = move |peer| ask(node, peer, *tablet, request.clone(), Effect::Repeatable);

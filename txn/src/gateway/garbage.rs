@@ -9,7 +9,7 @@ use meridian_storage::{KeyRange, NodeId};
 use meridian_truetime::{EnvironmentExt, Timestamp, Work};
 
 use super::{Node, requests};
-use crate::api::TxnError;
+use crate::api::Result;
 use crate::tablets::protected_timestamps::horizon;
 
 /// The shortest and longest interval of garbage collection. Within these limits it is a quarter of
@@ -76,11 +76,7 @@ impl Slice {
 }
 
 /// Counts the obsolete versions in the first slice of a range.
-pub(crate) fn scan_slice(
-    node: &Node,
-    rest: &KeyRange,
-    horizon: Timestamp,
-) -> Result<Slice, TxnError> {
+pub(crate) fn scan_slice(node: &Node, rest: &KeyRange, horizon: Timestamp) -> Result<Slice> {
     let mut slice = Slice::default();
     let mut bytes = 0;
     // The current key, and whether its newest version at or below the horizon was already seen.

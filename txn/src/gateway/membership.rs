@@ -9,12 +9,12 @@ use super::Node;
 use super::retry::{RETRY_TIMEOUT, Retry};
 use super::roster::Policy;
 use super::system_writes::write_system;
-use crate::api::{Mutation, ReadAt, ReadSet, TxnError, decode, encode};
+use crate::api::{Mutation, ReadAt, ReadSet, Result, TxnError, decode, encode};
 use crate::tablets::map::{DirectoryRow, SYSTEM_TABLET, membership_key};
 use crate::tablets::membership::Membership;
 
 /// Replaces this node's copy of the membership, if the given one is newer.
-pub(crate) fn adopt(node: &Node, membership: Membership) -> Result<(), TxnError> {
+pub(crate) fn adopt(node: &Node, membership: Membership) -> Result<()> {
     node.roster.replace(membership, |membership, members| {
         // Store it first, so that it is durable no later than any write that results from it.
         let mut batch = WriteBatch::new();
@@ -32,8 +32,8 @@ pub(crate) fn adopt(node: &Node, membership: Membership) -> Result<(), TxnError>
 /// If no membership is stored yet, this stores version 1 even if nothing changes.
 pub(crate) async fn change(
     node: &Node,
-    change: impl Fn(&mut Membership) -> Result<(), TxnError> + Send + Sync,
-) -> Result<(), TxnError> {
+    change: impl Fn(&mut Membership) -> Result<()> + Send + Sync,
+) -> Result<()> {
     let (mut retry, key) = (Retry::new(node, RETRY_TIMEOUT), membership_key());
     loop {
         let now = ReadAt::strong(node.clock().now());
@@ -74,11 +74,7 @@ pub(crate) async fn wait_for(
 }
 
 /// Excludes keys from balancing, or includes them again.
-pub(crate) async fn set_pinned(
-    node: &Node,
-    range: &KeyRange,
-    pinned: bool,
-) -> Result<(), TxnError> {
+pub(crate) async fn set_pinned(node: &Node, range: &KeyRange, pinned: bool) -> Result<()> {
     if !node.policy.balance && node.membership().version == 0 {
         return Ok(());
     }

@@ -59,7 +59,7 @@ use self::departures::Departures;
 use self::engine::Engine;
 use self::hints::RoutingHints;
 use self::roster::{Policy, Roster};
-use crate::api::TxnError;
+use crate::api::{Result, TxnError};
 use crate::tablets::map::TabletMap;
 use crate::tablets::protected_timestamps::Readers;
 
@@ -153,7 +153,7 @@ impl Node {
     }
 
     /// A shared handle to this node. Fails if the node is being dropped.
-    pub(crate) fn this(&self) -> Result<Arc<Self>, TxnError> {
+    pub(crate) fn this(&self) -> Result<Arc<Self>> {
         let stopped = || TxnError::Internal("the node has stopped".to_owned());
         self.this.upgrade().ok_or_else(stopped)
     }
@@ -165,7 +165,7 @@ impl Node {
     }
 
     /// Waits until all that was applied so far is durable.
-    pub(crate) async fn flush(&self) -> Result<(), TxnError> {
+    pub(crate) async fn flush(&self) -> Result<()> {
         self.host.flush().await.map_err(|error| TxnError::Internal(error.to_string()))
     }
 

@@ -10,7 +10,7 @@ use meridian_truetime::{EnvironmentExt, Timestamp};
 
 use super::system_writes::try_write_system;
 use super::{Node, tablet_map};
-use crate::api::{ReadSet, TxnError};
+use crate::api::{ReadSet, Result, TxnError};
 use crate::tablets::map::{DirectoryRow, directory_delete, directory_key};
 
 /// The interval between refreshes.
@@ -34,10 +34,7 @@ pub(crate) async fn run(node: Weak<Node>) {
 const PLANNED: Duration = Duration::from_secs(15);
 
 /// Removes planned tablets whose transactions ended without committing their tables.
-async fn remove_unused_plans(
-    node: &Arc<Node>,
-    rows: &[(Timestamp, DirectoryRow)],
-) -> Result<(), TxnError> {
+async fn remove_unused_plans(node: &Arc<Node>, rows: &[(Timestamp, DirectoryRow)]) -> Result<()> {
     if !node.engine.maintenance.leads_map(node) {
         return Ok(());
     }
@@ -60,7 +57,7 @@ async fn remove_unused_plans(
     Ok(())
 }
 
-async fn reconcile(node: &Arc<Node>) -> Result<(), TxnError> {
+async fn reconcile(node: &Arc<Node>) -> Result<()> {
     let rows = tablet_map::read_rows(node).await?;
     remove_unused_plans(node, &rows).await?;
     let listed = rows.iter().map(|(_, row)| row.tablet()).collect();

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Node;
 use super::rpc::{Effect, ask};
-use crate::api::{ReadAt, ScanRequest, TxnError, TxnLock};
+use crate::api::{ReadAt, Result, ScanRequest, TxnLock};
 use crate::tablets::map::SYSTEM_TABLET;
 
 /// A request that needs no commit protocol.
@@ -79,6 +79,6 @@ pub(super) enum Stale {
 }
 
 /// The timestamp of a gateway's oldest running read; [`Timestamp::MAX`] if it has none.
-pub(crate) async fn oldest_read(node: &Node, peer: NodeId) -> Result<Timestamp, TxnError> {
+pub(crate) async fn oldest_read(node: &Node, peer: NodeId) -> Result<Timestamp> {
     ask(node, peer, SYSTEM_TABLET, Request::OldestRead, Effect::Repeatable).await
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use meridian_truetime::{Env, EnvironmentExt, Moment};
 
 use super::Node;
-use crate::api::TxnError;
+use crate::api::{Result, TxnError};
 
 /// How long a gateway looks for a leader that serves: several elections.
 pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(12);
@@ -29,7 +29,7 @@ impl<'n> Retry<'n> {
     }
 
     /// Sleeps before the next attempt, or returns `error` if that attempt would be past the deadline.
-    pub(crate) async fn pause(&self, pause: Duration, error: TxnError) -> Result<(), TxnError> {
+    pub(crate) async fn pause(&self, pause: Duration, error: TxnError) -> Result<()> {
         if self.env.moment().plus(pause) > self.deadline {
             let TxnError::NotLeader { tablet, .. } = error else { return Err(error) };
             return Err(TxnError::Unavailable { tablet, reason: "it has no leader".into() });
@@ -39,7 +39,7 @@ impl<'n> Retry<'n> {
     }
 
     /// As [`Self::pause`], with a pause that doubles with each call.
-    pub(crate) async fn back_off(&mut self, error: TxnError) -> Result<(), TxnError> {
+    pub(crate) async fn back_off(&mut self, error: TxnError) -> Result<()> {
         self.pause(self.backoff, error).await?;
         self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
         Ok(())

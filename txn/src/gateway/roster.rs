@@ -8,7 +8,7 @@ use meridian_replication::Placement;
 use meridian_storage::NodeId;
 use tokio::sync::watch;
 
-use crate::api::{Member, TxnError};
+use crate::api::{Member, Result};
 use crate::sync::lock;
 use crate::tablets::membership::{Membership, NodeRecord, NodeState};
 use crate::tablets::placement::{Current, Target, allocate};
@@ -111,7 +111,7 @@ impl Roster {
         &self,
         placement: &Placement,
         current: Current<'_>,
-    ) -> Result<(Target, NodeId), TxnError> {
+    ) -> Result<(Target, NodeId)> {
         let (membership, members) = (self.membership(), self.members());
         let among = |with_away: bool| {
             let usable =
@@ -130,8 +130,8 @@ impl Roster {
     pub(super) fn replace(
         &self,
         membership: Membership,
-        prepare: impl FnOnce(&Membership, &[Member]) -> Result<(), TxnError>,
-    ) -> Result<(), TxnError> {
+        prepare: impl FnOnce(&Membership, &[Member]) -> Result<()>,
+    ) -> Result<()> {
         let mut members = lock(&self.members);
         if membership.version > self.membership().version {
             let new_members = self.members_of(&membership);

@@ -12,7 +12,7 @@ use super::engine::Route;
 use super::retry::{MIN_BACKOFF, RETRY_TIMEOUT, Retry};
 use super::rpc::{Effect, Rpc, ask};
 use super::search::Search;
-use crate::api::TxnError;
+use crate::api::{Result, TxnError};
 use crate::tablets::map::{DirectoryRow, SYSTEM_TABLET};
 
 pub(crate) async fn ask_leader<T: DeserializeOwned + Send>(
@@ -20,18 +20,14 @@ pub(crate) async fn ask_leader<T: DeserializeOwned + Send>(
     tablet: TabletId,
     request: impl Rpc,
     effect: Effect,
-) -> Result<T, TxnError> {
+) -> Result<T> {
     node.at_leader(tablet, |peer| ask(node, peer, tablet, request.clone(), effect)).await
 }
 
 /// See [`Node::at_leader`].
-pub(super) async fn at_leader<T, F, A>(
-    node: &Node,
-    tablet: TabletId,
-    mut attempt: A,
-) -> Result<T, TxnError>
+pub(super) async fn at_leader<T, F, A>(node: &Node, tablet: TabletId, mut attempt: A) -> Result<T>
 where
-    F: Future<Output = Result<T, TxnError>> + Send,
+    F: Future<Output = Result<T>> + Send,
     A: FnMut(NodeId) -> F + Send,
 {
     if let Route::Copies(holders) = node.engine.reads.route(tablet) {
@@ -88,13 +84,9 @@ where
 }
 
 /// Tries nodes that have the same rows, in order, until one succeeds.
-pub(crate) async fn at_copies<T, F, A>(
-    node: &Node,
-    nodes: &[NodeId],
-    mut attempt: A,
-) -> Result<T, TxnError>
+pub(crate) async fn at_copies<T, F, A>(node: &Node, nodes: &[NodeId], mut attempt: A) -> Result<T>
 where
-    F: Future<Output = Result<T, TxnError>> + Send,
+    F: Future<Output = Result<T>> + Send,
     A: FnMut(NodeId) -> F + Send,
 {
     let retry = Retry::new(node, RETRY_TIMEOUT);
@@ -143,20 +135,14 @@ fn known_replicas(node: &Node, tablet: TabletId) -> Option<TabletDescriptor> {
     }
 }
 
-pub(super) async fn replicas_of(
-    node: &Node,
-    tablet: TabletId,
-) -> Result<TabletDescriptor, TxnError> {
+pub(super) async fn replicas_of(node: &Node, tablet: TabletId) -> Result<TabletDescriptor> {
     match node.tablet_map.get(tablet) {
         Some(descriptor) => Ok(descriptor),
         None => replicas_of_refreshed(node, tablet).await,
     }
 }
 
-async fn replicas_of_refreshed(
-    node: &Node,
-    tablet: TabletId,
-) -> Result<TabletDescriptor, TxnError> {
+async fn replicas_of_refreshed(node: &Node, tablet: TabletId) -> Result<TabletDescriptor> {
     if let Route::Group(group) = node.engine.reads.route(tablet) {
         return Ok(*group);
     }

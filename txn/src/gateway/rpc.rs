@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Node;
 use super::deduplication::{Lookup, RequestId};
-use crate::api::{TxnError, decode, encode, not_executed};
+use crate::api::{Result, TxnError, decode, encode, not_executed};
 use crate::waits::Span;
 
 /// The timeout of one request. An allowance for clock uncertainty is added to it.
@@ -100,14 +100,14 @@ impl<R: Rpc> Service for RpcService<R> {
     }
 }
 
-/// Encodes an answer; every answer is a `Result<T, TxnError>`.
-pub(crate) fn answer<T: Serialize>(result: Result<T, TxnError>) -> Bytes {
+/// Encodes an answer; every answer is a `Result<T>`.
+pub(crate) fn answer<T: Serialize>(result: Result<T>) -> Bytes {
     let encoded = encode(&result).or_else(|error| encode(&Err::<T, _>(error)));
     encoded.unwrap_or_default().into()
 }
 
 /// Decodes a response. A remote node appends its own wait times, which are recorded in `span`.
-fn read_answer<T: DeserializeOwned>(answer: &[u8], span: Option<Span>) -> Result<T, TxnError> {
+fn read_answer<T: DeserializeOwned>(answer: &[u8], span: Option<Span>) -> Result<T> {
     let (result, rest) =
         postcard::take_from_bytes(answer).map_err(|error| TxnError::Internal(error.to_string()))?;
     if let Some(span) = span {
@@ -136,7 +136,7 @@ pub(crate) async fn ask<T: DeserializeOwned>(
     tablet: TabletId,
     request: impl Rpc,
     effect: Effect,
-) -> Result<T, TxnError> {
+) -> Result<T> {
     let span = (peer != node.id()).then(Span::begin);
     let answer = send(node, peer, tablet, request, effect).await;
     match answer.and_then(|answer| read_answer(&answer, span)) {
@@ -153,7 +153,7 @@ async fn send<R: Rpc>(
     tablet: TabletId,
     request: R,
     effect: Effect,
-) -> Result<Bytes, TxnError> {
+) -> Result<Bytes> {
     let asked = node.env().moment();
     let late = |Elapsed| {
         let waited = node.env().moment().since(asked).as_secs();

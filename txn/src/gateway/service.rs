@@ -8,13 +8,13 @@ use meridian_truetime::{Timestamp, Work};
 use super::requests::{Request, Stale};
 use super::rpc::{Rpc, answer};
 use super::{Node, comparison};
-use crate::api::{LeasedRead, ReadAt, Row, ScanRequest, ScanResult, TabletRead, TxnError};
+use crate::api::{LeasedRead, ReadAt, Result, Row, ScanRequest, ScanResult, TabletRead, TxnError};
 
 /// The approximate size limit of a scan's response.
 const MAX_ANSWER_BYTES: usize = 4 << 20;
 
 /// The smallest range that contains all these keys.
-fn hull(keys: &[Vec<u8>]) -> Result<KeyRange, TxnError> {
+fn hull(keys: &[Vec<u8>]) -> Result<KeyRange> {
     let (Some(first), Some(last)) = (keys.iter().min(), keys.iter().max()) else {
         return Err(TxnError::Internal("a read of no keys".to_owned()));
     };
@@ -29,7 +29,7 @@ impl Rpc for Request {
     }
 }
 
-async fn serve(node: &Node, request: Request) -> Result<Bytes, TxnError> {
+async fn serve(node: &Node, request: Request) -> Result<Bytes> {
     Ok(match request {
         Request::Get { tablet, keys, at } => {
             node.env().work(Work::Read(keys.len() as u64)).await;
@@ -61,7 +61,7 @@ async fn serve(node: &Node, request: Request) -> Result<Bytes, TxnError> {
     })
 }
 
-async fn serve_stale(node: &Node, stale: Stale) -> Result<Bytes, TxnError> {
+async fn serve_stale(node: &Node, stale: Stale) -> Result<Bytes> {
     Ok(match stale {
         Stale::Get { tablet, keys, at } => {
             node.env().work(Work::Read(keys.len() as u64)).await;
@@ -85,7 +85,7 @@ async fn serve_stale(node: &Node, stale: Stale) -> Result<Bytes, TxnError> {
     })
 }
 
-fn rows(read: &TabletRead, keys: Vec<Vec<u8>>) -> Result<Vec<Option<Row>>, TxnError> {
+fn rows(read: &TabletRead, keys: Vec<Vec<u8>>) -> Result<Vec<Option<Row>>> {
     let row = |key: Vec<u8>| {
         let version = read.snapshot.get(&key, read.at)?;
         Ok(version.and_then(|it| Some(Row { key, ts: it.ts, value: it.value? })))
@@ -93,11 +93,7 @@ fn rows(read: &TabletRead, keys: Vec<Vec<u8>>) -> Result<Vec<Option<Row>>, TxnEr
     keys.into_iter().map(row).collect()
 }
 
-async fn read_page(
-    node: &Node,
-    read: &TabletRead,
-    scan: &ScanRequest,
-) -> Result<ScanResult, TxnError> {
+async fn read_page(node: &Node, read: &TabletRead, scan: &ScanRequest) -> Result<ScanResult> {
     let direction = if scan.reverse { Direction::Backward } else { Direction::Forward };
     let mut result = ScanResult { at: read.at, rows: Vec::new(), more: false };
     let mut size = 0;

@@ -3,7 +3,7 @@
 use meridian_truetime::Timestamp;
 
 use super::Node;
-use crate::api::{Age, Mutation, ReadSet, TxnError, WriteRequest};
+use crate::api::{Age, Mutation, ReadSet, Result, TxnError, WriteRequest};
 use crate::tablets::map::SYSTEM_TABLET;
 
 fn request(reads: ReadSet, mutations: Vec<Mutation>) -> WriteRequest {
@@ -16,7 +16,7 @@ pub(crate) async fn write_system(
     node: &Node,
     reads: ReadSet,
     mutations: Vec<Mutation>,
-) -> Result<Timestamp, TxnError> {
+) -> Result<Timestamp> {
     write_system_for(node, None, reads, mutations).await
 }
 
@@ -27,7 +27,7 @@ pub(super) async fn write_system_for(
     waiter: Option<Age>,
     reads: ReadSet,
     mutations: Vec<Mutation>,
-) -> Result<Timestamp, TxnError> {
+) -> Result<Timestamp> {
     let written = node.engine.commits.write(node, request(reads, mutations), waiter).await;
     written.map_err(|error| match error {
         // The client set no lock timeout, so report this as a temporary failure.
@@ -44,6 +44,6 @@ pub(super) async fn try_write_system(
     node: &Node,
     reads: ReadSet,
     mutations: Vec<Mutation>,
-) -> Result<Timestamp, TxnError> {
+) -> Result<Timestamp> {
     node.engine.commits.try_write(node, request(reads, mutations)).await
 }

@@ -8,7 +8,7 @@ use meridian_truetime::Timestamp;
 use super::retry::{RETRY_TIMEOUT, Retry};
 use super::system_writes::write_system_for;
 use super::{Node, membership};
-use crate::api::{Age, Mutation, ReadAt, ReadSet, ScanRequest, TxnError, decode, encode};
+use crate::api::{Age, Mutation, ReadAt, ReadSet, Result, ScanRequest, TxnError, decode, encode};
 use crate::tablets::map::{
     DirectoryRow, SYSTEM_TABLET, abandoned_table, directory_key, directory_range, membership_key,
     new_table, table_of, table_range, tablet_counter_key,
@@ -16,22 +16,19 @@ use crate::tablets::map::{
 use crate::tablets::placement::Current;
 
 /// The one tablet that holds `key`.
-pub(crate) async fn tablet_of(node: &Node, key: &[u8]) -> Result<TabletDescriptor, TxnError> {
+pub(crate) async fn tablet_of(node: &Node, key: &[u8]) -> Result<TabletDescriptor> {
     let found = node.tablets(&KeyRange::point(key)).await?;
     found.into_iter().next().ok_or(TxnError::NoSuchTablet { tablet: TabletId::new(0) })
 }
 
 /// The coordinator of a two-phase commit: the tablet that now contains its anchor key. Unlike
 /// [`tablet_of`], this also finds tablets of abandoned tables.
-pub(crate) async fn coordinator_of(node: &Node, anchor: &[u8]) -> Result<TabletId, TxnError> {
+pub(crate) async fn coordinator_of(node: &Node, anchor: &[u8]) -> Result<TabletId> {
     let found = find_tablets(node, &KeyRange::point(anchor)).await?;
     found.first().map(|it| it.id).ok_or(TxnError::NoSuchTablet { tablet: TabletId::new(0) })
 }
 
-pub(super) async fn find_tablets(
-    node: &Node,
-    range: &KeyRange,
-) -> Result<Vec<TabletDescriptor>, TxnError> {
+pub(super) async fn find_tablets(node: &Node, range: &KeyRange) -> Result<Vec<TabletDescriptor>> {
     let mut retry = Retry::new(node, RETRY_TIMEOUT);
     loop {
         if let Some(found) = node.tablet_map.covering(range) {
@@ -57,7 +54,7 @@ pub(crate) async fn is_dropped(node: &Node, key: &[u8]) -> bool {
 
 /// Reads all rows of the tablet map with their versions. The same scan refreshes the membership and
 /// the abandoned tables.
-pub(crate) async fn read_rows(node: &Node) -> Result<Vec<(Timestamp, DirectoryRow)>, TxnError> {
+pub(crate) async fn read_rows(node: &Node) -> Result<Vec<(Timestamp, DirectoryRow)>> {
     let mut range = KeyRange { start: membership_key(), ..directory_range() };
     let mut rows = Vec::new();
     let mut at = node.engine.reads.map_read(node);
@@ -89,7 +86,7 @@ pub(super) fn new_tablet(
     range: KeyRange,
     root_key: Vec<(KeyType, Order)>,
     change: PlacementChange,
-) -> Result<TabletDescriptor, TxnError> {
+) -> Result<TabletDescriptor> {
     let placement = node.default_placement().with(change);
     let current = Current { voters: &[], read_only: &[], preferred_leader: node.id() };
     let (target, preferred_leader) = node.roster.allocate(&placement, current)?;
@@ -114,7 +111,7 @@ pub(super) async fn plan_tablet(
     waiter: Option<Age>,
     root_key: Vec<(KeyType, Order)>,
     change: PlacementChange,
-) -> Result<TabletDescriptor, TxnError> {
+) -> Result<TabletDescriptor> {
     let planned = |id| {
         let range = table_range(new_table(id));
         node.new_tablet(id, range, root_key.clone(), change.clone())
@@ -147,8 +144,8 @@ pub(crate) async fn take_tablet_id(
     node: &Node,
     waiter: Option<Age>,
     choose: impl Fn(TabletId) -> TabletId + Send + Sync,
-    with: impl Fn(TabletId) -> Result<Option<Mutation>, TxnError> + Send + Sync,
-) -> Result<TabletId, TxnError> {
+    with: impl Fn(TabletId) -> Result<Option<Mutation>> + Send + Sync,
+) -> Result<TabletId> {
     let mut retry = Retry::new(node, RETRY_TIMEOUT);
     let key = tablet_counter_key();
     loop {

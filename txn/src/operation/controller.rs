@@ -14,7 +14,7 @@ use meridian_truetime::{EnvironmentExt, Moment, Timestamp};
 
 use super::decommission;
 use super::requests::{Report, Request, ask_member};
-use crate::api::{ReadSet, TxnError};
+use crate::api::{ReadSet, Result};
 use crate::gateway::membership::{self, is_managed};
 use crate::gateway::system_writes::write_system;
 use crate::gateway::{Node, tablet_map};
@@ -71,7 +71,7 @@ type Reports = BTreeMap<NodeId, Report>;
 
 impl Controller {
     /// Returns whether there is work in progress.
-    async fn round(&mut self, node: &Node) -> Result<bool, TxnError> {
+    async fn round(&mut self, node: &Node) -> Result<bool> {
         if node.membership().version == 0 {
             membership::change(node, |_| Ok(())).await?;
         }
@@ -124,7 +124,7 @@ impl Controller {
     }
 
     /// Records which nodes are away, and which have returned.
-    async fn note_absences(&self, node: &Node, now: Moment) -> Result<(), TxnError> {
+    async fn note_absences(&self, node: &Node, now: Moment) -> Result<()> {
         for member in node.membership().members() {
             let Some(seen) = self.observed.get(&member.id) else { continue };
             let is_late = node.policy.replace_after.is_some_and(|it| now.since(seen.since) > it);
@@ -161,7 +161,7 @@ impl Controller {
         membership: &Membership,
         groups: &[Group],
         reports: &Reports,
-    ) -> Result<(), TxnError> {
+    ) -> Result<()> {
         let leaving = membership.members().filter(|it| it.state == NodeState::Decommissioning);
         let emptied = leaving
             .filter(|it| is_empty(node, it.id, groups) && is_dispensable(it, membership, reports));
@@ -193,7 +193,7 @@ impl Controller {
 /// Removes the tablets of abandoned tables whose majority was on lost nodes. That aborts any
 /// transaction that such a tablet was coordinating. It is therefore done only if no such
 /// transaction remains, or if the operator has forcibly removed those nodes.
-async fn remove_abandoned(node: &Node, reports: &Reports) -> Result<(), TxnError> {
+async fn remove_abandoned(node: &Node, reports: &Reports) -> Result<()> {
     let (map, membership) = (&node.tablet_map, node.membership());
     for tablet in map.all().iter() {
         let Some((_, since)) = map.abandoned(&tablet.range) else { continue };
@@ -215,7 +215,7 @@ async fn remove_abandoned(node: &Node, reports: &Reports) -> Result<(), TxnError
 }
 
 /// Whether no transaction from before a timestamp holds locks in a table that still exists.
-async fn have_ended(node: &Node, reports: &Reports, before: Timestamp) -> Result<bool, TxnError> {
+async fn have_ended(node: &Node, reports: &Reports, before: Timestamp) -> Result<bool> {
     let led: BTreeSet<TabletId> =
         reports.values().flat_map(|it| &it.groups).map(|it| it.descriptor.id).collect();
     let map = &node.tablet_map;
@@ -225,7 +225,7 @@ async fn have_ended(node: &Node, reports: &Reports, before: Timestamp) -> Result
 }
 
 /// Removes the exemptions from balancing for tables that no longer exist.
-async fn forget_pins(node: &Node) -> Result<(), TxnError> {
+async fn forget_pins(node: &Node) -> Result<()> {
     let mut unused = node.membership().pinned.clone();
     unused.retain(|range| !node.tablet_map.touches(&table_of(range)));
     for range in unused {

@@ -8,7 +8,7 @@ use meridian_replication::{Placement, TabletDescriptor};
 use meridian_storage::NodeId;
 
 use super::join;
-use crate::api::{Member, TxnError};
+use crate::api::{Member, Result, TxnError};
 use crate::gateway::retry::Retry;
 use crate::gateway::{Node, membership};
 use crate::tablets::map::SYSTEM_TABLET;
@@ -26,7 +26,7 @@ fn unknown(node: NodeId) -> TxnError {
 }
 
 /// See [`Node::decommission`].
-pub(super) async fn decommission(node: &Node, peer: NodeId) -> Result<bool, TxnError> {
+pub(super) async fn decommission(node: &Node, peer: NodeId) -> Result<bool> {
     node.refresh_directory().await?;
     if node.membership().is_removed(peer) {
         return Ok(false);
@@ -52,7 +52,7 @@ pub(super) async fn decommission(node: &Node, peer: NodeId) -> Result<bool, TxnE
 }
 
 /// See [`Node::recommission`].
-pub(super) async fn recommission(node: &Node, peer: NodeId) -> Result<bool, TxnError> {
+pub(super) async fn recommission(node: &Node, peer: NodeId) -> Result<bool> {
     node.refresh_directory().await?;
     if node.membership().state_of(peer).ok_or_else(|| unknown(peer))? == NodeState::Active {
         return Ok(false);
@@ -78,7 +78,7 @@ fn begin(
     membership: &mut Membership,
     id: NodeId,
     silent: &BTreeSet<NodeId>,
-) -> Result<(), TxnError> {
+) -> Result<()> {
     let record = membership.node_mut(id).ok_or_else(|| unknown(id))?;
     if record.state != NodeState::Active {
         return Ok(());

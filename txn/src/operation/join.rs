@@ -12,7 +12,7 @@ use meridian_truetime::EnvironmentExt;
 
 use super::handover;
 use super::requests::{Applicant, Request, call, response_timeout};
-use crate::api::TxnError;
+use crate::api::{Result, TxnError};
 use crate::gateway::membership::{self, is_managed};
 use crate::gateway::{Node, requests};
 use crate::tablets::membership::{Contact, EngineSettings, Membership, NodeRecord};
@@ -36,7 +36,7 @@ pub async fn join(
     region: &str,
     contact: Contact,
     engine: EngineSettings,
-) -> Result<Membership, TxnError> {
+) -> Result<Membership> {
     let applicant = Applicant { region: region.to_owned(), contact, partition: None, engine };
     call(transport, seed, &Request::Admit(applicant), ADMISSION).await
 }
@@ -80,11 +80,7 @@ pub(super) async fn stay_listed(node: Weak<Node>, was_probed: Arc<AtomicBool>) {
 }
 
 /// Adds a node to the membership, or updates its addresses.
-pub(super) async fn admit(
-    node: &Node,
-    id: NodeId,
-    applicant: &Applicant,
-) -> Result<Membership, TxnError> {
+pub(super) async fn admit(node: &Node, id: NodeId, applicant: &Applicant) -> Result<Membership> {
     let Applicant { region, contact, partition, engine } = applicant;
     let own = node.engine.relocation.settings();
     if *engine != own {
@@ -125,7 +121,7 @@ pub(super) async fn silent_peers(node: &Node) -> BTreeSet<NodeId> {
 
 /// Gets this node into the membership with its current addresses. A member has to write the change,
 /// because with sequencers a node outside the membership cannot commit.
-async fn enroll(node: &Node) -> Result<(), TxnError> {
+async fn enroll(node: &Node) -> Result<()> {
     let (membership, own) = (node.membership(), node.roster.own());
     let is_current = membership.node(own.id).is_some_and(|it| it.contact == own.contact);
     if membership.version == 0 || membership.is_removed(own.id) || is_current {

@@ -13,7 +13,7 @@ use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::requests::{Request, ask_member, call};
-use crate::api::TxnError;
+use crate::api::{Result, TxnError};
 use crate::gateway::retry::RETRY_TIMEOUT;
 use crate::gateway::{Node, membership};
 use crate::tablets::map::SYSTEM_TABLET;
@@ -78,10 +78,7 @@ fn unrecoverable(what: &str) -> TxnError {
 }
 
 /// See [`Node::plan_recovery`].
-pub(super) async fn plan_recovery(
-    node: &Node,
-    lost: &[NodeId],
-) -> Result<Vec<LostGroup>, TxnError> {
+pub(super) async fn plan_recovery(node: &Node, lost: &[NodeId]) -> Result<Vec<LostGroup>> {
     check_lost(node, lost).await?;
     let mut groups: BTreeMap<TabletId, Vec<Survivor>> = BTreeMap::new();
     let asked =
@@ -111,10 +108,7 @@ pub(super) async fn plan_recovery(
 }
 
 /// See [`Node::recover_quorum`].
-pub(super) async fn recover_quorum(
-    node: &Node,
-    lost: &[NodeId],
-) -> Result<Vec<LostGroup>, TxnError> {
+pub(super) async fn recover_quorum(node: &Node, lost: &[NodeId]) -> Result<Vec<LostGroup>> {
     let plan = node.plan_recovery(lost).await?;
     let exclude = |peer| ask_survivor::<()>(node, peer, Request::Exclude(lost.to_vec()));
     try_join_all(survivors(node, lost).map(exclude)).await?;
@@ -141,12 +135,12 @@ async fn ask_survivor<T: serde::de::DeserializeOwned>(
     node: &Node,
     peer: NodeId,
     request: Request,
-) -> Result<T, TxnError> {
+) -> Result<T> {
     call(&**node.transport(), peer, &request, RETRY_TIMEOUT).await
 }
 
 /// Checks that no node in `lost` responds, and that all others do.
-async fn check_lost(node: &Node, lost: &[NodeId]) -> Result<(), TxnError> {
+async fn check_lost(node: &Node, lost: &[NodeId]) -> Result<()> {
     let nodes: Vec<NodeId> = survivors(node, &[]).collect();
     let answers =
         join_all(nodes.iter().map(|it| ask_member::<Membership>(node, *it, &Request::Get))).await;
@@ -181,7 +175,7 @@ async fn check_lost(node: &Node, lost: &[NodeId]) -> Result<(), TxnError> {
 }
 
 /// This node's replicas.
-pub(super) async fn surviving_logs(node: &Node) -> Result<Vec<Survivor>, TxnError> {
+pub(super) async fn surviving_logs(node: &Node) -> Result<Vec<Survivor>> {
     let tablets: BTreeMap<_, _> =
         node.replicas()?.into_iter().map(|it| (it.descriptor.id, it)).collect();
     let mut all = Vec::new();
@@ -203,7 +197,7 @@ pub(super) async fn force(
     tablet: TabletId,
     term: u64,
     learners: &[NodeId],
-) -> Result<(), TxnError> {
+) -> Result<()> {
     let replica = node.host.replica(tablet).ok_or(TxnError::NoSuchTablet { tablet })?;
     let forced = replica.force_sole_voter(term, learners).await;
     forced.map_err(|error| TxnError::Unavailable { tablet, reason: error.to_string() })

@@ -6,7 +6,7 @@
 //! groups they lead, [plans](crate::tablets::balance) moves, and has the engine carry them out. It keeps
 //! no state of its own that matters, so any node can take over at any time.
 //!
-//! None of this sends a message in a cluster that has the default [`Policy`] and
+//! None of this sends a message in a cluster that has the default [`crate::Policy`] and
 //! whose nodes have never changed.
 
 mod controller;
@@ -25,7 +25,7 @@ use std::sync::Arc;
 use meridian_storage::NodeId;
 
 use self::lost_quorum::LostGroup;
-use crate::api::TxnError;
+use crate::api::Result;
 use crate::gateway::Node;
 
 /// Starts a node's service and tasks.
@@ -42,10 +42,10 @@ impl Node {
     /// Returns false if it was removed before.
     ///
     /// # Errors
-    /// [`TxnError::Refused`] if there is no such node, or the nodes that answer could not take its place;
-    /// nothing is changed then. [`TxnError::Unavailable`] if the node is not removed after a minute;
+    /// [`crate::TxnError::Refused`] if there is no such node, or the nodes that answer could not take its place;
+    /// nothing is changed then. [`crate::TxnError::Unavailable`] if the node is not removed after a minute;
     /// the cluster continues, and another call waits again.
-    pub async fn decommission(&self, node: NodeId) -> Result<bool, TxnError> {
+    pub async fn decommission(&self, node: NodeId) -> Result<bool> {
         decommission::decommission(self, node).await
     }
 
@@ -53,8 +53,8 @@ impl Node {
     /// was not being decommissioned.
     ///
     /// # Errors
-    /// [`TxnError::Refused`] if there is no such node, or it is already removed.
-    pub async fn recommission(&self, node: NodeId) -> Result<bool, TxnError> {
+    /// [`crate::TxnError::Refused`] if there is no such node, or it is already removed.
+    pub async fn recommission(&self, node: NodeId) -> Result<bool> {
         decommission::recommission(self, node).await
     }
 
@@ -68,9 +68,9 @@ impl Node {
     /// The groups that [`Node::recover_quorum`] would change or leave without a copy. Changes nothing.
     ///
     /// # Errors
-    /// [`TxnError::Refused`] if a node in `lost` responds, another node does not, or no copy of the
+    /// [`crate::TxnError::Refused`] if a node in `lost` responds, another node does not, or no copy of the
     /// system tablet or of a partition is left.
-    pub async fn plan_recovery(&self, lost: &[NodeId]) -> Result<Vec<LostGroup>, TxnError> {
+    pub async fn plan_recovery(&self, lost: &[NodeId]) -> Result<Vec<LostGroup>> {
         lost_quorum::plan_recovery(self, lost).await
     }
 
@@ -79,7 +79,7 @@ impl Node {
     ///
     /// # Errors
     /// As for [`Node::plan_recovery`]. After any other error, call it again.
-    pub async fn recover_quorum(&self, lost: &[NodeId]) -> Result<Vec<LostGroup>, TxnError> {
+    pub async fn recover_quorum(&self, lost: &[NodeId]) -> Result<Vec<LostGroup>> {
         lost_quorum::recover_quorum(self, lost).await
     }
 
@@ -88,7 +88,7 @@ impl Node {
     ///
     /// # Errors
     /// When the system tablet, a sequencer or a leader is unavailable.
-    pub async fn caught_up(&self) -> Result<(), TxnError> {
+    pub async fn caught_up(&self) -> Result<()> {
         readiness::caught_up(self).await
     }
 }

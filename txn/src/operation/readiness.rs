@@ -7,13 +7,13 @@ use meridian_storage::{NodeId, TabletId};
 use meridian_truetime::EnvironmentExt;
 
 use super::requests::{Request, call};
-use crate::api::{CommitProtocol, TxnError};
+use crate::api::{CommitProtocol, Result};
 use crate::gateway::Node;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// See [`Node::caught_up`].
-pub(super) async fn caught_up(node: &Node) -> Result<(), TxnError> {
+pub(super) async fn caught_up(node: &Node) -> Result<()> {
     let ask = |peer| {
         call::<Vec<(TabletId, u64)>>(
             &**node.transport(),

@@ -7,7 +7,7 @@ use meridian_storage::{NodeId, TabletId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::api::{TxnError, decode, encode, not_executed};
+use crate::api::{Result, decode, encode, not_executed};
 use crate::gateway::Node;
 use crate::gateway::departures::Departure;
 use crate::tablets::balance::Group;
@@ -55,9 +55,9 @@ pub(super) async fn call<T: DeserializeOwned>(
     to: NodeId,
     request: &Request,
     timeout: Duration,
-) -> Result<T, TxnError> {
+) -> Result<T> {
     let reply = transport.call(to, SERVICE, encode(request)?.into(), timeout).await;
-    decode::<Result<T, TxnError>>(&reply.map_err(|error| not_executed(SYSTEM_TABLET, &error))?)?
+    decode::<Result<T>>(&reply.map_err(|error| not_executed(SYSTEM_TABLET, &error))?)?
 }
 
 /// A node that asks to join.
@@ -75,7 +75,7 @@ pub(super) async fn ask_member<T: DeserializeOwned>(
     node: &Node,
     to: NodeId,
     request: &Request,
-) -> Result<T, TxnError> {
+) -> Result<T> {
     call(&**node.transport(), to, request, response_timeout(node)).await
 }
 

@@ -10,7 +10,7 @@ use meridian_truetime_macros::async_impl;
 
 use super::requests::{Report, Request};
 use super::{join, lost_quorum, readiness};
-use crate::api::{TxnError, decode};
+use crate::api::{Result, decode};
 use crate::gateway::departures::Departure;
 use crate::gateway::rpc::answer;
 use crate::gateway::{Node, membership};
@@ -52,7 +52,7 @@ impl Service for MembershipService {
     }
 }
 
-async fn report(node: &Node, newer: Option<Membership>) -> Result<Report, TxnError> {
+async fn report(node: &Node, newer: Option<Membership>) -> Result<Report> {
     newer.map(|membership| membership::adopt(node, membership)).transpose()?;
     let membership = node.membership();
     let is_asked = membership.members().any(|it| it.state == NodeState::Decommissioning);

@@ -15,7 +15,7 @@ use meridian_truetime::{Elapsed, EnvironmentExt, Timestamp, Work};
 use super::command::{Command, Unchanged};
 use super::requests::Request;
 use super::tablet::{Tablet, commands};
-use crate::api::TxnError;
+use crate::api::{Result, TxnError};
 use crate::gateway::Node;
 use crate::gateway::routing::ask_leader;
 use crate::gateway::rpc::Effect;
@@ -84,7 +84,7 @@ async fn check_tablet(
     options: &SplitOptions,
     all: &mut BTreeMap<TabletId, Watched>,
     may_merge: &mut bool,
-) -> Result<(), TxnError> {
+) -> Result<()> {
     let id = tablet.id();
     let now = node.env().moment();
     let requests = tablet.meter().take();
@@ -140,7 +140,7 @@ async fn check_tablet(
 }
 
 /// The size of a range in bytes; `None` if measuring it needs another round.
-async fn measure(node: &Node, range: &KeyRange) -> Result<Option<u64>, TxnError> {
+async fn measure(node: &Node, range: &KeyRange) -> Result<Option<u64>> {
     for _ in 0..SLICES {
         let view = node.storage.data.snapshot()?;
         if let Some(size) = view.size_or_measure(range)? {
@@ -153,7 +153,7 @@ async fn measure(node: &Node, range: &KeyRange) -> Result<Option<u64>, TxnError>
 }
 
 /// The tablet's descriptor, or an error while it is being merged or moved.
-fn stable_descriptor(tablet: &Tablet) -> Result<TabletDescriptor, TxnError> {
+fn stable_descriptor(tablet: &Tablet) -> Result<TabletDescriptor> {
     let state = tablet.machine().state().filter(|state| !state.retired);
     let state = state.ok_or(TxnError::NoSuchTablet { tablet: tablet.id() })?;
     state.check_frozen()?;
@@ -169,7 +169,7 @@ async fn split_by_size(
     tablet: &Tablet,
     policy: &mut Policy,
     stats: &TabletStats,
-) -> Result<(), TxnError> {
+) -> Result<()> {
     let descriptor = stable_descriptor(tablet)?;
     let size = stats.size.unwrap_or_default();
     let middle = find_middle(node, &descriptor, size).await?;
@@ -194,11 +194,7 @@ async fn split_by_size(
 }
 
 /// Scans a tablet in slices to find the key that halves its size.
-async fn find_middle(
-    node: &Node,
-    descriptor: &TabletDescriptor,
-    about: u64,
-) -> Result<Middle, TxnError> {
+async fn find_middle(node: &Node, descriptor: &TabletDescriptor, about: u64) -> Result<Middle> {
     let mut middle = Middle::new(about);
     let mut next = Some(descriptor.range.start.clone());
     while let Some(start) = next.take() {
@@ -223,11 +219,7 @@ async fn find_middle(
     Ok(middle)
 }
 
-async fn split_by_load(
-    node: &Arc<Node>,
-    tablet: &Tablet,
-    policy: &mut Policy,
-) -> Result<(), TxnError> {
+async fn split_by_load(node: &Arc<Node>, tablet: &Tablet, policy: &mut Policy) -> Result<()> {
     let descriptor = stable_descriptor(tablet)?;
     let directory = |key: &[u8]| directory_of(key, &descriptor).map(<[u8]>::to_vec);
     match tablet.meter().balance(directory) {
@@ -248,7 +240,7 @@ async fn split_by_load(
     }
 }
 
-async fn split(node: &Arc<Node>, tablet: &Tablet, key: Vec<u8>) -> Result<(), TxnError> {
+async fn split(node: &Arc<Node>, tablet: &Tablet, key: Vec<u8>) -> Result<()> {
     let child = node.new_tablet_id().await?;
     let split = Command::Split { key, child, sticky: false };
     let done = node.uncertainty().timeout(TIMEOUT, commands::run(tablet, split)).await;
@@ -262,7 +254,7 @@ async fn merge(
     tablet: &Tablet,
     policy: &mut Policy,
     stats: &TabletStats,
-) -> Result<(), TxnError> {
+) -> Result<()> {
     let left = stable_descriptor(tablet)?;
     let Some(end) = left.range.end.as_ref() else { return Ok(()) };
     if !table_of(&left.range).contains(end) {

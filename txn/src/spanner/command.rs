@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::commit::one_entry::messages::Carried;
 use super::commit::two_phase::messages::{Decided, Prepared, Writes};
 use super::commit::two_phase::participant::Outcomes;
-use crate::api::{Mutation, TxnError, TxnId, WriteRequest};
+use crate::api::{Mutation, Result, TxnId, WriteRequest};
 use crate::tablets::fences::Fences;
 use crate::tablets::placement::Target;
 
@@ -172,4 +172,4 @@ impl Command {
 }
 
 /// The result of applying a [`Command`], which is the same on every replica.
-pub(crate) type Outcome = Result<Timestamp, TxnError>;
+pub(crate) type Outcome = Result<Timestamp>;

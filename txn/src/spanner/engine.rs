@@ -15,7 +15,7 @@ use super::requests::Request;
 use super::tablet::reads;
 use super::{commit, leased_reads, reconcile};
 use crate::api::{
-    Age, CommitProtocol, Committed, LeasedRead, OnePhaseTxn, OwnWrites, ReadAt, TabletLock,
+    Age, CommitProtocol, Committed, LeasedRead, OnePhaseTxn, OwnWrites, ReadAt, Result, TabletLock,
     TabletRead, TabletStatus, TxnError, TxnLock, WriteRequest,
 };
 use crate::failpoints;
@@ -42,16 +42,11 @@ impl Reads for TabletReads {
         ReadAt::strong(node.clock().now())
     }
 
-    async fn present(&self, node: &Node, protocol: CommitProtocol) -> Result<Timestamp, TxnError> {
+    async fn present(&self, node: &Node, protocol: CommitProtocol) -> Result<Timestamp> {
         Ok(protocol.present(node.clock().now()))
     }
 
-    async fn check_leads(
-        &self,
-        node: &Node,
-        tablet: TabletId,
-        range: &KeyRange,
-    ) -> Result<(), TxnError> {
+    async fn check_leads(&self, node: &Node, tablet: TabletId, range: &KeyRange) -> Result<()> {
         let tablet = node.tablet(tablet)?;
         tablet.stable_leader().await?;
         tablet.machine().check_present(range)
@@ -63,7 +58,7 @@ impl Reads for TabletReads {
         tablet: TabletId,
         at: ReadAt,
         range: &KeyRange,
-    ) -> Result<TabletRead, TxnError> {
+    ) -> Result<TabletRead> {
         reads::snapshot(&node.tablet(tablet)?, at, range).await
     }
 
@@ -73,7 +68,7 @@ impl Reads for TabletReads {
         tablet: TabletId,
         lock: TxnLock,
         ranges: Vec<KeyRange>,
-    ) -> Result<TabletRead, TxnError> {
+    ) -> Result<TabletRead> {
         reads::locked(&node.tablet(tablet)?, lock, ranges).await
     }
 
@@ -83,7 +78,7 @@ impl Reads for TabletReads {
         tablet: TabletId,
         at: Timestamp,
         range: &KeyRange,
-    ) -> Result<TabletRead, TxnError> {
+    ) -> Result<TabletRead> {
         let tablet = node.tablet(tablet)?;
         let safe = node.spanner().safe_time.of(&tablet);
         if at > safe && tablet.replica().leader_term().is_some() {
@@ -100,7 +95,7 @@ impl Reads for TabletReads {
         tablet: TabletId,
         at: ReadAt,
         range: &KeyRange,
-    ) -> Result<LeasedRead, TxnError> {
+    ) -> Result<LeasedRead> {
         let tablet = node.tablet(tablet)?;
         reads::leased(&tablet.context, at, range, node.spanner().safe_time.of(&tablet))
     }
@@ -111,7 +106,7 @@ impl Reads for TabletReads {
         tablet: TabletId,
         planned: (u64, u64),
         at: Timestamp,
-    ) -> Result<(), TxnError> {
+    ) -> Result<()> {
         node.tablet(tablet)?.machine().check_schema(planned.0, planned.1, at)
     }
 
@@ -119,7 +114,7 @@ impl Reads for TabletReads {
         Some(node.spanner().safe_time.in_the_past(node, &node.tablet(tablet).ok()?))
     }
 
-    fn fresh_safe_time(&self, node: &Node, tablet: TabletId) -> Result<Timestamp, TxnError> {
+    fn fresh_safe_time(&self, node: &Node, tablet: TabletId) -> Result<Timestamp> {
         let tablet = node.tablet(tablet)?;
         let closed = reads::close_timestamp(&tablet, node.clock().now().earliest.prev());
         let closed = closed.map_or(Timestamp::MIN, |(_, closed)| closed.at);
@@ -144,7 +139,7 @@ impl ConcurrencyControl for TwoPhaseLocking {
         false
     }
 
-    async fn check_reads(&self, txn: &Transaction) -> Result<(), TxnError> {
+    async fn check_reads(&self, txn: &Transaction) -> Result<()> {
         leased_reads::secure(txn, false).await?;
         let held = txn.held.granted();
         if held.len() < 2 {
@@ -172,7 +167,7 @@ impl AtomicCommit for TabletCommit {
         node: &Node,
         mut request: WriteRequest,
         waiter: Option<Age>,
-    ) -> Result<Timestamp, TxnError> {
+    ) -> Result<Timestamp> {
         let tablet = request.tablet;
         let (mut stamp, held, wait) = (new_meta(node), None, RESPONSE_TIMEOUT);
         if let Some(waiter) = waiter {
@@ -192,7 +187,7 @@ impl AtomicCommit for TabletCommit {
         }
     }
 
-    async fn try_write(&self, node: &Node, request: WriteRequest) -> Result<Timestamp, TxnError> {
+    async fn try_write(&self, node: &Node, request: WriteRequest) -> Result<Timestamp> {
         let (stamp, held, wait) = (new_meta(node), None, Duration::ZERO);
         let txn = Some(OnePhaseTxn { stamp, held, protocol: CommitProtocol::default(), wait });
         let tablet = request.tablet;
@@ -205,12 +200,7 @@ impl AtomicCommit for TabletCommit {
         true
     }
 
-    async fn commit(
-        &self,
-        txn: &Transaction,
-        writes: OwnWrites,
-        size: usize,
-    ) -> Result<Committed, TxnError> {
+    async fn commit(&self, txn: &Transaction, writes: OwnWrites, size: usize) -> Result<Committed> {
         commit::gateway::commit(txn, writes, size).await
     }
 
@@ -235,7 +225,7 @@ impl Maintenance for TabletMaintenance {
         node.spanner().replicas.clear();
     }
 
-    fn replicas(&self, node: &Node) -> Result<Vec<TabletStatus>, TxnError> {
+    fn replicas(&self, node: &Node) -> Result<Vec<TabletStatus>> {
         let mut found = Vec::new();
         for tablet in node.open_tablets() {
             let descriptor = tablet.descriptor();
@@ -279,11 +269,7 @@ impl Maintenance for TabletMaintenance {
         node.tablet(SYSTEM_TABLET).is_ok_and(|system| system.replica().leader_term().is_some())
     }
 
-    async fn follow_map(
-        &self,
-        node: &Arc<Node>,
-        listed: &BTreeSet<TabletId>,
-    ) -> Result<(), TxnError> {
+    async fn follow_map(&self, node: &Arc<Node>, listed: &BTreeSet<TabletId>) -> Result<()> {
         reconcile::follow_map(node, listed).await
     }
 

@@ -25,7 +25,7 @@ use meridian_truetime::{EnvironmentExt, Timestamp};
 
 use super::command::Command;
 use super::tablet::{Tablet, commands, reads};
-use crate::api::TxnError;
+use crate::api::{Result, TxnError};
 use crate::gateway::garbage::{INTERVAL, find_horizon, scan_slice};
 use crate::gateway::{Node, tick_after};
 
@@ -82,7 +82,7 @@ async fn collect(
     tablet: &Tablet,
     horizon: Timestamp,
     before: Progress,
-) -> Result<Progress, TxnError> {
+) -> Result<Progress> {
     let id = tablet.id();
     let closed = reads::close_timestamp(tablet, node.clock().now().earliest.prev());
     let horizon = closed.map_or(Timestamp::MIN, |(_, closed)| horizon.min(closed.at));

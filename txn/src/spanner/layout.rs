@@ -9,7 +9,7 @@ use meridian_truetime::Timestamp;
 use meridian_truetime_macros::async_impl;
 
 use super::requests::Request;
-use crate::api::TxnError;
+use crate::api::{Result, TxnError};
 use crate::gateway::admin::{self, MOVE_TIMEOUT};
 use crate::gateway::engine::Layout;
 use crate::gateway::retry::{MAX_BACKOFF, MIN_BACKOFF, RETRY_TIMEOUT, Retry};
@@ -27,11 +27,7 @@ impl Layout for TabletLayout {
         true
     }
 
-    async fn ensure_tablet(
-        &self,
-        node: &Node,
-        descriptor: &TabletDescriptor,
-    ) -> Result<(), TxnError> {
+    async fn ensure_tablet(&self, node: &Node, descriptor: &TabletDescriptor) -> Result<()> {
         let others = descriptor.replicas().filter(|other| *other != descriptor.preferred_leader);
         let opened = others.map(|other| ask_to_open(node, other, descriptor));
         for result in futures::future::join_all(opened).await {
@@ -58,7 +54,7 @@ impl Layout for TabletLayout {
         tablet: &TabletDescriptor,
         key: &[u8],
         sticky: bool,
-    ) -> Result<TabletId, TxnError> {
+    ) -> Result<TabletId> {
         let is_done = |descriptor: &TabletDescriptor| {
             descriptor.range.start == key && descriptor.sticky >= sticky
         };
@@ -80,7 +76,7 @@ impl Layout for TabletLayout {
         neighbours: (TabletId, TabletId),
         boundary: Vec<u8>,
         retry: Retry<'_>,
-    ) -> Result<TabletId, TxnError> {
+    ) -> Result<TabletId> {
         let (tablet, right) = neighbours;
         loop {
             let freeze = Request::Freeze { tablet: right, into: tablet, unchanged: None };
@@ -120,7 +116,7 @@ impl Layout for TabletLayout {
         node: &Node,
         range: &KeyRange,
         change: PlacementChange,
-    ) -> Result<Vec<TabletId>, TxnError> {
+    ) -> Result<Vec<TabletId>> {
         let mut placed = Vec::new();
         let mut next = Some(range.start.clone());
         while let Some(key) = next.filter(|key| range.contains(key)) {
@@ -142,7 +138,7 @@ impl Layout for TabletLayout {
         node: &Node,
         descriptor: TabletDescriptor,
         to: NodeId,
-    ) -> Result<(), TxnError> {
+    ) -> Result<()> {
         let tablet = descriptor.id;
         if !descriptor.voters.contains(&to) {
             return Err(TxnError::refused(
@@ -173,7 +169,7 @@ impl Layout for TabletLayout {
         tablet: TabletId,
         from: NodeId,
         to: NodeId,
-    ) -> Result<(), TxnError> {
+    ) -> Result<()> {
         let retry = Retry::new(node, MOVE_TIMEOUT);
         loop {
             let descriptor = admin::look_up(node, tablet).await?;
@@ -198,13 +194,9 @@ impl Layout for TabletLayout {
 
 /// Sends a request to the tablet that contains `key`, following splits and merges. Returns that
 /// tablet.
-async fn command_at<F>(
-    node: &Node,
-    key: &[u8],
-    mut request: F,
-) -> Result<TabletDescriptor, TxnError>
+async fn command_at<F>(node: &Node, key: &[u8], mut request: F) -> Result<TabletDescriptor>
 where
-    F: FnMut(&TabletDescriptor) -> Result<Option<Request>, TxnError> + Send,
+    F: FnMut(&TabletDescriptor) -> Result<Option<Request>> + Send,
 {
     let retry = Retry::new(node, RETRY_TIMEOUT);
     loop {
@@ -222,7 +214,7 @@ where
 }
 
 /// Waits until the tablet that begins at `key` has a leader.
-async fn await_split(node: &Node, key: &[u8]) -> Result<TabletId, TxnError> {
+async fn await_split(node: &Node, key: &[u8]) -> Result<TabletId> {
     let retry = Retry::new(node, RETRY_TIMEOUT);
     loop {
         let descriptor = tablet_of(node, key).await?;
@@ -243,7 +235,7 @@ async fn await_split(node: &Node, key: &[u8]) -> Result<TabletId, TxnError> {
 }
 
 /// Waits until a tablet's replicas are where they should be.
-async fn await_move(node: &Node, tablet: TabletId, target: &Target) -> Result<(), TxnError> {
+async fn await_move(node: &Node, tablet: TabletId, target: &Target) -> Result<()> {
     let retry = Retry::new(node, MOVE_TIMEOUT);
     loop {
         let now = admin::look_up(node, tablet).await?;
@@ -263,7 +255,7 @@ pub(super) async fn ask_to_open(
     node: &Node,
     peer: NodeId,
     descriptor: &TabletDescriptor,
-) -> Result<(), TxnError> {
+) -> Result<()> {
     let request = Request::Ensure { descriptor: descriptor.clone(), lead: false };
     ask(node, peer, descriptor.id, request, Effect::Repeatable).await
 }

@@ -12,7 +12,7 @@ use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
 
 use super::requests::Request;
 use super::tablet::reads;
-use crate::api::{Grant, Leased, Mode, TxnError, TxnLock};
+use crate::api::{Grant, Leased, Mode, Result, TxnError, TxnLock};
 use crate::failpoints;
 use crate::gateway::Node;
 use crate::gateway::rpc::Effect;
@@ -25,10 +25,7 @@ const MARGIN: Duration = Duration::from_millis(500);
 
 /// Waits until the written global tablets have no read leases. Their leaders would also wait during
 /// two-phase commit, but the other participants' votes could expire in that time.
-pub(super) async fn await_expiry(
-    txn: &Transaction,
-    written: Vec<TabletId>,
-) -> Result<(), TxnError> {
+pub(super) async fn await_expiry(txn: &Transaction, written: Vec<TabletId>) -> Result<()> {
     let node = &txn.node;
     let global = written.into_iter().filter(|tablet| node.tablet_map.is_global(*tablet));
     let pause = |tablet| {
@@ -43,7 +40,7 @@ pub(super) async fn await_expiry(
 
 /// Locks the leased reads whose leases end too soon, or all of them with `locks_all`. Returns the
 /// highest commit timestamp that the remaining leases allow.
-pub(super) async fn secure(txn: &Transaction, locks_all: bool) -> Result<Timestamp, TxnError> {
+pub(super) async fn secure(txn: &Transaction, locks_all: bool) -> Result<Timestamp> {
     if mutants::is("leased-reads-unchecked") {
         return Ok(Timestamp::MAX);
     }
@@ -83,7 +80,7 @@ pub(super) async fn relock(
     lock: TxnLock,
     Leased { until, ranges }: Leased,
     schema: &[(u64, u64)],
-) -> Result<(Grant, ()), TxnError> {
+) -> Result<(Grant, ())> {
     let tablet = node.tablet(tablet)?;
     let read = reads::locked(&tablet, lock, ranges.iter().map(|it| it.0.clone()).collect()).await?;
     node.env().note(failpoints::RELOCKED);

@@ -46,7 +46,7 @@ use self::relocation::TabletRelocation;
 use self::replicas::Replicas;
 use self::safe_time::publisher::{self, ClosedService, SafeTime};
 use self::tablet::{Tablet, stored_tablets};
-use crate::api::TxnError;
+use crate::api::Result;
 use crate::gateway::engine::Engine;
 use crate::gateway::startup::{self, NodeParts};
 use crate::gateway::{Node, rpc};
@@ -72,13 +72,13 @@ impl Node {
     }
 
     /// This node's replica of a tablet.
-    fn tablet(&self, tablet: TabletId) -> Result<Tablet, TxnError> {
+    fn tablet(&self, tablet: TabletId) -> Result<Tablet> {
         self.spanner().replicas.get(tablet)
     }
 }
 
 /// Whether a node's data has replicas of this engine.
-pub(crate) fn has_data(view: &DataSnapshot) -> Result<bool, TxnError> {
+pub(crate) fn has_data(view: &DataSnapshot) -> Result<bool> {
     Ok(!stored_tablets(view)?.is_empty())
 }
 
@@ -87,7 +87,7 @@ pub(crate) async fn start(
     parts: NodeParts,
     voters: usize,
     splits: SplitOptions,
-) -> Result<Arc<Node>, TxnError> {
+) -> Result<Arc<Node>> {
     let first = parts.roster.configured().iter().take(voters).map(|member| member.id).collect();
     let system = parts.roster.membership().system.clone().unwrap_or_else(|| system_tablet(first));
     parts.roster.complete(|membership| membership.system = Some(system.clone()));

@@ -17,7 +17,7 @@ use meridian_truetime::EnvironmentExt;
 use super::layout;
 use super::replicas::is_stray;
 use super::requests::Request;
-use crate::api::TxnError;
+use crate::api::{Result, TxnError};
 use crate::gateway::Node;
 use crate::gateway::routing::ask_leader;
 use crate::gateway::rpc::Effect;
@@ -25,10 +25,7 @@ use crate::gateway::rpc::Effect;
 /// How long to wait for a leader's answer to whether it still needs a replica.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) async fn follow_map(
-    node: &Arc<Node>,
-    listed: &BTreeSet<TabletId>,
-) -> Result<(), TxnError> {
+pub(super) async fn follow_map(node: &Arc<Node>, listed: &BTreeSet<TabletId>) -> Result<()> {
     for tablet in node.open_tablets() {
         if is_stray(node, &tablet) && !is_wanted(node, tablet.id()).await {
             node.spanner().replicas.remove_stray(node, tablet.id()).await?;

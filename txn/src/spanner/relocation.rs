@@ -8,7 +8,7 @@ use meridian_truetime_macros::async_impl;
 use super::reconfiguration::moves::is_caught_up;
 use super::requests::Request;
 use super::tablet::Tablet;
-use crate::api::TxnError;
+use crate::api::Result;
 use crate::gateway::Node;
 use crate::gateway::engine::Relocation;
 use crate::gateway::retry::MIN_BACKOFF;
@@ -38,7 +38,7 @@ impl Relocation for TabletRelocation {
         groups.collect()
     }
 
-    async fn relocate(&self, node: &Node, group: &Group, next: Move) -> Result<(), TxnError> {
+    async fn relocate(&self, node: &Node, group: &Group, next: Move) -> Result<()> {
         let Move { group: tablet, preferred_leader, target } = next;
         let generation = group.descriptor.generation;
         let request = Request::Relocate { tablet, generation, preferred_leader, target };

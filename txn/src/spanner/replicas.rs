@@ -14,7 +14,7 @@ use super::tablet::takeover::follow_leadership;
 use super::tablet::{
     Event, Tablet, TabletMachine, creation, is_stored, removal, stored_tablets, wanted_record,
 };
-use crate::api::TxnError;
+use crate::api::{Result, TxnError};
 use crate::gateway::Node;
 use crate::sync::lock;
 use crate::tablets::map::SYSTEM_TABLET;
@@ -40,7 +40,7 @@ impl Replicas {
         lock(&self.tablets).values().cloned().collect()
     }
 
-    pub(super) fn get(&self, tablet: TabletId) -> Result<Tablet, TxnError> {
+    pub(super) fn get(&self, tablet: TabletId) -> Result<Tablet> {
         lock(&self.tablets).get(&tablet).cloned().ok_or(TxnError::NoSuchTablet { tablet })
     }
 
@@ -50,7 +50,7 @@ impl Replicas {
     }
 
     /// Opens the replicas that are stored on disk.
-    pub(super) async fn open_stored(&self, node: &Node) -> Result<(), TxnError> {
+    pub(super) async fn open_stored(&self, node: &Node) -> Result<()> {
         let stored = stored_tablets(&node.storage.data.snapshot()?)?;
         // Register all ranges before opening any replica. One that replays a merge must know that
         // the absorbed replica is on this node.
@@ -74,7 +74,7 @@ impl Replicas {
         node: &Node,
         descriptor: &TabletDescriptor,
         lead: bool,
-    ) -> Result<(), TxnError> {
+    ) -> Result<()> {
         let _one_at_a_time = self.opening.lock().await;
         let tablet = match self.get(descriptor.id) {
             Ok(tablet) => {
@@ -95,7 +95,7 @@ impl Replicas {
         node: &Node,
         parent: TabletId,
         child: &TabletDescriptor,
-    ) -> Result<(), TxnError> {
+    ) -> Result<()> {
         let _one_at_a_time = self.opening.lock().await;
         if self.get(child.id).is_ok() {
             return Ok(());
@@ -122,7 +122,7 @@ impl Replicas {
         descriptor: &TabletDescriptor,
         split_from: Option<TabletId>,
         inherited: Timestamp,
-    ) -> Result<Tablet, TxnError> {
+    ) -> Result<Tablet> {
         let id = descriptor.id;
         let internal = |error: std::io::Error| TxnError::Internal(error.to_string());
         let stored = is_stored(&node.storage.data.snapshot()?, id)?;
@@ -169,13 +169,13 @@ impl Replicas {
     }
 
     /// Closes this node's replica of a tablet, and deletes its data.
-    pub(super) async fn remove(&self, node: &Node, tablet: TabletId) -> Result<(), TxnError> {
+    pub(super) async fn remove(&self, node: &Node, tablet: TabletId) -> Result<()> {
         let _one_at_a_time = self.opening.lock().await;
         self.remove_replica(node, tablet).await
     }
 
     /// Removes a replica if it is still [stray](is_stray) once the lock is held.
-    pub(super) async fn remove_stray(&self, node: &Node, tablet: TabletId) -> Result<(), TxnError> {
+    pub(super) async fn remove_stray(&self, node: &Node, tablet: TabletId) -> Result<()> {
         let _one_at_a_time = self.opening.lock().await;
         if self.get(tablet).is_ok_and(|tablet| is_stray(node, &tablet)) {
             tracing::info!(peer = %node.id(), %tablet, "removing a replica");
@@ -184,7 +184,7 @@ impl Replicas {
         Ok(())
     }
 
-    async fn remove_replica(&self, node: &Node, tablet: TabletId) -> Result<(), TxnError> {
+    async fn remove_replica(&self, node: &Node, tablet: TabletId) -> Result<()> {
         let removed = lock(&self.tablets).remove(&tablet);
         if removed.is_none() && !self.ownership.is_over(tablet) {
             return Ok(());
@@ -218,11 +218,7 @@ impl Replicas {
 
 /// Durably records the generation in which a leader asked for this replica. That prevents its
 /// removal on the basis of an older descriptor.
-async fn record_wanted(
-    node: &Node,
-    tablet: &Tablet,
-    generation: Generation,
-) -> Result<(), TxnError> {
+async fn record_wanted(node: &Node, tablet: &Tablet, generation: Generation) -> Result<()> {
     if generation <= tablet.wanted() {
         return Ok(());
     }

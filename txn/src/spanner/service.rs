@@ -15,7 +15,7 @@ use super::leader::Leader;
 use super::leased_reads;
 use super::requests::{CatalogRequest, Request};
 use super::tablet::{catalog, commands};
-use crate::api::{Committed, TxnError};
+use crate::api::{Committed, Result, TxnError};
 use crate::failpoints;
 use crate::gateway::Node;
 use crate::gateway::rpc::{Rpc, answer};
@@ -30,12 +30,12 @@ impl Rpc for Request {
     }
 }
 
-async fn leader(node: &Node, tablet: TabletId) -> Result<Arc<Leader>, TxnError> {
+async fn leader(node: &Node, tablet: TabletId) -> Result<Arc<Leader>> {
     node.tablet(tablet)?.leader().await
 }
 
 /// Serves the requests of transactions, and passes the others on.
-async fn serve(node: &Node, request: Request) -> Result<Bytes, TxnError> {
+async fn serve(node: &Node, request: Request) -> Result<Bytes> {
     // The gateway computes the time of the return trip from `answered`.
     let committed = |it| answer(Ok(Committed { answered: node.clock().now().middle(), ..it }));
     Ok(match request {
@@ -100,7 +100,7 @@ async fn serve(node: &Node, request: Request) -> Result<Bytes, TxnError> {
     })
 }
 
-async fn serve_catalog(node: &Node, request: CatalogRequest) -> Result<Bytes, TxnError> {
+async fn serve_catalog(node: &Node, request: CatalogRequest) -> Result<Bytes> {
     let (own, system) = (&node.spanner().catalog, node.tablet(SYSTEM_TABLET));
     Ok(match request {
         CatalogRequest::Ping { holder, revokes } => answer(own.answer(node, holder, revokes).await),
@@ -118,7 +118,7 @@ async fn serve_catalog(node: &Node, request: CatalogRequest) -> Result<Bytes, Tx
 }
 
 /// Serves the requests that describe or change a tablet itself.
-async fn serve_administration(node: &Node, request: Request) -> Result<Bytes, TxnError> {
+async fn serve_administration(node: &Node, request: Request) -> Result<Bytes> {
     let run = |tablet, command| async move { commands::run(&node.tablet(tablet)?, command).await };
     Ok(match request {
         Request::Ensure { descriptor, lead } => {

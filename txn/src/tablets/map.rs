@@ -23,7 +23,7 @@ use meridian_storage::{KeyBuilder, KeyRange, KeyReader, NodeId, TabletId, prefix
 use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::api::{Mutation, TxnError, decode, encode};
+use crate::api::{Mutation, Result, TxnError, decode, encode};
 use crate::sync::lock;
 
 /// The tablet that holds the catalog and the tablet map. It is created with the cluster.
@@ -155,7 +155,7 @@ impl DirectoryRow {
     ///
     /// # Errors
     /// If the value is malformed.
-    pub fn decode(value: &[u8]) -> Result<Self, TxnError> {
+    pub fn decode(value: &[u8]) -> Result<Self> {
         decode(value)
     }
 }
@@ -164,21 +164,18 @@ impl DirectoryRow {
 ///
 /// # Errors
 /// When the descriptor can't be encoded.
-pub fn directory_put(descriptor: &TabletDescriptor) -> Result<Mutation, TxnError> {
+pub fn directory_put(descriptor: &TabletDescriptor) -> Result<Mutation> {
     let row = DirectoryRow::Live(descriptor.clone());
     Ok(Mutation::Put { key: directory_key(descriptor.id), value: encode(&row)? })
 }
 
 /// The write that marks a tablet as gone, because its table was dropped or never committed.
-pub(crate) fn directory_delete(tablet: TabletId) -> Result<Mutation, TxnError> {
+pub(crate) fn directory_delete(tablet: TabletId) -> Result<Mutation> {
     directory_gone(tablet, None)
 }
 
 /// The write that marks a tablet as gone. `into` is the tablet that it was merged into, if any.
-pub(crate) fn directory_gone(
-    tablet: TabletId,
-    into: Option<TabletId>,
-) -> Result<Mutation, TxnError> {
+pub(crate) fn directory_gone(tablet: TabletId, into: Option<TabletId>) -> Result<Mutation> {
     let row = DirectoryRow::Gone { tablet, into };
     Ok(Mutation::Put { key: directory_key(tablet), value: encode(&row)? })
 }
@@ -225,7 +222,7 @@ impl TabletMap {
 
     /// Refuses a table that was dropped while one of its tablets was unavailable. That tablet has
     /// no schema fence to refuse it.
-    pub(crate) fn check_not_abandoned(&self, table: u64) -> Result<(), TxnError> {
+    pub(crate) fn check_not_abandoned(&self, table: u64) -> Result<()> {
         self.abandoned_at(table).map_or(Ok(()), |at| Err(TxnError::SchemaChanged { table, at }))
     }
 

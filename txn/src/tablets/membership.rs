@@ -11,7 +11,7 @@ use meridian_replication::TabletDescriptor;
 use meridian_storage::{DataSnapshot, KeyRange, NodeId, WriteBatch};
 use serde::{Deserialize, Serialize};
 
-use crate::api::{Member, TxnError, decode, encode};
+use crate::api::{Member, Result, TxnError, decode, encode};
 
 /// The record in which a node stores its copy of the membership.
 const RECORD: &[u8] = b"membership";
@@ -121,11 +121,11 @@ impl Membership {
     ///
     /// # Errors
     /// When the data cannot be read.
-    pub fn stored(view: &DataSnapshot) -> Result<Option<Self>, TxnError> {
+    pub fn stored(view: &DataSnapshot) -> Result<Option<Self>> {
         view.record(RECORD)?.map(|record| decode(&record)).transpose()
     }
 
-    pub(crate) fn store(&self, batch: &mut WriteBatch) -> Result<(), TxnError> {
+    pub(crate) fn store(&self, batch: &mut WriteBatch) -> Result<()> {
         batch.put_record(RECORD, encode(self)?);
         Ok(())
     }
@@ -190,12 +190,7 @@ impl Membership {
     }
 
     /// Refuses a process that cannot be the node `id`.
-    pub(crate) fn check_identity(
-        &self,
-        id: NodeId,
-        region: &str,
-        contact: &Contact,
-    ) -> Result<(), TxnError> {
+    pub(crate) fn check_identity(&self, id: NodeId, region: &str, contact: &Contact) -> Result<()> {
         let Some(known) = self.node(id) else { return Ok(()) };
         let (number, stores) = (id.get(), known.contact.store.as_ref().zip(contact.store.as_ref()));
         let problem = if known.state == NodeState::Removed {

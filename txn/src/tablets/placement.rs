@@ -5,12 +5,11 @@
 //! Among equal candidates it prefers existing replicas, then the placement's order of regions, then
 //! the nearest node.
 
-use meridian_replication::TabletDescriptor;
-use meridian_replication::{Placement, PlacementChange};
+use meridian_replication::{Placement, PlacementChange, TabletDescriptor};
 use meridian_storage::NodeId;
 use serde::{Deserialize, Serialize};
 
-use crate::api::{Member, TxnError};
+use crate::api::{Member, Result, TxnError};
 
 /// The replica set that a tablet is moving to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,7 +60,7 @@ pub fn default_placement(
     voters: usize,
     change: PlacementChange,
     members: &[Member],
-) -> Result<Placement, TxnError> {
+) -> Result<Placement> {
     let placement = unchecked_placement(voters, change);
     let preferred_leader = members.first().map_or(NodeId::new(0), |member| member.id);
     let current = Current { voters: &[], read_only: &[], preferred_leader };
@@ -84,7 +83,7 @@ pub(crate) fn allocate(
     placement: &Placement,
     members: &[Member],
     current: Current<'_>,
-) -> Result<(Target, NodeId), TxnError> {
+) -> Result<(Target, NodeId)> {
     check_regions(placement, members)?;
     let wanted = usize::from(placement.voters);
     let rank = |region: &str| placement.regions.iter().position(|known| known == region);
@@ -151,7 +150,7 @@ pub(crate) fn allocate(
     Ok((Target { voters, read_only }, leader.id))
 }
 
-fn check_regions(placement: &Placement, members: &[Member]) -> Result<(), TxnError> {
+fn check_regions(placement: &Placement, members: &[Member]) -> Result<()> {
     let named = placement.regions.iter().chain(placement.named_read_only());
     for region in named.chain(&placement.leader_region) {
         if !members.iter().any(|member| member.region == *region) {

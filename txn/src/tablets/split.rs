@@ -3,7 +3,7 @@
 use meridian_replication::TabletDescriptor;
 use meridian_storage::{KeyReader, TabletId};
 
-use crate::api::TxnError;
+use crate::api::{Result, TxnError};
 
 /// Whether a tablet may be split at `key` without dividing a directory, which is a root row with
 /// its interleaved rows. The key must be a root table's id, followed by a non-empty prefix of its
@@ -25,7 +25,7 @@ pub(crate) fn directory_begins(key: &[u8], descriptor: &TabletDescriptor) -> boo
 }
 
 /// Refuses a split that would separate a root row from the rows that are interleaved in it.
-pub(crate) fn check_boundary(key: &[u8], descriptor: &TabletDescriptor) -> Result<(), TxnError> {
+pub(crate) fn check_boundary(key: &[u8], descriptor: &TabletDescriptor) -> Result<()> {
     if !directory_begins(key, descriptor) {
         return Err(TxnError::refused(
             "a tablet cannot be split inside a directory",
@@ -56,7 +56,7 @@ pub(crate) fn divide(
     key: &[u8],
     child: TabletId,
     sticky: bool,
-) -> Result<(TabletDescriptor, Option<TabletDescriptor>), TxnError> {
+) -> Result<(TabletDescriptor, Option<TabletDescriptor>)> {
     if key == tablet.range.start {
         if sticky && !tablet.sticky {
             (tablet.sticky, tablet.generation) = (true, tablet.generation.next());

@@ -8,7 +8,7 @@ use meridian_truetime::Timestamp;
 use meridian_truetime::events::StorageFile;
 use tokio::sync::watch;
 
-use crate::api::{Member, Row, TabletLock, TabletStatus, TxnError};
+use crate::api::{Member, Result, Row, TabletLock, TabletStatus};
 use crate::gateway::Node;
 use crate::gateway::comparison::{self, ReplicaCheck};
 use crate::gateway::requests::Request;
@@ -21,7 +21,7 @@ impl Node {
     ///
     /// # Errors
     /// When the node can't be reached.
-    pub async fn status_of(&self, node: NodeId) -> Result<Vec<TabletStatus>, TxnError> {
+    pub async fn status_of(&self, node: NodeId) -> Result<Vec<TabletStatus>> {
         ask(self, node, SYSTEM_TABLET, Request::Status, Effect::Repeatable).await
     }
 
@@ -29,7 +29,7 @@ impl Node {
     ///
     /// # Errors
     /// When the node can't be reached.
-    pub async fn locks_of(&self, node: NodeId) -> Result<Vec<TabletLock>, TxnError> {
+    pub async fn locks_of(&self, node: NodeId) -> Result<Vec<TabletLock>> {
         ask(self, node, SYSTEM_TABLET, Request::Locks, Effect::Repeatable).await
     }
 
@@ -37,13 +37,13 @@ impl Node {
     /// replica, ordered by key and node.
     ///
     /// # Errors
-    /// When the tablet map cannot be read; [`TxnError::TooOld`] if the timestamp is below the
+    /// When the tablet map cannot be read; [`crate::TxnError::TooOld`] if the timestamp is below the
     /// garbage collection horizon.
     pub async fn compare_replicas(
         &self,
         range: &KeyRange,
         at: Timestamp,
-    ) -> Result<Vec<ReplicaCheck>, TxnError> {
+    ) -> Result<Vec<ReplicaCheck>> {
         comparison::compare_replicas(self, range, at).await
     }
 
@@ -52,7 +52,7 @@ impl Node {
     ///
     /// # Errors
     /// When the data cannot be read.
-    pub fn local_rows(&self, range: &KeyRange) -> Result<Vec<Row>, TxnError> {
+    pub fn local_rows(&self, range: &KeyRange) -> Result<Vec<Row>> {
         let (view, at) = (self.storage.data.snapshot()?, self.clock().now().earliest);
         let rows = view.scan(range, at, Direction::Forward)?;
         Ok(rows
@@ -118,7 +118,7 @@ impl Node {
     ///
     /// # Errors
     /// If it is still unavailable after several election timeouts.
-    pub async fn ready(&self) -> Result<(), TxnError> {
+    pub async fn ready(&self) -> Result<()> {
         self.refresh_directory().await
     }
 
@@ -138,7 +138,7 @@ impl Node {
     ///
     /// # Errors
     /// When the data can't be read.
-    pub fn replicas(&self) -> Result<Vec<TabletStatus>, TxnError> {
+    pub fn replicas(&self) -> Result<Vec<TabletStatus>> {
         self.engine.maintenance.replicas(self)
     }
 

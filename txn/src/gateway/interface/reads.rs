@@ -6,8 +6,8 @@ use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_truetime::Timestamp;
 
 use crate::api::{
-    CommitProtocol, LeasedRead, ReadAt, Row, SOON, ScanRequest, ScanResult, TabletRead, TxnError,
-    TxnLock,
+    CommitProtocol, LeasedRead, ReadAt, Result, Row, SOON, ScanRequest, ScanResult, TabletRead,
+    TxnError, TxnLock,
 };
 use crate::gateway::requests::{Request, Stale};
 use crate::gateway::routing::{self, ask_leader};
@@ -20,7 +20,7 @@ impl Node {
     ///
     /// # Errors
     /// [`TxnError`].
-    pub async fn scan(&self, tablet: TabletId, scan: ScanRequest) -> Result<ScanResult, TxnError> {
+    pub async fn scan(&self, tablet: TabletId, scan: ScanRequest) -> Result<ScanResult> {
         ask_leader(self, tablet, Request::Scan { tablet, scan }, Effect::Repeatable).await
     }
 
@@ -33,7 +33,7 @@ impl Node {
         tablet: TabletId,
         keys: Vec<Vec<u8>>,
         at: ReadAt,
-    ) -> Result<(Timestamp, Vec<Option<Row>>), TxnError> {
+    ) -> Result<(Timestamp, Vec<Option<Row>>)> {
         ask_leader(self, tablet, Request::Get { tablet, keys, at }, Effect::Repeatable).await
     }
 
@@ -42,7 +42,7 @@ impl Node {
     ///
     /// # Errors
     /// When the engine has to ask other nodes, and cannot reach them.
-    pub async fn present(&self, protocol: CommitProtocol) -> Result<Timestamp, TxnError> {
+    pub async fn present(&self, protocol: CommitProtocol) -> Result<Timestamp> {
         self.engine.reads.present(self, protocol).await
     }
 
@@ -52,7 +52,7 @@ impl Node {
     /// # Errors
     /// [`TxnError::NotLeader`], [`TxnError::NoSuchTablet`], [`TxnError::Moved`] or, without a majority,
     /// [`TxnError::Unavailable`].
-    pub async fn check_leads(&self, tablet: TabletId, range: &KeyRange) -> Result<(), TxnError> {
+    pub async fn check_leads(&self, tablet: TabletId, range: &KeyRange) -> Result<()> {
         self.engine.reads.check_leads(self, tablet, range).await
     }
 
@@ -66,7 +66,7 @@ impl Node {
         tablet: TabletId,
         at: ReadAt,
         range: &KeyRange,
-    ) -> Result<TabletRead, TxnError> {
+    ) -> Result<TabletRead> {
         self.engine.reads.open_read(self, tablet, at, range).await
     }
 
@@ -80,7 +80,7 @@ impl Node {
         tablet: TabletId,
         (table, version): (u64, u64),
         at: Timestamp,
-    ) -> Result<(), TxnError> {
+    ) -> Result<()> {
         self.engine.reads.check_schema(self, tablet, (table, version), at)
     }
 
@@ -93,7 +93,7 @@ impl Node {
         tablet: TabletId,
         lock: TxnLock,
         ranges: Vec<KeyRange>,
-    ) -> Result<TabletRead, TxnError> {
+    ) -> Result<TabletRead> {
         self.engine.reads.open_locked(self, tablet, lock, ranges).await
     }
 
@@ -108,7 +108,7 @@ impl Node {
         tablet: TabletId,
         at: Timestamp,
         range: &KeyRange,
-    ) -> Result<TabletRead, TxnError> {
+    ) -> Result<TabletRead> {
         // With sequencers, a clock that was too fast may have left committed timestamps ahead of
         // the present.
         let executed = self.engine.concurrency.snapshot().unwrap_or(Timestamp::MIN);
@@ -127,7 +127,7 @@ impl Node {
         tablet: TabletId,
         at: ReadAt,
         range: &KeyRange,
-    ) -> Result<LeasedRead, TxnError> {
+    ) -> Result<LeasedRead> {
         self.engine.reads.open_leased(self, tablet, at, range)
     }
 
@@ -147,7 +147,7 @@ impl Node {
         tablet: TabletId,
         keys: Vec<Vec<u8>>,
         at: Timestamp,
-    ) -> Result<Vec<Option<Row>>, TxnError> {
+    ) -> Result<Vec<Option<Row>>> {
         let request = Request::Stale(Stale::Get { tablet, keys, at });
         let attempt = |node| ask(self, node, tablet, request.clone(), Effect::Repeatable);
         self.at_nearest(tablet, attempt).await
@@ -158,11 +158,7 @@ impl Node {
     ///
     /// # Errors
     /// [`TxnError`].
-    pub async fn scan_stale(
-        &self,
-        tablet: TabletId,
-        scan: ScanRequest,
-    ) -> Result<ScanResult, TxnError> {
+    pub async fn scan_stale(&self, tablet: TabletId, scan: ScanRequest) -> Result<ScanResult> {
         let ReadAt::Exact(_) = scan.at else { return self.scan(tablet, scan).await };
         let request = Request::Stale(Stale::Scan { tablet, scan });
         let attempt = |node| ask(self, node, tablet, request.clone(), Effect::Repeatable);
@@ -175,9 +171,9 @@ impl Node {
     ///
     /// # Errors
     /// The last attempt's error.
-    pub async fn at_nearest<T, F, A>(&self, tablet: TabletId, attempt: A) -> Result<T, TxnError>
+    pub async fn at_nearest<T, F, A>(&self, tablet: TabletId, attempt: A) -> Result<T>
     where
-        F: Future<Output = Result<T, TxnError>> + Send,
+        F: Future<Output = Result<T>> + Send,
         A: FnMut(NodeId) -> F + Send,
     {
         follower_reads::at_nearest(self, tablet, attempt).await
@@ -188,7 +184,7 @@ impl Node {
     pub async fn at_lease_holder<T>(
         &self,
         holder: NodeId,
-        attempt: impl Future<Output = Result<T, TxnError>>,
+        attempt: impl Future<Output = Result<T>>,
     ) -> Option<T> {
         follower_reads::at_lease_holder(self, holder, attempt).await
     }
@@ -204,7 +200,7 @@ impl Node {
     ///
     /// # Errors
     /// [`TxnError`].
-    pub async fn safe_time_near(&self, tablets: &[TabletId]) -> Result<Timestamp, TxnError> {
+    pub async fn safe_time_near(&self, tablets: &[TabletId]) -> Result<Timestamp> {
         follower_reads::safe_time_near(self, tablets).await
     }
 
@@ -215,9 +211,9 @@ impl Node {
     ///
     /// # Errors
     /// The attempt's last error.
-    pub async fn at_leader<T, F, A>(&self, tablet: TabletId, attempt: A) -> Result<T, TxnError>
+    pub async fn at_leader<T, F, A>(&self, tablet: TabletId, attempt: A) -> Result<T>
     where
-        F: Future<Output = Result<T, TxnError>> + Send,
+        F: Future<Output = Result<T>> + Send,
         A: FnMut(NodeId) -> F + Send,
     {
         routing::at_leader(self, tablet, attempt).await

@@ -3,7 +3,7 @@
 use meridian_replication::{PlacementChange, TabletDescriptor};
 use meridian_storage::{KeyRange, KeyType, NodeId, Order, TabletId};
 
-use crate::api::{Age, TxnError};
+use crate::api::{Age, Result, TxnError};
 use crate::gateway::{Node, admin, tablet_map};
 
 impl Node {
@@ -13,7 +13,7 @@ impl Node {
     /// # Errors
     /// [`TxnError::NoSuchTablet`] if the table has no tablets; another error if the tablet map
     /// cannot be read.
-    pub async fn tablets(&self, range: &KeyRange) -> Result<Vec<TabletDescriptor>, TxnError> {
+    pub async fn tablets(&self, range: &KeyRange) -> Result<Vec<TabletDescriptor>> {
         let found = tablet_map::find_tablets(self, range).await;
         match self.tablet_map.abandoned(range) {
             Some((table, at)) => Err(TxnError::SchemaChanged { table, at }),
@@ -25,7 +25,7 @@ impl Node {
     ///
     /// # Errors
     /// When the system tablet can't be read.
-    pub async fn refresh_directory(&self) -> Result<(), TxnError> {
+    pub async fn refresh_directory(&self) -> Result<()> {
         let rows = tablet_map::read_rows(self).await?;
         self.tablet_map.learn(rows.into_iter().map(|(_, row)| row));
         Ok(())
@@ -35,7 +35,7 @@ impl Node {
     ///
     /// # Errors
     /// When the system tablet can't be written.
-    pub async fn new_tablet_id(&self) -> Result<TabletId, TxnError> {
+    pub async fn new_tablet_id(&self) -> Result<TabletId> {
         self.new_tablet_id_for(None).await
     }
 
@@ -45,7 +45,7 @@ impl Node {
     ///
     /// # Errors
     /// When the system tablet can't be written.
-    pub async fn new_tablet_id_for(&self, waiter: Option<Age>) -> Result<TabletId, TxnError> {
+    pub async fn new_tablet_id_for(&self, waiter: Option<Age>) -> Result<TabletId> {
         tablet_map::take_tablet_id(self, waiter, |id| id, |_| Ok(None)).await
     }
 
@@ -62,7 +62,7 @@ impl Node {
         &self,
         root_key: Vec<(KeyType, Order)>,
         change: PlacementChange,
-    ) -> Result<TabletDescriptor, TxnError> {
+    ) -> Result<TabletDescriptor> {
         self.plan_tablet_for(None, root_key, change).await
     }
 
@@ -77,7 +77,7 @@ impl Node {
         range: KeyRange,
         root_key: Vec<(KeyType, Order)>,
         change: PlacementChange,
-    ) -> Result<TabletDescriptor, TxnError> {
+    ) -> Result<TabletDescriptor> {
         tablet_map::new_tablet(self, id, range, root_key, change)
     }
 
@@ -90,7 +90,7 @@ impl Node {
         waiter: Option<Age>,
         root_key: Vec<(KeyType, Order)>,
         change: PlacementChange,
-    ) -> Result<TabletDescriptor, TxnError> {
+    ) -> Result<TabletDescriptor> {
         tablet_map::plan_tablet(self, waiter, root_key, change).await
     }
 
@@ -99,7 +99,7 @@ impl Node {
     /// # Errors
     /// If no majority could be opened in time. The nodes will still find the tablet in the map, and
     /// open it later.
-    pub async fn ensure_tablet(&self, descriptor: &TabletDescriptor) -> Result<(), TxnError> {
+    pub async fn ensure_tablet(&self, descriptor: &TabletDescriptor) -> Result<()> {
         self.engine.layout.ensure_tablet(self, descriptor).await
     }
 
@@ -109,7 +109,7 @@ impl Node {
     ///
     /// # Errors
     /// [`TxnError::Refused`] if the split would separate a root row from its interleaved rows.
-    pub async fn split(&self, key: Vec<u8>) -> Result<TabletId, TxnError> {
+    pub async fn split(&self, key: Vec<u8>) -> Result<TabletId> {
         admin::split(self, key, true).await
     }
 
@@ -119,7 +119,7 @@ impl Node {
     /// # Errors
     /// [`TxnError::Refused`] if the node is no voter, or the placement requires another region;
     /// [`TxnError::Unavailable`] if the transfer times out.
-    pub async fn transfer_leader(&self, tablet: TabletId, node: NodeId) -> Result<(), TxnError> {
+    pub async fn transfer_leader(&self, tablet: TabletId, node: NodeId) -> Result<()> {
         let descriptor = admin::look_up(self, tablet).await?;
         self.engine.layout.transfer_leader(self, descriptor, node).await
     }
@@ -130,12 +130,7 @@ impl Node {
     /// # Errors
     /// [`TxnError::Refused`] if `from` has no replica, `to` already has one, or the placement
     /// excludes `to`.
-    pub async fn move_replica(
-        &self,
-        tablet: TabletId,
-        from: NodeId,
-        to: NodeId,
-    ) -> Result<(), TxnError> {
+    pub async fn move_replica(&self, tablet: TabletId, from: NodeId, to: NodeId) -> Result<()> {
         self.engine.layout.move_replica(self, tablet, from, to).await
     }
 
@@ -144,7 +139,7 @@ impl Node {
     ///
     /// # Errors
     /// [`TxnError::Refused`] when it has no such neighbour.
-    pub async fn merge(&self, tablet: TabletId) -> Result<TabletId, TxnError> {
+    pub async fn merge(&self, tablet: TabletId) -> Result<TabletId> {
         admin::merge(self, tablet).await
     }
 
@@ -153,11 +148,7 @@ impl Node {
     ///
     /// # Errors
     /// [`TxnError::Refused`] if the nodes cannot satisfy the placement. Nothing is changed then.
-    pub async fn place(
-        &self,
-        range: &KeyRange,
-        change: PlacementChange,
-    ) -> Result<Vec<TabletId>, TxnError> {
+    pub async fn place(&self, range: &KeyRange, change: PlacementChange) -> Result<Vec<TabletId>> {
         admin::place(self, range, change).await
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use meridian_truetime::{Moment, Timestamp};
 
-use crate::api::{Age, CatalogVersion, CommitProtocol, Procedures, TxnError, WriteRequest};
+use crate::api::{Age, CatalogVersion, CommitProtocol, Procedures, Result, WriteRequest};
 use crate::gateway::Node;
 use crate::gateway::transaction::{self, Transaction, validation};
 
@@ -28,8 +28,8 @@ impl Node {
     /// Commits a write as a transaction of its own, and returns its timestamp.
     ///
     /// # Errors
-    /// After [`TxnError::Unknown`] the write may have committed. After any other error it has not.
-    pub async fn write(&self, request: WriteRequest) -> Result<Timestamp, TxnError> {
+    /// After [`crate::TxnError::Unknown`] the write may have committed. After any other error it has not.
+    pub async fn write(&self, request: WriteRequest) -> Result<Timestamp> {
         self.engine.commits.write(self, request, None).await
     }
 
@@ -50,7 +50,7 @@ impl Node {
     ///
     /// # Errors
     /// When the system tablet or a sequencer is unavailable.
-    pub async fn catalog_version(&self, since: Moment) -> Result<CatalogVersion, TxnError> {
+    pub async fn catalog_version(&self, since: Moment) -> Result<CatalogVersion> {
         self.engine.catalog.catalog_version(self, since).await
     }
 
@@ -58,7 +58,7 @@ impl Node {
     ///
     /// # Errors
     /// When the system tablet is unavailable.
-    pub async fn renew_catalog_version(&self) -> Result<CatalogVersion, TxnError> {
+    pub async fn renew_catalog_version(&self) -> Result<CatalogVersion> {
         self.engine.catalog.renew_catalog_version(self).await
     }
 
@@ -67,7 +67,7 @@ impl Node {
     ///
     /// # Errors
     /// When the system tablet is unavailable.
-    pub async fn prepare_catalog_change(&self) -> Result<CatalogVersion, TxnError> {
+    pub async fn prepare_catalog_change(&self) -> Result<CatalogVersion> {
         self.engine.catalog.prepare_catalog_change(self).await
     }
 
@@ -75,7 +75,7 @@ impl Node {
     ///
     /// # Errors
     /// When the disk can't be read.
-    pub fn begin_at(self: &Arc<Self>, at: Timestamp) -> Result<Transaction, TxnError> {
+    pub fn begin_at(self: &Arc<Self>, at: Timestamp) -> Result<Transaction> {
         validation::begin_at(self, at)
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use meridian_truetime::Timestamp;
 
 use super::Transaction;
-use crate::api::{CatalogAccess, CatalogCheck, CatalogDependency, CatalogVersion, TxnError};
+use crate::api::{CatalogAccess, CatalogCheck, CatalogDependency, CatalogVersion, Result};
 
 impl Transaction {
     /// Makes the transaction commit above a timestamp.
@@ -34,10 +34,7 @@ impl Transaction {
 
     /// Revalidates the transaction's catalog lookups against `version` or a later one. Returns the
     /// version that it now depends on.
-    pub(crate) async fn accept_catalog(
-        &self,
-        version: CatalogVersion,
-    ) -> Result<CatalogVersion, TxnError> {
+    pub(crate) async fn accept_catalog(&self, version: CatalogVersion) -> Result<CatalogVersion> {
         let Some(dependency) = self.state().catalog.clone() else { return Ok(version) };
         if dependency.version >= version {
             return Ok(dependency.version);

@@ -3,7 +3,7 @@
 use meridian_truetime::Timestamp;
 
 use super::Transaction;
-use crate::api::{CommitPath, CommitReport, Committed, TxnError};
+use crate::api::{CommitPath, CommitReport, Committed, Result, TxnError};
 use crate::gateway::abandonment;
 
 impl Transaction {
@@ -12,7 +12,7 @@ impl Transaction {
     /// # Errors
     /// After [`TxnError::Unknown`] the transaction may have committed. After any other error it has
     /// not. [`TxnError::Conflict`] means that it should be retried.
-    pub async fn commit(&self) -> Result<Timestamp, TxnError> {
+    pub async fn commit(&self) -> Result<Timestamp> {
         let env = self.node.env();
         let began = env.moment();
         let abandoned = abandonment::confirm(self).await.inspect_err(|_| self.roll_back())?;
@@ -54,7 +54,7 @@ impl Transaction {
     }
 }
 
-async fn commit_writes(txn: &Transaction) -> Result<Committed, TxnError> {
+async fn commit_writes(txn: &Transaction) -> Result<Committed> {
     let (writes, size) = {
         let mut state = txn.state();
         if std::mem::replace(&mut state.has_ended, true) {

@@ -4,7 +4,7 @@ use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::Timestamp;
 
 use super::Transaction;
-use crate::api::{Leased, READ_LEASE, ReadAt, TxnError};
+use crate::api::{Leased, READ_LEASE, ReadAt, Result};
 
 /// After this many leased ranges, a transaction locks its further reads. That bounds the size of
 /// the request that locks the leased ranges if a lease expires.
@@ -30,8 +30,8 @@ impl Transaction {
     /// unchanged.
     ///
     /// # Errors
-    /// [`TxnError::Conflict`] if they have changed.
-    pub async fn check_leased_reads(&self) -> Result<(), TxnError> {
+    /// [`crate::TxnError::Conflict`] if they have changed.
+    pub async fn check_leased_reads(&self) -> Result<()> {
         let has_passed = {
             let state = self.state();
             state.leased.values().any(|leased| leased.until < state.after)

@@ -9,7 +9,8 @@ use meridian_truetime::{Env, Moment, Timestamp};
 use super::Transaction;
 use super::state::Wait;
 use crate::api::{
-    Grant, LockEpoch, Mode, ReadAt, Row, ScanRequest, ScanResult, TxnError, TxnLock, TxnMeta,
+    Grant, LockEpoch, Mode, ReadAt, Result, Row, ScanRequest, ScanResult, TxnError, TxnLock,
+    TxnMeta,
 };
 use crate::gateway::active_transactions::LockEpochs;
 use crate::gateway::requests::Request;
@@ -61,7 +62,7 @@ impl Transaction {
     ///
     /// # Errors
     /// [`TxnError::Conflict`] if the transaction has ended.
-    pub fn locking(&self, tablet: TabletId, mode: Mode, wait: Wait) -> Result<Locking, TxnError> {
+    pub fn locking(&self, tablet: TabletId, mode: Mode, wait: Wait) -> Result<Locking> {
         if self.state().has_ended {
             return Err(TxnError::Conflict);
         }
@@ -88,12 +89,7 @@ impl Transaction {
     ///
     /// # Errors
     /// [`TxnError::Conflict`] if the transaction has lost its earlier locks in that tablet.
-    pub fn granted(
-        &self,
-        locking: &Locking,
-        at: Timestamp,
-        hold: Option<LockEpoch>,
-    ) -> Result<(), TxnError> {
+    pub fn granted(&self, locking: &Locking, at: Timestamp, hold: Option<LockEpoch>) -> Result<()> {
         let hold = hold.ok_or_else(|| TxnError::Internal("a read without locks".to_owned()))?;
         self.answered(locking.tablet, locking.began);
         let mut state = self.state();
@@ -111,7 +107,7 @@ impl Transaction {
     ///
     /// # Errors
     /// [`TxnError::Conflict`] if a read is no longer valid. Retry the transaction.
-    pub async fn check_locks(&self) -> Result<(), TxnError> {
+    pub async fn check_locks(&self) -> Result<()> {
         self.concurrency().check_reads(self).await
     }
 }
@@ -120,7 +116,7 @@ pub(crate) async fn ask_locked<T, R, F>(
     txn: &Transaction,
     locking: &Locking,
     request: F,
-) -> Result<T, TxnError>
+) -> Result<T>
 where
     T: serde::de::DeserializeOwned + Send,
     R: Rpc,
@@ -142,7 +138,7 @@ where
 }
 
 /// Fails if the transaction has lost its locks in a tablet.
-pub(crate) async fn check_locks_in(txn: &Transaction, tablet: TabletId) -> Result<(), TxnError> {
+pub(crate) async fn check_locks_in(txn: &Transaction, tablet: TabletId) -> Result<()> {
     let request = |lock| Request::LockedGet { tablet, lock, keys: Vec::new() };
     let locking = txn.locking(tablet, Mode::Shared, Wait::Forever)?;
     ask_locked::<Vec<Option<Row>>, _, _>(txn, &locking, request).await.map(drop)
@@ -153,7 +149,7 @@ pub(crate) async fn lock_for_commit(
     txn: &Transaction,
     tablet: TabletId,
     range: &KeyRange,
-) -> Result<(), TxnError> {
+) -> Result<()> {
     let locking = txn.enlist(tablet, Mode::Exclusive, txn.state().wait);
     let request = |lock| {
         let (range, at) = (range.clone(), ReadAt::Exact(Timestamp::MAX));

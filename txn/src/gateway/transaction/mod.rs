@@ -26,7 +26,8 @@ use super::Node;
 use super::active_transactions::LockEpochs;
 use super::engine::ConcurrencyControl;
 use crate::api::{
-    Age, Changes, CommitProtocol, OwnWrites, Savepoint, TxnError, TxnId, TxnMeta, WriteBuffer,
+    Age, Changes, CommitProtocol, OwnWrites, Result, Savepoint, TxnError, TxnId, TxnMeta,
+    WriteBuffer,
 };
 use crate::sync::lock;
 
@@ -76,7 +77,7 @@ impl Transaction {
     ///
     /// # Errors
     /// [`TxnError::SchemaChanged`] if an earlier statement used another version.
-    pub fn planned_under(&self, table: u64, version: u64) -> Result<(), TxnError> {
+    pub fn planned_under(&self, table: u64, version: u64) -> Result<()> {
         let mut state = self.state();
         let at = state.after;
         match state.schema.get(&table) {
@@ -151,7 +152,7 @@ impl Transaction {
     ///
     /// # Errors
     /// When the disk fails. The transaction can then only be rolled back.
-    pub fn spill(&self, read_limit: usize) -> Result<(), TxnError> {
+    pub fn spill(&self, read_limit: usize) -> Result<()> {
         let (node, writes) = (&self.node, &mut self.state().writes);
         if writes.size() < node.chunk_bytes.saturating_mul(SPILL_CHUNKS)
             || !node.engine.commits.streams_writes()
@@ -199,7 +200,7 @@ impl Transaction {
     ///
     /// # Errors
     /// [`TxnError::DuplicateKey`] if this transaction has written such a row already.
-    pub fn insert(&self, key: Vec<u8>, value: Vec<u8>) -> Result<(), TxnError> {
+    pub fn insert(&self, key: Vec<u8>, value: Vec<u8>) -> Result<()> {
         self.state().writes.insert(key, value)
     }
 

@@ -10,7 +10,9 @@ use meridian_truetime::Timestamp;
 use super::Transaction;
 use super::locking::ask_locked;
 use super::state::Wait;
-use crate::api::{Mode, ReadAt, Row, ScanRequest, ScanResult, TxnError, changes_within, row_of};
+use crate::api::{
+    Mode, ReadAt, Result, Row, ScanRequest, ScanResult, TxnError, changes_within, row_of,
+};
 use crate::gateway::requests::{Request, Stale};
 use crate::gateway::rpc::{Effect, ask};
 use crate::gateway::tablet_map::tablet_of;
@@ -29,7 +31,7 @@ impl Transaction {
         keys: Vec<Vec<u8>>,
         mode: Mode,
         wait: Wait,
-    ) -> Result<Vec<Option<Row>>, TxnError> {
+    ) -> Result<Vec<Option<Row>>> {
         let mut found: BTreeMap<Vec<u8>, Option<Row>> = BTreeMap::new();
         let own = self.own_writes();
         self.reads(keys.iter().map(|key| KeyRange::point(key.clone())));
@@ -87,12 +89,7 @@ impl Transaction {
     ///
     /// # Errors
     /// [`TxnError::Conflict`] if the transaction has lost its locks, and must be retried.
-    pub async fn scan(
-        &self,
-        range: KeyRange,
-        mode: Mode,
-        wait: Wait,
-    ) -> Result<Vec<Row>, TxnError> {
+    pub async fn scan(&self, range: KeyRange, mode: Mode, wait: Wait) -> Result<Vec<Row>> {
         let own = self.own_writes().within(std::slice::from_ref(&range))?;
         let mut rows = read_range(self, &range, mode, wait, u64::MAX).await?;
         for (key, mutation) in changes_within(&own, &range) {
@@ -108,7 +105,7 @@ impl Transaction {
     ///
     /// # Errors
     /// [`TxnError::Conflict`] if the transaction has lost its locks, and must be retried.
-    pub async fn lock(&self, range: &KeyRange, wait: Wait) -> Result<(), TxnError> {
+    pub async fn lock(&self, range: &KeyRange, wait: Wait) -> Result<()> {
         read_range(self, range, Mode::Exclusive, wait, 0).await.map(drop)
     }
 }
@@ -121,7 +118,7 @@ async fn read_range(
     mode: Mode,
     wait: Wait,
     limit: u64,
-) -> Result<BTreeMap<Vec<u8>, Row>, TxnError> {
+) -> Result<BTreeMap<Vec<u8>, Row>> {
     if limit > 0 {
         txn.reads([range.clone()]);
     }

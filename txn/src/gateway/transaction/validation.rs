@@ -10,7 +10,7 @@ use meridian_truetime::{Moment, Timestamp};
 
 use super::Transaction;
 use super::state::ReadRanges;
-use crate::api::{CommitProtocol, Computed, TxnError};
+use crate::api::{CommitProtocol, Computed, Result, TxnError};
 use crate::gateway::Node;
 
 impl Transaction {
@@ -97,13 +97,13 @@ impl Transaction {
     ///
     /// # Errors
     /// [`TxnError::Conflict`] if something that the transaction has read has changed already.
-    pub async fn reserve(&self, range: &KeyRange) -> Result<(), TxnError> {
+    pub async fn reserve(&self, range: &KeyRange) -> Result<()> {
         self.concurrency().reserve(self, range).await
     }
 }
 
 /// See [`Node::begin_at`].
-pub(crate) fn begin_at(node: &Arc<Node>, at: Timestamp) -> Result<Transaction, TxnError> {
+pub(crate) fn begin_at(node: &Arc<Node>, at: Timestamp) -> Result<Transaction> {
     node.engine.commits.before_reexecution(node)?;
     let txn = node.begin(None, CommitProtocol::Calvin, Timestamp::MIN);
     {

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 
 use super::Transaction;
 use super::state::Visits;
-use crate::api::TxnError;
+use crate::api::Result;
 use crate::gateway::rpc::{Effect, Rpc, ask};
 
 impl Transaction {
@@ -35,7 +35,7 @@ impl Transaction {
         tablet: TabletId,
         request: impl Rpc,
         effect: Effect,
-    ) -> Result<(T, Duration), TxnError> {
+    ) -> Result<(T, Duration)> {
         let (node, env) = (&self.node, self.node.env());
         let (mut leader, mut sent, mut round_trips) = (None, env.moment(), 0);
         let asked = node.at_leader(tablet, |to| {

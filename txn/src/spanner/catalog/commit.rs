@@ -9,7 +9,7 @@ use meridian_truetime::Timestamp;
 
 use super::TERM;
 use super::holder::Pin;
-use crate::api::{CatalogAccess, CatalogVersion, Mode, ReadAt, TxnError};
+use crate::api::{CatalogAccess, CatalogVersion, Mode, ReadAt, Result};
 use crate::gateway::transaction::Transaction;
 use crate::gateway::transaction::locking::ask_locked;
 use crate::spanner::commit::staged::gateway::TabletWrites;
@@ -28,7 +28,7 @@ const ATTEMPTS: u32 = 3;
 pub(crate) async fn secure_catalog<'t>(
     txn: &'t Transaction,
     parts: &BTreeMap<TabletId, TabletWrites>,
-) -> Result<Option<Pin<'t>>, TxnError> {
+) -> Result<Option<Pin<'t>>> {
     let Some((_, access)) = txn.catalog_dependency() else { return Ok(None) };
     if access != CatalogAccess::Read {
         return lock_catalog(txn, parts, Mode::Exclusive).await.map(|()| None);
@@ -47,7 +47,7 @@ pub(crate) async fn secure_catalog<'t>(
 
 /// Validates the catalog lookups of a transaction without writes, at the timestamp at which it is
 /// serialized.
-async fn check_read_only(txn: &Transaction) -> Result<(), TxnError> {
+async fn check_read_only(txn: &Transaction) -> Result<()> {
     let at = txn.seen().max(txn.began);
     let version = match txn.node.catalog_version_at(at) {
         Some(version) => version,
@@ -62,7 +62,7 @@ async fn check_read_only(txn: &Transaction) -> Result<(), TxnError> {
 
 /// Registers a commit under the catalog lease. Returns `None` if the gateway cannot get a lease
 /// that lasts long enough.
-pub(crate) async fn pin_catalog(txn: &Transaction) -> Result<Option<Pin<'_>>, TxnError> {
+pub(crate) async fn pin_catalog(txn: &Transaction) -> Result<Option<Pin<'_>>> {
     let (node, holder) = (&txn.node, &txn.node.spanner().catalog);
     let needed = || -> Timestamp { node.clock().now().latest.max(txn.seen()).plus(MARGIN) };
     for _ in 0..ATTEMPTS {
@@ -82,7 +82,7 @@ async fn lock_catalog(
     txn: &Transaction,
     parts: &BTreeMap<TabletId, TabletWrites>,
     mode: Mode,
-) -> Result<(), TxnError> {
+) -> Result<()> {
     let (wait, key) = (txn.state().wait, CatalogVersion::key());
     let mut writes: BTreeMap<_, _> = parts
         .iter()

@@ -14,7 +14,7 @@ use meridian_truetime::Timestamp;
 use super::Window;
 use super::commit::pin_catalog;
 use super::holder::Pin;
-use crate::api::{Committed, TxnError, TxnId};
+use crate::api::{Committed, Result, TxnError, TxnId};
 use crate::gateway::Node;
 use crate::gateway::rpc::{Effect, ask};
 use crate::gateway::transaction::Transaction;
@@ -26,12 +26,7 @@ const WINDOW: Duration = Duration::from_millis(200);
 
 impl Window {
     /// Called by the coordinator to ask the gateway for a window above `above`.
-    pub(crate) async fn extend(
-        self,
-        node: &Node,
-        txn: TxnId,
-        above: Timestamp,
-    ) -> Result<Self, TxnError> {
+    pub(crate) async fn extend(self, node: &Node, txn: TxnId, above: Timestamp) -> Result<Self> {
         let request = Request::Catalog(CatalogRequest::Extend { txn, above });
         ask(node, self.gateway, SYSTEM_TABLET, request, Effect::Repeatable).await
     }
@@ -39,11 +34,11 @@ impl Window {
 
 /// Runs a two-phase commit with an initial [`Window`], and serves the coordinator's requests for
 /// later ones until it ends.
-pub(crate) async fn commit_in_windows<'t, F: Future<Output = Result<Committed, TxnError>>>(
+pub(crate) async fn commit_in_windows<'t, F: Future<Output = Result<Committed>>>(
     txn: &'t Transaction,
     first: Option<Pin<'t>>,
     commit: impl FnOnce(Option<Window>) -> F,
-) -> Result<Committed, TxnError> {
+) -> Result<Committed> {
     let Some(mut first) = first else { return commit(None).await };
     let mut requests = txn.node.spanner().catalog.listen(txn.id());
     let (window, mut pins) = (open_window(txn, &mut first), vec![first]);

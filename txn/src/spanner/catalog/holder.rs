@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::lease::{Lease, Ticket};
 use super::{HolderId, Window};
-use crate::api::{CatalogVersion, Committed, TxnError, TxnId};
+use crate::api::{CatalogVersion, Committed, Result, TxnError, TxnId};
 use crate::gateway::Node;
 use crate::gateway::engine::CatalogVersions;
 use crate::gateway::routing::ask_leader;
@@ -51,7 +51,7 @@ impl Pin<'_> {
         self.holder.lease.send_modify(|lease| lease.shorten(&mut self.ticket, until));
     }
 
-    pub(crate) fn end(self, outcome: &Result<Committed, TxnError>) {
+    pub(crate) fn end(self, outcome: &Result<Committed>) {
         if !matches!(outcome, Err(TxnError::Unknown { .. })) {
             let at = outcome.as_ref().ok().map(|committed| committed.at);
             self.holder.lease.send_modify(|lease| lease.end_commit(self.ticket, at));
@@ -90,7 +90,7 @@ impl LeaseHolder {
 
     /// Asks the system tablet's leader for the current catalog version and a lease. With `waits`,
     /// the leader first waits for a catalog change that is committing.
-    pub(super) async fn renew(&self, node: &Node, waits: bool) -> Result<CatalogVersion, TxnError> {
+    pub(super) async fn renew(&self, node: &Node, waits: bool) -> Result<CatalogVersion> {
         let epoch = self.lease.borrow().epoch();
         let request = Request::Catalog(CatalogRequest::Renew { holder: self.id, waits });
         let (version, until): (_, Option<Timestamp>) =
@@ -111,7 +111,7 @@ impl LeaseHolder {
         node: &Node,
         holder: HolderId,
         revokes: bool,
-    ) -> Result<Option<Timestamp>, TxnError> {
+    ) -> Result<Option<Timestamp>> {
         if holder != self.id {
             let reason = "the holder of the catalog lease has restarted".to_owned();
             return Err(TxnError::Unavailable { tablet: SYSTEM_TABLET, reason });
@@ -130,7 +130,7 @@ impl LeaseHolder {
     }
 
     /// Passes a coordinator's request to the transaction, if that still waits for its commit.
-    pub(crate) async fn extend(&self, txn: TxnId, above: Timestamp) -> Result<Window, TxnError> {
+    pub(crate) async fn extend(&self, txn: TxnId, above: Timestamp) -> Result<Window> {
         let (reply, window) = oneshot::channel();
         let commit = lock(&self.commits).get(&txn).cloned().ok_or(TxnError::Conflict)?;
         commit.send((above, reply)).map_err(|_| TxnError::Conflict)?;
@@ -155,18 +155,18 @@ impl CatalogVersions for LeaseHolder {
         self.held(node.clock().now().latest)
     }
 
-    async fn catalog_version(&self, node: &Node, _: Moment) -> Result<CatalogVersion, TxnError> {
+    async fn catalog_version(&self, node: &Node, _: Moment) -> Result<CatalogVersion> {
         match self.recent_catalog_version(node, true) {
             Some(version) => Ok(version),
             None => self.renew(node, false).await,
         }
     }
 
-    async fn renew_catalog_version(&self, node: &Node) -> Result<CatalogVersion, TxnError> {
+    async fn renew_catalog_version(&self, node: &Node) -> Result<CatalogVersion> {
         self.renew(node, false).await
     }
 
-    async fn prepare_catalog_change(&self, node: &Node) -> Result<CatalogVersion, TxnError> {
+    async fn prepare_catalog_change(&self, node: &Node) -> Result<CatalogVersion> {
         loop {
             let request = Request::Catalog(CatalogRequest::AwaitSilent { from: self.id });
             match ask_leader(node, SYSTEM_TABLET, request, Effect::Repeatable).await {
@@ -178,4 +178,4 @@ impl CatalogVersions for LeaseHolder {
 }
 
 /// A coordinator's request for a window above a timestamp.
-pub(super) type Extension = (Timestamp, oneshot::Sender<Result<Window, TxnError>>);
+pub(super) type Extension = (Timestamp, oneshot::Sender<Result<Window>>);

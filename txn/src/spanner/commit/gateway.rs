@@ -11,7 +11,7 @@ use super::rpc::release_locks;
 use super::staged::gateway::TabletWrites;
 use super::two_phase::messages::Part;
 use super::{one_entry, one_phase, read_only, staged, two_phase};
-use crate::api::{CatalogAccess, CommitPath, Committed, OwnWrites, TxnError};
+use crate::api::{CatalogAccess, CommitPath, Committed, OwnWrites, Result, TxnError};
 use crate::gateway::Node;
 use crate::gateway::routing::ask_leader;
 use crate::gateway::rpc::Effect;
@@ -27,11 +27,7 @@ use crate::tablets::map::SYSTEM_TABLET;
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Commits a transaction whose buffered writes have `size` bytes.
-pub(crate) async fn commit(
-    txn: &Transaction,
-    writes: OwnWrites,
-    size: usize,
-) -> Result<Committed, TxnError> {
+pub(crate) async fn commit(txn: &Transaction, writes: OwnWrites, size: usize) -> Result<Committed> {
     if size > txn.node.chunk_bytes || matches!(writes.spilled(), Ok(Some(_))) {
         // A large commit is expensive to repeat, so it must not fail because of an outdated tablet map.
         let _ = txn.node.refresh_directory().await;
@@ -76,7 +72,7 @@ async fn run_path<'t>(
     mut parts: Vec<Part>,
     latest: Timestamp,
     pin: Option<Pin<'t>>,
-) -> Result<Committed, TxnError> {
+) -> Result<Committed> {
     let path = choose_path(&txn.node, &parts);
     // One-entry commit is reported only once the coordinator confirms it.
     txn.state().path = if path == CommitPath::OneEntry { CommitPath::TwoPhase } else { path };
@@ -105,7 +101,7 @@ async fn run_path<'t>(
 async fn secure_leases<'t>(
     txn: &'t Transaction,
     writes: &mut BTreeMap<TabletId, TabletWrites>,
-) -> Result<(Timestamp, Option<Pin<'t>>), TxnError> {
+) -> Result<(Timestamp, Option<Pin<'t>>)> {
     let alters = !txn.state().fences.is_empty();
     let is_written =
         |(inline, staged): &TabletWrites| alters || !inline.is_empty() || staged.is_some();

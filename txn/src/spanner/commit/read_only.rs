@@ -4,7 +4,7 @@
 use futures::future::join_all;
 use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
 
-use crate::api::{Committed, LockEpoch, Phases, TxnError, TxnId};
+use crate::api::{Committed, LockEpoch, Phases, Result, TxnError, TxnId};
 use crate::failpoints;
 use crate::gateway::rpc::Effect;
 use crate::gateway::transaction::Transaction;
@@ -12,7 +12,7 @@ use crate::spanner::leader::Leader;
 use crate::spanner::requests::Request;
 
 /// The gateway's side. The transaction must be serialized at or below `latest`.
-pub(super) async fn commit(txn: &Transaction, latest: Timestamp) -> Result<Committed, TxnError> {
+pub(super) async fn commit(txn: &Transaction, latest: Timestamp) -> Result<Committed> {
     let (env, epochs) = (txn.node.env(), txn.held.granted());
     env.reach(failpoints::CONFIRMS).await;
     // It is serialized after all that it has read, and after all commits from before its start.
@@ -39,7 +39,7 @@ pub(crate) async fn release(
     txn: TxnId,
     held: Option<LockEpoch>,
     at: Timestamp,
-) -> Result<(), TxnError> {
+) -> Result<()> {
     if leader.participant().is_in_doubt(txn) {
         // The transaction has voted here, so only its coordinator may end it.
         return Ok(());

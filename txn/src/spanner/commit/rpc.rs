@@ -7,7 +7,7 @@ use meridian_storage::TabletId;
 use meridian_truetime::{EnvironmentExt, Timestamp};
 
 use super::two_phase::messages::{Anchor, TxnStatus};
-use crate::api::{Committed, TxnError, TxnId};
+use crate::api::{Committed, Result, TxnId};
 use crate::gateway::routing::ask_leader;
 use crate::gateway::rpc::Effect;
 use crate::gateway::transaction::Transaction;
@@ -19,7 +19,7 @@ pub(super) async fn request_commit(
     txn: &Transaction,
     tablet: TabletId,
     request: Request,
-) -> Result<Committed, TxnError> {
+) -> Result<Committed> {
     let (committed, took) = txn.ask::<Committed>(tablet, request, Effect::Once).await?;
     txn.waited(committed.lock_wait);
     let round_trip = took.saturating_sub(committed.phases.total());
@@ -29,11 +29,7 @@ pub(super) async fn request_commit(
 }
 
 /// Sends an idempotent request that has no result to a tablet's leader.
-pub(crate) fn send(
-    node: &Node,
-    tablet: TabletId,
-    request: Request,
-) -> BoxFuture<'_, Result<(), TxnError>> {
+pub(crate) fn send(node: &Node, tablet: TabletId, request: Request) -> BoxFuture<'_, Result<()>> {
     Box::pin(ask_leader(node, tablet, request, Effect::Repeatable))
 }
 
@@ -52,11 +48,7 @@ pub(crate) fn release_locks(txn: &Transaction, tablets: impl IntoIterator<Item =
 }
 
 /// Asks for a transaction's outcome, at the tablet that now contains its anchor.
-pub(crate) async fn check_status(
-    node: &Node,
-    txn: TxnId,
-    anchor: &Anchor,
-) -> Result<TxnStatus, TxnError> {
+pub(crate) async fn check_status(node: &Node, txn: TxnId, anchor: &Anchor) -> Result<TxnStatus> {
     let tablet = tablet_map::coordinator_of(node, anchor).await?;
     let request = Request::CheckStatus { tablet, txn, anchor: anchor.clone() };
     ask_leader(node, tablet, request, Effect::Repeatable).await

@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use meridian_truetime::Moment;
 use tokio::sync::oneshot;
 
-use crate::api::{TxnError, TxnId};
+use crate::api::{Result, TxnError, TxnId};
 use crate::spanner::commit::two_phase::coordinator::{Coordinator, Effect};
 use crate::spanner::commit::two_phase::messages::{Commit, Vote};
 use crate::sync::lock;
@@ -48,11 +48,7 @@ impl CoordinatorDriver {
     }
 
     /// Registers a commit request. The receiver gets the intersection of all votes, or the reason to abort.
-    pub(crate) fn begin(
-        &self,
-        commit: &Commit,
-        now: Moment,
-    ) -> Result<oneshot::Receiver<Vote>, TxnError> {
+    pub(crate) fn begin(&self, commit: &Commit, now: Moment) -> Result<oneshot::Receiver<Vote>> {
         let (txn, mut state) = (commit.part.txn.id, lock(&self.0));
         if state.is_closed {
             return Err(TxnError::Conflict);

@@ -11,7 +11,7 @@ use meridian_truetime::events::Event;
 use meridian_truetime::{Env, EnvironmentExt, Moment, Timestamp};
 use tokio::sync::oneshot;
 
-use crate::api::{Lock, LockEpoch, Mode, Mutation, TxnError, TxnId, TxnMeta};
+use crate::api::{Lock, LockEpoch, Mode, Mutation, Result, TxnError, TxnId, TxnMeta};
 use crate::spanner::locks::{Effect, LockTable, RequestId, WaitPolicy};
 use crate::sync::lock;
 use crate::waits::{Cause, Span};
@@ -166,7 +166,7 @@ impl Locks {
         range: KeyRange,
         mode: Mode,
         policy: WaitPolicy,
-    ) -> Result<LockEpoch, TxnError> {
+    ) -> Result<LockEpoch> {
         let (request, epoch, granted, blocked) = {
             let (now, mut state) = (self.env.moment(), lock(&self.state));
             let before = state.holders.get(&stamp.id).copied();
@@ -202,8 +202,8 @@ impl Locks {
     pub(crate) async fn with_timeout<T: Send>(
         &self,
         wait: Duration,
-        request: impl Future<Output = Result<T, TxnError>> + Send,
-    ) -> Result<T, TxnError> {
+        request: impl Future<Output = Result<T>> + Send,
+    ) -> Result<T> {
         self.env.timeout(wait.min(MAX_WAIT), request).await.unwrap_or(Err(TxnError::Locked))
     }
 
@@ -343,7 +343,7 @@ mod tests {
         txn: u64,
         held: Option<LockEpoch>,
         key: u8,
-    ) -> Option<Result<LockEpoch, TxnError>> {
+    ) -> Option<Result<LockEpoch>> {
         let range = KeyRange::point(vec![key]);
         let asking = (stamp(txn), held);
         locks.acquire(asking, range, Mode::Exclusive, WaitPolicy::Wait).now_or_never()

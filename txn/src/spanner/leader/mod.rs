@@ -49,7 +49,7 @@ use super::commit::two_phase::participant::{InDoubt, Outcomes, Participant};
 use super::locks::WaitPolicy;
 use super::tablet::context::TabletContext;
 use super::tablet::state::Event;
-use crate::api::{LockEpoch, Mode, TxnError, TxnId, TxnMeta};
+use crate::api::{LockEpoch, Mode, Result, TxnError, TxnId, TxnMeta};
 use crate::sync::lock;
 
 /// The components of a tablet's leader.
@@ -113,7 +113,7 @@ impl Leader {
         mut held: Option<LockEpoch>,
         wanted: Vec<(KeyRange, Mode)>,
         policy: WaitPolicy,
-    ) -> Result<LockEpoch, TxnError> {
+    ) -> Result<LockEpoch> {
         let skips_check = wanted.is_empty() && mutants::is("read-locks-unconfirmed");
         for (range, mode) in wanted {
             let request = self.locks.acquire((txn, held), range, mode, policy);
@@ -127,7 +127,7 @@ impl Leader {
         &self,
         part: &Part,
         coordinator: TabletId,
-    ) -> Result<LockEpoch, TxnError> {
+    ) -> Result<LockEpoch> {
         let wanted = write_locks(&part.mutations).into_iter().map(|it| (it, Mode::Exclusive));
         let request = self.acquire(part.txn, part.held, wanted.collect(), WaitPolicy::Wait);
         let (txn, contention) = (part.txn.id, Contention::WaitsIn(self.context.id));
@@ -176,7 +176,7 @@ impl Leader {
     }
 
     /// Passes the decisions in the tablet's replicated state to the coordinator.
-    pub(crate) fn load_decisions(&self) -> Result<(), TxnError> {
+    pub(crate) fn load_decisions(&self) -> Result<()> {
         for decided in log::all_decisions(self.context.id, &self.context.data.snapshot()?)? {
             self.coordinator.with(|it| it.remember(decided, false));
         }
@@ -184,7 +184,7 @@ impl Leader {
     }
 
     /// Whether the tablet is still needed to complete a transaction, and so must not be removed.
-    pub(crate) fn has_unresolved(&self) -> Result<bool, TxnError> {
+    pub(crate) fn has_unresolved(&self) -> Result<bool> {
         let is_in_doubt = self.participant().has_in_doubt();
         Ok(is_in_doubt
             || self.coordinator.with(|it| it.has_unresolved())
@@ -193,7 +193,7 @@ impl Leader {
 
     /// A snapshot of the data, in which `ranges` also show committed writes whose outcome is not
     /// logged yet.
-    pub(crate) fn view(&self, ranges: &[KeyRange]) -> Result<DataSnapshot, TxnError> {
+    pub(crate) fn view(&self, ranges: &[KeyRange]) -> Result<DataSnapshot> {
         // Collect those writes before taking the snapshot, so that one that is applied in between
         // is not missed.
         let released = self.participant().released_in(ranges);
@@ -221,7 +221,7 @@ impl Leader {
         at: Timestamp,
         command: Command,
         link: Option<TabletId>,
-    ) -> Result<Proposal, TxnError> {
+    ) -> Result<Proposal> {
         let outcomes = self.participant().piggyback(at, |it| command.may_depend_on(it));
         let delivered = self.deliveries.take_delivered();
         let extras = Extras { outcomes, delivered, unlink: Vec::new(), link };
@@ -229,7 +229,7 @@ impl Leader {
     }
 
     /// Logs outcomes in an entry of their own, and waits until it is applied.
-    pub(crate) async fn log_outcomes(&self, outcomes: Outcomes) -> Result<(), TxnError> {
+    pub(crate) async fn log_outcomes(&self, outcomes: Outcomes) -> Result<()> {
         let prepared = outcomes.prepared.iter().map(|(_, at)| *at);
         let last = prepared.chain(outcomes.unlogged.iter().map(|writes| writes.at)).max();
         let in_order = self.term.log_order.lock().await;

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use tokio::sync::{OwnedRwLockReadGuard, RwLock, RwLockWriteGuard};
 
-use crate::api::{TxnError, TxnId};
+use crate::api::{Result, TxnError, TxnId};
 use crate::sync::lock;
 
 /// While this guard exists, the tablet is not split or frozen.
@@ -27,7 +27,7 @@ impl SplitLatch {
 
     /// Takes the latch in shared mode during a new leader's recovery. This never waits, because no
     /// split can be running yet.
-    pub(crate) fn share_during_recovery(&self) -> Result<SharedLatch, TxnError> {
+    pub(crate) fn share_during_recovery(&self) -> Result<SharedLatch> {
         let latch = Arc::clone(&self.latch).try_read_owned();
         latch.map_err(|_| TxnError::Internal("a split began during recovery".to_owned()))
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use meridian_replication::{ProposeError, Submitted};
 use meridian_truetime::{EnvironmentExt, Timestamp};
 
-use crate::api::{TxnError, decode, encode};
+use crate::api::{Result, TxnError, decode, encode};
 use crate::spanner::command::{Command, Outcome};
 use crate::spanner::tablet::context::TabletContext;
 
@@ -21,7 +21,7 @@ const MAX_ENTRY_BYTES: usize = 60 << 20;
 /// A command that was handed to Raft, which may have refused it already.
 pub(crate) type Proposal = Result<Submitted, ProposeError>;
 
-pub(crate) fn check_entry_size(size: usize) -> Result<(), TxnError> {
+pub(crate) fn check_entry_size(size: usize) -> Result<()> {
     let limit = MAX_ENTRY_BYTES;
     if size > limit { Err(TxnError::TooLarge { size, limit }) } else { Ok(()) }
 }
@@ -43,7 +43,7 @@ impl Term {
 
     /// Ensures that the lease covers both the present and `at`, so that later leaders stay above `at`
     /// (Spanner, section 4.1.2). Waits briefly for a renewal if needed. Returns the lease's expiry.
-    pub(crate) async fn reserve(&self, at: Timestamp) -> Result<Timestamp, TxnError> {
+    pub(crate) async fn reserve(&self, at: Timestamp) -> Result<Timestamp> {
         let context @ TabletContext { replica, env, .. } = &*self.context;
         let began = env.moment();
         loop {
@@ -66,7 +66,7 @@ impl Term {
     }
 
     /// Appends a command to the log, without waiting for its replication.
-    pub(crate) async fn propose(&self, command: &Command) -> Result<Proposal, TxnError> {
+    pub(crate) async fn propose(&self, command: &Command) -> Result<Proposal> {
         Ok(self.context.replica.submit(self.number, encode(command)?.into()).await)
     }
 
@@ -81,7 +81,7 @@ impl Term {
     }
 
     /// Waits until a proposal is applied. The outer error comes from Raft, the inner from the state machine.
-    pub(crate) async fn applied(&self, proposal: Proposal) -> Result<Outcome, TxnError> {
+    pub(crate) async fn applied(&self, proposal: Proposal) -> Result<Outcome> {
         let submitted = proposal.map_err(|error| self.translate(error))?;
         let _span = self.context.majority_span();
         decode(&submitted.outcome().await.map_err(|error| self.translate(error))?)

@@ -10,7 +10,7 @@ use meridian_truetime::Timestamp;
 use tokio::sync::watch;
 
 use super::read_leases::ReadLeases;
-use crate::api::{TxnError, TxnId};
+use crate::api::{Result, TxnId};
 use crate::spanner::commit::two_phase::messages::Writes;
 use crate::spanner::tablet::context::TabletContext;
 use crate::spanner::timestamps::TabletTimestamps;
@@ -91,7 +91,7 @@ impl Timestamps {
     pub(crate) async fn wait_until(
         &self,
         mut is_met: impl FnMut(&TabletTimestamps) -> bool + Send,
-    ) -> Result<(), TxnError> {
+    ) -> Result<()> {
         let (mut changes, mut terms) =
             (self.changed.subscribe(), self.context.serving_term.subscribe());
         while !is_met(&self.allocator()) {
@@ -105,7 +105,7 @@ impl Timestamps {
     }
 
     /// Waits until no write at or below `at` is pending.
-    pub(crate) async fn await_visible(&self, at: Timestamp) -> Result<(), TxnError> {
+    pub(crate) async fn await_visible(&self, at: Timestamp) -> Result<()> {
         self.wait_until(|allocator| allocator.visible() >= at).await
     }
 }

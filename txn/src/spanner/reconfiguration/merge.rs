@@ -8,7 +8,7 @@ use meridian_replication::TabletDescriptor;
 use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::{Timestamp, wait_until_after};
 
-use crate::api::{ReadSet, TxnError};
+use crate::api::{ReadSet, Result, TxnError};
 use crate::gateway::Node;
 use crate::gateway::routing::ask_leader;
 use crate::gateway::rpc::Effect;
@@ -29,7 +29,7 @@ pub(super) async fn complete_merge(
     tablet: &Tablet,
     state: &State,
     Frozen { into, left: wanted }: Frozen,
-) -> Result<(), TxnError> {
+) -> Result<()> {
     let right = &state.descriptor;
     // The neighbour may already have absorbed this tablet, and then been merged into another
     // itself.
@@ -90,7 +90,7 @@ pub(super) async fn complete_merge(
 }
 
 /// Records in the tablet map that a tablet was merged into another.
-async fn record_merge(node: &Arc<Node>, tablet: TabletId, into: TabletId) -> Result<(), TxnError> {
+async fn record_merge(node: &Arc<Node>, tablet: TabletId, into: TabletId) -> Result<()> {
     let gone = directory_gone(tablet, Some(into))?;
     write_system(node, ReadSet::default(), vec![gone]).await?;
     node.tablet_map.learn([DirectoryRow::Gone { tablet, into: Some(into) }]);
@@ -103,7 +103,7 @@ async fn copy_rows(
     tablet: TabletId,
     content: Content,
     range: &KeyRange,
-) -> Result<u64, TxnError> {
+) -> Result<u64> {
     let view = node.storage.data.snapshot()?;
     let mut rows = view.versions(range)?.peekable();
     let mut part = 0;

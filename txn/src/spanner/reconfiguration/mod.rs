@@ -20,7 +20,7 @@ use super::command::Command;
 use super::commit;
 use super::requests::Request;
 use super::tablet::{Event, State, Tablet, commands};
-use crate::api::{ReadSet, TxnError};
+use crate::api::{ReadSet, Result, TxnError};
 use crate::gateway::Node;
 use crate::gateway::system_writes::write_system;
 use crate::sync::lock;
@@ -111,7 +111,7 @@ pub(crate) fn reconfigure(node: &Arc<Node>, tablet: Tablet) {
     });
 }
 
-async fn step(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result<(), TxnError> {
+async fn step(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result<()> {
     if state.retired {
         return Ok(());
     }
@@ -140,7 +140,7 @@ async fn step(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result<(), Tx
 /// Retires a tablet whose table was dropped before the garbage collection horizon. It first waits
 /// until all participants have acknowledged its commit decisions. Nodes then see in the tablet map
 /// that it is gone, and remove their replicas.
-async fn retire_dropped(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result<(), TxnError> {
+async fn retire_dropped(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result<()> {
     let id = state.descriptor.id;
     let give_up = node.env().moment().plus(CATCH_UP_TIMEOUT);
     while tablet.leader().await?.has_unresolved()? {

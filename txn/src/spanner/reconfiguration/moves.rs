@@ -8,7 +8,7 @@ use std::time::Duration;
 use meridian_storage::NodeId;
 use meridian_truetime::EnvironmentExt;
 
-use crate::api::TxnError;
+use crate::api::{Result, TxnError};
 use crate::gateway::Node;
 use crate::spanner::layout;
 use crate::spanner::tablet::{State, Tablet};
@@ -25,11 +25,7 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) const CATCH_UP_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Makes one change to the Raft group's members, towards the target.
-pub(super) async fn move_replicas(
-    node: &Arc<Node>,
-    tablet: &Tablet,
-    state: &State,
-) -> Result<(), TxnError> {
+pub(super) async fn move_replicas(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result<()> {
     let descriptor = &state.descriptor;
     let target = state.target.clone().unwrap_or_else(|| Target::of(descriptor));
     let unavailable = |error: meridian_replication::ProposeError| TxnError::Unavailable {
@@ -91,7 +87,7 @@ pub(super) async fn move_replicas(
 }
 
 /// Waits until these replicas have nearly all of the log.
-async fn await_catch_up(node: &Node, tablet: &Tablet, replicas: &[NodeId]) -> Result<(), TxnError> {
+async fn await_catch_up(node: &Node, tablet: &Tablet, replicas: &[NodeId]) -> Result<()> {
     let give_up = node.env().moment().plus(CATCH_UP_TIMEOUT);
     let target = || tablet.machine().state().and_then(|state| state.target);
     let first_target = target();

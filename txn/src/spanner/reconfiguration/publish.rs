@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use meridian_replication::TabletDescriptor;
 
-use crate::api::{ReadAt, ReadSet, Row, TxnError};
+use crate::api::{ReadAt, ReadSet, Result, Row, TxnError};
 use crate::gateway::system_writes::write_system;
 use crate::gateway::{Node, membership};
 use crate::spanner::command::Command;
@@ -15,10 +15,7 @@ use crate::tablets::map::{
 use crate::tablets::membership::Membership;
 
 /// Records the system tablet's descriptor in the membership, unless that has it or a newer one.
-pub(super) async fn publish_system(
-    node: &Node,
-    descriptor: &TabletDescriptor,
-) -> Result<(), TxnError> {
+pub(super) async fn publish_system(node: &Node, descriptor: &TabletDescriptor) -> Result<()> {
     let is_behind = |membership: &Membership| {
         membership.system.as_ref().is_none_or(|known| known.generation < descriptor.generation)
     };
@@ -40,7 +37,7 @@ pub(super) async fn publish_descriptor(
     node: &Arc<Node>,
     tablet: &Tablet,
     state: &State,
-) -> Result<(), TxnError> {
+) -> Result<()> {
     loop {
         match try_publish(node, tablet, state).await {
             // After a split, the two tablets' updates conflict. Retry at once, because the map has
@@ -51,7 +48,7 @@ pub(super) async fn publish_descriptor(
     }
 }
 
-async fn try_publish(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result<(), TxnError> {
+async fn try_publish(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result<()> {
     let id = state.descriptor.id;
     if tablet.published() >= Some(state.descriptor.generation) {
         return Ok(());

@@ -24,7 +24,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::state::State;
-use crate::api::{Mutation, ReadSet, TxnError, decode, encode};
+use crate::api::{Mutation, ReadSet, Result, TxnError, decode, encode};
 use crate::spanner::command::Outcome;
 use crate::spanner::ownership::Ownership;
 
@@ -164,10 +164,7 @@ pub(crate) fn record<T: Serialize>(value: &T) -> Vec<u8> {
 }
 
 /// Reads all records whose names start with `prefix`.
-pub(crate) fn read_all<T: DeserializeOwned>(
-    prefix: &[u8],
-    view: &DataSnapshot,
-) -> Result<Vec<T>, TxnError> {
+pub(crate) fn read_all<T: DeserializeOwned>(prefix: &[u8], view: &DataSnapshot) -> Result<Vec<T>> {
     view.records(prefix)?.map(|record| decode(&record?.1)).collect()
 }
 

@@ -9,7 +9,7 @@ use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
 use super::handle::Tablet;
 use super::reads;
 use crate::api::{
-    CatalogVersion, Grant, LockEpoch, Mode, ReadAt, TabletRead, TxnError, TxnId, TxnLock,
+    CatalogVersion, Grant, LockEpoch, Mode, ReadAt, Result, TabletRead, TxnError, TxnId, TxnLock,
 };
 use crate::gateway::Node;
 use crate::gateway::rpc::{Effect, ask};
@@ -33,12 +33,12 @@ fn version_row() -> KeyRange {
     KeyRange::point(CatalogVersion::key())
 }
 
-fn version_in(read: &TabletRead) -> Result<CatalogVersion, TxnError> {
+fn version_in(read: &TabletRead) -> Result<CatalogVersion> {
     let row = read.snapshot.get(&CatalogVersion::key(), read.at)?;
     Ok(row.map(|row| CatalogVersion(row.ts)).unwrap_or_default())
 }
 
-async fn catalog_version(tablet: &Tablet) -> Result<CatalogVersion, TxnError> {
+async fn catalog_version(tablet: &Tablet) -> Result<CatalogVersion> {
     version_in(
         &reads::snapshot(tablet, ReadAt::strong(tablet.context.clock.now()), &version_row())
             .await?,
@@ -50,7 +50,7 @@ pub(crate) async fn renew_lease(
     tablet: &Tablet,
     holder: HolderId,
     waits: bool,
-) -> Result<(CatalogVersion, Option<Timestamp>), TxnError> {
+) -> Result<(CatalogVersion, Option<Timestamp>)> {
     let (leader, env) = (tablet.leader().await?, &tablet.context.env);
     let deadline = env.moment().plus(RENEWAL_WAIT);
     loop {
@@ -79,7 +79,7 @@ pub(crate) async fn await_silent_holders(
     tablet: &Tablet,
     node: &Node,
     from: HolderId,
-) -> Result<CatalogVersion, TxnError> {
+) -> Result<CatalogVersion> {
     let leader = tablet.leader().await?;
     let wait = async {
         if let Step::Revoke(mut live) = outwait_silent(node, &leader).await {
@@ -100,7 +100,7 @@ pub(crate) async fn lock_version(
     mut lock: TxnLock,
     writes: Vec<KeyRange>,
     wounds: bool,
-) -> Result<(Grant, CatalogVersion), TxnError> {
+) -> Result<(Grant, CatalogVersion)> {
     let (env, wait) = (&tablet.context.env, lock.wait);
     let (leader, asked) = (tablet.leader().await?, env.moment());
     let _span = Span::of(Cause::Lock);
@@ -135,7 +135,7 @@ async fn end_catalog_leases(
     node: &Node,
     leader: &Leader,
     (txn, hold): (TxnId, LockEpoch),
-) -> Result<Timestamp, TxnError> {
+) -> Result<Timestamp> {
     loop {
         {
             let mut leases = lock(&leader.catalog_leases);

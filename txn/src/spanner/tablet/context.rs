@@ -10,7 +10,7 @@ use meridian_truetime::{Env, EnvironmentExt, Timestamp, TrueTime};
 use tokio::sync::{oneshot, watch};
 
 use super::machine::TabletMachine;
-use crate::api::{CommitProtocol, TxnError};
+use crate::api::{CommitProtocol, Result, TxnError};
 use crate::gateway::{Node, rpc};
 use crate::spanner::timestamp_policy;
 use crate::tablets::autosplit::load::Meter;
@@ -53,7 +53,7 @@ impl TabletContext {
     }
 
     /// The node, unless it has stopped.
-    pub(crate) fn node(&self) -> Result<Arc<Node>, TxnError> {
+    pub(crate) fn node(&self) -> Result<Arc<Node>> {
         self.node.upgrade().ok_or_else(|| self.not_leader(None))
     }
 
@@ -85,8 +85,8 @@ impl TabletContext {
     /// request is canceled. A proposed entry cannot be withdrawn.
     pub(crate) async fn run_detached<T: Send + 'static>(
         &self,
-        work: impl Future<Output = Result<T, TxnError>> + Send + 'static,
-    ) -> Result<T, TxnError> {
+        work: impl Future<Output = Result<T>> + Send + 'static,
+    ) -> Result<T> {
         let (done, outcome) = oneshot::channel();
         self.env.spawn(waits::inherit(async move {
             let _ = done.send(work.await);

@@ -12,7 +12,7 @@ use meridian_truetime::{EnvironmentExt, Timestamp};
 
 use super::context::TabletContext;
 use super::machine::TabletMachine;
-use crate::api::{Lock, TxnError, TxnId, TxnMeta};
+use crate::api::{Lock, Result, TxnError, TxnId, TxnMeta};
 use crate::spanner::leader::Leader;
 use crate::spanner::leader::admission::{Admitted, DRAIN_POLL, Draining};
 use crate::sync::lock;
@@ -124,7 +124,7 @@ impl Tablet {
     }
 
     /// The leader's state for the current term. Waits while this replica is taking over or recovering.
-    pub(crate) async fn leader(&self) -> Result<Arc<Leader>, TxnError> {
+    pub(crate) async fn leader(&self) -> Result<Arc<Leader>> {
         let context = &self.context;
         let mut changes = context.serving_term.subscribe();
         loop {
@@ -146,7 +146,7 @@ impl Tablet {
 
     /// [`Self::leader`] for a request that takes locks. It fails during a leadership transfer, which
     /// would drop the locks, and while the leader cannot commit because it lacks a quorum.
-    pub(crate) async fn stable_leader(&self) -> Result<Arc<Leader>, TxnError> {
+    pub(crate) async fn stable_leader(&self) -> Result<Arc<Leader>> {
         let leader = self.leader().await?;
         if let Some(to) = self.replica().transfer_target(leader.term.number) {
             return Err(self.context.not_leader(Some(to)));
@@ -158,7 +158,7 @@ impl Tablet {
     }
 
     /// [`Self::stable_leader`], but a new transaction waits while the tablet is being drained.
-    pub(crate) async fn admit(&self, txn: TxnMeta) -> Result<(Arc<Leader>, Admitted), TxnError> {
+    pub(crate) async fn admit(&self, txn: TxnMeta) -> Result<(Arc<Leader>, Admitted)> {
         loop {
             let leader = self.stable_leader().await?;
             if let Some(admitted) = leader.admit(txn.id, txn.age.began) {
@@ -170,7 +170,7 @@ impl Tablet {
 
     /// [`Self::leader`], but a vote for an unknown transaction waits while the tablet is being drained.
     /// Its commit request will go to the next leader, so the vote must go there too.
-    pub(crate) async fn admit_vote(&self, txn: TxnId) -> Result<(Arc<Leader>, Admitted), TxnError> {
+    pub(crate) async fn admit_vote(&self, txn: TxnId) -> Result<(Arc<Leader>, Admitted)> {
         loop {
             let leader = self.leader().await?;
             if let Some(admitted) = leader.admit(txn, Timestamp::MAX) {
@@ -205,7 +205,7 @@ impl Tablet {
     }
 
     /// Confirms with a majority that this replica is the leader.
-    pub(crate) async fn confirm(&self) -> Result<(), TxnError> {
+    pub(crate) async fn confirm(&self) -> Result<()> {
         self.leader().await?;
         let _span = self.context.majority_span();
         self.replica().confirm().await.map(drop).map_err(|error| match error {
@@ -215,9 +215,7 @@ impl Tablet {
     }
 
     /// The current descriptor, and the tablets that were merged into this one.
-    pub(crate) async fn describe(
-        &self,
-    ) -> Result<(TabletDescriptor, BTreeSet<TabletId>), TxnError> {
+    pub(crate) async fn describe(&self) -> Result<(TabletDescriptor, BTreeSet<TabletId>)> {
         self.confirm().await?;
         match self.machine().state() {
             Some(state) if !state.retired => Ok((state.descriptor, state.absorbed)),
@@ -226,7 +224,7 @@ impl Tablet {
     }
 
     /// Whether a node's replica is a member of the group, or is about to become one.
-    pub(crate) async fn wants(&self, on: NodeId) -> Result<bool, TxnError> {
+    pub(crate) async fn wants(&self, on: NodeId) -> Result<bool> {
         let (descriptor, _) = self.describe().await?;
         let target = self.machine().state().and_then(|state| state.target);
         let is_target =
@@ -236,7 +234,7 @@ impl Tablet {
     }
 
     /// The current descriptor, with the tablet's size and load.
-    pub(crate) async fn measure(&self) -> Result<(TabletDescriptor, TabletStats), TxnError> {
+    pub(crate) async fn measure(&self) -> Result<(TabletDescriptor, TabletStats)> {
         let (descriptor, _) = self.describe().await?;
         let unmeasured = || self.context.unavailable("it was not measured yet");
         Ok((descriptor, self.meter().stats().ok_or_else(unmeasured)?))
@@ -254,7 +252,7 @@ impl Tablet {
     }
 
     /// Transfers leadership to the replica on `to`, and waits until this replica follows it.
-    pub(crate) async fn transfer(&self, to: NodeId) -> Result<(), TxnError> {
+    pub(crate) async fn transfer(&self, to: NodeId) -> Result<()> {
         self.leader().await?;
         let TabletContext { replica, env, .. } = &*self.context;
         if to == replica.node() {

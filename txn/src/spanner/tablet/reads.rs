@@ -15,7 +15,7 @@ use meridian_truetime::{EnvironmentExt, MAX_EPSILON, Timestamp, mutants, wait_un
 
 use super::context::TabletContext;
 use super::handle::Tablet;
-use crate::api::{LeasedRead, ReadAt, SOON, TabletRead, TxnError, TxnLock};
+use crate::api::{LeasedRead, ReadAt, Result, SOON, TabletRead, TxnError, TxnLock};
 use crate::failpoints;
 use crate::spanner::leader::Leader;
 use crate::spanner::leader::locks::wait_policy;
@@ -31,7 +31,7 @@ pub(crate) async fn locked(
     tablet: &Tablet,
     request: TxnLock,
     ranges: Vec<KeyRange>,
-) -> Result<TabletRead, TxnError> {
+) -> Result<TabletRead> {
     let TabletContext { env, machine, .. } = &*tablet.context;
     let TxnLock { stamp, mode, held, wait, .. } = request;
     let (leader, _admitted) = tablet.admit(stamp).await?;
@@ -56,7 +56,7 @@ pub(crate) async fn snapshot(
     tablet: &Tablet,
     wanted: ReadAt,
     range: &KeyRange,
-) -> Result<TabletRead, TxnError> {
+) -> Result<TabletRead> {
     let (context, leader) = (&tablet.context, tablet.leader().await?);
     context.machine.check(range)?;
     context.meter.count(|| range.clone());
@@ -99,7 +99,7 @@ async fn choose_read_timestamp(
     leader: &Leader,
     wanted: ReadAt,
     range: &KeyRange,
-) -> Result<Timestamp, TxnError> {
+) -> Result<Timestamp> {
     let promise = |at| {
         let mut allocator = leader.timestamps.allocator();
         if !mutants::is("read-raises-no-floor") {
@@ -138,7 +138,7 @@ pub(crate) async fn closed(
     at: Timestamp,
     range: &KeyRange,
     safe: Timestamp,
-) -> Result<TabletRead, TxnError> {
+) -> Result<TabletRead> {
     if at > safe || at.since(context.clock.now().earliest) > SOON + context.uncertainty.margin() {
         let leader = context.replica.probable_leader();
         return Err(TxnError::TooFresh { tablet: context.id, safe, leader });
@@ -157,7 +157,7 @@ pub(crate) fn leased(
     at: ReadAt,
     range: &KeyRange,
     until: Timestamp,
-) -> Result<LeasedRead, TxnError> {
+) -> Result<LeasedRead> {
     let snapshot = context.data.snapshot()?;
     let last_write = context.machine.check_view(&snapshot, range, until)?;
     let (at, needed) = match at {

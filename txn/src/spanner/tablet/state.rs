@@ -7,7 +7,7 @@ use meridian_storage::{DataSnapshot, KeyRange, KeyReader, TabletId, WriteBatch};
 use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::api::{TxnError, TxnId, decode, encode};
+use crate::api::{Result, TxnError, TxnId, decode, encode};
 use crate::spanner::command::Content;
 use crate::spanner::commit::staged::chunks::StoredChunks;
 use crate::spanner::commit::two_phase::coordinator::Contention;
@@ -74,7 +74,7 @@ impl State {
     }
 
     /// Fails while the tablet is being merged.
-    pub(crate) fn check_frozen(&self) -> Result<(), TxnError> {
+    pub(crate) fn check_frozen(&self) -> Result<()> {
         match self.frozen {
             None => Ok(()),
             Some(Frozen { into, .. }) => Err(TxnError::Unavailable {
@@ -85,12 +85,7 @@ impl State {
     }
 
     /// Fails if `version` is older than the table's schema version at `at`.
-    pub(crate) fn check_schema(
-        &self,
-        table: u64,
-        version: u64,
-        at: Timestamp,
-    ) -> Result<(), TxnError> {
+    pub(crate) fn check_schema(&self, table: u64, version: u64, at: Timestamp) -> Result<()> {
         if version < self.fences.as_of(table, at.max(self.horizon)) {
             return Err(TxnError::SchemaChanged { table, at: self.last_write });
         }
@@ -114,7 +109,7 @@ impl State {
     }
 
     /// Fails if the table was dropped at or before `at`.
-    pub(crate) fn check_dropped(&self, at: Timestamp) -> Result<(), TxnError> {
+    pub(crate) fn check_dropped(&self, at: Timestamp) -> Result<()> {
         match (self.table(), self.dropped()) {
             (Some(table), Some(since)) if since <= at => self.check_schema(table, 0, at),
             _ => Ok(()),
@@ -122,7 +117,7 @@ impl State {
     }
 
     /// Refuses a read of versions that may be gone.
-    pub(crate) fn check_horizon(&self, at: Timestamp) -> Result<(), TxnError> {
+    pub(crate) fn check_horizon(&self, at: Timestamp) -> Result<()> {
         if at >= self.horizon {
             return Ok(());
         }
@@ -130,7 +125,7 @@ impl State {
     }
 
     /// Fails while any transaction is prepared in the tablet.
-    pub(crate) fn check_prepared(&self) -> Result<(), TxnError> {
+    pub(crate) fn check_prepared(&self) -> Result<()> {
         if self.prepared == 0 {
             return Ok(());
         }
@@ -276,13 +271,13 @@ pub(crate) fn wanted_record(tablet: TabletId) -> Vec<u8> {
 }
 
 /// The generation in a tablet's [`wanted_record`].
-pub(crate) fn wanted(view: &DataSnapshot, tablet: TabletId) -> Result<Generation, TxnError> {
+pub(crate) fn wanted(view: &DataSnapshot, tablet: TabletId) -> Result<Generation> {
     let bytes = view.record(&wanted_record(tablet))?.and_then(|bytes| bytes.try_into().ok());
     Ok(Generation::from(bytes.map_or(0, u64::from_be_bytes)))
 }
 
 /// The tablets of which a data file holds a replica.
-pub(crate) fn stored_tablets(view: &DataSnapshot) -> Result<Vec<TabletDescriptor>, TxnError> {
+pub(crate) fn stored_tablets(view: &DataSnapshot) -> Result<Vec<TabletDescriptor>> {
     let mut found = Vec::new();
     for record in view.records(RECORDS)? {
         let (name, value) = record?;
@@ -294,18 +289,18 @@ pub(crate) fn stored_tablets(view: &DataSnapshot) -> Result<Vec<TabletDescriptor
 }
 
 /// Whether a data file holds an initialized replica of the tablet.
-pub(crate) fn is_stored(view: &DataSnapshot, tablet: TabletId) -> Result<bool, TxnError> {
+pub(crate) fn is_stored(view: &DataSnapshot, tablet: TabletId) -> Result<bool> {
     Ok(view.record(&state_record(tablet))?.is_some())
 }
 
 /// The batch that bootstraps a new tablet on one of its first members.
-pub(crate) fn creation(descriptor: &TabletDescriptor) -> Result<WriteBatch, TxnError> {
+pub(crate) fn creation(descriptor: &TabletDescriptor) -> Result<WriteBatch> {
     let mut batch = WriteBatch::default();
     bootstrap(&State::new(descriptor.clone()), &mut batch)?;
     Ok(batch)
 }
 
-pub(crate) fn bootstrap(state: &State, batch: &mut WriteBatch) -> Result<(), TxnError> {
+pub(crate) fn bootstrap(state: &State, batch: &mut WriteBatch) -> Result<()> {
     let id = state.descriptor.id;
     batch.put_record(state_record(id), encode(state)?);
     bootstrap_group(id, &state.members(), batch)
@@ -317,7 +312,7 @@ pub(crate) fn removal(
     tablet: TabletId,
     rows: Vec<KeyRange>,
     view: &DataSnapshot,
-) -> Result<WriteBatch, TxnError> {
+) -> Result<WriteBatch> {
     let mut batch = WriteBatch::default();
     for range in rows {
         batch.clear_range(range);

@@ -10,7 +10,7 @@ use meridian_truetime::{EnvironmentExt, Timestamp, wait_until_after};
 use super::context::TabletContext;
 use super::handle::Tablet;
 use super::reads::MAX_FUTURE_READ;
-use crate::api::{Mode, TxnError};
+use crate::api::{Mode, Result};
 use crate::failpoints;
 use crate::spanner::commit::one_entry::log::holds_writes;
 use crate::spanner::commit::one_entry::recovery::recall_links;
@@ -83,7 +83,7 @@ fn warn_of_future_write(context: &TabletContext) {
 
 /// Restores the locks of prepared transactions and marks them as in doubt. Also loads the decisions
 /// of this tablet as a coordinator. [Periodic recovery](crate::spanner::recovery) completes both kinds.
-fn recover_transactions(leader: &Leader) -> Result<(), TxnError> {
+fn recover_transactions(leader: &Leader) -> Result<()> {
     let TabletContext { id, env, data, machine, .. } = &*leader.context;
     for prepared in log::all_prepared(*id, &data.snapshot()?)? {
         env.note(failpoints::LOCKS_RESTORED);

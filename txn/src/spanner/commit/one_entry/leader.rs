@@ -4,7 +4,7 @@ use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::Timestamp;
 
 use super::log;
-use crate::api::{Mutation, ReadSet, TxnError};
+use crate::api::{Mutation, ReadSet, Result};
 use crate::spanner::leader::Leader;
 use crate::spanner::tablet::apply::{Change, validate};
 use crate::spanner::tablet::context::TabletContext;
@@ -26,7 +26,7 @@ pub(crate) fn choose_durability(
     coordinator: TabletId,
     schema: &[(u64, u64)],
     mutations: &[Mutation],
-) -> Result<Durability, TxnError> {
+) -> Result<Durability> {
     let TabletContext { id, env, machine, .. } = &*leader.context;
     if coordinator >= *id || !leader.participant().use_link(coordinator, env.moment()) {
         return Ok(Durability::Logged { link: None });

@@ -5,7 +5,7 @@ use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::messages::{Carried, CommittedWrites};
-use crate::api::{Mutation, TxnError, TxnId};
+use crate::api::{Mutation, Result, TxnId};
 use crate::spanner::command::{Extras, Outcome};
 use crate::spanner::commit::two_phase;
 use crate::spanner::commit::two_phase::messages::Decided;
@@ -88,22 +88,15 @@ pub(crate) fn holds_writes(tablet: TabletId, view: &DataSnapshot) -> Result<bool
     Ok(view.records(&carried_records(tablet))?.next().transpose()?.is_some())
 }
 
-pub(super) fn undelivered(
-    tablet: TabletId,
-    view: &DataSnapshot,
-) -> Result<Vec<Undelivered>, TxnError> {
+pub(super) fn undelivered(tablet: TabletId, view: &DataSnapshot) -> Result<Vec<Undelivered>> {
     read_all(&carried_records(tablet), view)
 }
 
 /// The coordinators that may hold writes for a tablet.
-pub(super) fn links(tablet: TabletId, view: &DataSnapshot) -> Result<Vec<TabletId>, TxnError> {
+pub(super) fn links(tablet: TabletId, view: &DataSnapshot) -> Result<Vec<TabletId>> {
     read_all(&link_records(tablet), view)
 }
 
-pub(super) fn is_linked(
-    from: TabletId,
-    to: TabletId,
-    view: &DataSnapshot,
-) -> Result<bool, TxnError> {
+pub(super) fn is_linked(from: TabletId, to: TabletId, view: &DataSnapshot) -> Result<bool> {
     Ok(view.record(&link_record(from, to))?.is_some())
 }

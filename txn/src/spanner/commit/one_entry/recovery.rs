@@ -10,7 +10,7 @@ use meridian_truetime::{EnvironmentExt, Moment, mutants};
 
 use super::log::{self, Undelivered};
 use super::messages::{Carried, CommittedWrites};
-use crate::api::{TxnError, TxnId, encode};
+use crate::api::{Result, TxnError, TxnId, encode};
 use crate::failpoints;
 use crate::gateway::Node;
 use crate::gateway::routing::ask_leader;
@@ -27,7 +27,7 @@ const OVERDUE: Duration = Duration::from_secs(1);
 
 /// Before a new leader serves, fetches and logs the tablet's writes that so far only coordinators
 /// have logged.
-pub(crate) async fn recall_links(context: &TabletContext, term: u64) -> Result<(), TxnError> {
+pub(crate) async fn recall_links(context: &TabletContext, term: u64) -> Result<()> {
     let participant = context.id;
     let links = log::links(participant, &context.data.snapshot()?)?;
     if links.is_empty() || mutants::is("links-not-recalled") {
@@ -52,7 +52,7 @@ pub(crate) async fn on_recall(
     leader: &Leader,
     participant: TabletId,
     term: u64,
-) -> Result<Vec<CommittedWrites>, TxnError> {
+) -> Result<Vec<CommittedWrites>> {
     leader.term.replicate(&Command::Recall { participant, term }).await?;
     let (id, view) = (leader.context.id, leader.context.data.snapshot()?);
     // A replica that was removed meanwhile has no records, and would wrongly report no writes.
@@ -80,7 +80,7 @@ pub(crate) fn tick(leader: &Arc<Leader>, now: Moment) {
 
 /// Sends overdue writes to their participants, and drops those that were acknowledged. Returns
 /// whether any remain.
-async fn deliver(leader: &Leader) -> Result<bool, TxnError> {
+async fn deliver(leader: &Leader) -> Result<bool> {
     let (context, node) = (&leader.context, &leader.context.node()?);
     let mut delivered = BTreeSet::from_iter(leader.deliveries.take_delivered());
     let mut overdue = log::undelivered(context.id, &context.data.snapshot()?)?;
@@ -128,7 +128,7 @@ async fn ask_unless_gone<T: serde::de::DeserializeOwned + Default + Send>(
     node: &Node,
     tablet: TabletId,
     request: Request,
-) -> Result<T, TxnError> {
+) -> Result<T> {
     match Box::pin(ask_leader(node, tablet, request, Effect::Repeatable)).await {
         Err(_) if node.tablet_map.is_gone(tablet) => Ok(T::default()),
         answer => answer,

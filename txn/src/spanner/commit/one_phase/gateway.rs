@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meridian_truetime::Timestamp;
 
-use crate::api::{Committed, Mode, OnePhaseTxn, ReadSet, TxnError, TxnLock, WriteRequest};
+use crate::api::{Committed, Mode, OnePhaseTxn, ReadSet, Result, TxnError, TxnLock, WriteRequest};
 use crate::gateway::transaction::Transaction;
 use crate::spanner::catalog::commit::pin_catalog;
 use crate::spanner::catalog::holder::Pin;
@@ -22,7 +22,7 @@ pub(crate) async fn commit<'t>(
     part: Part,
     latest: Timestamp,
     mut pin: Option<Pin<'t>>,
-) -> Result<Committed, TxnError> {
+) -> Result<Committed> {
     let Part { tablet, schema, mutations, .. } = part;
     let (after, wait) = {
         let mut state = txn.state();

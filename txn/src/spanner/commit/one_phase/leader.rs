@@ -4,7 +4,8 @@ use meridian_storage::KeyRange;
 use meridian_truetime::{EnvironmentExt, Timestamp, Work, mutants};
 
 use crate::api::{
-    CommitProtocol, Committed, LockEpoch, Mode, OnePhaseTxn, Phases, TxnError, TxnId, WriteRequest,
+    CommitProtocol, Committed, LockEpoch, Mode, OnePhaseTxn, Phases, Result, TxnError, TxnId,
+    WriteRequest,
 };
 use crate::failpoints;
 use crate::spanner::command::{Command, Outcome};
@@ -22,7 +23,7 @@ pub(crate) async fn commit(
     tablet: &Tablet,
     request: WriteRequest,
     latest: Timestamp,
-) -> Result<Committed, TxnError> {
+) -> Result<Committed> {
     tablet.context.env.work(Work::Write(request.mutations.len() as u64)).await;
     check_entry_size(request.size())?;
     tablet.context.run_detached(lock_and_write(tablet.clone(), request, latest)).await
@@ -32,7 +33,7 @@ async fn lock_and_write(
     tablet: Tablet,
     request: WriteRequest,
     latest: Timestamp,
-) -> Result<Committed, TxnError> {
+) -> Result<Committed> {
     let env = &tablet.context.env;
     let arrived = env.moment();
     let Some(OnePhaseTxn { stamp, held, protocol, wait }) = request.txn else {
@@ -66,7 +67,7 @@ async fn write(
     request: WriteRequest,
     latest: Timestamp,
     mut phases: Phases,
-) -> Result<Committed, TxnError> {
+) -> Result<Committed> {
     let TabletContext { env, clock, .. } = &*leader.context;
     let began = env.moment();
     // Share the split latch and pin the locks, so that neither a split nor an older transaction can

@@ -12,7 +12,7 @@ use meridian_truetime::{EnvironmentExt, Timestamp};
 use tokio::sync::Semaphore;
 
 use super::chunks::{Staged, cut, is_large};
-use crate::api::{Mutation, OwnWrites, Spilled, TxnError};
+use crate::api::{Mutation, OwnWrites, Result, Spilled, TxnError};
 use crate::gateway::retry::MIN_BACKOFF;
 use crate::gateway::rpc::Effect;
 use crate::gateway::tablet_map::tablet_of;
@@ -39,7 +39,7 @@ pub(crate) type TabletWrites = (Vec<Mutation>, Option<Staged>);
 /// times, beside its locks, and must fit into one message.
 const MAX_KEY_BYTES: usize = 12 << 20;
 
-fn check_key(mutation: &Mutation) -> Result<(), TxnError> {
+fn check_key(mutation: &Mutation) -> Result<()> {
     match mutation.key().len() {
         ..=MAX_KEY_BYTES => Ok(()),
         size => Err(TxnError::TooLarge { size, limit: MAX_KEY_BYTES }),
@@ -65,7 +65,7 @@ impl Share {
         spilled: &Spilled,
         (range, first): (&KeyRange, &Mutation),
         max_bytes: usize,
-    ) -> Result<Self, TxnError> {
+    ) -> Result<Self> {
         let mut chunks = cut(spilled.scan(range, Direction::Forward)?, max_bytes);
         let in_memory = chunks.next().transpose()?.unwrap_or_default();
         if chunks.next().transpose()?.is_none() {
@@ -83,7 +83,7 @@ async fn divide(
     txn: &Transaction,
     writes: OwnWrites,
     parts: &mut BTreeMap<TabletId, Share>,
-) -> Result<(), TxnError> {
+) -> Result<()> {
     if let Some(spilled) = writes.spilled()? {
         return divide_spilled(txn, spilled, parts).await;
     }
@@ -105,7 +105,7 @@ async fn divide_spilled(
     txn: &Transaction,
     spilled: &Spilled,
     parts: &mut BTreeMap<TabletId, Share>,
-) -> Result<(), TxnError> {
+) -> Result<()> {
     let (mut rest, mut written) = (KeyRange::all(), BTreeSet::new());
     loop {
         let first = spilled.scan(&rest, Direction::Forward)?.next().transpose()?;
@@ -128,7 +128,7 @@ async fn divide_spilled(
 pub(crate) async fn divide_and_stage(
     txn: &Transaction,
     writes: OwnWrites,
-) -> Result<BTreeMap<TabletId, TabletWrites>, TxnError> {
+) -> Result<BTreeMap<TabletId, TabletWrites>> {
     let mut parts = txn.held.granted().into_keys().map(|it| (it, Share::default())).collect();
     divide(txn, writes, &mut parts).await?;
     // Limit the total size of the prepare requests, so that they all arrive before the first vote
@@ -155,9 +155,9 @@ pub(crate) async fn divide_and_stage(
 async fn stage(
     txn: &Transaction,
     tablet: TabletId,
-    (span, changes): (KeyRange, impl Iterator<Item = Result<Mutation, TxnError>> + Send),
+    (span, changes): (KeyRange, impl Iterator<Item = Result<Mutation>> + Send),
     window: &Semaphore,
-) -> Result<Staged, TxnError> {
+) -> Result<Staged> {
     locking::lock_for_commit(txn, tablet, &span).await?;
     let held = txn.held.get(tablet).ok_or(TxnError::Conflict)?;
 

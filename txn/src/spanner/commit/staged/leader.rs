@@ -2,7 +2,7 @@
 
 use meridian_truetime::{EnvironmentExt, Work};
 
-use crate::api::{Mutation, TxnError, TxnId};
+use crate::api::{Mutation, Result, TxnError, TxnId};
 use crate::failpoints;
 use crate::spanner::command::Command;
 use crate::spanner::leader::term::check_entry_size;
@@ -10,7 +10,7 @@ use crate::spanner::requests::Chunk;
 use crate::spanner::tablet::handle::Tablet;
 
 /// Logs a chunk if its transaction still has its locks, and waits until the entry is applied.
-pub(crate) async fn stage(tablet: &Tablet, chunk: Chunk) -> Result<(), TxnError> {
+pub(crate) async fn stage(tablet: &Tablet, chunk: Chunk) -> Result<()> {
     let Chunk { txn, held, number, mutations, .. } = chunk;
     tablet.context.env.work(Work::Write(mutations.len() as u64)).await;
     check_entry_size(mutations.iter().map(Mutation::size).sum())?;

@@ -4,7 +4,7 @@ use meridian_storage::StorageError;
 use meridian_truetime::Timestamp;
 
 use super::chunks::Staged;
-use crate::api::{Mutation, TxnError, TxnId};
+use crate::api::{Mutation, Result, TxnError, TxnId};
 use crate::spanner::command::Outcome;
 use crate::spanner::tablet::apply::Apply;
 use crate::spanner::tablet::state::{State, chunk_record, prepared_record};
@@ -34,11 +34,7 @@ pub(crate) fn stage(
 }
 
 /// Checks that all staged chunks of a transaction are stored, and still lie within the tablet.
-pub(crate) fn check_complete(
-    state: &State,
-    txn: TxnId,
-    staged: Option<&Staged>,
-) -> Result<(), TxnError> {
+pub(crate) fn check_complete(state: &State, txn: TxnId, staged: Option<&Staged>) -> Result<()> {
     let Some(staged) = staged else { return Ok(()) };
     if !state.descriptor.range.contains_range(&staged.span) {
         return Err(state.moved());

@@ -12,7 +12,7 @@ use super::coordinator::REQUEST_LIFETIME;
 use super::messages::{Anchor, Commit, Decided, Interval, Part, Prepared, TxnStatus, Vote};
 use super::participant::InDoubt;
 use super::{log, resolve};
-use crate::api::{Committed, Phases, TxnError, TxnId};
+use crate::api::{Committed, Phases, Result, TxnError, TxnId};
 use crate::failpoints;
 use crate::gateway::Node;
 use crate::spanner::command::Command;
@@ -39,7 +39,7 @@ struct Decision {
 
 /// Coordinates a transaction, and returns when it is visible or aborted. One task decides and another
 /// notifies the participants during commit wait. Both continue if the gateway fails.
-pub(crate) async fn start(node: Arc<Node>, request: Commit) -> Result<Committed, TxnError> {
+pub(crate) async fn start(node: Arc<Node>, request: Commit) -> Result<Committed> {
     let tablet = node.tablet(request.part.tablet)?;
     let (_, admitted) = tablet.admit(request.part.txn).await?;
     let (txn, protocol, participants) =
@@ -69,7 +69,7 @@ async fn coordinate(
     tablet: &Tablet,
     request: Commit,
     announce: oneshot::Sender<Decision>,
-) -> Result<Committed, TxnError> {
+) -> Result<Committed> {
     let (env, txn) = (node.env(), request.part.txn.id);
     let (arrival, began) = (node.clock().now(), env.moment());
     let leader = &tablet.leader().await?;
@@ -103,11 +103,7 @@ struct Attempt<'a> {
 }
 
 impl<'a> Attempt<'a> {
-    async fn run(
-        &mut self,
-        request: Commit,
-        votes: oneshot::Receiver<Vote>,
-    ) -> Result<Committed, TxnError> {
+    async fn run(&mut self, request: Commit, votes: oneshot::Receiver<Vote>) -> Result<Committed> {
         let (leader, env) = (self.leader, self.node.env());
         let (txn, protocol) = (request.part.txn.id, request.protocol);
 
@@ -171,7 +167,7 @@ impl<'a> Attempt<'a> {
         &mut self,
         part: &Part,
         mut votes: oneshot::Receiver<Vote>,
-    ) -> Result<(SharedLatch, Interval), TxnError> {
+    ) -> Result<(SharedLatch, Interval)> {
         let (node, leader, env) = (self.node, self.leader, self.node.env());
         // The channel closes when the leader's term ends.
         let result =
@@ -217,7 +213,7 @@ impl<'a> Attempt<'a> {
         &self,
         request: &Commit,
         agreed: Interval,
-    ) -> Result<(Timestamp, tokio::sync::MutexGuard<'a, ()>), TxnError> {
+    ) -> Result<(Timestamp, tokio::sync::MutexGuard<'a, ()>)> {
         let Leader { context, term, timestamps, .. } = self.leader;
         let (txn, mut window) = (request.part.txn.id, request.window);
         let present = timestamp_policy::lowest(request.protocol, self.arrival);
@@ -280,7 +276,7 @@ fn abort_reason(error: TxnError) -> TxnError {
 
 /// A transaction's logged decision. A commit is returned only after its commit wait, because the caller
 /// may acknowledge it to a client.
-async fn logged_decision(leader: &Leader, txn: TxnId) -> Result<Option<Decided>, TxnError> {
+async fn logged_decision(leader: &Leader, txn: TxnId) -> Result<Option<Decided>> {
     let decided = log::decision(leader.context.id, txn, &leader.context.data.snapshot()?)?;
     if let Some(at) = decided.as_ref().and_then(|it| it.commit) {
         leader.timestamps.await_visible(at).await?;
@@ -290,11 +286,7 @@ async fn logged_decision(leader: &Leader, txn: TxnId) -> Result<Option<Decided>,
 
 /// Reports a transaction's outcome to a participant or a gateway. An unknown transaction is first aborted
 /// in the log, so that a delayed request cannot commit it afterwards.
-pub(crate) async fn status(
-    leader: &Leader,
-    txn: TxnId,
-    anchor: Anchor,
-) -> Result<TxnStatus, TxnError> {
+pub(crate) async fn status(leader: &Leader, txn: TxnId, anchor: Anchor) -> Result<TxnStatus> {
     let TabletContext { env, clock, .. } = &*leader.context;
     if leader.coordinator.with(|it| it.is_pending(txn)) {
         return Ok(TxnStatus::Pending);

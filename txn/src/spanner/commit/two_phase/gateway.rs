@@ -8,7 +8,7 @@ use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
 
 use super::coordinator::RETENTION;
 use super::messages::{Anchor, Commit, Part, Prepare, TxnStatus};
-use crate::api::{CommitPath, Committed, TxnError};
+use crate::api::{CommitPath, Committed, Result, TxnError};
 use crate::failpoints;
 use crate::gateway::Node;
 use crate::gateway::retry::MAX_BACKOFF;
@@ -29,7 +29,7 @@ pub(crate) async fn commit(
     path: CommitPath,
     latest: Timestamp,
     window: Option<Window>,
-) -> Result<Committed, TxnError> {
+) -> Result<Committed> {
     let node = &txn.node;
     node.env().reach(failpoints::COMMITS).await;
     let expires = node.clock().now().latest.plus(EXPIRY + node.uncertainty().allowance());
@@ -106,7 +106,7 @@ async fn recover_outcome(
     txn: &Transaction,
     anchor: &Anchor,
     expires: Timestamp,
-) -> Result<Option<Committed>, TxnError> {
+) -> Result<Option<Committed>> {
     let node = &txn.node;
     let is_retained =
         || mutants::is("forgotten-is-aborted") || node.clock().before(expires.plus(RETENTION));

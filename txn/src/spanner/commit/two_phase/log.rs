@@ -5,7 +5,7 @@ use meridian_storage::{DataSnapshot, StorageError, TabletId};
 use meridian_truetime::Timestamp;
 
 use super::messages::{Decided, Prepared};
-use crate::api::{Mutation, TxnError, TxnId, decode};
+use crate::api::{Mutation, Result, TxnError, TxnId, decode};
 use crate::spanner::command::Outcome;
 use crate::spanner::commit::staged;
 use crate::spanner::tablet::apply::{Apply, read_all};
@@ -99,10 +99,7 @@ pub(crate) fn forget(apply: &mut Apply<'_>, txns: Vec<TxnId>) {
     }
 }
 
-pub(crate) fn all_prepared(
-    tablet: TabletId,
-    view: &DataSnapshot,
-) -> Result<Vec<Prepared>, TxnError> {
+pub(crate) fn all_prepared(tablet: TabletId, view: &DataSnapshot) -> Result<Vec<Prepared>> {
     read_all(&prepared_records(tablet), view)
 }
 
@@ -111,14 +108,11 @@ pub(crate) fn prepared(
     tablet: TabletId,
     txn: TxnId,
     view: &DataSnapshot,
-) -> Result<Option<Prepared>, TxnError> {
+) -> Result<Option<Prepared>> {
     view.record(&prepared_record(tablet, txn))?.map(|bytes| decode(&bytes)).transpose()
 }
 
-pub(crate) fn all_decisions(
-    tablet: TabletId,
-    view: &DataSnapshot,
-) -> Result<Vec<Decided>, TxnError> {
+pub(crate) fn all_decisions(tablet: TabletId, view: &DataSnapshot) -> Result<Vec<Decided>> {
     read_all(&outcome_records(tablet), view)
 }
 
@@ -126,7 +120,7 @@ pub(crate) fn decision(
     tablet: TabletId,
     txn: TxnId,
     view: &DataSnapshot,
-) -> Result<Option<Decided>, TxnError> {
+) -> Result<Option<Decided>> {
     view.record(&outcome_record(tablet, txn))?.map(|bytes| decode(&bytes)).transpose()
 }
 

@@ -9,7 +9,7 @@ use meridian_storage::{KeyRange, NodeId, TabletId};
 use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::api::{CommitProtocol, LockEpoch, Mode, Mutation, TxnError, TxnId, TxnMeta};
+use crate::api::{CommitProtocol, LockEpoch, Mode, Mutation, Result, TxnId, TxnMeta};
 use crate::spanner::catalog::Window;
 use crate::spanner::commit::one_entry::messages::Carried;
 use crate::spanner::commit::staged::chunks::Staged;
@@ -156,7 +156,7 @@ impl Interval {
 }
 
 /// A vote to commit, or the reason to abort.
-pub(crate) type Vote = Result<Interval, TxnError>;
+pub(crate) type Vote = Result<Interval>;
 
 /// A vote, with the participant's writes if the coordinator must log them (one-entry commit).
 pub(crate) type Ballot = (Vote, Option<Carried>);

@@ -6,7 +6,7 @@ use meridian_truetime::{EnvironmentExt, Timestamp, Work, mutants};
 
 use super::messages::{Ballot, Interval, Part, Prepare, Prepared};
 use super::participant::{InDoubt, PrepareStatus};
-use crate::api::TxnError;
+use crate::api::{Result, TxnError};
 use crate::failpoints;
 use crate::gateway::Node;
 use crate::spanner::command::Command;
@@ -20,7 +20,7 @@ use crate::spanner::tablet::handle::Tablet;
 use crate::waits::Tracker;
 
 /// Starts to prepare a transaction. The vote goes directly to the coordinator, not to the gateway.
-pub(crate) async fn start(node: Arc<Node>, mut request: Prepare) -> Result<(), TxnError> {
+pub(crate) async fn start(node: Arc<Node>, mut request: Prepare) -> Result<()> {
     let (coordinator, by, txn) = (request.coordinator, request.part.tablet, request.part.txn.id);
     let tablet = node.tablet(by)?;
     let (_, admitted) = tablet.admit(request.part.txn).await?;
@@ -46,7 +46,7 @@ pub(crate) async fn start(node: Arc<Node>, mut request: Prepare) -> Result<(), T
 
 /// Prepares a transaction, or repeats its vote for a duplicate request. Returns `None` if the first
 /// request is still in progress, because a vote must not be sent before it is durable.
-async fn prepare_once(tablet: &Tablet, request: Prepare) -> Result<Option<Ballot>, TxnError> {
+async fn prepare_once(tablet: &Tablet, request: Prepare) -> Result<Option<Ballot>> {
     let (leader, txn) = (tablet.leader().await?, request.part.txn.id);
     leader.context.env.reach(failpoints::PREPARE_REQUESTED).await;
     match leader.participant().begin_prepare(txn) {
@@ -65,10 +65,7 @@ async fn prepare_once(tablet: &Tablet, request: Prepare) -> Result<Option<Ballot
 
 /// Returns the timestamps at which the transaction can commit in this tablet, and its writes if the
 /// coordinator must log them.
-async fn prepare(
-    leader: &Leader,
-    request: Prepare,
-) -> Result<(Interval, Option<Carried>), TxnError> {
+async fn prepare(leader: &Leader, request: Prepare) -> Result<(Interval, Option<Carried>)> {
     let TabletContext { id, env, clock, .. } = &*leader.context;
     let Prepare { part, coordinator, anchor, may_be_carried } = request;
 

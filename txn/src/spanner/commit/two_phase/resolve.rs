@@ -5,7 +5,7 @@ use meridian_storage::TabletId;
 use meridian_truetime::{EnvironmentExt, Timestamp};
 
 use super::early_release;
-use crate::api::{CommitProtocol, TxnError, TxnId};
+use crate::api::{CommitProtocol, Result, TxnId};
 use crate::failpoints;
 use crate::gateway::Node;
 use crate::spanner::command::Command;
@@ -55,7 +55,7 @@ pub(crate) async fn resolve(
     txn: TxnId,
     commit: Option<Timestamp>,
     protocol: CommitProtocol,
-) -> Result<(), TxnError> {
+) -> Result<()> {
     let leader = tablet.leader().await?;
     tablet.context.env.reach(failpoints::OUTCOME_RECEIVED).await;
     let Some(needs_entry) = leader.participant().needs_entry(txn) else {
@@ -94,7 +94,7 @@ async fn log_outcome(
     txn: TxnId,
     commit: Option<Timestamp>,
     needs_entry: bool,
-) -> Result<(), TxnError> {
+) -> Result<()> {
     if leader.participant().is_unlogged(txn) {
         let Some(at) = commit else { return Ok(()) };
         let outcomes = leader.participant().outcomes(vec![(txn, at)]);

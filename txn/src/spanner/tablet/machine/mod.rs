@@ -23,7 +23,7 @@ use super::apply::{Apply, Change, record, validate};
 use super::state::{
     Event, State, bootstrap, records, stage_record, stage_records, state_record, wanted,
 };
-use crate::api::{TxnError, TxnId, WriteRequest, decode, encode};
+use crate::api::{Result, TxnError, TxnId, WriteRequest, decode, encode};
 use crate::spanner::command::{Command, Outcome};
 use crate::spanner::commit::two_phase::participant::Outcomes;
 use crate::spanner::commit::{one_entry, staged, two_phase};
@@ -59,7 +59,7 @@ impl TabletMachine {
         view: &DataSnapshot,
         ownership: Arc<Ownership>,
         events: UnboundedSender<Event>,
-    ) -> Result<Self, TxnError> {
+    ) -> Result<Self> {
         let state: Option<State> = match view.record(&state_record(id))? {
             Some(bytes) => Some(decode(&bytes)?),
             None => None,
@@ -116,7 +116,7 @@ impl TabletMachine {
         view: &DataSnapshot,
         range: &KeyRange,
         at: Timestamp,
-    ) -> Result<Timestamp, TxnError> {
+    ) -> Result<Timestamp> {
         let Some(bytes) = view.record(&state_record(self.id))? else {
             return Err(TxnError::NoSuchTablet { tablet: self.id });
         };
@@ -160,19 +160,14 @@ impl TabletMachine {
 
     /// Fails if garbage collection may have removed versions at `at` from a view that is already
     /// open.
-    pub(crate) fn check_horizon(&self, at: Timestamp) -> Result<(), TxnError> {
+    pub(crate) fn check_horizon(&self, at: Timestamp) -> Result<()> {
         // The check uses `next`, because the caller's view may include the batch that is being
         // committed.
         lock(&self.state).next.as_ref().map_or(Ok(()), |state| state.check_horizon(at))
     }
 
     /// Fails if a read at `at` was planned for an older schema version than the table had then.
-    pub(crate) fn check_schema(
-        &self,
-        table: u64,
-        version: u64,
-        at: Timestamp,
-    ) -> Result<(), TxnError> {
+    pub(crate) fn check_schema(&self, table: u64, version: u64, at: Timestamp) -> Result<()> {
         // As in `check_horizon`, the caller's view may include the batch that is being committed.
         lock(&self.state)
             .next
@@ -181,7 +176,7 @@ impl TabletMachine {
     }
 
     /// Refuses to read as of `at` if the table was dropped by then.
-    pub(crate) fn check_dropped(&self, at: Timestamp) -> Result<(), TxnError> {
+    pub(crate) fn check_dropped(&self, at: Timestamp) -> Result<()> {
         lock(&self.state).next.as_ref().map_or(Ok(()), |state| state.check_dropped(at))
     }
 
@@ -196,7 +191,7 @@ impl TabletMachine {
     }
 
     /// Checks that the tablet is serving and contains `range`.
-    pub(crate) fn check(&self, range: &KeyRange) -> Result<(), TxnError> {
+    pub(crate) fn check(&self, range: &KeyRange) -> Result<()> {
         match &lock(&self.state).committed {
             Some(state) if state.retired => Err(TxnError::NoSuchTablet { tablet: self.id }),
             Some(state) if state.frozen.is_some() => state.check_frozen(),
@@ -207,7 +202,7 @@ impl TabletMachine {
     }
 
     /// [`Self::check`] for a read of the latest rows, which also fails if the table is dropped.
-    pub(crate) fn check_present(&self, range: &KeyRange) -> Result<(), TxnError> {
+    pub(crate) fn check_present(&self, range: &KeyRange) -> Result<()> {
         self.check(range)?;
         self.check_dropped(Timestamp::MAX)
     }

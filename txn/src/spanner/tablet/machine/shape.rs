@@ -20,7 +20,7 @@ use std::collections::BTreeSet;
 use meridian_replication::remove_group;
 use meridian_storage::{DataSnapshot, StorageError, TabletId, WriteBatch};
 
-use crate::api::{TxnError, decode};
+use crate::api::{Result, TxnError, decode};
 use crate::spanner::command::{Absorb, Command, Outcome, Unchanged, Versions};
 use crate::spanner::commit::two_phase::messages::Decided;
 use crate::spanner::ownership::Ownership;
@@ -37,7 +37,7 @@ pub(super) fn split(
     key: &[u8],
     child: TabletId,
     sticky: bool,
-) -> Result<Option<State>, TxnError> {
+) -> Result<Option<State>> {
     if state.retired {
         return Err(TxnError::NoSuchTablet { tablet: state.descriptor.id });
     }
