@@ -126,10 +126,13 @@ fn top_level_modules_do_not_import_each_other_in_cycles() {
 
 #[test]
 fn files_of_the_transaction_core_do_not_import_each_other_in_cycles() {
-    let core = ["spanner/commit", "spanner/leader", "spanner/tablet"];
-    for (folder, modules) in [("replication", &["raft"][..]), ("txn", &core)] {
+    for (folder, scope) in [("replication", "raft"), ("txn", "")] {
         let mut graph = file_graph(folder);
-        graph.retain(|file, _| modules.iter().any(|module| file.starts_with(module)));
+        // Engines call back into the node and the transaction that call them, so their interfaces
+        // must name both. `compat` only re-exports.
+        graph.retain(|file, _| {
+            file.starts_with(scope) && !["gateway/engine", "compat"].contains(&file.as_str())
+        });
         assert!(graph.values().flatten().count() > 50, "{folder}: the imports were not found");
         let cyclic = in_cycles(graph);
         assert!(cyclic.is_empty(), "{folder}: {cyclic:?}");

@@ -280,7 +280,9 @@ impl<'a> Comparison<'a> {
 pub(in crate::reports) fn findings<'a>(results: &Results, cells: &'a [Cell<'a>]) -> Vec<String> {
     let Some(comparison) = Comparison::of(keys(results), cells) else { return Vec::new() };
     let latency = match comparison.objection(results) {
-        None => [vec![comparison.cost()], comparison.latencies(), vec![comparison.overlaps()]].concat(),
+        None => {
+            [vec![comparison.cost()], comparison.latencies(), vec![comparison.overlaps()]].concat()
+        }
         objection => vec![objection],
     };
     latency.into_iter().chain([comparison.benefit()]).flatten().collect()

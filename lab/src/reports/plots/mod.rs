@@ -214,6 +214,9 @@ mod tests {
         let marks: Vec<_> =
             points(&figure.grids[0].panels).map(|point| (point.x, point.is_saturated)).collect();
         assert_eq!(marks, [(20.0, false), (20.0, true)]);
-        assert_eq!(figure.legend.last().map(|(_, label)| label.as_str()), Some("below the offered rate"));
+        assert_eq!(
+            figure.legend.last().map(|(_, label)| label.as_str()),
+            Some("below the offered rate")
+        );
     }
 }
