@@ -1,7 +1,7 @@
 //! The replica consistency check for a cluster without traffic: every tablet is where the tablet
 //! map says, its replicas have the same rows, and no node holds anything else.
 //!
-//! For tests and tools that have all nodes in one process.
+//! It is for tests and tools that have all nodes of one cluster in one process.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

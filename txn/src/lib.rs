@@ -31,6 +31,10 @@
 //! | leader lease | the time in which one replica may serve as a tablet's leader |
 //! | read lease | the time in which a *global table* is not written, so that all its replicas can serve current reads |
 //! | catalog lease | the time in which the catalog does not change, so that a gateway can use its cached copy |
+//! | view | a consistent snapshot of a node's storage |
+//! | lock epoch | a token that changes when a transaction loses its locks in a tablet; unrelated to a sequencer's epochs, and to a node's liveness epoch in Raft |
+//! | pinned | of locks: their transaction is committing and cannot be wounded. Of a tablet: exempt from balancing |
+//! | mutant | a deliberate fault that tests the simulator; `mutants::is` is false in normal builds |
 
 mod api;
 mod calvin;

@@ -150,7 +150,7 @@ impl Tracker {
         *self.longest()
     }
 
-    /// What to send with the answer to a request.
+    /// The wait times to include in the response to a request.
     #[must_use]
     pub fn served(&self) -> Served {
         Served { took: self.0.env.moment().since(self.0.began), waits: self.times() }
@@ -170,7 +170,7 @@ pub fn inherit<F: Future>(task: F) -> impl Future<Output = F::Output> {
     CURRENT.scope(current(), task)
 }
 
-/// Hides the waits of a future, for a caller that knows their causes better.
+/// Runs a future without recording its waits, for a caller that records them itself.
 pub(crate) fn ignore<F: Future>(work: F) -> impl Future<Output = F::Output> {
     CURRENT.scope(None, work)
 }

@@ -113,8 +113,9 @@ fn is_below_floor(candidacy: &Candidacy, replica: &Replica) -> bool {
         || lacks_floor && candidacy.configuration < replica.group.machine.configuration()
 }
 
-/// Protects a live leader from disruptive candidates by refusing them. A leader that has lost its
-/// quorum, or is transferring leadership, approves. `None` leaves the decision to openraft.
+/// Decides on a candidate's request. A replica with a live leader refuses, so that the leader is
+/// not disrupted. A leader that has lost its quorum, or is transferring leadership, approves.
+/// `None` leaves the decision to openraft.
 async fn check_leader(
     replica: &Replica,
     candidate: NodeId,

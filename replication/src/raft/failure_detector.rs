@@ -60,7 +60,8 @@ impl FailureDetector {
         }
     }
 
-    /// The current period of contact with a peer, or `None` if it does not respond to heartbeats.
+    /// Identifies the peer's current unbroken period of responding to heartbeats; `None` if it is
+    /// unreachable.
     pub(super) fn contact(&self, peer: NodeId) -> Option<Contact> {
         lock(&self.liveness).contact(self.env.moment(), peer)
     }

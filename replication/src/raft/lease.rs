@@ -7,9 +7,9 @@
 //!
 //! * A promise ends at a TrueTime timestamp that the leader names, not some time after its receipt.
 //! * Nodes make promises to each other for all their groups at once, as CockroachDB's stores do. A
-//!   promise is for one epoch of the receiving node. It counts in each group in which the voter is
-//!   *bound* to that node's leader, because the leader has fortified itself in that epoch
-//!   (`raft::liveness`).
+//!   promise is for one epoch of the receiving node. It counts in each group whose voter is
+//!   *bound* to a leader on that node, which means that it has acknowledged that leader's group
+//!   heartbeat in that epoch (`raft::liveness`).
 //! * A promise does not prevent a vote. As in `YugabyteDB`, the vote reports when the promise ends, and
 //!   the new leader waits until then. An election can therefore finish before the old lease does.
 //!
@@ -20,7 +20,7 @@
 //!   a voter. Before that voter voted, it *withdrew* its support: it makes no more promises for the old
 //!   leader's epoch, and its vote reports the end of the last one.
 //! * A leader that transfers leadership first *relinquishes* its lease, and announces its highest
-//!   timestamp. Voters that know this report only that timestamp, so the new leader need not wait.
+//!   timestamp. Votes then report only that timestamp, so the new leader need not wait.
 //! * A restarted node has forgotten its promises and bindings. Its votes therefore report its start time
 //!   plus the longest lease that it has recorded (`raft::lease_record`). Its new promises count only in
 //!   groups whose leader has fortified itself since the restart. In any other group it may have voted
@@ -184,9 +184,9 @@ impl Binding {
         self.term = term;
     }
 
-    /// Withdraws the voter's support before it votes, and returns the leases that the candidate
-    /// must wait out. Support for the candidate's own current `epoch` stays, because the candidate
-    /// knows which timestamps it has assigned itself.
+    /// Withdraws the voter's support for the old leader before a vote, and returns the leases that
+    /// the candidate must wait out. If the candidate is that same leader in the same node `epoch`,
+    /// the support stays, because it knows its own earlier timestamps.
     pub fn withdraw(
         &mut self,
         promises: &mut Promises,

@@ -207,7 +207,7 @@ impl Liveness {
         })
     }
 
-    /// Whether a replica has no live leader, given the last fortification that it has received.
+    /// Whether a replica has no live leader, given the last group heartbeat that it has received.
     pub(super) fn needs_election(
         &self,
         now: Moment,

@@ -270,15 +270,15 @@ impl Replica {
         self.group.lease.highest_reserved()
     }
 
-    /// The index of the last entry that is applied here. A view of the data that is opened after
-    /// this returns has it.
+    /// The index of the last applied entry. Any storage snapshot that is taken after this call
+    /// includes that entry.
     #[must_use]
     pub fn applied(&self) -> u64 {
         self.group.applied.index()
     }
 
-    /// The index of the last entry whose effects are in a view. [`Replica::applied`] reaches it a
-    /// moment after they become visible.
+    /// The index of the last entry that a storage snapshot includes. It can be slightly ahead of
+    /// [`Replica::applied`].
     ///
     /// # Errors
     /// When the view can't be read.

@@ -54,12 +54,12 @@ pub trait CatalogCheck: Debug + Send + Sync {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CatalogAccess {
-    /// It leaves the version as it is.
+    /// The transaction only reads the catalog.
     Read,
-    /// It writes a new version.
+    /// The transaction changes the catalog.
     Change,
-    /// It writes a new version that may take privileges away, so that even a gateway that is cut
-    /// off must stop using the old one before the commit returns.
+    /// The transaction may revoke privileges. Its commit returns only when every gateway has
+    /// stopped using the old version, including partitioned ones.
     ChangePrivileges,
 }
 

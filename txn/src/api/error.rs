@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 /// will.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum TxnError {
-    /// What the request had read has changed, a concurrent write came first, or an older transaction
-    /// needed the locks. Retry from the read.
+    /// A concurrent transaction changed the data that was read, or an older transaction needed the
+    /// locks. Retry the transaction.
     #[error("conflict with a concurrent transaction")]
     Conflict,
     /// The request timed out while it waited for another transaction's locks.

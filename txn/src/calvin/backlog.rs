@@ -41,7 +41,8 @@ impl Backlog {
         Self(Arc::new(Semaphore::new(MAX_BYTES)))
     }
 
-    /// Keeps stored input of this size in memory too, if there is room. `None` if it is empty.
+    /// Keeps a logged epoch's inputs in memory if the budget allows, and otherwise refers to the
+    /// data file. `None` if there are no inputs.
     pub(super) fn admit(&self, inputs: Vec<Input>, bytes: usize) -> Option<EpochInput> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         (!inputs.is_empty()).then(|| match Arc::clone(&self.0).try_acquire_many_owned(bytes) {

@@ -10,7 +10,7 @@
 //!    a b                c                d
 //! ```
 //!
-//! A read at a timestamp therefore sees exactly the inputs before it. The epoch length and the
+//! A read at a timestamp therefore sees exactly the inputs up to it. The epoch length and the
 //! number of sequencers never change.
 
 use std::fmt;

@@ -1,12 +1,13 @@
 //! The [catalog version](CatalogVersion) under Calvin, which needs no lease.
 //!
-//! The version is validated like the schema version of a table, by a fence that every node has.
-//! Validating the row as a key would make every partition take part in every transaction. An input
-//! names the timestamp of its version, and a change raises the fence above that number. The gateway
-//! of a refused input revalidates its lookups, and submits it again.
+//! Each input names the catalog version that it was planned under, and every node checks it like a
+//! table's [schema fence](crate::tablets::fences). Putting the version row into the read set
+//! instead would make every partition take part in every transaction. If the version is outdated,
+//! the gateway revalidates its catalog lookups and submits the input again.
 //!
-//! An open transaction reads what its node has executed, and is validated only at its commit. So that
-//! the next statement anywhere sees a change, the change returns when all reachable nodes have it.
+//! A running transaction uses the catalog that its own node has executed. A catalog change
+//! therefore returns only when all reachable nodes have executed it, so that the next statement on
+//! any of them sees it.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -61,7 +61,7 @@ fn failed(error: impl std::fmt::Display) -> TxnError {
 /// includes, or `None` if the node stops first.
 pub(super) async fn restore(calvin: &Weak<Calvin>, needed: Timestamp) -> Option<Timestamp> {
     loop {
-        let others: Vec<NodeId> = calvin.upgrade()?.partitions.peers().collect();
+        let others: Vec<NodeId> = calvin.upgrade()?.partitions.other_replicas().collect();
         for other in others {
             let calvin: Arc<Calvin> = calvin.upgrade()?;
             match restore_from(&calvin, other, needed).await {

@@ -99,7 +99,7 @@ pub(super) fn closed_after(
 /// epochs that this needs.
 pub(super) async fn await_executed(node: &Node, at: Timestamp, timeout: Duration) -> Result<()> {
     let calvin = node.calvin();
-    let (mut since, mut batches_written) = (node.env().moment(), calvin.progress().batches_written);
+    let (mut since, mut large_steps) = (node.env().moment(), calvin.progress().large_steps);
     // A fast clock elsewhere may have put the epochs ahead of the local clock. `at` then counts as
     // reached when enough time has passed since the newest epoch.
     let due = since.plus(at.since(calvin.newest_epoch()));
@@ -107,8 +107,8 @@ pub(super) async fn await_executed(node: &Node, at: Timestamp, timeout: Duration
         calvin.check()?;
         let is_ordered = {
             let progress = calvin.progress();
-            if progress.batches_written != batches_written {
-                (since, batches_written) = (node.env().moment(), progress.batches_written);
+            if progress.large_steps != large_steps {
+                (since, large_steps) = (node.env().moment(), progress.large_steps);
             }
             at < progress.frontier
         };

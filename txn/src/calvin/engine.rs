@@ -227,7 +227,7 @@ impl Maintenance for SequencerMaintenance {
         let all: BTreeMap<_, _> = nodes.iter().map(|node| (node.id(), node.calvin())).collect();
         for (id, own) in &all {
             own.check().map_err(|error| error.to_string())?;
-            for other in own.partitions.peers() {
+            for other in own.partitions.other_replicas() {
                 let Some(theirs) = all.get(&other) else { continue };
                 let done = theirs.progress().done;
                 if done != own.progress().done {

@@ -75,7 +75,8 @@ impl<I> Epochs<I> {
         }
         let ticks = !self.waiting.is_empty() || now < self.ticks_until;
         let mut due = self.calendar.next(self.calendar.epoch_of(now));
-        // Ignore `closed_at` if it is in the future, which means that the clock was set back.
+        // If the epochs have run ahead of the clock, slow down to one per epoch length. Skip that
+        // if `closed_at` is after `due`, because the clock was then set back.
         if self.closed > now.plus(MAX_LEAD) && self.closed_at <= due {
             due = due.max(self.closed_at.plus(self.calendar.length()));
         }

@@ -73,7 +73,7 @@ pub(super) async fn execute(calvin: &Calvin, at: Timestamp, mut job: Job) -> Res
     {
         calvin.env.reach(failpoints::ASSEMBLED).await;
         job = prepare(calvin, Input { task: Task::Change(change), ..job.input }, job.ordered)?;
-        calvin.progress().batches_written += 1;
+        calvin.progress().large_steps += 1;
     }
     let mut effects = Effects::default();
     let outcome = run_task(calvin, at, &job, &mut effects).await?;
@@ -233,7 +233,7 @@ async fn write(
         }
         if !ahead.is_empty() {
             calvin.data.commit(ahead)?;
-            calvin.progress().batches_written += 1;
+            calvin.progress().large_steps += 1;
             tokio::task::yield_now().await;
         }
     }

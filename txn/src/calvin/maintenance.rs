@@ -162,14 +162,14 @@ fn store_progress(calvin: &Calvin) -> Result<()> {
 /// it then cannot be in the majority.
 fn compare_digests(calvin: &Calvin, node: &Node) {
     let mut reported = lock(&calvin.reported).clone();
-    reported.retain(|other, _| calvin.partitions.peers().any(|same| same == *other));
+    reported.retain(|other, _| calvin.partitions.other_replicas().any(|same| same == *other));
     let differing = calvin.progress().differing(&reported);
     let Some((other, through)) = differing.first().filter(|_| calvin.check().is_ok()) else {
         return;
     };
     let here = node.id();
     let why = format!("the replica on {here} has diverged from that on {other} as of {through}");
-    if 2 * differing.len() > calvin.partitions.peers().count() {
+    if 2 * differing.len() > calvin.partitions.other_replicas().count() {
         tracing::error!("{why}: it has stopped executing and serving");
         calvin.watchdog.task_failed(EXECUTOR, &why);
         let _ = calvin.diverged.set(why);

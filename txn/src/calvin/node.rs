@@ -104,15 +104,15 @@ impl Calvin {
         self.sequencers.iter().find(|sequencer| sequencer.replica.group() == group)
     }
 
-    /// Whether this node could supply a checkpoint to `other`: it has the same partition, and its
-    /// own rows are complete.
+    /// Whether this node could supply a checkpoint to `other`. It must have the same partition,
+    /// complete rows that have not diverged, and all input that it has yet to execute.
     pub(crate) fn has_rows_of(&self, other: NodeId, view: &DataSnapshot) -> bool {
         let has_input =
             |index| input_log::truncated(view, index).is_ok_and(|gone| gone <= self.last());
         is_complete(*self.restores.borrow())
             && self.check().is_ok()
             && (0..self.sequencers.len()).all(has_input)
-            && self.partitions.peers().any(|same| same == other)
+            && self.partitions.other_replicas().any(|same| same == other)
     }
 
     /// Fails if this replica has diverged from the others.
@@ -151,10 +151,10 @@ impl Calvin {
                 return Ok(self.visible());
             }
             let _span = Span::of(Cause::Replication);
-            let batches_written = self.progress().batches_written;
+            let large_steps = self.progress().large_steps;
             let shown = Box::pin(visible.wait_for(|visible| *visible >= at));
             let is_late = self.uncertainty.timeout(READ_TIMEOUT, shown).await.is_err();
-            if is_late && self.progress().batches_written == batches_written {
+            if is_late && self.progress().large_steps == large_steps {
                 return Err(unavailable("sequenced transactions are not being executed"));
             }
         }

@@ -29,8 +29,8 @@ pub(crate) struct Partitions {
     /// This node's partition.
     own: usize,
     id: NodeId,
-    /// Each node with its partition. This node is first, the others follow by distance, and
-    /// unresponsive ones are last.
+    /// Each node with its partition. This node is first, the others follow by distance, and those
+    /// that the membership marks as away are last.
     nodes: RwLock<Arc<[(NodeId, usize)]>>,
 }
 
@@ -124,7 +124,7 @@ impl Partitions {
     }
 
     /// The other nodes of this node's partition, the nearest first.
-    pub(crate) fn peers(&self) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn other_replicas(&self) -> impl Iterator<Item = NodeId> {
         self.with(self.own).skip(1)
     }
 
@@ -390,7 +390,7 @@ mod tests {
                 assert_eq!(at(node).has(tablet), holders.contains(&node), "{tablet} on {node}");
             }
         }
-        assert_eq!(at(3).peers().map(id).collect::<Vec<_>>(), [1, 5]);
+        assert_eq!(at(3).other_replicas().map(id).collect::<Vec<_>>(), [1, 5]);
         assert_eq!(at(3).holders(TabletId::new(2))[0].get(), 3, "nobody is nearer");
         let few = Partitions::check(3, &members).expect_err("a has two");
         assert!(few.to_string().contains("a has 2"), "{few}");

@@ -38,9 +38,9 @@ pub(super) struct Progress {
     pub(super) is_map_current: bool,
     /// All inputs below this timestamp were taken from the merge.
     pub(super) frontier: Timestamp,
-    /// Counts the batches that large transactions have written. Waiting reads do not time out while
-    /// it rises.
-    pub(super) batches_written: u64,
+    /// Counts the steps of large transactions: their reassembly and each written batch. Waiting
+    /// reads do not time out while it rises.
+    pub(super) large_steps: u64,
     /// The digest after each of the most recent inputs.
     history: BTreeMap<Timestamp, u64>,
 }

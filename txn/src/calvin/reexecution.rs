@@ -42,7 +42,7 @@ pub(super) fn refresh_tablet_map(calvin: &Calvin, directory: &TabletMap) -> Resu
 }
 
 /// Re-executes a procedure call just before `at`. The inner result is a conflict if the call is not
-/// deterministic, or writes keys that its first run did not lock.
+/// deterministic, or writes keys or uses schema versions that its first run did not.
 pub(super) async fn compute(
     calvin: &Calvin,
     at: Timestamp,

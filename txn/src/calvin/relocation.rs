@@ -1,9 +1,9 @@
-//! Changes of the sequencers' members.
+//! Changes the members of the sequencers' Raft groups.
 //!
-//! The membership says which voters each sequencer should have. Its leader takes the Raft group
-//! there one step at a time: every node follows, a follower that has caught up becomes a voter by
-//! joint consensus, and removed nodes are dropped. Rows need no move, because a new node takes a
-//! [checkpoint](super::checkpoint) or executes the input from the beginning.
+//! The cluster's membership lists the voters that each sequencer should have, and its leader moves
+//! towards them one step at a time. It adds every node as a learner, promotes learners by joint
+//! consensus when they have caught up, and drops removed nodes. A new node gets its rows from a
+//! [checkpoint](super::checkpoint), or by executing the input from the beginning.
 
 use std::sync::Arc;
 use std::time::Duration;

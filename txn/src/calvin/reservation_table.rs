@@ -13,7 +13,7 @@ use crate::gateway::transaction::Transaction;
 use crate::waits::{Cause, Span};
 
 /// How long a reservation lasts without a renewal.
-const TERM: Duration = Duration::from_secs(3);
+const LIFETIME: Duration = Duration::from_secs(3);
 
 /// The reservations that a gateway observes: a pure state machine.
 #[derive(Debug, Default)]
@@ -60,7 +60,7 @@ impl ReservationTable {
             if !ranges.is_empty() && all.reserved.get(&txn).is_none_or(|(old, _)| *old != ranges) {
                 earlier.clone_from(&all.in_flight);
             }
-            all.reserved.insert(txn, (ranges, now.plus(TERM)));
+            all.reserved.insert(txn, (ranges, now.plus(LIFETIME)));
         });
         let mut all = self.0.subscribe();
         let drained =

@@ -28,8 +28,8 @@ const RENEWAL: Duration = Duration::from_millis(500);
 /// On its first attempt, a transaction reserves a range only if that was written within this time.
 const BUSY: Duration = Duration::from_secs(5);
 
-/// Sends a reservation to all gateways. Returns a timestamp at or above all commits that they had
-/// in flight.
+/// Sends a reservation to all gateways, and returns the highest visible timestamp of those that
+/// respond. Each first waits, for a limited time, for its commits in flight.
 async fn send(node: &Node, txn: TxnId, ranges: Vec<KeyRange>) -> Timestamp {
     let calvin = node.calvin();
     let own =

@@ -23,8 +23,8 @@ use crate::gateway::{Node, routing};
 /// A timestamp at which this node sees every commit that any node acknowledged before the call.
 pub(super) async fn present(node: &Node) -> Result<Timestamp> {
     let calvin = node.calvin();
-    let (positions, began) = (0..calvin.sequencers.len(), node.env().moment());
-    let last = positions
+    let (sequencers, began) = (0..calvin.sequencers.len(), node.env().moment());
+    let last = sequencers
         .map(|index| ask_sequencer(node, index, SequencerRequest::Last, Effect::Repeatable));
     let last: Vec<Timestamp> = try_join_all(last).await?;
     let last = last.into_iter().max().unwrap_or_default();

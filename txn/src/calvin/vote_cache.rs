@@ -57,7 +57,7 @@ impl VoteCache {
         round: Round,
         past: bool,
     ) -> Option<oneshot::Receiver<Vote>> {
-        let (sender, reported) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let mut votes = lock(&self.0);
         match votes.get_mut(&(at, round)) {
             Some(Known::Cast(vote)) => drop(sender.send(vote.clone())),
@@ -65,7 +65,7 @@ impl VoteCache {
             Some(Known::Awaited(others)) => others.push(sender),
             None => drop(votes.insert((at, round), Known::Awaited(vec![sender]))),
         }
-        Some(reported)
+        Some(receiver)
     }
 }
 
@@ -80,8 +80,8 @@ mod tests {
         let mut early = votes.subscribe(at, Round::First, false).expect("it will come");
         votes.cast(at, Round::First, &Err(TxnError::Conflict));
         let mut late = votes.subscribe(at, Round::First, true).expect("it is remembered");
-        for reported in [&mut early, &mut late] {
-            assert_eq!(reported.try_recv(), Ok(Err(TxnError::Conflict)));
+        for receiver in [&mut early, &mut late] {
+            assert_eq!(receiver.try_recv(), Ok(Err(TxnError::Conflict)));
         }
         assert!(votes.subscribe(at, Round::Reexecution, true).is_none());
     }

@@ -53,6 +53,7 @@ impl ActiveTransactions {
 
     /// Records that a transaction is about to request locks in a tablet.
     pub(super) fn enlist(&self, txn: TxnId, epochs: &Arc<LockEpochs>, tablet: TabletId) {
+        // Because of the lock order, `epochs` must not stay locked while `with_locks` is taken.
         if lock(&epochs.0).is_empty() {
             lock(&self.with_locks).insert(txn, Arc::clone(epochs));
         }

@@ -1,6 +1,6 @@
-//! The changes of tablets that users ask for: split, merge, place and move.
+//! The tablet changes that users request: split, merge, place and move.
 //!
-//! These methods look the tablets up in the tablet map, and leave the change to the engine.
+//! These functions look up the tablets and check the request. The engine then makes the change.
 
 use std::time::Duration;
 

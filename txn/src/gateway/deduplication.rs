@@ -1,14 +1,14 @@
 //! Request deduplication: an idempotency cache for requests that must not take effect twice.
 //!
-//! A network may deliver a request twice (`meridian_replication::net`). A write that was carried out
-//! would conflict with its copy, and if the copy's answer came first, the gateway would take the
-//! write for undone and do it again. So such requests are numbered, and a copy gets the answer of
-//! the original.
+//! The network may deliver a request twice (`meridian_replication::net`). The duplicate of a
+//! successful write would fail with a conflict. If the gateway received that failure first, it
+//! would retry a write that has already committed. Such requests are therefore numbered, and a
+//! duplicate gets the original's response.
 //!
-//! Answers are kept only for a while. For each sender the node also keeps the highest number that
-//! it has forgotten, and refuses anything up to it with an unknown outcome. A late copy therefore
-//! never runs, however late it is. Nothing needs to be on disk, because a copy reaches only the
-//! process that received the original.
+//! Responses are kept for a limited time. For each sender, the node remembers the highest evicted
+//! number, and reports an unknown outcome for any request up to it. A late duplicate therefore
+//! never runs. The cache need not be durable, because a duplicate reaches only the process that
+//! received the original.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
@@ -60,7 +60,8 @@ pub(crate) enum Lookup {
     /// The request is a duplicate: wait for the original's response. The channel closes if that has
     /// none.
     Duplicate(watch::Receiver<Option<Bytes>>),
-    /// It may have been carried out before. Do nothing, and report an unknown outcome.
+    /// The request is older than the cache, and may be a duplicate. It is not executed, and its
+    /// outcome is reported as unknown.
     Forgotten,
 }
 

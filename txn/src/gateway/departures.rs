@@ -15,9 +15,10 @@ use crate::sync::lock;
 /// The stage that a stopping node has reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Departure {
-    /// It is handing over its leaderships, and must not be given any.
+    /// The node is transferring its leaderships, and must not get new ones.
     HandingOver,
-    /// It is about to close its connections. The outcome of a request to it might stay unknown.
+    /// The node is about to close its connections, so a request to it might end with an unknown
+    /// outcome.
     Closing,
 }
 

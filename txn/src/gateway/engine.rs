@@ -153,7 +153,8 @@ pub(crate) trait AtomicCommit: Send + Sync {
     /// Commits a transaction's writes, of which `size` bytes were in memory.
     async fn commit(&self, txn: &Transaction, writes: OwnWrites, size: usize) -> Result<Committed>;
 
-    /// Tries to keep an abandoned commit from taking effect. Returns whether it certainly has none.
+    /// Tries to abort a commit that its caller no longer waits for. Returns true if the transaction
+    /// certainly has no effect.
     async fn cancel(&self, txn: &Transaction) -> bool;
 
     /// Receives the callback that runs stored procedures. An engine that never re-executes ignores it.

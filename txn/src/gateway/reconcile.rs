@@ -1,7 +1,8 @@
-//! The periodic refresh of this node's tablet map.
+//! The periodic refresh of this node's tablet map, after which the engine opens and removes
+//! replicas to match it.
 //!
-//! The engine then opens and removes replicas to match it. One node also removes the tablets that
-//! were planned for tables whose transactions never committed: nothing locks their rows any more.
+//! One node also removes the tablets that were created for a CREATE TABLE that never committed. It
+//! recognizes them because no transaction locks their rows in the map.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

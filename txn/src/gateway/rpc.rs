@@ -1,7 +1,7 @@
-//! Requests between nodes: sending one, and serving it.
+//! Sends and serves requests between nodes.
 //!
-//! The gateway and each engine define their own requests, as an enum that implements [`Rpc`]. A request
-//! to the own node is served without being encoded.
+//! The gateway and each engine define their requests as an enum that implements [`Rpc`]. A node
+//! serves its own requests directly, without encoding them.
 
 use std::fmt::Debug;
 use std::marker::PhantomData;

@@ -162,7 +162,8 @@ pub(crate) async fn take_tablet_id(
         changes.extend(with(TabletId::new(next))?);
         match write_system_for(node, waiter, reads, changes).await {
             Ok(_) => return Ok(TabletId::new(next)),
-            // If the write did commit, the retry only skips an id.
+            // If the write did commit, its id stays unused, and any planned tablet is removed
+            // later.
             Err(error @ (TxnError::Conflict | TxnError::Unknown { .. })) => {
                 retry.back_off(error).await?;
             }

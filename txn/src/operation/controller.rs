@@ -271,7 +271,8 @@ fn is_empty(node: &Node, id: NodeId, reported: &[Group]) -> bool {
         && !unled.any(|group| group.replicas().any(|replica| replica == id))
 }
 
-/// Whether all running nodes know that a node is leaving, and those that take over its rows have them.
+/// Whether a decommissioning node can be removed: all running nodes have the current membership,
+/// and the remaining nodes of its partition have all rows.
 fn is_dispensable(leaving: &NodeRecord, membership: &Membership, reports: &Reports) -> bool {
     let heirs = membership
         .members()

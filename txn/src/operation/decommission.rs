@@ -26,40 +26,40 @@ fn unknown(node: NodeId) -> TxnError {
 }
 
 /// See [`Node::decommission`].
-pub(super) async fn decommission(node: &Node, peer: NodeId) -> Result<bool> {
+pub(super) async fn decommission(node: &Node, target: NodeId) -> Result<bool> {
     node.refresh_directory().await?;
-    if node.membership().is_removed(peer) {
+    if node.membership().is_removed(target) {
         return Ok(false);
     }
     let silent = &join::silent_peers(node).await;
     if node.membership().version == 0 {
         // Check on a copy first, so that a refused request does not create the replicated
         // membership.
-        begin(node, &mut Membership::clone(&node.membership()), peer, silent)?;
+        begin(node, &mut Membership::clone(&node.membership()), target, silent)?;
     }
-    membership::change(node, |membership| begin(node, membership, peer, silent)).await?;
+    membership::change(node, |membership| begin(node, membership, target, silent)).await?;
     let deadline = Retry::new(node, TIMEOUT).deadline;
-    while !membership::wait_for(node, INTERVAL, |membership| membership.is_removed(peer)).await {
-        if node.membership().state_of(peer) == Some(NodeState::Active) {
-            let message = format!("the decommissioning of node {} was canceled", peer.get());
+    while !membership::wait_for(node, INTERVAL, |membership| membership.is_removed(target)).await {
+        if node.membership().state_of(target) == Some(NodeState::Active) {
+            let message = format!("the decommissioning of node {} was canceled", target.get());
             return Err(TxnError::Refused { message, hint: None });
         }
         if node.env().moment() > deadline {
-            return Err(unfinished(node, peer));
+            return Err(unfinished(node, target));
         }
     }
     Ok(true)
 }
 
 /// See [`Node::recommission`].
-pub(super) async fn recommission(node: &Node, peer: NodeId) -> Result<bool> {
+pub(super) async fn recommission(node: &Node, target: NodeId) -> Result<bool> {
     node.refresh_directory().await?;
-    if node.membership().state_of(peer).ok_or_else(|| unknown(peer))? == NodeState::Active {
+    if node.membership().state_of(target).ok_or_else(|| unknown(target))? == NodeState::Active {
         return Ok(false);
     }
     membership::change(node, |membership| {
-        let record = membership.node_mut(peer).filter(|it| it.state != NodeState::Removed);
-        let message = format!("node {} is already removed", peer.get());
+        let record = membership.node_mut(target).filter(|it| it.state != NodeState::Removed);
+        let message = format!("node {} is already removed", target.get());
         record.ok_or(TxnError::refused(message, "Add a node with a new id."))?.state =
             NodeState::Active;
         Ok(())
@@ -105,10 +105,10 @@ fn check_remaining(
 ) -> Result<(), String> {
     let active = membership
         .members()
-        .filter(|peer| peer.state == NodeState::Active && !silent.contains(&peer.id));
-    let member = |peer: &NodeRecord| Member {
-        id: peer.id,
-        region: peer.region.clone(),
+        .filter(|target| target.state == NodeState::Active && !silent.contains(&target.id));
+    let member = |target: &NodeRecord| Member {
+        id: target.id,
+        region: target.region.clone(),
         round_trip: Duration::ZERO,
     };
     let remaining: Vec<Member> = active.clone().map(member).collect();
@@ -131,23 +131,23 @@ fn check_remaining(
     for tablet in tablets.iter().filter(|_| membership.sequencers.is_empty()) {
         if tablet.id == SYSTEM_TABLET {
             check(&tablet.placement, "the system tablet")?;
-        } else if tablet.replicas().any(|peer| peer == leaving)
+        } else if tablet.replicas().any(|target| target == leaving)
             && node.tablet_map.abandoned(&tablet.range).is_none()
         {
             check(&tablet.placement, &format!("tablet {}", tablet.id.get()))?;
         }
     }
     check(&node.default_placement(), "a new table")?;
-    match active.clone().any(|peer| peer.partition == partition) {
+    match active.clone().any(|target| target.partition == partition) {
         true => Ok(()),
         false => Err(format!("it is the last node of partition {partition}")),
     }
 }
 
 /// Says what a decommissioning waits for.
-fn unfinished(node: &Node, peer: NodeId) -> TxnError {
+fn unfinished(node: &Node, target: NodeId) -> TxnError {
     let mut groups = all_groups(node);
-    groups.retain(|group| group.replicas().any(|replica| replica == peer));
-    let reason = format!("node {} is still in {} Raft groups", peer.get(), groups.len());
+    groups.retain(|group| group.replicas().any(|replica| replica == target));
+    let reason = format!("node {} is still in {} Raft groups", target.get(), groups.len());
     TxnError::Unavailable { tablet: groups.first().map_or(SYSTEM_TABLET, |it| it.id), reason }
 }

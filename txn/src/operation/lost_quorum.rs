@@ -81,14 +81,14 @@ fn unrecoverable(what: &str) -> TxnError {
 pub(super) async fn plan_recovery(node: &Node, lost: &[NodeId]) -> Result<Vec<LostGroup>> {
     check_lost(node, lost).await?;
     let mut groups: BTreeMap<TabletId, Vec<Survivor>> = BTreeMap::new();
-    let asked =
-        survivors(node, lost).map(|peer| ask_survivor::<Vec<Survivor>>(node, peer, Request::Logs));
+    let asked = survivors(node, lost)
+        .map(|member| ask_survivor::<Vec<Survivor>>(node, member, Request::Logs));
     for replica in try_join_all(asked).await?.into_iter().flatten() {
         groups.entry(replica.group).or_default().push(replica);
     }
     groups.retain(|id, _| !node.tablet_map.is_gone(*id));
     let membership = node.membership();
-    let is_lost = |peer| lost.contains(&peer) || membership.is_removed(peer);
+    let is_lost = |member| lost.contains(&member) || membership.is_removed(member);
     let mut plan: Vec<_> = groups.values().filter_map(|it| plan_group(it, is_lost)).collect();
     for tablet in node.known_tablets().into_iter().filter(|it| it.replicas().all(is_lost)) {
         if node.engine.maintenance.groups().is_none() && !groups.contains_key(&tablet.id) {
@@ -110,17 +110,20 @@ pub(super) async fn plan_recovery(node: &Node, lost: &[NodeId]) -> Result<Vec<Lo
 /// See [`Node::recover_quorum`].
 pub(super) async fn recover_quorum(node: &Node, lost: &[NodeId]) -> Result<Vec<LostGroup>> {
     let plan = node.plan_recovery(lost).await?;
-    let exclude = |peer| ask_survivor::<()>(node, peer, Request::Exclude(lost.to_vec()));
+    let exclude = |member| ask_survivor::<()>(node, member, Request::Exclude(lost.to_vec()));
     try_join_all(survivors(node, lost).map(exclude)).await?;
     for LostGroup { id: group, survivor, term, learners, .. } in plan.clone() {
-        if let Some((peer, _)) = survivor {
-            tracing::warn!("{group} has lost its majority, and continues from node {}", peer.get());
-            ask_survivor::<()>(node, peer, Request::Force { group, term, learners }).await?;
+        if let Some((member, _)) = survivor {
+            tracing::warn!(
+                "{group} has lost its majority, and continues from node {}",
+                member.get()
+            );
+            ask_survivor::<()>(node, member, Request::Force { group, term, learners }).await?;
         }
     }
     membership::change(node, |membership| {
         let nodes = membership.nodes.iter_mut().filter(|it| lost.contains(&it.id));
-        nodes.for_each(|peer| peer.state = NodeState::Removed);
+        nodes.for_each(|member| member.state = NodeState::Removed);
         Ok(())
     })
     .await?;
@@ -128,15 +131,15 @@ pub(super) async fn recover_quorum(node: &Node, lost: &[NodeId]) -> Result<Vec<L
 }
 
 fn survivors(node: &Node, lost: &[NodeId]) -> impl Iterator<Item = NodeId> {
-    node.roster.peers().into_iter().chain([node.id()]).filter(|peer| !lost.contains(peer))
+    node.roster.peers().into_iter().chain([node.id()]).filter(|member| !lost.contains(member))
 }
 
 async fn ask_survivor<T: serde::de::DeserializeOwned>(
     node: &Node,
-    peer: NodeId,
+    member: NodeId,
     request: Request,
 ) -> Result<T> {
-    call(&**node.transport(), peer, &request, RETRY_TIMEOUT).await
+    call(&**node.transport(), member, &request, RETRY_TIMEOUT).await
 }
 
 /// Checks that no node in `lost` responds, and that all others do.
@@ -145,31 +148,31 @@ async fn check_lost(node: &Node, lost: &[NodeId]) -> Result<()> {
     let answers =
         join_all(nodes.iter().map(|it| ask_member::<Membership>(node, *it, &Request::Get))).await;
     let mut running = BTreeSet::new();
-    for (peer, answer) in nodes.into_iter().zip(answers) {
+    for (member, answer) in nodes.into_iter().zip(answers) {
         if let Ok(membership) = answer {
             membership::adopt(node, membership)?;
-            running.insert(peer);
+            running.insert(member);
         }
     }
     let membership = node.membership();
-    let refuse = |peer: NodeId, problem, hint| {
-        Err(TxnError::refused(format!("node {} {problem}", peer.get()), hint))
+    let refuse = |member: NodeId, problem, hint| {
+        Err(TxnError::refused(format!("node {} {problem}", member.get()), hint))
     };
-    if let Some(peer) = lost.iter().find(|peer| membership.node(**peer).is_none()) {
-        return refuse(*peer, "does not exist", "meridian.nodes shows the nodes.");
+    if let Some(member) = lost.iter().find(|member| membership.node(**member).is_none()) {
+        return refuse(*member, "does not exist", "meridian.nodes shows the nodes.");
     }
-    if let Some(peer) = lost.iter().find(|peer| running.contains(peer)) {
-        return refuse(*peer, "is running", "To remove a running node, decommission it.");
+    if let Some(member) = lost.iter().find(|member| running.contains(member)) {
+        return refuse(*member, "is running", "To remove a running node, decommission it.");
     }
-    if let Some(peer) = survivors(node, lost).find(|peer| !running.contains(peer)) {
+    if let Some(member) = survivors(node, lost).find(|member| !running.contains(member)) {
         let hint = "Start it. If it is gone or waits to be rebuilt, name it among the lost nodes.";
-        return refuse(peer, "does not answer", hint);
+        return refuse(member, "does not answer", hint);
     }
     let survives = |partition| {
         membership.members().any(|it| it.partition == partition && running.contains(&it.id))
     };
-    match membership.members().find(|peer| !survives(peer.partition)) {
-        Some(peer) => Err(unrecoverable(&format!("the rows of partition {}", peer.partition))),
+    match membership.members().find(|member| !survives(member.partition)) {
+        Some(member) => Err(unrecoverable(&format!("the rows of partition {}", member.partition))),
         None => Ok(()),
     }
 }

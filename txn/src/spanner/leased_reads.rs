@@ -1,8 +1,9 @@
-//! Global tables at a transaction's commit (`super::leader::read_leases` has the leader's side).
+//! Validates a transaction's reads of global tables at its commit. [`super::leader::read_leases`]
+//! has the leader's side.
 //!
-//! What a transaction has read under a lease stays unchanged until the lease ends, so a commit up to
-//! that timestamp needs no lock and no message. A transaction that cannot make it in time takes the
-//! locks after all, and fails if the rows have changed since.
+//! Rows that were read under a read lease cannot change until the lease ends, so a commit up to
+//! that timestamp needs no lock and no message. A transaction that would commit later locks the
+//! rows, and fails if they have changed.
 
 use std::time::Duration;
 

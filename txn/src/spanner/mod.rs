@@ -7,7 +7,7 @@
 //! [`timestamp_policy`] allows: that is where commit wait happens.
 //!
 //! A leader serves reads within its lease without asking other nodes. Followers serve reads up to their
-//! [`safe_time`].
+//! [`safe_time`]. [`tablet::commands`] coordinates splits and merges with running transactions.
 
 mod autosplit;
 mod catalog;

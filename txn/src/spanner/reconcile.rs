@@ -1,10 +1,9 @@
 //! Brings this node's replicas into line with the tablet map.
 //!
-//! Creating and dropping a tablet changes a row of the map; opening and removing its replicas follows.
-//! The node that made the change may fail in between, and another may miss both steps. So each node
-//! periodically opens the replicas that the map assigns to it, and removes those of tablets that are
-//! gone or have moved, if their leaders agree. It keeps a replica that the map does not list yet, and
-//! asks the other members to open theirs.
+//! Creating or dropping a tablet first changes the map, and then opens or removes replicas. A
+//! failure can prevent the second step. Each node therefore periodically opens the replicas that
+//! the map assigns to it, and removes those that the map and the tablet's leader no longer list. A
+//! replica of a tablet that is not in the map yet is kept.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

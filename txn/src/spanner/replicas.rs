@@ -66,9 +66,9 @@ impl Replicas {
         Ok(())
     }
 
-    /// Opens this node's replica of a tablet, unless it is open. If none is stored, one of the
-    /// tablet's first members creates the initial state, and any other waits for a snapshot. With
-    /// `lead`, the replica campaigns.
+    /// Opens this node's replica of a tablet, unless it is open. If none is stored, this node
+    /// creates the initial state if it is among the tablet's first members, and otherwise waits for
+    /// a snapshot. With `lead`, the replica campaigns.
     pub(super) async fn open(
         &self,
         node: &Node,
@@ -178,7 +178,7 @@ impl Replicas {
     pub(super) async fn remove_stray(&self, node: &Node, tablet: TabletId) -> Result<()> {
         let _one_at_a_time = self.opening.lock().await;
         if self.get(tablet).is_ok_and(|tablet| is_stray(node, &tablet)) {
-            tracing::info!(peer = %node.id(), %tablet, "removing a replica");
+            tracing::info!(node =  %node.id(), %tablet, "removing a replica");
             self.remove_replica(node, tablet).await?;
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! The requests to a tablet's leader: commits, and changes of the tablet.
+//! The Spanner engine's requests between nodes. Most go to a tablet's leader.
 
 use meridian_replication::{Generation, Placement, TabletDescriptor};
 use meridian_storage::{KeyRange, NodeId, TabletId};
@@ -90,7 +90,7 @@ pub(crate) enum Request {
         tablet: TabletId,
         absorb: Absorb,
     },
-    /// A tablet's present descriptor and what it has absorbed, from its leader.
+    /// Return the tablet's current descriptor, and the tablets that were merged into it.
     Describe {
         tablet: TabletId,
     },

@@ -29,13 +29,13 @@ const MAX_TRANSFERS: usize = 16;
 /// What a node can be used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Availability {
-    /// It is being decommissioned, or was removed.
+    /// The node is being decommissioned, or was removed.
     Leaving,
-    /// It has not answered for a long time.
+    /// The node has not responded for a long time.
     Away,
-    /// It does not answer. It keeps its replicas, but gets no more.
+    /// The node does not respond. It keeps its replicas, but gets no more.
     Silent,
-    /// It can take replicas.
+    /// The node can take replicas.
     Up,
 }
 

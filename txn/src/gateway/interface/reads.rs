@@ -219,7 +219,8 @@ impl Node {
         routing::at_leader(self, tablet, attempt).await
     }
 
-    /// A tracker for the waits of another node's request, which has just arrived.
+    /// Starts the [latency accounting](crate::waits) for a request that has just arrived from
+    /// another node.
     #[must_use]
     pub fn track_request(&self, from: NodeId) -> Tracker {
         Tracker::of_request(self.env(), self.roster.is_remote(from))

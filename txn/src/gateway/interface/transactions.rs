@@ -62,8 +62,8 @@ impl Node {
         self.engine.catalog.renew_catalog_version(self).await
     }
 
-    /// Waits until no unreachable gateway would delay a change of the catalog. A transaction calls
-    /// this before it locks tables, so that it blocks no other while it waits.
+    /// Waits until the catalog leases of unreachable gateways have expired. A schema change calls
+    /// this before it locks tables, so that it does not block other transactions during that wait.
     ///
     /// # Errors
     /// When the system tablet is unavailable.

@@ -77,7 +77,7 @@ impl Transaction {
         self.lock_request(tablet, mode, wait)
     }
 
-    /// Prepares a lock request without adding the tablet to those that get heartbeats.
+    /// Prepares a lock request without enlisting the tablet for the transaction's heartbeats.
     pub(crate) fn lock_request(&self, tablet: TabletId, mode: Mode, wait: Wait) -> Locking {
         let env = Arc::clone(self.node.env());
         let (began, until, held) = (env.moment(), wait.until(&env), Arc::clone(&self.held));
@@ -100,10 +100,10 @@ impl Transaction {
         self.held.on_grant(locking.tablet, hold)
     }
 
-    /// Checks that all reads so far are consistent with each other. Call it before reporting a
-    /// result that depends on several tablets, such as a constraint violation. With locking, it
-    /// asks each tablet whether the locks are intact; one tablet alone checks that at every read.
-    /// Otherwise it validates the read set.
+    /// Checks that everything read so far is still current. Call it before reporting a result that
+    /// depends on several tablets, such as a constraint violation. With locking, it asks each
+    /// tablet whether the locks are intact; a single tablet checks that at every read. Otherwise it
+    /// validates the read set.
     ///
     /// # Errors
     /// [`TxnError::Conflict`] if a read is no longer valid. Retry the transaction.
@@ -150,7 +150,8 @@ pub(crate) async fn lock_for_commit(
     tablet: TabletId,
     range: &KeyRange,
 ) -> Result<()> {
-    let locking = txn.enlist(tablet, Mode::Exclusive, txn.state().wait);
+    let wait = txn.state().wait;
+    let locking = txn.enlist(tablet, Mode::Exclusive, wait);
     let request = |lock| {
         let (range, at) = (range.clone(), ReadAt::Exact(Timestamp::MAX));
         let scan = ScanRequest { range, at, limit: 0, reverse: false };

@@ -4,8 +4,9 @@
 //! While a transaction runs, its gateway sends heartbeats to the tablets in which it has locks.
 //! Without them, the tablets release the locks.
 //!
-//! A scan locks the whole range that it asks for. A split, merge or leader change drops the locks
-//! of transactions that have not voted yet, and those fail with [`TxnError::Conflict`].
+//! A scan locks the whole range that it asks for. A transaction that has not voted yet loses its
+//! locks if the leader changes, or if a split or merge moves a locked key to another tablet. It
+//! then fails with [`TxnError::Conflict`].
 
 mod catalog;
 mod commit;

@@ -1,4 +1,5 @@
-//! Proves a transaction's catalog version at its commit: by the lease, or by a lock on the row.
+//! Ensures that a transaction's catalog lookups are valid at its commit timestamp, with the
+//! gateway's [catalog lease](super) or with a lock on the catalog's version row.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,7 +8,7 @@ use futures::future::try_join_all;
 use meridian_storage::TabletId;
 use meridian_truetime::Timestamp;
 
-use super::TERM;
+use super::LEASE_LENGTH;
 use super::holder::Pin;
 use crate::api::{CatalogAccess, CatalogVersion, Mode, ReadAt, Result};
 use crate::gateway::transaction::Transaction;
@@ -101,7 +102,7 @@ async fn lock_catalog(
     let request = |lock| {
         // The version row is normally locked last, so waiting for it cannot deadlock. An escalated
         // range lock can cover it early, though, so fall back to wound-wait after a long wait.
-        let wounds = locking.waited() > 2 * TERM;
+        let wounds = locking.waited() > 2 * LEASE_LENGTH;
         Request::Catalog(CatalogRequest::Lock { lock, writes: own.clone(), wounds })
     };
     let version = ask_locked(txn, &locking, request).await?;

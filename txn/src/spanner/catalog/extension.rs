@@ -1,8 +1,9 @@
-//! Two-phase commit under the catalog lease.
+//! Two-phase commit under the [catalog lease](super).
 //!
-//! Such a commit may wait for the locks of a schema change that waits for the lease, and it cannot be
-//! withdrawn and sent again. It therefore relies on the lease only up to a near timestamp. A
-//! coordinator that needs a later one asks the gateway, which checks the catalog again.
+//! A commit may wait for the locks of a schema change, while that schema change waits for the
+//! commit to stop using the lease. To bound this wait, the commit uses the lease only for a short
+//! [`Window`] of timestamps. A coordinator that needs a later timestamp asks the gateway, which
+//! checks the catalog again.
 
 use std::future::Future;
 use std::pin::pin;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use meridian_truetime::Timestamp;
 
-use super::{HolderId, TERM};
+use super::{HolderId, LEASE_LENGTH};
 
 #[derive(Debug, Default)]
 pub(crate) struct Grants {
@@ -31,9 +31,9 @@ pub(crate) struct Granted {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Reply {
     Silent,
-    /// It keeps its lease, or still has commits in flight.
+    /// The holder keeps its lease, or still has commits in flight.
     Alive,
-    /// It has given the lease up, and has used it up to this timestamp.
+    /// The holder has returned its lease, after using it up to this timestamp.
     Returned(Timestamp),
 }
 
@@ -51,7 +51,7 @@ impl Grants {
     /// The state of a new leader. Its predecessors may have granted leases at any time up to
     /// `above`.
     pub(crate) fn inherited(above: Timestamp) -> Self {
-        Self { inherited: Some(above.plus(TERM)), ..Self::default() }
+        Self { inherited: Some(above.plus(LEASE_LENGTH)), ..Self::default() }
     }
 
     /// Grants or renews a lease, and returns its end. `is_changing` says that a transaction has
@@ -67,7 +67,7 @@ impl Grants {
             return None;
         }
         let before = self.leases.get(&holder).map_or(Timestamp::MIN, |lease| lease.until);
-        let until = now.plus(TERM).max(before);
+        let until = now.plus(LEASE_LENGTH).max(before);
         self.count += 1;
         self.leases.insert(holder, Granted { holder, until, number: self.count });
         Some(until)
@@ -94,7 +94,7 @@ impl Grants {
     pub(crate) fn replied(&mut self, lease: Granted, reply: Reply) {
         let holder = lease.holder;
         match reply {
-            Reply::Silent => drop(self.silent.insert(holder, lease.until.plus(TERM))),
+            Reply::Silent => drop(self.silent.insert(holder, lease.until.plus(LEASE_LENGTH))),
             Reply::Alive => drop(self.silent.remove(&holder)),
             // Ignore the reply if the lease was renewed after the request was sent.
             Reply::Returned(_) if self.leases.get(&holder) != Some(&lease) => {}

@@ -17,14 +17,14 @@
 //!   highest one when its commits in flight are decided ([`lease`]). If it does not answer, the
 //!   change commits above the end of its lease ([`grants`]).
 //! * A leader grants only at a time that it has taken within its own leader lease. Its successor
-//!   assumes a catalog lease up to [`TERM`] after the highest such time.
+//!   assumes a catalog lease up to [`LEASE_LENGTH`] after the highest such time.
 //! * While a change waits for a silent holder, the others keep and renew their leases.
 //! * A transaction locks the version row last ([`commit`]). It therefore waits for that lock
 //!   without wounding the holder, and unrelated changes do not abort each other.
 //!
 //! # Caveats
 //!
-//! * A change waits up to [`TERM`] after a gateway has died or the system tablet has a new leader.
+//! * A change waits up to [`LEASE_LENGTH`] after a gateway has died or the system tablet has a new leader.
 //! * A commit that waits for locks delays a change by a few round trips and 200 ms ([`extension`]).
 
 pub(super) mod commit;
@@ -42,7 +42,7 @@ use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
 /// The length of a catalog lease.
-pub(super) const TERM: Duration = Duration::from_secs(3);
+pub(super) const LEASE_LENGTH: Duration = Duration::from_secs(3);
 
 /// Identifies a gateway process. A restarted gateway does not know its earlier commits, so it
 /// cannot return its earlier lease.

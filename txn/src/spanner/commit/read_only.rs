@@ -15,7 +15,8 @@ use crate::spanner::requests::Request;
 pub(super) async fn commit(txn: &Transaction, latest: Timestamp) -> Result<Committed> {
     let (env, epochs) = (txn.node.env(), txn.held.granted());
     env.reach(failpoints::CONFIRMS).await;
-    // It is serialized after all that it has read, and after all commits from before its start.
+    // Serialize the transaction after the commits that it has read, and after those from before its
+    // start.
     let at = txn.seen().max(txn.began);
     if at > latest {
         return Err(TxnError::Conflict);

@@ -260,7 +260,8 @@ impl Locks {
         }
     }
 
-    /// Releases a transaction's locks unless they are pinned, and returns whether it did.
+    /// Releases a transaction's locks unless it is committing, and returns whether they were
+    /// released.
     pub(crate) fn cancel(&self, txn: TxnId) -> bool {
         let mut state = lock(&self.state);
         let known = state.holders.contains_key(&txn) && !state.table.is_pinned(txn);
@@ -302,7 +303,7 @@ impl Locks {
         holders.retain(|txn, holder| is_alive(holder) || table.knows(*txn));
     }
 
-    /// The pinned transactions that have begun to block older ones since the last call.
+    /// The committing transactions that have begun to block older ones since the last call.
     pub(crate) fn take_wound_requests(&self) -> Vec<TxnId> {
         let mut state = lock(&self.state);
         state.reported = 0;

@@ -11,8 +11,9 @@ use crate::sync::lock;
 /// While this guard exists, the tablet is not split or frozen.
 pub(crate) type SharedLatch = OwnedRwLockReadGuard<()>;
 
-/// A transaction shares the latch from before its last check of its locks until it is resolved. A split
-/// or a freeze takes it exclusively. The latch is fair, so new commits queue behind a waiting split.
+/// A committing transaction holds the latch in shared mode until it is resolved. A split or merge
+/// takes it exclusively, in `shrink` of [`commands`](crate::spanner::tablet::commands). The latch
+/// is fair, so new commits queue behind a waiting split.
 #[derive(Debug, Default)]
 pub(crate) struct SplitLatch {
     latch: Arc<RwLock<()>>,

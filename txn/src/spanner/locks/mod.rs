@@ -65,7 +65,7 @@ pub enum Effect {
         /// The older transaction.
         by: TxnId,
     },
-    /// A transaction waits for a younger one that is pinned.
+    /// A transaction waits for a younger one that is committing, and so cannot be wounded.
     Pressed {
         /// The pinned transaction.
         pinned: TxnId,

@@ -1,4 +1,5 @@
-//! Scripts that show where each request waits, and a check of every promise on random histories.
+//! Golden scripts that show where each request waits, and a check of the lock table's guarantees on
+//! random histories.
 
 use std::collections::BTreeMap;
 use std::error::Error;

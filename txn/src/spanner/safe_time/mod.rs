@@ -36,7 +36,8 @@
 //!   right tablet is frozen and closes nothing, because it could otherwise pass the left one's
 //!   later writes.
 //! * Remaining replicas of the right tablet may serve their closed timestamps until they are
-//!   removed. A read takes the range, the rows and the horizon from one storage snapshot.
+//!   removed. A read takes the range, the rows and the horizon from one storage snapshot, and the
+//!   removal deletes all three in one batch.
 //!
 //! # Distribution
 //!
@@ -45,6 +46,7 @@
 //! adds nothing to the message. A busy tablet has a timestamp of its own. The messages of a
 //! *session* are numbered, and the first has the whole set. If one is not acknowledged, a new
 //! session begins.
+//! The closed timestamps of earlier sessions stay valid.
 //!
 //! # Limits
 //!

@@ -1,5 +1,4 @@
-//! Scripts of what two nodes say to each other, and a check on random histories that no replica
-//! believes more than was said, nor forgets.
+//! Golden scripts and random histories for the distribution of closed timestamps.
 
 use std::collections::VecDeque;
 use std::error::Error;

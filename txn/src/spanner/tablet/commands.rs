@@ -87,7 +87,7 @@ pub(crate) async fn absorb(tablet: Tablet, mut absorb: Absorb) -> Outcome {
     drop(in_order);
     let (protocol, mut phases) = (CommitProtocol::CommitWait, Phases::default());
     let outcome = await_commit(&leader, at, proposal, protocol, &mut phases).await;
-    // This tablet now answers for the transactions that its neighbour has coordinated.
+    // This tablet is now the coordinator for the decisions that came from its neighbour.
     leader.load_decisions()?;
     if outcome.is_ok() {
         context.env.reach(failpoints::MERGED).await;

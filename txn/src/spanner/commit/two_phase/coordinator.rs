@@ -93,7 +93,8 @@ struct Voting {
 struct CommitRequest {
     participants: Vec<TabletId>,
     expires: Timestamp,
-    /// Whether the transaction's locks in the coordinator's own tablet are held and pinned.
+    /// Whether the transaction holds its locks in the coordinator's own tablet, and can no longer
+    /// be wounded there.
     locked: bool,
     /// Whether [`Effect::Commit`] or [`Effect::Abort`] was returned. That happens only once.
     is_decided: bool,
@@ -164,8 +165,8 @@ impl Coordinator {
         self.voting.contains_key(&txn)
     }
 
-    /// Whether any undecided transaction was first heard of within `recent`. An older one may be only
-    /// a late vote for a transaction that has ended.
+    /// Whether an undecided transaction has arrived within `recent`. Older entries are ignored,
+    /// because they may be late votes for transactions that have ended.
     pub(crate) fn is_collecting(&self, now: Moment, recent: Duration) -> bool {
         self.voting.values().any(|voting| now.since(voting.since) < recent)
     }

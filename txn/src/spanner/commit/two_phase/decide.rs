@@ -24,9 +24,9 @@ use crate::spanner::tablet::handle::Tablet;
 use crate::spanner::timestamp_policy;
 use crate::waits::{self, Cause, Served, Span};
 
-/// How many timestamps a coordinator tries before it aborts. It retries when the transaction's
-/// catalog lookups are not confirmed up to the chosen one.
-const WINDOWS: u32 = 4;
+/// How many commit timestamps a coordinator tries before it aborts. It needs another when the
+/// chosen one lies beyond the gateway's catalog lease.
+const MAX_CATALOG_ATTEMPTS: u32 = 4;
 
 /// An outcome, for the task that notifies the participants.
 #[derive(Debug, Default)]
@@ -130,7 +130,8 @@ impl<'a> Attempt<'a> {
             Err(error) => {
                 leader.timestamps.release(at);
                 leader.mark_resolved(txn);
-                // The gateway must not resend the request to another leader, which lacks the votes.
+                // The participants are about to be told of the abort, so the gateway must not get a
+                // redirect that would make it resend the request.
                 return Err(abort_reason(error));
             }
         };
@@ -218,7 +219,7 @@ impl<'a> Attempt<'a> {
         let (txn, mut window) = (request.part.txn.id, request.window);
         let present = timestamp_policy::lowest(request.protocol, self.arrival);
         let mut lowest = present.max(request.after.next()).max(agreed.min);
-        for _ in 0..WINDOWS {
+        for _ in 0..MAX_CATALOG_ATTEMPTS {
             let in_order = term.log_order.lock().await;
             let at = timestamps.assign(lowest, txn, request.part.writes());
             if let Some(missed) = window.filter(|it| at > it.until) {
@@ -308,6 +309,7 @@ pub(crate) async fn status(leader: &Leader, txn: TxnId, anchor: Anchor) -> Resul
     match leader.term.replicate(&entry).await {
         // A concurrent commit has reached the log first.
         Ok(at) => Ok(TxnStatus::Committed(at)),
+        // Applying an abort record yields a conflict.
         Err(TxnError::Conflict) => {
             env.note(failpoints::ABORTED);
             leader.coordinator.with(|it| it.remember(abort, false));

@@ -71,8 +71,9 @@ pub(crate) async fn commit(
     }
 }
 
-/// Removes the coordinator's part, and returns it with the transaction's anchor. The coordinator is the
-/// nearest written tablet, because the response comes from there.
+/// Chooses the coordinator, and takes its share of the transaction out of `parts`. It is the
+/// nearest written tablet, because the response comes from there. Also returns the [`Anchor`] key
+/// by which the coordinator is found later.
 fn take_coordinator(node: &Node, parts: &mut Vec<Part>) -> Option<(Part, Anchor)> {
     let distance = |tablet| {
         let preferred = || node.tablet_map.get(tablet).map(|known| known.preferred_leader);

@@ -1,4 +1,4 @@
-//! Scripts that show what a commit over several tablets waits for, at either end.
+//! Golden scripts for the state machines of the coordinator and the participant.
 
 use std::error::Error;
 use std::time::Duration;

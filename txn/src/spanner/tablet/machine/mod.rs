@@ -158,8 +158,8 @@ impl TabletMachine {
         lock(&self.state).next.as_ref().map_or(Timestamp::MIN, |state| state.horizon)
     }
 
-    /// Fails if garbage collection may have removed versions at `at` from a view that is already
-    /// open.
+    /// Fails if garbage collection may have removed versions that a read at `at` needs. Call it
+    /// after taking the storage snapshot.
     pub(crate) fn check_horizon(&self, at: Timestamp) -> Result<()> {
         // The check uses `next`, because the caller's view may include the batch that is being
         // committed.

@@ -167,8 +167,8 @@ pub(super) fn end_absorbed(
     Ok(())
 }
 
-/// Moves the decision records whose anchors lie in the new tablet. If that tablet is already on
-/// this node, they are only deleted from the parent.
+/// Moves the commit decisions whose anchor keys lie in the new tablet. If a snapshot has already
+/// brought that tablet to this node, they are only deleted from the parent.
 pub(super) fn move_decisions(
     parent: TabletId,
     child: Option<TabletId>,
