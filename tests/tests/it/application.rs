@@ -29,6 +29,7 @@ const SCHEMA: &str = "
     CREATE INDEX ON purchase (product, day);";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: .ci/full runs it"]
 async fn a_shop_is_served() {
     let server = Server::local().await;
     let mut client = server.connect(1).await;

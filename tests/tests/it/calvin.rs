@@ -59,6 +59,7 @@ fn millis(report: &serde_json::Value, phase: &str) -> f64 {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn no_error_comes_of_what_was_mended_before() {
     World::run_virtual(1, CostModel::default(), |world| async move {
         let cluster = start(&world, 1).await;
@@ -80,6 +81,7 @@ fn no_error_comes_of_what_was_mended_before() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn who_is_behind_reads_under_the_schema_of_then() {
     World::run_virtual(2, CostModel::default(), |world| async move {
         let cluster = start(&world, 2).await;

@@ -150,6 +150,7 @@ async fn damage(cluster: &Cluster, node: u64, range: &KeyRange) {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_replica_with_a_changed_byte_differs() {
     for kind in [CLUSTERS[0], CLUSTERS[2]] {
         run(kind, |cluster, mut client| async move {

@@ -106,7 +106,7 @@ fn what_defines_a_layer_is_named_in_that_layer_only() {
         if relative.ends_with("layering.rs") || relative == "replication/build.rs" {
             continue;
         }
-        for (name, owner) in OWNED {
+        for (name, owner) in OWNED.into_iter().filter(|(name, _)| text.contains(name)) {
             let line = text.lines().position(|line| imports(line, name));
             let at_home = relative.starts_with(&format!("{owner}/"));
             if let (Some(line), false) = (line, at_home) {

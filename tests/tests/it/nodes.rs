@@ -9,6 +9,7 @@ async fn count(client: &tokio_postgres::Client) -> Result<i64, tokio_postgres::E
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: .ci/full runs it"]
 async fn two_of_three_serve_and_the_third_catches_up() {
     let server = Server::local().await;
     let client = server.connect(1).await;

@@ -92,6 +92,7 @@ fn calls_that_want_the_same_row_are_all_carried_out_in_one_epoch() {
 
 /// What is sequenced must not hold everybody up, whatever a procedure does.
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn what_nodes_could_differ_in_ends_on_all_of_them() {
     World::run_virtual(5, CostModel::default(), |world| async move {
         let protocol = CommitProtocol::Calvin;

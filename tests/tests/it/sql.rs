@@ -104,23 +104,30 @@ impl AsyncDB for Database {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn statements_answer_as_in_postgresql() {
-    run_scripts(&Server::local_with(&["--nodes", "1"]).await).await;
+    let first = Server::local_with(&["--nodes", "1"]).await;
+    if first.is_postgres() {
+        return run_scripts(&first, |_| true).await;
+    }
+    // This is the longest test, so two servers share the scripts.
+    let second = Server::local_with(&["--nodes", "1"]).await;
+    tokio::join!(run_scripts(&first, |at| at % 2 == 0), run_scripts(&second, |at| at % 2 == 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/full runs it"]
 async fn statements_answer_the_same_on_three_nodes() {
-    run_scripts(&Server::local().await).await;
+    run_scripts(&Server::local().await, |_| true).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/full runs it"]
 async fn statements_answer_the_same_under_calvin() {
     let options = ["--topology", "local", "--protocol", "calvin", "--epoch", "5ms"];
-    run_scripts(&Server::start(&options).await).await;
+    run_scripts(&Server::start(&options).await, |_| true).await;
 }
 
-async fn run_scripts(server: &Server) {
+/// Runs the scripts whose positions in the sorted list are selected.
+async fn run_scripts(server: &Server, is_selected: fn(usize) -> bool) {
     let engine = if server.is_postgres() { "postgres" } else { "meridian" };
     let folder = workspace().join("tests/sql");
     let mut scripts: Vec<_> = fs::read_dir(&folder)
@@ -130,7 +137,8 @@ async fn run_scripts(server: &Server) {
     scripts.sort();
     let wanted = std::env::var("MERIDIAN_SCRIPT").unwrap_or_default();
     let mut wrong = Vec::new();
-    for script in scripts.iter().filter(|script| script.to_string_lossy().contains(&wanted)) {
+    let selected = scripts.iter().enumerate().filter_map(|(at, it)| is_selected(at).then_some(it));
+    for script in selected.filter(|script| script.to_string_lossy().contains(&wanted)) {
         let port = server.port;
         let mut runner = Runner::new(move || async move {
             let (raw, _) = Raw::session(port).await;

@@ -83,6 +83,7 @@ fn a_table_that_grows_becomes_several_tablets() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_directory_larger_than_the_threshold_stays_whole() {
     let splits = SplitOptions { split_size: Some(1_000), ..off() };
     run_setup(with(splits), |cluster| async move {
@@ -145,6 +146,7 @@ async fn filled(cluster: &Cluster, keys: u64) -> Arc<Node> {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_hot_range_is_split_until_no_tablet_is_hot() {
     run_setup(with(by_load()), |cluster| async move {
         let node = filled(&cluster, 200).await;
@@ -178,6 +180,7 @@ fn one_hot_directory_is_left_alone() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn what_load_has_split_is_merged_when_it_is_cold_but_not_what_a_hand_has() {
     let splits =
         SplitOptions { split_size: Some(1 << 20), merge_after: Some(SECOND * 20), ..by_load() };

@@ -130,6 +130,7 @@ async fn slowest(node: &Arc<Node>, tablet: TabletId, lasts: Duration) -> Duratio
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn other_tables_dont_notice_that_one_has_ended() {
     run_setup(forgetful(), |cluster| async move {
         two_tablets(&cluster, 3).await;

@@ -52,6 +52,7 @@ async fn know_the_tablets(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_stale_read_far_from_the_leader_is_local() {
     for (topology, far) in [("us-eu-3", 3), ("us-eu-3", 2), ("world-10", 3), ("metro-3", 2)] {
         for epsilon in [0, 4] {

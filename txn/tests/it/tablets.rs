@@ -109,6 +109,7 @@ fn a_replica_that_slept_through_splits_takes_part_again() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_crash_between_a_splits_apply_and_its_durability_loses_nothing() {
     for seed in 0..10 {
         run_setup(on(3, seed), |cluster| async move {
@@ -401,6 +402,7 @@ fn a_node_starts_with_replicas_of_tablets_that_are_gone() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_merge_survives_the_crash_of_everybody_who_drives_it() {
     for seed in 0..10 {
         run_setup(on(3, seed), |cluster| async move {

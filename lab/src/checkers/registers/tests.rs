@@ -95,6 +95,7 @@ fn after(values: &Values, steps: &Vec<Step>) -> Option<Values> {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn what_has_an_order_is_accepted_and_one_register_is_judged_exactly() {
     let (mut right, mut wrong, mut missed) = (0, 0, 0);
     for seed in 0..9_000 {
@@ -124,6 +125,7 @@ fn what_has_an_order_is_accepted_and_one_register_is_judged_exactly() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn long_histories_that_happened_in_an_order_are_accepted() {
     for seed in 0..2_000 {
         let chance = &mut Chance(seed);

@@ -210,6 +210,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "long: .ci/full runs it"]
     fn what_happened_is_accepted() {
         for seed in 0..4_000 {
             let history = happened(&mut Chance(seed));

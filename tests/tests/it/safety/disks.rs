@@ -46,6 +46,7 @@ fn was_rebuilt(cluster: &Cluster, node: u64) -> bool {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn a_damaged_node_serves_nothing_wrong_and_is_rebuilt() {
     for (protocol, file) in
         [(CommitWait, "data.redb"), (CommitWait, "log.journal"), (Calvin, "data.redb")]

@@ -9,6 +9,7 @@ use super::{SECOND, run, send, settle, sleep};
 
 /// The gateway is cut off during commit wait, and paused while it asks what became of the commit.
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn an_update_is_applied_once_however_long_its_gateway_is_paused() {
     // The pause begins while the gateway waits for each of the replicas in turn.
     let long = [7, 12, 17].map(|isolated| (isolated, 100 * SECOND, Some("08007")));

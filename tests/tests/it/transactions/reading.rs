@@ -146,6 +146,7 @@ fn a_transaction_that_only_reads_sees_one_schema() {
 }
 
 #[test]
+#[ignore = "long: .ci/full runs it"]
 fn who_only_reads_goes_on_elsewhere_when_the_leader_dies() {
     const ROWS: u64 = 9_000;
     let costs = CostModel { row_read: Duration::from_micros(100), ..CostModel::default() };
