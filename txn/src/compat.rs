@@ -1,4 +1,5 @@
-//! The paths of released versions, for items that have moved or were renamed.
+//! Aliases for public items that have moved or were renamed, so that code written for earlier
+//! releases still compiles.
 
 #[doc(hidden)]
 pub use crate::failpoints as points;

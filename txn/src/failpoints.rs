@@ -4,7 +4,8 @@
 #[doc(hidden)]
 pub use crate::compat::failpoint_names::*;
 
-// These texts are released: they identify the failpoints in traces and in seeded simulations.
+// Do not reword these strings: they have been released, and they identify the failpoints in traces
+// and in seeded simulations.
 meridian_truetime::points! {
     NEW_LEADER: "a new leader takes up what earlier ones have left",
     LOCKS_RESTORED: "a prepared transaction has its locks again under a new leader",

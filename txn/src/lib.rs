@@ -3,7 +3,7 @@
 //! A [`Node`] is enough of a database to run a cluster without SQL. It stores replicas, and is a
 //! gateway through which clients run a [`Transaction`] on any tablets.
 //!
-//! Each module uses only those above it:
+//! Each module uses only the modules in earlier rows of this table:
 //!
 //! | module | contents |
 //! |---|---|
@@ -24,6 +24,7 @@
 //! | gateway | the node to which a client is connected, and which runs its transactions |
 //! | tablet | a range of keys with its replicas |
 //! | system tablet | the tablet with the catalog, the tablet map and the membership |
+//! | directory | in splitting, as in Spanner: a row of a top-level table with the rows interleaved in it, which no split separates. In names such as `DirectoryRow` and `refresh_directory`: the tablet map |
 //! | generation | the version of a tablet's descriptor, which each split, merge or move raises |
 //! | horizon | the garbage collection threshold: reads below it fail |
 //! | schema fence | the oldest schema version of a table that a tablet accepts |
@@ -33,7 +34,7 @@
 //! | catalog lease | the time in which the catalog does not change, so that a gateway can use its cached copy |
 //! | view | a consistent snapshot of a node's storage |
 //! | lock epoch | a token that changes when a transaction loses its locks in a tablet; unrelated to a sequencer's epochs, and to a node's liveness epoch in Raft |
-//! | pinned | of locks: their transaction is committing and cannot be wounded. Of a tablet: exempt from balancing |
+//! | pinned | of locks: their transaction is committing and cannot be wounded. Of a tablet: exempt from balancing. Of a catalog lease: in use by a commit in flight, whose `Pin` keeps the gateway from returning the lease early |
 //! | mutant | a deliberate fault that tests the simulator; `mutants::is` is false in normal builds |
 
 mod api;

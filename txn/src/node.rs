@@ -22,7 +22,7 @@ use crate::tablets::placement::{default_placement, unchecked_placement};
 use crate::{operation, rebuild, spanner};
 
 /// The services that a node needs in order to start, and that therefore bypass the [`Admission`]
-/// check of its peers.
+/// check, by which a node decides whether it is safe to talk to a peer.
 const BEFORE_ADMISSION: &[&str] = &[clock_monitor::SERVICE, operation::SERVICE, rebuild::SERVICE];
 
 /// The configuration and resources of a node.
@@ -47,7 +47,7 @@ pub struct NodeOptions {
     pub timing: Timing,
     /// The number of voters of the system tablet, and the default for other tablets.
     pub voters: usize,
-    /// The rest of the default placement.
+    /// The default placement of tablets, apart from the number of voters.
     pub placement: PlacementChange,
     /// The thresholds for automatic splits and merges.
     pub splits: SplitOptions,
@@ -71,7 +71,7 @@ pub struct MembershipOptions {
     pub known: Option<Membership>,
     /// How to reach the nodes of [`NodeOptions::members`].
     pub contacts: BTreeMap<NodeId, Contact>,
-    /// The round trips to regions, for nodes that join later.
+    /// The round-trip time from this node to each region, used for nodes that join later.
     pub distances: BTreeMap<String, Duration>,
     /// The sequencers of a new Calvin cluster; see [`Node::start_with_sequencers`].
     pub sequencers: Option<calvin::Sequencers>,
@@ -83,8 +83,8 @@ pub struct MembershipOptions {
 }
 
 impl Node {
-    /// Starts a node. It opens its stored replicas, and creates that of the system tablet if it is
-    /// one of its first voters.
+    /// Starts a node. It opens its stored replicas, and creates a replica of the system tablet if
+    /// the node is one of that tablet's initial voters.
     ///
     /// # Errors
     /// When the disk can't be read, or holds the data of another engine.
@@ -140,7 +140,8 @@ impl Node {
         }
         let default_placement = match known.version {
             0 => default_placement(voters, placement, roster.configured())?,
-            // The stored list of nodes may be out of date, so it must not keep the node from starting.
+            // The stored list of nodes may be out of date, so do not check the placement against
+            // it: a failed check would keep the node from starting.
             _ => unchecked_placement(voters, placement),
         };
         let admission = Admission::new(

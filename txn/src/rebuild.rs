@@ -7,13 +7,15 @@
 //!    copies never vouch for each other.
 //! 3. Once every replica has an intact copy elsewhere that is at least as recent, the node reports
 //!    a [`Failure`] and is stopped.
-//! 4. Before its next start, [`rebuild`] checks the same again and replaces the files by empty
-//!    ones that keep Raft safe ([`RaftSummary`]). The leaders then refill the replicas.
+//! 4. Before its next start, [`rebuild`] checks for those copies again. It replaces the files by
+//!    ones without data, which keep the terms and log positions that Raft's safety depends on
+//!    ([`RaftSummary`]). The leaders then refill the replicas.
 //!
 //! # Caveats
 //!
 //! * A node that has the only copy of anything is never rebuilt.
-//! * If the Raft log cannot be read or has gone back in time, every other node of the cluster must answer.
+//! * If the Raft log cannot be read or is *outdated* (it has gone back in time, as when an old copy
+//!   of the data folder is restored), every other node of the cluster must answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
@@ -67,7 +69,7 @@ pub enum RebuildError {
     Encoding(#[from] std::io::Error),
 }
 
-/// The request: the groups that the asking node's log knows, or `None` if that is lost.
+/// The request: the Raft groups in the damaged node's log, or `None` if the log is lost.
 type Groups = Option<Vec<TabletId>>;
 
 /// A peer's response to a damaged node.
@@ -78,18 +80,19 @@ struct Report {
     raft: RaftSummary,
     /// Whether the peer has recently read all its data and found no damage.
     is_intact: bool,
-    /// Whether the peer can supply the damaged node's rows. With partitions, it must have the same
-    /// partition.
+    /// Whether the peer can supply the damaged node's rows. If the engine partitions the rows among
+    /// the nodes, both nodes must have the same partition.
     has_rows: bool,
     /// The groups in which the damaged node should have a replica. Set only if its log is lost and
     /// the tablet map could be read.
     assigned: Option<BTreeSet<TabletId>>,
     /// Those of the asking node's groups that were dropped or merged away.
     gone: BTreeSet<TabletId>,
-    /// The latest mark that the peer has seen from the damaged node, which reveals a data folder
-    /// that has gone back in time.
+    /// The latest point in the history of the damaged node's data folder that the peer has seen. If
+    /// the folder's own history lacks that point, the folder is outdated.
     mark: Option<Mark>,
-    /// A node with the asking one's id is running. Checked only if the asking node's log is lost.
+    /// Whether a node with the asking node's id is running. Checked only if the asking node's log
+    /// is lost.
     is_running: bool,
     /// The current membership, which a rebuilt node needs to find groups that have moved.
     membership: Membership,
@@ -174,7 +177,8 @@ async fn survey(
         }
         Some(_) => return Box::pin(survey(transport, (node, others), None)).await,
         None => {
-            // An outdated folder may not know all members.
+            // An outdated data folder may not list all members, so also require an answer from
+            // every member that the peers know of.
             let members = membership.iter().flat_map(Membership::members).map(|it| it.id);
             let is_needed = |it: &NodeId| {
                 *it != node && membership.as_ref().is_none_or(|all| !all.is_removed(*it))
@@ -254,7 +258,8 @@ async fn stop_when_rebuildable(node: Weak<Node>, health: Health) {
 }
 
 impl Node {
-    /// Reads all rows, records and log entries of this node, so that damage to them is found.
+    /// Reads all rows, metadata records and log entries of this node, so that damage to them is
+    /// found.
     ///
     /// # Errors
     /// The first read that fails.

@@ -31,7 +31,7 @@ pub enum Cause {
     Replication,
     /// A timestamp that has not passed yet.
     CommitWait,
-    /// The end of one of Calvin's epochs.
+    /// The end of one of Calvin's epochs, the intervals in which a sequencer collects a batch.
     Epoch,
 }
 
@@ -212,14 +212,16 @@ impl Span {
         Self { start, known: Served::default(), rest: None }
     }
 
-    /// Begins to wait for a log entry, whose majority may need another region.
+    /// Begins to wait for a log entry to be replicated. `crosses_regions` says whether reaching a
+    /// majority takes a round trip to another region.
     pub(crate) fn replication(crosses_regions: bool) -> Self {
         let mut span = Self::of(Cause::Replication);
         span.known.waits.round_trips = crosses_regions.into();
         span
     }
 
-    /// Ends with another node's answer.
+    /// Ends the wait with the times that another node has reported. The time that was not spent on
+    /// that node counts as network time.
     pub fn answered(mut self, served: Served) {
         (self.known, self.rest) = (served, Some(Cause::Network));
     }
@@ -254,7 +256,8 @@ mod tests {
     use super::Cause::{CommitWait, Lock, Network};
     use super::*;
 
-    /// The milliseconds of each cause on the critical path through the given waits.
+    /// The milliseconds of each cause on the critical path through the given waits, in the order of
+    /// `Cause::ALL`. Each wait is `(cause, start, end)`, in milliseconds.
     fn critical_path(waits: &[(Cause, u64, u64)]) -> [u64; 5] {
         World::run_virtual(1, CostModel::default(), |world| async move {
             let env: &Env = &(world.node(1) as _);

@@ -1,8 +1,10 @@
-//! The controller: spreads the membership, notices nodes that stay away, starts the moves of
-//! replicas and leaders, and removes decommissioned nodes.
+//! The controller: the task that manages the cluster's nodes. In each *round* it probes all
+//! members, sends them the current membership, marks nodes that have long been unresponsive as
+//! *away*, starts the moves of replicas and leaders, and removes decommissioned nodes.
 //!
-//! Two controllers may act at once while leadership changes. That is safe, because the membership is
-//! changed in transactions, and a group refuses a move that was planned for an earlier state of it.
+//! Two controllers may act at once while leadership changes. That is safe, because the membership
+//! is changed in transactions, and a group refuses a move that was planned for an earlier state of
+//! the group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
@@ -30,7 +32,8 @@ const BUSY_INTERVAL: Duration = Duration::from_millis(250);
 /// it.
 const STEADY: Duration = Duration::from_secs(10);
 
-/// Runs for as long as the node does, and acts while the node leads the tablet map.
+/// Runs for as long as the node does, and acts while the node leads the system tablet, or the first
+/// sequencer if there are sequencers.
 pub(super) async fn run(node: Weak<Node>) {
     let mut controller = Controller::default();
     loop {
@@ -77,8 +80,9 @@ impl Controller {
         }
         let began = node.env().moment();
         let reports = self.probe(node).await;
-        // Refresh after the probes. A manual move pins its tablet first, so every manual move in
-        // the reports has its pin in this membership.
+        // Reread the tablet map and the membership after the probes. A manual move first marks its
+        // tablet in the membership as exempt from balancing, so this read sees the exemption for
+        // every manual move in the reports.
         node.refresh_directory().await?;
         self.note_absences(node, began).await?;
         forget_pins(node).await?;
@@ -95,7 +99,7 @@ impl Controller {
             let started = node.engine.relocation.relocate(node, group, next);
             Some(node.env().timeout(INTERVAL + node.timing().deadline(), started))
         });
-        // A move that was not started is planned again.
+        // Ignore failures: a move that was not started is planned again in the next round.
         join_all(started.collect::<Vec<_>>()).await;
         self.remove_emptied(node, &membership, &groups, &reports).await?;
         Ok(is_moving || membership.members().any(|it| it.state == NodeState::Decommissioning))
@@ -153,7 +157,7 @@ impl Controller {
             .all(|member| member.is_away || self.observed.get(&member.id).is_some_and(is_steady))
     }
 
-    /// Removes the decommissioning nodes that were found empty in two rounds in a row. The second
+    /// Removes the decommissioning nodes that had no replicas in two rounds in a row. The second
     /// round sees tablets that were split off or created during the first.
     async fn remove_emptied(
         &mut self,
@@ -190,9 +194,10 @@ impl Controller {
     }
 }
 
-/// Removes the tablets of abandoned tables whose majority was on lost nodes. That aborts any
-/// transaction that such a tablet was coordinating. It is therefore done only if no such
-/// transaction remains, or if the operator has forcibly removed those nodes.
+/// Removes each tablet that has no majority without the lost nodes, if its table is *abandoned*:
+/// dropped while one of its tablets was unavailable. Removing a tablet aborts any transaction that
+/// it was coordinating. It is therefore done only if no such transaction remains, or if the
+/// operator has forcibly removed the lost nodes.
 async fn remove_abandoned(node: &Node, reports: &Reports) -> Result<()> {
     let (map, membership) = (&node.tablet_map, node.membership());
     for tablet in map.all().iter() {
@@ -229,7 +234,8 @@ async fn forget_pins(node: &Node) -> Result<()> {
     let mut unused = node.membership().pinned.clone();
     unused.retain(|range| !node.tablet_map.touches(&table_of(range)));
     for range in unused {
-        // A table that was just created may be missing from the tablet map.
+        // A table that was just created may be missing from the cached tablet map, so confirm that
+        // the table was dropped.
         if tablet_map::is_dropped(node, &range.start).await {
             membership::set_pinned(node, &range, false).await?;
         }

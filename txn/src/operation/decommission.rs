@@ -1,5 +1,6 @@
-//! Decommissioning as a user asks for it. The [controller](super::controller) moves the replicas, and
-//! removes the node when it has none left.
+//! Starts, awaits and cancels the decommissioning of a node, which is recorded as the node's state
+//! in the membership. The [controller](super::controller) moves the replicas, and removes the node
+//! when it has none left.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use crate::tablets::placement::{Current, allocate};
 /// How long a caller waits before it is told that the node is not removed yet.
 const TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Between two reads of the membership.
+/// The interval between two reads of the membership.
 const INTERVAL: Duration = Duration::from_millis(500);
 
 fn unknown(node: NodeId) -> TxnError {
@@ -33,8 +34,8 @@ pub(super) async fn decommission(node: &Node, target: NodeId) -> Result<bool> {
     }
     let silent = &join::silent_peers(node).await;
     if node.membership().version == 0 {
-        // Check on a copy first, so that a refused request does not create the replicated
-        // membership.
+        // The membership is not stored in the system tablet yet. Try the change on a local copy
+        // first, so that a refused request does not cause it to be stored.
         begin(node, &mut Membership::clone(&node.membership()), target, silent)?;
     }
     membership::change(node, |membership| begin(node, membership, target, silent)).await?;
@@ -144,7 +145,8 @@ fn check_remaining(
     }
 }
 
-/// Says what a decommissioning waits for.
+/// The error for a decommissioning that has timed out, with the number of Raft groups that still
+/// include the node.
 fn unfinished(node: &Node, target: NodeId) -> TxnError {
     let mut groups = all_groups(node);
     groups.retain(|group| group.replicas().any(|replica| replica == target));

@@ -1,4 +1,5 @@
-//! Prepares a node to stop without failing transactions on other nodes.
+//! Prepares a node to stop without failing transactions on other nodes: it notifies its peers, and
+//! transfers the leadership of its Raft groups to them.
 
 use std::time::Duration;
 
@@ -29,7 +30,7 @@ pub(super) async fn hand_over(node: &Node) {
         tracing::warn!("this node stops while it still leads some groups");
     }
     announce(node, Some(Departure::Closing)).await;
-    // Requests that were already on their way are still answered.
+    // Wait briefly, so that requests that were already on their way are still answered.
     node.env().sleep(node.timing().heartbeat).await;
 }
 

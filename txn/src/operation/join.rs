@@ -1,4 +1,10 @@
-//! How a node gets into the membership, and keeps its copy and its own record current.
+//! Joining a cluster: a new node asks a member to add it to the *membership*, the replicated list
+//! of the cluster's nodes.
+//!
+//! Afterwards the node keeps two things current: its local copy of the membership, and its own
+//! *record*, the entry in the membership that has its addresses. New versions of the membership
+//! normally arrive from the *controller*, the task on one node that periodically probes all members
+//! (`super::controller`).
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,7 +27,8 @@ use crate::tablets::membership::{Contact, EngineSettings, Membership, NodeRecord
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 const ADMISSION: Duration = Duration::from_secs(20);
 
-/// How often a node checks its own membership record. This must exceed the controller's interval.
+/// How often a node checks its own membership record. This must exceed the interval between the
+/// controller's probes.
 const INTERVAL: Duration = Duration::from_secs(4);
 
 /// Asks the member `seed` to add the node that owns `transport`, and returns the membership to start
@@ -53,8 +60,8 @@ pub async fn discover(transport: &dyn Transport, peers: &[NodeId]) -> Option<(No
 }
 
 /// Keeps this node's copy of the membership and its own record current. If the controller has not
-/// probed it, the node asks its peers: it may have been removed, or the system tablet may have
-/// moved.
+/// probed it, the node asks its peers for their membership: the node may have been removed, or the
+/// system tablet may have moved.
 pub(super) async fn stay_listed(node: Weak<Node>, was_probed: Arc<AtomicBool>) {
     let mut has_announced = false;
     loop {

@@ -19,7 +19,8 @@ use crate::gateway::{Node, membership};
 use crate::tablets::map::SYSTEM_TABLET;
 use crate::tablets::membership::{Membership, NodeState};
 
-/// The forced term is this far above those of the survivors, which may still be campaigning.
+/// The Raft term in which a replica becomes the only voter is this far above the terms of the
+/// survivors, which may still be campaigning.
 const TERM_GAP: u64 = 100;
 
 /// A Raft group that has no majority without the lost nodes.
@@ -30,8 +31,8 @@ pub struct LostGroup {
     pub id: TabletId,
     /// A tablet's keys; `None` for a sequencer.
     pub range: Option<KeyRange>,
-    /// The node whose replica becomes the only voter, and its last applied write. `None` if no
-    /// replica is left.
+    /// The node whose replica becomes the only voter, and the timestamp of its last applied write.
+    /// `None` if no replica is left.
     pub survivor: Option<(NodeId, Timestamp)>,
     term: u64,
     learners: Vec<NodeId>,
@@ -52,8 +53,8 @@ fn plan_group(replicas: &[Survivor], is_lost: impl Fn(NodeId) -> bool) -> Option
     let best = replicas
         .iter()
         .max_by_key(|it| (it.log.last, it.log.voters.concat().contains(&it.node)))?;
-    // A rebuilt replica does not vote for a log that lacks entries it once acknowledged, so it may
-    // not count towards a majority.
+    // A rebuilt replica does not vote for a log that lacks entries it once acknowledged, so do not
+    // count it towards a majority if even the best log lacks them.
     let refuses = |node| replicas.iter().any(|it| it.node == node && it.log.floor > best.log.last);
     let has_majority = |voters: &Vec<NodeId>| {
         voters.iter().filter(|it| !is_lost(**it) && !refuses(**it)).count() * 2 > voters.len()
@@ -185,7 +186,8 @@ pub(super) async fn surviving_logs(node: &Node) -> Result<Vec<Survivor>> {
     for replica in node.host.replicas() {
         let (group, Ok(log)) = (replica.group(), replica.log_summary().await) else { continue };
         let range = tablets.get(&group).map(|it| it.descriptor.range.clone());
-        // With sequencers, all tablets of a node have the same last write.
+        // A sequencer's group is not a tablet, so use the system tablet's last write. With
+        // sequencers, that timestamp is the same for all tablets of a node.
         let last_write = tablets
             .get(&group)
             .or(tablets.get(&SYSTEM_TABLET))

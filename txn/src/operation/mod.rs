@@ -2,9 +2,9 @@
 //! stopping without failing transactions.
 //!
 //! The [membership](crate::tablets::membership) says which nodes there are. The node that leads the
-//! system tablet, or the first sequencer, runs the [`controller`]. That asks all nodes for the
-//! groups they lead, [plans](crate::tablets::balance) moves, and has the engine carry them out. It keeps
-//! no state of its own that matters, so any node can take over at any time.
+//! system tablet, or the first sequencer, runs the [`controller`]. The controller asks all nodes
+//! for the Raft groups they lead, [plans](crate::tablets::balance) moves, and has the engine carry
+//! them out. It keeps no state of its own that matters, so any node can take over at any time.
 //!
 //! None of this sends a message in a cluster that has the default [`crate::Policy`] and
 //! whose nodes have never changed.
@@ -42,9 +42,9 @@ impl Node {
     /// Returns false if it was removed before.
     ///
     /// # Errors
-    /// [`crate::TxnError::Refused`] if there is no such node, or the nodes that answer could not take its place;
-    /// nothing is changed then. [`crate::TxnError::Unavailable`] if the node is not removed after a minute;
-    /// the cluster continues, and another call waits again.
+    /// [`crate::TxnError::Refused`] if there is no such node, or the nodes that answer could not
+    /// take its place; nothing is changed then. [`crate::TxnError::Unavailable`] if the node is not
+    /// removed after a minute; the decommissioning continues, and another call waits again.
     pub async fn decommission(&self, node: NodeId) -> Result<bool> {
         decommission::decommission(self, node).await
     }
@@ -83,8 +83,8 @@ impl Node {
         lost_quorum::recover_quorum(self, lost).await
     }
 
-    /// Waits until the node serves, and each of its voting replicas has applied what its leader had
-    /// applied when this was called. The caller must limit the wait.
+    /// Waits until the node serves requests, and each of its voting replicas has applied what its
+    /// leader had applied when this was called. The caller must limit the wait.
     ///
     /// # Errors
     /// When the system tablet, a sequencer or a leader is unavailable.

@@ -1,4 +1,5 @@
-//! Whether a node has caught up, so that another may be stopped.
+//! Waits until a node's voting replicas have caught up with their leaders, so that the next node
+//! may be stopped in a rolling restart.
 
 use std::time::Duration;
 

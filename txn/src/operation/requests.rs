@@ -1,4 +1,6 @@
-//! The requests about the membership. A node can send them before it has started.
+//! The requests between nodes for joining, stopping and recovering from a lost quorum, and the
+//! probes of the *controller*, the task on one node that monitors all members and moves replicas. A
+//! node can send requests before it has started.
 
 use std::time::Duration;
 
@@ -21,12 +23,14 @@ pub(crate) const SERVICE: ServiceName = "membership";
 pub(super) enum Request {
     /// Returns the receiver's [`Membership`].
     Get,
-    /// Adds the sender to the membership, or updates its record. Returns the [`Membership`].
+    /// Adds the sender to the membership, or updates its addresses there. Returns the
+    /// [`Membership`].
     Admit(Applicant),
     /// The controller's probe, with the current membership if the receiver may lack it. Returns a
     /// [`Report`].
     Probe(Option<Membership>),
-    /// The sender is stopping, or has started. Returns whether the receiver can take leaderships.
+    /// The sender is stopping (`Some`), or has started (`None`). Returns whether the receiver can
+    /// take leaderships.
     Announce(Option<Departure>),
     /// Returns the applied index of each group that the receiver leads and the sender votes in.
     Applied,
@@ -65,7 +69,8 @@ pub(super) async fn call<T: DeserializeOwned>(
 pub(super) struct Applicant {
     pub(super) region: String,
     pub(super) contact: Contact,
-    /// Its partition, if it already runs.
+    /// The partition of the rows that it stores, if the node is already running. Otherwise the
+    /// receiver chooses one.
     pub(super) partition: Option<usize>,
     pub(super) engine: EngineSettings,
 }

@@ -19,7 +19,8 @@ use crate::tablets::membership::{Membership, NodeState};
 #[derive(Debug)]
 pub(super) struct MembershipService {
     pub(super) node: Weak<Node>,
-    /// Set by each request of the controller.
+    /// Set by each `Request::Probe`, and cleared by `join::stay_listed`, which asks the peers for
+    /// the membership if no probe has arrived.
     pub(super) was_probed: Arc<AtomicBool>,
 }
 
@@ -58,7 +59,8 @@ async fn report(node: &Node, newer: Option<Membership>) -> Result<Report> {
     let is_asked = membership.members().any(|it| it.state == NodeState::Decommissioning);
     let has_caught_up = is_asked && node.engine.relocation.has_caught_up(node).await;
     if is_asked {
-        // The rows and the membership must survive a power loss once the other node is gone.
+        // Flush before reporting: this node's rows and membership must survive a power loss once
+        // the decommissioned node is gone.
         node.flush().await?;
     }
     Ok(Report {

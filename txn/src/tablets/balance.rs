@@ -2,12 +2,12 @@
 //!
 //! There are three kinds of moves, in order of priority:
 //!
-//! 1. *Repairs* take replicas off nodes that are leaving or away, and add the voters that a group
-//!    lacks after it was recovered from a lost quorum.
-//! 2. *Corrections* restore what a placement asks for, once nodes for it exist again: the leader's
-//!    region, read-only replicas, and voters in as many regions as possible.
-//! 3. *Balancing* evens out the numbers of replicas and of preferred leaders, until no move that the
-//!    placements allow would reduce a difference of two or more.
+//! 1. *Repairs* take replicas off nodes that are leaving or *away* (unresponsive for a long time),
+//!    and add the voters that a group lacks after it was recovered from a lost quorum.
+//! 2. *Corrections* restore what a group's placement asks for, once suitable nodes exist again: the
+//!    leader's region, read-only replicas, and voters in as many regions as possible.
+//! 3. *Balancing* evens out the numbers of replicas and of preferred leaders, until no move that
+//!    the placements allow would reduce a difference of two or more between two nodes.
 //!
 //! A move replaces at most one voter of a group. Sizes and request rates are not considered.
 
@@ -46,7 +46,7 @@ pub(crate) struct Site {
     pub(crate) availability: Availability,
 }
 
-/// The kinds of move that may apply to a group. Repairs always may.
+/// The kinds of move that may apply to a group. Repairs are always allowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Freedom {
     /// Only repairs, because the group was placed manually.
@@ -197,7 +197,7 @@ impl Planner<'_> {
         nodes.filter(|node| self.is_up(*node) && allowed(*node) && !voters.contains(node)).collect()
     }
 
-    /// The least loaded node of a region that has no replica of the group.
+    /// The least loaded node in `region` that is up and is not in `target`.
     fn free_in(&self, target: &Target, region: &str) -> Option<NodeId> {
         let is_free =
             |node: &NodeId| self.is_up(*node) && self.region(*node) == region && !target.has(*node);
@@ -223,7 +223,8 @@ impl Planner<'_> {
 
     fn repair(&self, group: &Group) -> Option<Move> {
         let (mut next, descriptor) = (Move::staying(group), &group.descriptor);
-        // A move that is under way is changed only if it depends on a lost node.
+        // A move that is under way is changed only if it adds a replica on a lost node, that is,
+        // one that is leaving or away.
         let lost = |wanted: &[NodeId], present: &[NodeId]| {
             let is_lost = |node: &NodeId| {
                 self.availability(*node) <= Availability::Away
@@ -253,7 +254,8 @@ impl Planner<'_> {
         }
         for from in lost(&next.target.read_only, &descriptor.read_only) {
             let to = self.free_in(&next.target, self.region(from));
-            // The replica of a node that may return is better than none.
+            // If there is no replacement, keep the replica on a node that is away, because the node
+            // may return.
             let is_kept = self.availability(from) == Availability::Away && group.target.is_none();
             if to.is_some() || !is_kept {
                 next.target.read_only.retain(|node| *node != from);
@@ -356,7 +358,8 @@ impl Planner<'_> {
         Some(self.replace_voter(group, from, to))
     }
 
-    /// Prefers a voter that leads at least two groups fewer.
+    /// Changes the preferred leader to a voter that is the preferred leader of at least two groups
+    /// fewer than the current one.
     fn balance_leaders(&self, group: &Group) -> Option<Move> {
         let TabletDescriptor { voters, preferred_leader, .. } = &group.descriptor;
         let fits = |node: &NodeId| self.is_up(*node) && self.may_lead(group, *node);

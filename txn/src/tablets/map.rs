@@ -7,12 +7,16 @@
 //!
 //! A tablet's leader rewrites its row when the descriptor changes, and never lowers the generation.
 //! A removed tablet leaves a permanent tombstone, which distinguishes it from one that is not
-//! listed yet. If a table is dropped just after a split, the new tablet's leader finds its parent's
-//! tombstone and retires the tablet.
+//! listed yet. If a table is dropped just after a split, the new tablet's leader finds the
+//! tombstone of the tablet that it was split from, and removes the new tablet too.
 //!
 //! A new table's first tablet is listed as *planned* before the creating transaction commits, so
 //! that the transaction can write to it. The transaction locks that row, and its commit makes the
 //! row live. A planned row without a lock is removed (`crate::gateway::reconcile`).
+//!
+//! A *root table* is one that is not interleaved in another; every key begins with a root table's
+//! id. A table is *abandoned* if it was dropped while one of its tablets was unavailable, so that
+//! the tablet did not learn of the drop.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -186,7 +190,7 @@ pub(crate) struct TabletMap {
     tablets: Mutex<Arc<Vec<TabletDescriptor>>>,
     /// The tablets that no longer exist, each with the tablet that it was merged into, if any.
     gone: Mutex<BTreeMap<TabletId, Option<TabletId>>>,
-    /// The tables that were dropped without some of their tablets, and when.
+    /// The abandoned tables, each with the time of its DROP.
     abandoned: Mutex<BTreeMap<u64, Timestamp>>,
 }
 
@@ -214,7 +218,7 @@ impl TabletMap {
         lock(&self.abandoned).insert(table, at);
     }
 
-    /// The root table of a range and the time of its DROP, if it was abandoned.
+    /// The root table of a range and the time of its DROP, if the table was abandoned.
     pub(crate) fn abandoned(&self, range: &KeyRange) -> Option<(u64, Timestamp)> {
         let table = KeyReader::new(&range.start).table().ok()?;
         Some((table, self.abandoned_at(table)?))
@@ -246,9 +250,9 @@ impl TabletMap {
         lock(&self.gone).get(&tablet).copied()
     }
 
-    /// Adds rows of the tablet map, or descriptors from a redirect. If two descriptors have the
-    /// same id or overlapping ranges, the later generation wins. That may leave a gap until the
-    /// next refresh.
+    /// Adds rows of the tablet map, or the descriptors that a tablet returned when it refused a
+    /// key. If two descriptors have the same id or overlapping ranges, the later generation wins.
+    /// That may leave some keys without a known tablet until the next refresh.
     pub(crate) fn learn(&self, rows: impl IntoIterator<Item = DirectoryRow>) {
         let mut current = lock(&self.tablets);
         let mut gone = lock(&self.gone);

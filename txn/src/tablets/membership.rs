@@ -1,4 +1,5 @@
-//! The membership: which nodes belong to the cluster, and where its fixed Raft groups are.
+//! The membership: which nodes belong to the cluster, and which of them replicate the system tablet
+//! or the sequencers.
 //!
 //! It is one row of the system tablet, and each change increments its version. Every node keeps the
 //! newest version that it has seen in its data file, because it needs the membership to find the
@@ -13,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::{Member, Result, TxnError, decode, encode};
 
-/// The record in which a node stores its copy of the membership.
+/// The key of the metadata record in which a node stores its copy of the membership.
 const RECORD: &[u8] = b"membership";
 
 /// Whether a node belongs to the cluster.
@@ -27,7 +28,7 @@ pub enum NodeState {
     Removed,
 }
 
-/// How to reach a node that is a process. All of it is empty in a simulated cluster.
+/// How to reach a node over the network. All fields are empty in a simulated cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Contact {
     /// The host and port for other nodes.
@@ -51,7 +52,7 @@ pub struct NodeRecord {
     pub state: NodeState,
     /// Whether it has been unresponsive for so long that its replicas are recreated on other nodes.
     pub is_away: bool,
-    /// Its partition, or 0 if the engine has none.
+    /// The partition of the rows that it stores, or 0 if the engine does not partition them.
     pub(crate) partition: usize,
 }
 
@@ -117,7 +118,7 @@ impl Membership {
         Self { nodes: members.iter().enumerate().map(record).collect(), ..Self::default() }
     }
 
-    /// The copy in a node's data file, if it has one.
+    /// The copy of the membership in a node's data file, if it has one.
     ///
     /// # Errors
     /// When the data cannot be read.
@@ -205,8 +206,8 @@ impl Membership {
         Err(TxnError::refused(problem, "Join with a new id and an empty data folder."))
     }
 
-    /// The partition for a new node: the one with the fewest working nodes in its region, and then
-    /// in the cluster.
+    /// The partition for a new node: the one with the fewest working nodes in its region. Ties go
+    /// to the one with the fewest in the whole cluster.
     pub(crate) fn emptiest_partition(
         &self,
         partitions: usize,

@@ -177,7 +177,8 @@ mod tests {
 
     use super::*;
 
-    /// Six nodes, two in each region; as node 1 sees them.
+    /// Six nodes with their round-trip times from node 1: nodes 1 and 4 are in `us`, 2 and 5 in
+    /// `eu`, and 3 and 6 in `asia`.
     fn members() -> Vec<Member> {
         [("us", 0), ("eu", 80), ("asia", 150), ("us", 1), ("eu", 81), ("asia", 151)]
             .into_iter()

@@ -8,7 +8,7 @@
 //!
 //! Each gateway registers its running reads in [`Readers`]. A node that wants to collect versions
 //! *first* chooses a horizon h, one retention period below `TT.now().earliest`. It *then* asks all
-//! gateways for their oldest read, and lowers h to that.
+//! gateways for their oldest read, and lowers h to the oldest timestamp t that they return.
 //!
 //! ```text
 //!   collector  chooses h ──── asks ────┐             ┌──── collects below min(h, t)
@@ -23,8 +23,8 @@
 //!
 //! * An unresponsive gateway delays collection by one round, a quarter of the retention period. Its
 //!   reads may fail after that, which SQL reports as a serialization failure.
-//! * A read that begins below the retention period is protected only if its versions survive until
-//!   the next round.
+//! * A read whose timestamp is already older than the retention period when it begins is protected
+//!   only if its versions survive until the next round.
 //! * A single-tablet read whose timestamp the leader chooses is not registered. It reads one
 //!   storage snapshot, which collection does not affect.
 //! * One old read holds back collection in all tablets.
@@ -41,7 +41,7 @@ use crate::sync::lock;
 /// The default time for which old versions are kept.
 pub const DEFAULT_RETENTION: Duration = Duration::from_hours(1);
 
-/// A running read protects its snapshot until that is this many retention periods old.
+/// A running read protects its snapshot until the snapshot is this many retention periods old.
 pub const LONGEST_READ: u32 = 24;
 
 /// The timestamps at which a gateway reads.
@@ -55,7 +55,7 @@ pub struct Readers {
     retention: Duration,
 }
 
-/// Protects a timestamp from garbage collection until it is dropped.
+/// Protects a timestamp from garbage collection until this guard is dropped.
 #[derive(Debug)]
 pub struct Reading {
     readers: Arc<Readers>,

@@ -36,7 +36,7 @@ pub(crate) fn check_boundary(key: &[u8], descriptor: &TabletDescriptor) -> Resul
     Ok(())
 }
 
-/// Ends a tablet before `key`, and returns the descriptor of the tablet that begins there.
+/// Shortens `left` to end before `key`, and returns the descriptor of the tablet that begins there.
 pub(crate) fn cut(
     left: &mut TabletDescriptor,
     key: &[u8],
@@ -50,7 +50,8 @@ pub(crate) fn cut(
     right
 }
 
-/// The two tablets of a split. If the tablet already begins at `key`, it is the only one.
+/// The two tablets of a split. If the tablet already begins at `key`, the second is `None`.
+/// `sticky` marks the split as manual, so that no automatic merge undoes it.
 pub(crate) fn divide(
     mut tablet: TabletDescriptor,
     key: &[u8],

@@ -1,7 +1,12 @@
 //! Measures a tablet's request rate, and samples the requested keys.
 //!
-//! Requests are always counted, but sampled only when the tablet is close to being hot. The sample
-//! is a reservoir (Vitter's algorithm R) that is biased towards recent requests.
+//! Requests are always counted, but sampled only when their rate is above half of the threshold for
+//! a split by load. The sample is a reservoir (Vitter's algorithm R) that is biased towards recent
+//! requests.
+//!
+//! The sample is used to choose a split key, which must be a boundary between *directories*. A
+//! directory is a row of a top-level (root) table together with the rows that are interleaved in
+//! it.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Mutex;
@@ -178,7 +183,7 @@ mod tests {
     fn a_boundary_in_the_middle_of_the_requests_is_found() {
         let spans: Vec<_> = (0..100).map(|n| point(n, 7)).collect();
         assert_eq!(balance(&spans, directory), Balance::At(vec![50]));
-        // Half of them are for directory 3.
+        // Half of the requests are for directory 3, and the rest for directories 50 to 99.
         let spans: Vec<_> = (0..100).map(|n| point(if n < 50 { 3 } else { n }, n)).collect();
         assert_eq!(balance(&spans, directory), Balance::At(vec![50]));
     }

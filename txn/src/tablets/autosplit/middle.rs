@@ -1,4 +1,7 @@
 //! Finds the key that divides a tablet's bytes in half.
+//!
+//! The key must be a boundary between *directories*. A directory is a row of a top-level (root)
+//! table together with the rows that are interleaved in it.
 
 use meridian_storage::KeyReader;
 
@@ -7,7 +10,8 @@ use meridian_replication::TabletDescriptor;
 /// About this many candidate boundaries are kept, evenly spaced by size.
 const PARTS: u64 = 1_000;
 
-/// Where the directory that has `key` begins: the root table's id and the root's primary key.
+/// The prefix of `key` at which its directory begins: the root table's id and the root row's
+/// primary key.
 pub(crate) fn directory_of<'a>(key: &'a [u8], descriptor: &TabletDescriptor) -> Option<&'a [u8]> {
     let mut reader = KeyReader::new(key);
     reader.table().ok()?;
@@ -40,7 +44,8 @@ impl Middle {
         if self.directory.is_empty() || !key.starts_with(&self.directory) {
             let directory = directory_of(key, descriptor).unwrap_or_default();
             let last = self.boundaries.last().map_or(0, |(before, _)| *before);
-            // A split before the first directory would leave an empty tablet.
+            // The first directory is not a candidate, because a split before it would leave an
+            // empty tablet.
             if self.total > 0 && !directory.is_empty() && self.total - last >= self.spacing {
                 self.boundaries.push((self.total, directory.to_vec()));
             }

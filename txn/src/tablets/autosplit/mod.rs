@@ -14,15 +14,16 @@
 //!     |  merge, if cold for merge_after                |  cold
 //! ```
 //!
-//! A tablet is split only between *directories*. A directory is a root row with its interleaved
-//! rows.
+//! A tablet is split only between *directories*. A directory is a row of a top-level (root) table
+//! together with the rows that are interleaved in it.
 //!
 //! * **By size**, the key is the boundary nearest to half of the bytes, including old versions.
 //!   Finding it scans the tablet ([`middle`]), which also corrects the size estimate. A tablet with
 //!   a single directory is skipped until it has doubled.
 //! * **By load**, the key comes from a sample of requests ([`load`]). It must leave at least a
 //!   quarter of them on either side; a request that spans the key counts for neither. Without such
-//!   a key, the tablet is skipped for thirty windows.
+//!   a key, the tablet is skipped for thirty *windows*. A window is the period over which requests
+//!   are counted (`load_window`).
 //! * **A merge** takes the right neighbour in the same root table, if both are cold, small
 //!   together, and have the same placement. Manual splits are never merged automatically
 //!   ([`TabletDescriptor::sticky`](meridian_replication::TabletDescriptor::sticky)).
@@ -32,8 +33,8 @@
 //! `merge_after`. A split by size has no such delay, so that it keeps up with bulk loads.
 //!
 //! Decisions use the same log commands as manual changes (`spanner::autosplit`). If the tablet is
-//! moved, frozen or changed meanwhile, the leader decides again later. A merge names both tablets'
-//! generations, so it cannot undo a concurrent manual change.
+//! moved, frozen for a merge, or changed meanwhile, the leader decides again later. A merge names
+//! both tablets' generations, so it cannot undo a concurrent manual change.
 //!
 //! # Limits
 //!
@@ -82,8 +83,8 @@ impl Default for SplitOptions {
 }
 
 impl SplitOptions {
-    /// The defaults for virtual time. Splits by load are off, so that an experiment keeps the
-    /// tablets that it created.
+    /// The defaults for simulations in virtual time. Splits by load are off, so that an experiment
+    /// keeps the tablets that it created.
     #[must_use]
     pub fn virtual_time() -> Self {
         Self { split_load: None, ..Self::default() }
@@ -124,7 +125,7 @@ pub(crate) enum Decision {
     SplitBySize,
     /// Split at the key that halves the sampled requests.
     SplitByLoad,
-    /// Merge with the right neighbour, if that [agrees](Policy::may_merge).
+    /// Merge with the right neighbour, if the neighbour also [qualifies](Policy::may_merge).
     Merge,
 }
 
@@ -210,8 +211,8 @@ impl Policy {
         first
     }
 
-    /// Records that a full scan found only `counted` bytes where the estimate was `size`, and
-    /// raises the threshold by the difference.
+    /// Records that a full scan found only `counted` bytes where the estimate was `size`. The next
+    /// split by size waits until the estimate has grown by more than `split_size - counted`.
     pub(crate) fn smaller(&mut self, size: u64, counted: u64) {
         let missing = self.options.split_size.unwrap_or(u64::MAX).saturating_sub(counted);
         self.size_floor = size.saturating_add(missing);
@@ -224,7 +225,7 @@ impl Policy {
     }
 
     /// Schedules the next merge attempt for when the right neighbour will have been cold for long
-    /// enough, or else after `merge_after`.
+    /// enough. If it already has been, or `right` is `None`, the attempt comes after `merge_after`.
     pub(crate) fn postpone_merge(&mut self, now: Moment, right: Option<&TabletStats>) {
         let after = self.options.merge_after.unwrap_or_default();
         let missing = right.map(|right| after.saturating_sub(right.cold_for));
@@ -335,7 +336,8 @@ mod tests {
             right.after(0, size, 300.0);
             assert!(!left.policy.may_merge(&left.stats, &right.stats));
         }
-        // The right one was hot a minute ago.
+        // The right tablet briefly exceeds an eighth of `split_load`, so it must be cold for
+        // another five minutes before a merge.
         right.after(0, 8 * MIB, 313.0);
         right.after(60, 8 * MIB, 300.0);
         assert!(!left.policy.may_merge(&left.stats, &right.stats));
@@ -347,7 +349,7 @@ mod tests {
         assert_eq!(left.after(1, 7 * MIB, 100.0), Decision::Merge);
         right.after(200, 8 * MIB, 300.0);
         assert!(left.policy.may_merge(&left.stats, &right.stats));
-        // If the merge does not happen, the next attempt comes a full period later.
+        // If the merge does not happen, the next attempt comes a full `merge_after` later.
         left.policy.postpone_merge(left.now, Some(&right.stats));
         assert_eq!(left.after(299, 7 * MIB, 100.0), Decision::Nothing);
         assert_eq!(left.after(1, 7 * MIB, 100.0), Decision::Merge);
@@ -382,7 +384,7 @@ mod tests {
         let mut fixture =
             Fixture::of(SplitOptions { merge_after: None, ..SplitOptions::default() });
         assert_eq!(fixture.after(86_400, 0, 0.0), Decision::Nothing);
-        // In virtual time every tablet is cold.
+        // The options for virtual time have no `split_load`, so a tablet is cold at any rate.
         let mut fixture = Fixture::of(SplitOptions::virtual_time());
         assert_eq!(fixture.after(300, 0, 1e6), Decision::Merge);
     }

@@ -8,7 +8,8 @@ fn nodes(numbers: &[u64]) -> Vec<NodeId> {
     numbers.iter().copied().map(NodeId::new).collect()
 }
 
-/// Node 1 and the following, each in the region that a letter names.
+/// One node for each letter of `regions`, numbered from 1; the letter is its region. Nodes are up
+/// unless `exceptions` lists them.
 fn sites(regions: &str, exceptions: &[(u64, Availability)]) -> BTreeMap<NodeId, Site> {
     let site = |(id, region): (u64, char)| {
         let availability = exceptions.iter().find(|it| it.0 == id).map_or(Up, |it| it.1);
