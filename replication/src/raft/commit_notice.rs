@@ -1,4 +1,4 @@
-//! Lets the commit index ride on the next append.
+//! Saves messages by sending the commit index with the next append.
 //!
 //! After each commit, openraft sends its followers an append without entries, a *commit notice*. In a
 //! busy group these are half of all messages, and the next append would carry the same index. A busy
@@ -10,7 +10,7 @@ use std::time::Duration;
 use meridian_truetime::Moment;
 
 /// A group is busy if its last two appends were at most this far apart. A notice is then held until
-/// this long after the last one.
+/// this long after the last append.
 pub(super) const BUSY: Duration = Duration::from_millis(10);
 
 /// When the last two appends with entries were sent to one follower.
@@ -22,7 +22,7 @@ impl AppendTimes {
         self.0 = [self.0[1], Some(now)];
     }
 
-    /// Until when a notice is held, if it is.
+    /// Until when a notice is held back, or `None` if it should be sent now.
     pub(super) fn hold_until(self, now: Moment) -> Option<Moment> {
         let [Some(before), Some(last)] = self.0 else { return None };
         (last.since(before) <= BUSY && now.since(last) < BUSY).then(|| last.plus(BUSY))

@@ -74,7 +74,7 @@ impl Connection {
         })
     }
 
-    /// Runs a step of a transfer for as long as the peer's node answers heartbeats.
+    /// Runs one send or receive on a stream for as long as the peer's node answers heartbeats.
     async fn while_alive<T>(
         &self,
         step: impl Future<Output = Result<T, RpcError>>,

@@ -82,7 +82,8 @@ pub(super) async fn on_vote(
     }
     let Candidacy { mut request, epoch, relinquished, .. } = candidacy;
     if let Some(notice) = relinquished {
-        // The candidate's request may overtake the old leader's announcement of the transfer.
+        // The candidate's request may overtake the old leader's announcement of the transfer, so
+        // record here too that the old leader has given up its lease.
         group.lease.on_relinquished(notice);
     }
     let (term, is_transfer) = (request.vote.leader_id.term, request.leadership_transfer);
@@ -96,8 +97,9 @@ pub(super) async fn on_vote(
         request.leadership_transfer = true;
     }
     let (response, prior) = group.lease.vote(instance, candidate, request).await?;
-    // Attach a lease promise only in a leadership transfer, where the candidate has no rivals.
-    // Withdrawing it from a losing candidate would interrupt the leases of all groups on that node.
+    // Promise to support the candidate's lease only in a leadership transfer, where it has no
+    // rivals. Withdrawing the promise from a losing candidate would interrupt the leases of all
+    // leaders on that candidate's node.
     let promise = (is_transfer && response.vote_granted)
         .then(|| group.lease.bind_and_promise(candidate, epoch, term))
         .flatten();
@@ -135,7 +137,8 @@ async fn check_leader(
     // A candidate that has seen a later term cannot follow the current leader, so it is not refused.
     let has_later_term = request.vote.leader_id.term > vote.leader_id.term + 1;
     if has_live_leader && !has_later_term {
-        // If this is the leader, its next group heartbeat ends the candidate's campaign.
+        // If this is the leader, make it send the candidate another heartbeat, which ends the
+        // candidate's campaign.
         group.liveness.forget_acknowledged(candidate);
         return Some(VoteResponse::new(vote, None, false));
     }

@@ -1,4 +1,5 @@
 //! The node's failure detector: the [`Liveness`] state machine with a clock, shared by all groups.
+//! `raft::liveness` defines node epochs and group heartbeats.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -54,8 +55,8 @@ impl FailureDetector {
 
     pub(super) fn on_response(&self, from: NodeId, epoch: Epoch) {
         if lock(&self.liveness).on_response(self.env.moment(), from, epoch) {
-            // The peer is reachable again. Local leaders must send it group heartbeats before its
-            // support counts towards their leases.
+            // The peer is reachable again, so wake the heartbeat task. Local leaders must send the
+            // peer group heartbeats before its support counts towards their leases.
             self.heartbeat_due.notify_one();
         }
     }

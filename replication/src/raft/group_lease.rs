@@ -1,5 +1,9 @@
 //! One replica's part in the [lease](super::lease) of its group, as a voter and as the leader.
 //!
+//! A leader has its lease while a majority of voters *support* it: they have acknowledged it, and
+//! their nodes have *promised* to back the leaders on its node until some time. Both hold for only
+//! one liveness *epoch* of the leader's node (`raft::liveness`).
+//!
 //! [`GroupLease::reserve`] is the only check of whether the lease may be used.
 
 use std::cmp::Ordering;
@@ -40,7 +44,7 @@ struct State {
     /// As the leader: whether it is serving, and its highest timestamp.
     tenure: Tenure,
     /// As the leader: the voters that support its lease. An entry counts only while its term, this
-    /// node's epoch and the voter's incarnation are unchanged.
+    /// node's epoch and the voter's incarnation (which changes at a restart) are unchanged.
     supporters: BTreeMap<NodeId, ((u64, Epoch), Incarnation)>,
     /// As the leader: the voters of a configuration that it is about to propose.
     next_voters: Vec<NodeId>,
@@ -49,8 +53,8 @@ struct State {
 }
 
 impl GroupLease {
-    /// The replica of a group that was split from `parent` supports the parent's leader, and assigns
-    /// timestamps above the parent's.
+    /// Creates the lease state. The replica of a group that was split from `parent` supports the
+    /// parent's leader, and assigns timestamps above the parent's.
     pub(super) fn new(group: TabletId, leases: Arc<NodeLeases>, parent: Option<&Self>) -> Self {
         let mut state = State::default();
         if let Some(parent) = parent.map(|parent| lock(&parent.state)) {
@@ -100,7 +104,8 @@ impl GroupLease {
     }
 
     /// Stops supporting the lease of any leader other than `candidate`, also if this replica is
-    /// that leader. Returns the bounds of the earlier leases, and the token for [`Self::resume`].
+    /// that leader. Returns upper bounds on the earlier leases' ends and timestamps, and the token
+    /// for [`Self::resume`].
     fn withdraw_support(&self, instance: &Instance, candidate: NodeId) -> (PriorLeases, u64) {
         let epoch = self.leases.detector.epoch_of(candidate);
         self.update(|State { binding, tenure, .. }, promises| {
@@ -140,8 +145,8 @@ impl GroupLease {
         lock(&self.state).relinquished
     }
 
-    /// Records what a voter sent with its vote: the bounds of earlier leases, and possibly a
-    /// promise for the new one.
+    /// Records what a voter sent with its vote: upper bounds on the earlier leases' ends and
+    /// timestamps, and possibly a promise for this candidate's lease.
     pub(super) fn on_vote(
         &self,
         voter: NodeId,
@@ -172,8 +177,8 @@ impl GroupLease {
     /// the timestamp above which it must assign its own.
     pub(super) async fn acquire(&self, instance: &Instance, term: u64) -> Timestamp {
         let NodeLeases { detector, clock, .. } = &*self.leases;
-        // Send a heartbeat now. A node that has led no group so far has not requested any lease
-        // promises.
+        // Send the node's heartbeats now, because they request the lease promises. A node that has
+        // led no group so far has not requested any.
         detector.heartbeat_due.notify_one();
         let (vote_term, reported) = lock(&self.state).prior;
         let (own, _) = self.withdraw_support(instance, self.node);
@@ -229,7 +234,7 @@ impl GroupLease {
         is_valid.then_some(expiry).inspect(|expiry| self.report_use(term, *expiry))
     }
 
-    /// Informs the simulator, which checks that leases are disjoint.
+    /// Reports a use of the lease to the simulator, which checks that leases are disjoint.
     fn report_use(&self, term: u64, expiry: Timestamp) {
         let (group, node) = (self.group.get(), self.node.get());
         self.leases.detector.env.acts(Leader { group, term, node }, expiry);
@@ -245,7 +250,8 @@ impl GroupLease {
         lock(&self.state).tenure.relinquish(Some(term))
     }
 
-    /// Makes the lease depend on a majority of these voters as well. An empty list ends that.
+    /// Makes the lease depend on a majority of these voters as well. An empty list removes that
+    /// requirement.
     pub(super) fn set_next_voters(&self, voters: Vec<NodeId>) {
         lock(&self.state).next_voters = voters;
     }

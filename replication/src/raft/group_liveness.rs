@@ -1,5 +1,7 @@
 //! Applies the rules of [`liveness`](super::liveness) to one group. A follower learns whether its
-//! leader is alive; a leader learns whether it has a quorum, and when to send a group heartbeat.
+//! leader is alive; a leader learns whether it has a quorum, and when to send a *group heartbeat*:
+//! an empty append after which the follower trusts the leader for as long as the leader's node
+//! stays alive in the same liveness epoch.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -25,7 +27,7 @@ pub(super) struct GroupLiveness {
 struct State {
     /// On a follower: the last group heartbeat of its leader.
     fortification: Option<Fortification>,
-    /// Whether the replica has lost its leader, and a task is trying to get it elected.
+    /// Whether the replica has lost its leader, and a task is trying to get this replica elected.
     is_campaigning: bool,
     /// On the leader: the last group heartbeat that each follower has acknowledged.
     acknowledged: BTreeMap<NodeId, SentHeartbeat>,
@@ -33,7 +35,7 @@ struct State {
     elected: Option<(u64, Moment)>,
     /// On the leader: whether it has lost contact with a majority.
     is_isolated: bool,
-    /// On the leader: the number of callers that wait for a majority to confirm it.
+    /// On the leader: the number of callers that wait for a majority to confirm its leadership.
     confirmations: usize,
 }
 
@@ -95,8 +97,8 @@ impl GroupLiveness {
         (reachable + 1) * 2 > voters.count() + 1
     }
 
-    /// Updates [`Self::is_isolated`]. A new leader is exempt for `grace`, because a majority has just
-    /// elected it and its node may not have exchanged heartbeats with them yet.
+    /// Updates [`Self::is_isolated`]. A new leader is exempt for `grace`, because a majority has
+    /// just elected it and its node may not have exchanged heartbeats with those voters yet.
     pub(super) fn check_quorum(&self, role: Role, followers: &[Follower], grace: Duration) {
         let (now, has_quorum) = (self.detector.env.moment(), self.has_quorum(followers));
         let mut state = lock(&self.state);
@@ -135,7 +137,8 @@ impl GroupLiveness {
         lock(&self.state).acknowledged.get(&follower).copied()
     }
 
-    /// Whether a confirmation is pending, or a group heartbeat would tell a reachable follower anything new.
+    /// Whether a caller is waiting for a majority to confirm this leader, or a group heartbeat
+    /// would tell a reachable follower anything new.
     pub(super) fn needs_heartbeat(&self, followers: &[Follower], term: u64, applied: u64) -> bool {
         let is_outdated = |follower: &Follower| {
             let Some(next) = self.heartbeat(follower.node, term, applied) else { return false };
@@ -149,7 +152,8 @@ impl GroupLiveness {
         is_confirming || followers.iter().any(is_outdated)
     }
 
-    /// Whether a follower has acknowledged the leader of `term` since its node last became reachable.
+    /// Whether a follower has acknowledged the leader of `term` since the follower's node last
+    /// became reachable.
     pub(super) fn is_following(&self, follower: NodeId, term: u64) -> bool {
         self.acknowledged(follower).is_some_and(|last| {
             last.term == term && Some(last.contact) == self.detector.contact(follower)

@@ -10,17 +10,19 @@
 //!    target, its highest timestamp, and whether the target is known to have `L`.
 //! 2. Each voter that has `L` durably, as a follower of the old leader, votes for the target in the
 //!    next term without being asked. The old leader does so too, once it has applied `L` and has
-//!    thereby answered its clients. Each vote carries a promise for the new [lease](super::lease).
+//!    thereby answered its clients. Each vote carries the voter's promise to support the new
+//!    [lease](super::lease).
 //! 3. The target waits until it has `L` durably and, counting itself, a majority of votes. It then
-//!    knows that `L` is committed. It campaigns, wins from its [cache](super::vote_cache), and serves
-//!    as soon as it has applied `L`.
+//!    knows that `L` is committed. It campaigns, wins with the early votes in its
+//!    [cache](super::vote_cache), and serves as soon as it has applied `L`.
 //!
 //! # Why this is safe
 //!
-//! Early votes are ordinary Raft votes: each is durable before it is sent, and a voter casts one per
-//! term. A vote is cast for a log that ends with `L`, and counted only by a candidate whose log does.
-//! `L` belongs to the old leader's term, and a majority had it in that term, before any of them saw a
-//! later one. That is Raft's condition for an entry to be committed (section 3.6.2).
+//! Early votes are ordinary Raft votes: each is durable before it is sent, and a voter casts one
+//! per term. A vote is cast for a log that ends with `L`, and counted only by a candidate whose log
+//! also ends with `L`. `L` belongs to the old leader's term, and a majority had it in that term,
+//! before any of them saw a later one. That is Raft's condition for an entry to be committed
+//! (section 3.6.2).
 //!
 //! # Caveats
 //!
@@ -57,8 +59,8 @@ pub(super) struct Handover {
     instance: Instance,
     /// Whether this replica is the target of a transfer in progress.
     is_taking_over: watch::Sender<bool>,
-    /// The last term that this replica won through a fast leadership transfer, and the old leader's
-    /// last log index, which is known to be committed.
+    /// The last term that this replica won through early votes, and the old leader's last log
+    /// index, which is known to be committed.
     inherited: Mutex<Option<(u64, u64)>>,
 }
 
@@ -88,7 +90,8 @@ impl Handover {
         let Self { group, instance, .. } = &**self;
         let Some(term) = instance.leader_term() else { return };
 
-        // openraft would accept a target that cannot win, and refuse writes for the rest of the term.
+        // Refuse a target that is not a voter, and step down if the transfer to it has begun.
+        // openraft would accept such a target, and refuse writes for the rest of the term.
         if !instance.voters().last().is_some_and(|voters| voters.contains(&to)) {
             if group.lease.transfer_target(term) == Some(to) {
                 instance.step_down(term).await;
@@ -193,7 +196,8 @@ impl Handover {
         if !instance.may_lead().await {
             return;
         }
-        // A majority's copies commit an entry only if it belongs to the old leader's own term.
+        // Use the early votes to commit the last entry only if it belongs to the old leader's term.
+        // An entry of an earlier term is not committed merely because a majority has it.
         if let Some(last) = request.last_log_id().copied().filter(|_| vote_early)
             && last.leader_id.term == from.leader_id.term
             && self.await_durable(from, last).await
@@ -235,9 +239,9 @@ impl Handover {
         was_in_progress
     }
 
-    /// Completes an election, and discards the votes that were sent in advance. Returns true if
-    /// those votes won the term and all earlier entries are applied. Otherwise the leader must
-    /// still confirm itself with a majority.
+    /// Completes an election: lets openraft use the cached votes, and then discards them. Returns
+    /// true if early votes won the term and all earlier entries are applied. Otherwise a majority
+    /// must still confirm that this replica is the leader.
     pub(super) async fn finish_election(&self, term: u64) -> Result<bool, WaitError> {
         let Self { group, instance, .. } = self;
         let voters = group.votes.voters(term);

@@ -1,8 +1,10 @@
 //! Coalesced heartbeats: the periodic tasks that drive failure detection, leases and elections.
 //!
-//! Once per interval, a node sends one *node heartbeat* to each node that follows any of its leaders.
-//! A second task polls every replica for work that is due. A poll costs a few hundred nanoseconds per
-//! replica, and depends on no event that could be missed. Heartbeats never wait for the polling.
+//! Once per interval, a node sends one *node heartbeat* to each node that follows any of its
+//! leaders. It carries the sender's liveness *epoch* (`raft::liveness`), and asks for a *promise*
+//! to support the sender's leader leases for some time (`raft::lease`). A second task polls every
+//! replica for work that is due. A poll costs a few hundred nanoseconds per replica, and depends on
+//! no event that could be missed. Heartbeats never wait for the polling.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -129,8 +131,8 @@ impl Heartbeats {
         let response = self.transport.call(peer, SERVICE, request, self.timing.deadline()).await;
         let response = response.ok().and_then(|response| decode(&response).ok());
         let Some(Response { epoch, incarnation, promised }) = response else { return };
-        // Record the peer's incarnation first, because leaders use it as soon as the peer counts as
-        // alive.
+        // Record the peer's incarnation (which changes at each restart) first, because leaders use
+        // it as soon as the peer counts as alive.
         leases.set_incarnation(peer, incarnation);
         leases.detector.on_response(peer, epoch);
         leases.on_reply(peer, own_epoch, incarnation, promised);

@@ -1,4 +1,5 @@
-//! All groups that a node holds a replica of.
+//! The Raft host of a node: opens and closes its replicas, and starts the services and periodic
+//! tasks that they share.
 
 use std::io;
 use std::sync::{Arc, PoisonError, RwLock, Weak};
@@ -161,7 +162,8 @@ impl Host {
         if self.storage.logs.bounds(group).is_some()
             && self.storage.file_size(StorageFile::Log) > Some(2 * IDLE_BYTES)
         {
-            // The sizes of the entries from before the start are not known.
+            // The sizes of the entries from before the start are not known, so count this log as
+            // large enough to be purged soon.
             shared.applied.add_log_bytes(IDLE_BYTES + 1);
         }
         let adapter =

@@ -4,7 +4,8 @@
 //! (`metrics`, `as_leader`) change a moment later, so a task that waited for a change in one view
 //! and then read another could miss the change.
 //!
-//! Requests to openraft fail only if the instance has stopped. Those without a result ignore that.
+//! Requests to openraft fail only if the instance has stopped. The methods here that return no
+//! result ignore that failure.
 
 use std::io;
 use std::time::Duration;
@@ -24,7 +25,9 @@ use super::types::{LeaderId, LogId, NO_NODE, RaftTypes, Vote, node_of};
 pub(super) struct Instance {
     pub(super) raft: openraft::Raft<RaftTypes, Machine>,
     pub(super) node: NodeId,
-    /// How long a leader waits for a majority's confirmation, on openraft's clock.
+    /// How long a leader waits for a majority to confirm that it is still the leader. The duration
+    /// is scaled for openraft's timers, which differ from the node's clock in a simulation
+    /// (`Environment::tokio_millis`).
     pub(super) quorum_timeout: Duration,
     /// The last entry that the replica may have acknowledged before it was removed or
     /// [rebuilt](super::rebuild).
@@ -124,7 +127,7 @@ impl Instance {
         self.raft.metrics().borrow_watched().running_state.clone().err()
     }
 
-    /// Sends a group heartbeat to all followers.
+    /// Sends this group's heartbeat, an empty append, to all followers.
     pub(super) async fn send_heartbeat(&self) {
         let _ = self.raft.trigger().heartbeat().await;
     }
@@ -136,8 +139,9 @@ impl Instance {
         let _ = self.raft.vote(VoteRequest { vote, last_log_id, leadership_transfer: true }).await;
     }
 
-    /// Ends [openraft's own lease](super::timing::OPENRAFT_LEASE), which would keep this follower from
-    /// campaigning and voting. openraft does that only for a leadership transfer, so this feigns one.
+    /// Ends [openraft's own lease](super::timing::OPENRAFT_LEASE), which would keep this follower
+    /// from campaigning and voting. openraft ends it early only for a leadership transfer, so this
+    /// feigns one.
     pub(super) async fn end_openraft_lease(&self) {
         let request = TransferLeaderRequest::new(self.vote(), NO_NODE, None);
         let _ = self.raft.handle_transfer_leader(request).await;

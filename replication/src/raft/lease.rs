@@ -7,31 +7,35 @@
 //!
 //! * A promise ends at a TrueTime timestamp that the leader names, not some time after its receipt.
 //! * Nodes make promises to each other for all their groups at once, as CockroachDB's stores do. A
-//!   promise is for one epoch of the receiving node. It counts in each group whose voter is
-//!   *bound* to a leader on that node, which means that it has acknowledged that leader's group
-//!   heartbeat in that epoch (`raft::liveness`).
+//!   promise is for one *epoch* of the receiving node: a number that changes when that node
+//!   restarts or gives up all its leases (`raft::liveness`). The promise counts in each group where
+//!   the promising node's voter is *bound* to a leader on the receiving node. A voter becomes bound
+//!   by acknowledging that leader's *group heartbeat*, an empty append that names the epoch.
 //! * A promise does not prevent a vote. As in `YugabyteDB`, the vote reports when the promise ends, and
 //!   the new leader waits until then. An election can therefore finish before the old lease does.
 //!
 //! # Guarantees
 //!
 //! * *Leases are disjoint.* A leader serves only after all earlier leaders have stopped, and its
-//!   timestamps are above theirs. The majority of the old lease and the majority of the election share
-//!   a voter. Before that voter voted, it *withdrew* its support: it makes no more promises for the old
-//!   leader's epoch, and its vote reports the end of the last one.
+//!   timestamps are above theirs. The majority of the old lease and the majority of the election
+//!   share a voter. Before that voter voted, it *withdrew* its support: it makes no more promises
+//!   for the old leader's epoch, and its vote reports the end of its last promise.
 //! * A leader that transfers leadership first *relinquishes* its lease, and announces its highest
 //!   timestamp. Votes then report only that timestamp, so the new leader need not wait.
-//! * A restarted node has forgotten its promises and bindings. Its votes therefore report its start time
-//!   plus the longest lease that it has recorded (`raft::lease_record`). Its new promises count only in
-//!   groups whose leader has fortified itself since the restart. In any other group it may have voted
-//!   for a new leader without knowing from which old one it had to withdraw.
+//! * A restarted node has forgotten its promises. Its votes therefore report the latest time at
+//!   which one could end: the time of the restart plus the maximum promise length, which is kept on
+//!   disk (`raft::lease_record`).
+//! * A restarted node has also forgotten to which leaders its voters were bound, so it may vote for
+//!   a new leader without withdrawing from the old one. Its new promises therefore count in a group
+//!   only once its voter there has been bound again since the restart.
 //! * While voters are replaced, a lease needs majorities of both the old and the new voters.
 //!
 //! # Caveats
 //!
 //! * If a clock exceeds its declared uncertainty, leases can overlap.
-//! * A withdrawal in one group ends the voter's promises for the whole epoch of the leader's node. That
-//!   node then starts a new epoch, and none of its groups has a lease for one round trip.
+//! * A withdrawal in one group ends the voter's promises for the whole epoch of the leader's node.
+//!   That node then starts a new epoch, and none of the groups that it leads has a lease for one
+//!   round trip.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -75,8 +79,8 @@ impl Promises {
         Self { before_restart: now.latest.plus(length), ..Self::new(length) }
     }
 
-    /// Sets the maximum length of new promises. The stored bound must keep the greater of the old
-    /// and new lengths until [`Promises::are_within_length`] holds.
+    /// Sets the maximum length of new promises. The maximum on disk (`raft::lease_record`) must
+    /// keep the greater of the old and new lengths until [`Promises::are_within_length`] holds.
     pub fn set_length(&mut self, length: Duration) {
         self.length = length;
     }
@@ -186,7 +190,7 @@ impl Binding {
 
     /// Withdraws the voter's support for the old leader before a vote, and returns the leases that
     /// the candidate must wait out. If the candidate is that same leader in the same node `epoch`,
-    /// the support stays, because it knows its own earlier timestamps.
+    /// the support stays, because the candidate knows its own earlier timestamps.
     pub fn withdraw(
         &mut self,
         promises: &mut Promises,
@@ -204,7 +208,7 @@ impl Binding {
     }
 
     /// Stops supporting a leader that has given up its lease with `taken` as its highest timestamp.
-    /// The promises to its node stay in force for other groups.
+    /// The promises to that leader's node stay in force for other groups.
     pub fn release(&mut self, node: NodeId, term: u64, taken: Timestamp) {
         if self.term == term && self.to.is_some_and(|(to, _)| to == node) {
             self.release_own(taken);
@@ -257,8 +261,9 @@ impl ReceivedPromises {
     }
 
     /// The end of a lease: the time until which a majority of `voters` has promised support. `None`
-    /// without a majority. `bound` gives the incarnation in which each voter acknowledged this
-    /// leader, and promises from other incarnations are ignored.
+    /// without a majority. `bound` gives the incarnation (the run between two restarts) in which
+    /// each voter's node acknowledged this leader, and promises from other incarnations are
+    /// ignored.
     pub fn lease(
         &self,
         voters: &[NodeId],
@@ -311,7 +316,8 @@ impl Tenure {
     }
 
     /// Reserves the timestamps up to `at`, under a lease that lasts until `end`. Returns false if
-    /// the replica is not serving `term`, if the lease may have expired, or if `at` lies beyond it.
+    /// the replica is not serving `term`, if the lease may have expired, or if `at` is at or after
+    /// `end`.
     pub fn reserve(&mut self, now: TtInterval, term: u64, at: Timestamp, end: Timestamp) -> bool {
         let is_valid = self.is_serving && self.term == term && now.latest < end && at < end;
         if is_valid {
@@ -352,9 +358,9 @@ impl Tenure {
         self.relinquish_count
     }
 
-    /// Undoes [`Tenure::relinquish`] after this replica has refused the vote that caused it. Does
-    /// nothing if the lease was relinquished again since `relinquish_count` was read. Returns
-    /// whether the leader is serving again.
+    /// Undoes [`Tenure::relinquish`] after this replica has refused the vote request for which it
+    /// gave up its lease. Does nothing if the lease was relinquished again since `relinquish_count`
+    /// was read. Returns whether the leader is serving again.
     pub fn resume(&mut self, term: u64, relinquish_count: u64) -> bool {
         if self.relinquish_count != relinquish_count {
             return false;

@@ -1,9 +1,10 @@
 //! The durable record of how long a node's lease promises may be.
 //!
-//! A restarted node has forgotten its promises and must assume the longest that it can have made
-//! (`raft::lease`). The lease length changes with the clock uncertainty and with the configuration,
-//! so the node keeps an upper bound on disk. It raises the bound durably *before* it makes a longer
-//! promise, and lowers it only *after* the longer promises have run out.
+//! A *promise* supports the leader leases of a node until a given time. A restarted node has
+//! forgotten its promises and must assume the longest that it can have made (`raft::lease`). The
+//! lease length changes with the clock uncertainty and with the configuration, so the node keeps an
+//! upper bound on disk. It raises the bound durably *before* it makes a longer promise, and lowers
+//! it only *after* the longer promises have run out.
 
 use std::io;
 use std::time::Duration;
@@ -52,7 +53,7 @@ impl LeaseRecord {
     }
 
     /// The node's initial promise state. After a restart, request timeouts are extended to cover
-    /// the wait for its earlier promises.
+    /// the wait until its earlier promises have expired.
     pub(crate) fn promises(
         &self,
         now: TtInterval,

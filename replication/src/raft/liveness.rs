@@ -8,20 +8,24 @@
 //!
 //! # Rules
 //!
-//! * A node has an *epoch*, which its heartbeats carry. It is drawn at random when the node starts. It
-//!   changes when the node closes a leader whose group continues, or is refused a lease promise.
-//! * A leader *fortifies* itself with each follower: it sends a *group heartbeat* with its node's epoch
-//!   until the follower acknowledges one. It does so again after a change of the term or the epoch, an
-//!   applied entry, or a follower's absence or restart. That also tells followers the last commit index.
-//! * A follower considers its leader alive if the leader has fortified itself in the current term, and
-//!   its node still sends heartbeats with the same epoch. After a randomized timeout without one, or a
-//!   new epoch, the follower campaigns until the group has a leader.
+//! * A node has an *epoch*, which its heartbeats carry. It is drawn at random when the node starts.
+//!   It changes when the node closes a leader's replica whose group continues, or when it is
+//!   refused further support for its leader leases (`raft::lease`).
+//! * A leader *fortifies* itself with each follower: it sends a *group heartbeat*, an empty append
+//!   with its node's epoch, until the follower acknowledges one. It does so again after a change of
+//!   the term or the epoch, an applied entry, or a follower's absence or restart. That also tells
+//!   followers the last commit index.
+//! * A follower considers its leader alive if the leader has fortified itself in the current term,
+//!   and its node still sends heartbeats with the same epoch. After a randomized timeout without a
+//!   node heartbeat, or after one with a new epoch, the follower campaigns until the group has a
+//!   leader.
 //! * A replica with a live leader refuses candidates (section 9.6 of Ongaro's dissertation), unless
 //!   the candidate has seen a later term.
 //! * A leader that cannot reach a majority accepts no proposals, as with etcd's `CheckQuorum`.
-//! * If a heartbeat arrives soon after the timeout, its sender was only slow, and its timeout is doubled
-//!   (Chandra and Toueg, 1996, section 6.2). Otherwise hundreds of elections on an overloaded machine
-//!   would delay the heartbeats further, and cause more elections. Timely heartbeats halve it again.
+//! * If a heartbeat arrives soon after the timeout, its sender was only slow, and its timeout is
+//!   doubled (Chandra and Toueg, 1996, section 6.2). Otherwise hundreds of elections on an
+//!   overloaded machine would delay the heartbeats further, and cause more elections. Timely
+//!   heartbeats halve the timeout again.
 //!
 //! # Why a group without a leader always holds an election
 //!
@@ -37,10 +41,11 @@
 //!
 //! # Caveats
 //!
-//! * openraft has a lease of its own, which every append renews. A leader without it accepts no
-//!   proposals, and a follower within it grants no votes. It is
-//!   [very long](super::timing::OPENRAFT_LEASE) here, and a follower ends it when it loses its leader.
-//!   openraft does not restore it within the same term, so only the rules above then protect the leader.
+//! * openraft has a lease of its own, which every append renews. A leader without that lease
+//!   accepts no proposals, and a follower grants no votes while it lasts. It is [very
+//!   long](super::timing::OPENRAFT_LEASE) here, so a follower that loses its leader ends the lease
+//!   explicitly. openraft does not restore the lease within the same term, so if the leader
+//!   returns, only the rules above protect it from elections.
 //! * As in Raft, a node whose heartbeats arrive while a group's appends do not remains that group's leader.
 
 use std::collections::BTreeMap;
@@ -148,7 +153,8 @@ impl Liveness {
                     (peer.doublings, peer.changed) = (peer.doublings - 1, Some(now));
                 }
             }
-            // The peer was falsely suspected, and twice the timeout would have avoided that.
+            // The peer was falsely suspected, and twice the timeout would have avoided that, so
+            // double it.
             Some((silence, before)) if before == epoch && silence <= peer.timeout * 2 => {
                 peer.doublings = (peer.doublings + 1).min(MAX_DOUBLINGS);
                 peer.changed = Some(now);
@@ -331,14 +337,14 @@ mod tests {
             let timeout = timeout(&liveness, now);
             assert!(range.contains(&timeout), "{timeout}");
         }
-        // Heartbeats are timely for more than two minutes.
+        // Heartbeats are timely for more than two minutes, which undoes both doublings.
         let until = now + 130_000;
         while now < until {
             now += 100;
             liveness.on_heartbeat(at(now), LEADER, 40);
         }
         assert!(timeout(&liveness, now) <= 601);
-        // A long absence or a restart is no false suspicion.
+        // A long absence or a restart is no false suspicion, so the timeout is not doubled.
         for (silence, epoch) in [(5_000, 40), (700, 41)] {
             now += silence;
             liveness.on_heartbeat(at(now), LEADER, epoch);

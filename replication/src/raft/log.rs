@@ -62,7 +62,8 @@ impl GroupLog {
         }
     }
 
-    /// See [`rebuild`](super::rebuild).
+    /// The last entry that the replica may have acknowledged before it was removed or rebuilt. See
+    /// [`rebuild`](super::rebuild).
     pub(super) fn floor(&self) -> io::Result<Option<LogId>> {
         self.meta(LogMeta::Floor)
     }
@@ -79,8 +80,8 @@ impl GroupLog {
         Ok(Some(decode::<Entry>(bytes)?.log_id()))
     }
 
-    /// Removes the log, but records its last position. If the node gets a replica again, that must
-    /// not vote for a shorter log.
+    /// Removes the log, but records its last position. If the node gets a replica of this group
+    /// again, that replica must not vote for a candidate with a shorter log.
     pub(super) async fn remove(&self) -> io::Result<()> {
         let Some(last) = self.last_log_id()? else { return Ok(()) };
         if self.floor()? < Some(last) && !mutants::is("removal-forgets-floor") {
@@ -92,9 +93,11 @@ impl GroupLog {
 
     /// Completes a purge that a crash interrupted. To be called before openraft sees the log.
     ///
-    /// * Format 7 stored the purge point and removed the entries in two writes.
-    /// * A snapshot is durable before the log below it is purged. openraft cleans that up only if
-    ///   the stale entries have a lower term than the snapshot, but uncommitted ones may not.
+    /// * Version 7 of the storage format stored the purge point and removed the entries in two
+    ///   writes.
+    /// * A snapshot is durable before the log below it is purged. After a crash in between,
+    ///   openraft purges the stale entries only if they have a lower term than the snapshot, which
+    ///   need not hold for uncommitted entries.
     pub(super) async fn repair(&mut self, applied: Option<LogId>) -> io::Result<()> {
         let Some((first, last)) = self.store.bounds(self.group) else { return Ok(()) };
         let purged = self.meta::<LogId>(LogMeta::Purged)?.filter(|purged| purged.index >= first);

@@ -227,7 +227,7 @@ impl RaftStateMachine<RaftTypes> for Machine {
         self.clone()
     }
 
-    /// openraft purges the log after this.
+    /// Replaces the state with a snapshot. openraft purges the log afterwards.
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMeta,

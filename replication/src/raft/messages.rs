@@ -1,4 +1,7 @@
 //! The messages between replicas. The order of fields and variants is part of the wire format.
+//!
+//! An *epoch* here is a node's liveness epoch (`raft::liveness`). A *promise* supports the leader
+//! leases of a node until a given time (`raft::lease`).
 
 use bytes::Bytes;
 use meridian_storage::{NodeId, TabletId};
@@ -92,8 +95,8 @@ pub(super) enum StreamHeader {
     Appends,
     /// Large appends of one group.
     Append { group: TabletId },
-    /// A snapshot, identified by `number`. The follower responds with the number of its chunks that
-    /// it has kept from an interrupted transfer.
+    /// A snapshot, identified by `number`. The follower responds with how many chunks of this
+    /// snapshot it has kept from an interrupted transfer.
     Snapshot { group: TabletId, vote: Vote, meta: SnapshotMeta, number: u64 },
 }
 

@@ -19,9 +19,9 @@
 //! | operations | `handover`, `replica`, `election`, `forced`, `rebuild` |
 //! | tasks, receiving and assembly | `heartbeats`, `service`, `host` |
 //!
-//! Each component keeps its mutex private. Only three are ever nested, in this order: that of
-//! `FailureDetector`, of `NodeLeases`, and of one `GroupLease`. openraft's metrics are read inside
-//! those, so no code calls a component while it borrows the metrics.
+//! Each component keeps its mutex private. Only three mutexes are ever nested, in this order: that
+//! of `FailureDetector`, of `NodeLeases`, and of one `GroupLease`. openraft's metrics are read
+//! while those mutexes are held, so no code calls a component while it borrows the metrics.
 //!
 //! # Guarantees
 //!
@@ -37,8 +37,9 @@
 //! * A proposal that fails with [`ProposeError::Unknown`] may be committed later or never.
 //! * After a crash, the log replays the commands whose effects the data file has lost. State machines
 //!   must therefore be deterministic, so that a second application has exactly the same effects.
-//! * A node whose disk was wiped must not return under its old id, because it has forgotten its votes.
-//!   A node that discards damaged files first records what it may have acknowledged ([`RaftSummary`]).
+//! * A node whose disk was wiped must not return under its old id, because it has forgotten its
+//!   votes. A node that discards damaged files first records how far its votes and acknowledged
+//!   entries may have reached ([`RaftSummary`]).
 
 mod commit_notice;
 mod connection;

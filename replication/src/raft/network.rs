@@ -1,7 +1,8 @@
-//! Implements openraft's network, and adds fortification and leases to its messages.
+//! Implements openraft's network, and adds to its messages what failure detection
+//! (`raft::liveness`) and leader leases (`raft::lease`) need.
 //!
-//! Votes, group heartbeats and transfers are calls. Appends go through a [`Pipeline`], and each snapshot
-//! has a stream of its own.
+//! Votes, *group heartbeats* (a leader's empty appends) and leadership transfers are single calls.
+//! Appends go through a [`Pipeline`], and each snapshot has a stream of its own.
 
 use std::sync::Arc;
 
@@ -64,8 +65,9 @@ impl RaftNetworkV2<RaftTypes> for Connection {
         let term = rpc.vote.leader_id.term;
         let sent = liveness.heartbeat(self.target, term, matched.min(committed));
         let epoch = node_leases.detector.epoch();
-        // Read the incarnation before the call. If the follower restarts after responding, it has
-        // forgotten this leader, and its new lease promises must not count.
+        // Read the follower's incarnation, which changes at each restart, before the call. If the
+        // follower restarts after responding, it has forgotten this leader, and the lease support
+        // of its new incarnation must not count.
         let incarnation = node_leases.incarnation_of(self.target);
         let response = self.call(Call::Heartbeat { epoch, append: rpc }).await?;
         if matches!(response, AppendEntriesResponse::Success) {

@@ -1,5 +1,8 @@
 //! The promises that a node has made and received, on which the [leases](super::lease) of all its
 //! groups rest.
+//!
+//! A *promise* supports the leaders on the receiving node until a given time. It holds for one
+//! liveness *epoch* of that node (`raft::liveness`).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -30,7 +33,7 @@ pub(super) struct NodeLeases {
 struct State {
     made: Promises,
     received: ReceivedPromises,
-    /// The incarnation that each peer has last reported.
+    /// The incarnation that each peer has last reported. It changes when the peer restarts.
     incarnations: BTreeMap<NodeId, Incarnation>,
 }
 

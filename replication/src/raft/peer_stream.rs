@@ -80,7 +80,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 pub(crate) struct PeerStreams {
     env: Env,
     transport: Arc<dyn Transport>,
-    /// The service, and the first message of a stream to it.
+    /// The service to which streams are opened, and the first message of each stream.
     opening: (ServiceName, Bytes),
     open: Mutex<BTreeMap<NodeId, Weak<PeerStream>>>,
 }

@@ -1,9 +1,11 @@
-//! The appends of one leader to one follower.
+//! Pipelines the appends of one leader to one follower.
 //!
 //! Requests are sent without waiting for the responses to earlier ones, so a commit costs one round
 //! trip however many are in flight. They use a channel of the [stream to the
 //! peer](super::peer_stream), or a stream of their own while they are too large for that. The route
-//! changes only when nothing is in flight, which keeps them in order.
+//! changes only when nothing is in flight, which keeps the requests in order.
+//!
+//! A *commit notice* is an append without entries, which only updates the commit index.
 
 use std::pin::pin;
 
@@ -62,7 +64,8 @@ pub(super) struct Pipeline<'c, S> {
     routes: Routes,
     /// The number of unanswered requests. Answers come in their order.
     in_flight: usize,
-    /// A request that does not fit into the channel, and waits until that is empty.
+    /// A request that does not fit into the channel, and is sent on the group's own stream once
+    /// nothing is in flight.
     overflow: Option<Bytes>,
     appends: AppendTimes,
     /// A commit notice that is held back, and the end of its wait.
@@ -164,8 +167,8 @@ where
         Some(request)
     }
 
-    /// If the follower's [vote in a leadership transfer](super::vote_cache) shows that it already
-    /// has a request's entries, returns the last of them.
+    /// If the follower's [cached vote](super::vote_cache) shows that it already has a request's
+    /// entries, returns the last of them.
     fn matched(&self, request: &Request) -> Option<LogId> {
         let Connection { group, target, .. } = self.connection;
         let last = request.entries.last()?.log_id;

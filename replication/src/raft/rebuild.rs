@@ -7,12 +7,12 @@
 //! * a vote for itself in the highest term that it can have seen, which refuses every other
 //!   candidate of that term and every leader of an earlier one;
 //! * a *floor*: the last entry that it can have acknowledged. It votes as if its log reached the
-//!   floor, and does not campaign until its log really does.
+//!   floor, and does not campaign until its log really reaches it.
 //!
-//! Both come from its own log if that is intact. Otherwise they follow from *all* other nodes: it
-//! has voted in no term beyond the next after theirs (when leadership is handed over, votes precede
-//! the candidacy), and an entry that it helped to commit is also on another node. Leaders then refill
-//! the replica like a new one.
+//! Both come from the node's own log if that is intact. Otherwise they are derived from the state
+//! of *all* other nodes. The node has voted at most one term beyond their highest term (in a
+//! leadership transfer, votes are cast before the candidate enters the term), and an entry that it
+//! helped to commit is also on another node. Leaders then refill the replica like a new one.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -45,7 +45,7 @@ pub struct GroupSummary {
 pub struct RaftSummary {
     /// Every group that its log knows of, also those that it has left.
     pub groups: BTreeMap<TabletId, GroupSummary>,
-    /// The longest lease that it can have promised.
+    /// The longest time for which it can have promised to support a leader's lease.
     pub lease: Duration,
 }
 
@@ -83,15 +83,15 @@ impl RaftSummary {
         self.lease = self.lease.max(other.lease);
     }
 
-    /// The initial contents of a rebuilt node's files. This summary must be an upper bound on its
-    /// earlier votes and acknowledgements.
+    /// The initial contents of a rebuilt node's files. This summary must be an upper bound on that
+    /// node's earlier votes and acknowledgements.
     ///
     /// # Errors
     /// When something cannot be encoded.
     pub fn initial_contents(&self, node: NodeId) -> io::Result<InitialContents> {
         let mut contents = InitialContents::default();
         for (group, summary) in &self.groups {
-            // A leader's entries show its term even where no vote was stored.
+            // Count the last entry's term too, because no vote may have been stored for that term.
             let term = summary.term.max(summary.acknowledged.map_or(0, |at| at.term));
             contents.metadata.push((*group, LogMeta::Vote, encode(&Vote::new(term, node.get()))?));
             if let Some(floor) = summary.acknowledged {

@@ -210,8 +210,8 @@ impl Replica {
         let Some(term) = self.leader_term() else {
             return Err(ConfirmError::NotLeader { leader: self.probable_leader() });
         };
-        // Votes cached from a leadership transfer must not count as a confirmation, because those
-        // voters may follow another leader by now.
+        // Discard the votes cached from the election first. They must not confirm leadership,
+        // because those voters may follow another leader by now.
         if !self.group.votes.is_closed(term) {
             let finished = self.handover.finish_election(term).await;
             finished.map_err(|error| ConfirmError::Unavailable(error.to_string()))?;
@@ -293,8 +293,8 @@ impl Replica {
         self.group.liveness.is_isolated()
     }
 
-    /// The node to which the leader of `term` is transferring leadership. Its own lease ends with
-    /// that.
+    /// The node to which the leader of `term` is transferring leadership. The transfer ends this
+    /// leader's lease.
     #[must_use]
     pub fn transfer_target(&self, term: u64) -> Option<NodeId> {
         self.group.lease.transfer_target(term)
@@ -341,7 +341,8 @@ impl Replica {
         Ok(())
     }
 
-    /// [`Replica::replace_voters`] for a group whose leaders take no timestamps, and so need no lease.
+    /// [`Replica::replace_voters`] for a group whose leaders assign no timestamps, and so need no
+    /// lease.
     ///
     /// # Errors
     /// [`ProposeError`].
@@ -466,8 +467,9 @@ impl Replica {
         });
     }
 
-    /// Ends the leadership of a replica that stops while its node continues. The node starts a new epoch
-    /// so that the followers notice. That interrupts all its leases, so it is skipped if the whole group ends.
+    /// Ends the leadership of a replica that stops while its node continues. The node starts a new
+    /// liveness epoch (`raft::liveness`) so that the followers notice. A new epoch interrupts the
+    /// leases of all the node's leaders, so none is started if the whole group ends.
     pub(super) fn retire(&self, group_is_over: bool) {
         let Some(term) = self.leader_term() else { return };
         self.group.lease.relinquish(term);

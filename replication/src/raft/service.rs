@@ -36,7 +36,7 @@ pub(super) struct RaftService {
     replicas: Arc<Replicas>,
     env: Env,
     partial: Arc<Mutex<Partial>>,
-    /// Cloned for each snapshot.
+    /// An empty buffer for chunks, which is cloned for each incoming snapshot.
     empty_spool: Spool,
     /// One permit for each byte of large appends that may wait for the disk.
     append_budget: Arc<Semaphore>,
@@ -127,8 +127,8 @@ impl Service for RaftService {
             StreamHeader::Snapshot { group, vote, meta, number } => {
                 let replica = self.replica(group)?;
                 let image = self.receive(&replica, number, incoming, &outgoing).await?;
-                // Check the range again, because a lagging replica of another tablet may have taken
-                // it over during the transfer.
+                // Claim the snapshot's key range again, because a lagging replica of another tablet
+                // may have taken it over during the transfer.
                 replica
                     .group
                     .machine
@@ -152,7 +152,8 @@ async fn on_group_heartbeat(
     let Replica { group, instance, .. } = replica;
     let (leader, term) = (node_of(&append.vote), append.vote.leader_id.term);
     let response = instance.raft.append_entries(append).await.map_err(malformed)?;
-    // The announcement of a transfer may have overtaken this heartbeat.
+    // The announcement of a leadership transfer may have overtaken this heartbeat. Do not support a
+    // leader again that has already given up its lease.
     let is_late =
         group.lease.last_relinquished().is_some_and(|it| (it.leader, it.term) == (leader, term));
     if !is_late && !matches!(response, AppendEntriesResponse::HigherVote(_)) {
@@ -216,8 +217,8 @@ impl RaftService {
             match incoming.next().await {
                 Some(Ok(chunk)) => {
                     if chunks.count() == 0 {
-                        // This fails while another local replica still owns these rows. The leader
-                        // then retries.
+                        // Claim the snapshot's key range. This fails while another local replica
+                        // still owns these rows. The leader then retries.
                         let records = Image::records_of(&chunk).map_err(malformed)?;
                         replica.group.machine.offered(&records).map_err(malformed)?;
                     }

@@ -15,7 +15,7 @@ use crate::{Members, Position, StateMachine};
 const GROUP: TabletId = TabletId::new(1);
 const SETTLE: Duration = Duration::from_secs(5);
 
-/// Writes a record for each command, so that its position is stored.
+/// Writes a record for each command, so that the command's log position is stored.
 #[derive(Debug)]
 struct Machine;
 

@@ -10,15 +10,15 @@ use openraft::{Config, SnapshotPolicy};
 /// openraft's memory use grows with each renewal.
 pub(crate) const OPENRAFT_LEASE: Duration = Duration::from_hours(24);
 
-/// The length of a lease where regions are close and clocks are good.
+/// The length of a leader lease where regions are close and clocks are good.
 pub(crate) const SHORTEST_LEASE: Duration = Duration::from_secs(1);
 
 /// The timeouts of all groups of a cluster.
 ///
 /// openraft uses three quarters of the heartbeat interval as the deadline of an append. The
-/// interval must therefore exceed 4/3 of the longest round trip, or a group that depends on that
-/// link makes no progress. A node is considered dead after three to six silent intervals, and its
-/// followers campaign within one and a half more.
+/// interval must therefore exceed 4/3 of the longest round trip, or a group that depends on those
+/// two nodes makes no progress. A node is considered dead after three to six silent intervals, and
+/// its followers campaign within one and a half more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     /// The interval between a node's heartbeats.
@@ -48,7 +48,7 @@ impl Timing {
         }
     }
 
-    /// How long a message and its answer may take before the link counts as broken.
+    /// How long a message and its answer may take before the connection counts as broken.
     #[must_use]
     pub fn deadline(&self) -> Duration {
         self.heartbeat * 2

@@ -1,11 +1,12 @@
-//! Saves a new leader round trips by answering openraft's first requests from the votes.
+//! Saves a new leader round trips by answering openraft's first requests from the votes that
+//! elected it.
 //!
 //! A new openraft leader knows nothing about its followers' logs. It finds the last entry that it
 //! shares with each by bisection, at one round trip per step, and accepts no proposals until a
-//! majority has acknowledged a heartbeat. A vote already answers both questions if it names the
+//! majority has acknowledged a heartbeat. A vote makes both steps unnecessary if it names the
 //! candidate's own last entry, because the two logs are then equal. The connection to such a voter
-//! therefore answers these requests locally. It also answers a vote request for which an
-//! [early vote](super::handover) has arrived.
+//! therefore answers these requests locally. It also answers a vote request for which an [early
+//! vote](super::handover) has arrived.
 //!
 //! A cached vote must not confirm leadership for a read, because the voter may follow another leader
 //! by then. The leader therefore [closes](VoteCache::close) the cache before it serves. openraft dates
@@ -53,8 +54,8 @@ impl Votes {
     }
 
     /// Whether `node` and the senders of [early votes](super::handover) form a majority. A vote
-    /// counts only if its log ended at `last` under the old leader `from`. Always false during
-    /// joint consensus.
+    /// counts only if the voter's log ended at `last` under the old leader `from`. Always false
+    /// during joint consensus.
     fn elect(&self, node: NodeId, from: Vote, last: LogId, members: &Membership) -> bool {
         let has_voted = |voter: &&u64| {
             let vote = self.by.get(&NodeId::new(**voter));

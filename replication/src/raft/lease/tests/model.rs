@@ -1,5 +1,6 @@
 //! A model of one group's voters and their messages. It uses the lease state machines as
-//! `raft::group_lease` does, with just enough of Raft to elect leaders.
+//! `raft::group_lease` does, with just enough of Raft to elect leaders. `raft::lease` defines
+//! promises, epochs and group heartbeats.
 
 use std::time::Duration;
 
@@ -196,7 +197,7 @@ impl Model {
     }
 
     /// Lets an elected leader start serving if the earlier leases have expired, and returns whether
-    /// it has.
+    /// this call started it.
     pub(super) fn begin(&mut self, one: usize, clock: TtInterval) -> bool {
         let member = &mut self.members[one];
         if !member.elected || member.leads {

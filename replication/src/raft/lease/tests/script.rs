@@ -1,4 +1,5 @@
-//! Runs the golden scripts of promises, elections and timestamps.
+//! Runs the golden scripts in `lease/scripts`: scenarios of elections and leader leases with their
+//! expected output, played on the model of one group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -98,7 +99,7 @@ impl Script {
         lines
     }
 
-    /// Starts the elected leaders whose wait is over.
+    /// Starts the elected leaders whose wait for earlier leases is over.
     fn begin(&mut self) -> String {
         let clock = self.clock();
         let begun = (0..self.model.members.len()).filter(|one| self.model.begin(*one, clock));
@@ -143,7 +144,7 @@ impl Runner for Script {
                 self.cut.clear();
                 String::new()
             }
-            // Asks all nodes for promises, which extends a leader's lease.
+            // Asks all nodes to promise their support, which extends a leader's lease.
             "heartbeat" => {
                 let one = node(args.next_pos())?;
                 self.model.heartbeat(one, self.clock());
