@@ -2,7 +2,8 @@
 //! [`crate::tablets::autosplit`] decides.
 //!
 //! An idle tablet costs two counter reads per round. Tablets are measured and split one at a time,
-//! and each round starts at most one merge.
+//! and each round starts at most one merge. A tablet is read in *slices*: parts of limited size,
+//! with a pause after each.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -28,14 +29,14 @@ use crate::tablets::placement::same_nodes;
 /// The interval between rounds.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The pause between two slices, which leaves the disk to other work.
+/// The pause after reading one slice of a tablet, which leaves the disk to other work.
 const SLICE_PAUSE: Duration = Duration::from_millis(1);
 
 /// The most slices of one tablet that a round measures. Without a limit, a fast-growing tablet
 /// could stall the round.
 const SLICES: u32 = 256;
 
-/// The bytes that one slice reads.
+/// The size of a slice in bytes, when a tablet is scanned for its split key.
 const SLICE: u64 = 1 << 20;
 
 /// The timeout for logging a split, or for starting a merge.
@@ -49,7 +50,7 @@ struct Watched {
     range: KeyRange,
     policy: Policy,
     rate: Rate,
-    /// The tablet's last write at the time of the last measurement, and its size then.
+    /// As of the last measurement: the timestamp of the tablet's last write, and its size in bytes.
     sized: Option<(Timestamp, u64)>,
 }
 
@@ -193,7 +194,7 @@ async fn split_by_size(
     split(node, tablet, key).await
 }
 
-/// Scans a tablet in slices to find the key that halves its size.
+/// Scans a tablet in slices to find the key that halves its size. `about` is its estimated size.
 async fn find_middle(node: &Node, descriptor: &TabletDescriptor, about: u64) -> Result<Middle> {
     let mut middle = Middle::new(about);
     let mut next = Some(descriptor.range.start.clone());
@@ -203,7 +204,7 @@ async fn find_middle(node: &Node, descriptor: &TabletDescriptor, about: u64) -> 
         let mut last: Option<Vec<u8>> = None;
         for version in node.storage.data.snapshot()?.versions(&rest)? {
             let (key, _, value) = version?;
-            // All versions of a key are in one slice.
+            // End a slice only between two keys, because the next slice resumes by key.
             if middle.total() - before >= SLICE && last.as_ref() != Some(&key) {
                 next = Some(key);
                 break;
@@ -248,7 +249,7 @@ async fn split(node: &Arc<Node>, tablet: &Tablet, key: Vec<u8>) -> Result<()> {
     done.map_err(unknown)?.map(drop)
 }
 
-/// Starts a merge with the right neighbour, if that is also small and cold.
+/// Starts a merge with the right neighbour, if it too is small and has little load.
 async fn merge(
     node: &Arc<Node>,
     tablet: &Tablet,

@@ -17,15 +17,15 @@ use crate::tablets::placement::Target;
 /// An entry of a tablet's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Command {
-    /// Complete a merge with the right neighbour. This must stay the first variant for
-    /// [`Command::is_absorb`].
+    /// Complete a merge with the right neighbour. This must stay the first variant, because
+    /// [`Command::is_absorb`] tests the encoded variant index.
     Absorb(Absorb),
     /// A one-phase commit: validate the request, and write at `at`.
     Write { at: Timestamp, request: WriteRequest },
     /// Split off the keys from `key` on as the tablet `child`. A `sticky` split is never merged
     /// automatically; if the tablet already starts at `key`, only that flag is set.
     Split { key: Vec<u8>, child: TabletId, sticky: bool },
-    /// Set the placement, and the target to which the leader moves the replicas.
+    /// Set the placement, and the `target` replica set to which the leader then moves the tablet.
     Place { placement: Placement, preferred_leader: NodeId, target: Target },
     /// Set a new target within the current placement, unless a move is in progress or the
     /// descriptor has changed since `generation`.
@@ -37,7 +37,7 @@ pub(crate) enum Command {
     Freeze { into: TabletId, unchanged: Option<Unchanged> },
     /// Resume serving after a failed merge.
     Thaw,
-    /// Store a part of the right neighbour's rows for a merge. Part 0 deletes those of earlier
+    /// Store a part of the right neighbour's rows for a merge. Part 0 deletes the parts of earlier
     /// attempts.
     Stage { content: Content, part: u64, versions: Versions },
     /// Stop serving permanently, because the tablet was merged away or its table was dropped.
@@ -51,8 +51,8 @@ pub(crate) enum Command {
     /// Commit a prepared transaction at the timestamp, or abort it. Staged writes need one such
     /// entry for each chunk.
     Resolve { txn: TxnId, commit: Option<Timestamp> },
-    /// A coordinator's decision, with its own writes. If those were staged, `rest` is their prepare
-    /// record.
+    /// A coordinator's decision, with the writes to its own tablet. If those were staged in chunks,
+    /// `rest` is their prepare record.
     Decide {
         decided: Decided,
         schema: Vec<(u64, u64)>,
@@ -63,7 +63,7 @@ pub(crate) enum Command {
     Forget { txns: Vec<TxnId> },
     /// Remove the versions of the range that no read at or above `horizon` sees.
     Collect { horizon: Timestamp, range: KeyRange },
-    /// A command, preceded by the deferred outcomes and cleanup of earlier transactions.
+    /// An optional command, preceded by the deferred outcomes and cleanup of earlier transactions.
     Piggybacked { extras: Extras, then: Option<Box<Command>> },
     /// [`Command::Decide`] with the writes of other tablets, for [one-entry
     /// commit](super::commit::one_entry).
@@ -85,7 +85,7 @@ pub(crate) enum Command {
 pub(crate) struct Extras {
     pub(crate) outcomes: Outcomes,
     /// One-entry commits whose participants have logged their writes, so that this coordinator can
-    /// drop its copy.
+    /// drop its copy of those writes.
     pub(crate) delivered: Vec<TxnId>,
     /// Record that these coordinators no longer hold unlogged writes for this tablet.
     pub(crate) unlink: Vec<TabletId>,
@@ -122,7 +122,7 @@ pub(crate) type Versions = Vec<(Vec<u8>, Timestamp, Option<Vec<u8>>)>;
 /// The state that a tablet takes over from its right neighbour in a merge.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Absorb {
-    /// The merge's timestamp, above the high-water marks of both tablets.
+    /// The merge's timestamp, above every read and write timestamp of both tablets.
     pub(crate) at: Timestamp,
     /// The left tablet's expected generation. The entry is refused in any other.
     pub(crate) generation: Generation,
@@ -139,8 +139,8 @@ pub(crate) struct Absorb {
     pub(crate) horizon: Timestamp,
 }
 
-/// Identifies the rows of a frozen tablet. It differs if the tablet has thawed and changed in
-/// between.
+/// Identifies the rows of a tablet that is frozen for a merge. It differs between two merge
+/// attempts if the tablet resumed serving and changed in between.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Content {
     pub(crate) tablet: TabletId,
@@ -149,7 +149,7 @@ pub(crate) struct Content {
 }
 
 impl Command {
-    /// Whether its outcome may depend on rows that another transaction writes.
+    /// Whether this command's outcome may depend on another transaction's `writes`.
     pub(crate) fn may_depend_on(&self, writes: &Writes) -> bool {
         let mutations = match self {
             Self::Write { request: WriteRequest { reads, mutations, .. }, .. }

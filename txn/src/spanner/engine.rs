@@ -1,4 +1,5 @@
-//! The engine interface, for tablets that have leaders. [`super::layout`] has the changes of tablets.
+//! Implements the gateway's engine traits for Spanner: reads, concurrency control, commits and
+//! maintenance. Splits, merges and moves are in [`super::layout`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -171,7 +172,8 @@ impl AtomicCommit for TabletCommit {
         let tablet = request.tablet;
         let (mut stamp, held, wait) = (new_meta(node), None, RESPONSE_TIMEOUT);
         if let Some(waiter) = waiter {
-            // Wound-wait is free of deadlocks only if no transaction waits for a younger one.
+            // Make this write older than the transaction that waits for it. Wound-wait is free of
+            // deadlocks only if no transaction waits for a younger one.
             stamp.age.began = waiter.began.minus(Duration::from_nanos(1));
         }
         request.txn = Some(OnePhaseTxn { stamp, held, protocol: CommitProtocol::default(), wait });

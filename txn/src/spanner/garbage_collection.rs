@@ -1,9 +1,10 @@
 //! MVCC garbage collection: old versions are removed after the retention period (Corbett et al.,
 //! *Spanner*, OSDI 2012, section 4.1.4).
 //!
-//! A tablet's leader periodically scans it in slices. For each slice with obsolete versions it logs
-//! a [`Command::Collect`], which all replicas apply. The entry names the *horizon*: at or below it,
-//! only the newest version of each key is kept. The horizon is at most
+//! A tablet's leader periodically scans the tablet in *slices*, key ranges of limited size. For
+//! each slice with obsolete versions it logs a [`Command::Collect`], which all replicas apply. The
+//! entry names the *horizon*: at or below it, only the newest version of each key is kept. The
+//! horizon is at most
 //!
 //! * `TT.now().earliest` minus the retention period,
 //! * the oldest running read ([`crate::tablets::protected_timestamps`]), and

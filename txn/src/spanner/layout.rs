@@ -1,7 +1,7 @@
 //! Splits, merges and moves of tablets, as a gateway asks for them.
 //!
-//! Each change is a command in the tablet's own log. The tablet's leader carries out what takes more
-//! than one command ([`super::reconfiguration`]); the gateway waits for that here.
+//! Each change is a command in the tablet's own log. The tablet's leader carries out any further
+//! steps ([`super::reconfiguration`]); the gateway waits for them here.
 
 use meridian_replication::{PlacementChange, TabletDescriptor};
 use meridian_storage::{KeyRange, NodeId, TabletId};
@@ -204,7 +204,8 @@ where
         let Some(request) = request(&descriptor)? else { return Ok(descriptor) };
         match ask_leader::<Timestamp>(node, descriptor.id, request, Effect::Repeatable).await {
             Ok(_) => return Ok(descriptor),
-            // The tablet was split or merged. If its table was dropped, the next lookup fails.
+            // The tablet was split or merged, so look up the key again. If its table was dropped,
+            // the next lookup fails.
             Err(error @ (TxnError::Moved { .. } | TxnError::NoSuchTablet { .. })) => {
                 retry.pause(MIN_BACKOFF, error).await?;
             }
@@ -226,7 +227,7 @@ async fn await_split(node: &Node, key: &[u8]) -> Result<TabletId> {
                 Err(error) => return Err(error),
             }
         }
-        // The cached tablet map is older than the split.
+        // The cached tablet map is older than the split, so refresh it.
         node.refresh_directory().await?;
         let late =
             TxnError::Unavailable { tablet: descriptor.id, reason: "it is not listed".into() };
@@ -234,7 +235,7 @@ async fn await_split(node: &Node, key: &[u8]) -> Result<TabletId> {
     }
 }
 
-/// Waits until a tablet's replicas are where they should be.
+/// Waits until a tablet's replicas are on the nodes of `target`.
 async fn await_move(node: &Node, tablet: TabletId, target: &Target) -> Result<()> {
     let retry = Retry::new(node, MOVE_TIMEOUT);
     loop {

@@ -39,8 +39,8 @@ pub(super) async fn await_expiry(txn: &Transaction, written: Vec<TabletId>) -> R
     Ok(())
 }
 
-/// Locks the leased reads whose leases end too soon, or all of them with `locks_all`. Returns the
-/// highest commit timestamp that the remaining leases allow.
+/// Locks the ranges that were read under leases that end too soon, or under any lease with
+/// `locks_all`. Returns the highest commit timestamp that the remaining leases allow.
 pub(super) async fn secure(txn: &Transaction, locks_all: bool) -> Result<Timestamp> {
     if mutants::is("leased-reads-unchecked") {
         return Ok(Timestamp::MAX);
@@ -63,7 +63,8 @@ pub(super) async fn secure(txn: &Transaction, locks_all: bool) -> Result<Timesta
         let request =
             |lock| Request::Relock { tablet, lock, leased: leased.clone(), schema: schema.clone() };
         ask_locked::<(), _, _>(txn, &txn.enlist(tablet, Mode::Shared, wait), request).await?;
-        // Another read of the same statement may have added ranges meanwhile.
+        // Stop relying on this lease, unless another read of the same statement has added ranges
+        // meanwhile, which are not locked.
         txn.state().leased.retain(|of, now| *of != tablet || *now != leased);
         Ok(())
     };
@@ -85,8 +86,8 @@ pub(super) async fn relock(
     let tablet = node.tablet(tablet)?;
     let read = reads::locked(&tablet, lock, ranges.iter().map(|it| it.0.clone()).collect()).await?;
     node.env().note(failpoints::RELOCKED);
-    // If garbage collection has passed the lease's end, it may have removed the tombstone that
-    // shows a change.
+    // Fail if garbage collection has passed the lease's end, because it may have removed the
+    // tombstone that shows a change.
     tablet.machine().check_horizon(until).map_err(|_| TxnError::Conflict)?;
     for (table, version) in schema {
         tablet.machine().check_schema(*table, *version, Timestamp::MAX)?;

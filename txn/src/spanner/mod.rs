@@ -1,10 +1,10 @@
 //! The Spanner engine: two-phase locking and two-phase commit over tablets that are Raft groups
 //! (Corbett et al., *Spanner*, OSDI 2012).
 //!
-//! A transaction reads under [`locks`], which wound-wait keeps free of deadlocks, and buffers its writes
-//! at the gateway. It commits with one entry of a tablet's log, or by two-phase [`commit`]. The leader
-//! takes the commit timestamp from its [`timestamps`], and shows the writes when the
-//! [`timestamp_policy`] allows: that is where commit wait happens.
+//! A transaction reads under [`locks`], which wound-wait keeps free of deadlocks, and buffers its
+//! writes at the gateway. It commits with one entry of a tablet's log, or by two-phase [`commit`].
+//! The leader takes the commit timestamp from its [`timestamps`] allocator, and makes the writes
+//! visible when the [`timestamp_policy`] allows: that is where commit wait happens.
 //!
 //! A leader serves reads within its lease without asking other nodes. Followers serve reads up to their
 //! [`safe_time`]. [`tablet::commands`] coordinates splits and merges with running transactions.
@@ -82,7 +82,7 @@ pub(crate) fn has_data(view: &DataSnapshot) -> Result<bool> {
     Ok(!stored_tablets(view)?.is_empty())
 }
 
-/// Starts a node. In a new cluster, the first `voters` members have the system tablet.
+/// Starts a node. In a new cluster, the first `voters` members store the system tablet.
 pub(crate) async fn start(
     parts: NodeParts,
     voters: usize,

@@ -194,11 +194,13 @@ mod tests {
     fn overlapping_keys_belong_to_the_later_generation() {
         let (ownership, none) = (Ownership::default(), BTreeSet::new());
         ownership.hold(PARENT, Some(&tablet(PARENT, 0, 3, 6)));
-        // The child arrives as a snapshot, from after a further split.
+        // The parent's replica lags at generation 6, with keys 0..3. The child's replica arrives as
+        // a Raft snapshot of the later generation 11, with keys 3..5.
         ownership.offer(CHILD, range(3, 5), &none).expect("nobody's");
         let child = tablet(CHILD, 3, 5, 11);
         ownership.hold(CHILD, Some(&child));
-        // The lagging parent now applies an earlier merge, whose range includes the child's.
+        // The lagging parent now applies a merge from before the child existed, and grows to 0..9.
+        // The child keeps 3..5, because its generation is later.
         let parent = tablet(PARENT, 0, 9, 7);
         ownership.hold(PARENT, Some(&parent));
         assert_eq!(ownership.own(&parent), [range(0, 3), range(5, 9)]);
@@ -218,7 +220,8 @@ mod tests {
         ownership.hold(PARENT, Some(&tablet(PARENT, 0, 9, 1)));
         ownership.hold(CHILD, None);
         assert_eq!(ownership.offer(CHILD, range(5, 9), &none), Err(Overlap { holder: PARENT }));
-        // A snapshot from after the split frees the range, as applying the split would.
+        // The parent receives a Raft snapshot from after its split at key 5. That frees 5..9 for
+        // the child, but only once the snapshot is installed (`hold`).
         ownership.offer(PARENT, range(0, 5), &none).expect("its own rows");
         assert!(ownership.offer(CHILD, range(5, 9), &none).is_err(), "the image is not there yet");
         ownership.hold(PARENT, Some(&tablet(PARENT, 0, 5, 1)));

@@ -37,7 +37,7 @@ pub(super) async fn follow_map(node: &Arc<Node>, listed: &BTreeSet<TabletId>) ->
                 Ok(()) => {
                     tracing::info!(node = %node.id(), tablet = %descriptor.id, "opened a replica");
                 }
-                // A lagging replica on this node still owns the range.
+                // A lagging replica on this node may still own the range. The next round retries.
                 Err(error) => tracing::debug!(tablet = %descriptor.id, %error, "not opened yet"),
             }
         }

@@ -127,11 +127,13 @@ async fn resolve_in_doubt(node: Arc<Node>, participant: Tablet, txn: TxnId, anch
             }
             return;
         }
-        // A dropped table's tablets are removed only after all their commits were acknowledged.
+        // The coordinator's table was dropped, so abort. Had the transaction committed, that tablet
+        // would not have been removed before all participants acknowledged the commit.
         Err(TxnError::NoSuchTablet { .. }) if tablet_map::is_dropped(&node, &anchor).await => None,
         Err(_) => return,
     };
-    // The transaction's protocol is not known here, and commit wait is safe for all of them.
+    // The transaction's protocol is not known here, so use commit wait, which is safe for all
+    // protocols.
     let _ = resolve::resolve(&participant, txn, commit, CommitProtocol::CommitWait).await;
 }
 

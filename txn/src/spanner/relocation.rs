@@ -1,4 +1,6 @@
-//! Moves of tablets that the controller asks for, and the handover of a node that stops.
+//! Moves tablets for the placement controller (`operation::controller`), the task that decides
+//! which nodes store and lead each tablet. Also transfers the leadership of a node's tablets to
+//! other nodes, its *successors*, before the node shuts down.
 
 use futures::future::join_all;
 use meridian_storage::NodeId;
@@ -49,7 +51,7 @@ impl Relocation for TabletRelocation {
         let has_successor = |tablet: &Tablet| {
             node.departures.can_hand_over(&tablet.descriptor().voters, successors)
         };
-        // A split or an election may make this node a leader again meanwhile.
+        // Repeat, because a split or an election may make this node a leader again meanwhile.
         loop {
             let led: Vec<Tablet> = led_tablets(node).filter(has_successor).collect();
             if led.is_empty() {
@@ -67,7 +69,8 @@ fn led_tablets(node: &Node) -> impl Iterator<Item = Tablet> + use<> {
     node.open_tablets().into_iter().filter(|tablet| tablet.replica().leader_term().is_some())
 }
 
-/// Hands one tablet to the best of the successors that has nearly all of its log.
+/// Transfers one tablet's leadership to a successor that has nearly all of its log. The preferred
+/// leader ranks first, then the nodes in the placement's leader region, then the nearest.
 async fn hand_over(node: &Node, tablet: &Tablet, successors: &[NodeId]) {
     let descriptor = tablet.descriptor();
     let region = descriptor.placement.leader_region.as_ref();

@@ -174,7 +174,7 @@ impl Replicas {
         self.remove_replica(node, tablet).await
     }
 
-    /// Removes a replica if it is still [stray](is_stray) once the lock is held.
+    /// Removes a replica if it is still [stray](is_stray) once the `opening` lock is held.
     pub(super) async fn remove_stray(&self, node: &Node, tablet: TabletId) -> Result<()> {
         let _one_at_a_time = self.opening.lock().await;
         if self.get(tablet).is_ok_and(|tablet| is_stray(node, &tablet)) {
@@ -216,8 +216,8 @@ impl Replicas {
     }
 }
 
-/// Durably records the generation in which a leader asked for this replica. That prevents its
-/// removal on the basis of an older descriptor.
+/// Durably records the generation in which a leader asked this node to open the replica. That
+/// prevents the replica's removal on the basis of an older descriptor.
 async fn record_wanted(node: &Node, tablet: &Tablet, generation: Generation) -> Result<()> {
     if generation <= tablet.wanted() {
         return Ok(());
@@ -231,13 +231,13 @@ async fn record_wanted(node: &Node, tablet: &Tablet, generation: Generation) -> 
 }
 
 /// Whether this node's replica is no longer needed. Either the tablet is gone, or a descriptor that
-/// is newer than the last request for this replica excludes this node.
+/// is newer than the last request to open this replica excludes this node.
 pub(crate) fn is_stray(node: &Node, tablet: &Tablet) -> bool {
     let id = tablet.id();
     let own = tablet.machine().state().map(|state| state.descriptor);
     let latest = match id {
-        // Wait for the stored membership to show the move. Otherwise this node would create the
-        // replica again after a restart.
+        // Wait for the stored membership to show that the system tablet has left this node.
+        // Otherwise this node would create the replica again after a restart.
         SYSTEM_TABLET => node.membership().system.clone(),
         _ => node.tablet_map.get(id).into_iter().chain(own).max_by_key(|d| d.generation),
     };

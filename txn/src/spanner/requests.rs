@@ -18,11 +18,11 @@ use crate::tablets::placement::Target;
 pub(crate) enum Request {
     /// Commit in one tablet, at or below the timestamp.
     Write(WriteRequest, Timestamp),
-    /// Grant no read leases for a while, and say when the last one ends.
+    /// Grant no read leases for a while, and return when the last one ends.
     PauseReadLeases {
         tablet: TabletId,
     },
-    /// Lock what was read under a lease, unless it has changed.
+    /// Lock the ranges that were read under a read lease, and fail if they have changed.
     Relock {
         tablet: TabletId,
         lock: TxnLock,
@@ -56,7 +56,8 @@ pub(crate) enum Request {
         preferred_leader: NodeId,
         target: Target,
     },
-    /// A move that the controller has planned.
+    /// A move that the placement controller (`operation::controller`) has planned. Unlike `Move`,
+    /// it replaces a move in progress.
     Relocate {
         tablet: TabletId,
         generation: Generation,
@@ -84,8 +85,8 @@ pub(crate) enum Request {
         part: u64,
         versions: Versions,
     },
-    /// Absorb the right neighbour. The timestamp is its high-water mark, and the leader assigns one
-    /// above it.
+    /// Complete a merge with the right neighbour. `absorb.at` is the neighbour's highest read or
+    /// write timestamp, and the leader assigns the merge a higher one.
     Absorb {
         tablet: TabletId,
         absorb: Absorb,
@@ -94,7 +95,7 @@ pub(crate) enum Request {
     Describe {
         tablet: TabletId,
     },
-    /// Report whether that node's replica is a member, or is about to become one.
+    /// Report whether that node's replica is a member of the Raft group, or is about to become one.
     Wants {
         tablet: TabletId,
         on: NodeId,
@@ -120,7 +121,8 @@ pub(crate) enum Request {
         participant: TabletId,
         term: u64,
     },
-    /// A coordinator sends a participant the writes that it still holds.
+    /// One-entry commit: a coordinator sends the committed writes that it still holds for a
+    /// participant, which logs them.
     Deliver {
         tablet: TabletId,
         writes: Vec<CommittedWrites>,
@@ -136,7 +138,7 @@ pub(crate) enum Request {
         txn: TxnId,
         contention: Contention,
     },
-    /// The outcome, to a participant.
+    /// A transaction's outcome, to a participant.
     Resolve {
         tablet: TabletId,
         txn: TxnId,
@@ -179,11 +181,11 @@ pub(crate) enum Request {
 /// A request about [catalog leases](super::catalog). The first three go to the system tablet's leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum CatalogRequest {
-    /// Return the version, and grant a lease if possible.
+    /// Return the catalog version, and grant a lease if possible.
     Renew { holder: HolderId, waits: bool },
     /// Wait until the catalog leases of unresponsive gateways have expired, and return the version.
     AwaitSilent { from: HolderId },
-    /// Lock `writes` and the version row, and return the version.
+    /// Lock `writes` and the catalog's version row, and return the version.
     Lock { lock: TxnLock, writes: Vec<KeyRange>, wounds: bool },
     /// To a lease holder: respond, and with `revokes` give up the lease.
     Ping { holder: HolderId, revokes: bool },
@@ -197,7 +199,7 @@ pub(crate) enum CatalogRequest {
 pub(crate) struct Chunk {
     pub(crate) tablet: TabletId,
     pub(crate) txn: TxnId,
-    /// The transaction's lock epoch in the tablet. The chunk is refused if that has ended.
+    /// The transaction's lock epoch in the tablet. The chunk is refused if that epoch has ended.
     pub(crate) held: LockEpoch,
     pub(crate) number: u64,
     pub(crate) mutations: Vec<Mutation>,

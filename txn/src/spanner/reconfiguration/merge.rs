@@ -1,5 +1,6 @@
-//! Merges a frozen tablet into its left neighbour. The frozen tablet's leader copies its rows into
-//! the neighbour's log, asks the neighbour to absorb them, and then retires its own tablet.
+//! Merges a *frozen* tablet, one that has stopped serving for the merge, into its left neighbour.
+//! The frozen tablet's leader copies its rows into the neighbour's log, asks the neighbour to
+//! absorb them, and then retires its own tablet.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,8 +23,8 @@ use crate::tablets::map::{DirectoryRow, directory_gone};
 /// The bytes of rows that one log entry copies to the left neighbour.
 const PART_BYTES: usize = 256 << 10;
 
-/// Completes the merge of a frozen tablet into its left neighbour, or thaws it if the merge is no
-/// longer possible.
+/// Completes the merge of a frozen tablet into its left neighbour, or thaws it (lets it serve
+/// again) if the merge is no longer possible.
 pub(super) async fn complete_merge(
     node: &Arc<Node>,
     tablet: &Tablet,
@@ -32,7 +33,7 @@ pub(super) async fn complete_merge(
 ) -> Result<()> {
     let right = &state.descriptor;
     // The neighbour may already have absorbed this tablet, and then been merged into another
-    // itself.
+    // itself. Follow such merges to the tablet that still exists.
     let mut absorber = into;
     let (left, absorbed): (TabletDescriptor, BTreeSet<TabletId>) = loop {
         let describe = Request::Describe { tablet: absorber };

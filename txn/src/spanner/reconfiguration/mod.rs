@@ -1,5 +1,6 @@
 //! Replica reconfiguration: a tablet's leader [publishes](publish) its descriptor, completes a
-//! [`merge`], [`moves`] replicas, and transfers leadership to the preferred leader.
+//! [`merge`], [`moves`] replicas, and transfers leadership to the preferred leader. Splits take
+//! only one log entry, and are in `tablet/commands.rs`.
 //!
 //! All pending work is recorded in the tablet's replicated state, so a new leader continues where
 //! the last one stopped. The leader takes one step at a time, and each step is safe by itself.
@@ -26,13 +27,13 @@ use crate::gateway::system_writes::write_system;
 use crate::sync::lock;
 use crate::tablets::map::{DirectoryRow, SYSTEM_TABLET, directory_delete};
 
-/// An abandoned table's tablet is removed after this time, by which all commits from before the
-/// DROP have expired.
+/// A table is *abandoned* if it was dropped while one of its tablets was unavailable. Such a tablet
+/// is removed this long after the DROP, when all commits from before the DROP have expired.
 const ABANDONED: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(super) struct Reconfigurations {
-    /// The tablets for which a task is running.
+    /// The tablets for which a reconfiguration task is running.
     running: Mutex<BTreeSet<TabletId>>,
     /// Held while the leadership of a tablet is transferred to its preferred leader.
     handing_over: tokio::sync::Mutex<()>,
@@ -82,7 +83,8 @@ pub(crate) fn reconfigure(node: &Arc<Node>, tablet: Tablet) {
         if node.membership().version == 0 {
             return;
         }
-        // After a crash, the replica may be ahead of the stored membership.
+        // After a crash, the replica's descriptor may be newer than the one in the stored
+        // membership, so add it to the cached tablet map.
         let own = tablet.machine().state().map(|state| DirectoryRow::Live(state.descriptor));
         node.tablet_map.learn(own);
     }

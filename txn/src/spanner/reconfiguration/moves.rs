@@ -37,7 +37,8 @@ pub(super) async fn move_replicas(node: &Arc<Node>, tablet: &Tablet, state: &Sta
         return tablet.replica().replace_voters(&voters).await.map_err(unavailable);
     }
     if state.joint {
-        // The entry that ends the joint configuration is logged, but not applied yet.
+        // The entry that ends the joint configuration is logged, but not applied yet. The move
+        // continues once it is applied.
         return Ok(());
     }
     let is_member = |node: &NodeId| descriptor.replicas().any(|member| member == *node);

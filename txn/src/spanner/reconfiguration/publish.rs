@@ -14,7 +14,8 @@ use crate::tablets::map::{
 };
 use crate::tablets::membership::Membership;
 
-/// Records the system tablet's descriptor in the membership, unless that has it or a newer one.
+/// Records the system tablet's descriptor in the membership, unless the same or a newer generation
+/// is already there.
 pub(super) async fn publish_system(node: &Node, descriptor: &TabletDescriptor) -> Result<()> {
     let is_behind = |membership: &Membership| {
         membership.system.as_ref().is_none_or(|known| known.generation < descriptor.generation)

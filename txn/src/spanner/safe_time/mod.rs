@@ -25,16 +25,16 @@
 //!   of every transaction in doubt;
 //! * within its leader lease, so that later leaders start above t.
 //!
-//! It reads i only afterwards. Entry i is committed, so the statement stays true under any later
-//! leader, and a closed timestamp needs no term. It needs no descriptor generation either:
+//! It reads i only afterwards. Entry i is committed, so the guarantee above stays true under any
+//! later leader, and a closed timestamp needs no term. It needs no descriptor generation either:
 //!
 //! * *Split.* If the leader closed t before it applied the split, the new tablet inherits t as a
 //!   lower bound, and a replica that has not applied the split may serve the whole old range.
 //!   Otherwise i is after the split. The new tablet starts without closed timestamps.
-//! * *Merge.* The left tablet absorbs the right one's rows at a timestamp m above all that either
-//!   has assigned or closed. It closes nothing at or above m before that entry is applied. The
-//!   right tablet is frozen and closes nothing, because it could otherwise pass the left one's
-//!   later writes.
+//! * *Merge.* The left tablet absorbs the right one's rows at a timestamp m above every timestamp
+//!   that either has assigned or closed. The left tablet closes nothing at or above m before that
+//!   entry is applied. The right tablet is frozen and closes nothing, because its closed timestamp
+//!   could otherwise exceed the timestamps of the left one's later writes.
 //! * Remaining replicas of the right tablet may serve their closed timestamps until they are
 //!   removed. A read takes the range, the rows and the horizon from one storage snapshot, and the
 //!   removal deletes all three in one batch.
@@ -50,7 +50,8 @@
 //!
 //! # Limits
 //!
-//! * Like leader leases, closed timestamps are correct only while clocks keep their bounds.
+//! * Like leader leases, closed timestamps are correct only while every clock's error is within its
+//!   ε.
 //! * The system tablet closes no timestamps, so that an empty cluster sends no messages. Its leader
 //!   serves all its reads.
 //! * A transaction in doubt holds back the safe time of its tablets.
@@ -151,13 +152,14 @@ impl Closing {
     }
 }
 
-/// A tablet's closed timestamps, apart from those in the current sessions' sets.
+/// The closed timestamps received for one tablet, except those that it currently shares with a
+/// sender's other idle tablets, which are in `Session`.
 #[derive(Clone, Copy, Debug, Default)]
 struct Known {
     /// The highest closed timestamp whose log index the replica has applied.
     reached: Option<Closed>,
-    /// A closed timestamp whose index is not applied yet. One with a higher index does not replace
-    /// it, or a replica that always lags would never reach any.
+    /// A closed timestamp whose index is not applied yet. It is kept when one with a higher index
+    /// arrives. Otherwise the safe time of a replica that always lags would never advance.
     ahead: Option<Closed>,
 }
 
@@ -252,7 +254,7 @@ impl Receiver {
         self.sessions.values().filter_map(in_session).chain(known).max()
     }
 
-    /// Forgets what it knows of tablets that have no replica here.
+    /// Drops the `known` timestamps of tablets that have no replica here.
     pub(crate) fn retain(&mut self, is_here: impl Fn(TabletId) -> bool) {
         self.known.retain(|tablet, _| is_here(*tablet));
     }

@@ -140,9 +140,10 @@ fn scripts() {
     });
 }
 
-/// Two leaders write to tablets, exchange them and close timestamps. A follower lags, restarts and
-/// loses half of the messages. Its safe time must always be one that a leader sent for an applied
-/// index, and must reach the latest one once messages arrive.
+/// Two leaders write to tablets, take over each other's tablets, and close timestamps. A follower
+/// lags, restarts and loses some of the messages. Its safe time must never exceed the highest
+/// timestamp closed for an index that it has applied, and must reach the latest closed timestamp
+/// once messages arrive.
 #[test]
 fn safe_time_is_sound_under_message_loss_and_converges() {
     const TABLETS: usize = 5;

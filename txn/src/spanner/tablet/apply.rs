@@ -184,8 +184,8 @@ mod tests {
         Timestamp::from_nanos(nanos)
     }
 
-    /// The later versions come from another replica on the same node, whose tablet was split from
-    /// this one.
+    /// A lagging replica may find versions above the timestamp of the write that it validates. They
+    /// come from another replica on the same node, whose tablet was split from this one.
     #[test]
     fn validation_ignores_later_versions() {
         World::run_virtual(1, CostModel::default(), |world| async move {

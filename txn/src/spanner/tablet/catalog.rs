@@ -1,4 +1,8 @@
-//! Grants and revokes [catalog leases](crate::spanner::catalog), at the leader of the system tablet.
+//! Grants and revokes [catalog leases](crate::spanner::catalog), at the leader of the system
+//! tablet.
+//!
+//! A *holder* is a gateway with a lease. Every catalog change writes the *version row*, whose
+//! timestamp is the catalog version.
 
 use std::time::Duration;
 
@@ -22,9 +26,9 @@ use crate::waits::{Cause, Span};
 
 /// A holder is silent if it has not answered in this time plus two round trips.
 const PING_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a renewal waits for a change that is being committed.
+/// How long a lease renewal waits for a catalog change that is being committed.
 const RENEWAL_WAIT: Duration = Duration::from_secs(1);
-/// The pause between attempts to get the version row or a lease.
+/// The pause between attempts to lock the version row or to grant a lease.
 const RETRY: Duration = Duration::from_millis(2);
 /// The pause between messages to silent holders.
 const PING: Duration = Duration::from_millis(50);
@@ -109,7 +113,7 @@ pub(crate) async fn lock_version(
             let exclusive = TxnLock { mode: Mode::Exclusive, ..lock };
             lock.held = reads::locked(tablet, exclusive, writes).await?.hold;
         }
-        // A request that does not wait does not wound.
+        // Without `wounds`, poll for the lock: a request that does not wait wounds no transaction.
         lock.wait = if wounds { wait } else { Duration::ZERO };
         let read = loop {
             match reads::locked(tablet, lock, vec![version_row()]).await {

@@ -23,7 +23,8 @@ pub(crate) async fn run(tablet: &Tablet, command: Command) -> Outcome {
         return leader.term.replicate(&command).await;
     }
     let work = async move {
-        // Read leases must not outlive the range or the placement for which they were granted.
+        // Stop granting read leases, and wait for the last one to end. They must not outlive the
+        // range or the placement for which they were granted.
         let (_suspension, end) = leader.timestamps.read_leases.suspend();
         if end > Timestamp::MIN {
             leader.context.env.sleep(end.since(leader.context.clock.now().latest)).await;
@@ -42,8 +43,9 @@ pub(crate) async fn run(tablet: &Tablet, command: Command) -> Outcome {
 /// Splits the tablet, or freezes it for a merge.
 ///
 /// Locks never move to another tablet, yet no transaction can lose one unnoticed. Committing
-/// transactions hold the split latch, so they finish first. Any other transaction with a lock outside
-/// the remaining range loses its whole lock epoch before the latch is released, and so cannot commit.
+/// transactions share the split latch, which this function takes exclusively, so they finish first.
+/// Any other transaction with a lock outside the remaining range loses all its locks in the tablet
+/// before the latch is released, and so cannot commit.
 async fn shrink(leader: &Leader, command: &Command) -> Outcome {
     let context = &leader.context;
     let latch = Box::pin(leader.split_latch.exclusive());
@@ -71,8 +73,8 @@ pub(crate) async fn absorb(tablet: Tablet, mut absorb: Absorb) -> Outcome {
     let (context, leader) = (&tablet.context, tablet.leader().await?);
     let in_order = leader.term.log_order.lock().await;
     // A merge may raise the garbage collection horizon, and writes below the horizon are skipped
-    // when they are logged. So the merge must wait for one-entry commits that this tablet has not
-    // logged yet.
+    // when they are logged. So refuse the merge while this tablet has yet to log one-entry commits
+    // that may be at or below the neighbour's horizon.
     if leader.participant().has_unlogged_up_to(absorb.horizon) {
         return Err(context.unavailable("old transactions are in doubt in it"));
     }

@@ -40,7 +40,7 @@ pub(crate) struct Tablet {
     state: Arc<Mutex<Local>>,
 }
 
-/// The state of a replica that is not replicated.
+/// The part of a replica's state that is local to this node.
 #[derive(Debug)]
 struct Local {
     /// The descriptor with which the replica was opened. An uninitialized replica has no other.
@@ -157,7 +157,8 @@ impl Tablet {
         Ok(leader)
     }
 
-    /// [`Self::stable_leader`], but a new transaction waits while the tablet is being drained.
+    /// [`Self::stable_leader`], but a new transaction waits while the tablet is being drained for a
+    /// leadership transfer.
     pub(crate) async fn admit(&self, txn: TxnMeta) -> Result<(Arc<Leader>, Admitted)> {
         loop {
             let leader = self.stable_leader().await?;
@@ -168,8 +169,9 @@ impl Tablet {
         }
     }
 
-    /// [`Self::leader`], but a vote for an unknown transaction waits while the tablet is being drained.
-    /// Its commit request will go to the next leader, so the vote must go there too.
+    /// [`Self::leader`], but a vote for an unknown transaction waits while the tablet is being
+    /// drained. The transaction's commit request will go to the next leader, so the vote must go
+    /// there too.
     pub(crate) async fn admit_vote(&self, txn: TxnId) -> Result<(Arc<Leader>, Admitted)> {
         loop {
             let leader = self.leader().await?;

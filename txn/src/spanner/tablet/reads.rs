@@ -1,5 +1,8 @@
 //! The reads that a replica serves, and the closed timestamps that let followers serve them.
 //!
+//! The leader's *high-water mark* is the highest timestamp of any read or write so far. Later
+//! writes get higher timestamps.
+//!
 //! | read | served by | stays valid because of |
 //! |---|---|---|
 //! | [`locked`], in a read-write transaction | the leader | its locks |
@@ -35,7 +38,8 @@ pub(crate) async fn locked(
     let TabletContext { env, machine, .. } = &*tablet.context;
     let TxnLock { stamp, mode, held, wait, .. } = request;
     let (leader, _admitted) = tablet.admit(stamp).await?;
-    // The previous leader's last writes may still be in commit wait, and their locks are gone.
+    // Wait until the previous leader's last writes are visible. They may still be in commit wait,
+    // and their locks are gone.
     let _ = leader.timestamps.await_visible(leader.timestamps.inherited).await;
     ranges.iter().try_for_each(|range| machine.check_present(range))?;
     let wanted = ranges.iter().map(|range| (range.clone(), mode)).collect();
@@ -46,7 +50,7 @@ pub(crate) async fn locked(
     // Every commit in this tablet is at or below the high-water mark.
     let at = leader.timestamps.allocator().high_water_mark();
     let snapshot = leader.view(&ranges)?;
-    // The tablet may have been split during the wait.
+    // Check again, because the tablet may have been split during the wait.
     ranges.iter().try_for_each(|range| machine.check_present(range))?;
     Ok(TabletRead { at, hold, lock_wait, snapshot })
 }
@@ -65,14 +69,15 @@ pub(crate) async fn snapshot(
         ReadAt::Exact(at) | ReadAt::Strong { began: at, .. } => at,
         ReadAt::Unconfirmed => Timestamp::MIN,
     };
-    // A strong read's timestamp comes from its gateway's clock, whose ε may be larger than this
-    // node knows.
+    // Allow a wider margin for a strong read. Its timestamp comes from its gateway's clock, whose ε
+    // may be larger than this node knows.
     let margin = if is_exact { context.uncertainty.margin() } else { 4 * MAX_EPSILON };
     if promised > context.clock.now().latest.plus(MAX_FUTURE_READ + margin) {
         return Err(TxnError::in_the_future());
     }
     let at = choose_read_timestamp(&leader, wanted, range).await?;
-    // The lease shows that no later leader has written yet, and that none will write below the read.
+    // Check that the leader lease covers the read. Then no later leader has written yet, and none
+    // will write below the read.
     leader.term.reserve(at.max(promised)).await?;
     // Safe time: every write that may commit at or below `at` must be visible or aborted.
     let is_safe = |allocator: &TabletTimestamps| {
@@ -81,8 +86,8 @@ pub(crate) async fn snapshot(
     leader.timestamps.wait_until(is_safe).await?;
     let snapshot = leader.view(std::slice::from_ref(range))?;
     context.env.reach(failpoints::READS).await;
-    // Part of the range may have been split off meanwhile. The new tablet would not know of this
-    // read, and could write below its timestamp.
+    // Check again, because part of the range may have been split off meanwhile. The new tablet
+    // would not know of this read, and could write below its timestamp.
     context.machine.check(range)?;
     match context.machine.check_horizon(at) {
         // Garbage collection has overtaken a delayed read. The gateway retries with a new timestamp.
@@ -127,7 +132,7 @@ async fn choose_read_timestamp(
             min
         }
     };
-    // The last write to an idle tablet may be older than the garbage collection horizon.
+    // Read at or above the garbage collection horizon, even if the tablet's last write is older.
     let min = min.max(leader.context.machine.horizon());
     Ok(leader.timestamps.allocator().strong_read(min))
 }

@@ -1,4 +1,7 @@
 //! A tablet's replicated state apart from its rows, and the names of the records that store it.
+//!
+//! A *record* is an unversioned key-value pair in the node's data file, separate from the rows. Its
+//! key is called its *name*. Records of one kind share a name prefix, by which they are scanned.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,11 +48,11 @@ pub(crate) struct State {
     /// All tablets that were merged into this one, directly or not. Their remaining replicas own no
     /// keys.
     pub(crate) absorbed: BTreeSet<TabletId>,
-    /// Below this, old versions may have been collected.
+    /// Below this timestamp, old versions may have been garbage-collected.
     pub(crate) horizon: Timestamp,
     /// How many transactions are prepared. While there are any, the tablet isn't split or merged.
     pub(crate) prepared: u64,
-    /// The staged chunks of each transaction.
+    /// The chunks of writes that each large transaction has stored before its commit.
     pub(crate) staged: BTreeMap<TxnId, StoredChunks>,
 }
 
@@ -160,14 +163,14 @@ pub(crate) enum Event {
     Changed(TabletId),
     /// The tablet was merged into another, so its replica must stop.
     Absorbed(TabletId),
-    /// A leader has something to report to a transaction's coordinator.
+    /// A leader has lock contention to report to a transaction's coordinator.
     Contended { coordinator: TabletId, txn: TxnId, contention: Contention },
 }
 
-/// The prefix of the names of all tablets' records.
+/// The name prefix of all tablets' records.
 const RECORDS: &[u8] = b"tablet/";
 
-/// The prefix of the names of one tablet's records.
+/// The name prefix of one tablet's records.
 pub(crate) fn records(tablet: TabletId) -> Vec<u8> {
     let mut name = RECORDS.to_vec();
     name.extend_from_slice(&tablet.get().to_be_bytes());
@@ -175,12 +178,12 @@ pub(crate) fn records(tablet: TabletId) -> Vec<u8> {
     name
 }
 
-/// The prefix of the records with a neighbour's rows, which are copied for a merge.
+/// The name prefix of the records with a neighbour's rows, which are copied for a merge.
 pub(crate) fn stage_records(tablet: TabletId) -> Vec<u8> {
     [&records(tablet), b"stage/".as_slice()].concat()
 }
 
-/// The prefix of the records with the rows that one merge attempt has copied.
+/// The name prefix of the records with the rows that one merge attempt has copied.
 pub(crate) fn content_records(tablet: TabletId, content: Content) -> Vec<u8> {
     let mut name = stage_records(tablet);
     name.extend_from_slice(&content.tablet.get().to_be_bytes());
@@ -201,7 +204,7 @@ fn txn_record(mut name: Vec<u8>, txn: TxnId) -> Vec<u8> {
     name
 }
 
-/// The prefix of a tablet's prepare records.
+/// The name prefix of the records of the transactions that are prepared in a tablet.
 pub(crate) fn prepared_records(tablet: TabletId) -> Vec<u8> {
     [&records(tablet), b"prepared/".as_slice()].concat()
 }
@@ -210,7 +213,7 @@ pub(crate) fn prepared_record(tablet: TabletId, txn: TxnId) -> Vec<u8> {
     txn_record(prepared_records(tablet), txn)
 }
 
-/// The prefix of a tablet's decision records.
+/// The name prefix of the records with a tablet's decisions as a two-phase commit coordinator.
 pub(crate) fn outcome_records(tablet: TabletId) -> Vec<u8> {
     [&records(tablet), b"outcome/".as_slice()].concat()
 }
@@ -219,7 +222,8 @@ pub(crate) fn outcome_record(tablet: TabletId, txn: TxnId) -> Vec<u8> {
     txn_record(outcome_records(tablet), txn)
 }
 
-/// The prefix of the names of the writes that a coordinator holds for other tablets.
+/// The name prefix of the records in which the coordinator of a one-entry commit keeps the
+/// participants' writes, until the participants have logged them.
 pub(crate) fn carried_records(tablet: TabletId) -> Vec<u8> {
     [&records(tablet), b"carried/".as_slice()].concat()
 }
@@ -228,8 +232,8 @@ pub(crate) fn carried_record(tablet: TabletId, txn: TxnId) -> Vec<u8> {
     txn_record(carried_records(tablet), txn)
 }
 
-/// The prefix of the records that name the coordinators that may hold unlogged writes for this
-/// tablet.
+/// The name prefix of a tablet's *link* records. Each identifies a coordinator of one-entry commits
+/// that may hold writes that this tablet has not logged yet.
 pub(crate) fn link_records(tablet: TabletId) -> Vec<u8> {
     [&records(tablet), b"link/".as_slice()].concat()
 }
@@ -239,12 +243,12 @@ pub(crate) fn link_record(tablet: TabletId, coordinator: TabletId) -> Vec<u8> {
 }
 
 /// The name of the record with the latest leader term that a participant has reported. The
-/// coordinator refuses its one-entry votes from earlier terms.
+/// coordinator refuses that participant's one-entry commit votes from earlier terms.
 pub(crate) fn recall_record(tablet: TabletId, participant: TabletId) -> Vec<u8> {
     [&records(tablet), b"recall/".as_slice(), &participant.get().to_be_bytes()].concat()
 }
 
-/// The name of a staged chunk.
+/// The name of the record with one chunk of a large transaction's staged writes.
 pub(crate) fn chunk_record(tablet: TabletId, txn: TxnId, number: u64) -> Vec<u8> {
     let mut name = records(tablet);
     name.extend_from_slice(b"piece/");
@@ -263,7 +267,8 @@ pub(crate) fn state_record(tablet: TabletId) -> Vec<u8> {
     name
 }
 
-/// The name of the record with the generation at which a leader last asked for this node's replica.
+/// The name of the record with the generation at which a leader last asked this node to open its
+/// replica.
 pub(crate) fn wanted_record(tablet: TabletId) -> Vec<u8> {
     let mut name = b"wanted/".to_vec();
     name.extend_from_slice(&tablet.get().to_be_bytes());

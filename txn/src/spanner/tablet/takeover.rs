@@ -22,7 +22,8 @@ use crate::spanner::leader::Leader;
 const RETRY: Duration = Duration::from_millis(50);
 
 /// Creates a [`Leader`] for each term that this replica leads, and closes it when the term ends.
-/// After a split, `parent_mark` is the high-water mark of the parent's leader on this node.
+/// After a split, `parent_mark` is the highest read or write timestamp of the parent's leader on
+/// this node.
 pub(crate) async fn follow_leadership(tablet: Tablet, parent_mark: Timestamp) {
     let context = &tablet.context;
     let mut seen = None;
@@ -59,8 +60,9 @@ pub(crate) async fn follow_leadership(tablet: Tablet, parent_mark: Timestamp) {
     }
 }
 
-/// Applies all writes that were committed before `term`, and waits out the earlier leases. Returns the
-/// highest timestamp that earlier leaders may have used, or `None` on failure or at the end of the term.
+/// Applies all writes that were committed before `term`, and waits for earlier leader leases to
+/// end. Returns the highest timestamp that earlier leaders may have used, or `None` on failure or
+/// at the end of the term.
 async fn catch_up(context: &TabletContext, term: u64) -> Option<Timestamp> {
     let above = context.replica.start_term(term).await.ok()?;
     let ended = std::pin::pin!(context.replica.leadership_changed(Some(term)));

@@ -2,9 +2,9 @@
 //!
 //! A command is applied atomically, and its result depends only on the command and on earlier entries.
 //!
-//! Garbage collection takes one entry for each part of the tablet. From the first of them on, the whole
-//! tablet refuses reads below the new horizon. It also refuses writes whose read set has a range from
-//! below the horizon, because a deletion since then may have left no trace.
+//! Garbage collection takes one entry for each part of the tablet. From the first of them on, the
+//! whole tablet refuses reads below the new horizon. It also refuses writes whose read set has a
+//! range that was read below the horizon, because a deletion since then may have left no trace.
 
 mod shape;
 
@@ -53,7 +53,7 @@ struct States {
 }
 
 impl TabletMachine {
-    /// Loads the state from the data file. Without one, the replica waits for a snapshot.
+    /// Loads the state from the data file. If none is stored, the replica waits for a snapshot.
     pub(crate) fn open(
         id: TabletId,
         view: &DataSnapshot,
@@ -94,14 +94,14 @@ impl TabletMachine {
         staged.into_iter().flatten().collect()
     }
 
-    /// The number of a transaction's chunks that are not applied yet.
+    /// The number of a transaction's staged chunks that are not applied yet.
     pub(crate) fn chunks_left(&self, txn: TxnId) -> u64 {
         let versions = lock(&self.state);
         let stored = versions.committed.as_ref().and_then(|state| state.staged.get(&txn));
         stored.map_or(0, |stored| stored.end - stored.written)
     }
 
-    /// The tablet's generation, unless it is retired or frozen.
+    /// The tablet's generation, unless the tablet has stopped serving or is frozen for a merge.
     pub(crate) fn serving_generation(&self) -> Option<Generation> {
         let versions = lock(&self.state);
         let state = versions.committed.as_ref()?;
@@ -333,7 +333,8 @@ fn record_split(
     events: &mut Vec<Event>,
 ) -> Result<(), StorageError> {
     if let Some(new) = new {
-        // A replica of the new tablet may exist already, from a snapshot with a later state.
+        // A replica of the new tablet may exist already, from a snapshot with a later state. In
+        // that case, leave its records unchanged.
         let is_here = view.record(&state_record(child))?.is_some();
         move_decisions(parent, (!is_here).then_some(child), key, view, batch)?;
         if !is_here {

@@ -167,8 +167,9 @@ pub(super) fn end_absorbed(
     Ok(())
 }
 
-/// Moves the commit decisions whose anchor keys lie in the new tablet. If a snapshot has already
-/// brought that tablet to this node, they are only deleted from the parent.
+/// Moves the commit decisions whose anchors lie in the new tablet. An *anchor* is the key by which
+/// participants find a transaction's coordinator. If a snapshot has already brought the new tablet
+/// to this node, `child` is `None` and the decisions are only deleted from the parent.
 pub(super) fn move_decisions(
     parent: TabletId,
     child: Option<TabletId>,
@@ -230,7 +231,8 @@ pub(super) fn change_plan(state: &mut State, command: Command, events: &mut Vec<
     }
 }
 
-/// Freezes a tablet that is to be absorbed by `into`, once its replicas are where they should be.
+/// Stops a tablet from serving, so that it can be merged into `into`. Fails while its replicas are
+/// being moved or transactions are prepared in it.
 pub(super) fn freeze(
     state: &mut State,
     into: TabletId,
