@@ -25,9 +25,11 @@ pub struct WriteBuffer {
     /// The approximate size of the undo log in bytes.
     undo_size: usize,
     spilled: Option<Spilled>,
-    /// No spilled change is in this range, so ascending keys need no lookups.
+    /// A range known to contain no spilled change. Writes in it skip the lookup in the scratch
+    /// file, which helps when keys are written in ascending order.
     gap: Option<KeyRange>,
-    /// The scratch file has failed. The changes are incomplete, and cannot be read or committed.
+    /// Set if the scratch file has failed. The changes are then incomplete, and cannot be read or
+    /// committed.
     failure: Option<TxnError>,
     /// Counts the changes, including those that were undone.
     count: u64,
@@ -62,7 +64,7 @@ impl WriteBuffer {
         self.spill_rest()
     }
 
-    /// Moves the changes in memory to those that were spilled before, if any were.
+    /// Moves the changes in memory to the scratch file, if the buffer already has one.
     fn spill_rest(&mut self) -> Result<()> {
         if let Some(spilled) = &mut self.spilled {
             let changes = self.changes.iter().map(|(key, change)| (&key[..], Some(change)));

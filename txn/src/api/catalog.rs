@@ -1,8 +1,8 @@
 //! The catalog version, which makes a cached catalog part of a transaction's read set.
 //!
-//! This crate does not know what a catalog contains. It knows one row of the system tablet, which
-//! every change of the catalog writes, and commits a transaction only at a timestamp at which that
-//! row has a version that the layer above has accepted.
+//! This crate does not know what a catalog contains. It knows only the *version row*, a row of the
+//! system tablet that every change of the catalog writes. A transaction commits only if the layer
+//! above has accepted the version that this row has at the commit timestamp.
 
 use std::fmt::Debug;
 use std::sync::Arc;

@@ -12,8 +12,8 @@ pub enum CommitProtocol {
     /// passed. This gives external consistency.
     #[default]
     CommitWait,
-    /// The timestamp comes from the middle of the coordinator's clock interval, and there is no
-    /// commit wait. This gives serializability.
+    /// Plain 2PC: the timestamp comes from the middle of the coordinator's clock interval, and
+    /// there is no commit wait. This gives serializability.
     TwoPhase,
     /// The timestamp is the transaction's position in an order that is agreed before execution.
     /// This gives external consistency without relying on clocks. A cluster that is created with
@@ -62,7 +62,7 @@ impl CommitProtocol {
 pub enum CommitPath {
     /// Nothing was written.
     ReadOnly,
-    /// One entry in the log of its only tablet.
+    /// One log entry committed the writes to the transaction's only tablet.
     OneTablet,
     /// One log entry committed the writes to several tablets that have the same leader.
     OneEntry,
@@ -122,14 +122,14 @@ impl Phases {
 /// The timestamp of a commit, and where its time went.
 ///
 /// The gateway measures the total, and the coordinator its own phases. The difference is network
-/// time. It is divided between request and response by comparing the two nodes' clocks, so that
-/// division is off by their offset.
+/// time. It is divided between request and response by comparing the two nodes' clocks, so any
+/// offset between the clocks distorts the two shares.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommitReport {
-    /// The commit timestamp; [`Timestamp::MIN`] if it wrote nothing.
+    /// The commit timestamp; [`Timestamp::MIN`] if the transaction wrote nothing.
     pub at: Timestamp,
-    /// The ε of the leader's clock when it chose the timestamp. `None` if no leader chose one, or
-    /// if its response was lost.
+    /// The uncertainty (ε) of the leader's clock when it chose the timestamp. `None` if no leader
+    /// chose one, or if its response was lost.
     pub epsilon: Option<Duration>,
     /// The number of tablets that took part, or with sequencers the number of partitions.
     pub participants: usize,

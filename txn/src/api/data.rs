@@ -100,10 +100,10 @@ pub struct WriteRequest {
 /// A transaction that concerns one tablet only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OnePhaseTxn {
-    /// The transaction's identity.
+    /// The transaction's id and wound-wait priority.
     pub stamp: TxnMeta,
-    /// The epoch of the transaction's existing locks in the tablet. The write fails if they were
-    /// lost.
+    /// The lock epoch (fencing token) of the transaction's existing locks in the tablet. The write
+    /// fails if those locks were lost.
     pub held: Option<LockEpoch>,
     /// How the commit timestamp is chosen, and whether there is commit wait.
     pub protocol: CommitProtocol,
@@ -146,7 +146,7 @@ pub enum ReadAt {
 }
 
 impl ReadAt {
-    /// A strong read that begins now, of a session that has seen nothing.
+    /// A strong read that begins now, for a session that has not seen any timestamp yet.
     #[must_use]
     pub fn strong(now: TtInterval) -> Self {
         Self::Strong { min: Timestamp::MIN, began: now.latest }
@@ -195,8 +195,8 @@ pub struct ScanResult {
 pub struct TxnLock {
     pub(crate) stamp: TxnMeta,
     pub(crate) mode: Mode,
-    /// The epoch of the transaction's existing locks in the tablet. The read fails if they were
-    /// lost.
+    /// The lock epoch (fencing token) of the transaction's existing locks in the tablet. The read
+    /// fails if those locks were lost.
     pub(crate) held: Option<LockEpoch>,
     /// How long the read may wait for locks.
     pub(crate) wait: Duration,
@@ -232,7 +232,8 @@ impl TabletRead {
 /// the end of its predecessor's lease.
 pub const SOON: Duration = Duration::from_secs(3);
 
-/// A view of a global tablet, from a replica with a read lease.
+/// A view of a global table's tablet, from a replica with a read lease: a period in which the
+/// tablet is not written, so that the replica can serve current reads without locks.
 #[derive(Debug)]
 pub struct LeasedRead {
     /// The view.
@@ -251,7 +252,7 @@ pub(crate) struct Leased {
 }
 
 /// The length of a read lease. A writer waits at most this long for leases to expire, and a
-/// transaction that runs longer has to lock what it read under one.
+/// transaction that runs longer has to lock what it read under a lease.
 pub(crate) const READ_LEASE: Duration = Duration::from_secs(2);
 
 /// Changes by key, at most one each.

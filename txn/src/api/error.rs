@@ -1,4 +1,4 @@
-//! The errors that callers tell apart.
+//! The errors of transactions and of requests to tablets.
 
 use meridian_replication::TabletDescriptor;
 use meridian_replication::net::NetError;

@@ -7,13 +7,14 @@ use meridian_storage::{KeyRange, NodeId};
 use meridian_truetime::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// A fencing token for a transaction's locks in one tablet. They are lost all at once, and a later
-/// request gets a new epoch, so a request that names the old one reveals the loss.
+/// A fencing token for a transaction's locks in one tablet. The locks can only be lost all at once.
+/// Locks granted after that get a new epoch, so a request that names the old epoch reveals the
+/// loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockEpoch(pub(crate) u64);
 
 impl LockEpoch {
-    /// The epoch in an engine that takes no such locks.
+    /// The placeholder used by an engine that validates reads instead of locking.
     pub(crate) const NONE: Self = Self(0);
 }
 

@@ -32,7 +32,7 @@ fn restored(key: Vec<u8>, mut value: Vec<u8>) -> Result<Mutation> {
     }
 }
 
-/// Changes in a scratch file. A clone does not see later ones.
+/// Changes in a scratch file. A clone does not see changes that are written after it was made.
 #[derive(Clone, Debug)]
 pub(crate) struct Spilled {
     /// Declared before `file`, so that it is dropped first.
@@ -114,7 +114,7 @@ impl OwnWrites {
         }
     }
 
-    /// The changes of these ranges, and perhaps others.
+    /// The changes in these ranges. The result may also contain changes outside them.
     ///
     /// # Errors
     /// [`TxnError::TooLarge`] if too many of them would have to come back into memory, or when the

@@ -6,7 +6,8 @@
 //! to be down may still be using the table, so it prevents the DROP until it is removed.
 //!
 //! The tablet stays in the map, because it may have commit decisions that other tablets wait for.
-//! If it returns, its leader removes it. If its nodes leave the cluster, the controller does.
+//! If it regains a majority, its leader removes it. If its nodes leave the cluster, the cluster's
+//! repair task (`operation::controller`) removes it.
 
 use futures::future::{join_all, try_join_all};
 use meridian_replication::TabletDescriptor;
@@ -24,7 +25,9 @@ use crate::api::{Result, TxnError};
 use crate::tablets::map::{SYSTEM_TABLET, abandoned_key, table_range};
 
 impl Transaction {
-    /// Locks all rows of a root table that the transaction drops, except in tablets whose nodes are gone.
+    /// Locks all rows of a root table that the transaction drops, except in *lost* tablets: those
+    /// without a majority because their nodes are down or removed. If there are any, marks the
+    /// table as abandoned.
     ///
     /// # Errors
     /// As for [`Transaction::lock`].
@@ -61,7 +64,8 @@ pub(super) async fn confirm(txn: &Transaction) -> Result<Vec<u64>> {
         state.abandoned.clone()
     };
     for (tablet, table) in abandoned {
-        // ROLLBACK TO may have undone the DROP.
+        // ROLLBACK TO may have undone the DROP, so skip the table unless the write that marks it as
+        // abandoned is still buffered.
         let key = meridian_storage::KeyRange::point(abandoned_key(table));
         if txn.own_writes().within(&[key])?.contains_key(&abandoned_key(table)) {
             Box::pin(is_lost(&txn.node, tablet)).await.then_some(()).ok_or(TxnError::Conflict)?;

@@ -9,7 +9,8 @@ use meridian_storage::{NodeId, TabletId};
 use crate::api::{LockEpoch, Result, TxnError, TxnId};
 use crate::sync::lock;
 
-/// The tablets in which a transaction has requested locks, each with the first lock epoch that it granted.
+/// The tablets in which a transaction has requested locks, each with the lock epoch (fencing token)
+/// of the tablet's first grant, or `None` before that grant.
 #[derive(Debug, Default)]
 pub(crate) struct LockEpochs(Mutex<BTreeMap<TabletId, Option<LockEpoch>>>);
 
@@ -18,7 +19,8 @@ impl LockEpochs {
         lock(&self.0).get(&tablet).copied().flatten()
     }
 
-    /// Records a grant. An epoch other than the tablet's first means that the earlier locks were lost.
+    /// Records that a tablet has granted locks. Fails if the epoch differs from that of its first
+    /// grant, which means that the earlier locks were lost.
     pub(super) fn on_grant(&self, tablet: TabletId, epoch: LockEpoch) -> Result<()> {
         let first = *lock(&self.0).entry(tablet).or_default().get_or_insert(epoch);
         if first == epoch { Ok(()) } else { Err(TxnError::Conflict) }

@@ -47,7 +47,8 @@ pub(super) async fn merge(node: &Node, tablet: TabletId) -> Result<TabletId> {
         if right != tablet {
             break (end, right);
         }
-        // The cached descriptor is from before the tablet's last merge.
+        // The tablet appears as its own neighbour, so `left` is from before its last merge. Refresh
+        // the tablet map and look again.
         node.refresh_directory().await?;
     };
     node.engine.layout.merge(node, (tablet, right), end, retry).await

@@ -4,8 +4,9 @@
 //! piece of the key range per request. Rows never leave their node. A replica answers only when it
 //! has every write up to the timestamp, so concurrent writes cause no differences.
 //!
-//! Replicas collect old versions independently, so they may reach the size limit of a piece at
-//! different keys. The piece is then cut to the shortest answer, and the others are asked again.
+//! Replicas garbage collect old versions independently, so they may reach the size limit of a piece
+//! at different keys. The piece then ends at the lowest of those keys, and the replicas that read
+//! further are asked again.
 //!
 //! # Caveats
 //!
@@ -62,7 +63,7 @@ pub enum Verdict {
     Differs {
         /// The first piece with a difference.
         range: KeyRange,
-        /// The replicas that have other rows there.
+        /// The replicas whose rows in that piece differ from this replica's.
         from: Vec<NodeId>,
     },
     /// It did not answer, or did not catch up with the timestamp.
@@ -295,7 +296,8 @@ pub(super) async fn serve_digest(
 mod tests {
     use super::*;
 
-    /// The verdicts on replicas with these checksums; `None` is a replica that did not answer.
+    /// The verdicts on replicas with these checksums: `=` for same, `?` for unverified and `x` for
+    /// differs. `None` is a replica that did not answer, and gets no character.
     fn verdicts(checksums: &[Option<u32>]) -> String {
         let (mut checks, mut digests) = (BTreeMap::new(), BTreeMap::new());
         for (node, checksum) in (1..).map(NodeId::new).zip(checksums) {

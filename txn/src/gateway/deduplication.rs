@@ -6,9 +6,9 @@
 //! duplicate gets the original's response.
 //!
 //! Responses are kept for a limited time. For each sender, the node remembers the highest evicted
-//! number, and reports an unknown outcome for any request up to it. A late duplicate therefore
-//! never runs. The cache need not be durable, because a duplicate reaches only the process that
-//! received the original.
+//! number, and reports an unknown outcome for any uncached request at or below that number. A late
+//! duplicate therefore never runs. The cache need not be durable, because a duplicate reaches only
+//! the process that received the original.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
@@ -57,8 +57,8 @@ struct Received {
 pub(crate) enum Lookup {
     /// The request is new: execute it, and publish the response here.
     First(watch::Sender<Option<Bytes>>),
-    /// The request is a duplicate: wait for the original's response. The channel closes if that has
-    /// none.
+    /// The request is a duplicate: wait for the original's response. The channel closes if the
+    /// original ends without a response.
     Duplicate(watch::Receiver<Option<Bytes>>),
     /// The request is older than the cache, and may be a duplicate. It is not executed, and its
     /// outcome is reported as unknown.

@@ -50,8 +50,9 @@ impl Departures {
         (self.env.moment() < expires).then_some(departure)
     }
 
-    /// Whether at least one successor is a voter that is not stopping, and those voters form a
-    /// majority together with this node.
+    /// Whether this node can transfer a Raft group's leadership to one of `successors`. Only
+    /// successors that are voters and are not stopping count. There must be at least one, and
+    /// together with this node they must form a majority.
     pub(crate) fn can_hand_over(&self, voters: &[NodeId], successors: &[NodeId]) -> bool {
         let stays = |it: &&NodeId| successors.contains(it) && self.get(**it).is_none();
         let staying = voters.iter().filter(stays).count();

@@ -41,7 +41,8 @@ pub(crate) struct Engine {
 pub(crate) enum Route {
     /// The tablet map lists the replicas, of which one leads.
     Leader,
-    /// The id is that of one of the engine's own Raft groups, which the map does not list.
+    /// The tablet id names one of the engine's own Raft groups, such as a sequencer, which the
+    /// tablet map does not list.
     Group(Box<TabletDescriptor>),
     /// Any of these nodes can answer; the nearest is first.
     Copies(Vec<NodeId>),
@@ -104,7 +105,8 @@ pub(crate) trait Reads: Send + Sync {
 
     fn safe_time(&self, node: &Node, tablet: TabletId) -> Option<Timestamp>;
 
-    /// The safe time, which a leader first advances to the present.
+    /// The safe time of this node's replica. If the replica is the leader, it first tries to
+    /// advance its safe time to the present.
     fn fresh_safe_time(&self, node: &Node, tablet: TabletId) -> Result<Timestamp>;
 }
 
@@ -184,11 +186,13 @@ pub(crate) trait CatalogVersions: Send + Sync {
 /// `move_replica`, where the engine checks each attempt with `admin::plan_move`.
 #[async_trait]
 pub(crate) trait Layout: Send + Sync {
-    /// Overrides a descriptor's replicas, for an engine that does not follow placements.
+    /// Replaces a descriptor's replicas with the nodes that actually store the tablet, for an
+    /// engine that ignores the requested placement.
     fn locate(&self, _descriptor: &mut TabletDescriptor) {}
 
-    /// Whether a new table's tablet has to be opened before its transaction commits. It is then listed
-    /// as planned, so that it is removed if the transaction never commits.
+    /// Whether a new table's tablet has to be opened before its transaction commits. The tablet map
+    /// then lists it as `DirectoryRow::Planned`, so that it is removed if the transaction never
+    /// commits.
     fn plans_tablets(&self) -> bool;
 
     async fn ensure_tablet(&self, node: &Node, descriptor: &TabletDescriptor) -> Result<()>;
@@ -247,7 +251,8 @@ pub(crate) trait Maintenance: Send + Sync {
 
     fn locks(&self, node: &Node) -> Vec<TabletLock>;
 
-    /// The engine's own Raft groups. `None` if each tablet is a group.
+    /// The engine's Raft groups that are not tablets, such as sequencers. `None` if each tablet is
+    /// a Raft group.
     fn groups(&self) -> Option<Vec<TabletDescriptor>>;
 
     /// A Raft group as this node's replica knows it.
@@ -256,7 +261,8 @@ pub(crate) trait Maintenance: Send + Sync {
     /// Whether this node is the one that cleans up the tablet map.
     fn leads_map(&self, node: &Node) -> bool;
 
-    /// Opens and removes replicas according to the tablet map, which has rows for `listed`.
+    /// Opens and removes replicas according to the tablet map. `listed` contains the tablets that
+    /// have a row in the map.
     async fn follow_map(&self, _node: &Arc<Node>, _listed: &BTreeSet<TabletId>) -> Result<()> {
         Ok(())
     }
@@ -264,7 +270,7 @@ pub(crate) trait Maintenance: Send + Sync {
     /// Resumes interrupted changes of tablets. Called periodically.
     fn resume_changes(&self, _node: &Arc<Node>) {}
 
-    /// Whether another node that is rebuilt can get its rows from this one.
+    /// Whether this node can supply the rows that node `other` needs to be rebuilt.
     fn has_rows_for(&self, other: NodeId, view: &DataSnapshot) -> bool;
 
     /// Checks the engine's own conditions for a cluster that has converged.
@@ -277,7 +283,7 @@ pub(crate) trait Relocation: Send + Sync {
     /// Called with each newer membership, before [`Node::membership`] returns it.
     fn membership_changed(&self, _membership: &Membership, _members: &[Member]) {}
 
-    /// What a node that joins must have in common with this one.
+    /// The engine settings that a joining node must share with this node.
     fn settings(&self) -> EngineSettings {
         EngineSettings::default()
     }
@@ -285,11 +291,13 @@ pub(crate) trait Relocation: Send + Sync {
     /// The groups that this node leads.
     fn led_groups(&self, node: &Node) -> Vec<Group>;
 
-    /// Starts a move, unless the group has changed since it was reported.
+    /// Starts moving a group's replicas or leadership, unless the group has changed since
+    /// `led_groups` reported it.
     async fn relocate(&self, node: &Node, group: &Group, next: Move) -> Result<()>;
 
-    /// Whether this node has all rows up to its current membership version. This matters only if
-    /// rows are not replicated by Raft.
+    /// Whether this node has a complete copy of its rows, and has applied all transactions up to
+    /// the one that wrote its current membership version. This matters only if rows are not
+    /// replicated by Raft.
     async fn has_caught_up(&self, _node: &Node) -> bool {
         true
     }

@@ -1,5 +1,6 @@
-//! The steps of MVCC garbage collection that all engines share: choosing the horizon, and finding
-//! the versions below it.
+//! The steps of MVCC garbage collection that all engines share: choosing the *horizon* (the
+//! timestamp below which reads fail), and finding the versions that it makes obsolete. Keys are
+//! scanned in *slices*: consecutive ranges with a limited number of bytes each.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,16 +18,16 @@ use crate::tablets::protected_timestamps::horizon;
 pub(crate) const INTERVAL: (Duration, Duration) =
     (Duration::from_millis(250), Duration::from_mins(15));
 
-/// The bytes that one step scans. This also bounds the work that one log entry causes on each
-/// replica.
+/// The approximate size of a slice in bytes. This also bounds the work that one log entry causes on
+/// each replica.
 const SLICE: usize = 1 << 20;
 
 /// The pause between two slices, which leaves the disk to other work.
 const SLICE_PAUSE: Duration = Duration::from_millis(2);
 
 /// Computes the garbage collection horizon from the retention period and the oldest read of each
-/// gateway. Returns `None` the first time that a gateway fails to respond. It is then added to
-/// `silent`, and no longer delays collection.
+/// gateway. Returns `None` the first time that a gateway fails to respond. That gateway is then
+/// added to `silent`, and no longer delays collection.
 pub(crate) async fn find_horizon(
     node: &Node,
     retention: Duration,
@@ -85,7 +86,7 @@ pub(crate) fn scan_slice(node: &Node, rest: &KeyRange, horizon: Timestamp) -> Re
         let (key, at, value) = version?;
         let is_shadowed = match &last {
             Some((before, is_shadowed)) if *before == key => *is_shadowed,
-            // All versions of a key are in one slice.
+            // End the slice only at a new key, so that all versions of a key are in one slice.
             _ if bytes >= SLICE => {
                 slice.next = Some(key);
                 break;

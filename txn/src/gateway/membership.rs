@@ -16,7 +16,8 @@ use crate::tablets::membership::Membership;
 /// Replaces this node's copy of the membership, if the given one is newer.
 pub(crate) fn adopt(node: &Node, membership: Membership) -> Result<()> {
     node.roster.replace(membership, |membership, members| {
-        // Store it first, so that it is durable no later than any write that results from it.
+        // Store the membership first, so that it is durable no later than any write that results
+        // from it.
         let mut batch = WriteBatch::new();
         membership.store(&mut batch)?;
         node.storage.data.commit(batch)?;
@@ -62,7 +63,7 @@ pub(crate) async fn change(
     }
 }
 
-/// Waits until this node's copy satisfies a condition, for at most `timeout`.
+/// Waits until this node's copy of the membership satisfies a condition, for at most `timeout`.
 pub(crate) async fn wait_for(
     node: &Node,
     timeout: Duration,

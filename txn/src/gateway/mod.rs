@@ -164,7 +164,7 @@ impl Node {
         &self.readers
     }
 
-    /// Waits until all that was applied so far is durable.
+    /// Waits until all log entries that this node has applied so far are durable.
     pub(crate) async fn flush(&self) -> Result<()> {
         self.host.flush().await.map_err(|error| TxnError::Internal(error.to_string()))
     }

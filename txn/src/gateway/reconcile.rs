@@ -1,8 +1,9 @@
 //! The periodic refresh of this node's tablet map, after which the engine opens and removes
 //! replicas to match it.
 //!
-//! One node also removes the tablets that were created for a CREATE TABLE that never committed. It
-//! recognizes them because no transaction locks their rows in the map.
+//! CREATE TABLE lists its tablet in the map as *planned*, and locks that row until its transaction
+//! ends. One node removes the planned tablets whose rows are unlocked after a grace period, because
+//! their tables were never committed.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -31,7 +32,7 @@ pub(crate) async fn run(node: Weak<Node>) {
     }
 }
 
-/// How long a transaction has to lock the row of a tablet that it has planned.
+/// The grace period within which a transaction must lock the map row of its planned tablet.
 const PLANNED: Duration = Duration::from_secs(15);
 
 /// Removes planned tablets whose transactions ended without committing their tables.

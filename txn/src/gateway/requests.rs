@@ -40,7 +40,8 @@ pub(super) enum Request {
         scan: ScanRequest,
     },
     Stale(Stale),
-    /// These tables were [abandoned](super::abandonment) at that time.
+    /// These tables were [abandoned](super::abandonment) by a DROP that committed at `at`, although
+    /// one of their tablets had no majority.
     Abandoned {
         tables: Vec<u64>,
         at: Timestamp,

@@ -7,7 +7,7 @@ use meridian_truetime::{Env, EnvironmentExt, Moment};
 use super::Node;
 use crate::api::{Result, TxnError};
 
-/// How long a gateway looks for a leader that serves: several elections.
+/// How long a gateway looks for a working leader. This is enough for several elections.
 pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// The first and the longest pause of exponential backoff.

@@ -13,8 +13,8 @@ use crate::sync::lock;
 use crate::tablets::membership::{Membership, NodeRecord, NodeState};
 use crate::tablets::placement::{Current, Target, allocate};
 
-/// The settings for automatic repair and balancing. Only those of the node that leads the system
-/// tablet or the first sequencer take effect, so all nodes should have the same.
+/// The settings for automatic repair and balancing. They take effect only on the node that leads
+/// the system tablet or the first sequencer, so all nodes should be configured alike.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Policy {
     /// How long a node may be unresponsive before its replicas are recreated on other nodes.
@@ -26,12 +26,12 @@ pub struct Policy {
 /// The membership as this node knows it.
 #[derive(Debug)]
 pub(crate) struct Roster {
-    /// This node's record from its configuration. It is treated as a member even before the
-    /// membership lists it.
+    /// This node's membership entry, built from its configuration. The node is treated as a member
+    /// even before the membership lists it.
     own: NodeRecord,
     /// The members from this node's configuration.
     configured: Vec<Member>,
-    /// The round trips to regions.
+    /// The round-trip time from this node to each region.
     distances: BTreeMap<String, Duration>,
     membership: watch::Sender<Arc<Membership>>,
     /// Derived from `membership`. Its lock also serializes changes of `membership`.
@@ -106,7 +106,8 @@ impl Roster {
         self.members().iter().find(|member| member.id == id).map(|it| it.round_trip)
     }
 
-    /// Places replicas on active nodes. Nodes that are away are used only if there is no other way.
+    /// Chooses active nodes for a tablet's replicas and its preferred leader. Nodes that have long
+    /// been unresponsive (`is_away`) are used only if the placement cannot be met without them.
     pub(crate) fn allocate(
         &self,
         placement: &Placement,
@@ -126,7 +127,8 @@ impl Roster {
         self.membership.subscribe()
     }
 
-    /// Replaces the membership by a newer one. `prepare` runs first, and may prevent that by failing.
+    /// Replaces the membership by a newer one. `prepare` runs first, and if it fails, the old
+    /// membership stays.
     pub(super) fn replace(
         &self,
         membership: Membership,

@@ -66,7 +66,8 @@ where
             }
             TxnError::Unavailable { .. } | TxnError::Storage(_) => search.next(),
             TxnError::NoSuchTablet { .. } => {
-                // The replica may not be opened yet, or the tablet may be gone.
+                // The replica may not be opened yet, or the tablet may be gone. Refresh the list of
+                // replicas, which fails in the second case, and try the next replica after a pause.
                 search.replicas = replicas_of_refreshed(node, tablet).await?.voters;
                 search.next();
                 Some(search.next_round())
@@ -75,7 +76,8 @@ where
         };
         if let Some(pause) = pause {
             retry.pause(pause, error).await?;
-            // The replicas may have moved off nodes that no longer answer.
+            // The replicas may have moved off nodes that no longer answer, so continue with the
+            // latest known list.
             if let Some(descriptor) = known_replicas(node, tablet) {
                 search.replicas = descriptor.voters;
             }
@@ -102,8 +104,8 @@ where
                 ) => failed = error,
                 Err(TxnError::Moved { tablet, known }) => {
                     // Let the caller route again if the tablet map has changed. A concurrent
-                    // request may have refreshed the map already, so also do that if it lists the
-                    // tablet that took over.
+                    // request may have refreshed the map already, so also return if the map lists
+                    // the tablet that took over the keys.
                     let map = &node.tablet_map;
                     let before = map.get(tablet);
                     Box::pin(node.refresh_directory()).await?;
@@ -117,7 +119,8 @@ where
                     {
                         return Err(TxnError::Moved { tablet, known });
                     }
-                    // This node has deleted the moved rows, but another may still have them.
+                    // `peer` has deleted the moved rows. Try the next node, which may still have
+                    // them.
                     failed = TxnError::Moved { tablet, known };
                 }
                 outcome => return outcome,
@@ -127,7 +130,7 @@ where
     }
 }
 
-/// A tablet or group as this node knows it, without asking another.
+/// The locally known descriptor of a tablet, or of one of the engine's own Raft groups.
 fn known_replicas(node: &Node, tablet: TabletId) -> Option<TabletDescriptor> {
     match node.engine.reads.route(tablet) {
         Route::Group(group) => Some(*group),

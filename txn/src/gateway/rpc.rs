@@ -26,8 +26,8 @@ use crate::waits::Span;
 /// The timeout of one request. An allowance for clock uncertainty is added to it.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A handler is cancelled after this time, for example without a majority. The sender has timed out
-/// by then.
+/// A handler is cancelled after this time, for example if its Raft group has lost its majority. The
+/// sender has timed out by then.
 const HANDLER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The requests of one service.
@@ -168,8 +168,8 @@ async fn send<R: Rpc>(
     let id = (effect == Effect::Once).then(|| node.deduplicator.next_id());
     let message = encode(&Message { id, request })?;
     node.uncertainty().expect_transfer(message.len());
-    // The timeout below grows if ε does. The transport's deadline is fixed, so it must be the
-    // longest possible one.
+    // The timeout below grows with the clock uncertainty. The transport's deadline is fixed, so it
+    // must be the longest possible one.
     let latest = RESPONSE_TIMEOUT + Uncertainty::MAX_ALLOWANCE;
     let call = node.transport().call(peer, R::SERVICE, message.into(), latest);
     let answer = node.uncertainty().timeout(RESPONSE_TIMEOUT, call).await.map_err(late)?;

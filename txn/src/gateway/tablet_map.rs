@@ -21,8 +21,9 @@ pub(crate) async fn tablet_of(node: &Node, key: &[u8]) -> Result<TabletDescripto
     found.into_iter().next().ok_or(TxnError::NoSuchTablet { tablet: TabletId::new(0) })
 }
 
-/// The coordinator of a two-phase commit: the tablet that now contains its anchor key. Unlike
-/// [`tablet_of`], this also finds tablets of abandoned tables.
+/// The coordinator of a two-phase commit: the tablet that now contains `anchor`, the key that
+/// identifies the coordinator across splits and merges. Unlike [`tablet_of`], this also finds
+/// tablets of abandoned tables (dropped while a tablet had no majority).
 pub(crate) async fn coordinator_of(node: &Node, anchor: &[u8]) -> Result<TabletId> {
     let found = find_tablets(node, &KeyRange::point(anchor)).await?;
     found.first().map(|it| it.id).ok_or(TxnError::NoSuchTablet { tablet: TabletId::new(0) })
@@ -53,7 +54,7 @@ pub(crate) async fn is_dropped(node: &Node, key: &[u8]) -> bool {
 }
 
 /// Reads all rows of the tablet map with their versions. The same scan refreshes the membership and
-/// the abandoned tables.
+/// the list of abandoned tables (dropped while a tablet had no majority).
 pub(crate) async fn read_rows(node: &Node) -> Result<Vec<(Timestamp, DirectoryRow)>> {
     let mut range = KeyRange { start: membership_key(), ..directory_range() };
     let mut rows = Vec::new();
@@ -123,8 +124,8 @@ pub(super) async fn plan_tablet(
         |id| id,
         |id| {
             if !plans {
-                // This engine opens no replicas in advance, so the creating transaction's own write
-                // suffices.
+                // This engine opens no replicas in advance, so write no `Planned` row. The
+                // transaction that creates the table adds the tablet to the map.
                 return Ok(None);
             }
             let (descriptor, since) = (planned(id)?, node.clock().now().latest);
@@ -162,8 +163,8 @@ pub(crate) async fn take_tablet_id(
         changes.extend(with(TabletId::new(next))?);
         match write_system_for(node, waiter, reads, changes).await {
             Ok(_) => return Ok(TabletId::new(next)),
-            // If the write did commit, its id stays unused, and any planned tablet is removed
-            // later.
+            // Retry even if the outcome is unknown. If the write did commit, its id stays unused,
+            // and `reconcile` later removes any `Planned` row that it added to the map.
             Err(error @ (TxnError::Conflict | TxnError::Unknown { .. })) => {
                 retry.back_off(error).await?;
             }

@@ -31,8 +31,8 @@ pub(crate) fn start(node: &Arc<Node>) {
     node.spawn_vital("the uncertainty announcer", announce(Arc::downgrade(node)));
 }
 
-/// Periodically tells the peers if this node needs longer timeouts than usual, because of a large ε
-/// or pending transfers.
+/// Periodically tells the peers if this node needs longer timeouts than usual, because of a large
+/// clock uncertainty or large messages in transit.
 async fn announce(node: Weak<Node>) {
     let (mut announced, mut repeat_at) = (None, Moment::START);
     loop {
@@ -56,7 +56,7 @@ fn broadcast(node: &Node, announcement: Announcement) {
         let (transport, message) = (Arc::clone(node.transport()), message.clone());
         let deadline = node.timing().deadline();
         node.env().spawn(async move {
-            // The next announcement replaces a lost one.
+            // Ignore a failure, because the next announcement replaces a lost one.
             let _ = transport.call(peer, SERVICE, message, deadline).await;
         });
     }

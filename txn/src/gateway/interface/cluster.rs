@@ -108,13 +108,13 @@ impl Node {
         self.roster.configured()
     }
 
-    /// Campaigns at once in every group of which this node is the preferred leader. A group with a
-    /// live leader refuses. Call it when the cluster's other nodes have started.
+    /// Starts an election at once in every Raft group of which this node is the preferred leader. A
+    /// group with a live leader refuses. Call it when the cluster's other nodes have started.
     pub async fn claim_leadership(&self) {
         self.engine.maintenance.claim_leadership(self).await;
     }
 
-    /// Waits until the system tablet serves.
+    /// Waits until the system tablet can be read.
     ///
     /// # Errors
     /// If it is still unavailable after several election timeouts.

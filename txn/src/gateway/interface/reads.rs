@@ -110,7 +110,8 @@ impl Node {
         range: &KeyRange,
     ) -> Result<TabletRead> {
         // With sequencers, a clock that was too fast may have left committed timestamps ahead of
-        // the present.
+        // the present. So measure how far `at` is in the future from the later of the clock and the
+        // engine's current snapshot timestamp.
         let executed = self.engine.concurrency.snapshot().unwrap_or(Timestamp::MIN);
         if at.since(self.clock().now().latest.max(executed)) > SOON + self.uncertainty().margin() {
             return Err(TxnError::in_the_future());
@@ -118,7 +119,8 @@ impl Node {
         self.engine.reads.open_stale(self, tablet, at, range).await
     }
 
-    /// A view of `range` of a global tablet from this node's replica, without locks.
+    /// A view of `range` in a global table's tablet, from this node's replica. It relies on a read
+    /// lease, during which the tablet is not written, instead of locks.
     ///
     /// # Errors
     /// [`TxnError::TooFresh`] when the replica has no read lease that covers `at`.
@@ -166,8 +168,8 @@ impl Node {
     }
 
     /// Calls `attempt` for each replica of a tablet, nearest first, until one succeeds, and finally
-    /// falls back to [`Node::at_leader`]. It continues after the errors that `at_leader` retries,
-    /// and stops at any other.
+    /// falls back to [`Node::at_leader`]. It moves to the next replica after `TxnError::Damaged`
+    /// and the errors that `at_leader` retries, and stops at any other error.
     ///
     /// # Errors
     /// The last attempt's error.
@@ -189,7 +191,8 @@ impl Node {
         follower_reads::at_lease_holder(self, holder, attempt).await
     }
 
-    /// The nearest replica of a tablet, if that belongs to a global table.
+    /// The replica to ask for a read under a read lease: the nearest one. `None` unless the tablet
+    /// belongs to a global table.
     #[must_use]
     pub fn lease_holder(&self, tablet: TabletId) -> Option<NodeId> {
         follower_reads::lease_holder(self, tablet)

@@ -49,9 +49,10 @@ impl Node {
         tablet_map::take_tablet_id(self, waiter, |id| id, |_| Ok(None)).await
     }
 
-    /// Creates and opens the first tablet of a new root table, whose id follows from
-    /// [`new_table`](crate::new_table). The tablet is removed again unless a transaction locks its
-    /// row in the tablet map ([`directory_key`]) and commits it as live ([`directory_put`]).
+    /// Creates and opens the first tablet of a new root table (one that is not interleaved in
+    /// another). The table's id is derived from the tablet's by [`new_table`](crate::new_table).
+    /// The tablet is removed again unless a transaction locks its row in the tablet map
+    /// ([`directory_key`]) and commits it as live ([`directory_put`]).
     ///
     /// # Errors
     /// [`TxnError::Refused`] when the nodes can't satisfy the placement.
@@ -104,7 +105,7 @@ impl Node {
     }
 
     /// Splits a tablet before `key`, and returns the tablet that begins there once it has a leader.
-    /// The boundary is marked as manual, also if it existed before, so only [`Node::merge`] removes
+    /// The boundary is marked as manual, even if it existed before, so only [`Node::merge`] removes
     /// it.
     ///
     /// # Errors
@@ -144,7 +145,7 @@ impl Node {
     }
 
     /// Splits at both ends of a range, and changes the placement of the tablets in between. Returns
-    /// when they have recorded it; their replicas move afterwards.
+    /// when those tablets have recorded the new placement; their replicas move afterwards.
     ///
     /// # Errors
     /// [`TxnError::Refused`] if the nodes cannot satisfy the placement. Nothing is changed then.

@@ -40,7 +40,8 @@ impl Node {
     }
 
     /// The catalog version that a statement may be planned with, if this node knows it without
-    /// asking another. With `privileges`, it includes every revocation that was acknowledged.
+    /// asking another. With `privileges`, the version includes every acknowledged revocation of
+    /// privileges.
     #[must_use]
     pub fn recent_catalog_version(&self, privileges: bool) -> Option<CatalogVersion> {
         self.engine.catalog.recent_catalog_version(self, privileges)
@@ -54,7 +55,7 @@ impl Node {
         self.engine.catalog.catalog_version(self, since).await
     }
 
-    /// Keeps [`Self::recent_catalog_version`] available, if it is called at least once a second.
+    /// Call this at least once a second to keep [`Self::recent_catalog_version`] available.
     ///
     /// # Errors
     /// When the system tablet is unavailable.
@@ -62,8 +63,9 @@ impl Node {
         self.engine.catalog.renew_catalog_version(self).await
     }
 
-    /// Waits until the catalog leases of unreachable gateways have expired. A schema change calls
-    /// this before it locks tables, so that it does not block other transactions during that wait.
+    /// Waits until the catalog leases of unreachable gateways, which let them use their cached
+    /// catalogs, have expired. A schema change calls this before it locks tables, so that it does
+    /// not block other transactions during that wait.
     ///
     /// # Errors
     /// When the system tablet is unavailable.

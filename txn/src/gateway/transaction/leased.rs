@@ -1,4 +1,6 @@
-//! Reads of global tables under read leases, which take no locks. The engine checks them at the commit.
+//! Reads of global tables under read leases. A read lease is a period in which a tablet is not
+//! written, so these reads take no locks. The engine checks at the commit that they are still
+//! valid.
 
 use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::Timestamp;
@@ -17,8 +19,8 @@ impl Transaction {
     pub fn lease_read(&self) -> Option<ReadAt> {
         let (state, now) = (self.state(), self.node.clock().now().latest);
         let age = self.age();
-        // A retry of a long transaction could outlast its leases again. With locks, wound-wait lets
-        // it finish.
+        // A retry of a long transaction could outlast its leases again, so make it lock instead.
+        // Wound-wait then lets it finish.
         let may_starve = age.first != self.id() && now.since(age.began) > READ_LEASE;
         let ranges: usize = state.leased.values().map(|leased| leased.ranges.len()).sum();
         (!may_starve && ranges < MAX_RANGES)

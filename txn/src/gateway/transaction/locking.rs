@@ -48,8 +48,8 @@ impl Locking {
         self.env.moment().since(self.began)
     }
 
-    /// Whether to repeat the request after this error: the locks are taken, and the deadline has
-    /// not passed.
+    /// Whether to repeat the request after this error: another transaction holds the locks, and the
+    /// deadline has not passed.
     #[must_use]
     pub fn goes_on(&self, error: &TxnError) -> bool {
         *error == TxnError::Locked && self.until.is_none_or(|until| self.env.moment() < until)
@@ -57,8 +57,9 @@ impl Locking {
 }
 
 impl Transaction {
-    /// Starts a lock request, and adds the tablet to those that the transaction keeps alive and
-    /// finally releases. Pass the response to [`Transaction::granted`].
+    /// Starts a lock request, and adds the tablet to those that get the transaction's heartbeats
+    /// and, at its end, the request to release its locks. Pass the response to
+    /// [`Transaction::granted`].
     ///
     /// # Errors
     /// [`TxnError::Conflict`] if the transaction has ended.
@@ -102,8 +103,8 @@ impl Transaction {
 
     /// Checks that everything read so far is still current. Call it before reporting a result that
     /// depends on several tablets, such as a constraint violation. With locking, it asks each
-    /// tablet whether the locks are intact; a single tablet checks that at every read. Otherwise it
-    /// validates the read set.
+    /// tablet whether the locks are intact, unless there is only one tablet, whose locks every read
+    /// already checks. Without locking, it validates the read set.
     ///
     /// # Errors
     /// [`TxnError::Conflict`] if a read is no longer valid. Retry the transaction.

@@ -4,9 +4,14 @@
 //! While a transaction runs, its gateway sends heartbeats to the tablets in which it has locks.
 //! Without them, the tablets release the locks.
 //!
-//! A scan locks the whole range that it asks for. A transaction that has not voted yet loses its
-//! locks if the leader changes, or if a split or merge moves a locked key to another tablet. It
-//! then fails with [`TxnError::Conflict`].
+//! A scan locks the whole range that it asks for. A transaction that has not yet voted in two-phase
+//! commit loses its locks if the leader changes, or if a split or merge moves a locked key to
+//! another tablet. It then fails with [`TxnError::Conflict`].
+//!
+//! After the vote, a new leader normally restores only the write locks. The reads stay valid
+//! because the commit timestamp must lie within the old leader's lease, and later leaders write
+//! only above that lease. A large transaction also logs its read locks if they fit, and then a new
+//! leader restores all its locks.
 
 mod catalog;
 mod commit;
@@ -32,7 +37,8 @@ use crate::api::{
 };
 use crate::sync::lock;
 
-/// A write buffer is spilled when it reaches the size of this many chunks: 16 MiB by default.
+/// A write buffer is spilled to disk at this multiple of `Node::chunk_bytes`, the size of the
+/// chunks in which a large commit sends its writes. That is 16 MiB by default.
 const SPILL_CHUNKS: usize = 64;
 
 /// A read-write transaction. Dropping it rolls it back.
@@ -179,7 +185,7 @@ impl Transaction {
         self.state().writes.roll_back(savepoint);
     }
 
-    /// Undoes all changes and invalidates all savepoints. Its locks and its read set stay.
+    /// Undoes all changes and invalidates all savepoints. The locks and the read set are kept.
     pub fn discard_writes(&self) {
         self.state().writes = WriteBuffer::default();
     }
@@ -190,13 +196,14 @@ impl Transaction {
         self.state().writes.count()
     }
 
-    /// Whether it has recorded a schema version for a table, which its commit will check.
+    /// Whether the transaction has recorded a schema version for a table, which its commit will
+    /// check.
     #[must_use]
     pub fn is_planned(&self, table: u64) -> bool {
         self.state().schema.contains_key(&table)
     }
 
-    /// Adds a row. If the key exists when the transaction commits, that fails with
+    /// Adds a row. If the key exists when the transaction commits, the commit fails with
     /// [`TxnError::DuplicateKey`].
     ///
     /// # Errors

@@ -17,7 +17,7 @@ use crate::gateway::requests::{Request, Stale};
 use crate::gateway::rpc::{Effect, ask};
 use crate::gateway::tablet_map::tablet_of;
 
-/// How often a read is routed again after tablets were split or merged.
+/// How many times a read may be routed again after tablets were split or merged.
 const MAX_REROUTES: u32 = 20;
 
 impl Transaction {
@@ -76,8 +76,8 @@ impl Transaction {
             }
         }
         if self.state().read.is_fixed {
-            // A re-executed procedure must have the same outcome on all nodes, so a local routing
-            // failure cannot count as a conflict.
+            // A re-executed procedure must have the same outcome on all nodes, so report a local
+            // routing failure as `Unavailable` rather than as a conflict.
             let reason = "its tablets keep changing".to_owned();
             return Err(TxnError::Unavailable { tablet: TabletId::new(0), reason });
         }
@@ -157,7 +157,8 @@ async fn read_range(
     Ok(rows)
 }
 
-/// Reads rows of one tablet under a lease, if it is global and the nearest replica has one.
+/// Reads rows of one tablet without locks, if the tablet belongs to a global table and its nearest
+/// replica has a read lease.
 async fn get_leased(
     txn: &Transaction,
     tablet: TabletId,

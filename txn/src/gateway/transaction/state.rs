@@ -43,7 +43,7 @@ pub(crate) struct State {
     /// ones.
     pub(crate) fences: BTreeMap<u64, (u64, KeyRange)>,
     pub(crate) catalog: Option<CatalogDependency>,
-    /// The tablets of dropped tables that could not be locked, each with its table.
+    /// The tablets that a DROP could not lock because they have no majority, each with its table.
     pub(crate) abandoned: BTreeMap<TabletId, u64>,
     pub(crate) writes: WriteBuffer,
     /// The read set, if the engine validates reads instead of locking.
@@ -82,7 +82,8 @@ impl ReadRanges {
 /// The state of a transaction that reads a snapshot without locks.
 #[derive(Debug, Default)]
 pub(crate) struct OptimisticReads {
-    /// The total wait for other partitions, and when the last such wait ended.
+    /// The total wait for reads of tablets that this node does not store, and when the last such
+    /// wait ended.
     pub(super) remote: (Duration, Option<Moment>),
     /// The snapshot timestamp, protected from garbage collection.
     pub(super) at: Option<Reading>,
@@ -95,7 +96,8 @@ pub(crate) struct OptimisticReads {
     pub(crate) call: Option<Vec<u8>>,
     /// The result of `call`, if the procedure was re-executed.
     pub(crate) answer: Option<Vec<u8>>,
-    /// The reserved ranges. Dropping the sender ends the reservation.
+    /// The ranges in which other writers are delayed (`Transaction::reserve`). Dropping the sender
+    /// ends the reservation.
     pub(crate) reserved: Option<watch::Sender<Vec<KeyRange>>>,
 }
 

@@ -22,9 +22,9 @@ impl Transaction {
         Some(state.read.at.get_or_insert_with(|| self.node.readers().read_at(at)).at())
     }
 
-    /// Moves the snapshot forward to `at`, after the caller has validated `checked` ranges of the
-    /// read set. Does nothing if the read set has grown since, or if an open scan could still add
-    /// to it.
+    /// Moves the snapshot forward to `at`, after the caller has validated the read set, which then
+    /// had `checked` ranges. Does nothing if the read set has grown since, or if an open scan could
+    /// still add to it.
     pub(crate) fn advance_snapshot(&self, at: Timestamp, checked: usize) {
         let read = &mut self.state().read;
         let is_complete =
@@ -49,7 +49,8 @@ impl Transaction {
         self.concurrency().snapshot().map(|_| self.state().read.ranges.clone())
     }
 
-    /// Accounts for a read that was sent at `asked`, if it went to another partition.
+    /// Adds the duration of a read that was sent at `asked` to the transaction's wait for remote
+    /// rows, if the tablet is in another partition than this node's.
     pub(crate) fn answered(&self, tablet: TabletId, asked: Moment) {
         if self.concurrency().is_remote(tablet) {
             let now = self.node.env().moment();
@@ -93,7 +94,8 @@ impl Transaction {
     }
 
     /// Announces a long read of a range. An engine without locks then delays other writers of the
-    /// range until the transaction ends, because they would otherwise abort it again and again.
+    /// range until the transaction ends, because their writes would otherwise abort the transaction
+    /// again and again.
     ///
     /// # Errors
     /// [`TxnError::Conflict`] if something that the transaction has read has changed already.

@@ -39,7 +39,8 @@ impl Transaction {
         let (node, env) = (&self.node, self.node.env());
         let (mut leader, mut sent, mut round_trips) = (None, env.moment(), 0);
         let asked = node.at_leader(tablet, |to| {
-            // Only the last attempt reaches the leader, so each one overwrites these.
+            // Keep the node and start time of the last attempt only, since its response is the one
+            // that is returned.
             (leader, sent) = (Some(to), env.moment());
             round_trips += u32::from(to != node.id());
             ask(node, to, tablet, request.clone(), effect)
