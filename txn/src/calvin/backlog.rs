@@ -1,7 +1,7 @@
 //! Bounds the memory for input that is logged but not executed.
 //!
-//! Every epoch with input is also a record of the data file. When execution lags, further epochs wait
-//! there instead of in memory, and the executor reads them when their turn comes.
+//! Every epoch with input is also stored in the node's data file. When execution lags, further
+//! epochs wait there instead of in memory, and the executor reads them when their turn comes.
 
 use std::sync::Arc;
 

@@ -10,8 +10,8 @@
 //!    a b                c                d
 //! ```
 //!
-//! A read at a timestamp therefore sees exactly the inputs up to it. The epoch length and the
-//! number of sequencers never change.
+//! A read at a timestamp therefore sees exactly the inputs up to that timestamp. The epoch length
+//! and the number of sequencers never change.
 
 use std::fmt;
 use std::time::Duration;

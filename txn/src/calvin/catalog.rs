@@ -1,13 +1,14 @@
-//! The [catalog version](CatalogVersion) under Calvin, which needs no lease.
+//! The [catalog version](CatalogVersion) under Calvin, where a gateway needs no catalog lease to
+//! use its cached catalog.
 //!
 //! Each input names the catalog version that it was planned under, and every node checks it like a
 //! table's [schema fence](crate::tablets::fences). Putting the version row into the read set
 //! instead would make every partition take part in every transaction. If the version is outdated,
 //! the gateway revalidates its catalog lookups and submits the input again.
 //!
-//! A running transaction uses the catalog that its own node has executed. A catalog change
-//! therefore returns only when all reachable nodes have executed it, so that the next statement on
-//! any of them sees it.
+//! A running transaction uses the catalog as of the last change that its own node has executed. A
+//! catalog change therefore returns only when all reachable nodes have executed it, so that the
+//! next statement on any of them sees it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +25,8 @@ use crate::gateway::engine::CatalogVersions;
 use crate::sync::lock;
 
 /// How long a node trusts its cached privileges after its last contact with all sequencers. This
-/// bounds the reads of a partitioned node after a REVOKE. Commits are validated regardless.
+/// limits how long a node that is cut off from the others still allows reads after a REVOKE.
+/// Commits are validated regardless.
 const PRIVILEGES_LAST: Duration = Duration::from_secs(1);
 
 pub(super) struct FencedCatalog(pub(super) Arc<Calvin>);

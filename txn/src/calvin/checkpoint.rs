@@ -57,8 +57,8 @@ fn failed(error: impl std::fmt::Display) -> TxnError {
     TxnError::Internal(error.to_string())
 }
 
-/// Restores a checkpoint from the nearest peer that has one. Returns the last input that it
-/// includes, or `None` if the node stops first.
+/// Restores a checkpoint from the nearest peer that has one. Returns the timestamp up to which the
+/// checkpoint includes all inputs, or `None` if the node stops first.
 pub(super) async fn restore(calvin: &Weak<Calvin>, needed: Timestamp) -> Option<Timestamp> {
     loop {
         let others: Vec<NodeId> = calvin.upgrade()?.partitions.other_replicas().collect();
@@ -192,7 +192,7 @@ pub(super) async fn fetch_moved(calvin: &Calvin, after: &Boundaries, at: Timesta
     Ok(())
 }
 
-/// Asks the holders of a range in turn until one sends its rows.
+/// Asks the nodes that store a range in turn until one sends its rows.
 async fn fetch_from(
     calvin: &Calvin,
     holders: &[NodeId],
@@ -221,8 +221,8 @@ async fn fetch_from(
 
 /// Deletes the rows that have moved to other partitions.
 pub(super) fn clear_moved(calvin: &Calvin) -> Result<()> {
-    // Replace the history first. A reader compares it before and after taking a snapshot, and so
-    // notices the deletion.
+    // Drop the old tablet boundaries from the history before deleting the rows. A reader compares
+    // the history before and after taking a snapshot, and so notices the deletion.
     let history = calvin.history().present();
     let (tablets, since) = (history.last(), history.since());
     calvin.set_history(history);

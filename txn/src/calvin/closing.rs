@@ -1,5 +1,6 @@
-//! Gets epochs closed. Execution cannot pass an epoch until every sequencer has closed it, and an idle
-//! sequencer closes epochs only on request.
+//! Asks sequencers to *close* epochs, that is, to log that they will add no more input to them.
+//! Execution cannot pass an epoch until every sequencer has closed it, and an idle sequencer closes
+//! epochs only on request.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use crate::gateway::{Node, tick_after};
 use crate::sync::lock;
 use crate::waits::{Cause, Span};
 
-/// How often a request to close an epoch is repeated.
+/// The interval at which a request to close an epoch is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How long a peer may take to relay a sequencer's epochs.
@@ -78,8 +79,8 @@ fn request(node: &Node, index: usize, epoch: Timestamp) {
     });
 }
 
-/// Returns a sequencer's epochs after `after`, for a peer that cannot reach its leader. If `wanted`
-/// is not closed yet, asks the leader to close it.
+/// Returns a sequencer's epochs after `after`, for a peer that cannot reach that sequencer's
+/// leader. If `wanted` is not closed yet, asks the leader to close it.
 pub(super) fn closed_after(
     node: &Node,
     index: usize,
@@ -100,8 +101,8 @@ pub(super) fn closed_after(
 pub(super) async fn await_executed(node: &Node, at: Timestamp, timeout: Duration) -> Result<()> {
     let calvin = node.calvin();
     let (mut since, mut large_steps) = (node.env().moment(), calvin.progress().large_steps);
-    // A fast clock elsewhere may have put the epochs ahead of the local clock. `at` then counts as
-    // reached when enough time has passed since the newest epoch.
+    // A fast clock elsewhere may have put the epochs ahead of the local clock. So also estimate
+    // when `at` arrives by counting from the newest epoch, and use the earlier of the two times.
     let due = since.plus(at.since(calvin.newest_epoch()));
     while calvin.visible() < at {
         calvin.check()?;

@@ -1,4 +1,5 @@
-//! The engine interface, for sequenced transactions. [`super::layout`] has the changes of tablets.
+//! Implements the traits through which the gateway uses this engine: reads, concurrency control,
+//! commit and maintenance. [`super::layout`] implements splits, merges and moves of tablets.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,14 +32,14 @@ impl Reads for SnapshotReads {
         };
         let mut group = sequencer.wanted();
         // After recovery from a lost quorum, the leader may be a node that the membership does not
-        // list as a voter.
+        // list as a voter. Add it, so that requests can reach it.
         let unlisted = sequencer.replica.leader().filter(|leader| !group.voters.contains(leader));
         group.voters.extend(unlisted);
         Route::Group(Box::new(group))
     }
 
     fn map_read(&self, _: &Node) -> ReadAt {
-        // Every node has the tablet map, and routes by the version that it has executed.
+        // Every node has the tablet map, and reads its own copy without contacting the sequencers.
         ReadAt::Unconfirmed
     }
 
@@ -150,7 +151,7 @@ impl AtomicCommit for SequencedCommit {
     }
 
     async fn cancel(&self, txn: &Transaction) -> bool {
-        // An input that was sent cannot be taken back.
+        // An input that was sent cannot be taken back, so cancelling succeeds only before that.
         txn.state().commit_sent_to.is_none()
     }
 
@@ -179,7 +180,8 @@ impl Maintenance for SequencerMaintenance {
         let mut tablets = vec![system_tablet(nodes)];
         let live = partitions::live(&view, through)?.into_iter();
         for mut tablet in live.filter(|tablet| calvin.partitions.has(tablet.id)) {
-            // Nodes may have joined or left since the descriptor was stored.
+            // Nodes may have joined or left since the descriptor was stored, so recompute its
+            // nodes.
             node.engine.layout.locate(&mut tablet);
             tablets.push(tablet);
         }

@@ -1,13 +1,15 @@
 //! Decides when a sequencer closes its epochs, and which inputs they contain: a pure state machine.
+//! To *close* an epoch is to log it with its inputs, after which it can get no more.
 //!
 //! An idle cluster closes no epochs. When one sequencer gets input, the others are asked to close
 //! that epoch too ([`Epochs::close_through`]). For a while after the last input in any region, each
 //! sequencer closes every epoch when it ends, which saves those requests.
 //!
 //! The clock only suggests the next epoch, which is always later than the last logged one.
-//! Sequencers with different clocks can therefore each advance the epoch within one epoch length.
-//! They slow down when the epochs get ahead of their clocks, because all inputs would otherwise
-//! expire.
+//! Sequencers with different clocks can therefore each begin a new epoch within one epoch length,
+//! so that epochs advance faster than time. They slow down when the epochs get too far ahead of
+//! their clocks, because inputs would otherwise be logged after their expiry epochs and have no
+//! effect.
 
 use std::collections::VecDeque;
 use std::time::Duration;

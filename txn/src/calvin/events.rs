@@ -18,8 +18,8 @@ pub(super) enum Event {
     /// An input cannot be executed, because other partitions no longer have the votes or rows that
     /// it needs. This node must restore a checkpoint.
     NeedsCheckpoint,
-    /// A sequencer's log was truncated up to this timestamp. If that is beyond this node's
-    /// progress, it must restore a checkpoint.
+    /// A sequencer's log was truncated up to this timestamp. If this node's executor has not got
+    /// that far, the node must restore a checkpoint.
     Truncated(Timestamp),
     /// A task waits for the execution of all inputs up to this timestamp.
     Wanted(Timestamp),

@@ -1,4 +1,5 @@
-//! Executes an input that holds its locks: validates it, exchanges votes, and applies its writes.
+//! Executes an input that holds its locks: validates it, exchanges the result (its *vote*) with the
+//! other partitions, and applies its writes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,7 +49,7 @@ struct Effects {
     answer: Option<Vec<u8>>,
 }
 
-/// Determines the partitions that take part in an input. All earlier tablet changes must be
+/// Determines the partitions that take part in an input. All earlier tablet changes must already be
 /// executed.
 pub(super) fn prepare(calvin: &Calvin, input: Input, ordered: Moment) -> Result<Job> {
     let moves_tablets = !calvin.partitions.is_unpartitioned() && input.task.changes_tablets();
@@ -122,7 +123,8 @@ async fn run_task(
     effects: &mut Effects,
 ) -> Result<Result<()>> {
     Ok(match &job.input.task {
-        // The gateway has stopped waiting for an expired input, and may have submitted it again.
+        // The gateway has stopped waiting for an expired input, and may have submitted it again, so
+        // refuse this copy.
         _ if has_expired(calvin, &job.input, at) => Err(TxnError::Conflict),
         Task::Change(change) => run_transaction(calvin, at, change, job, effects).await?,
         Task::Remove(descriptor) => remove_tablet(calvin, at, descriptor, &mut effects.batch),
@@ -210,8 +212,9 @@ async fn run_transaction(
 }
 
 /// Writes a transaction's rows. Full batches are committed early. That is safe because no read sees
-/// the timestamp until the input is finished, and a crash causes it to be executed again. Rows of
-/// the tablet map are never written early, because a restarting node loads all their versions.
+/// the timestamp until the input is finished, and a crash causes the input to be executed again.
+/// Rows of the tablet map are never written early, because a restarting node loads all their
+/// versions.
 async fn write(
     calvin: &Calvin,
     at: Timestamp,
@@ -255,8 +258,8 @@ async fn reexecute(
         refused => return Ok(refused),
     };
     effects.remote += computed.remote;
-    // The new reads are current by construction, so only a duplicate key could still cause a
-    // refusal.
+    // The procedure has just read at its own position in the order, so only a duplicate key could
+    // still cause a refusal. Without inserts, skip the second validation and vote.
     if !computed.mutations.iter().any(|it| matches!(it, Mutation::Insert { .. })) {
         return Ok(Ok(computed));
     }

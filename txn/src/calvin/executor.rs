@@ -2,8 +2,8 @@
 //!
 //! One task merges the sequencers' logs, and requests each input's locks in that order. An input
 //! that holds its locks runs in a task of its own, so inputs without conflicts run concurrently and
-//! may finish out of order. Readers see everything before the first unfinished input
-//! ([`Calvin::visible`]).
+//! may finish out of order. Readers see everything up to the *visible timestamp*, just before the
+//! first unfinished input ([`Calvin::visible`]).
 //!
 //! All inputs depend on the tablet boundaries, the schema versions and the garbage collection
 //! horizon. An input that changes these runs *exclusively* ([`Task::is_exclusive`]): after all
@@ -47,8 +47,8 @@ pub(super) struct Executor {
     calvin: Weak<Calvin>,
     sender: UnboundedSender<Event>,
     merge: Merge<EpochInput>,
-    /// For each epoch that was taken from the merge and is not finished: its last timestamp and its
-    /// size.
+    /// For each unfinished batch (one sequencer's inputs in one epoch) taken from `merge`: its last
+    /// timestamp and its size in bytes.
     window: VecDeque<(Timestamp, usize)>,
     window_bytes: usize,
     /// Inputs that have not requested locks yet, because an exclusive input comes first.
@@ -63,7 +63,7 @@ pub(super) struct Executor {
     reads: Reads<oneshot::Sender<()>>,
     /// The exclusive input that is executing, if any.
     exclusive: Option<Timestamp>,
-    /// The last input that was taken from the merge.
+    /// The timestamp of the last input that was taken from `merge`.
     last: Timestamp,
     /// The highest timestamp whose execution a task waits for.
     wanted: Timestamp,
@@ -215,8 +215,8 @@ impl Executor {
         Vec::new()
     }
 
-    /// Takes inputs from the merge and requests their locks. Adds those that get them at once to
-    /// `free`.
+    /// Takes inputs from the merged order and requests their locks. Adds the inputs whose locks are
+    /// granted at once to `free`.
     fn order(&mut self, calvin: &Arc<Calvin>, free: &mut Vec<(Timestamp, Job)>) -> Result<()> {
         loop {
             self.schedule_queued(calvin, free)?;
@@ -226,8 +226,8 @@ impl Executor {
         }
     }
 
-    /// Takes the next sequencer's share of an epoch from the merge, if the memory limit allows.
-    /// Returns whether the caller should continue.
+    /// Queues the next batch (one sequencer's inputs in one epoch) of the merged order, if the
+    /// memory limit allows. Returns whether the caller should continue.
     fn take_epoch(&mut self, calvin: &Calvin) -> Result<bool> {
         let (now, done) = (calvin.env.moment(), calvin.last());
         while let Some((_, bytes)) = self.window.pop_front_if(|(last, _)| *last <= done) {
@@ -243,8 +243,8 @@ impl Executor {
                 let (view, (epoch, index, _)) =
                     (calvin.data.snapshot()?, calvin.calendar.decompose(first));
                 let Some(inputs) = input_log::inputs_of(&view, index, epoch)? else {
-                    // The epoch's record is gone. Unless this node has already executed it, a
-                    // checkpoint is needed.
+                    // The epoch was deleted from the data file. Unless the executor is already past
+                    // all deleted inputs, a checkpoint is needed.
                     self.needed = Some(input_log::truncated(&view, index)?)
                         .filter(|truncated| *truncated > self.last);
                     return Ok(self.needed.is_none());

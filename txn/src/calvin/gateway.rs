@@ -33,8 +33,9 @@ pub(crate) struct Sequenced {
 
 /// Submits a task to the sequencer, and waits until it is executed.
 pub(super) async fn sequence(node: &Node, task: Task) -> Result<Sequenced> {
-    // The wait crosses regions if there are several, because each region's sequencer must close the
-    // epoch. If the input is refused, the whole wait counts as replication.
+    // In the statement's wait times, count this wait as cross-region if there are several regions,
+    // because each region's sequencer must close the epoch. If the input is refused, the whole wait
+    // counts as replication.
     let region = &node.roster.own().region;
     let span = Span::replication(node.current_members().iter().any(|it| it.region != *region));
     let sequenced = waits::ignore(send_to_sequencer(node, task)).await?;
@@ -57,6 +58,7 @@ async fn send_to_sequencer(node: &Node, task: Task) -> Result<Sequenced> {
         calvin.check()?;
         let id = node.transactions.next_id();
         // Epochs follow the fastest clock, so the newest one may be far ahead of this node's clock.
+        // Count the input's lifetime from the later of the two.
         let lifetime = INPUT_LIFETIME + node.uncertainty().excess();
         let expires = calvin
             .calendar
@@ -74,8 +76,8 @@ async fn send_to_sequencer(node: &Node, task: Task) -> Result<Sequenced> {
             Either::Right((Ok(_) | Err(TxnError::Unknown { .. }), _)) => {}
             Either::Right((Err(error), _)) => return Err(error),
         }
-        // Once the expiry epoch is executed, the input either has an outcome or can never take
-        // effect.
+        // Wait for the outcome, or until the expiry epoch is executed. An input without an outcome
+        // by then can never take effect, and is safe to submit again.
         let over = calvin.calendar.next(expires);
         let expired = Box::pin(closing::await_executed(node, over, INPUT_LIFETIME + RETRY_TIMEOUT));
         match select(&mut outcome, expired).await {

@@ -1,7 +1,8 @@
 //! The Raft groups of the sequencers: their order, and who votes in each.
 //!
-//! The order is fixed when a cluster is created. All of its first nodes must derive the same order and
-//! the same first voters. Later voters are in the membership ([`super::relocation`]).
+//! The order is fixed when a cluster is created. All of its initial nodes must derive the same
+//! order and the same initial voters. Later changes of voters are stored in the cluster's
+//! membership ([`super::relocation`]).
 
 use std::time::Duration;
 
@@ -44,7 +45,7 @@ fn spread<D: Ord>(
 
 impl Sequencers {
     /// Gives each sequencer voters in the regions nearest to its own. The most remote sequencer
-    /// comes last within an epoch, so that the others' inputs need not wait for its share of that
+    /// comes last within an epoch, so that the others' inputs need not wait for it to close that
     /// epoch. Ties are broken by region name, so the order of `members` does not matter.
     #[must_use]
     pub fn nearest(
@@ -138,7 +139,7 @@ pub(super) fn home(region: &str, sequencers: &[SequencerRecord], members: &[Memb
 /// The id of the first sequencer's Raft group, above all tablet ids.
 const FIRST: u64 = 1 << 40;
 
-/// The group of a sequencer.
+/// The id of a sequencer's Raft group.
 pub(super) fn group_id(sequencer: usize) -> TabletId {
     TabletId::new(FIRST + sequencer as u64)
 }
@@ -152,7 +153,7 @@ pub(crate) fn has_data(view: &DataSnapshot) -> Result<bool> {
     Ok(view.record(CALENDAR)?.is_some())
 }
 
-/// The record with the epoch length and the number of sequencers.
+/// The storage key of the epoch length and the number of sequencers.
 pub(super) const CALENDAR: &[u8] = b"calvin/calendar";
 
 #[cfg(test)]

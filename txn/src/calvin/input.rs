@@ -1,4 +1,5 @@
-//! The input that sequencers log and every node executes. It is stored, so its encoding must not change.
+//! The input that sequencers log and every node executes. It is stored, so its encoding must not
+//! change.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use crate::tablets::map::directory_range;
 pub(crate) struct Change {
     /// The reads that must be unchanged at the transaction's position in the order.
     pub(crate) reads: ReadSet,
-    /// The tables concerned, each with the schema version that it was planned under.
+    /// The tables concerned, each with the schema version that the transaction was planned under.
     pub(crate) schema: Vec<(u64, u64)>,
     /// The tables whose schemas it changes, each with the new version. Later inputs with older
     /// versions are refused.
@@ -67,9 +68,9 @@ impl Task {
         }
     }
 
-    /// Whether the task must run exclusively. That applies to changes of tablets, schemas and the
-    /// horizon, which all inputs depend on, and to a large transaction, whose keys are not known
-    /// yet.
+    /// Whether the task must run while no other input does. That applies to changes of tablets,
+    /// schemas and the horizon, which all inputs depend on, and to a large transaction, whose keys
+    /// are not known until it is reassembled.
     pub(super) fn is_exclusive(&self) -> bool {
         match self {
             Self::Change(change) => !change.fences.is_empty() || self.changes_tablets(),

@@ -1,7 +1,8 @@
 //! A sequencer's replicated state: the epochs that it has closed, with their inputs.
 //!
-//! Every node has a replica, and therefore all input. Epochs are stored as records beside the rows
-//! until all nodes have executed them. A replica that lags behind the Raft log gets them as a snapshot.
+//! Every node has a replica, and therefore all input. Epochs are stored as *records* (unversioned
+//! key-value pairs in the data file) until all nodes have executed them. A replica that lags behind
+//! the Raft log gets them as a snapshot.
 
 use std::sync::Mutex;
 
@@ -27,8 +28,8 @@ pub(super) struct Entry {
     pub(super) inputs: Vec<Input>,
 }
 
-/// Empty epochs normally write nothing. Every entry whose index is a multiple of this is recorded
-/// anyway, so that the Raft log can be truncated.
+/// Empty epochs normally write nothing. An entry whose index is a multiple of this stores the last
+/// closed epoch and the applied log position anyway, so that the Raft log can be truncated.
 const RECORD_INTERVAL: u64 = 256;
 
 /// The approximate size limit of a response with relayed epochs.
@@ -53,7 +54,7 @@ impl Head {
     }
 }
 
-/// The prefix of a sequencer's records.
+/// The key prefix of a sequencer's records.
 fn records(sequencer: usize) -> Vec<u8> {
     format!("calvin/sequencer/{sequencer:05}/").into_bytes()
 }
@@ -148,7 +149,7 @@ pub(super) fn create(
 #[derive(Debug)]
 struct Heads {
     committed: Head,
-    /// The head including the batch that is being applied.
+    /// The end of the log, including the write batch that is being applied.
     next: Head,
     /// The event for the executor, sent when that batch is committed.
     event: Option<Event>,
@@ -186,7 +187,7 @@ impl Log {
     /// The non-empty epochs after `after`, followed by the last closed epoch, as far as they fit
     /// into one response.
     pub(super) fn closed_after(&self, data: &DataStore, after: Timestamp) -> Result<Closed> {
-        // Read the head before taking the snapshot, so that the snapshot has every epoch up to it.
+        // Read the last closed epoch first, so that the snapshot has every epoch up to that one.
         let last = self.head().closed;
         let view = data.snapshot()?;
         let (mut found, mut size) = (Vec::new(), 0);
@@ -223,8 +224,8 @@ impl Log {
 }
 
 impl StateMachine for Log {
-    /// Returns whether the entry took effect. It has none unless its epoch is later than the last
-    /// one.
+    /// Returns whether the entry took effect. An entry is ignored unless its epoch is later than
+    /// the last closed epoch.
     fn apply(
         &self,
         position: Position,
@@ -246,8 +247,8 @@ impl StateMachine for Log {
             heads.event = Some(Event::Closed { sequencer: self.sequencer, epoch, inputs });
         }
         // A non-empty batch also stores the applied log position, so it must store the matching
-        // head. Otherwise, after a restart, this replica could accept an epoch that the others
-        // ignore.
+        // `Head`, with the last closed epoch. Otherwise, after a restart, this replica could accept
+        // an epoch that the others ignore.
         if !batch.is_empty() || position.index.is_multiple_of(RECORD_INTERVAL) {
             heads.next.record(self.sequencer, batch);
         }

@@ -61,7 +61,8 @@ pub(super) async fn sequence_change(node: &Node, change: &Change) -> Result<Sequ
     drop(whole);
     match places {
         Ok(places) => sequence(node, Task::Large(places)).await,
-        // A chunk's outcome is unknown, but the transaction cannot commit without its final input.
+        // A chunk's outcome is unknown, but the transaction cannot commit without its final input,
+        // so report a definite failure.
         Err(TxnError::Unknown { reason }) => Err(unavailable(&reason)),
         Err(error) => Err(error),
     }

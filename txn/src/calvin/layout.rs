@@ -1,7 +1,7 @@
 //! Splits, merges and moves of tablets.
 //!
-//! A tablet is only a row of the tablet map here, and its id decides its partition. So each change is a
-//! transaction on that map.
+//! A tablet is only a row of the tablet map here, and its id decides its partition. So each change
+//! is a transaction on that map.
 
 use std::sync::Arc;
 
@@ -91,7 +91,7 @@ impl Layout for PartitionLayout {
         let (mut whole, left_version) = row_of(node, left).await?;
         let (gone, right_version) = row_of(node, right).await?;
         if whole.range.end.as_ref() != Some(&gone.range.start) {
-            // One of them was split or merged meanwhile.
+            // One of the two tablets was split or merged meanwhile.
             return Err(TxnError::Conflict);
         }
         whole.range.end = gone.range.end;

@@ -1,5 +1,6 @@
-//! Periodic maintenance: keeps each sequencer where it should be, compares the digests of
-//! replicas, truncates the input logs, and runs MVCC garbage collection.
+//! Periodic maintenance: moves each sequencer's voters and leader to their intended nodes, compares
+//! the digests of the replicas' execution results, truncates the input logs, and runs MVCC garbage
+//! collection, whose threshold is the *horizon*.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -51,7 +52,8 @@ async fn run(node: Weak<Node>, retention: Duration) {
         }
         let done = calvin.progress().done;
         if done.through > reported {
-            // The reported progress must be durable, because peers delete their inputs up to it.
+            // Make the progress durable before reporting it, because peers delete their inputs up
+            // to it.
             let safe = store_progress(calvin).is_ok() && node.flush().await.is_ok();
             // An unresponsive peer must not delay the round.
             let all = node.env().timeout(INTERVAL, Box::pin(report_progress(&node, done)));
@@ -80,7 +82,8 @@ async fn collect(node: Weak<Node>, retention: Duration) {
             let progress = calvin.progress();
             (progress.done, progress.metadata.horizon)
         };
-        // A node that has yet to fetch moved rows needs their versions as they were at the move.
+        // Do not collect while rows that moved to another partition may still be stored here. A
+        // node that has yet to fetch them needs their versions as they were at the move.
         if horizon > collected && !calvin.history().has_past() {
             match remove_old_versions(&node, horizon).await {
                 Ok(()) => collected = horizon,
@@ -92,8 +95,8 @@ async fn collect(node: Weak<Node>, retention: Duration) {
         }
         let Some(wanted) = due.filter(|_| calvin.leads_first_sequencer()) else { continue };
         let Some(horizon) = find_horizon(&node, retention, &mut silent).await else { continue };
-        // A lagging partition will ask for votes on old inputs, and recomputing those needs the old
-        // versions.
+        // A lagging partition will ask for this partition's validation results on old inputs.
+        // Recomputing those needs the old versions, so hold the horizon back.
         let needed = lagging_partition(calvin).map(|through| through.minus(retention));
         let horizon = horizon.min(calvin.visible()).min(needed.unwrap_or(Timestamp::MAX));
         match sequence_horizon(&node, horizon).await {
@@ -109,7 +112,8 @@ async fn collect(node: Weak<Node>, retention: Duration) {
     }
 }
 
-/// Removes the local versions that are obsolete at the horizon, one slice at a time.
+/// Removes the local versions that are obsolete at the horizon, in short scans with pauses between
+/// them.
 async fn remove_old_versions(node: &Arc<Node>, horizon: Timestamp) -> Result<()> {
     let mut next = Some(Vec::new());
     while let Some(start) = next.take() {
@@ -150,7 +154,8 @@ async fn report_progress(node: &Node, done: Done) -> bool {
     join_all(reported).await.iter().all(Result::is_ok)
 }
 
-/// Stores the progress, which inputs of other partitions advance only in memory.
+/// Stores this node's execution progress. Inputs that concern only other partitions advance it in
+/// memory without storing it.
 fn store_progress(calvin: &Calvin) -> Result<()> {
     let progress = calvin.progress();
     let mut batch = WriteBatch::new();

@@ -48,13 +48,13 @@ impl<P> Merge<P> {
         Some((first, part))
     }
 
-    /// The lowest timestamp that an input can have that [`Self::next`] has not returned yet.
+    /// The lowest timestamp at which [`Self::next`] can still return an input.
     pub(super) fn frontier(&self) -> Timestamp {
         self.earliest().map_or(Timestamp::MIN, |(first, _)| first)
     }
 
-    /// The sequencer that blocks other sequencers' inputs, or a read at `wanted`. Returns its
-    /// index, its last closed epoch, and the epoch that it has to close.
+    /// The sequencer whose unclosed epoch holds up other sequencers' inputs or a read at `wanted`.
+    /// Returns its index, its last closed epoch, and the epoch that it has to close.
     pub(super) fn missing(&self, wanted: Timestamp) -> Option<(usize, Timestamp, Timestamp)> {
         let (frontier, sequencer) = self.earliest()?;
         let lane = &self.lanes[sequencer];

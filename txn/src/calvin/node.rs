@@ -44,15 +44,15 @@ pub(crate) struct Calvin {
     /// The index of the sequencer to which this node sends its input.
     pub(super) home: usize,
     pub(super) progress: Mutex<Progress>,
-    /// The visible timestamp: this node has executed all inputs up to it, and no more can arrive
-    /// there.
+    /// The visible timestamp: this node has executed all inputs up to it, and no new input can be
+    /// ordered at or below it.
     pub(super) visible: watch::Sender<Timestamp>,
     /// The sequencer that blocks execution, with its last closed epoch and the epoch that is
     /// needed.
     pub(super) missing: Mutex<Option<Missing>>,
     pub(super) events: mpsc::UnboundedSender<Event>,
     pub(super) outcomes: PendingOutcomes,
-    /// The last executed input and the digest that each peer has reported.
+    /// The last executed input and the digest of execution results that each peer has reported.
     pub(super) reported: Mutex<BTreeMap<NodeId, (Timestamp, u64)>>,
     /// Incremented when the restore of a checkpoint begins and when it ends, so it is odd while the
     /// rows are incomplete.
@@ -83,8 +83,8 @@ impl Calvin {
         *lock(&self.history) = Arc::new(history);
     }
 
-    /// The visible timestamp: this node has executed all inputs up to it, and no more can arrive
-    /// there.
+    /// The visible timestamp: this node has executed all inputs up to it, and no new input can be
+    /// ordered at or below it.
     pub(crate) fn visible(&self) -> Timestamp {
         *self.visible.borrow()
     }
@@ -104,8 +104,8 @@ impl Calvin {
         self.sequencers.iter().find(|sequencer| sequencer.replica.group() == group)
     }
 
-    /// Whether this node could supply a checkpoint to `other`. It must have the same partition,
-    /// complete rows that have not diverged, and all input that it has yet to execute.
+    /// Whether this node could supply a checkpoint to `other`. This node must have the same
+    /// partition, complete rows that have not diverged, and all input that it has yet to execute.
     pub(crate) fn has_rows_of(&self, other: NodeId, view: &DataSnapshot) -> bool {
         let has_input =
             |index| input_log::truncated(view, index).is_ok_and(|gone| gone <= self.last());
@@ -184,12 +184,12 @@ impl Calvin {
         }
     }
 
-    /// The catalog version as of this node's execution.
+    /// The catalog version after the last catalog change that this node has executed.
     pub(super) fn catalog_version(&self) -> CatalogVersion {
         CatalogVersion(self.progress().metadata.fences.raised_at(CATALOG_VERSION, Timestamp::MAX))
     }
 
-    /// The nodes that have a tablet's rows, by id.
+    /// The nodes that have a tablet's rows, sorted by node id.
     pub(super) fn sorted_holders(&self, tablet: TabletId) -> Vec<NodeId> {
         let mut nodes = self.partitions.holders(tablet);
         nodes.sort_unstable();

@@ -55,7 +55,7 @@ impl PendingOutcomes {
         }
     }
 
-    /// Reports an unknown outcome for all inputs.
+    /// Reports an unknown outcome for all inputs that are still awaited.
     pub(super) fn fail_all(&self, reason: &str) {
         for waiting in std::mem::take(&mut *lock(&self.0)).into_values() {
             let _ = waiting.send(Err(TxnError::Unknown { reason: reason.to_owned() }));

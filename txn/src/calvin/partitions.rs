@@ -5,8 +5,8 @@
 //! partition is its id modulo the number of partitions, so moving a tablet changes its id. Every
 //! node has the system tablet.
 //!
-//! Tablet boundaries are changed only by inputs that run exclusively, so they are well defined at
-//! each position in the order.
+//! Tablet boundaries are changed only by inputs that run while no other input does, so they are
+//! well defined at each position in the order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -191,9 +191,9 @@ pub(super) struct Participants {
     pub(super) part: Option<Change>,
 }
 
-/// The successive tablet boundaries, each with the timestamp from which they applied. The history
-/// reaches back as far as this node still has rows that have moved away, which lagging nodes may
-/// fetch.
+/// The successive tablet boundaries, each with the timestamp from which they applied. Old
+/// boundaries are kept until this node deletes the rows that have moved to other partitions, which
+/// lagging nodes may still fetch.
 #[derive(Debug, Default)]
 pub(super) struct BoundaryHistory(Vec<(Timestamp, Arc<Boundaries>)>);
 
@@ -420,7 +420,8 @@ mod tests {
         };
         let reads = ReadSet { ranges: vec![table.clone()], ..ReadSet::default() };
         let reads = Change { reads, ..Change::default() };
-        // Tablet 2 is in partition 2, 3 in 0.
+        // Nodes 1, 2 and 3 have partitions 0, 1 and 2. The read covers tablet 2 (partition 2) and
+        // tablet 3 (partition 0), so node 2 takes no part.
         assert_eq!(share(1, &reads), (true, vec![2], Some(1)));
         assert_eq!(share(2, &reads), (false, vec![0, 2], Some(0)));
         assert_eq!(share(3, &reads), (true, vec![0], Some(1)));

@@ -1,4 +1,5 @@
-//! Execution progress: how far a node has executed the order, and the digest of the results.
+//! Execution progress: how far a node has executed the global order of inputs, and the *digest*, a
+//! running checksum of the results that replicas compare.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -14,7 +15,8 @@ use crate::sync::lock;
 /// The number of past digests that are kept for comparison with peers.
 const HISTORY: usize = 20_000;
 
-/// The records that store this node's progress, and the schema fences with the horizon.
+/// The storage keys of this node's progress (`DONE`), and of the schema fences and the garbage
+/// collection horizon (`METADATA`).
 pub(super) const DONE: &[u8] = b"calvin/done";
 pub(super) const METADATA: &[u8] = b"calvin/rules";
 
@@ -36,7 +38,7 @@ pub(super) struct Progress {
     pub(super) metadata: Metadata,
     /// Whether the node's cached tablet map includes all executed tablet changes.
     pub(super) is_map_current: bool,
-    /// All inputs below this timestamp were taken from the merge.
+    /// The executor has taken all inputs below this timestamp from the merged logs.
     pub(super) frontier: Timestamp,
     /// Counts the steps of large transactions: their reassembly and each written batch. Waiting
     /// reads do not time out while it rises.
@@ -116,15 +118,16 @@ impl Confirmations {
     }
 }
 
-/// This record exists while a checkpoint is being restored.
+/// A storage key that exists only while a checkpoint is being restored.
 pub(super) const RESTORING: &[u8] = b"calvin/copying";
 
-/// Whether no restore is in progress, given the number of starts and ends of restores.
+/// Whether no checkpoint is being restored, given the number of starts and ends of restores.
 pub(super) fn is_complete(restores: u64) -> bool {
     restores.is_multiple_of(2)
 }
 
-/// The record with the timestamp up to which rows that moved to other partitions were deleted here.
+/// The storage key of a timestamp: this node has deleted the rows that had moved to other
+/// partitions by then.
 pub(super) const CLEARED: &[u8] = b"calvin/cleared";
 
 pub(super) fn record<T: Serialize>(value: &T) -> Vec<u8> {

@@ -1,10 +1,11 @@
-//! Reads above the visible timestamp: a pure state machine.
+//! Decides when a read can proceed although some inputs before its timestamp are unfinished: a pure
+//! state machine.
 //!
-//! Rows are versioned, so later inputs never affect a read. It waits only for the earlier inputs
-//! that may write its keys, which the [`Schedule`] knows once all of them have requested their
-//! locks. A re-executed procedure therefore waits only for conflicting inputs, also in other
-//! partitions (Thomson et al., section 3.2). Reads cannot deadlock, because they only wait for
-//! earlier inputs.
+//! Rows are versioned, so later inputs never affect a read. A read waits only for the earlier
+//! inputs that may write its keys. The [`Schedule`] knows these writers once all earlier inputs
+//! have requested their locks. A re-executed procedure therefore waits only for conflicting inputs,
+//! also in other partitions (Thomson et al., section 3.2). Reads cannot deadlock, because they only
+//! wait for earlier inputs.
 
 use std::collections::BTreeMap;
 

@@ -9,9 +9,9 @@
 //!
 //! Each read waits for the earlier writers of its keys ([`reads`](super::reads)), and sees no later
 //! input. Anything else that the procedure depends on must be in the input, or `Procedures::run`
-//! refuses it. It may write only the keys that its first run wrote, because only those are locked,
-//! and later inputs may already have used others. Otherwise all nodes abort it with
-//! [`TxnError::Conflict`], and the gateway retries.
+//! refuses the call. The procedure may write only the keys that its first run wrote, because only
+//! those are locked, and later inputs may already have used other keys. Otherwise all nodes abort
+//! it with [`TxnError::Conflict`], and the gateway retries.
 //!
 //! With several partitions, each participating node runs the whole procedure, fetches remote rows
 //! from their partitions, and applies its own share of the writes.
@@ -26,8 +26,9 @@ use super::node::Calvin;
 use crate::api::{Computed, Mutation, Result, TxnError};
 use crate::tablets::map::{DirectoryRow, TabletMap, directory_range};
 
-/// Updates the cached tablet map to the executed state. All nodes then split a procedure's scans at
-/// the same boundaries, so a scan with a limit reads the same rows everywhere.
+/// Updates the cached tablet map with the tablet changes that this node has executed. All nodes
+/// then split a procedure's scans at the same boundaries, so a scan with a limit reads the same
+/// rows everywhere.
 pub(super) fn refresh_tablet_map(calvin: &Calvin, directory: &TabletMap) -> Result<()> {
     let mut progress = calvin.progress();
     if !progress.is_map_current {

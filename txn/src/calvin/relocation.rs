@@ -1,9 +1,10 @@
 //! Changes the members of the sequencers' Raft groups.
 //!
-//! The cluster's membership lists the voters that each sequencer should have, and its leader moves
-//! towards them one step at a time. It adds every node as a learner, promotes learners by joint
-//! consensus when they have caught up, and drops removed nodes. A new node gets its rows from a
-//! [checkpoint](super::checkpoint), or by executing the input from the beginning.
+//! The cluster's membership lists the voters that each sequencer should have, and the sequencer's
+//! leader changes its Raft configuration to match, one step at a time. It adds every node as a
+//! learner, promotes learners by joint consensus when they have caught up, and drops removed nodes.
+//! A new node gets its rows from a [checkpoint](super::checkpoint), or by executing the input from
+//! the beginning.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -150,7 +151,8 @@ pub(super) async fn reconfigure(node: &Node, sequencer: &Sequencer) {
         voters.retain(|voter| !membership.is_removed(*voter));
         voters.extend(Some(here).filter(|here| !wanted.voters.contains(here)));
         let is_fit = |it: &NodeId| status.voters.contains(it) || is_ready(node, replica, *it);
-        // Version 0 is only this node's configuration file, which may be outdated.
+        // Change no voters at membership version 0, which comes only from this node's configuration
+        // file and may be outdated.
         let is_due = membership.version > 0 && !same_nodes(&status.voters, &voters);
         if is_due && voters.iter().all(is_fit) {
             return replica.replace_voters_without_lease(&voters).await;

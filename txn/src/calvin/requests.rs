@@ -18,7 +18,7 @@ use crate::gateway::routing::ask_leader;
 use crate::gateway::rpc::{Effect, ask};
 use crate::tablets::map::SYSTEM_TABLET;
 
-/// How long a broadcast waits for a node, beside the round trip.
+/// How long a broadcast waits for a node, in addition to the round trip.
 pub(super) const BROADCAST_TIMEOUT: Duration = Duration::from_secs(1);
 /// After a timeout, broadcasts do not wait for that node for this long.
 const AVOIDED: Duration = Duration::from_secs(10);
@@ -29,7 +29,8 @@ pub(super) enum Request {
     Sequencer { group: TabletId, ask: SequencerRequest },
     /// Return a sequencer's closed epochs after `after`. The sender needs them up to `wanted`.
     Epochs { index: usize, after: Timestamp, wanted: Timestamp },
-    /// Reports that a node has durably executed all inputs up to `through`, with this digest.
+    /// Reports that a node has durably executed all inputs up to `through`, with this digest of
+    /// their results.
     Executed { from: NodeId, through: Timestamp, digest: u64 },
     /// Answer when everything up to this timestamp is executed.
     Reach(Timestamp),
@@ -52,7 +53,7 @@ pub(crate) enum SequencerRequest {
 /// A request to a node of another partition.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum PartitionRequest {
-    /// Return the partition's vote on the input with this timestamp.
+    /// Return the partition's vote (its validation result) on the input with this timestamp.
     Vote(Timestamp, Round),
     /// Return whether these ranges have no writes after the first timestamp and up to the second.
     Unchanged(Vec<KeyRange>, Timestamp, Timestamp),

@@ -1,4 +1,6 @@
-//! The [reservations](super::reservations) that one gateway observes, and its commits in flight.
+//! The [reservations](super::reservations) known to one gateway, and its commits in flight. A
+//! reservation names key ranges that a transaction is scanning, and the gateway delays other
+//! commits that write to them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,7 +17,7 @@ use crate::waits::{Cause, Span};
 /// How long a reservation lasts without a renewal.
 const LIFETIME: Duration = Duration::from_secs(3);
 
-/// The reservations that a gateway observes: a pure state machine.
+/// The reservations that a gateway enforces: a pure state machine.
 #[derive(Debug, Default)]
 struct Reservations {
     reserved: BTreeMap<TxnId, (Vec<KeyRange>, Moment)>,
@@ -24,8 +26,8 @@ struct Reservations {
 }
 
 impl Reservations {
-    /// Admits a commit, or returns the expiry of the reservation that blocks it. A transaction with
-    /// a reservation of its own never waits, so there are no deadlocks.
+    /// Records a commit as in flight, or returns the expiry of the reservation that blocks it. A
+    /// transaction with a reservation of its own never waits, so there are no deadlocks.
     fn admit(&mut self, txn: TxnId, writes: &Changes, now: Moment) -> Result<(), Moment> {
         self.reserved.retain(|_, (_, until)| *until > now);
         let is_written = |range| changes_within(writes, range).next().is_some();
@@ -52,7 +54,8 @@ impl Drop for Admitted<'_> {
 pub(super) struct ReservationTable(watch::Sender<Reservations>);
 
 impl ReservationTable {
-    /// Replaces a transaction's reservation, and waits for the commits that were already in flight.
+    /// Replaces a transaction's reservation, or renews it. If it names a new set of ranges, waits
+    /// for a limited time for the commits that were already in flight.
     pub(super) async fn observe(&self, env: &Env, txn: TxnId, ranges: Vec<KeyRange>) {
         let (mut earlier, now) = (BTreeSet::new(), env.moment());
         self.0.send_modify(|all| {

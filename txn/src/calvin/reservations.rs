@@ -1,8 +1,10 @@
-//! Reservations, which let a schema change read a whole table beside writers.
+//! Reservations, which let a schema change read a whole table while other transactions try to write
+//! to it.
 //!
-//! Validation aborts a transaction if any row that it has read has changed, so a scan of a busy table
-//! would never commit. Such a transaction asks all gateways to delay the commits that write to the
-//! table, waits for those in flight, and then reads from a newer snapshot.
+//! Validation aborts a transaction if any row that it has read has changed, so a scan of a busy
+//! table would never commit. Such a transaction asks all gateways to delay the commits that write
+//! to the table (a *reservation*), waits for the commits in flight, and then reads from a newer
+//! snapshot.
 //!
 //! Reservations only ensure progress. They are not sequenced or stored, and the transaction is
 //! validated as any other, so a reservation that is lost or ignored costs a retry.
@@ -25,11 +27,13 @@ use crate::gateway::transaction::Transaction;
 
 const RENEWAL: Duration = Duration::from_millis(500);
 
-/// On its first attempt, a transaction reserves a range only if that was written within this time.
+/// On its first attempt, a transaction reserves a range only if the range was written within this
+/// time.
 const BUSY: Duration = Duration::from_secs(5);
 
-/// Sends a reservation to all gateways, and returns the highest visible timestamp of those that
-/// respond. Each first waits, for a limited time, for its commits in flight.
+/// Sends a reservation to all gateways, and returns the highest timestamp up to which a responding
+/// gateway has executed all inputs. Each gateway first waits, for a limited time, for its commits
+/// in flight.
 async fn send(node: &Node, txn: TxnId, ranges: Vec<KeyRange>) -> Timestamp {
     let calvin = node.calvin();
     let own =
@@ -38,7 +42,8 @@ async fn send(node: &Node, txn: TxnId, ranges: Vec<KeyRange>) -> Timestamp {
     others.into_iter().flatten().fold(own, Timestamp::max)
 }
 
-/// Renews a reservation until its transaction drops the sender, and then releases it.
+/// Renews a reservation until its transaction drops the sender of `ranges`, and then ends the
+/// reservation.
 async fn renew(node: &Node, txn: TxnId, mut ranges: watch::Receiver<Vec<KeyRange>>) {
     while !matches!(node.env().timeout(RENEWAL, Box::pin(ranges.changed())).await, Ok(Err(_))) {
         let ranges = ranges.borrow().clone();

@@ -89,7 +89,7 @@ impl Driver {
                         }
                         if replica.leader_term() == Some(term) {
                             // The leader cannot reach a majority, so its proposals are refused for
-                            // now.
+                            // now. Pause before trying again.
                             self.env.sleep(CONFIRM_RETRY).await;
                         }
                     }

@@ -1,4 +1,5 @@
-//! Serves the requests of other nodes: to sequencers, for votes and for checkpoints.
+//! Serves the requests of other nodes: those to a sequencer's leader, those for this partition's
+//! *vote* (its result of validating a transaction), and those for checkpoints.
 
 use std::sync::{Arc, Weak};
 

@@ -1,5 +1,5 @@
-//! Snapshot reads: waits until the inputs up to a timestamp are executed, and checks whether earlier
-//! reads are still valid.
+//! Snapshot reads: waits until the inputs up to a timestamp are executed, and checks whether
+//! earlier reads are still valid.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +28,8 @@ pub(super) async fn present(node: &Node) -> Result<Timestamp> {
         .map(|index| ask_sequencer(node, index, SequencerRequest::Last, Effect::Repeatable));
     let last: Vec<Timestamp> = try_join_all(last).await?;
     let last = last.into_iter().max().unwrap_or_default();
-    // The other sequencers see that input in the log, and close its epoch without being asked.
+    // Waiting is enough: the other sequencers see the input at `last` in the log, and close its
+    // epoch without being asked.
     calvin.reached(last).await.inspect(|_| calvin.confirmations.record(began))
 }
 
@@ -51,8 +52,8 @@ async fn view(
         match select(ready, Box::pin(closing::await_executed(node, at, READ_TIMEOUT))).await {
             Either::Left((Ok(()), _)) => {
                 let snapshot = calvin.snapshot().await?;
-                // If a checkpoint was restored meanwhile, it may lack inputs that this node had
-                // finished out of order.
+                // Try again if a checkpoint was restored meanwhile, because it may lack inputs that
+                // this node had finished out of order.
                 if *calvin.restores.borrow() == restores {
                     break snapshot;
                 }
@@ -80,7 +81,8 @@ pub(super) async fn read(
     loop {
         let history = calvin.history();
         let read = view(node, at, ranges, hold).await?;
-        // If the tablets changed meanwhile, the snapshot may lack rows that have moved.
+        // If the tablets changed meanwhile, the snapshot may lack rows that have moved, so read
+        // again.
         if !Arc::ptr_eq(&history, &calvin.history()) {
             continue;
         }
@@ -160,11 +162,12 @@ pub(super) async fn is_unchanged_locally(
 ) -> Result<bool> {
     let history = calvin.history();
     let view = calvin.view(until).await?;
-    // Garbage collection may have removed the tombstones that would show a change.
+    // Garbage collection may have removed the tombstones that would show a change, so assume one.
     if since < calvin.progress().metadata.horizon {
         return Ok(false);
     }
-    // The snapshot may lack rows that have moved into or out of this partition.
+    // Also assume a change if the snapshot may lack rows that have moved into or out of this
+    // partition.
     if !Arc::ptr_eq(&history, &calvin.history()) || !history.have(&calvin.partitions, ranges, until)
     {
         return Ok(false);

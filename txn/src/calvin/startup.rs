@@ -35,10 +35,10 @@ use crate::gateway::{Node, rpc};
 use crate::tablets::map::system_tablet;
 use crate::tablets::membership::SequencerRecord;
 
-/// The record with the number of partitions.
+/// The storage key of the number of partitions.
 const PARTITIONS: &[u8] = b"calvin/partitions";
 
-/// The record with the initial voters of each sequencer.
+/// The storage key of the initial voters of each sequencer.
 const VOTERS: &[u8] = b"calvin/voters";
 
 /// Writes a new node's initial state, or checks that the stored settings match. The returned
@@ -95,8 +95,8 @@ fn create(
     Ok((calendar, sequencers))
 }
 
-/// Starts a node. `voters` is the number of voters for each sequencer, with the explicit sequencers
-/// if there are any.
+/// Starts a node. `voters` holds the number of voters per sequencer and, optionally, an explicit
+/// choice of those voters for a new cluster.
 pub(crate) async fn start(
     parts: NodeParts,
     voters: (usize, Option<Sequencers>),

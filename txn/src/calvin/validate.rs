@@ -1,7 +1,7 @@
 //! Validates a transaction at its position in the order.
 //!
-//! All checks read just before its timestamp, because after a crash the data may already contain
-//! later inputs.
+//! All checks read just before the transaction's timestamp, because after a crash the data may
+//! already contain the writes of later inputs.
 
 use meridian_replication::TabletDescriptor;
 use meridian_storage::{DataSnapshot, KeyReader, StorageError};

@@ -1,4 +1,5 @@
-//! This node's recent [votes](super::votes), and the requests that wait for one.
+//! This node's recent [votes](super::votes), and the requests that wait for one. A vote is a
+//! partition's result of validating a transaction.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -16,8 +17,8 @@ const CAPACITY: usize = 10_000;
 /// The result of one partition's validation.
 pub(super) type Vote = Result<()>;
 
-/// A transaction has a first vote on its gateway's writes, and possibly a second after its
-/// procedure was re-executed.
+/// Partitions vote first on the reads and writes that the gateway submitted, and may vote again
+/// after re-executing the transaction's procedure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Round {
     First,

@@ -2,8 +2,8 @@
 //!
 //! Each partition validates its share of the transaction, and the result is its vote. Each
 //! participating node fetches the vote of every other partition from that partition's nearest node,
-//! so all reach the same outcome. The paper exchanges reads instead (section 3.2), because its
-//! transactions are never refused.
+//! so all reach the same outcome. The Calvin paper exchanges reads instead (section 3.2), because
+//! its transactions are never refused.
 //!
 //! Votes are not logged, because they are a function of the input and of the state before it. A
 //! node that crashes asks again. Any node of a partition can recompute a vote, as long as it has
@@ -29,8 +29,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause after no node of a partition has responded.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Combines the votes. A conflict takes precedence over other errors, because those may result from
-/// the stale reads and vanish in a retry.
+/// Combines the votes. A conflict takes precedence over other errors, because those errors may
+/// result from the transaction's stale reads and vanish in a retry.
 fn outcome(votes: impl IntoIterator<Item = Vote>) -> Vote {
     let mut refused = Ok(());
     for vote in votes {
