@@ -1,5 +1,6 @@
 //! Ensures that a transaction's catalog lookups are valid at its commit timestamp, with the
-//! gateway's [catalog lease](super) or with a lock on the catalog's version row.
+//! gateway's [catalog lease](super) or with a lock on the catalog's *version row*, which every
+//! catalog change writes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,14 +19,15 @@ use crate::spanner::leader::locks::write_locks;
 use crate::spanner::requests::{CatalogRequest, Request};
 use crate::tablets::map::SYSTEM_TABLET;
 
-/// A commit relies on the catalog lease only if that has this much time left.
+/// A commit relies on the catalog lease only if the lease has this much time left.
 const MARGIN: Duration = Duration::from_secs(1);
 
-/// How often a commit tries to get a catalog lease before it locks the version row instead.
+/// How many times a commit tries to get a catalog lease before it locks the version row instead.
 const ATTEMPTS: u32 = 3;
 
 /// Ensures that the transaction's catalog lookups will be valid at its commit timestamp, with the
-/// catalog lease or with a lock on the version row. Returns the lease, if it is used.
+/// catalog lease or with a lock on the version row. If the lease is used, returns the `Pin` that
+/// registers the commit under it.
 pub(crate) async fn secure_catalog<'t>(
     txn: &'t Transaction,
     parts: &BTreeMap<TabletId, TabletWrites>,
@@ -34,7 +36,7 @@ pub(crate) async fn secure_catalog<'t>(
     if access != CatalogAccess::Read {
         return lock_catalog(txn, parts, Mode::Exclusive).await.map(|()| None);
     }
-    // A large commit may take longer than any lease.
+    // A commit with staged writes is large and may outlast any lease, so it always takes the lock.
     if parts.values().all(|(_, staged)| staged.is_none()) {
         if parts.values().all(|(mutations, _)| mutations.is_empty()) {
             return check_read_only(txn).await.map(|()| None);
@@ -78,7 +80,7 @@ pub(crate) async fn pin_catalog(txn: &Transaction) -> Result<Option<Pin<'_>>> {
     Ok(None)
 }
 
-/// Locks all that the transaction writes, and then the version row.
+/// Locks all keys that the transaction writes, and then the version row.
 async fn lock_catalog(
     txn: &Transaction,
     parts: &BTreeMap<TabletId, TabletWrites>,
@@ -100,14 +102,15 @@ async fn lock_catalog(
 
     let locking = txn.enlist(SYSTEM_TABLET, mode, wait);
     let request = |lock| {
-        // The version row is normally locked last, so waiting for it cannot deadlock. An escalated
-        // range lock can cover it early, though, so fall back to wound-wait after a long wait.
+        // The version row is normally locked last, so waiting for it cannot deadlock. A range lock
+        // that replaces many key locks can cover the row early, though, so fall back to wound-wait
+        // after a long wait.
         let wounds = locking.waited() > 2 * LEASE_LENGTH;
         Request::Catalog(CatalogRequest::Lock { lock, writes: own.clone(), wounds })
     };
     let version = ask_locked(txn, &locking, request).await?;
 
-    // The catalog can be newer than `version` only if the lock was lost, and the commit then fails
-    // anyway.
+    // Revalidate the lookups, and ignore the resulting version. It can be newer than `version` only
+    // if the lock was lost, and the commit then fails anyway.
     txn.accept_catalog(version).await.map(drop)
 }

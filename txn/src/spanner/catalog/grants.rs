@@ -1,4 +1,7 @@
 //! The catalog leases that a leader of the system tablet has granted: a pure state machine.
+//!
+//! A lease assures its *holder*, a gateway, that the catalog does not change up to a timestamp.
+//! Before a catalog change commits, every lease must expire, or be revoked and returned.
 
 use std::collections::BTreeMap;
 
@@ -10,16 +13,17 @@ use super::{HolderId, LEASE_LENGTH};
 pub(crate) struct Grants {
     leases: BTreeMap<HolderId, Granted>,
     /// The holders that did not answer, each with the time until which it gets no lease. A gateway
-    /// that can send but not receive would otherwise block changes forever.
+    /// that can send but not receive would otherwise block catalog changes forever.
     silent: BTreeMap<HolderId, Timestamp>,
-    /// The end of the leases that earlier leaders may have granted, until it has passed.
+    /// The end of the leases that earlier leaders may have granted, or `None` once that time has
+    /// passed.
     inherited: Option<Timestamp>,
     /// The highest timestamp at which a returned or expired lease may have been used.
     highest: Timestamp,
     count: u64,
 }
 
-/// One grant. A renewal replaces it.
+/// A lease that was granted to one holder. A renewal replaces it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Granted {
     pub(crate) holder: HolderId,
@@ -55,7 +59,7 @@ impl Grants {
     }
 
     /// Grants or renews a lease, and returns its end. `is_changing` says that a transaction has
-    /// locked the version row to write it.
+    /// locked the catalog's version row in order to change the catalog.
     pub(crate) fn grant(
         &mut self,
         holder: HolderId,

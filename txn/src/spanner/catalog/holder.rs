@@ -1,4 +1,8 @@
-//! Drives a gateway's [`Lease`]: renews it, lends it to commits, and gives it up.
+//! Drives a gateway's catalog [`Lease`]: renews it, tracks the commits that rely on it, and returns
+//! it when the system tablet's leader revokes it.
+//!
+//! A two-phase commit relies on the lease only for a *window*, a short range of commit timestamps.
+//! Its coordinator asks the gateway for a later window if it needs a higher timestamp.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -27,14 +31,15 @@ const DRAIN: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 pub(crate) struct LeaseHolder {
     id: HolderId,
-    /// Notifies when a commit ends.
+    /// The lease, in a watch channel so that a revocation can wait for commits to end.
     lease: watch::Sender<Lease>,
     /// The two-phase commits that can ask for a later window.
     commits: Mutex<BTreeMap<TxnId, mpsc::UnboundedSender<Extension>>>,
 }
 
-/// Marks the catalog lease as used by a commit in flight. If it is dropped without a known outcome,
-/// the gateway cannot return the lease early.
+/// Marks the catalog lease as used by a commit in flight. If the `Pin` is dropped without a known
+/// outcome, the gateway cannot return the lease until the commit's highest allowed timestamp has
+/// passed.
 #[derive(Debug)]
 pub(crate) struct Pin<'h> {
     holder: &'h LeaseHolder,
@@ -77,12 +82,13 @@ impl LeaseHolder {
         result
     }
 
-    /// The leased version, if the lease lasts until `needed`.
+    /// The leased catalog version, if the lease lasts until `needed`.
     pub(super) fn held(&self, needed: Timestamp) -> Option<CatalogVersion> {
         self.lease.borrow().held(needed).map(|(version, _)| version)
     }
 
-    /// Begins a commit, if the lease is on `version` and lasts until `needed`.
+    /// Registers a commit as relying on the lease, if the lease is on `version` and lasts until
+    /// `needed`.
     pub(super) fn pin(&self, version: CatalogVersion, needed: Timestamp) -> Option<Pin<'_>> {
         let ticket = self.update(|lease| lease.begin_commit(version, needed))?;
         Some(Pin { holder: self, ticket })
@@ -129,7 +135,8 @@ impl LeaseHolder {
         Ok(node.env().timeout(DRAIN, Box::pin(drained)).await.ok().flatten())
     }
 
-    /// Passes a coordinator's request to the transaction, if that still waits for its commit.
+    /// Passes a coordinator's request for a later window to the transaction. Fails if the
+    /// transaction no longer waits for its commit.
     pub(crate) async fn extend(&self, txn: TxnId, above: Timestamp) -> Result<Window> {
         let (reply, window) = oneshot::channel();
         let commit = lock(&self.commits).get(&txn).cloned().ok_or(TxnError::Conflict)?;
@@ -177,5 +184,5 @@ impl CatalogVersions for LeaseHolder {
     }
 }
 
-/// A coordinator's request for a window above a timestamp.
+/// A coordinator's request for a window above a timestamp, with the channel for the reply.
 pub(super) type Extension = (Timestamp, oneshot::Sender<Result<Window>>);

@@ -1,4 +1,6 @@
-//! A gateway's lease on the catalog version: a pure state machine.
+//! A gateway's lease on the catalog version: a pure state machine. It tracks the highest timestamp
+//! at which the gateway has relied on the lease, so that a catalog change that revokes the lease
+//! can commit above that timestamp.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +10,7 @@ use crate::api::CatalogVersion;
 
 #[derive(Debug, Default)]
 pub(super) struct Lease {
-    /// A version, and the timestamp up to which it does not change.
+    /// A catalog version, and the timestamp up to which it does not change.
     known: Option<(CatalogVersion, Timestamp)>,
     is_revoked: bool,
     /// Counts revocations. A grant that was requested before the latest revocation is ignored.
@@ -20,7 +22,7 @@ pub(super) struct Lease {
     commits: u64,
 }
 
-/// A commit under the lease.
+/// Identifies a commit in flight under the lease, with the highest timestamp that it may get.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ticket {
     number: u64,
@@ -32,7 +34,8 @@ impl Lease {
         self.epoch
     }
 
-    /// Accepts a granted lease, unless there was a revocation since it was requested in `epoch`.
+    /// Accepts a granted lease, unless there was a revocation since it was requested. `epoch` is
+    /// the count of revocations at the time of the request.
     pub(super) fn granted(&mut self, epoch: u64, version: CatalogVersion, until: Timestamp) {
         if epoch == self.epoch && self.known < Some((version, until)) {
             (self.known, self.is_revoked) = (Some((version, until)), false);
@@ -86,14 +89,15 @@ impl Lease {
     }
 
     /// Stops waiting for commits whose highest allowed timestamp has passed, and assumes that they
-    /// committed at it.
+    /// committed at that timestamp.
     pub(super) fn expire(&mut self, now: Timestamp) {
         for (_, until) in self.in_flight.extract_if(.., |_, until| *until < now) {
             self.highest = self.highest.max(until);
         }
     }
 
-    /// The timestamp that a change must commit above, once no commit is in flight.
+    /// The timestamp that a catalog change must commit above, or `None` while a commit is in
+    /// flight.
     pub(super) fn returned(&self) -> Option<Timestamp> {
         self.in_flight.is_empty().then_some(self.highest)
     }

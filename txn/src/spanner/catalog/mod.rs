@@ -1,9 +1,10 @@
 //! Revocable leases on the catalog version.
 //!
-//! A transaction could prove its catalog by locking the version row, but that would add the system
-//! tablet to every commit. Instead, the leader of that tablet promises each gateway that the row
-//! will not change up to a timestamp. A commit under the lease carries that timestamp as its upper
-//! limit, and needs no further message.
+//! Every catalog change writes the *version row* in the system tablet. A transaction could keep its
+//! catalog lookups valid by locking that row, but that would add the system tablet to every commit.
+//! Instead, the leader of that tablet promises each gateway that the row will not change up to a
+//! timestamp. A commit under the lease must get a timestamp no higher than that, and needs no
+//! further message.
 //!
 //! ```text
 //!   gateway   ├── lease on v1 ── commit at 70 ──┤ returns 70        ├── lease on v2 ──▶
@@ -13,14 +14,16 @@
 //!
 //! # Guarantees
 //!
-//! * A change commits above every timestamp at which a lease was used. The holder reports the
-//!   highest one when its commits in flight are decided ([`lease`]). If it does not answer, the
-//!   change commits above the end of its lease ([`grants`]).
-//! * A leader grants only at a time that it has taken within its own leader lease. Its successor
-//!   assumes a catalog lease up to [`LEASE_LENGTH`] after the highest such time.
-//! * While a change waits for a silent holder, the others keep and renew their leases.
+//! * A catalog change commits above every timestamp at which a lease was used. The lease's holder,
+//!   a gateway, reports the highest such timestamp when its commits in flight are decided
+//!   ([`lease`]). If it does not answer, the change commits above the end of its lease
+//!   ([`grants`]).
+//! * A leader grants catalog leases only at times that its own leader lease covers. Its successor
+//!   assumes that a catalog lease lasts until [`LEASE_LENGTH`] after the highest such time.
+//! * While a change waits for a holder that does not answer, the other holders keep and renew their
+//!   leases.
 //! * A transaction locks the version row last ([`commit`]). It therefore waits for that lock
-//!   without wounding the holder, and unrelated changes do not abort each other.
+//!   without wounding the transaction that has it, and unrelated changes do not abort each other.
 //!
 //! # Caveats
 //!
@@ -52,7 +55,7 @@ pub(crate) struct HolderId {
     started: Timestamp,
 }
 
-/// The timestamps at which a transaction's catalog lookups are known to hold.
+/// The range of commit timestamps at which a transaction's catalog lookups are known to be valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Window {
     gateway: NodeId,

@@ -20,7 +20,7 @@ fn holder(node: u64) -> HolderId {
     HolderId { node: NodeId::new(node), started: Timestamp::MIN }
 }
 
-/// A lease on the version of time 10, until 3,000.
+/// A lease that lasts until 3,000 ms, on the catalog version that was committed at 10 ms.
 fn leased() -> (Lease, CatalogVersion) {
     let (mut lease, version) = (Lease::default(), CatalogVersion(ms(10)));
     lease.granted(0, version, ms(3_000));
@@ -90,7 +90,8 @@ fn live_holders_renew_while_a_change_waits_for_a_silent_one() {
     let live = to_revoke(&mut grants, 3_001)[0];
     grants.replied(live, Reply::Returned(ms(900)));
     assert_eq!(grants.step(ms(3_002)), Step::Commit(ms(3_000)));
-    // Neither a late timeout nor a clock that steps back allows another grant.
+    // The change may now commit, so no lease is granted, even if an earlier request to holder 2
+    // times out and the clock steps back into holder 1's expired lease.
     grants.replied(live, Reply::Silent);
     assert_eq!(grants.grant(holder(3), ms(2_000), true), None);
 }

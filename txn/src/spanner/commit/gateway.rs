@@ -1,5 +1,6 @@
-//! The start of every commit, at the gateway: divides the writes among the tablets, secures the leases
-//! that the transaction relies on, and chooses the commit path.
+//! The start of every commit, at the gateway: divides the writes among the tablets, ensures that
+//! the transaction's reads under read leases and its catalog lookups stay valid, and chooses the
+//! commit path.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,7 +30,8 @@ const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Commits a transaction whose buffered writes have `size` bytes.
 pub(crate) async fn commit(txn: &Transaction, writes: OwnWrites, size: usize) -> Result<Committed> {
     if size > txn.node.chunk_bytes || matches!(writes.spilled(), Ok(Some(_))) {
-        // A large commit is expensive to repeat, so it must not fail because of an outdated tablet map.
+        // A large commit is expensive to repeat, so refresh the tablet map first. An outdated map
+        // would make the commit fail.
         let _ = txn.node.refresh_directory().await;
     }
     let mut participants = BTreeSet::new();
@@ -50,7 +52,8 @@ pub(crate) async fn commit(txn: &Transaction, writes: OwnWrites, size: usize) ->
         Err(_) => release_locks(txn, txn.held.requested()),
     }
     match outcome {
-        // A tablet was split or merged during the transaction.
+        // A tablet was split or merged during the transaction. Report a conflict, so that the
+        // client retries.
         Err(TxnError::Moved { .. } | TxnError::NoSuchTablet { .. }) => Err(TxnError::Conflict),
         outcome => outcome,
     }
@@ -66,7 +69,8 @@ pub(super) fn choose_path(node: &Node, parts: &[Part]) -> CommitPath {
     }
 }
 
-/// Commits at or below `latest`, and within the catalog lease `pin`.
+/// Commits at a timestamp at or below `latest`. With a `pin`, the gateway's catalog lease must also
+/// cover that timestamp.
 async fn run_path<'t>(
     txn: &'t Transaction,
     mut parts: Vec<Part>,
@@ -74,7 +78,7 @@ async fn run_path<'t>(
     pin: Option<Pin<'t>>,
 ) -> Result<Committed> {
     let path = choose_path(&txn.node, &parts);
-    // One-entry commit is reported only once the coordinator confirms it.
+    // Report two-phase commit until the coordinator confirms that one log entry was enough.
     txn.state().path = if path == CommitPath::OneEntry { CommitPath::TwoPhase } else { path };
     match path {
         CommitPath::ReadOnly => read_only::commit(txn, latest).await,
@@ -95,9 +99,9 @@ async fn run_path<'t>(
 }
 
 /// Waits until the written tablets have no read leases, and ensures that the transaction's own
-/// leased reads and catalog lookups stay valid. Where that needs locks, the tablet becomes a
-/// participant. Returns the highest commit timestamp that the leased reads allow, and the catalog
-/// lease that the commit uses.
+/// reads under such leases and its catalog lookups stay valid. Where that needs locks, the tablet
+/// becomes a participant. Returns the highest commit timestamp that those reads allow, and a `Pin`
+/// if the commit relies on the catalog lease.
 async fn secure_leases<'t>(
     txn: &'t Transaction,
     writes: &mut BTreeMap<TabletId, TabletWrites>,
@@ -134,7 +138,8 @@ fn parts(txn: &Transaction, writes: BTreeMap<TabletId, TabletWrites>) -> Vec<Par
     writes.into_iter().map(part).collect()
 }
 
-/// Tries to abort a commit in progress, and returns whether it certainly has no effect.
+/// Tries to abort a commit in progress, and returns true if the transaction is certain not to
+/// commit.
 pub(crate) async fn cancel(txn: &Transaction) -> bool {
     let asked = txn.state().commit_sent_to;
     if let Some(tablet) = asked {

@@ -1,5 +1,6 @@
-//! The commit of a read-write transaction that wrote nothing. If it still has all its locks, its reads
-//! were all valid at one time. Each tablet checks that and releases the locks; nothing is logged.
+//! The commit of a read-write transaction that wrote nothing. If it still has all its locks, its
+//! reads were all valid at one time. Each tablet checks that the locks are still held, and releases
+//! them; nothing is logged.
 
 use futures::future::join_all;
 use meridian_truetime::{EnvironmentExt, Timestamp, mutants};
@@ -46,8 +47,8 @@ pub(crate) async fn release(
         return Ok(());
     }
     if let Some(epoch) = held {
-        // Check the leader's lease before raising the high-water mark, so that a gateway's wrong
-        // clock cannot raise it beyond the lease.
+        // Check that the leader lease covers `at` before keeping later writes above `at`. A
+        // gateway's wrong clock could otherwise push their timestamps beyond the lease.
         leader.term.reserve(at).await?;
         leader.timestamps.allocator().promise(at);
         if !leader.locks.holds(txn, epoch) && !mutants::is("read-locks-unconfirmed") {

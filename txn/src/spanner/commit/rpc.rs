@@ -47,7 +47,8 @@ pub(crate) fn release_locks(txn: &Transaction, tablets: impl IntoIterator<Item =
     }
 }
 
-/// Asks for a transaction's outcome, at the tablet that now contains its anchor.
+/// Asks for a transaction's outcome, at the tablet that now contains `anchor`, the key with which
+/// the coordinator's decision is stored.
 pub(crate) async fn check_status(node: &Node, txn: TxnId, anchor: &Anchor) -> Result<TxnStatus> {
     let tablet = tablet_map::coordinator_of(node, anchor).await?;
     let request = Request::CheckStatus { tablet, txn, anchor: anchor.clone() };

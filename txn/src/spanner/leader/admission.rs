@@ -1,5 +1,6 @@
-//! Drains a tablet before a leadership transfer. Locks and votes exist only at the leader, so a
-//! transaction that still had any would have to abort.
+//! Drains a tablet before a leadership transfer: admits no new transactions, and lets the running
+//! ones finish. Locks and votes exist only at the leader, so a transaction that still had any would
+//! have to abort.
 //!
 //! During a drain, transactions that began earlier continue. Later ones wait, and are then redirected to
 //! the new leader. Younger transactions thus wait for older ones, as under wound-wait, so several
@@ -47,7 +48,8 @@ impl Admission {
         admits.then(|| Admitted(Arc::clone(&self.admitted)))
     }
 
-    /// Waits until `is_idle` holds or the timeout has passed, and then admits only known transactions.
+    /// Waits until `is_idle` holds or the timeout has passed, and then admits only transactions
+    /// that already have locks or votes in the tablet.
     pub(super) async fn drain(
         &self,
         context: &TabletContext,
@@ -72,9 +74,9 @@ impl Admission {
             }
             env.sleep(DRAIN_POLL).await;
         }
-        // Votes have reserved timestamps up to the end of the lease, and the next leader must start
-        // above them. Wait for that time to come closer, or its votes would not overlap those of
-        // other tablets.
+        // Two-phase commit votes may allow commit timestamps up to the end of the leader lease, and
+        // the next leader must start above them. Wait for that time to come closer, or the next
+        // leader's votes would have no timestamp in common with those of other tablets.
         let reserved = replica.highest_reserved().since(clock.now().latest);
         if !reserved.is_zero() {
             env.sleep(reserved.min(DRAIN_TIMEOUT)).await;

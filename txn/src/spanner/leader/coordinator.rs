@@ -11,7 +11,7 @@ use crate::spanner::commit::two_phase::coordinator::{Coordinator, Effect};
 use crate::spanner::commit::two_phase::messages::{Commit, Vote};
 use crate::sync::lock;
 
-/// The coordinator of one leader.
+/// The two-phase commit coordinator of one tablet's leader.
 #[derive(Debug, Default)]
 pub(crate) struct CoordinatorDriver(Mutex<State>);
 
@@ -31,8 +31,8 @@ impl CoordinatorDriver {
         run(&mut lock(&self.0).machine)
     }
 
-    /// Runs an event. If that completes a transaction's voting, the result goes to the waiting commit.
-    /// Returns whether the event has aborted the transaction.
+    /// Passes an event to the state machine. If that completes a transaction's voting, the result
+    /// goes to the waiting commit. Returns whether the event has aborted the transaction.
     pub(crate) fn step(&self, event: impl FnOnce(&mut Coordinator) -> Option<Effect>) -> bool {
         let mut state = lock(&self.0);
         let (txn, result) = match event(&mut state.machine) {
@@ -59,7 +59,7 @@ impl CoordinatorDriver {
         let (waiter, result) = oneshot::channel();
         state.waiting.insert(txn, waiter);
         drop(state);
-        // A refusal may have arrived before the request.
+        // Evaluate the votes now, because a vote to abort may have arrived before the request.
         self.step(|machine| machine.evaluate(txn));
         Ok(result)
     }

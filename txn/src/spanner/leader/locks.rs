@@ -1,4 +1,8 @@
 //! Drives a leader's lock table, and wakes the requests that wait for locks.
+//!
+//! A transaction's first request starts a *lock epoch*, a token that stays valid until its locks
+//! are released or lost. Later requests present the token, and so detect a loss. A committing
+//! transaction is *pinned*: it cannot be wounded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -363,14 +367,15 @@ mod tests {
         assert_eq!(acquire(&locks, 2, None, 2), Some(Ok(first)), "as if asked at the same time");
         assert_eq!(acquire(&locks, 2, Some(first), 3), Some(Ok(first)));
 
-        // An older transaction wounds it, and then a duplicate of its first request arrives.
+        // The older transaction 1 wounds transaction 2. A duplicate of an early request of
+        // transaction 2 then arrives, and starts a new lock epoch.
         let wounds = acquire(&locks, 1, None, 1).expect("at once").expect("granted");
         assert_ne!(wounds, first);
         assert!(!locks.holds(stamp(2).id, first));
         let late = acquire(&locks, 2, None, 2).expect("at once").expect("granted");
         assert_ne!(late, first);
 
-        // What was read under the first locks may have changed.
+        // What was read under the lost locks may have changed, so their epoch is refused.
         assert_eq!(acquire(&locks, 2, Some(first), 2), Some(Err(TxnError::Conflict)));
         assert!(!locks.pin(stamp(2).id, first));
         assert!(locks.pin(stamp(2).id, late));

@@ -1,7 +1,7 @@
 //! The in-memory state of a tablet's leader for one Raft term.
 //!
-//! Each component owns one kind of state, and [`Leader`] connects them. All of it is lost with the term;
-//! [`takeover`](super::tablet::takeover) rebuilds the part that the log has.
+//! Each component owns one kind of state, and [`Leader`] connects them. All of it is lost with the
+//! term; [`takeover`](super::tablet::takeover) rebuilds the part that was logged.
 //!
 //! # Lock order
 //!
@@ -105,8 +105,8 @@ impl Leader {
         lock(&self.participant)
     }
 
-    /// Acquires locks one by one. `held` is the epoch of the transaction's earlier locks in this tablet;
-    /// if those are lost, the result is [`TxnError::Conflict`].
+    /// Acquires locks one by one. `held` is the lock epoch of the transaction's earlier locks in
+    /// this tablet; if those are lost, the result is [`TxnError::Conflict`].
     pub(crate) async fn acquire(
         &self,
         txn: TxnMeta,
@@ -194,8 +194,8 @@ impl Leader {
     /// A snapshot of the data, in which `ranges` also show committed writes whose outcome is not
     /// logged yet.
     pub(crate) fn view(&self, ranges: &[KeyRange]) -> Result<DataSnapshot> {
-        // Collect those writes before taking the snapshot, so that one that is applied in between
-        // is not missed.
+        // Collect those writes before taking the snapshot, so that a write that is applied in
+        // between is not missed.
         let released = self.participant().released_in(ranges);
         let view = self.context.data.snapshot()?;
         if released == Outcomes::default() || mutants::is("released-writes-hidden") {
@@ -214,8 +214,8 @@ impl Leader {
     }
 
     /// Proposes a transaction's command with the timestamp `at`. The entry also records the
-    /// unlogged outcomes of earlier transactions, and the one-entry link to the coordinator `link`
-    /// if that is given.
+    /// unlogged outcomes of earlier transactions. If `link` names a coordinator, the entry records
+    /// that this coordinator may hold writes for the tablet, which allows one-entry commit.
     pub(crate) async fn propose(
         &self,
         at: Timestamp,
@@ -239,7 +239,8 @@ impl Leader {
         self.term.outcome(proposal).await.map(drop)
     }
 
-    /// Admits a request, unless the tablet is being drained and the transaction is new.
+    /// Admits a request, unless the tablet is being drained for a leadership transfer and the
+    /// transaction is new.
     pub(crate) fn admit(&self, txn: TxnId, began: Timestamp) -> Option<Admitted> {
         let is_known = || self.locks.knows(txn) || self.coordinator.with(|it| it.knows(txn));
         self.admission.admit(began, is_known)

@@ -1,9 +1,10 @@
 //! Read leases, which let every replica of a global table serve current reads without locks.
 //!
-//! A *read lease* is a [closed timestamp](crate::spanner::safe_time) in the future: the leader promises
-//! that nothing is written up to [`READ_LEASE`] from now. A replica that has applied the log as far as the
-//! lease says therefore has the current rows. A read-write transaction that has read under a lease commits
-//! at or below its end ([`crate::spanner::leased_reads`]).
+//! A *read lease* is a [closed timestamp](crate::spanner::safe_time) in the future: the leader
+//! promises that nothing is written up to [`READ_LEASE`] from now. A replica that has applied the
+//! log up to the index given in the lease therefore has the current rows. A read-write transaction
+//! that has read under a lease commits at or below the lease's end
+//! ([`crate::spanner::leased_reads`]).
 //!
 //! ```text
 //!   leases    ├──────────┤
@@ -15,10 +16,11 @@
 //!
 //! * A lease is granted only while no write is pending or in doubt, so all versions that it covers are
 //!   visible.
-//! * Every write gets a timestamp above the last lease. So does every write after a split, a merge or a
-//!   change of the placement.
-//! * A leader grants only at a time that it has reserved within its own leader lease. Its successor assumes
-//!   a read lease up to [`READ_LEASE`] after the highest such time.
+//! * Every write gets a timestamp above the end of the last read lease. So does every write after a
+//!   split, a merge or a change of the placement.
+//! * A leader grants a read lease only after it has *reserved* the current time: its leader lease
+//!   covers that time, and later leaders start above it. A new leader assumes that a read lease
+//!   lasts until [`READ_LEASE`] after the highest time that may have been reserved.
 
 use std::sync::{Arc, Mutex};
 

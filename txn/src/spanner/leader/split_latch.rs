@@ -8,7 +8,7 @@ use tokio::sync::{OwnedRwLockReadGuard, RwLock, RwLockWriteGuard};
 use crate::api::{Result, TxnError, TxnId};
 use crate::sync::lock;
 
-/// While this guard exists, the tablet is not split or frozen.
+/// While this guard exists, the tablet is not split, or frozen for a merge.
 pub(crate) type SharedLatch = OwnedRwLockReadGuard<()>;
 
 /// A committing transaction holds the latch in shared mode until it is resolved. A split or merge

@@ -1,4 +1,4 @@
-//! A leader's access to its Raft log and its lease. Both fail once its term has ended.
+//! A leader's access to its Raft log and its leader lease. Both fail once its term has ended.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -93,8 +93,9 @@ impl Term {
             ProposeError::NotLeader { leader } => return context.not_leader(leader),
             ProposeError::Unknown(reason) => reason,
         };
-        // Entries are applied in log order. If the replica stopped because the tablet was retired
-        // or merged, an entry without a result came after that, and had no effect.
+        // Entries are applied in log order. If the replica stopped because the tablet was dropped
+        // or merged, an entry without a result came after the drop or merge, and had no effect.
+        // Report that the tablet is gone, instead of an unknown outcome.
         let is_closed = context.machine.state().is_some_and(|state| state.retired)
             || context.is_absorbed.load(Ordering::Acquire);
         if is_closed && *context.serving_term.borrow() == Some(self.number) {

@@ -2,7 +2,8 @@
 //!
 //! Strict two-phase locking with wound-wait (Corbett et al., *Spanner*, OSDI 2012, section 4.2.1;
 //! Rosenkrantz, Stearns and Lewis, *System Level Concurrency Control for Distributed Database
-//! Systems*, TODS 1978). A pure state machine: requests, pins and releases go in, effects come out.
+//! Systems*, TODS 1978). A pure state machine: each operation returns its effects, such as granted
+//! requests and wounded transactions.
 //!
 //! # Guarantees
 //!
@@ -14,7 +15,7 @@
 //!   | update    | yes | no  | no |
 //!   | exclusive | no  | no  | no |
 //!
-//!   A lock on a range is one on every key in it, whether there is a row or not: no phantoms.
+//!   A lock on a range covers every key in it, whether there is a row or not: no phantoms.
 //! * A transaction that conflicts with a younger one *wounds* it: the younger one loses its locks in this
 //!   tablet at once, and must retry. A transaction waits only for older ones, and for *pinned* ones,
 //!   which are committing. Every deadlock therefore involves a pinned transaction. Waits for those are
@@ -56,7 +57,7 @@ pub struct RequestId(u64);
 pub enum Effect {
     /// The lock is held.
     Granted(RequestId),
-    /// A request that may not wait conflicts with this transaction, and is dropped.
+    /// A request is dropped, because it conflicts with the given transaction and may not wait.
     Refused(RequestId, TxnId),
     /// A transaction has lost its locks, and its requests are forgotten: an older one needs them.
     Wounded {
@@ -248,7 +249,7 @@ impl LockTable {
         on_key || self.owners.get(&owner).is_some_and(|owner| owner.ranges.iter().any(covers))
     }
 
-    /// Whether a transaction holds anything.
+    /// Whether a transaction holds any lock.
     #[must_use]
     pub fn knows(&self, owner: TxnId) -> bool {
         self.owners.contains_key(&owner)
@@ -260,7 +261,7 @@ impl LockTable {
         self.owners.get(&owner).is_some_and(|owner| owner.pinned)
     }
 
-    /// The transactions that hold anything, and whether they are pinned.
+    /// The transactions that hold any lock, and whether they are pinned.
     pub fn owners(&self) -> impl Iterator<Item = (TxnId, bool)> {
         self.owners.iter().map(|(id, owner)| (*id, owner.pinned))
     }

@@ -79,7 +79,7 @@ impl Runner for Script {
     fn run(&mut self, command: &Command, _: &Context) -> Result<String, Box<dyn Error>> {
         let mut args = command.consume_args();
         let output = match command.name.as_str() {
-            // The transaction has the age of an earlier one.
+            // `retry t3 t1` makes t3 a retry of t1, so that it has the age of t1.
             "retry" => {
                 let (of, as_old_as) = (number(args.next_pos())?, number(args.next_pos())?);
                 self.ages.insert(of, as_old_as);
@@ -189,7 +189,7 @@ fn check(table: &LockTable) -> Result<(), TestCaseError> {
         }
     }
     for lock in &wanted {
-        // Here a transaction's number is its age.
+        // In this test, a transaction with a lower number is older.
         let holder = held.iter().find(|other| against(lock, other));
         let older = |other: &&Lock| against(lock, other) && other.owner < lock.owner;
         let waits_for = holder.or_else(|| wanted.iter().find(older));
@@ -212,7 +212,8 @@ proptest! {
     ) {
         let mut table = LockTable::new();
         let mut asked = Vec::new();
-        // Each transaction's locks, reconstructed only from the returned effects.
+        // The number of locks granted to each transaction, reconstructed only from the returned
+        // effects.
         let mut held: BTreeMap<TxnId, u64> = BTreeMap::new();
         for step in steps {
             let effects = match step {

@@ -1,5 +1,5 @@
-//! The timestamp allocator of one tablet under one leader, as a pure state machine. It assigns commit
-//! timestamps, and tracks which are visible and which were promised to readers.
+//! The timestamp allocator of one tablet under one leader, as a pure state machine. It assigns
+//! commit timestamps, and tracks which writes are visible and which timestamps reads have used.
 //!
 //! # Guarantees
 //!
@@ -16,14 +16,16 @@
 //!                └ visible = s1: what a strong read sees without waiting
 //! ```
 //!
-//! Writes are acknowledged when they are visible, so a strong read at `visible` sees all that this tablet
-//! has acknowledged. External consistency needs more: a write that the read misses must also be ordered
-//! after all that *other* tablets had acknowledged. A strong read therefore raises the high-water mark to
-//! its start time, and waits for the writes to its keys that are pending below that.
+//! Writes are acknowledged when they are visible, so a strong read at `visible` sees every write
+//! that this tablet has acknowledged. External consistency needs more: a write that the read misses
+//! must also be ordered after every write that *other* tablets had acknowledged. A strong read
+//! therefore raises the high-water mark to its start time, and waits for the writes to its keys
+//! that are pending below that time.
 //!
-//! A new leader creates its allocator after it has applied all earlier entries. The mark starts above the
-//! last write and above all that earlier leaders may have reserved (`meridian_replication::raft::lease`).
-//! The caller reserves each timestamp within the current lease, so the next leader starts above it too.
+//! A new leader creates its allocator after it has applied all earlier entries. The high-water mark
+//! starts at or above the last write and every timestamp that earlier leaders may have reserved
+//! (`meridian_replication::raft::lease`). The caller *reserves* each timestamp that it uses: it
+//! ensures that the leader lease covers the timestamp, so that the next leader starts above it too.
 
 use std::collections::BTreeMap;
 
@@ -59,8 +61,8 @@ impl TabletTimestamps {
         }
     }
 
-    /// Makes the writes of earlier leaders visible. Call it once the last one's timestamp has
-    /// passed.
+    /// Makes the writes of earlier leaders visible. Call it once `last_applied`, the timestamp of
+    /// their last write, has passed.
     pub fn inherited(&mut self, last_applied: Timestamp) {
         let pending = self.pending.range(..=last_applied).map(|(at, _)| *at);
         for at in pending.collect::<Vec<_>>() {

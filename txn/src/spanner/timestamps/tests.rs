@@ -103,7 +103,8 @@ impl Runner for Script {
             }
             // The write is applied, and its commit wait is over.
             "release" => self.release(name).ok_or("nobody has written that")?,
-            // A strong read above the session's last `seen` timestamp, or a read `at` a timestamp.
+            // A strong read at or above the session's last `seen` timestamp, or a read `at` a
+            // timestamp.
             "read" => {
                 let at = match number("at")? {
                     Some(at) => {

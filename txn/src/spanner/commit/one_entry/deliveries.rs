@@ -1,4 +1,6 @@
-//! A coordinator's bookkeeping of the writes that it holds for other tablets.
+//! A coordinator's bookkeeping of the writes that it holds for other tablets. In one-entry commit,
+//! the coordinator logs its participants' writes. They are *delivered* once the participants have
+//! logged them too.
 
 use std::sync::Mutex;
 
@@ -13,7 +15,7 @@ pub(crate) struct Deliveries(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     /// The transactions whose participants have logged their writes. The next log entry deletes the
-    /// coordinator's copy; if that entry fails, the writes are sent again.
+    /// coordinator's copy of the writes; if that entry fails, the writes are sent again.
     delivered: Vec<TxnId>,
     /// Whether the periodic task must look for writes to send to participants.
     is_pending: bool,

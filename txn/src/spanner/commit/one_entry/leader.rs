@@ -1,4 +1,7 @@
-//! Decides at a participant's leader whether its vote needs a log entry.
+//! Decides at a participant's leader whether its vote needs a log entry. In one-entry commit it
+//! needs none, because the coordinator logs the participant's writes. The participant must first
+//! have logged a *link*: a record that tells its later leaders to ask that coordinator for such
+//! writes.
 
 use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::Timestamp;
@@ -31,7 +34,7 @@ pub(crate) fn choose_durability(
     if coordinator >= *id || !leader.participant().use_link(coordinator, env.moment()) {
         return Ok(Durability::Logged { link: None });
     }
-    // Validation reads only the keys that are inserted.
+    // Validation reads only the keys that are inserted, so the view must be current only for those.
     let inserts = mutations.iter().filter(|it| matches!(it, Mutation::Insert { .. }));
     let view = leader.view(&inserts.map(|it| KeyRange::point(it.key())).collect::<Vec<_>>())?;
     if !log::is_linked(*id, coordinator, &view)? {

@@ -1,4 +1,6 @@
-//! Applies the log entries of one-entry commit on every replica, and reads the records that they leave.
+//! Applies the log entries of one-entry commit on every replica, and reads the records that they
+//! leave in storage. A coordinator stores its participants' writes until they have logged them. A
+//! participant stores a *link* to each coordinator that may hold writes for it.
 
 use meridian_storage::{DataSnapshot, StorageError, TabletId};
 use meridian_truetime::Timestamp;
@@ -22,7 +24,8 @@ pub(crate) struct Undelivered {
     pub(crate) carried: Vec<Carried>,
 }
 
-/// Applies the outcomes and the bookkeeping that are piggybacked on an entry.
+/// Applies what is piggybacked on an entry: the outcomes of earlier transactions, the deletion of
+/// writes that participants have now logged, and changes to links.
 pub(crate) fn apply_extras(apply: &mut Apply<'_>, extras: Extras) -> Result<(), StorageError> {
     let Extras { outcomes, delivered, unlink, link } = extras;
     for (txn, at) in outcomes.prepared {
@@ -49,7 +52,8 @@ pub(crate) fn apply_extras(apply: &mut Apply<'_>, extras: Extras) -> Result<(), 
 }
 
 /// Records a decision, and for a commit stores the other tablets' writes. The transaction aborts if
-/// a participant has reported a new leader since its vote, because that leader lacks the locks.
+/// a participant has reported a new leader since it voted, because that leader lacks the
+/// transaction's locks.
 pub(crate) fn decide(
     apply: &mut Apply<'_>,
     mut decided: Decided,

@@ -12,10 +12,11 @@ use crate::api::Mutation;
 /// a new leader has to fetch from coordinators.
 pub(crate) const MAX_IN_DOUBT: usize = 1_000;
 
-/// A participant removes its link to a coordinator after this long without a one-entry commit.
+/// A participant removes its link to a coordinator after this long without a one-entry commit. The
+/// link is its record that the coordinator may hold writes for it.
 pub(crate) const LINK_IDLE: Duration = Duration::from_secs(10);
 
-/// The writes of a participant, as they come with its vote.
+/// The writes that a participant sends with its vote, for the coordinator to log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Carried {
     pub(crate) tablet: TabletId,

@@ -1,4 +1,6 @@
-//! Gets carried writes into their participants' logs after a failure, and removes unused links.
+//! Recovery for one-entry commit: after a failure, gets the writes that only a coordinator has
+//! logged into its participants' logs. Also removes unused *links*, a participant's records of
+//! which coordinators may hold writes for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -47,7 +49,8 @@ pub(crate) async fn recall_links(context: &TabletContext, term: u64) -> Result<(
     applied.await.map(drop).map_err(|_| context.not_leader(None))
 }
 
-/// At a coordinator: fences off a participant's leaders before `term`, and returns the writes that it may lack.
+/// At a coordinator: logs that a participant's unlogged votes from before `term` are refused, and
+/// returns the writes that the participant may lack.
 pub(crate) async fn on_recall(
     leader: &Leader,
     participant: TabletId,
@@ -55,7 +58,8 @@ pub(crate) async fn on_recall(
 ) -> Result<Vec<CommittedWrites>> {
     leader.term.replicate(&Command::Recall { participant, term }).await?;
     let (id, view) = (leader.context.id, leader.context.data.snapshot()?);
-    // A replica that was removed meanwhile has no records, and would wrongly report no writes.
+    // Fail if this replica was removed meanwhile. Its data is gone, so it would wrongly report no
+    // writes.
     if !is_stored(&view, id)? {
         return Err(leader.context.not_leader(None));
     }
@@ -105,7 +109,8 @@ async fn unlink(leader: Arc<Leader>, idle: Vec<TabletId>) {
     let extras = Extras { unlink: idle.clone(), ..Extras::default() };
     let refused = match leader.term.replicate(&extras.alone()).await {
         Ok(_) => None,
-        // The removal may still take effect, so no one-entry commit may rely on these links.
+        // The removal may still take effect, so leave the links marked as being removed. No
+        // one-entry commit may rely on them.
         Err(TxnError::Unknown { .. }) => return,
         Err(_) => Some(leader.context.env.moment()),
     };

@@ -1,4 +1,4 @@
-//! One-phase commit at the gateway.
+//! One-phase commit at the gateway: sends a transaction's writes to its only tablet.
 
 use std::time::Duration;
 
@@ -16,7 +16,9 @@ use crate::spanner::requests::Request;
 /// holder may be a schema change that waits for that lease.
 const LEASED_WAIT: Duration = Duration::from_millis(200);
 
-/// Sends the writes to the tablet's leader, and repeats the request while it waits for locks.
+/// Sends the writes to the tablet's leader, and repeats the request while the transaction waits for
+/// locks. The commit timestamp is at most `latest`, and within the catalog lease if there is a
+/// `pin`.
 pub(crate) async fn commit<'t>(
     txn: &'t Transaction,
     part: Part,

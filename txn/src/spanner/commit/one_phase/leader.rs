@@ -1,4 +1,5 @@
-//! One-phase commit at the tablet's leader.
+//! One-phase commit at the tablet's leader: takes the locks, chooses the commit timestamp, logs the
+//! writes in one entry, and performs commit wait.
 
 use meridian_storage::KeyRange;
 use meridian_truetime::{EnvironmentExt, Timestamp, Work, mutants};
@@ -111,7 +112,8 @@ pub(crate) async fn await_commit(
     let Leader { context, timestamps, .. } = leader;
     let began = context.env.moment();
     let outcome = leader.term.applied(proposal).await.inspect_err(|error| {
-        // After any other error the entry may still be applied, so its timestamp stays pending.
+        // Only `NotLeader` proves that the entry will never be applied. After any other error,
+        // reads at or above its timestamp must keep waiting.
         if matches!(error, TxnError::NotLeader { .. }) {
             timestamps.release(at);
         }
@@ -127,8 +129,8 @@ pub(crate) async fn await_commit(
         context.commit_wait(at, protocol).await;
     }
     timestamps.release(at);
-    // The outcome stands even if the term ends now. The next leader has the entry, and shows no
-    // write before its timestamp has passed.
+    // Ignore an error, because the outcome stands even if the term ends now. The next leader has
+    // the entry, and shows no write before its timestamp has passed.
     let _ = timestamps.await_visible(at).await;
     phases.wait = context.env.moment().since(applied);
     outcome

@@ -1,5 +1,5 @@
-//! Staged writes at the gateway: divides a transaction's writes among its tablets, and sends large
-//! shares in chunks.
+//! Staged writes at the gateway: divides a transaction's writes among its tablets, and *stages*
+//! each large share, that is, sends it to its tablet in chunks before two-phase commit begins.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,7 +24,7 @@ use crate::spanner::requests::{Chunk, Request};
 const MAX_IN_FLIGHT: usize = 4;
 
 /// The most bytes of one transaction in flight to all tablets, unless a single chunk is larger.
-/// More would only queue on the links and miss their deadlines.
+/// More would only queue in the network and miss their deadlines.
 const WINDOW: u32 = 4 << 20;
 
 /// How long a committed transaction waits for its chunks to be applied, so that the client's next
@@ -46,12 +46,12 @@ fn check_key(mutation: &Mutation) -> Result<()> {
     }
 }
 
-/// From the first of these keys to the last.
+/// The range from the key of `first` to the key of `last`, inclusive.
 fn span(first: &Mutation, last: &Mutation) -> KeyRange {
     KeyRange::new(first.key(), KeyRange::point(last.key()).end)
 }
 
-/// The changes of one tablet at the gateway.
+/// A transaction's writes to one tablet, before the gateway sends them.
 #[derive(Default)]
 struct Share {
     in_memory: Vec<Mutation>,
@@ -60,7 +60,8 @@ struct Share {
 }
 
 impl Share {
-    /// The spilled changes of a range, which begin with `first`.
+    /// The writes to `range` in the scratch file, of which `first` is the first. They are loaded
+    /// into memory if they fit into one chunk.
     fn of_spilled(
         spilled: &Spilled,
         (range, first): (&KeyRange, &Mutation),

@@ -1,4 +1,5 @@
-//! Staged writes at a tablet's leader.
+//! Staged writes at a tablet's leader: logs the chunks in which a large transaction sends its
+//! writes before it commits, and discards abandoned chunks.
 
 use meridian_truetime::{EnvironmentExt, Work};
 

@@ -1,4 +1,5 @@
-//! Applies the log entries of staged writes on every replica.
+//! Applies the log entries of staged writes on every replica. A large transaction's writes arrive
+//! in chunks, which are hidden from readers until its commit turns them into rows.
 
 use meridian_storage::StorageError;
 use meridian_truetime::Timestamp;
@@ -9,7 +10,8 @@ use crate::spanner::command::Outcome;
 use crate::spanner::tablet::apply::Apply;
 use crate::spanner::tablet::state::{State, chunk_record, prepared_record};
 
-/// Validates a chunk as of `min`, and stores it unless it is a duplicate.
+/// Validates a chunk as if it were written at the timestamp `min`, and stores it unless it is a
+/// duplicate.
 pub(crate) fn stage(
     apply: &mut Apply<'_>,
     txn: TxnId,

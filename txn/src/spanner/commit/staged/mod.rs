@@ -1,9 +1,10 @@
 //! Staged writes, for transactions that are too large for one log entry.
 //!
-//! Normally a tablet's writes travel with its prepare or commit request, and are one log entry. An entry
-//! of a hundred megabytes would delay all others on its node, outlast the lease while it is replicated,
-//! and need several times its size in memory. Larger writes than [`chunks::CHUNK_BYTES`] are therefore
-//! *staged*: sent in chunks after the client's COMMIT and before any vote.
+//! Normally a tablet's writes travel with its prepare or commit request, and are one log entry. An
+//! entry of a hundred megabytes would delay all others on its node, outlast the leader lease while
+//! it is replicated, and need several times its size in memory. Larger writes than
+//! [`chunks::CHUNK_BYTES`] are therefore *staged*: sent in chunks after the client's COMMIT and
+//! before any vote. Their *span* is the range from the first key written in the tablet to the last.
 //!
 //! ```text
 //!   gateway             a tablet's log
@@ -17,18 +18,20 @@
 //!
 //! # Guarantees
 //!
-//! * *Atomicity and isolation.* The transaction is in doubt from its vote until its last chunk is applied.
-//!   Meanwhile it keeps its locks, reads of the span at or above its vote wait, no such timestamp is
-//!   closed, and the tablet is not split or merged. A coordinator with staged writes is also one of its
-//!   own participants, so it keeps the decision until they are applied.
+//! * *Atomicity and isolation.* The transaction is in doubt from its vote until its last chunk is
+//!   applied. Meanwhile it keeps its locks, reads of the span at or above its prepare timestamp
+//!   wait, no such timestamp is closed, and the tablet is not split or merged. A coordinator with
+//!   staged writes is also one of its own participants, so it keeps the decision until those writes
+//!   are applied.
 //! * *Fairness.* Every entry is small, so heartbeats, leases and other tablets get their turn in between.
-//! * *Validation holds.* A chunk is accepted only under the lock on the span, and the vote needs the same
-//!   [lock epoch](crate::api::LockEpoch). No key is therefore validated twice.
+//! * *Validation holds.* A chunk is accepted only under the lock on the span, and the vote needs
+//!   the same [lock epoch](crate::api::LockEpoch). The keys cannot change in between, so the vote
+//!   does not validate them again.
 //! * *Duplicates.* A chunk is stored under its number, and the vote states how many there must be.
 //! * *Cleanup.* The leader discards the chunks of a transaction that has no locks, as after a rollback, a
 //!   wound, or a failure of the gateway or the previous leader. Its commit then fails with a conflict.
-//! * *Votes do not expire.* A large transaction logs its locks with its vote. The next leader restores
-//!   them all, so the vote need not end with the lease.
+//! * *Votes do not expire.* A large transaction logs its locks with its vote. The next leader
+//!   restores them all, so the vote stays valid beyond the leader lease.
 //! * *Memory and logs are bounded.* Each step handles a few chunks at a time, and large logs are purged early.
 //!
 //! # Caveats
@@ -37,7 +40,8 @@
 //!   transaction may read them.
 //! * Each replica writes a row three times: into its log, into the chunk's record, and as a row.
 //! * The lock on the span also covers the keys between the written ones.
-//! * If a participant has too many locks to log, its vote ends with the lease like any other.
+//! * If a participant has too many locks to log, its vote expires with its leader lease, as
+//!   ordinary votes do.
 //! * A read of the span may time out while the chunks are applied.
 
 pub(crate) mod chunks;

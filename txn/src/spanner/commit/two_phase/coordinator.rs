@@ -11,11 +11,12 @@
 //!
 //! # Deadlocks through committing transactions
 //!
-//! Wound-wait cannot wound a transaction that has pinned its locks in one tablet, although it may still
-//! wait for a lock in another. Every deadlock contains such a transaction that blocks an older one.
-//! Leaders report both facts as [`Contention`], and the coordinator aborts the transaction when they
-//! coincide. A wait counts until that tablet's vote arrives. If a report is lost, periodic recovery
-//! [wounds](Coordinator::wound) the transaction a little later.
+//! Wound-wait cannot wound a transaction that has *pinned* its locks in one tablet in order to
+//! commit, although it may still wait for a lock in another. Every deadlock contains such a
+//! transaction that blocks an older one. Leaders report [`Contention`] when a committing
+//! transaction waits for a lock, and when it blocks an older one. The coordinator aborts a
+//! transaction that does both. A wait in a tablet counts until that tablet's vote arrives. If a
+//! report is lost, periodic recovery [wounds](Coordinator::wound) the transaction a little later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -160,13 +161,15 @@ impl Coordinator {
         self.voting.entry(txn).or_insert_with(|| Voting::new(now))
     }
 
-    /// Whether a vote or the commit of a transaction has arrived, and it is not decided yet.
+    /// Whether a vote or the commit request of a transaction has arrived, and the transaction is
+    /// not decided yet.
     pub(crate) fn knows(&self, txn: TxnId) -> bool {
         self.voting.contains_key(&txn)
     }
 
-    /// Whether an undecided transaction has arrived within `recent`. Older entries are ignored,
-    /// because they may be late votes for transactions that have ended.
+    /// Whether the first message about any undecided transaction arrived less than `recent` ago.
+    /// Older entries of `voting` are ignored, because they may be late votes for transactions that
+    /// have ended.
     pub(crate) fn is_collecting(&self, now: Moment, recent: Duration) -> bool {
         self.voting.values().any(|voting| now.since(voting.since) < recent)
     }
@@ -240,8 +243,8 @@ impl Coordinator {
         now: Moment,
     ) -> Option<Effect> {
         match contention {
-            // This report often arrives after the transaction has ended, so it must not create an
-            // entry.
+            // This report often arrives after the transaction has ended, so it must not add the
+            // transaction to `voting`.
             Contention::BlocksOlder => self.voting.get_mut(&txn)?.blocks_older = true,
             Contention::WaitsIn(tablet) => _ = self.voting(txn, now).waits_in.insert(tablet),
         }

@@ -1,4 +1,6 @@
-//! The decision of two-phase commit, at the coordinator's leader.
+//! The decision of two-phase commit, at the coordinator's leader: collects the votes, chooses the
+//! commit timestamp, logs the decision and performs commit wait. Also answers queries for a
+//! transaction's outcome.
 
 use std::sync::Arc;
 
@@ -25,7 +27,8 @@ use crate::spanner::timestamp_policy;
 use crate::waits::{self, Cause, Served, Span};
 
 /// How many commit timestamps a coordinator tries before it aborts. It needs another when the
-/// chosen one lies beyond the gateway's catalog lease.
+/// chosen one lies beyond the range for which the gateway has validated the transaction's catalog
+/// lookups.
 const MAX_CATALOG_ATTEMPTS: u32 = 4;
 
 /// An outcome, for the task that notifies the participants.
@@ -73,7 +76,7 @@ async fn coordinate(
     let (env, txn) = (node.env(), request.part.txn.id);
     let (arrival, began) = (node.clock().now(), env.moment());
     let leader = &tablet.leader().await?;
-    // An earlier leader may have decided the same request.
+    // An earlier leader may have decided the same request. If so, return its decision.
     if let Some(decided) = logged_decision(leader, txn).await? {
         env.note(failpoints::DUPLICATE_COMMIT);
         return decided.commit.map(Committed::untimed).ok_or(TxnError::Conflict);
@@ -107,7 +110,8 @@ impl<'a> Attempt<'a> {
         let (leader, env) = (self.leader, self.node.env());
         let (txn, protocol) = (request.part.txn.id, request.protocol);
 
-        // 1. Take the coordinator's own locks, and wait for all votes. It logs no vote itself.
+        // 1. Take the coordinator's own locks, and wait for all votes. The coordinator logs no vote
+        // of its own.
         let (latch, agreed) = self.collect_votes(&request.part, votes).await?;
         let (mut latch, voted) = (Some(latch), env.moment());
         let carried = leader.coordinator.with(|it| it.take_carried(txn));
@@ -163,7 +167,8 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// Takes and pins the coordinator's own locks, and returns the intersection of all votes.
+    /// Takes the transaction's locks in the coordinator's tablet, and protects them from wounds and
+    /// splits. Returns the split latch, and the commit timestamps that all votes accept.
     async fn collect_votes(
         &mut self,
         part: &Part,
@@ -207,9 +212,10 @@ impl<'a> Attempt<'a> {
     /// Chooses the commit timestamp (Spanner, section 4.2.1). Also returns a guard that the caller
     /// holds until it has proposed the entry, which keeps the log in timestamp order.
     ///
-    /// It is at least every prepare timestamp and, under commit wait, `TT.now().latest` at the request's
-    /// arrival. It is above all that the transaction has read and that this leader has assigned. It must
-    /// also lie within every vote and every lease that the transaction relies on.
+    /// The timestamp is at least every prepare timestamp and, under commit wait, `TT.now().latest`
+    /// at the request's arrival. It is above every commit that the transaction has seen, and every
+    /// timestamp that this leader has assigned. It must also lie within every vote and every lease
+    /// that the transaction relies on.
     async fn choose_timestamp(
         &self,
         request: &Commit,

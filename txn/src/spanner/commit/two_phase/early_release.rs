@@ -1,8 +1,9 @@
 //! Early lock release, at a participant that is led by its coordinator's node.
 //!
-//! Such a participant does not wait for its own log. Once the decision is durable at the coordinator
-//! and commit wait is over, it releases the transaction's locks, and reads see the prepared writes as an
-//! overlay. The outcome is piggybacked on the tablet's next entry.
+//! Such a participant does not wait for its own log. Once the decision is durable at the
+//! coordinator and commit wait is over, it releases the transaction's locks, and reads see the
+//! prepared writes overlaid on the stored rows. The outcome is piggybacked on the tablet's next
+//! entry.
 //!
 //! ```text
 //!   remote participant   Prepare ─ decision ─ Resolve ─ unlock
@@ -11,13 +12,14 @@
 //!
 //! # Guarantees
 //!
-//! * An entry that depends on a released transaction's writes carries its outcome, so all replicas
-//!   apply those writes first.
+//! * An entry that depends on a released transaction's writes includes that transaction's outcome,
+//!   so all replicas apply those writes first.
 //! * The transaction stays in doubt until its outcome is applied. Until then its timestamp is not
 //!   closed, the tablet is not split or merged, and the coordinator keeps the decision. A new leader
 //!   finds it prepared, and asks the coordinator.
-//! * Outcomes that no entry has carried after one or two [`LINGER`] periods share an entry of their own.
-//!   So do the writes of [one-entry commits](crate::spanner::commit::one_entry). No client waits for that.
+//! * Outcomes that are not piggybacked within one or two [`LINGER`] periods share an entry of their
+//!   own. So do the writes of [one-entry commits](crate::spanner::commit::one_entry). No client
+//!   waits for that.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -96,8 +98,8 @@ async fn log_remaining(leader: Arc<Leader>) {
 /// Finishes and removes the outcomes that another entry has applied.
 fn finish_piggybacked(leader: &Leader, due: &mut Vec<UnloggedOutcome>) {
     let TabletContext { id, data, replica, .. } = &*leader.context;
-    // Wait until the replica's applied index includes these outcomes, because the next closed
-    // timestamp refers to that index.
+    // Finish nothing unless the replica's applied index covers all entries in the snapshot, because
+    // the next closed timestamp refers to that index.
     let is_published = |view: &_| replica.applied_in(view).is_ok_and(|it| replica.applied() >= it);
     let Some(view) = data.snapshot().ok().filter(is_published) else { return };
     let is_applied = |UnloggedOutcome { txn, .. }: &mut UnloggedOutcome| {

@@ -1,4 +1,5 @@
-//! Two-phase commit at the gateway. The gateway starts the commit, but the outcome does not depend on it.
+//! Two-phase commit at the gateway. The gateway starts the commit, but the outcome does not depend
+//! on the gateway's survival.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -71,9 +72,9 @@ pub(crate) async fn commit(
     }
 }
 
-/// Chooses the coordinator, and takes its share of the transaction out of `parts`. It is the
-/// nearest written tablet, because the response comes from there. Also returns the [`Anchor`] key
-/// by which the coordinator is found later.
+/// Chooses the coordinator, and takes its share of the transaction out of `parts`. The coordinator
+/// is the nearest written tablet, because the response comes from there. Also returns the
+/// [`Anchor`] key by which the coordinator is found later.
 fn take_coordinator(node: &Node, parts: &mut Vec<Part>) -> Option<(Part, Anchor)> {
     let distance = |tablet| {
         let preferred = || node.tablet_map.get(tablet).map(|known| known.preferred_leader);
@@ -115,7 +116,8 @@ async fn recover_outcome(
         match rpc::check_status(node, txn.id(), anchor).await {
             Ok(TxnStatus::Committed(at)) => return Ok(Some(Committed::untimed(at))),
             Ok(TxnStatus::Aborted) if is_retained() => return Err(TxnError::Conflict),
-            // A coordinator that has forgotten a commit also reports an abort.
+            // By now the coordinator may have deleted the record of a commit, and would then also
+            // report an abort. The outcome therefore stays unknown.
             Ok(TxnStatus::Aborted) => break,
             Ok(TxnStatus::Pending) | Err(_) => node.env().sleep(MAX_BACKOFF).await,
         }

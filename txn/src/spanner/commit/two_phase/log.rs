@@ -29,7 +29,8 @@ pub(crate) fn prepare(apply: &mut Apply<'_>, prepared: &Prepared) -> Result<Outc
     Ok(outcome)
 }
 
-/// Commits or aborts a prepared transaction. Of staged writes, each call applies one chunk.
+/// Commits or aborts a prepared transaction. If its writes were staged in chunks, each call commits
+/// one chunk.
 pub(crate) fn resolve(
     apply: &mut Apply<'_>,
     txn: TxnId,
@@ -65,7 +66,8 @@ pub(crate) fn decide(
     if let Some(first) = apply.get::<Decided>(&name)? {
         return Ok(first.commit.ok_or(TxnError::Conflict));
     }
-    // Only the tablet that currently serves the anchor may decide.
+    // Only the tablet that currently serves the key `anchor` may decide, because the decision is
+    // later looked up by that key.
     if !apply.state.descriptor.range.contains(&decided.anchor) || apply.state.retired {
         return Ok(Err(apply.state.moved()));
     }

@@ -15,19 +15,21 @@ use crate::spanner::commit::one_entry::messages::Carried;
 use crate::spanner::commit::staged::chunks::Staged;
 use crate::waits::Served;
 
-/// A transaction's part in one tablet.
+/// What a committing transaction sends to one tablet: its writes there, and the locks and schema
+/// versions that the tablet must check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Part {
     pub(crate) tablet: TabletId,
     pub(crate) txn: TxnMeta,
-    /// The epoch of the transaction's earlier locks in the tablet. If those are lost, it aborts.
+    /// The lock epoch under which the transaction took its earlier locks in the tablet. If it has
+    /// lost those locks, it aborts.
     pub(crate) held: Option<LockEpoch>,
     /// The ids of the tables that the transaction has used, each with the schema version of its
     /// plans.
     pub(crate) schema: Vec<(u64, u64)>,
     /// The changes, at most one per key.
     pub(crate) mutations: Vec<Mutation>,
-    /// Set instead of `mutations` if the writes were staged.
+    /// Set instead of `mutations` if the writes were *staged*: sent earlier, in chunks.
     pub(crate) staged: Option<Staged>,
     /// Whether the transaction changes the schema. After its commit, the tablet refuses plans for
     /// older versions than `schema`, even if no row was written there.
@@ -92,8 +94,8 @@ impl Writes {
     }
 }
 
-/// A key that a transaction writes in its coordinator. The decision moves with this key in splits
-/// and merges, so it is always found in the tablet that contains the key.
+/// A key that a transaction writes in its coordinator's tablet. The decision record moves with this
+/// key in splits and merges, so it is always found in the tablet that contains the key.
 pub(crate) type Anchor = Vec<u8>;
 
 /// Asks a participant to prepare.
@@ -106,7 +108,8 @@ pub(crate) struct Prepare {
     pub(crate) may_be_carried: bool,
 }
 
-/// Asks the coordinator to commit.
+/// Asks the coordinator to commit. `after`, `latest` and `window` limit the commit timestamp,
+/// whereas `expires` limits when the coordinator may decide.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Commit {
     pub(crate) part: Part,
@@ -114,14 +117,17 @@ pub(crate) struct Commit {
     /// The tablets whose votes are needed.
     pub(crate) participants: Vec<TabletId>,
     pub(crate) protocol: CommitProtocol,
-    /// The commit timestamp must be above this one, the highest that the transaction has read.
+    /// The exclusive lower limit of the commit timestamp. It is at or above every commit that the
+    /// transaction has seen.
     pub(crate) after: Timestamp,
-    /// The highest commit timestamp that the transaction's leased reads allow.
+    /// The inclusive upper limit of the commit timestamp: the earliest end of the read leases that
+    /// the transaction relies on, or `Timestamp::MAX` if there are none. It cannot be extended.
     pub(crate) latest: Timestamp,
-    /// The timestamps that the catalog lease allows, if the commit relies on it. The gateway can
-    /// grant a later window.
+    /// The commit timestamps at which the transaction's catalog lookups are known to be valid, if
+    /// it relies on the catalog lease. The coordinator can ask the gateway for a later range.
     pub(crate) window: Option<Window>,
-    /// The coordinator does not commit the transaction after this time.
+    /// The request's deadline. Once the coordinator's clock has passed it, the coordinator no
+    /// longer decides to commit.
     pub(crate) expires: Timestamp,
 }
 
@@ -148,8 +154,9 @@ pub(crate) struct Interval {
 }
 
 impl Interval {
-    /// A vote with a prepare timestamp that allows no commit. It is a placeholder until the lease's
-    /// end is known, and for votes that a new leader recovers.
+    /// A vote that has the prepare timestamp `min`, but accepts no commit timestamp. It is a
+    /// placeholder until the end of the leader lease is known, and for votes that a new leader
+    /// recovers.
     pub(crate) fn empty(min: Timestamp) -> Self {
         Self { min, until: Timestamp::MIN, lock_wait: Duration::ZERO, voter: None }
     }
@@ -183,7 +190,8 @@ pub(crate) struct Prepared {
     pub(crate) staged: Option<Staged>,
     /// See [`Part::alters`].
     pub(crate) alters: bool,
-    /// All locks of a large transaction. For others, a new leader restores only the write locks.
+    /// All locks of a transaction with staged writes, if they fit. If this is empty, a new leader
+    /// restores only the write locks.
     pub(crate) locks: Vec<(KeyRange, Mode)>,
 }
 

@@ -14,16 +14,18 @@
 //!
 //! * *Atomicity.* The first entry about a transaction in its coordinator's log is its outcome. A
 //!   coordinator that is asked about an unknown transaction logs an abort before it answers.
-//! * *Timestamps.* A vote is an interval, and the commit timestamp lies in all of them. The interval
-//!   starts above all timestamps that the participant has assigned or promised to readers. It ends with
-//!   the leader's lease, because read locks are not logged and later leaders write only above that.
+//! * *Timestamps.* A vote is an interval of timestamps, and the commit timestamp lies in every
+//!   vote. The interval starts above all timestamps that the participant has used for writes or
+//!   reads. It ends with the leader's lease, because read locks are not logged and later leaders
+//!   write only above the lease's end.
 //! * *Visibility.* Each tablet shows a commit once its timestamp has passed on the leader's clock, so one
 //!   tablet may show it before another. No reader sees a part of it, because reads wait for
 //!   transactions that are in doubt or in commit wait.
 //! * *Durability.* A participant logs its writes before it votes, and its next leader restores their
 //!   locks. A large transaction also logs its read locks if they fit; its vote then never expires.
-//! * *Schema changes.* These count as writes to a whole tablet. Reads at or above the vote wait for the
-//!   outcome, and after the commit the tablet refuses plans for the old schema.
+//! * *Schema changes.* These count as writes to a whole tablet. Reads at or above the prepare
+//!   timestamp wait for the outcome, and after the commit the tablet refuses plans for the old
+//!   schema.
 //!
 //! # If the coordinator's leader fails
 //!

@@ -2,11 +2,15 @@
 //!
 //! This is a pure state machine. A transaction is *in doubt* from its vote until its outcome is
 //! applied and visible. Reads of its written keys at or above its prepare timestamp wait for it,
-//! and no such timestamp is closed. The participant queries the coordinator if that lasts long, or
-//! if the transaction blocks an older one.
+//! and no such timestamp is closed. The participant queries the coordinator if a transaction stays
+//! in doubt for long, or blocks an older one.
 //!
-//! A committed transaction can be [released](super::early_release) before its outcome is logged. It
-//! then blocks no reads, and a later entry carries its outcome.
+//! A committed transaction can be [released](super::early_release), giving up its locks, before its
+//! outcome is logged. It then blocks no reads, and its outcome is added to a later log entry.
+//!
+//! In *one-entry commit*, the participant votes without logging its writes, and the coordinator
+//! logs them. That needs a *link*: a record in this tablet that the coordinator may hold its
+//! writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -93,7 +97,7 @@ enum Link {
 pub(crate) struct Outcomes {
     /// The transactions whose writes are in a prepare record, with their commit timestamps.
     pub(crate) prepared: Vec<(TxnId, Timestamp)>,
-    /// The writes of those that used one-entry commit.
+    /// The writes of the transactions that used one-entry commit.
     pub(crate) unlogged: Vec<CommittedWrites>,
 }
 
@@ -172,8 +176,8 @@ impl Participant {
         idle
     }
 
-    /// Records that the links to these coordinators were removed, or that the attempt failed at
-    /// `refused`.
+    /// Records that the links to these coordinators were removed, or that the attempt failed at the
+    /// time `refused`.
     pub(crate) fn unlinked(&mut self, coordinators: &[TabletId], refused: Option<Moment>) {
         for coordinator in coordinators {
             match refused {
@@ -242,8 +246,9 @@ impl Participant {
     }
 
     /// The outcomes to include in the next log entry: those that were not proposed yet, and those
-    /// whose writes the entry depends on. The latter are repeated because Raft may have refused
-    /// their first entry.
+    /// whose writes the entry depends on. The latter are repeated because Raft may have refused the
+    /// entry that first included them. One-entry commits are included only if the entry depends on
+    /// their writes.
     ///
     /// Outcomes at or above the entry's own timestamp `at` are left out. The entry cannot depend on
     /// them, and would fail validation after a write with a higher timestamp.

@@ -1,4 +1,6 @@
-//! The first phase of two-phase commit, at a participant's leader.
+//! The first phase of two-phase commit, at a participant's leader: takes the write locks, logs the
+//! writes, and votes. A vote to commit is the interval of commit timestamps that the tablet
+//! accepts.
 
 use std::sync::Arc;
 
@@ -105,7 +107,7 @@ async fn prepare(leader: &Leader, request: Prepare) -> Result<(Interval, Option<
         vote.min
     };
 
-    // 4. Find the end of the vote's validity.
+    // 4. Find the end of the vote's interval: the leader lease's end, unless all locks are logged.
     let mut until = leader.term.reserve(min).await?;
     if locks.is_some() {
         until = Timestamp::MAX;

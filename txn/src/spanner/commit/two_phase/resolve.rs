@@ -59,14 +59,14 @@ pub(crate) async fn resolve(
     let leader = tablet.leader().await?;
     tablet.context.env.reach(failpoints::OUTCOME_RECEIVED).await;
     let Some(needs_entry) = leader.participant().needs_entry(txn) else {
-        // This leader does not know the transaction. Check the lease before acknowledging, because
-        // a newer leader might have it prepared.
+        // This leader does not know the transaction. Check the leader lease before acknowledging,
+        // because a newer leader might have it prepared.
         leader.term.reserve(Timestamp::MIN).await?;
         leader.locks.release(txn);
         return Ok(());
     };
     if !leader.participant().begin_resolve(txn) {
-        // Another request is resolving the transaction.
+        // Another request is resolving the transaction, so wait for it to finish.
         return leader.timestamps.wait_until(|_| !leader.participant().is_in_doubt(txn)).await;
     }
     let work = async move {
