@@ -206,7 +206,7 @@ fn check_copies(own: Option<RaftSummary>, reports: &[Report]) -> Result<RaftSumm
         None => {
             let last = |group| of_others.groups.get(group).and_then(|it| it.acknowledged);
             let assigned = reports.iter().find_map(|report| report.assigned.as_ref());
-            let assigned = assigned.ok_or_else(|| RebuildError::NoCopy("the directory".into()))?;
+            let assigned = assigned.ok_or_else(|| RebuildError::NoCopy("the tablet map".into()))?;
             assigned.iter().map(|group| (*group, last(group))).collect()
         }
     };

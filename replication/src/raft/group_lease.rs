@@ -212,12 +212,12 @@ impl GroupLease {
         let (epoch, configs) = (self.leases.detector.epoch(), instance.voters());
         self.leases.with_received(|received| {
             let State { supporters, next_voters, .. } = &*lock(&self.state);
-            let bound_in = |voter| {
-                let (fortified, incarnation) = supporters.get(&voter)?;
-                (*fortified == (term, epoch)).then_some(*incarnation)
+            let incarnation_of = |voter| {
+                let (supported, incarnation) = supporters.get(&voter)?;
+                (*supported == (term, epoch)).then_some(*incarnation)
             };
             let configs = configs.iter().chain((!next_voters.is_empty()).then_some(next_voters));
-            configs.map(|voters| received.lease(voters, bound_in)).min().flatten()
+            configs.map(|voters| received.lease(voters, incarnation_of)).min().flatten()
         })
     }
 

@@ -17,13 +17,13 @@ pub(crate) const SHORTEST_LEASE: Duration = Duration::from_secs(1);
 ///
 /// openraft uses three quarters of the heartbeat interval as the deadline of an append. The
 /// interval must therefore exceed 4/3 of the longest round trip, or a group that depends on those
-/// two nodes makes no progress. A node is considered dead after three to six silent intervals, and
-/// its followers campaign within one and a half more.
+/// two nodes makes no progress. The election timeout is three to six heartbeat intervals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     /// The interval between a node's heartbeats.
     pub heartbeat: Duration,
-    /// The shortest election timeout: the silence after which a node's followers campaign.
+    /// The shortest election timeout. A node that is silent for that timeout is considered dead,
+    /// and its followers campaign after a short random delay.
     pub election_min: Duration,
     /// The longest election timeout.
     pub election_max: Duration,

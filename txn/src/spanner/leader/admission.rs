@@ -1,6 +1,6 @@
 //! Drains a tablet before a leadership transfer: admits no new transactions, and lets the running
-//! ones finish. Locks and votes exist only at the leader, so a transaction that still had any would
-//! have to abort.
+//! ones finish. A transfer would abort them, because the locks of unprepared transactions and the
+//! votes that a coordinator has collected exist only in the leader's memory.
 //!
 //! During a drain, transactions that began earlier continue. Later ones wait, and are then redirected to
 //! the new leader. Younger transactions thus wait for older ones, as under wound-wait, so several

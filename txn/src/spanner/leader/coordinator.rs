@@ -25,8 +25,8 @@ struct State {
 }
 
 impl CoordinatorDriver {
-    /// Gives access to the state machine. If the closure yields a decision to commit or abort, the
-    /// caller must pass it to [`Self::step`].
+    /// Gives access to the state machine. Unlike [`Self::step`], this does not wake a waiting
+    /// commit, so an [`Effect::Commit`] or [`Effect::Abort`] must still go through `step`.
     pub(crate) fn with<T>(&self, run: impl FnOnce(&mut Coordinator) -> T) -> T {
         run(&mut lock(&self.0).machine)
     }

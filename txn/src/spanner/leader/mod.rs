@@ -8,12 +8,13 @@
 //! A task may wait while it holds these, which it takes in this order: row locks, the split latch,
 //! [`Term::log_order`]. No mutex is held across an `await`, and mutexes are nested only like this:
 //!
-//! | outer | inner |
+//! | while this is locked | these may be locked |
 //! |---|---|
-//! | admission | the lock table; the coordinator |
-//! | read leases | the replicated state, which nests key ownership; the Raft lease |
-//! | catalog leases | the lock table; the participant; pending writes |
-//! | the timestamp allocator | the participant; pending writes; the holders of the split latch |
+//! | `admission` | `locks`, `coordinator` |
+//! | `catalog_leases` | `locks`, `participant`, the tablet's pending writes |
+//! | `timestamps` | `participant`, `split_latch`, the tablet's pending writes |
+//! | the tablet's read leases | the tablet's replicated state, the Raft lease |
+//! | the tablet's replicated state | the node's `Ownership` of key ranges |
 
 pub(super) mod admission;
 mod coordinator;

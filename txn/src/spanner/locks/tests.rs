@@ -199,7 +199,7 @@ fn check(table: &LockTable) -> Result<(), TestCaseError> {
             prop_assert!(other.owner < lock.owner || pinned, "{lock:?} waits for {other:?}");
         }
     }
-    // The index by key must agree with the owners' lists of locks.
+    // The index by key must contain as many locks as the owners' lists.
     let indexed: usize = table.keys.values().chain(table.ranges.values()).map(Vec::len).sum();
     prop_assert_eq!(indexed, held.len());
     Ok(())

@@ -141,7 +141,8 @@ impl<'a> Attempt<'a> {
         };
 
         // 3. The transaction is committed. Notify the participants.
-        let (logged, carried) = (env.moment(), carried_for.len());
+        let logged_at = env.moment();
+        let carried = carried_for.len();
         if carried > 0 {
             leader.deliveries.mark_pending();
         }
@@ -155,8 +156,8 @@ impl<'a> Attempt<'a> {
         leader.timestamps.release(at);
         let _ = leader.timestamps.await_visible(at).await;
 
-        self.phases.replicate += logged.since(voted);
-        let phases = Phases { wait: env.moment().since(logged), ..self.phases };
+        self.phases.replicate += logged_at.since(voted);
+        let phases = Phases { wait: env.moment().since(logged_at), ..self.phases };
         let (epsilon, lock_wait) = (Some(self.arrival.epsilon()), phases.locks + agreed.lock_wait);
         Ok(Committed { epsilon, lock_wait, phases, carried, ..Committed::untimed(commit) })
     }

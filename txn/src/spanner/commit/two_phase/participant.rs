@@ -297,7 +297,8 @@ impl Participant {
     }
 
     /// The highest timestamp below all writes in doubt, or `None` if there are none. This is the
-    /// transaction manager's safe time in Spanner's section 4.1.3.
+    /// transaction manager's safe time in Spanner's section 4.1.3. Writes count at their prepare
+    /// timestamp, or at their commit timestamp once the transaction is released.
     pub(crate) fn safe_time(&self) -> Option<Timestamp> {
         let writers = self.in_doubt.iter().filter(|(_, txn)| !txn.writes.is_empty());
         writers.map(|(id, txn)| self.released.get(id).map_or(txn.vote.min, |it| it.at).prev()).min()

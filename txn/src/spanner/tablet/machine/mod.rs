@@ -185,7 +185,7 @@ impl TabletMachine {
         self.report(Event::Changed(self.id));
     }
 
-    /// Tells the node of an event, unless it has stopped.
+    /// Sends an event to the node. The event is dropped if the node has stopped.
     pub(crate) fn report(&self, event: Event) {
         let _ = self.events.send(event);
     }
