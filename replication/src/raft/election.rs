@@ -96,6 +96,7 @@ pub(super) async fn on_vote(
         // already made that decision.
         request.leadership_transfer = true;
     }
+    let _in_order = group.lease.serialize_support().await;
     let (response, prior) = group.lease.vote(instance, candidate, request).await?;
     // Promise to support the candidate's lease only in a leadership transfer, where it has no
     // rivals. Withdrawing the promise from a losing candidate would interrupt the leases of all

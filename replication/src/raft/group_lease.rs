@@ -31,6 +31,8 @@ pub(super) struct GroupLease {
     node: NodeId,
     leases: Arc<NodeLeases>,
     state: Mutex<State>,
+    /// See [`Self::serialize_support`].
+    support_order: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug, Default)]
@@ -61,7 +63,15 @@ impl GroupLease {
             state.binding = parent.binding;
             state.tenure.inherit(&parent.tenure);
         }
-        Self { group, node: leases.detector.node, leases, state: state.into() }
+        let node = leases.detector.node;
+        Self { group, node, leases, state: state.into(), support_order: ().into() }
+    }
+
+    /// Returns the guard to hold while Raft handles a heartbeat or a vote request, and until this
+    /// voter's support has changed to match. Without it, a heartbeat that Raft accepted just before a
+    /// vote could restore the support for the old leader after that vote.
+    pub(super) async fn serialize_support(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.support_order.lock().await
     }
 
     /// Changes this replica's lease state and the node's lease promises in one atomic step.
@@ -87,7 +97,7 @@ impl GroupLease {
     }
 
     /// Passes another replica's vote request to Raft. Also returns the earlier leases, which the
-    /// candidate must wait out if it wins.
+    /// candidate must wait out if it wins. The caller holds [`Self::serialize_support`].
     pub(super) async fn vote(
         &self,
         instance: &Instance,
@@ -181,7 +191,9 @@ impl GroupLease {
         // led no group so far has not requested any.
         detector.heartbeat_due.notify_one();
         let (vote_term, reported) = lock(&self.state).prior;
+        let in_order = self.serialize_support().await;
         let (own, _) = self.withdraw_support(instance, self.node);
+        drop(in_order);
         let prior = if vote_term == term { reported.and(own) } else { own };
         wait_until_after(&*detector.env, &**clock, prior.until).await;
         self.leases.renew_own_promise();

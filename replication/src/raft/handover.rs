@@ -172,11 +172,13 @@ impl Handover {
         let term = from.leader_id.term + 1;
         let vote = Vote::new(term, to.get());
         let request = VoteRequest { vote, last_log_id: Some(last), leadership_transfer: true };
+        let in_order = group.lease.serialize_support().await;
         let Ok((response, prior)) = group.lease.vote(instance, to, request).await else { return };
         if !response.vote_granted || response.last_log_id != Some(last) {
             return;
         }
         let promise = epoch.and_then(|it| Some((it, group.lease.bind_and_promise(to, it, term)?)));
+        drop(in_order);
         let call = Call::EarlyVote(EarlyVote { from, last, response, prior, promise });
         let Ok(message) = encode(&(group.id, call)) else { return };
         // If the message is lost, the target asks for the vote.

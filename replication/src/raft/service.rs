@@ -144,13 +144,14 @@ impl Service for RaftService {
 
 /// Passes a group heartbeat to Raft. Unless it is stale, this replica then treats the leader as
 /// alive and supports its lease.
-async fn on_group_heartbeat(
+pub(super) async fn on_group_heartbeat(
     replica: &Replica,
     epoch: Epoch,
     append: AppendEntriesRequest<RaftTypes>,
 ) -> Result<Bytes, ServiceError> {
     let Replica { group, instance, .. } = replica;
     let (leader, term) = (node_of(&append.vote), append.vote.leader_id.term);
+    let _in_order = group.lease.serialize_support().await;
     let response = instance.raft.append_entries(append).await.map_err(malformed)?;
     // The announcement of a leadership transfer may have overtaken this heartbeat. Do not support a
     // leader again that has already given up its lease.

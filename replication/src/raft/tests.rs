@@ -7,7 +7,12 @@ use meridian_storage::{
     DataSnapshot, KeyRange, NodeId, SimulatedDisk, Storage, StorageOptions, TabletId, WriteBatch,
 };
 use meridian_truetime::{ClockSettings, CostModel, Env, EnvironmentExt, SimulatedClock, World};
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
 
+use super::election::on_vote;
+use super::messages::Candidacy;
+use super::service::on_group_heartbeat;
+use super::types::Vote;
 use super::{Host, Replica, Timing, bootstrap_group};
 use crate::net::{Registry, SimulatedNetwork, Topology};
 use crate::{Members, Position, StateMachine};
@@ -139,5 +144,31 @@ fn an_idle_log_with_large_entries_is_purged() {
         write(&nodes[0].1, 5 << 20).await;
         world.node(0).sleep(8 * SETTLE).await;
         assert!(nodes.iter().all(|(.., storage)| storage.logs.bounds(GROUP).is_none()));
+    });
+}
+
+#[test]
+fn a_heartbeat_just_before_a_vote_cannot_extend_the_old_lease() {
+    World::run_virtual(1, CostModel::default(), |world| async move {
+        let nodes = two_nodes(&world).await;
+        let (replica, old_leader, candidate) = (&nodes[1].1, NodeId::new(1), NodeId::new(3));
+        let (vote, last) = (replica.instance.vote(), replica.instance.last_log_id().await.unwrap());
+        let term = vote.leader_id.term;
+        // The replica does not yet support the old leader in this epoch.
+        let epoch = nodes[0].1.group.node_leases.detector.epoch() + 1;
+        let heartbeat =
+            AppendEntriesRequest { vote, prev_log_id: last, entries: vec![], leader_commit: last };
+        let vote = Vote::new(term + 2, candidate.get());
+        let request = VoteRequest { vote, last_log_id: last, leadership_transfer: false };
+        let candidacy = Candidacy { request, epoch: 1, relinquished: None, configuration: 0 };
+
+        let (accepted, ballot) = futures::future::join(
+            on_group_heartbeat(replica, epoch, heartbeat),
+            on_vote(replica, candidate, candidacy),
+        )
+        .await;
+
+        assert!(accepted.is_ok() && ballot.unwrap().response.vote_granted);
+        assert_eq!(replica.group.lease.bind_and_promise(old_leader, epoch, term), None);
     });
 }
