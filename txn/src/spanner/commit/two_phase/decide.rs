@@ -314,8 +314,11 @@ pub(crate) async fn status(leader: &Leader, txn: TxnId, anchor: Anchor) -> Resul
     let abort = Decided { txn, anchor, commit: None, participants, protocol, expires };
     let entry = Command::Decide { decided: abort.clone(), schema, mutations, rest: None };
     match leader.term.replicate(&entry).await {
-        // A concurrent commit has reached the log first.
-        Ok(at) => Ok(TxnStatus::Committed(at)),
+        // A concurrent commit has reached the log first, and may still be in commit wait.
+        Ok(at) => {
+            leader.timestamps.await_visible(at).await?;
+            Ok(TxnStatus::Committed(at))
+        }
         // Applying an abort record yields a conflict.
         Err(TxnError::Conflict) => {
             env.note(failpoints::ABORTED);
