@@ -76,7 +76,9 @@ impl Ownership {
     /// almost always empty.
     pub(crate) fn foreign(&self, descriptor: &TabletDescriptor) -> Vec<KeyRange> {
         let claims = lock(&self.0);
-        if !claims.shared {
+        // `shared` covers only recorded ranges, and a merge is recorded after it has been applied.
+        let recorded = claims.all.get(&descriptor.id).and_then(|claim| claim.held.as_ref());
+        if !claims.shared && recorded.is_some_and(|(range, _)| *range == descriptor.range) {
             return Vec::new();
         }
         let ahead = claims.all.values().filter_map(|claim| claim.held.as_ref());
@@ -202,6 +204,7 @@ mod tests {
         // The lagging parent now applies a merge from before the child existed, and grows to 0..9.
         // The child keeps 3..5, because its generation is later.
         let parent = tablet(PARENT, 0, 9, 7);
+        assert_eq!(ownership.foreign(&parent), [range(3, 5)], "while the merge is being applied");
         ownership.hold(PARENT, Some(&parent));
         assert_eq!(ownership.own(&parent), [range(0, 3), range(5, 9)]);
         assert_eq!(ownership.own(&child), [range(3, 5)]);
