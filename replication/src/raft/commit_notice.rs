@@ -1,16 +1,17 @@
 //! Saves messages by sending the commit index with the next append.
 //!
-//! After each commit, openraft sends its followers an append without entries, a *commit notice*. In a
-//! busy group these are half of all messages, and the next append would carry the same index. A busy
-//! leader therefore holds a notice back, and drops it when an append follows. No commit waits for
-//! this: it only delays, by at most [`BUSY`], the moment at which a follower applies an entry.
+//! After each commit, openraft sends the followers an append without entries, a *commit notice*. In
+//! a busy group, notices are half of all messages, although the next append would carry the same
+//! commit index. If `StateMachine::followers_may_lag` allows it, a busy leader therefore holds a
+//! notice back, and drops the notice when an append follows. This delays no commit. Followers only
+//! apply an entry later, by at most [`BUSY`].
 
 use std::time::Duration;
 
 use meridian_truetime::Moment;
 
-/// A group is busy if its last two appends were at most this far apart. A notice is then held until
-/// this long after the last append.
+/// A group is busy if its last two appends were at most `BUSY` apart. The leader then holds a
+/// commit notice until `BUSY` after the last append.
 pub(super) const BUSY: Duration = Duration::from_millis(10);
 
 /// When the last two appends with entries were sent to one follower.

@@ -1,8 +1,8 @@
 //! A replica's connection to another replica of its group.
 //!
 //! Streams are reliable, so a timeout and a retry would not speed up a slow transfer. Appends and
-//! snapshots therefore have no deadline, and fail only when the peer stops responding to node
-//! heartbeats.
+//! snapshots therefore have no deadline. The sender waits until the stream breaks or the peer stops
+//! responding to node heartbeats (`raft::liveness`).
 
 use std::io;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ pub(super) struct Connection {
     pub(super) group: Arc<Group>,
     pub(super) peers: Arc<PeerStreams>,
     pub(super) target: NodeId,
-    /// Whether openraft uses this connection for group heartbeats instead of entries.
+    /// Whether openraft uses this connection for heartbeats (empty appends) instead of log entries.
     pub(super) is_for_heartbeats: bool,
 }
 
@@ -56,8 +56,8 @@ impl Connection {
         decode(&response.map_err(|error| unreachable(&error))?).map_err(|error| broken(&error))
     }
 
-    /// Completes when the peer's node has stopped responding to heartbeats, but not before one
-    /// request timeout has passed.
+    /// Returns a timeout error once the peer's node has stopped responding to heartbeats. Checks
+    /// once per request timeout, so it waits for at least one such timeout.
     pub(super) fn silence(&self) -> BoxFuture<'static, RpcError> {
         let Group { env, node_leases, timing, .. } = &*self.group;
         let (env, detector) = (Arc::clone(env), Arc::clone(&node_leases.detector));
@@ -100,7 +100,8 @@ impl Connection {
         Ok((outgoing, incoming))
     }
 
-    /// Sends the chunks that the follower does not have yet, and waits until it has installed the snapshot.
+    /// Sends the chunks that the follower does not have yet, and waits until it has installed the
+    /// snapshot.
     pub(super) async fn send_snapshot(
         &self,
         vote: Vote,

@@ -20,8 +20,8 @@ use super::types::RaftTypes;
 /// The least time between two elections that the replicas of one node start.
 const PACE: Duration = Duration::from_millis(1);
 
-/// Makes a node's replicas start their elections one at a time. Otherwise the failure of a peer that
-/// led a thousand groups would delay this node's own heartbeats.
+/// Makes a node's replicas start their elections one at a time. If a peer that led a thousand
+/// groups fails, a thousand simultaneous elections would delay this node's heartbeats.
 pub(super) type ElectionQueue = tokio::sync::Mutex<()>;
 
 /// Campaigns at random intervals until the replica has a live leader, or the node has stopped.
@@ -31,9 +31,11 @@ pub(super) async fn campaign_until_led(queue: Weak<ElectionQueue>, replica: Repl
     let mut rng = group.env.fork_rng();
     let mut pause = match role {
         _ if instance.is_sole_voter() => Duration::ZERO,
-        // A new replica waits a whole election timeout, because the group may have a leader.
+        // The group may have a leader that this replica has not heard from yet, so wait a whole
+        // election timeout.
         Role::Leaderless => rng.random_range(shortest..longest),
-        // The timeout has passed already. A short random delay avoids a split vote.
+        // The failure detector has already given up on the leader. Wait only a short random time,
+        // to avoid a split vote.
         _ => rng.random_range(Duration::ZERO..shortest / 2),
     };
     loop {
@@ -82,8 +84,8 @@ pub(super) async fn on_vote(
     }
     let Candidacy { mut request, epoch, relinquished, .. } = candidacy;
     if let Some(notice) = relinquished {
-        // The candidate's request may overtake the old leader's announcement of the transfer, so
-        // record here too that the old leader has given up its lease.
+        // In a leadership transfer, this request may arrive before the old leader's announcement
+        // that it has given up its lease. The candidate therefore forwards that notice.
         group.lease.on_relinquished(notice);
     }
     let (term, is_transfer) = (request.vote.leader_id.term, request.leadership_transfer);
@@ -98,16 +100,17 @@ pub(super) async fn on_vote(
     }
     let _in_order = group.lease.serialize_support().await;
     let (response, prior) = group.lease.vote(instance, candidate, request).await?;
-    // Promise to support the candidate's lease only in a leadership transfer, where it has no
-    // rivals. Withdrawing the promise from a losing candidate would interrupt the leases of all
-    // leaders on that candidate's node.
+    // Promise to support the candidate's leader lease only in a leadership transfer, where the
+    // candidate has no rivals. If the candidate lost, this voter would have to withdraw the
+    // promise, which interrupts the leases of all leaders on the candidate's node (`raft::lease`).
     let promise = (is_transfer && response.vote_granted)
         .then(|| group.lease.bind_and_promise(candidate, epoch, term))
         .flatten();
     Ok(Ballot { response, prior, promise })
 }
 
-/// Whether a candidate may lack an entry that this replica acknowledged before it was removed or rebuilt.
+/// Whether the candidate may lack an entry that this replica once acknowledged, and then lost by
+/// being removed or rebuilt. The *floor* is the last such entry (`raft::rebuild`).
 fn is_below_floor(candidacy: &Candidacy, replica: &Replica) -> bool {
     let lacks_floor = replica.instance.may_lack_floor
         && replica.applied() == 0
@@ -116,9 +119,11 @@ fn is_below_floor(candidacy: &Candidacy, replica: &Replica) -> bool {
         || lacks_floor && candidacy.configuration < replica.group.machine.configuration()
 }
 
-/// Decides on a candidate's request. A replica with a live leader refuses, so that the leader is
-/// not disrupted. A leader that has lost its quorum, or is transferring leadership, approves.
-/// `None` leaves the decision to openraft.
+/// Checks a vote or pre-vote request against the current leader. Returns a refusal if that leader
+/// is alive, so that it is not disrupted, unless the candidate has seen a later term. A leader
+/// counts itself as alive while it has a quorum and is not transferring leadership. Without a
+/// refusal, a leader returns an approval, and any other replica returns `None` to let openraft
+/// decide.
 async fn check_leader(
     replica: &Replica,
     candidate: NodeId,
@@ -135,10 +140,11 @@ async fn check_leader(
             group.lease.transfer_target(term).is_none() && group.liveness.has_quorum(&followers)
         }
     };
-    // A candidate that has seen a later term cannot follow the current leader, so it is not refused.
+    // A candidate that has seen a later term cannot follow the current leader, so it is not
+    // refused.
     let has_later_term = request.vote.leader_id.term > vote.leader_id.term + 1;
     if has_live_leader && !has_later_term {
-        // If this is the leader, make it send the candidate another heartbeat, which ends the
+        // If this replica is the leader, send the candidate another heartbeat, which ends the
         // candidate's campaign.
         group.liveness.forget_acknowledged(candidate);
         return Some(VoteResponse::new(vote, None, false));

@@ -1,5 +1,7 @@
 //! The node's failure detector: the [`Liveness`] state machine with a clock, shared by all groups.
-//! `raft::liveness` defines node epochs and group heartbeats.
+//!
+//! A node's *epoch* changes when the node restarts or gives up all its leader leases. A *group
+//! heartbeat* is a leader's empty append that carries this epoch. See `raft::liveness`.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,7 +14,7 @@ use super::liveness::{Contact, Epoch, Fortification, Liveness, Role};
 use super::mutex::lock;
 use super::timing::Timing;
 
-/// Knows the node's own epoch, and which other nodes are alive in which epochs.
+/// Tracks this node's epoch, and each peer's liveness and epoch.
 #[derive(Debug)]
 pub(super) struct FailureDetector {
     pub(super) node: NodeId,
@@ -38,8 +40,8 @@ impl FailureDetector {
         if node == self.node { Some(self.epoch()) } else { lock(&self.liveness).epoch_of(node) }
     }
 
-    /// Starts a new epoch, unless `epoch` has ended already. `reset` runs with the new epoch before
-    /// any other thread can see it.
+    /// Starts a new epoch, unless `epoch` has ended already. Calls `reset` with the new epoch
+    /// before any other thread can see that epoch.
     pub(super) fn end_epoch(&self, epoch: Epoch, reset: impl FnOnce(Epoch)) {
         let mut liveness = lock(&self.liveness);
         if liveness.epoch() == epoch {
@@ -55,14 +57,15 @@ impl FailureDetector {
 
     pub(super) fn on_response(&self, from: NodeId, epoch: Epoch) {
         if lock(&self.liveness).on_response(self.env.moment(), from, epoch) {
-            // The peer is reachable again, so wake the heartbeat task. Local leaders must send the
-            // peer group heartbeats before its support counts towards their leases.
+            // The peer has become reachable or changed its epoch, so wake the heartbeat task. The
+            // peer counts towards a local leader's lease only after it has acknowledged that
+            // leader's group heartbeat.
             self.heartbeat_due.notify_one();
         }
     }
 
-    /// Identifies the peer's current unbroken period of responding to heartbeats; `None` if it is
-    /// unreachable.
+    /// An ID that stays the same while the peer responds to heartbeats without a gap and in one
+    /// epoch. `None` if the peer is unreachable.
     pub(super) fn contact(&self, peer: NodeId) -> Option<Contact> {
         lock(&self.liveness).contact(self.env.moment(), peer)
     }
@@ -72,7 +75,8 @@ impl FailureDetector {
         lock(&self.liveness).stable_for(self.env.moment(), peer)
     }
 
-    /// Whether a replica with this role, and this last group heartbeat, has no live leader.
+    /// Whether a replica in `role` has no live leader. `last` is the last group heartbeat that the
+    /// replica has received.
     pub(super) fn needs_election(&self, role: Role, last: Option<Fortification>) -> bool {
         lock(&self.liveness).needs_election(self.env.moment(), role, last)
     }

@@ -1,7 +1,8 @@
 //! Replaces the voters of a group that has permanently lost its majority.
 //!
-//! This is outside Raft's guarantees: entries that only the lost voters had are gone, and uncommitted
-//! ones of this replica take effect. The lost voters must never take part again.
+//! Raft's guarantees do not cover this operation. Entries that only the lost voters had are gone,
+//! and the chosen survivor's uncommitted entries become committed. The lost voters must never
+//! rejoin the group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -22,11 +23,13 @@ use crate::state_machine::Position;
 pub struct LogSummary {
     /// The highest term that the replica has seen.
     pub term: u64,
-    /// Its last entry; `None` if it waits for a snapshot.
+    /// The replica's last entry, or `None` if the replica is waiting for its first snapshot.
     pub last: Option<Position>,
-    /// The last entry that it may have acknowledged before it was removed or rebuilt.
+    /// If the replica was once removed or rebuilt: the last entry that it may have acknowledged
+    /// before then (`raft::rebuild`).
     pub floor: Option<Position>,
-    /// The voters of each configuration that is in force.
+    /// The voters of each configuration in force. There are two configurations during joint
+    /// consensus.
     pub voters: Vec<Vec<NodeId>>,
 }
 
@@ -41,8 +44,8 @@ impl Replica {
         Ok(LogSummary { term: self.status().term, last, floor, voters: self.instance.voters() })
     }
 
-    /// Makes this replica the only voter, and `learners` the other members. `term` must exceed that of
-    /// every surviving replica.
+    /// Makes this replica the only voter, and `learners` the other members. `term` must exceed that
+    /// of every surviving replica.
     ///
     /// # Errors
     /// When the replica has stopped, has no log, or has seen a later term.

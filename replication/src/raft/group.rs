@@ -15,8 +15,8 @@ use super::vote_cache::VoteCache;
 use crate::net::Transport;
 use crate::state_machine::StateMachine;
 
-/// A replica's shared state. It excludes the openraft instance, because that instance refers to
-/// this struct.
+/// A replica's shared state. The openraft instance refers to this struct, so storing the instance
+/// here would create a reference cycle.
 #[derive(Debug)]
 pub(super) struct Group {
     pub(super) id: TabletId,

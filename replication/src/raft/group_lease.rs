@@ -1,8 +1,9 @@
 //! One replica's part in the [lease](super::lease) of its group, as a voter and as the leader.
 //!
-//! A leader has its lease while a majority of voters *support* it: they have acknowledged it, and
-//! their nodes have *promised* to back the leaders on its node until some time. Both hold for only
-//! one liveness *epoch* of the leader's node (`raft::liveness`).
+//! A leader has its lease while a majority of voters *support* it. A voter supports a leader if the
+//! voter has acknowledged that leader, and the voter's node has *promised* to back all leaders on
+//! the leader's node until a given time. The acknowledgement and the promise hold for only one
+//! liveness *epoch* of the leader's node (`raft::liveness`).
 //!
 //! [`GroupLease::reserve`] is the only check of whether the lease may be used.
 
@@ -37,11 +38,11 @@ pub(super) struct GroupLease {
 
 #[derive(Debug, Default)]
 struct State {
-    /// As a voter: the leader that it supports.
+    /// As a voter: the leader that this replica supports.
     binding: Binding,
     /// As a voter: the last lease that a leader gave up before its expiry.
     relinquished: Option<Relinquished>,
-    /// As a candidate: its term, and the earlier leases that its voters have reported.
+    /// As a candidate: the election's term, and the voters' bounds on earlier leaders' leases.
     prior: (u64, PriorLeases),
     /// As the leader: whether it is serving, and its highest timestamp.
     tenure: Tenure,
@@ -55,8 +56,8 @@ struct State {
 }
 
 impl GroupLease {
-    /// Creates the lease state. The replica of a group that was split from `parent` supports the
-    /// parent's leader, and assigns timestamps above the parent's.
+    /// Creates the lease state. If the group was split from `parent`, the new replica starts out
+    /// supporting the parent's leader, and assigns only timestamps above the parent's.
     pub(super) fn new(group: TabletId, leases: Arc<NodeLeases>, parent: Option<&Self>) -> Self {
         let mut state = State::default();
         if let Some(parent) = parent.map(|parent| lock(&parent.state)) {
@@ -67,9 +68,10 @@ impl GroupLease {
         Self { group, node, leases, state: state.into(), support_order: ().into() }
     }
 
-    /// Returns the guard to hold while Raft handles a heartbeat or a vote request, and until this
-    /// voter's support has changed to match. Without it, a heartbeat that Raft accepted just before a
-    /// vote could restore the support for the old leader after that vote.
+    /// Makes this voter's support change in the order in which Raft handles heartbeats and vote
+    /// requests. Hold the guard from before the call to Raft until the support is updated.
+    /// Otherwise a heartbeat that Raft accepted just before a vote could restore the support for
+    /// the old leader after that vote.
     pub(super) async fn serialize_support(&self) -> tokio::sync::MutexGuard<'_, ()> {
         self.support_order.lock().await
     }
@@ -79,7 +81,7 @@ impl GroupLease {
         self.leases.with_made(|promises| change(&mut lock(&self.state), promises))
     }
 
-    /// Makes this voter support the lease of a leader whose group heartbeat it has received.
+    /// Makes this voter support the lease of `leader`, whose node is in `epoch`.
     pub(super) fn bind(&self, leader: NodeId, epoch: Epoch, term: u64) {
         self.update(|state, promises| state.binding.bind(promises, leader, epoch, term));
     }
@@ -96,8 +98,9 @@ impl GroupLease {
         })
     }
 
-    /// Passes another replica's vote request to Raft. Also returns the earlier leases, which the
-    /// candidate must wait out if it wins. The caller holds [`Self::serialize_support`].
+    /// Passes another replica's vote request to Raft. Returns Raft's response, and bounds on the
+    /// earlier leases that the candidate must wait out if it wins. The caller must hold
+    /// [`Self::serialize_support`].
     pub(super) async fn vote(
         &self,
         instance: &Instance,
@@ -113,9 +116,9 @@ impl GroupLease {
         Ok((response, prior))
     }
 
-    /// Stops supporting the lease of any leader other than `candidate`, also if this replica is
-    /// that leader. Returns upper bounds on the earlier leases' ends and timestamps, and the token
-    /// for [`Self::resume`].
+    /// Stops supporting the lease of any leader other than `candidate`. If this replica is such a
+    /// leader, it also stops serving. Returns upper bounds on the earlier leases' ends and
+    /// timestamps, and the token for [`Self::resume`].
     fn withdraw_support(&self, instance: &Instance, candidate: NodeId) -> (PriorLeases, u64) {
         let epoch = self.leases.detector.epoch_of(candidate);
         self.update(|State { binding, tenure, .. }, promises| {
@@ -123,7 +126,8 @@ impl GroupLease {
                 let highest = tenure.relinquish(instance.leader_term());
                 self.leases.detector.env.ceases(self.group.get(), self.node.get());
                 if binding.leader().is_some_and(|(node, _)| node == self.node) {
-                    // The local leader has just stopped, so the candidate need not wait for its lease.
+                    // This replica held the lease and has just stopped serving, so the candidate
+                    // need not wait for the lease to expire.
                     binding.release_own(highest);
                 }
             }
@@ -131,7 +135,9 @@ impl GroupLease {
         })
     }
 
-    /// Lets the leader serve again after it has refused a vote, unless it is transferring leadership.
+    /// Lets a leader serve again after it has stopped for a vote request that Raft then refused.
+    /// `suspension` is the token from `withdraw_support`. Does nothing during a leadership
+    /// transfer.
     fn resume(&self, instance: &Instance, suspension: u64) {
         let Some(term) = instance.leader_term() else { return };
         let epoch = self.leases.detector.epoch();
@@ -144,7 +150,8 @@ impl GroupLease {
         });
     }
 
-    /// Records that a leader has relinquished its lease, so its successor need not wait for the expiry.
+    /// Records that a leader has relinquished its lease, so its successor need not wait for the
+    /// expiry.
     pub(super) fn on_relinquished(&self, notice: Relinquished) {
         let mut state = lock(&self.state);
         state.binding.release(notice.leader, notice.term, notice.highest_reserved);
@@ -177,14 +184,14 @@ impl GroupLease {
         }
     }
 
-    /// Records that a voter supports this leader, so that its node's lease promises count for this
-    /// group.
+    /// Records that `voter` has acknowledged this leader, so that lease promises from the voter's
+    /// node count for this group.
     pub(super) fn add_supporter(&self, voter: NodeId, life: Incarnation, term: u64, epoch: Epoch) {
         lock(&self.state).supporters.insert(voter, ((term, epoch), life));
     }
 
-    /// Waits until all earlier leases have expired, and lets the newly elected leader serve. Returns
-    /// the timestamp above which it must assign its own.
+    /// Waits until all earlier leases have expired, and lets the newly elected leader serve. The
+    /// leader must assign only timestamps above the returned one.
     pub(super) async fn acquire(&self, instance: &Instance, term: u64) -> Timestamp {
         let NodeLeases { detector, clock, .. } = &*self.leases;
         // Send the node's heartbeats now, because they request the lease promises. A node that has
@@ -219,7 +226,8 @@ impl GroupLease {
         }
     }
 
-    /// The time until which a majority of every current and next configuration supports this leader.
+    /// The end of the lease, or `None` if there is no lease. The leader needs the support of a
+    /// majority in each current configuration, and in `next_voters` if that is set.
     fn expiry(&self, instance: &Instance, term: u64) -> Option<Timestamp> {
         let (epoch, configs) = (self.leases.detector.epoch(), instance.voters());
         self.leases.with_received(|received| {
@@ -234,7 +242,8 @@ impl GroupLease {
     }
 
     /// Reserves the timestamps up to `at` for the leader of `term`, and returns the lease's expiry.
-    /// Returns `None` unless that leader is serving, and both `at` and `TT.now().latest` precede the expiry.
+    /// Returns `None` unless that leader is serving, and both `at` and `TT.now().latest` precede
+    /// the expiry.
     pub(super) fn reserve(
         &self,
         instance: &Instance,

@@ -39,7 +39,7 @@ struct State {
     confirmations: usize,
 }
 
-/// What a follower knows once it has acknowledged a group heartbeat.
+/// The leader's record of a group heartbeat, used to decide whether the follower needs another.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SentHeartbeat {
     term: u64,
@@ -69,8 +69,8 @@ impl GroupLiveness {
         lock(&self.state).fortification = Some(fortification);
     }
 
-    /// Stops treating the leader of a term as alive, because it is transferring leadership. If the
-    /// transfer fails, this replica then starts an election.
+    /// Stops treating the leader of `term` as alive, because that leader is transferring
+    /// leadership. If the transfer fails, this replica therefore starts an election.
     pub(super) fn defortify(&self, term: u64) {
         lock(&self.state).fortification.take_if(|it| it.term == term);
     }
@@ -97,8 +97,8 @@ impl GroupLiveness {
         (reachable + 1) * 2 > voters.count() + 1
     }
 
-    /// Updates [`Self::is_isolated`]. A new leader is exempt for `grace`, because a majority has
-    /// just elected it and its node may not have exchanged heartbeats with those voters yet.
+    /// Updates [`Self::is_isolated`]. A leader does not count as isolated until `grace` after its
+    /// election: a majority has just voted for it, but may not have answered a node heartbeat yet.
     pub(super) fn check_quorum(&self, role: Role, followers: &[Follower], grace: Duration) {
         let (now, has_quorum) = (self.detector.env.moment(), self.has_quorum(followers));
         let mut state = lock(&self.state);
@@ -118,7 +118,8 @@ impl GroupLiveness {
         Confirming(self)
     }
 
-    /// Describes a group heartbeat that is sent now. Returns `None` if the follower is unreachable.
+    /// Builds the record of a group heartbeat that is about to be sent, for `on_acknowledged`.
+    /// Returns `None` if the follower is unreachable.
     pub(super) fn heartbeat(&self, to: NodeId, term: u64, index: u64) -> Option<SentHeartbeat> {
         let (at, contact) = (self.detector.env.moment(), self.detector.contact(to)?);
         Some(SentHeartbeat { term, epoch: self.detector.epoch(), contact, index, at })
@@ -137,8 +138,9 @@ impl GroupLiveness {
         lock(&self.state).acknowledged.get(&follower).copied()
     }
 
-    /// Whether a caller is waiting for a majority to confirm this leader, or a group heartbeat
-    /// would tell a reachable follower anything new.
+    /// Whether the leader should send a group heartbeat. It should if a caller is waiting for a
+    /// majority to confirm the leadership, if a reachable follower would learn something new, or if
+    /// openraft's own lease (`OPENRAFT_LEASE`) is due for renewal.
     pub(super) fn needs_heartbeat(&self, followers: &[Follower], term: u64, applied: u64) -> bool {
         let is_outdated = |follower: &Follower| {
             let Some(next) = self.heartbeat(follower.node, term, applied) else { return false };

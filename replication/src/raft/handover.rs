@@ -6,8 +6,9 @@
 //! leader's first entry, which commits the earlier ones. If the target already has the whole log,
 //! *early votes* reduce that to one:
 //!
-//! 1. The old leader stops at an entry `L` and relinquishes its lease. It tells *all* members the
-//!    target, its highest timestamp, and whether the target is known to have `L`.
+//! 1. The old leader stops appending and relinquishes its lease. Call its last entry `L`. It
+//!    announces to *all* members which node is the target, the highest timestamp reserved under the
+//!    lease, and whether the target is known to have `L`.
 //! 2. Each voter that has `L` durably, as a follower of the old leader, votes for the target in the
 //!    next term without being asked. The old leader does so too, once it has applied `L` and has
 //!    thereby answered its clients. Each vote carries the voter's promise to support the new
@@ -26,10 +27,10 @@
 //!
 //! # Caveats
 //!
-//! * Under load the target has nearly always one unacknowledged entry, so there are no early votes.
-//! * A target that does not get a majority of early votes in time asks for votes as in Raft. That is
-//!   always the case during joint consensus.
-//! * If the target fails, its voters start an ordinary election a little later.
+//! * Under load, the target has nearly always yet to acknowledge `L`, so there are no early votes.
+//! * A target that does not get a majority of early votes in time asks for votes as in Raft. That
+//!   is always the case during joint consensus.
+//! * If the target fails, the other voters start an ordinary election a little later.
 
 use std::sync::{Arc, Mutex};
 
@@ -85,13 +86,15 @@ impl Handover {
         let _ = wait.metrics(is_done, "the new leader has the log").await;
     }
 
-    /// Step 1: starts a transfer, or repeats its messages. The lease is relinquished when they are sent.
+    /// Step 1: starts a transfer, or repeats the announcement of one. The leader relinquishes its
+    /// lease later, when `Connection::transfer_leader` sends the announcement.
     pub(super) async fn transfer(self: &Arc<Self>, to: NodeId) {
         let Self { group, instance, .. } = &**self;
         let Some(term) = instance.leader_term() else { return };
 
-        // Refuse a target that is not a voter, and step down if the transfer to it has begun.
-        // openraft would accept such a target, and refuse writes for the rest of the term.
+        // Refuse a target that is not a voter: openraft would accept it, and then refuse writes for
+        // the rest of the term. If a transfer to that target has already begun, step down to end
+        // the term.
         if !instance.voters().last().is_some_and(|voters| voters.contains(&to)) {
             if group.lease.transfer_target(term) == Some(to) {
                 instance.step_down(term).await;
@@ -191,7 +194,7 @@ impl Handover {
         self.group.votes.add_early(voter, vote);
     }
 
-    /// Step 3: the target collects the early votes, if there are to be any, and campaigns.
+    /// Step 3: the target waits for early votes if `vote_early` is set, and then campaigns.
     async fn take_over(&self, request: TransferLeaderRequest<RaftTypes>, vote_early: bool) {
         let Self { group, instance, .. } = self;
         let from = *request.from_leader();
@@ -213,7 +216,8 @@ impl Handover {
         }
     }
 
-    /// Waits for a majority of early votes, and then marks the old leader's last entry as committed.
+    /// Waits for a majority of early votes, and then marks the old leader's last entry as
+    /// committed.
     async fn commit_by_early_votes(&self, from: Vote, last: LogId) {
         let Self { group, instance, .. } = self;
         let Some(members) = self.membership_unless_joint().await else { return };
@@ -241,9 +245,11 @@ impl Handover {
         was_in_progress
     }
 
-    /// Completes an election: lets openraft use the cached votes, and then discards them. Returns
-    /// true if early votes won the term and all earlier entries are applied. Otherwise a majority
-    /// must still confirm that this replica is the leader.
+    /// Completes an election that this replica has won. Waits until openraft has learned the
+    /// voters' log positions from the cached votes (`raft::vote_cache`), and then closes the cache.
+    ///
+    /// Returns true if the replica won through early votes and has applied all entries of earlier
+    /// terms. On false, a majority must still confirm the leadership before the replica serves.
     pub(super) async fn finish_election(&self, term: u64) -> Result<bool, WaitError> {
         let Self { group, instance, .. } = self;
         let voters = group.votes.voters(term);
@@ -269,8 +275,9 @@ impl Handover {
         Ok(applied.wait_until(|at| at.is_some_and(|at| at.index >= last)).await.is_ok())
     }
 
-    /// Waits until the durable log ends with `last`, under the leader `from`. Returns false if that
-    /// takes longer than a heartbeat interval, or if the replica sees a later term.
+    /// Waits until this replica's durable log ends with `last` while the replica still follows the
+    /// leader `from`. Returns false after a heartbeat interval, or if the replica has seen a later
+    /// term or entry.
     async fn await_durable(&self, from: Vote, last: LogId) -> bool {
         let mut progress = self.instance.raft.watch_log_progress();
         let durable = progress.wait_until(|at| {

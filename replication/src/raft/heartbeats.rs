@@ -1,10 +1,12 @@
 //! Coalesced heartbeats: the periodic tasks that drive failure detection, leases and elections.
 //!
-//! Once per interval, a node sends one *node heartbeat* to each node that follows any of its
-//! leaders. It carries the sender's liveness *epoch* (`raft::liveness`), and asks for a *promise*
-//! to support the sender's leader leases for some time (`raft::lease`). A second task polls every
-//! replica for work that is due. A poll costs a few hundred nanoseconds per replica, and depends on
-//! no event that could be missed. Heartbeats never wait for the polling.
+//! Once per interval, a node sends one *node heartbeat* to each peer that hosts a follower of a
+//! local leader. The heartbeat carries the sender's liveness *epoch* (`raft::liveness`), and asks
+//! for a *promise* to support the sender's leader leases for some time (`raft::lease`).
+//!
+//! A second task polls every replica for work that is due, such as an election. Polling costs a few
+//! hundred nanoseconds per replica and, unlike notifications, cannot miss an event. The periodic
+//! heartbeats never wait for the polling.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -58,13 +60,13 @@ struct Heartbeat {
     until: Timestamp,
 }
 
-/// Shows that the receiver of a heartbeat is alive.
+/// The response to a node heartbeat, with the responding node's own epoch and incarnation.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct Response {
     epoch: Epoch,
     incarnation: Incarnation,
-    /// The end of the lease promise, or `None` if the receiver has withdrawn its support for the
-    /// sender's epoch.
+    /// The end of the lease promise, or `None` if the responding node has withdrawn its support for
+    /// the epoch in the heartbeat.
     promised: Option<Timestamp>,
 }
 
@@ -79,7 +81,9 @@ impl Heartbeats {
         Self { env, transport, timing, replicas, leases, followers, elections }
     }
 
-    /// Polls the replicas once per interval, and whenever a heartbeat is requested early.
+    /// Polls the replicas once per interval, and whenever `heartbeat_due` is notified. After a
+    /// poll, sends a node heartbeat to each new follower node, or to all follower nodes if
+    /// notified.
     pub(super) async fn poll_loop(this: Weak<Self>) {
         let mut is_requested = false;
         while let Some(this) = this.upgrade() {

@@ -46,7 +46,8 @@ pub struct Host {
     transport: Arc<dyn Transport>,
     peers: Arc<PeerStreams>,
     timing: Timing,
-    /// Locked exclusively for a change that involves several groups, such as a split.
+    /// Replicas hold this lock shared while they apply entries. A change that involves several
+    /// groups, such as a split, holds it exclusively.
     applying: Arc<RwLock<()>>,
     replicas: Arc<Replicas>,
     leases: Arc<NodeLeases>,
@@ -55,7 +56,7 @@ pub struct Host {
     watchdog: Watchdog,
 }
 
-/// Watches a replica: reports the elections that it wins, and reports a failure if its Raft
+/// Reports each election that the replica wins. Notifies the watchdog if the replica's Raft
 /// instance stops unexpectedly.
 async fn watch(replica: Replica, replicas: Weak<Replicas>, watchdog: Watchdog) {
     let mut metrics = replica.instance.raft.server_metrics();
@@ -162,8 +163,8 @@ impl Host {
         if self.storage.logs.bounds(group).is_some()
             && self.storage.file_size(StorageFile::Log) > Some(2 * IDLE_BYTES)
         {
-            // The sizes of the entries from before the start are not known, so count this log as
-            // large enough to be purged soon.
+            // The node's log file is large, and this group's share of it is unknown after a
+            // restart. Count the group's log as large enough to be purged soon.
             shared.applied.add_log_bytes(IDLE_BYTES + 1);
         }
         let adapter =
@@ -223,7 +224,7 @@ impl Host {
         change()
     }
 
-    /// Waits until everything that was applied or recorded so far is durable.
+    /// Waits until all writes to the data file so far, including applied entries, are durable.
     ///
     /// # Errors
     /// When the data file can't be written.
@@ -243,8 +244,9 @@ impl Host {
         lock(&self.replicas).values().cloned().collect()
     }
 
-    /// Stops a replica if it is open, and keeps its stored state. `group_is_over` says that the
-    /// whole group ends, so that it needs no new leader.
+    /// Stops a replica if it is open, and keeps its stored state. Set `group_is_over` if the whole
+    /// group is being shut down permanently. A leader then does not prompt its followers to elect a
+    /// successor.
     pub async fn close(&self, group: TabletId, group_is_over: bool) {
         let replica = lock(&self.replicas).remove(&group);
         if let Some(replica) = replica {

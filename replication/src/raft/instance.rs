@@ -29,8 +29,8 @@ pub(super) struct Instance {
     /// is scaled for openraft's timers, which differ from the node's clock in a simulation
     /// (`Environment::tokio_millis`).
     pub(super) quorum_timeout: Duration,
-    /// The last entry that the replica may have acknowledged before it was removed or
-    /// [rebuilt](super::rebuild).
+    /// If the replica was once removed or [rebuilt](super::rebuild): the last entry that it may
+    /// have acknowledged before then. The replica votes for no candidate whose log ends earlier.
     pub(super) floor: Option<LogId>,
     /// Whether the replica may have been removed by an older version of Meridian, which did not
     /// record `floor`.
@@ -64,7 +64,8 @@ impl Instance {
         Some(self.leader_id()?.term)
     }
 
-    /// Waits until [`Self::leader_term`] differs from `seen`. Returns `None` if the instance stops.
+    /// Waits until [`Self::leader_term`] differs from `seen`, and returns the new value. The outer
+    /// `None` means that the instance has stopped.
     pub(super) async fn leadership_changed(&self, seen: Option<u64>) -> Option<Option<u64>> {
         let mut metrics = self.raft.server_metrics();
         loop {
@@ -116,8 +117,8 @@ impl Instance {
         last.await.map_err(io::Error::other)
     }
 
-    /// Whether the log again has every entry that the replica acknowledged before it was removed or
-    /// rebuilt, so that it may campaign.
+    /// Whether the replica may campaign. A replica that was removed or rebuilt must first catch up
+    /// to `floor`, the last entry that it may have acknowledged before.
     pub(super) async fn may_lead(&self) -> bool {
         self.floor.is_none() || self.last_log_id().await.is_ok_and(|last| last >= self.floor)
     }
@@ -140,8 +141,8 @@ impl Instance {
     }
 
     /// Ends [openraft's own lease](super::timing::OPENRAFT_LEASE), which would keep this follower
-    /// from campaigning and voting. openraft ends it early only for a leadership transfer, so this
-    /// feigns one.
+    /// from campaigning and voting. openraft ends that lease early only for a leadership transfer,
+    /// so this method fakes a transfer to a nonexistent node.
     pub(super) async fn end_openraft_lease(&self) {
         let request = TransferLeaderRequest::new(self.vote(), NO_NODE, None);
         let _ = self.raft.handle_transfer_leader(request).await;

@@ -1,18 +1,20 @@
-//! Leader leases in TrueTime, as pure state machines. No two replicas of a group serve as its leader at
-//! the same time, whatever Raft's timers do.
+//! Leader leases in TrueTime, as pure state machines. No two replicas of a group serve as its
+//! leader at the same time, whatever Raft's timers do.
 //!
-//! As in Spanner (Corbett et al., OSDI 2012, section 4.1.1 and appendix A), each voter *promises* to
-//! support no other leader for some time, and a leader serves only while the promises of a majority
-//! hold. There are three differences:
+//! As in Spanner (Corbett et al., OSDI 2012, section 4.1.1 and appendix A), each voter *promises*
+//! to support no other leader for some time, and a leader serves only while the promises of a
+//! majority hold. There are three differences:
 //!
-//! * A promise ends at a TrueTime timestamp that the leader names, not some time after its receipt.
+//! * A promise ends at a TrueTime timestamp that the leader requests. In Spanner, it ends a fixed
+//!   time after the voter grants it.
 //! * Nodes make promises to each other for all their groups at once, as CockroachDB's stores do. A
 //!   promise is for one *epoch* of the receiving node: a number that changes when that node
 //!   restarts or gives up all its leases (`raft::liveness`). The promise counts in each group where
 //!   the promising node's voter is *bound* to a leader on the receiving node. A voter becomes bound
 //!   by acknowledging that leader's *group heartbeat*, an empty append that names the epoch.
-//! * A promise does not prevent a vote. As in `YugabyteDB`, the vote reports when the promise ends, and
-//!   the new leader waits until then. An election can therefore finish before the old lease does.
+//! * A promise does not prevent a vote. As in `YugabyteDB`, the vote reports when the promise ends,
+//!   and the new leader waits until then. An election can therefore finish before the old lease
+//!   does.
 //!
 //! # Guarantees
 //!
@@ -33,9 +35,9 @@
 //! # Caveats
 //!
 //! * If a clock exceeds its declared uncertainty, leases can overlap.
-//! * A withdrawal in one group ends the voter's promises for the whole epoch of the leader's node.
-//!   That node then starts a new epoch, and none of the groups that it leads has a lease for one
-//!   round trip.
+//! * When a voter withdraws in one group, its node refuses all further promises for the current
+//!   epoch of the leader's node. The leader's node then starts a new epoch, and all groups that it
+//!   leads are without a lease for one round trip.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -85,7 +87,7 @@ impl Promises {
         self.length = length;
     }
 
-    /// Whether all promises made so far end within the current maximum length from now.
+    /// Whether all promises made so far end by `now.earliest + self.length`.
     #[must_use]
     pub fn are_within_length(&self, now: TtInterval) -> bool {
         let last =
@@ -93,9 +95,9 @@ impl Promises {
         last <= now.earliest.plus(self.length)
     }
 
-    /// Promises to support the leaders of `node` in `epoch` until the given time, or for one lease
-    /// length if that is shorter. Returns the end of the promise, or `None` if the support for that
-    /// epoch was withdrawn.
+    /// Promises to support the leaders on `node` in `epoch` up to `until`, capped at
+    /// `now.earliest + self.length`. Never shortens an earlier promise. Returns the end of the
+    /// promise, or `None` if the support for that epoch was withdrawn.
     pub fn promise(
         &mut self,
         now: TtInterval,
@@ -114,7 +116,7 @@ impl Promises {
         Some(promise.until)
     }
 
-    /// Refuses all further promises for an epoch of a node, and returns the end of the last one.
+    /// Refuses all further promises to `node` in `epoch`. Returns the end of the last promise made.
     fn end(&mut self, node: NodeId, epoch: Epoch) -> Timestamp {
         // The refusal is recorded even if there is no promise yet, because a request may be in
         // flight.
@@ -149,7 +151,7 @@ impl PriorLeases {
         Self { until, taken: until }
     }
 
-    /// The bounds that cover both reports.
+    /// Combines two reports by taking the maximum of each bound.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self { until: self.until.max(other.until), taken: self.taken.max(other.taken) }
@@ -215,7 +217,8 @@ impl Binding {
         }
     }
 
-    /// [`Binding::release`] for a leader that is this replica itself.
+    /// Like [`Binding::release`], but without checking the node and term. For use when this replica
+    /// is itself the supported leader.
     pub fn release_own(&mut self, taken: Timestamp) {
         self.to = None;
         self.prior = self.prior.and(PriorLeases { until: Timestamp::MIN, taken });
@@ -261,9 +264,11 @@ impl ReceivedPromises {
     }
 
     /// The end of a lease: the time until which a majority of `voters` has promised support. `None`
-    /// without a majority. `bound` gives the incarnation (the run between two restarts) in which
-    /// each voter's node acknowledged this leader, and promises from other incarnations are
-    /// ignored.
+    /// without a majority.
+    ///
+    /// `bound(voter)` returns the incarnation of the voter's node at the time when the voter
+    /// acknowledged this leader. Only a promise from that incarnation counts, because a restarted
+    /// voter has forgotten the leader.
     pub fn lease(
         &self,
         voters: &[NodeId],
@@ -305,8 +310,9 @@ impl Default for Tenure {
 }
 
 impl Tenure {
-    /// Starts serving `term`. Returns the timestamp above which the leader must assign its own: the
-    /// greater of `above` and this replica's highest one.
+    /// Starts serving `term`, unless its lease was already relinquished. Raises the highest
+    /// reserved timestamp to at least `above`, and returns it. The leader must assign only greater
+    /// timestamps. Changes nothing if `term` or a later term has already begun.
     pub fn begin(&mut self, term: u64, above: Timestamp) -> Timestamp {
         if term > self.term {
             (self.term, self.is_serving) = (term, term > self.relinquished_term);
@@ -358,9 +364,10 @@ impl Tenure {
         self.relinquish_count
     }
 
-    /// Undoes [`Tenure::relinquish`] after this replica has refused the vote request for which it
-    /// gave up its lease. Does nothing if the lease was relinquished again since `relinquish_count`
-    /// was read. Returns whether the leader is serving again.
+    /// Undoes [`Tenure::relinquish`]. A leader gives up its lease before Raft handles a vote
+    /// request, and calls this method if Raft refuses the vote. Does nothing if the lease was
+    /// relinquished again since `relinquish_count` was read. Returns whether the leader is serving
+    /// again.
     pub fn resume(&mut self, term: u64, relinquish_count: u64) -> bool {
         if self.relinquish_count != relinquish_count {
             return false;

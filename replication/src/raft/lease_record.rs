@@ -1,10 +1,10 @@
 //! The durable record of how long a node's lease promises may be.
 //!
 //! A *promise* supports the leader leases of a node until a given time. A restarted node has
-//! forgotten its promises and must assume the longest that it can have made (`raft::lease`). The
-//! lease length changes with the clock uncertainty and with the configuration, so the node keeps an
-//! upper bound on disk. It raises the bound durably *before* it makes a longer promise, and lowers
-//! it only *after* the longer promises have run out.
+//! forgotten its promises, so it must assume that they had the maximum length (`raft::lease`). The
+//! lease length changes with the clock uncertainty and with the node's settings, so the node keeps
+//! an upper bound on disk. The node raises the bound durably *before* it makes a longer promise,
+//! and lowers the bound only *after* the longer promises have run out.
 
 use std::io;
 use std::time::Duration;
@@ -21,8 +21,8 @@ use crate::uncertainty::Uncertainty;
 
 const NAME: &[u8] = b"lease-length";
 
-/// A warning is logged if the wait for leases from before a restart exceeds the usual one by this
-/// much.
+/// After a restart, the node logs a warning if the wait for its earlier promises to expire exceeds
+/// the configured lease length plus `NOTICEABLE`.
 const NOTICEABLE: Duration = Duration::from_secs(2);
 
 /// The stored upper bound on the length of this node's lease promises.
@@ -52,8 +52,9 @@ impl LeaseRecord {
         Self { data, bound, before_restart: ran_before.then_some(longest) }
     }
 
-    /// The node's initial promise state. After a restart, request timeouts are extended to cover
-    /// the wait until its earlier promises have expired.
+    /// Returns the node's initial promise state. After a restart, also tells `uncertainty` to
+    /// extend request timeouts, because new leaders must wait for the node's earlier promises to
+    /// expire.
     pub(crate) fn promises(
         &self,
         now: TtInterval,
@@ -81,7 +82,8 @@ impl LeaseRecord {
         promises
     }
 
-    /// Moves the recorded bound, and the limit of new promises, towards the current lease length.
+    /// Limits new promises to the current lease length, and stores that length as the bound. The
+    /// bound is reduced only once the longer promises have run out.
     pub(super) async fn adapt(&mut self, leases: &NodeLeases) -> io::Result<()> {
         let length = leases.length();
         if length > self.bound {

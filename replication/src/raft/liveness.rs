@@ -1,31 +1,31 @@
 //! Failure detection for all groups at once, as a pure state machine.
 //!
-//! In Raft each group has its own heartbeats. A thousand tablets on three nodes would send thousands of
-//! messages per second that all say that a node is alive. Here each pair of nodes exchanges one *node
-//! heartbeat* per interval, and a group holds no election while its leader's node is alive.
-//! CockroachDB's store liveness and leader fortification have the same purpose. This replaces only
-//! Raft's election timers; terms, votes, pre-votes and logs are openraft's.
+//! In Raft each group has its own heartbeats. A thousand tablets on three nodes would send
+//! thousands of messages per second that all say that a node is alive. Here each pair of nodes
+//! exchanges one *node heartbeat* per interval, and a group holds no election while its leader's
+//! node is alive. CockroachDB's store liveness and leader fortification have the same purpose. This
+//! replaces only Raft's election timers; terms, votes, pre-votes and logs are openraft's.
 //!
 //! # Rules
 //!
-//! * A node has an *epoch*, which its heartbeats carry. It is drawn at random when the node starts.
-//!   It changes when the node closes a leader's replica whose group continues, or when it is
-//!   refused further support for its leader leases (`raft::lease`).
-//! * A leader *fortifies* itself with each follower: it sends a *group heartbeat*, an empty append
-//!   with its node's epoch, until the follower acknowledges one. It does so again after a change of
-//!   the term or the epoch, an applied entry, or a follower's absence or restart. That also tells
-//!   followers the last commit index.
+//! * A node has an *epoch*, a number that its heartbeats carry. The node picks a random epoch when
+//!   it starts. It changes the epoch when it closes a leader's replica in a group that still
+//!   exists, or when a voter refuses further support for the node's leader leases (`raft::lease`).
+//! * A leader *fortifies* itself with each follower: it sends *group heartbeats*, empty appends
+//!   with its node's epoch, until the follower acknowledges one. The leader repeats this when the
+//!   term or the epoch changes, when it has applied an entry, and when a follower returns or
+//!   restarts. Group heartbeats also carry the commit index.
 //! * A follower considers its leader alive if the leader has fortified itself in the current term,
-//!   and its node still sends heartbeats with the same epoch. After a randomized timeout without a
-//!   node heartbeat, or after one with a new epoch, the follower campaigns until the group has a
+//!   and the leader's node still sends heartbeats with the same epoch. If those heartbeats stop for
+//!   a randomized timeout, or carry a new epoch, the follower campaigns until the group has a
 //!   leader.
 //! * A replica with a live leader refuses candidates (section 9.6 of Ongaro's dissertation), unless
 //!   the candidate has seen a later term.
 //! * A leader that cannot reach a majority accepts no proposals, as with etcd's `CheckQuorum`.
-//! * If a heartbeat arrives soon after the timeout, its sender was only slow, and its timeout is
-//!   doubled (Chandra and Toueg, 1996, section 6.2). Otherwise hundreds of elections on an
-//!   overloaded machine would delay the heartbeats further, and cause more elections. Timely
-//!   heartbeats halve the timeout again.
+//! * If a heartbeat arrives soon after the timeout, the sender was only slow, so the receiver
+//!   doubles the timeout for that sender (Chandra and Toueg, 1996, section 6.2). Without the
+//!   doubling, hundreds of elections on an overloaded machine would delay the heartbeats further,
+//!   and cause more elections. Timely heartbeats halve the timeout again.
 //!
 //! # Why a group without a leader always holds an election
 //!
@@ -36,17 +36,18 @@
 //! | the leader sees a later term | it has no fortified leader, so it campaigns itself |
 //! | a leadership transfer | the leader announces it repeatedly until its term ends |
 //!
-//! Raft's safety depends on none of this. Leases depend on fortification, and on the uniqueness of a
-//! node's epochs across restarts (`raft::lease`).
+//! Raft's safety depends on none of this. Leases depend on fortification, and on the uniqueness of
+//! a node's epochs across restarts (`raft::lease`).
 //!
 //! # Caveats
 //!
-//! * openraft has a lease of its own, which every append renews. A leader without that lease
-//!   accepts no proposals, and a follower grants no votes while it lasts. It is [very
-//!   long](super::timing::OPENRAFT_LEASE) here, so a follower that loses its leader ends the lease
-//!   explicitly. openraft does not restore the lease within the same term, so if the leader
-//!   returns, only the rules above protect it from elections.
-//! * As in Raft, a node whose heartbeats arrive while a group's appends do not remains that group's leader.
+//! * openraft has a lease of its own, separate from the TrueTime leader lease. Every append renews
+//!   it. A leader without openraft's lease accepts no proposals, and a follower grants no votes
+//!   while that lease lasts. The lease is [very long](super::timing::OPENRAFT_LEASE) here, so a
+//!   follower that loses its leader ends the lease explicitly. openraft does not restore the lease
+//!   within the same term, so only the rules above protect a returning leader from elections.
+//! * If a leader's appends are lost but its node's heartbeats arrive, it remains the leader.
+//!   Standard Raft, too, keeps a leader whose heartbeats arrive.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -56,8 +57,8 @@ use meridian_truetime::Moment;
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-/// A node's liveness epoch. Followers trust its leaders only while it is unchanged, and every
-/// restart changes it.
+/// A node's liveness epoch. Followers trust the leaders on a node only while the node's epoch is
+/// unchanged. Every restart changes the epoch.
 pub(crate) type Epoch = u64;
 
 /// Identifies one run of a node, from a start to the next stop.
@@ -121,7 +122,7 @@ pub(super) struct Liveness {
 }
 
 impl Liveness {
-    /// Each peer's timeout is drawn from `shortest` to `longest`.
+    /// Each peer gets a random timeout in `shortest..=longest`.
     pub(super) fn new(epoch: Epoch, shortest: Duration, longest: Duration, rng: StdRng) -> Self {
         Self { epoch, shortest, longest, rng, contacts: 0, peers: BTreeMap::new() }
     }
@@ -205,7 +206,8 @@ impl Liveness {
         (now.since(at) <= self.response_lifetime(peer)).then_some(peer.contact)
     }
 
-    /// For how long a peer has been reachable without a gap; `Duration::MAX` if it always was.
+    /// For how long a peer has been reachable without a gap. Zero if it is unreachable now, and
+    /// `Duration::MAX` if there has never been a gap.
     pub(super) fn stable_for(&self, now: Moment, node: NodeId) -> Duration {
         let peer = self.peers.get(&node).filter(|_| self.contact(now, node).is_some());
         peer.map_or(Duration::ZERO, |peer| {

@@ -22,7 +22,7 @@ use crate::codec::{decode, encode, to_io};
 pub(crate) struct GroupLog {
     store: LogStore,
     group: TabletId,
-    /// The commit index, until it is written with the next append.
+    /// A commit index that is not stored yet. The next append writes it.
     committed: Option<Bytes>,
 }
 
@@ -68,7 +68,7 @@ impl GroupLog {
         self.meta(LogMeta::Floor)
     }
 
-    /// The last entry, or the last one that was purged if there is none.
+    /// The ID of the last entry. If the log is empty, the ID of the last purged entry.
     pub(super) fn last_log_id(&self) -> io::Result<Option<LogId>> {
         let Some((_, last)) = self.store.bounds(self.group) else {
             return self.meta(LogMeta::Purged);
@@ -85,16 +85,17 @@ impl GroupLog {
     pub(super) async fn remove(&self) -> io::Result<()> {
         let Some(last) = self.last_log_id()? else { return Ok(()) };
         if self.floor()? < Some(last) && !mutants::is("removal-forgets-floor") {
-            // Writes become durable in order, so waiting for the removal also waits for this one.
+            // No need to wait here: writes become durable in order, and the removal is awaited.
             self.store.put_meta(self.group, LogMeta::Floor, encode(&last)?, Box::new(|_| {}));
         }
         self.durably(LogStore::remove_group).await
     }
 
-    /// Completes a purge that a crash interrupted. To be called before openraft sees the log.
+    /// Completes a purge that a crash interrupted. Call this before openraft sees the log. There
+    /// are two cases:
     ///
-    /// * Version 7 of the storage format stored the purge point and removed the entries in two
-    ///   writes.
+    /// * Version 7 of the storage format stored the purge point in one write, and removed the
+    ///   entries in a second.
     /// * A snapshot is durable before the log below it is purged. After a crash in between,
     ///   openraft purges the stale entries only if they have a lower term than the snapshot, which
     ///   need not hold for uncommitted entries.
@@ -172,7 +173,8 @@ impl RaftLogReader<RaftTypes> for GroupLog {
         let mut bytes_read = 0;
         let mut decoded = Vec::with_capacity(entries.len());
         for (_, bytes) in &entries {
-            // At least one entry is returned, or replication would stall.
+            // Check the limit before adding an entry's size. The first entry must be returned even
+            // if it is oversized, or replication would stall.
             if bytes_read >= MAX_READ_BYTES {
                 break;
             }

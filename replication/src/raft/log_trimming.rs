@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use meridian_truetime::Moment;
 
-/// A log is purged at once when this many bytes were applied.
+/// A purge is due as soon as `LogSize` exceeds this many bytes.
 const MAX_BYTES: u64 = 64 << 20;
 
-/// A log is also purged when it has exceeded this size for [`LINGER`], so that an idle log shrinks.
+/// A purge is also due once `LogSize` has stayed above this many bytes for [`LINGER`], so that the
+/// log of an idle group shrinks.
 pub(super) const IDLE_BYTES: u64 = 4 << 20;
 const LINGER: Duration = Duration::from_secs(30);
 

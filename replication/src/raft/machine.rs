@@ -32,7 +32,8 @@ use crate::snapshot::Image;
 use crate::state_machine::{Members, Position};
 use crate::watchdog::panic_message;
 
-/// How long the sender and the receiver keep an interrupted snapshot transfer.
+/// How long the sender and the receiver keep an interrupted snapshot so that its transfer can
+/// resume.
 pub(super) const RESUMABLE: Duration = Duration::from_mins(1);
 
 /// A snapshot, with a random number by which a follower recognizes a resumed transfer.
@@ -120,13 +121,13 @@ impl ApplyState {
         lock(&self.log_size).add(bytes);
     }
 
-    /// Returns true once each time that the log should be purged because of its size.
+    /// Returns whether the log is large enough to be purged, and if so restarts the byte count.
     pub(super) fn take_purge(&self, now: Moment) -> bool {
         lock(&self.log_size).reset_if_due(now)
     }
 
-    /// Keeps a snapshot so that its transfer can be resumed. It is dropped after [`RESUMABLE`], because it
-    /// prevents the reuse of pages in the data file.
+    /// Keeps a snapshot so that its transfer can be resumed. Drops the snapshot after
+    /// [`RESUMABLE`], because an open snapshot prevents the reuse of pages in the data file.
     pub(super) fn keep_interrupted(self: &Arc<Self>, env: &Env, snapshot: RaftSnapshot) {
         let (number, expiry) = (snapshot.snapshot.number, env.sleep(RESUMABLE));
         *lock(&self.interrupted) = Some(snapshot);
@@ -160,7 +161,8 @@ impl Machine {
         machine
     }
 
-    /// Turns a panic into an error, which ends the replica in a way that its host notices.
+    /// Applies one entry, and returns the state machine's response. A panic becomes an error, so
+    /// that openraft stops the replica and the `Host` notices.
     fn apply_entry(
         &self,
         at: Position,
@@ -245,9 +247,9 @@ impl RaftStateMachine<RaftTypes> for Machine {
         if self.applier.progress().at.is_none() {
             return Ok(None);
         }
-        // An interrupted transfer is resumed if the log still continues from that snapshot and has
-        // no split or merge since. A new replica must not replay those, because they involve other
-        // groups.
+        // Reuse the snapshot of an interrupted transfer if the log still has all later entries, and
+        // none of them is a split or a merge. A new replica must not replay splits or merges,
+        // because they involve other groups.
         let purged = self.logs.purged(self.applier.group()).unwrap_or(0);
         if let (Some(last), Some(range)) = (self.state.take_interrupted(), self.applier.range()?)
             && last.meta.last_log_id.is_some_and(|at| at.index >= purged)

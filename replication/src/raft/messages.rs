@@ -39,9 +39,11 @@ pub(super) struct Candidacy {
     pub(super) request: VoteRequest<RaftTypes>,
     /// The epoch of the candidate's node.
     pub(super) epoch: Epoch,
-    /// The last relinquished lease that the candidate knows of.
+    /// The last notice that the candidate has received of a leader giving up its lease. In a
+    /// leadership transfer, the voter may not have received that notice yet.
     pub(super) relinquished: Option<Relinquished>,
-    /// The candidate's [`configuration`](crate::state_machine::StateMachine::configuration).
+    /// The candidate's [`configuration`](crate::state_machine::StateMachine::configuration) number,
+    /// which grows with every membership change.
     pub(super) configuration: u64,
 }
 
@@ -75,7 +77,8 @@ pub(super) struct Transfer {
     pub(super) epoch: Option<Epoch>,
 }
 
-/// A vote for the target of a leadership transfer, which is sent before the target asks for it.
+/// A vote for the target of a leadership transfer. Unlike in standard Raft, the voter sends it
+/// without being asked. `raft::handover` explains why that is safe.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct EarlyVote {
     /// The old leader and its term.
@@ -84,7 +87,8 @@ pub(super) struct EarlyVote {
     pub(super) last: LogId,
     pub(super) response: VoteResponse<RaftTypes>,
     pub(super) prior: PriorLeases,
-    /// The voter's promise to the new leader's node, if it knows that node's epoch.
+    /// The epoch of the new leader's node, and the voter's lease promise for that epoch. `None` if
+    /// the voter does not know the epoch, or has withdrawn its support for it.
     pub(super) promise: Option<(Epoch, Promise)>,
 }
 
@@ -93,7 +97,7 @@ pub(super) struct EarlyVote {
 pub(super) enum StreamHeader {
     /// The appends of all groups ([`super::peer_stream`]).
     Appends,
-    /// Large appends of one group.
+    /// One group's appends that do not fit into the shared `Appends` stream.
     Append { group: TabletId },
     /// A snapshot, identified by `number`. The follower responds with how many chunks of this
     /// snapshot it has kept from an interrupted transfer.

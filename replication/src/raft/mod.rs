@@ -19,24 +19,26 @@
 //! | operations | `handover`, `replica`, `election`, `forced`, `rebuild` |
 //! | tasks, receiving and assembly | `heartbeats`, `service`, `host` |
 //!
-//! Each component keeps its mutex private. Only three mutexes are ever nested, in this order: that
-//! of `FailureDetector`, of `NodeLeases`, and of one `GroupLease`. openraft's metrics are read
-//! while those mutexes are held, so no code calls a component while it borrows the metrics.
+//! Each component keeps its mutex private. Only three mutexes are ever nested, in this order:
+//! `FailureDetector`, `NodeLeases`, one `GroupLease`. Some code reads openraft's metrics while
+//! holding these mutexes. To avoid a deadlock, never call a component while borrowing the metrics.
 //!
 //! # Guarantees
 //!
 //! * The vote and every entry are durable on a node before that node acknowledges them (Ongaro,
 //!   *Consensus: Bridging Theory and Practice*, section 3.8).
-//! * A command for which [`Submitted::outcome`] succeeds is committed: it is on the disks of a majority.
-//! * After [`Replica::confirm`], everything that any leader had committed before the call is applied
-//!   locally (Raft's read index, section 6.4). No clock is involved. openraft's own lease read is not
-//!   used, because it assumes clocks that do not drift.
+//! * A command for which [`Submitted::outcome`] succeeds is committed: it is on the disks of a
+//!   majority.
+//! * After [`Replica::confirm`], everything that any leader had committed before the call is
+//!   applied locally (Raft's read index, section 6.4). No clock is involved. openraft's own lease
+//!   read is not used, because it assumes clocks that do not drift.
 //!
 //! # Caveats
 //!
 //! * A proposal that fails with [`ProposeError::Unknown`] may be committed later or never.
-//! * After a crash, the log replays the commands whose effects the data file has lost. State machines
-//!   must therefore be deterministic, so that a second application has exactly the same effects.
+//! * After a crash, the log replays the commands whose effects the data file has lost. State
+//!   machines must therefore be deterministic, so that a second application has exactly the same
+//!   effects.
 //! * A node whose disk was wiped must not return under its old id, because it has forgotten its
 //!   votes. A node that discards damaged files first records how far its votes and acknowledged
 //!   entries may have reached ([`RaftSummary`]).

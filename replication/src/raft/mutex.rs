@@ -1,4 +1,4 @@
-//! Locking that ignores poisoning. A panic in a replica stops the node through its watchdog.
+//! Locking that ignores poisoning, because a panic in a replica makes the watchdog stop the node.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

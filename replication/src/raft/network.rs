@@ -65,9 +65,9 @@ impl RaftNetworkV2<RaftTypes> for Connection {
         let term = rpc.vote.leader_id.term;
         let sent = liveness.heartbeat(self.target, term, matched.min(committed));
         let epoch = node_leases.detector.epoch();
-        // Read the follower's incarnation, which changes at each restart, before the call. If the
-        // follower restarts after responding, it has forgotten this leader, and the lease support
-        // of its new incarnation must not count.
+        // Read the follower's incarnation, which changes at each restart, before the call. A
+        // follower that restarts after responding has forgotten this leader, so its new incarnation
+        // must not count towards the leader's lease.
         let incarnation = node_leases.incarnation_of(self.target);
         let response = self.call(Call::Heartbeat { epoch, append: rpc }).await?;
         if matches!(response, AppendEntriesResponse::Success) {

@@ -45,7 +45,8 @@ impl NodeLeases {
         base_length: Duration,
         made: Promises,
     ) -> Self {
-        // The first epoch is random, so it also identifies this start of the node.
+        // The first epoch after each start is random, so it can also serve as the incarnation: the
+        // ID of this run of the node.
         let incarnation = detector.epoch();
         let received = ReceivedPromises::new(incarnation);
         let state = Mutex::new(State { made, received, incarnations: BTreeMap::new() });
@@ -72,8 +73,8 @@ impl NodeLeases {
         lock(&self.state).received.record(by, epoch, promise);
     }
 
-    /// Handles the reply to a request for a promise. A refusal (`None`) is final for the epoch, so
-    /// the node starts a new one.
+    /// Handles the reply of node `by` to this node's request for a promise. If `until` is `None`,
+    /// `by` refuses all further promises for `epoch`, so this node starts a new epoch.
     pub(super) fn on_reply(
         &self,
         by: NodeId,

@@ -1,9 +1,9 @@
 //! One stream for the appends of all groups that a node sends to a peer.
 //!
-//! Each group has a numbered *channel* in it. A sender drains its queue into one message, so the
-//! appends that are ready together share that message, and so do their answers. Nothing waits for a
-//! timer. Channels have no flow control of their own: an append that does not [fit](Channel::fits) goes on
-//! a stream of its group's own, where it delays no other group.
+//! Each group has a numbered *channel* in the stream. A sender drains its queue into one message,
+//! so appends that are ready together share a message. Responses are batched in the same way, and
+//! no batch waits for a timer. Channels have no flow control of their own: an append that does not
+//! [fit](Channel::fits) goes on a separate stream for its group, where it delays no other group.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
@@ -20,8 +20,8 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use crate::codec::{decode, encode};
 use crate::net::{Incoming, NetError, Outgoing, ServiceError, ServiceName, Transport};
 
-/// The most bytes of unacknowledged appends in one channel. The same limit applies to the whole
-/// stream, except that small appends are exempt.
+/// The limit on the bytes of unacknowledged appends. An append of up to `SMALL_APPEND` bytes is
+/// checked against its channel's total, and a larger append against the whole stream's total.
 const UNANSWERED_BYTES: usize = 256 << 10;
 const SMALL_APPEND: usize = 2 << 10;
 
@@ -39,7 +39,7 @@ struct Frame {
 enum Content {
     Open(TabletId),
     Data(Bytes),
-    /// The sender is done with the channel. A follower may give the reason why it failed.
+    /// Closes the channel. A follower that closes it because of an error includes the error's text.
     Close(Option<String>),
 }
 
@@ -75,7 +75,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A node's streams to its peers. Each lasts while it has channels.
+/// A node's streams to its peers. A stream closes when its last channel is dropped.
 #[derive(Debug)]
 pub(crate) struct PeerStreams {
     env: Env,
@@ -212,7 +212,8 @@ impl Channel {
         let _ = self.stream.queue.send(Frame { channel: self.number, content });
     }
 
-    /// Whether an append of this size may be sent now.
+    /// Whether an append of `size` bytes can use the shared stream without exceeding
+    /// `UNANSWERED_BYTES`. If not, the caller sends the append on a separate stream for its group.
     pub(super) fn fits(&self, size: usize) -> bool {
         let all = || self.stream.unanswered_bytes.load(Ordering::Relaxed);
         size + if size <= SMALL_APPEND { self.unanswered.1 } else { all() } <= UNANSWERED_BYTES
@@ -225,7 +226,8 @@ impl Channel {
         self.queue(Content::Data(append));
     }
 
-    /// The next answer, as [`Incoming::next`] gives it.
+    /// Waits for the response to the oldest unacknowledged append. The result has the same meaning
+    /// as that of [`Incoming::next`].
     pub(super) async fn next(&mut self) -> Option<Result<Bytes, NetError>> {
         let answer = self.answers.recv().await;
         let size = self.unanswered.0.pop_front().unwrap_or(0);
@@ -234,7 +236,7 @@ impl Channel {
         answer
     }
 
-    /// Makes later channels use a new stream, because this one may hang.
+    /// Makes later channels use a new stream, because the current stream may be stuck.
     pub(super) fn abandon_stream(&self) {
         lock(&self.stream.channels).is_abandoned = true;
     }
@@ -300,7 +302,7 @@ mod tests {
     use super::*;
     use crate::net::{Registry, Service, SimulatedNetwork, Topology};
 
-    /// Echoes every append, but has no replica of tablet 0.
+    /// A fake follower that echoes every append, but closes the channel of tablet 0 with an error.
     struct Echo(Env);
 
     #[async_trait]

@@ -117,7 +117,7 @@ impl Simulation {
             13 if messages > 0 => drop(model.messages.swap_remove(which % messages)),
             14 => model.heartbeat(one, clock),
             15 if dice % 8 == 0 => model.campaign(one),
-            // A node starts a new epoch, as it does when it closes a leader's replica.
+            // A node starts a new liveness epoch, as it does when it closes a leader's replica.
             16 if dice % 16 == 1 => model.next_epoch(one),
             16 if dice % 64 == 0 => model.restart(one, clock),
             17 if dice % 16 == 0 && model.members[one].elected => drop(model.relinquish(one)),
@@ -132,7 +132,7 @@ impl Simulation {
     }
 
     fn act(&mut self, one: usize, clock: TtInterval) {
-        // A deposed leader tries too, because it may not know of its successor.
+        // A deposed leader also tries to reserve a timestamp: it may not know of its successor.
         let tenure = self.model.members[one].tenure;
         let (term, at) = (tenure.term(), clock.latest.max(tenure.highest_reserved().next()));
         if self.model.reserve(one, clock, at) {

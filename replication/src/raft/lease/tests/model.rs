@@ -95,7 +95,7 @@ pub(super) struct Member {
     pub(super) leads: bool,
     supporters: Vec<(usize, Incarnation)>,
     pub(super) tenure: Tenure,
-    /// The stored bound on the length of its promises, which survives a restart.
+    /// The stored bound on the length of the node's lease promises. The bound survives a restart.
     recorded: Duration,
 }
 
@@ -136,8 +136,8 @@ impl Model {
         Self { members, messages, lease, epochs: 100, released: 0, resumed: 0 }
     }
 
-    /// A node asks all nodes for a lease promise, including itself. A leader also sends its group
-    /// heartbeat.
+    /// Node `one` asks all nodes, including itself, for a lease promise. If it is the leader, it
+    /// also sends its group heartbeat.
     pub(super) fn heartbeat(&mut self, one: usize, clock: TtInterval) {
         let Member { epoch, leads, term, .. } = self.members[one];
         let until = clock.earliest.plus(self.lease);
@@ -160,7 +160,7 @@ impl Model {
         }
     }
 
-    /// A node begins another epoch.
+    /// Node `one` starts a new liveness epoch, which voids the lease promises that it has received.
     pub(super) fn next_epoch(&mut self, one: usize) {
         self.epochs += 1;
         let member = &mut self.members[one];
@@ -175,7 +175,8 @@ impl Model {
         self.members[one] = Member::new(promises, self.epochs, term, recorded);
     }
 
-    /// Leaders ask for leases of another length, and one node adapts its promises to it.
+    /// Changes the lease length that all leaders request. Only node `one` also changes the maximum
+    /// length of its promises.
     pub(super) fn set_lease(&mut self, one: usize, clock: TtInterval, lease: Duration) {
         self.lease = lease;
         let member = &mut self.members[one];
@@ -185,7 +186,7 @@ impl Model {
         }
     }
 
-    /// A leader relinquishes its lease, and announces its highest timestamp.
+    /// The leader `one` relinquishes its lease. Announces and returns its highest timestamp.
     pub(super) fn relinquish(&mut self, one: usize) -> Timestamp {
         let member = &mut self.members[one];
         let (term, taken) = (member.term, member.tenure.relinquish(Some(member.term)));
@@ -196,8 +197,8 @@ impl Model {
         taken
     }
 
-    /// Lets an elected leader start serving if the earlier leases have expired, and returns whether
-    /// this call started it.
+    /// Lets an elected leader start serving if the earlier leases have expired. Returns true only
+    /// if the leader starts serving in this call.
     pub(super) fn begin(&mut self, one: usize, clock: TtInterval) -> bool {
         let member = &mut self.members[one];
         if !member.elected || member.leads {
@@ -232,7 +233,7 @@ impl Model {
         end.is_some_and(|end| tenure.reserve(clock, tenure.term(), at, end))
     }
 
-    /// A replica votes or follows in a later term.
+    /// If `term` is later than its own, replica `one` enters that term and stops leading.
     fn follow(&mut self, one: usize, term: u64) {
         let member = &mut self.members[one];
         if term > member.term {

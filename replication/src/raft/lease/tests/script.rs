@@ -59,7 +59,7 @@ impl Script {
         now(self.time - EPSILON, self.time + EPSILON)
     }
 
-    /// Delivers messages until none is in flight.
+    /// Delivers messages until none is in flight, and returns the script's output for them.
     fn deliver(&mut self) -> String {
         let mut lines = String::new();
         let mut promised: BTreeMap<Timestamp, Vec<String>> = BTreeMap::new();
@@ -99,7 +99,7 @@ impl Script {
         lines
     }
 
-    /// Starts the elected leaders whose wait for earlier leases is over.
+    /// Starts the elected leaders that have waited out earlier leases. Returns the script's output.
     fn begin(&mut self) -> String {
         let clock = self.clock();
         let begun = (0..self.model.members.len()).filter(|one| self.model.begin(*one, clock));
