@@ -28,7 +28,7 @@ use crate::gateway::rpc::{Effect, RESPONSE_TIMEOUT};
 use crate::gateway::transaction::{Transaction, locking, new_meta};
 use crate::tablets::map::SYSTEM_TABLET;
 
-/// The most locks that a node reports.
+/// The most locks that `Maintenance::locks` lists for one node.
 const MAX_LOCKS: usize = 10_000;
 
 pub(super) struct TabletReads;

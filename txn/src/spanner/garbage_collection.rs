@@ -7,8 +7,8 @@
 //! horizon is at most
 //!
 //! * `TT.now().earliest` minus the retention period,
-//! * the oldest running read ([`crate::tablets::protected_timestamps`]), and
-//! * the tablet's [closed timestamp](super::safe_time), so that no later write lands below it.
+//! * the timestamp of the oldest running read ([`crate::tablets::protected_timestamps`]), and
+//! * the tablet's [closed timestamp](super::safe_time), so that no write lands below the horizon.
 //!
 //! The horizon is part of the tablet's replicated state. Every read checks it in the same storage
 //! snapshot as the rows, so a read that is too old fails with [`TxnError::TooOld`] and never
@@ -42,7 +42,7 @@ struct Progress {
     through: Timestamp,
 }
 
-/// Runs until the node stops.
+/// Periodically collects garbage in the tablets that this node leads, until the node stops.
 pub(crate) async fn run(node: Weak<Node>, retention: Duration) {
     let interval = (retention / 4).clamp(INTERVAL.0, INTERVAL.1);
     let mut progress: BTreeMap<TabletId, Progress> = BTreeMap::new();
@@ -67,7 +67,8 @@ pub(crate) async fn run(node: Weak<Node>, retention: Duration) {
     }
 }
 
-/// The tablet's progress, if this node leads it and it has writes above the last pass's horizon.
+/// Returns the tablet's progress if another pass is due: this node leads the tablet, and the tablet
+/// has writes above the last pass's horizon.
 fn due(tablet: &Tablet, progress: &BTreeMap<TabletId, Progress>) -> Option<Progress> {
     let (term, (generation, last_write)) =
         tablet.replica().leader_term().zip(tablet.machine().progress())?;

@@ -1,4 +1,4 @@
-//! Splits, merges and moves of tablets, as a gateway asks for them.
+//! The gateway's side of tablet splits, merges and moves.
 //!
 //! Each change is a command in the tablet's own log. The tablet's leader carries out any further
 //! steps ([`super::reconfiguration`]); the gateway waits for them here.
@@ -192,8 +192,9 @@ impl Layout for TabletLayout {
     }
 }
 
-/// Sends a request to the tablet that contains `key`, following splits and merges. Returns that
-/// tablet.
+/// Sends a request to the tablet that contains `key`, following splits and merges, and returns that
+/// tablet's descriptor. `request` builds the request, or returns `None` if nothing needs to be
+/// sent.
 async fn command_at<F>(node: &Node, key: &[u8], mut request: F) -> Result<TabletDescriptor>
 where
     F: FnMut(&TabletDescriptor) -> Result<Option<Request>> + Send,
@@ -214,7 +215,7 @@ where
     }
 }
 
-/// Waits until the tablet that begins at `key` has a leader.
+/// Waits until a tablet begins at `key` and has a leader. Returns that tablet's id.
 async fn await_split(node: &Node, key: &[u8]) -> Result<TabletId> {
     let retry = Retry::new(node, RETRY_TIMEOUT);
     loop {

@@ -12,12 +12,13 @@ use crate::gateway::transaction::Transaction;
 use crate::spanner::leader::Leader;
 use crate::spanner::requests::Request;
 
-/// The gateway's side. The transaction must be serialized at or below `latest`.
+/// At the gateway: asks each locked tablet to check and release the transaction's locks. Fails with
+/// a conflict if a check fails, or if the transaction cannot be serialized at or below `latest`.
 pub(super) async fn commit(txn: &Transaction, latest: Timestamp) -> Result<Committed> {
     let (env, epochs) = (txn.node.env(), txn.held.granted());
     env.reach(failpoints::CONFIRMS).await;
-    // Serialize the transaction after the commits that it has read, and after those from before its
-    // start.
+    // Serialize the transaction after every commit that it has read, and after every commit that
+    // finished before it began.
     let at = txn.seen().max(txn.began);
     if at > latest {
         return Err(TxnError::Conflict);
@@ -34,8 +35,9 @@ pub(super) async fn commit(txn: &Transaction, latest: Timestamp) -> Result<Commi
     Ok(Committed { phases, ..Committed::untimed(Timestamp::MIN) })
 }
 
-/// The leader's side: checks that the lock epoch `held` is intact, keeps later writes above `at`, and
-/// releases the locks. A rollback passes no epoch.
+/// At a tablet's leader: checks that the transaction still has the locks of the lock epoch `held`,
+/// makes later writes commit above `at`, and releases the locks. A rollback passes `None` for
+/// `held`, and only releases the locks.
 pub(crate) async fn release(
     leader: &Leader,
     txn: TxnId,
@@ -43,12 +45,13 @@ pub(crate) async fn release(
     at: Timestamp,
 ) -> Result<()> {
     if leader.participant().is_in_doubt(txn) {
-        // The transaction has voted here, so only its coordinator may end it.
+        // The transaction has voted in this tablet, so it keeps its locks until the coordinator's
+        // decision arrives.
         return Ok(());
     }
     if let Some(epoch) = held {
-        // Check that the leader lease covers `at` before keeping later writes above `at`. A
-        // gateway's wrong clock could otherwise push their timestamps beyond the lease.
+        // Check first that the leader lease covers `at`. Otherwise a gateway with a wrong clock
+        // could push the timestamps of later writes beyond the lease's end.
         leader.term.reserve(at).await?;
         leader.timestamps.allocator().promise(at);
         if !leader.locks.holds(txn, epoch) && !mutants::is("read-locks-unconfirmed") {

@@ -33,13 +33,14 @@ pub(crate) fn send(node: &Node, tablet: TabletId, request: Request) -> BoxFuture
     Box::pin(ask_leader(node, tablet, request, Effect::Repeatable))
 }
 
-/// [`send`] without waiting, for a request whose loss is repaired by a timeout.
+/// Runs [`send`] in the background and ignores errors. Use it only where a timeout recovers from a
+/// lost request.
 pub(crate) fn send_detached(node: &Arc<Node>, tablet: TabletId, request: Request) {
     let sender = Arc::clone(node);
     node.env().spawn(async move { _ = send(&sender, tablet, request).await });
 }
 
-/// Releases a transaction's locks in these tablets, except where it has voted.
+/// Releases a transaction's locks in these tablets, except in those where it is in doubt.
 pub(crate) fn release_locks(txn: &Transaction, tablets: impl IntoIterator<Item = TabletId>) {
     for tablet in tablets {
         let request = Request::Release { tablet, txn: txn.id(), held: None, at: Timestamp::MIN };

@@ -14,20 +14,21 @@ use meridian_truetime::{EnvironmentExt, Moment, Timestamp};
 use crate::spanner::tablet::context::TabletContext;
 use crate::sync::lock;
 
-/// How long running transactions have to finish.
+/// The longest that a drain waits for running transactions to finish.
 pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How often a drain, and each request that it delays, checks whether it can continue.
+/// The polling interval of a drain, and of the requests that wait for the drain to end.
 pub(crate) const DRAIN_POLL: Duration = Duration::from_millis(2);
 
 /// Decides which transactions may begin to use a tablet.
 #[derive(Debug, Default)]
 pub(super) struct Admission {
-    /// During a drain, only transactions that began before this time are admitted.
+    /// During a drain, a transaction that is new to the tablet is admitted only if it began before
+    /// this time.
     cutoff: Mutex<Timestamp>,
-    /// The reference count of this tells how many drains are in progress.
+    /// Each `Draining` guard holds a clone, so `strong_count - 1` drains are in progress.
     drains: Arc<()>,
-    /// The reference count of this tells how many admitted requests are in progress.
+    /// Each `Admitted` guard holds a clone, so `strong_count - 1` requests are in progress.
     admitted: Arc<()>,
 }
 
@@ -48,8 +49,9 @@ impl Admission {
         admits.then(|| Admitted(Arc::clone(&self.admitted)))
     }
 
-    /// Waits until `is_idle` holds or the timeout has passed, and then admits only transactions
-    /// that already have locks or votes in the tablet.
+    /// Starts a drain, and waits up to `DRAIN_TIMEOUT` until no admitted request is in progress and
+    /// `is_idle` holds. From then until the returned guard is dropped, the tablet admits only
+    /// transactions that already have locks or votes in it.
     pub(super) async fn drain(
         &self,
         context: &TabletContext,
@@ -74,9 +76,10 @@ impl Admission {
             }
             env.sleep(DRAIN_POLL).await;
         }
-        // Two-phase commit votes may allow commit timestamps up to the end of the leader lease, and
-        // the next leader must start above them. Wait for that time to come closer, or the next
-        // leader's votes would have no timestamp in common with those of other tablets.
+        // This leader's two-phase commit votes may have reserved timestamps up to the end of its
+        // lease, and the next leader must start above those timestamps. Let the clock catch up.
+        // Otherwise the next leader would accept only commit timestamps so far in the future that
+        // the votes of other tablets exclude them.
         let reserved = replica.highest_reserved().since(clock.now().latest);
         if !reserved.is_zero() {
             env.sleep(reserved.min(DRAIN_TIMEOUT)).await;

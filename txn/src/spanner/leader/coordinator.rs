@@ -18,7 +18,7 @@ pub(crate) struct CoordinatorDriver(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     machine: Coordinator,
-    /// The commits that wait for the result of their votes.
+    /// For each commit that waits for votes, the channel on which it gets the combined vote.
     waiting: BTreeMap<TxnId, oneshot::Sender<Vote>>,
     /// Whether the leader's term has ended.
     is_closed: bool,

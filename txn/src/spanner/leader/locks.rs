@@ -22,16 +22,18 @@ use crate::waits::{Cause, Span};
 
 /// The most locks in one prepare record.
 const MAX_LOGGED: usize = 1_000;
-/// The most bytes that the keys of those locks may have.
+/// The most bytes of lock keys in one prepare record.
 const MAX_LOGGED_BYTES: usize = 26 << 20;
 
-/// The longest wait of one request.
+/// The longest that one request waits for locks. The leader must respond before the gateway's
+/// request times out.
 const MAX_WAIT: Duration = Duration::from_secs(3);
 
 /// A commit that writes more keys than this in a tablet takes one lock on their whole span.
 const ESCALATION: usize = 1_000;
 
-/// The policy of a request with this timeout. A request that does not wait does not wound either.
+/// The policy for a lock request that may wait for `wait`. With a zero `wait`, the request neither
+/// waits for a lock's holder nor wounds it.
 pub(crate) fn wait_policy(wait: Duration) -> WaitPolicy {
     if wait.is_zero() { WaitPolicy::None } else { WaitPolicy::Wait }
 }
@@ -107,7 +109,7 @@ impl State {
         self.holders.get(&txn).is_some_and(|holder| holder.epoch == epoch) && self.table.knows(txn)
     }
 
-    /// Releases a transaction's locks, and returns when the first was granted.
+    /// Releases a transaction's locks. Returns the time at which its first lock was granted.
     fn end(&mut self, txn: TxnId) -> Option<Moment> {
         let since = self.holders.get(&txn).and_then(|holder| holder.since);
         self.forget(txn);
@@ -201,8 +203,8 @@ impl Locks {
         Ok(epoch)
     }
 
-    /// Limits a request's wait for locks to `wait`, and to the time for which a gateway waits for a
-    /// response. After [`TxnError::Locked`] the granted locks stay, because the gateway may ask again.
+    /// Runs a lock request, and fails with [`TxnError::Locked`] after `min(wait, MAX_WAIT)`. The
+    /// transaction keeps the locks granted so far, because the gateway may repeat the request.
     pub(crate) async fn with_timeout<T: Send>(
         &self,
         wait: Duration,
@@ -221,7 +223,7 @@ impl Locks {
         lock(&self.state).holders.is_empty()
     }
 
-    /// Whether a transaction still has all locks of this epoch.
+    /// Whether a transaction still holds every lock that it took in the lock epoch `epoch`.
     pub(crate) fn holds(&self, txn: TxnId, epoch: LockEpoch) -> bool {
         lock(&self.state).holds(txn, epoch)
     }
@@ -246,7 +248,7 @@ impl Locks {
         (bytes <= MAX_LOGGED_BYTES).then_some(locks)
     }
 
-    /// The start times of the transactions that have locked a range on both sides of `key`.
+    /// The start times of the transactions that hold a range lock that a split at `key` would cut.
     pub(crate) fn start_times_across(&self, key: &[u8]) -> Vec<Timestamp> {
         lock(&self.state).table.across(key).map(|age| age.began).collect()
     }
@@ -275,7 +277,8 @@ impl Locks {
         known
     }
 
-    /// Releases all locks of each unpinned transaction that holds or requests one outside `range`.
+    /// Aborts each transaction that holds or requests a lock outside `range`, by releasing all its
+    /// locks. Pinned transactions are exempt.
     pub(crate) fn abort_outside(&self, range: &KeyRange) {
         let mut state = lock(&self.state);
         for victim in state.table.outside(range) {
@@ -314,8 +317,9 @@ impl Locks {
         std::mem::take(&mut state.wound_requests)
     }
 
-    /// The committing transactions that block older ones and were not reported yet. Periodic
-    /// recovery still sees them afterwards.
+    /// Returns the committing transactions that block older ones and were not reported to their
+    /// coordinators yet, and marks them as reported. `take_wound_requests` still returns them, for
+    /// periodic recovery.
     pub(crate) fn new_wound_requests(&self) -> Vec<TxnId> {
         let State { wound_requests, reported, .. } = &mut *lock(&self.state);
         wound_requests[std::mem::replace(reported, wound_requests.len())..].to_vec()

@@ -5,8 +5,9 @@
 //!
 //! # Lock order
 //!
-//! A task may wait while it holds these, which it takes in this order: row locks, the split latch,
-//! [`Term::log_order`]. No mutex is held across an `await`, and mutexes are nested only like this:
+//! Three kinds of lock may be held across an `await`. A task takes them in this order: row locks,
+//! the split latch, [`Term::log_order`]. Synchronous mutexes are never held across an `await`, and
+//! are nested only like this:
 //!
 //! | while this is locked | these may be locked |
 //! |---|---|
@@ -106,8 +107,8 @@ impl Leader {
         lock(&self.participant)
     }
 
-    /// Acquires locks one by one. `held` is the lock epoch of the transaction's earlier locks in
-    /// this tablet; if those are lost, the result is [`TxnError::Conflict`].
+    /// Acquires locks one by one, and returns the transaction's lock epoch. `held` is the epoch of
+    /// its earlier locks in this tablet; if those are lost, the result is [`TxnError::Conflict`].
     pub(crate) async fn acquire(
         &self,
         txn: TxnMeta,
@@ -123,7 +124,8 @@ impl Leader {
         held.filter(|it| skips_check || self.locks.holds(txn.id, *it)).ok_or(TxnError::Conflict)
     }
 
-    /// Acquires the write locks of a two-phase commit, and informs its coordinator if it has to wait.
+    /// Acquires a transaction's write locks for two-phase commit. If a lock is not granted at once,
+    /// reports the wait to `coordinator` for deadlock detection.
     pub(crate) async fn lock_writes(
         &self,
         part: &Part,
@@ -136,7 +138,8 @@ impl Leader {
         on_wait(request, || self.context.machine.report(event)).await
     }
 
-    /// Informs the coordinators of the undecided transactions that have begun to block older ones.
+    /// Reports each undecided transaction that has begun to block an older one to its coordinator,
+    /// for deadlock detection.
     fn report_blockers(&self) {
         for txn in self.locks.new_wound_requests() {
             let local = self.coordinator.with(|it| it.is_undecided(txn)).then_some(self.context.id);
@@ -176,7 +179,7 @@ impl Leader {
         self.timestamps.wake_waiters();
     }
 
-    /// Passes the decisions in the tablet's replicated state to the coordinator.
+    /// Loads the logged two-phase commit decisions into this leader's coordinator state machine.
     pub(crate) fn load_decisions(&self) -> Result<()> {
         for decided in log::all_decisions(self.context.id, &self.context.data.snapshot()?)? {
             self.coordinator.with(|it| it.remember(decided, false));
@@ -195,8 +198,8 @@ impl Leader {
     /// A snapshot of the data, in which `ranges` also show committed writes whose outcome is not
     /// logged yet.
     pub(crate) fn view(&self, ranges: &[KeyRange]) -> Result<DataSnapshot> {
-        // Collect those writes before taking the snapshot, so that a write that is applied in
-        // between is not missed.
+        // Collect the unlogged writes before taking the snapshot. In the opposite order, a write
+        // that is applied between the two steps would be missed.
         let released = self.participant().released_in(ranges);
         let view = self.context.data.snapshot()?;
         if released == Outcomes::default() || mutants::is("released-writes-hidden") {
@@ -229,7 +232,8 @@ impl Leader {
         self.term.propose(&extras.before(command)).await
     }
 
-    /// Logs outcomes in an entry of their own, and waits until it is applied.
+    /// Logs the outcomes of committed transactions in a separate entry, instead of piggybacking
+    /// them, and waits until the entry is applied.
     pub(crate) async fn log_outcomes(&self, outcomes: Outcomes) -> Result<()> {
         let prepared = outcomes.prepared.iter().map(|(_, at)| *at);
         let last = prepared.chain(outcomes.unlogged.iter().map(|writes| writes.at)).max();
@@ -247,7 +251,8 @@ impl Leader {
         self.admission.admit(began, is_known)
     }
 
-    /// Waits for a limited time until no transaction has locks or votes in this tablet.
+    /// Stops admitting new transactions, and waits for a limited time until none has locks or votes
+    /// in this tablet. Admission resumes when the returned guard is dropped.
     pub(crate) async fn drain(&self) -> Draining {
         let has_votes = |now| self.coordinator.with(|it| it.is_collecting(now, DRAIN_TIMEOUT / 2));
         self.admission.drain(&self.context, |now| self.locks.is_empty() && !has_votes(now)).await

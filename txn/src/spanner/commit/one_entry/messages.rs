@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::Mutation;
 
-/// With more transactions in doubt than this, a tablet logs its votes. That bounds the writes that
-/// a new leader has to fetch from coordinators.
+/// With this many transactions in doubt, a participant falls back to logging its own writes. That
+/// bounds the writes that a new leader has to fetch from coordinators.
 pub(crate) const MAX_IN_DOUBT: usize = 1_000;
 
-/// A participant removes its link to a coordinator after this long without a one-entry commit. The
-/// link is its record that the coordinator may hold writes for it.
+/// A participant removes its *link* to a coordinator after this long without a one-entry commit
+/// between the two. A link records that the coordinator may hold the participant's writes.
 pub(crate) const LINK_IDLE: Duration = Duration::from_secs(10);
 
 /// The writes that a participant sends with its vote, for the coordinator to log.

@@ -13,15 +13,17 @@
 //!
 //! # Guarantees
 //!
-//! * A participant omits its entry only while its log has a *link* to the coordinator: a record
-//!   that this coordinator may hold writes for the participant.
+//! * A participant skips its prepare entry only while its log has a *link* to the coordinator: a
+//!   record that this coordinator may hold writes for the participant.
 //! * Before a participant's new leader serves, it sends a *recall* request to each linked
 //!   coordinator. The coordinator logs that it refuses the votes of the participant's earlier
 //!   terms, and returns the writes that it holds for the participant. The new leader logs them.
-//! * A link leads to a tablet with a lower id, so recalls never wait for each other in a cycle.
-//! * A coordinator is not merged away or removed while it holds writes. They stay with it in a split.
-//! * Logging the same writes again changes nothing. Those at or below the garbage collection horizon
-//!   are skipped, and the horizon never passes writes that are not logged yet.
+//! * A participant links only to coordinators with a lower tablet id, so recalls never wait for
+//!   each other in a cycle.
+//! * A coordinator is not merged away or removed while it holds participants' writes. If it splits,
+//!   the writes stay in the original tablet.
+//! * Logging the same writes again changes nothing. Writes at or below the garbage collection
+//!   horizon are skipped, and the horizon never passes writes that the participant has not logged.
 //!
 //! # Caveats
 //!

@@ -24,7 +24,8 @@ use crate::spanner::requests::Request;
 use crate::spanner::tablet::context::TabletContext;
 use crate::spanner::tablet::state::is_stored;
 
-/// A coordinator sends a participant its writes if they are not logged this long after the commit.
+/// If a participant is not known to have logged its writes this long after the commit timestamp,
+/// the coordinator sends them to the participant.
 const OVERDUE: Duration = Duration::from_secs(1);
 
 /// Before a new leader serves, fetches and logs the tablet's writes that so far only coordinators
@@ -49,8 +50,9 @@ pub(crate) async fn recall_links(context: &TabletContext, term: u64) -> Result<(
     applied.await.map(drop).map_err(|_| context.not_leader(None))
 }
 
-/// At a coordinator: logs that a participant's unlogged votes from before `term` are refused, and
-/// returns the writes that the participant may lack.
+/// At a coordinator: answers a participant's new leader, whose Raft term is `term`. Logs that
+/// one-entry votes from the participant's earlier terms are now refused, and returns the committed
+/// writes that the participant may lack.
 pub(crate) async fn on_recall(
     leader: &Leader,
     participant: TabletId,
@@ -82,8 +84,8 @@ pub(crate) fn tick(leader: &Arc<Leader>, now: Moment) {
     }
 }
 
-/// Sends overdue writes to their participants, and drops those that were acknowledged. Returns
-/// whether any remain.
+/// Sends overdue writes to their participants, and deletes the coordinator's copies of acknowledged
+/// writes. Returns whether the coordinator still holds writes for any participant.
 async fn deliver(leader: &Leader) -> Result<bool> {
     let (context, node) = (&leader.context, &leader.context.node()?);
     let mut delivered = BTreeSet::from_iter(leader.deliveries.take_delivered());
@@ -127,8 +129,8 @@ fn by_tablet(undelivered: Vec<Undelivered>) -> BTreeMap<TabletId, Vec<CommittedW
     writes
 }
 
-/// Sends a request to a tablet's leader. A tablet that was merged away or dropped has no
-/// outstanding writes, so it is skipped.
+/// Sends a request to a tablet's leader. Returns `T::default()` if the tablet was merged away or
+/// dropped, because such a tablet has no outstanding writes.
 async fn ask_unless_gone<T: serde::de::DeserializeOwned + Default + Send>(
     node: &Node,
     tablet: TabletId,

@@ -12,8 +12,8 @@ use crate::spanner::commit::rpc::request_commit;
 use crate::spanner::commit::two_phase::messages::Part;
 use crate::spanner::requests::Request;
 
-/// How long a commit waits for locks before it briefly stops using the catalog lease. The lock
-/// holder may be a schema change that waits for that lease.
+/// How long a commit waits for locks before it unpins the gateway's catalog lease and retries. The
+/// lock holder may be a schema change that is itself waiting for that lease to be given up.
 const LEASED_WAIT: Duration = Duration::from_millis(200);
 
 /// Sends the writes to the tablet's leader, and repeats the request while the transaction waits for

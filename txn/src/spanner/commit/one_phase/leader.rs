@@ -48,7 +48,8 @@ async fn lock_and_write(
     let admitted = env.moment();
     let acquire = leader.acquire(stamp, held, shared.chain(exclusive).collect(), wait_policy(wait));
     let outcome = match leader.locks.with_timeout(wait, acquire).await {
-        // The locks that were granted stay, until the gateway asks again or releases them.
+        // The transaction keeps the locks that it was granted so far. The gateway will either
+        // repeat the request or release them.
         Err(TxnError::Locked) => return Err(TxnError::Locked),
         Err(error) => Err(error),
         Ok(epoch) => {
@@ -71,8 +72,8 @@ async fn write(
 ) -> Result<Committed> {
     let TabletContext { env, clock, .. } = &*leader.context;
     let began = env.moment();
-    // Share the split latch and pin the locks, so that neither a split nor an older transaction can
-    // take them away.
+    // Take the split latch in shared mode and pin the locks, so that the transaction cannot lose
+    // its locks to a split or to a wound.
     let _latch = leader.split_latch.share().await;
     if !leader.locks.pin(txn, epoch) {
         return Err(TxnError::Conflict);
@@ -101,7 +102,8 @@ async fn write(
     Ok(Committed { epsilon, lock_wait, phases, ..Committed::untimed(at) })
 }
 
-/// Waits until an entry with the timestamp `at` is applied and past its commit wait, and makes it visible.
+/// Waits until the proposed entry is applied and the commit wait for its timestamp `at` is over,
+/// and makes its writes visible. Returns the result of applying the entry.
 pub(crate) async fn await_commit(
     leader: &Leader,
     at: Timestamp,
@@ -130,7 +132,7 @@ pub(crate) async fn await_commit(
     }
     timestamps.release(at);
     // Ignore an error, because the outcome stands even if the term ends now. The next leader has
-    // the entry, and shows no write before its timestamp has passed.
+    // the entry, and also hides the write until `at` has passed.
     let _ = timestamps.await_visible(at).await;
     phases.wait = context.env.moment().since(applied);
     outcome

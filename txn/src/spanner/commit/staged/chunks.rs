@@ -1,4 +1,5 @@
-//! Divides staged writes into chunks, and counts the chunks that a tablet stores.
+//! Divides a large transaction's writes into chunks, which are *staged*: sent to their tablet
+//! before two-phase commit begins. Also counts the chunks that a tablet stores.
 
 use std::iter::from_fn;
 
@@ -7,7 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::Mutation;
 
-/// A tablet's writes are staged if they exceed this size, in chunks of about this size.
+/// The approximate size of a chunk. A transaction's writes to one tablet are staged if they exceed
+/// this size. The threshold is lower for a transaction that uses many tablets.
 pub const CHUNK_BYTES: usize = 256 << 10;
 
 /// Describes the writes that a transaction has staged in one tablet.
@@ -31,7 +33,8 @@ pub(crate) struct StoredChunks {
 }
 
 impl StoredChunks {
-    /// Whether exactly the described chunks are stored, and none is applied yet.
+    /// Whether the tablet stores exactly the chunks `0..staged.chunks`, and has not turned any into
+    /// rows yet.
     pub(crate) fn is_all_of(self, staged: &Staged) -> bool {
         self.chunks == staged.chunks && self.end == staged.chunks && self.written == 0
     }

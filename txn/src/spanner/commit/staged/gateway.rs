@@ -27,16 +27,16 @@ const MAX_IN_FLIGHT: usize = 4;
 /// More would only queue in the network and miss their deadlines.
 const WINDOW: u32 = 4 << 20;
 
-/// How long a committed transaction waits for its chunks to be applied, so that the client's next
-/// read is not blocked by them.
+/// The longest that the gateway waits after a commit for the chunks to become rows. It waits so
+/// that unapplied chunks do not block the client's next read.
 const APPLY_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// A transaction's writes in one tablet: either inline with the commit request, or staged before
 /// it.
 pub(crate) type TabletWrites = (Vec<Mutation>, Option<Staged>);
 
-/// The longest key that a transaction can write. The log entry of its vote may repeat a key three
-/// times, beside its locks, and must fit into one message.
+/// The longest key that a transaction can write. A prepare entry must fit into one message, and may
+/// contain the same key three times in addition to the transaction's locks.
 const MAX_KEY_BYTES: usize = 12 << 20;
 
 fn check_key(mutation: &Mutation) -> Result<()> {
@@ -60,8 +60,8 @@ struct Share {
 }
 
 impl Share {
-    /// The writes to `range` in the scratch file, of which `first` is the first. They are loaded
-    /// into memory if they fit into one chunk.
+    /// Builds the share for `range` from the scratch file. `first` is the first write in `range`.
+    /// The writes are loaded into memory if they fit into one chunk.
     fn of_spilled(
         spilled: &Spilled,
         (range, first): (&KeyRange, &Mutation),
@@ -79,7 +79,7 @@ impl Share {
     }
 }
 
-/// Divides changes among the tablets that they are for.
+/// Adds each write to the share in `parts` of the tablet that contains its key.
 async fn divide(
     txn: &Transaction,
     writes: OwnWrites,
@@ -91,7 +91,7 @@ async fn divide(
     let mut at: Option<TabletDescriptor> = None;
     for (key, mutation) in writes.into_changes()? {
         check_key(&mutation)?;
-        // The keys are sorted, so the last tablet usually contains the next key.
+        // The keys are sorted, so the previous key's tablet usually contains this key too.
         let tablet = match at.take().filter(|tablet| tablet.range.contains(&key)) {
             Some(tablet) => tablet,
             None => tablet_of(&txn.node, &key).await?,
@@ -113,7 +113,8 @@ async fn divide_spilled(
         let Some(first) = first else { return Ok(()) };
         let tablet = tablet_of(&txn.node, first.key()).await?;
         if !written.insert(tablet.id) {
-            // The tablet has merged with its neighbour since its share was computed.
+            // This tablet already has a share, so it must have absorbed its neighbour during this
+            // loop.
             return Err(TxnError::Conflict);
         }
         let range = rest.intersect(&tablet.range);

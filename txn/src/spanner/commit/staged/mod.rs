@@ -1,8 +1,8 @@
 //! Staged writes, for transactions that are too large for one log entry.
 //!
 //! Normally a tablet's writes travel with its prepare or commit request, and are one log entry. An
-//! entry of a hundred megabytes would delay all others on its node, outlast the leader lease while
-//! it is replicated, and need several times its size in memory. Larger writes than
+//! entry of a hundred megabytes would delay all others on its node, take longer to replicate than
+//! the leader lease lasts, and need several times its size in memory. Writes that total more than
 //! [`chunks::CHUNK_BYTES`] are therefore *staged*: sent in chunks after the client's COMMIT and
 //! before any vote. Their *span* is the range from the first key written in the tablet to the last.
 //!
@@ -19,19 +19,21 @@
 //! # Guarantees
 //!
 //! * *Atomicity and isolation.* The transaction is in doubt from its vote until its last chunk is
-//!   applied. Meanwhile it keeps its locks, reads of the span at or above its prepare timestamp
-//!   wait, no such timestamp is closed, and the tablet is not split or merged. A coordinator with
-//!   staged writes is also one of its own participants, so it keeps the decision until those writes
-//!   are applied.
+//!   applied. Meanwhile it keeps its locks, and reads of the span at or above its prepare timestamp
+//!   wait. The closed timestamp stays below the prepare timestamp, and the tablet is neither split
+//!   nor merged. A coordinator with staged writes is also one of its own participants, so it keeps
+//!   the decision until those writes are applied.
 //! * *Fairness.* Every entry is small, so heartbeats, leases and other tablets get their turn in between.
-//! * *Validation holds.* A chunk is accepted only under the lock on the span, and the vote needs
-//!   the same [lock epoch](crate::api::LockEpoch). The keys cannot change in between, so the vote
-//!   does not validate them again.
-//! * *Duplicates.* A chunk is stored under its number, and the vote states how many there must be.
-//! * *Cleanup.* The leader discards the chunks of a transaction that has no locks, as after a rollback, a
-//!   wound, or a failure of the gateway or the previous leader. Its commit then fails with a conflict.
-//! * *Votes do not expire.* A large transaction logs its locks with its vote. The next leader
-//!   restores them all, so the vote stays valid beyond the leader lease.
+//! * *Validation.* A chunk is validated and accepted only while the transaction has the span
+//!   locked, and preparing needs the same [lock epoch](crate::api::LockEpoch). The rows cannot
+//!   change in between, so the prepare entry does not validate the chunks again.
+//! * *Duplicates.* A chunk is stored under its number, so a duplicate is ignored. The prepare entry
+//!   states how many chunks there must be.
+//! * *Cleanup.* The leader discards the chunks of a transaction that has no locks, as after a
+//!   rollback, a wound, or a failure of the gateway or the previous leader. An attempt to commit
+//!   that transaction then fails with a conflict.
+//! * *Votes do not expire.* A participant logs a large transaction's locks, if they fit into the
+//!   prepare entry. The next leader restores them, so the vote stays valid beyond the leader lease.
 //! * *Memory and logs are bounded.* Each step handles a few chunks at a time, and large logs are purged early.
 //!
 //! # Caveats

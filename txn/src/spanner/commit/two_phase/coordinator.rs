@@ -11,12 +11,13 @@
 //!
 //! # Deadlocks through committing transactions
 //!
-//! Wound-wait cannot wound a transaction that has *pinned* its locks in one tablet in order to
-//! commit, although it may still wait for a lock in another. Every deadlock contains such a
-//! transaction that blocks an older one. Leaders report [`Contention`] when a committing
-//! transaction waits for a lock, and when it blocks an older one. The coordinator aborts a
-//! transaction that does both. A wait in a tablet counts until that tablet's vote arrives. If a
-//! report is lost, periodic recovery [wounds](Coordinator::wound) the transaction a little later.
+//! A committing transaction *pins* its locks in each tablet, after which wound-wait cannot wound it
+//! there. It may still wait for a lock in another tablet, so deadlocks are possible. In every such
+//! deadlock, a pinned transaction blocks an older one. Leaders report [`Contention`] when a
+//! committing transaction waits for a lock, and when it blocks an older transaction. The
+//! coordinator aborts a transaction that does both. It assumes that a reported wait lasts until
+//! that tablet's vote arrives. If a report is lost, periodic recovery [wounds](Coordinator::wound)
+//! the transaction a little later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -30,12 +31,12 @@ use crate::api::{TxnError, TxnId};
 use crate::spanner::commit::one_entry::messages::Carried;
 use crate::waits::Served;
 
-/// No commit request arrives later than this after its commit began: the gateway has stopped
-/// retrying, and no duplicate is left in the network.
+/// The longest time from the start of a commit to the arrival of its commit request. After that,
+/// the gateway has stopped retrying, and no duplicate is left in the network.
 pub(crate) const REQUEST_LIFETIME: Duration = Duration::from_secs(20);
 
-/// How long a decision is kept after its request has expired. A gateway that has lost the response
-/// polls for half of this time.
+/// How long a decision is kept after its commit request has expired. A gateway that got no response
+/// polls for the outcome until `RETENTION / 2` after the expiry.
 pub(crate) const RETENTION: Duration = Duration::from_mins(1);
 
 /// An action for the leader.
@@ -51,13 +52,13 @@ pub(crate) enum Effect {
     Forget(TxnId),
 }
 
-/// A lock conflict of a committing transaction. One that both waits and blocks an older one may be
+/// A lock conflict of a committing transaction. A transaction with both kinds of conflict may be
 /// deadlocked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Contention {
-    /// An older transaction waits for one of its locks.
+    /// An older transaction waits for a lock that the committing transaction holds.
     BlocksOlder,
-    /// It waits for a lock in this tablet.
+    /// The committing transaction waits for a lock in the given tablet.
     WaitsIn(TabletId),
 }
 
@@ -67,7 +68,8 @@ pub(crate) struct Coordinator {
     voting: BTreeMap<TxnId, Voting>,
     /// The commits that some participant has not acknowledged.
     unacked: BTreeMap<TxnId, Unacknowledged>,
-    /// All other decisions, with the expiry of their requests.
+    /// The decisions that need no more acknowledgements, each with the expiry of its commit
+    /// request. They are kept for `RETENTION` after that expiry.
     retained: BTreeMap<TxnId, Timestamp>,
     /// An index of `retained` by expiry.
     by_expiry: BTreeSet<(Timestamp, TxnId)>,
@@ -82,10 +84,10 @@ struct Voting {
     carried: Vec<Carried>,
     /// Whether the transaction must abort unless all votes are in.
     is_wounded: bool,
-    /// See [`Contention`].
+    /// Whether a leader has reported [`Contention`] in which this transaction blocks an older one.
     blocks_older: bool,
     waits_in: BTreeSet<TabletId>,
-    /// See [`Interval::voter`].
+    /// The node and the wait times of the latest vote, for statistics ([`Interval::voter`]).
     last_voter: Option<(NodeId, Served)>,
     request: Option<CommitRequest>,
 }
@@ -220,7 +222,8 @@ impl Coordinator {
             .unwrap_or_default()
     }
 
-    /// Records that a transaction has pinned its locks in the coordinator's own tablet.
+    /// Records that a transaction holds its locks in the coordinator's own tablet, and can no
+    /// longer be wounded there. Returns the decision if this event determines it.
     pub(crate) fn on_locked(&mut self, txn: TxnId) -> Option<Effect> {
         if let Some(request) = self.voting.get_mut(&txn).and_then(|voting| voting.request.as_mut())
         {
@@ -235,7 +238,8 @@ impl Coordinator {
         self.evaluate(txn)
     }
 
-    /// A leader reports contention. A transaction that may be deadlocked is aborted.
+    /// Records a lock conflict that a tablet's leader has reported. Returns an abort if the
+    /// transaction may now be deadlocked.
     pub(crate) fn on_contention(
         &mut self,
         txn: TxnId,
@@ -251,7 +255,8 @@ impl Coordinator {
         self.evaluate(txn)
     }
 
-    /// Whether a commit was asked for, and can still be aborted.
+    /// Whether the transaction's commit request has arrived, and the coordinator can still abort
+    /// it.
     pub(crate) fn is_undecided(&self, txn: TxnId) -> bool {
         self.voting
             .get(&txn)
@@ -269,7 +274,8 @@ impl Coordinator {
         self.voting.remove(&txn);
     }
 
-    /// Starts tracking a decision that is in the log.
+    /// Starts tracking a logged decision. `is_notifying` means that a task is already sending it to
+    /// the participants, so `tick` need not ask for that.
     pub(crate) fn remember(&mut self, decided: Decided, is_notifying: bool) {
         let txn = decided.txn;
         if self.retained.contains_key(&txn) || self.unacked.contains_key(&txn) {

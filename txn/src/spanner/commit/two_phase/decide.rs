@@ -36,7 +36,7 @@ const MAX_CATALOG_ATTEMPTS: u32 = 4;
 struct Decision {
     /// The commit timestamp, or `None` for an abort.
     commit: Option<Timestamp>,
-    /// The tablets whose writes are in the coordinator's entry.
+    /// The participants whose writes the coordinator has logged for them (one-entry commit).
     carried_for: Vec<TabletId>,
 }
 
@@ -56,7 +56,8 @@ pub(crate) async fn start(node: Arc<Node>, request: Commit) -> Result<Committed>
         drop(admitted);
     }));
     env.spawn(async move {
-        // If the outcome is unknown, the participants ask for it later.
+        // The channel closes if this attempt has no outcome to announce. The participants then ask
+        // for the outcome later.
         let Ok(Decision { commit, carried_for }) = decision.await else { return };
         let logged = resolve::notify(&node, &tablet, txn, participants, commit, protocol).await;
         if !carried_for.is_empty() && carried_for.iter().all(|it| logged.contains(it)) {
@@ -66,7 +67,8 @@ pub(crate) async fn start(node: Arc<Node>, request: Commit) -> Result<Committed>
     outcome.await.map_err(|_| TxnError::Unknown { reason: "the coordinator has stopped".into() })?
 }
 
-/// Registers the request, runs the commit, and cleans up after it.
+/// Registers the commit request, runs the commit, and releases the locks in this tablet. Sends a
+/// new decision on `announce`, to the task that notifies the participants.
 async fn coordinate(
     node: &Node,
     tablet: &Tablet,
@@ -168,8 +170,9 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// Takes the transaction's locks in the coordinator's tablet, and protects them from wounds and
-    /// splits. Returns the split latch, and the commit timestamps that all votes accept.
+    /// Takes the transaction's locks in the coordinator's tablet, protects them from wounds and
+    /// splits, and waits for all votes. Returns the guard that blocks splits, and the interval of
+    /// commit timestamps that all votes accept.
     async fn collect_votes(
         &mut self,
         part: &Part,
@@ -210,13 +213,14 @@ impl<'a> Attempt<'a> {
         Ok((latch, agreed))
     }
 
-    /// Chooses the commit timestamp (Spanner, section 4.2.1). Also returns a guard that the caller
-    /// holds until it has proposed the entry, which keeps the log in timestamp order.
+    /// Chooses the commit timestamp (Spanner, section 4.2.1). Also returns the `log_order` guard.
+    /// The caller holds it until the entry is proposed, so that the timestamps that this leader
+    /// assigns reach the log in order.
     ///
-    /// The timestamp is at least every prepare timestamp and, under commit wait, `TT.now().latest`
-    /// at the request's arrival. It is above every commit that the transaction has seen, and every
-    /// timestamp that this leader has assigned. It must also lie within every vote and every lease
-    /// that the transaction relies on.
+    /// The timestamp is at least every prepare timestamp and, under commit wait, at least
+    /// `TT.now().latest` at the request's arrival. It is above every commit that the transaction
+    /// has seen, and every timestamp that this leader has assigned. It must also lie within every
+    /// vote's interval, the leader lease, and any read or catalog lease that the transaction uses.
     async fn choose_timestamp(
         &self,
         request: &Commit,
@@ -292,8 +296,8 @@ async fn logged_decision(leader: &Leader, txn: TxnId) -> Result<Option<Decided>>
     Ok(decided)
 }
 
-/// Reports a transaction's outcome to a participant or a gateway. An unknown transaction is first aborted
-/// in the log, so that a delayed request cannot commit it afterwards.
+/// Reports a transaction's outcome to a participant or a gateway. If the coordinator does not know
+/// the transaction, it first logs an abort, so that a delayed commit request cannot succeed later.
 pub(crate) async fn status(leader: &Leader, txn: TxnId, anchor: Anchor) -> Result<TxnStatus> {
     let TabletContext { env, clock, .. } = &*leader.context;
     if leader.coordinator.with(|it| it.is_pending(txn)) {
@@ -306,8 +310,9 @@ pub(crate) async fn status(leader: &Leader, txn: TxnId, anchor: Anchor) -> Resul
     if let Some(decided) = logged_decision(leader, txn).await? {
         return Ok(decided.commit.map_or(TxnStatus::Aborted, TxnStatus::Committed));
     }
-    // The abort record is kept until any delayed commit request has expired. The gateway's clock
-    // error and extra timeout are unknown here, so their maximums are assumed.
+    // Keep the abort record until any delayed commit request has expired. That expiry depends on
+    // the gateway's clock error and its `Uncertainty::allowance`. Both are unknown here, so assume
+    // their maximums.
     let longest = REQUEST_LIFETIME + 2 * MAX_EPSILON + Uncertainty::MAX_ALLOWANCE;
     let expires = clock.now().latest.plus(longest);
     let (participants, protocol, schema, mutations) = Default::default();
@@ -319,7 +324,7 @@ pub(crate) async fn status(leader: &Leader, txn: TxnId, anchor: Anchor) -> Resul
             leader.timestamps.await_visible(at).await?;
             Ok(TxnStatus::Committed(at))
         }
-        // Applying an abort record yields a conflict.
+        // The abort is logged: applying an abort record returns `Conflict`.
         Err(TxnError::Conflict) => {
             env.note(failpoints::ABORTED);
             leader.coordinator.with(|it| it.remember(abort, false));

@@ -1,9 +1,9 @@
 //! Early lock release, at a participant that is led by its coordinator's node.
 //!
-//! Such a participant does not wait for its own log. Once the decision is durable at the
-//! coordinator and commit wait is over, it releases the transaction's locks, and reads see the
-//! prepared writes overlaid on the stored rows. The outcome is piggybacked on the tablet's next
-//! entry.
+//! Unlike in Spanner, such a participant releases a transaction's locks before it logs the outcome.
+//! It does so once the decision is durable at the coordinator and any commit wait is over. Reads
+//! then see the prepared writes overlaid on the stored rows. The outcome is piggybacked on the
+//! participant's next log entry.
 //!
 //! ```text
 //!   remote participant   Prepare ─ decision ─ Resolve ─ unlock
@@ -14,12 +14,12 @@
 //!
 //! * An entry that depends on a released transaction's writes includes that transaction's outcome,
 //!   so all replicas apply those writes first.
-//! * The transaction stays in doubt until its outcome is applied. Until then its timestamp is not
-//!   closed, the tablet is not split or merged, and the coordinator keeps the decision. A new leader
-//!   finds it prepared, and asks the coordinator.
-//! * Outcomes that are not piggybacked within one or two [`LINGER`] periods share an entry of their
-//!   own. So do the writes of [one-entry commits](crate::spanner::commit::one_entry). No client
-//!   waits for that.
+//! * The transaction stays in doubt until its outcome is applied. Until then its commit timestamp
+//!   is not closed, the tablet is neither split nor merged, and the coordinator keeps the decision.
+//!   A new leader finds the transaction prepared, and asks the coordinator.
+//! * Outcomes that are not piggybacked within one or two [`LINGER`] periods are logged together in
+//!   a separate entry. So are the writes of [one-entry commits](crate::spanner::commit::one_entry).
+//!   No client waits for that entry.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +35,7 @@ use crate::spanner::leader::unlogged_outcomes::UnloggedOutcome;
 use crate::spanner::tablet::context::TabletContext;
 use crate::spanner::timestamp_policy;
 
-/// How long an outcome waits to be piggybacked on another entry before it gets its own.
+/// How long an outcome waits to be piggybacked before the leader logs it in a separate entry.
 const LINGER: Duration = Duration::from_millis(10);
 
 /// Releases a committed transaction's locks before its outcome is logged, and returns true once it
@@ -95,11 +95,13 @@ async fn log_remaining(leader: Arc<Leader>) {
     }
 }
 
-/// Finishes and removes the outcomes that another entry has applied.
+/// Removes from `due` the outcomes that were applied as part of another entry, and marks their
+/// transactions as resolved.
 fn finish_piggybacked(leader: &Leader, due: &mut Vec<UnloggedOutcome>) {
     let TabletContext { id, data, replica, .. } = &*leader.context;
-    // Finish nothing unless the replica's applied index covers all entries in the snapshot, because
-    // the next closed timestamp refers to that index.
+    // The storage snapshot can be ahead of the applied index that the replica reports. If so,
+    // resolve nothing: the next closed timestamp is paired with that index, which must include the
+    // resolved writes.
     let is_published = |view: &_| replica.applied_in(view).is_ok_and(|it| replica.applied() >= it);
     let Some(view) = data.snapshot().ok().filter(is_published) else { return };
     let is_applied = |UnloggedOutcome { txn, .. }: &mut UnloggedOutcome| {

@@ -20,7 +20,7 @@ use crate::spanner::commit::rpc;
 use crate::spanner::requests::Request;
 use crate::tablets::map::SYSTEM_TABLET;
 
-/// How long after its request a transaction may still be committed.
+/// How long after the gateway sends a commit request the coordinator may still decide to commit.
 const EXPIRY: Duration = Duration::from_secs(10);
 
 /// Sends the prepare requests and the commit request at once, and waits for the coordinator's response.
@@ -92,8 +92,8 @@ fn take_coordinator(node: &Node, parts: &mut Vec<Part>) -> Option<(Part, Anchor)
     Some((parts.remove(position), anchor))
 }
 
-/// Asks a participant to prepare. If that fails, the gateway votes no in its place, so that the
-/// coordinator need not wait for the expiry.
+/// Asks a participant to prepare. If the request fails, the gateway votes to abort on the
+/// participant's behalf, so that the coordinator need not wait for the commit request to expire.
 async fn request_vote(txn: &Transaction, prepare: Prepare) {
     let (by, tablet) = (prepare.part.tablet, prepare.coordinator);
     if txn.ask::<()>(by, Request::Prepare(prepare), Effect::Repeatable).await.is_err() {

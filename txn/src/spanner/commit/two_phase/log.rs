@@ -53,8 +53,10 @@ pub(crate) fn resolve(
     Ok(())
 }
 
-/// Records a coordinator's decision and applies its own writes. If those fail validation, it records an
-/// abort. If the transaction was decided before, it only returns that first decision.
+/// Records a coordinator's decision, and applies the writes to the coordinator's tablet. Records an
+/// abort instead if they fail validation. An earlier decision for the transaction takes precedence.
+/// The outcome is the commit timestamp, or an error for an abort. `rest` is a prepare record for
+/// the coordinator's staged writes, which later entries apply.
 pub(crate) fn decide(
     apply: &mut Apply<'_>,
     mut decided: Decided,

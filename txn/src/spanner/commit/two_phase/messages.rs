@@ -24,8 +24,8 @@ pub(crate) struct Part {
     /// The lock epoch under which the transaction took its earlier locks in the tablet. If it has
     /// lost those locks, it aborts.
     pub(crate) held: Option<LockEpoch>,
-    /// The ids of the tables that the transaction has used, each with the schema version of its
-    /// plans.
+    /// A `(table id, schema version)` pair for each table that the transaction has used. The
+    /// version is the one for which its statements were planned.
     pub(crate) schema: Vec<(u64, u64)>,
     /// The changes, at most one per key.
     pub(crate) mutations: Vec<Mutation>,
@@ -54,7 +54,7 @@ impl Part {
 /// The keys that a transaction writes in a tablet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Writes {
-    /// These keys. The set is empty if the transaction has only read.
+    /// Exactly these keys. The set is empty if the transaction has only read in the tablet.
     Keys(BTreeSet<Vec<u8>>),
     /// Staged writes, somewhere in this range.
     Within(KeyRange),
@@ -144,7 +144,8 @@ impl Commit {
 pub(crate) struct Interval {
     /// The prepare timestamp, which is the lowest possible commit timestamp.
     pub(crate) min: Timestamp,
-    /// The commit timestamp must be below this one.
+    /// The exclusive upper limit of the commit timestamp: the end of the participant's leader
+    /// lease, or `Timestamp::MAX` if the participant has logged all the transaction's locks.
     pub(crate) until: Timestamp,
     /// How long the participant has waited for its locks.
     pub(crate) lock_wait: Duration,
@@ -154,9 +155,9 @@ pub(crate) struct Interval {
 }
 
 impl Interval {
-    /// A vote that has the prepare timestamp `min`, but accepts no commit timestamp. It is a
-    /// placeholder until the end of the leader lease is known, and for votes that a new leader
-    /// recovers.
+    /// A vote that has the prepare timestamp `min`, but accepts no commit timestamp. A participant
+    /// uses it as a placeholder until it knows the end of its leader lease. A new leader uses it
+    /// for the transactions that it finds prepared in the log.
     pub(crate) fn empty(min: Timestamp) -> Self {
         Self { min, until: Timestamp::MIN, lock_wait: Duration::ZERO, voter: None }
     }
@@ -190,8 +191,8 @@ pub(crate) struct Prepared {
     pub(crate) staged: Option<Staged>,
     /// See [`Part::alters`].
     pub(crate) alters: bool,
-    /// All locks of a transaction with staged writes, if they fit. If this is empty, a new leader
-    /// restores only the write locks.
+    /// The transaction's read and write locks in this tablet, if it has staged writes in any tablet
+    /// and the locks fit into the record. Otherwise empty: a new leader restores only write locks.
     pub(crate) locks: Vec<(KeyRange, Mode)>,
 }
 

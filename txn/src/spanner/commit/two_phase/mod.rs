@@ -12,34 +12,40 @@
 //!
 //! # Guarantees
 //!
-//! * *Atomicity.* The first entry about a transaction in its coordinator's log is its outcome. A
+//! * *Atomicity.* The first decision for a transaction in its coordinator's log is final. A
 //!   coordinator that is asked about an unknown transaction logs an abort before it answers.
 //! * *Timestamps.* A vote is an interval of timestamps, and the commit timestamp lies in every
 //!   vote. The interval starts above all timestamps that the participant has used for writes or
 //!   reads. It ends with the leader's lease, because read locks are not logged and later leaders
 //!   write only above the lease's end.
-//! * *Visibility.* Each tablet shows a commit once its timestamp has passed on the leader's clock, so one
-//!   tablet may show it before another. No reader sees a part of it, because reads wait for
-//!   transactions that are in doubt or in commit wait.
-//! * *Durability.* A participant logs its writes before it votes, and its next leader restores their
-//!   locks. A large transaction also logs its read locks if they fit; its vote then never expires.
+//! * *Visibility.* Under commit wait, each tablet shows a commit once the commit timestamp has
+//!   passed on its leader's clock, so one tablet may show it before another. No reader sees a
+//!   partial commit, because reads wait for transactions that are in doubt or in commit wait. Plain
+//!   2PC can show a commit before its timestamp has passed: participants do not wait, and the
+//!   coordinator ignores clock uncertainty (see `timestamp_policy`).
+//! * *Durability.* A participant logs its writes before it votes, and its next leader restores the
+//!   write locks. The exception is one-entry commit (`one_entry`), where the coordinator logs those
+//!   writes with its decision. For a transaction with staged writes, a participant also logs the
+//!   read locks if they fit; its vote then never expires.
 //! * *Schema changes.* These count as writes to a whole tablet. Reads at or above the prepare
 //!   timestamp wait for the outcome, and after the commit the tablet refuses plans for the old
 //!   schema.
 //!
 //! # If the coordinator's leader fails
 //!
-//! Votes are kept only in its memory. If its decision has reached the log, the next leader finds it
-//! there and notifies the participants. Otherwise the participants and the gateway ask that leader,
-//! which knows nothing of the transaction, and therefore logs an abort ([`decide::status`]). If the
-//! commit request reaches the new leader before they ask, the participants send their votes again
-//! instead.
+//! Votes are kept only in the leader's memory. If the decision has reached the log, the new leader
+//! finds it there and notifies the participants. Otherwise the participants and the gateway ask the
+//! new leader, which knows nothing of the transaction, and therefore logs an abort
+//! ([`decide::status`]). If the commit request reaches the new leader before they ask, the
+//! participants send their votes again instead.
 //!
 //! # Caveats
 //!
-//! * A coordinator decides nothing after a request has expired. It keeps a decision until all
-//!   participants have acknowledged it and [`coordinator::RETENTION`] has passed since the expiry. After
-//!   that it would report an abort, so a gateway does not trust such a late answer.
+//! * After a commit request has expired, the coordinator can still abort, but refuses to commit.
+//! * A coordinator keeps a decision until [`coordinator::RETENTION`] after the request's expiry,
+//!   and keeps a commit until all participants have acknowledged it. Once the record is deleted,
+//!   the coordinator reports even a commit as aborted, so a gateway does not trust such a late
+//!   answer.
 //! * An abort is logged only if the coordinator is asked about it, or if the decision fails validation.
 
 pub(crate) mod coordinator;

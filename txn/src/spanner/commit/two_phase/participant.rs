@@ -2,15 +2,15 @@
 //!
 //! This is a pure state machine. A transaction is *in doubt* from its vote until its outcome is
 //! applied and visible. Reads of its written keys at or above its prepare timestamp wait for it,
-//! and no such timestamp is closed. The participant queries the coordinator if a transaction stays
-//! in doubt for long, or blocks an older one.
+//! and the closed timestamp stays below its writes. The participant queries the coordinator if a
+//! transaction stays in doubt for long, or blocks an older one.
 //!
 //! A committed transaction can be [released](super::early_release), giving up its locks, before its
 //! outcome is logged. It then blocks no reads, and its outcome is added to a later log entry.
 //!
 //! In *one-entry commit*, the participant votes without logging its writes, and the coordinator
-//! logs them. That needs a *link*: a record in this tablet that the coordinator may hold its
-//! writes.
+//! logs them. That needs a *link*: a record in the participant's tablet that the coordinator may
+//! hold writes for that tablet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -31,8 +31,8 @@ pub(crate) const STATUS_DELAY: Duration = Duration::from_secs(1);
 pub(crate) struct InDoubt {
     pub(crate) vote: Interval,
     pub(crate) writes: Writes,
-    /// Whether its outcome must be logged. That is unnecessary for a small transaction that has
-    /// only read.
+    /// Whether this tablet must log the outcome. False if the transaction has neither written nor
+    /// logged its locks here.
     pub(crate) needs_entry: bool,
     pub(crate) coordinator: TabletId,
     pub(crate) anchor: Anchor,
@@ -40,8 +40,8 @@ pub(crate) struct InDoubt {
 }
 
 impl InDoubt {
-    /// The state of a transaction that a new leader finds prepared in the log. Its read locks may
-    /// be lost, so a repeated vote allows no commit.
+    /// The state of a transaction that has a prepare record. After a leader change its read locks
+    /// may be lost, so the vote, if it is sent again, accepts no commit timestamp.
     pub(crate) fn logged(record: &Prepared, since: Moment) -> Self {
         let writes = Writes::of(&record.mutations, record.staged.as_ref(), record.alters);
         let (vote, coordinator, anchor) =
@@ -50,7 +50,7 @@ impl InDoubt {
     }
 }
 
-/// How far a transaction is when a prepare request for it arrives.
+/// A transaction's state in this tablet when a prepare request for it arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PrepareStatus {
     /// This is the first request.
@@ -122,7 +122,7 @@ impl Participant {
         PrepareStatus::New
     }
 
-    /// Records that a transaction's vote is durable, or is a refusal.
+    /// Records that a prepare request has finished, so its vote to commit or abort may be sent.
     pub(crate) fn end_prepare(&mut self, txn: TxnId) {
         self.preparing.remove(&txn);
     }
@@ -137,17 +137,17 @@ impl Participant {
         }
     }
 
-    /// A transaction's vote, for a coordinator that may have missed it. A one-entry vote is
-    /// repeated as a refusal, because its writes are not sent again. The coordinator counts only
-    /// the first vote that it receives.
+    /// The vote to resend to a coordinator that may have missed it. For a one-entry commit this is
+    /// a vote to abort, because the writes are not sent again. If the original vote did arrive, the
+    /// coordinator ignores this one.
     pub(crate) fn vote_of(&self, txn: TxnId) -> Option<Vote> {
         let in_doubt = self.in_doubt.get(&txn).filter(|_| !self.preparing.contains(&txn))?;
         let is_unlogged = self.unlogged.contains_key(&txn);
         Some(if is_unlogged { Err(TxnError::Conflict) } else { Ok(in_doubt.vote) })
     }
 
-    /// Records that a one-entry commit wants to use this coordinator. Returns false if the link to
-    /// it is being removed, or too many transactions are in doubt.
+    /// Marks the link to `coordinator` as used at `now`. Returns false if one-entry commit is not
+    /// allowed, because the link is being removed or too many transactions are in doubt.
     pub(crate) fn use_link(&mut self, coordinator: TabletId, now: Moment) -> bool {
         let link = self.links.entry(coordinator).or_insert(Link::LastUsed(now));
         if *link == Link::BeingRemoved {
@@ -157,8 +157,8 @@ impl Participant {
         self.in_doubt.len() < MAX_IN_DOUBT
     }
 
-    /// Selects the coordinators whose one-entry links are idle and should be removed.
-    /// [`Participant::unlinked`] must follow.
+    /// Marks idle links as being removed, and returns their coordinators. The caller logs the
+    /// removal, and reports the result to [`Participant::unlinked`].
     pub(crate) fn unlink(&mut self, now: Moment) -> Vec<TabletId> {
         // A transaction that is still preparing may be about to use any of the links.
         if self.preparing.iter().any(|txn| !self.in_doubt.contains_key(txn)) {
@@ -176,8 +176,8 @@ impl Participant {
         idle
     }
 
-    /// Records that the links to these coordinators were removed, or that the attempt failed at the
-    /// time `refused`.
+    /// Ends the removal of the links to these coordinators. `refused` is `None` on success.
+    /// Otherwise it is the time of the failure, and the links count as last used at that time.
     pub(crate) fn unlinked(&mut self, coordinators: &[TabletId], refused: Option<Moment>) {
         for coordinator in coordinators {
             match refused {
@@ -199,7 +199,7 @@ impl Participant {
         self.unlogged.contains_key(&txn)
     }
 
-    /// Whether writes that are not logged may commit at or below `at`.
+    /// Whether a one-entry commit that this tablet has not logged may have a timestamp `<= at`.
     pub(crate) fn has_unlogged_up_to(&self, at: Timestamp) -> bool {
         let votes = self.unlogged.keys().filter_map(|txn| self.in_doubt.get(txn));
         votes.into_iter().any(|txn| txn.vote.min <= at)
@@ -236,8 +236,8 @@ impl Participant {
         }
     }
 
-    /// The committed transactions that write to any of these ranges, and whose outcomes are not
-    /// applied yet.
+    /// The outcomes of the transactions that released their locks early, are still in doubt, and
+    /// write to any of these ranges.
     pub(crate) fn released_in(&self, ranges: &[KeyRange]) -> Outcomes {
         let overlaps = |txn: &InDoubt| ranges.iter().any(|range| txn.writes.overlaps(range));
         let found =
@@ -298,7 +298,7 @@ impl Participant {
 
     /// The highest timestamp below all writes in doubt, or `None` if there are none. This is the
     /// transaction manager's safe time in Spanner's section 4.1.3. Writes count at their prepare
-    /// timestamp, or at their commit timestamp once the transaction is released.
+    /// timestamp, or at their commit timestamp after an early lock release.
     pub(crate) fn safe_time(&self) -> Option<Timestamp> {
         let writers = self.in_doubt.iter().filter(|(_, txn)| !txn.writes.is_empty());
         writers.map(|(id, txn)| self.released.get(id).map_or(txn.vote.min, |it| it.at).prev()).min()

@@ -46,8 +46,9 @@ pub(crate) async fn start(node: Arc<Node>, mut request: Prepare) -> Result<()> {
     Ok(())
 }
 
-/// Prepares a transaction, or repeats its vote for a duplicate request. Returns `None` if the first
-/// request is still in progress, because a vote must not be sent before it is durable.
+/// Prepares a transaction and returns its vote. A duplicate request gets the same vote, with two
+/// exceptions that return `None`: the first request is still in progress, so the vote is not
+/// durable yet; or the vote is for a one-entry commit, whose writes are sent only once.
 async fn prepare_once(tablet: &Tablet, request: Prepare) -> Result<Option<Ballot>> {
     let (leader, txn) = (tablet.leader().await?, request.part.txn.id);
     leader.context.env.reach(failpoints::PREPARE_REQUESTED).await;
@@ -65,8 +66,8 @@ async fn prepare_once(tablet: &Tablet, request: Prepare) -> Result<Option<Ballot
     prepared.map(|(vote, carried)| Some((Ok(vote), carried)))
 }
 
-/// Returns the timestamps at which the transaction can commit in this tablet, and its writes if the
-/// coordinator must log them.
+/// Prepares a transaction. Returns the commit timestamps that this tablet accepts, and the
+/// transaction's writes if the coordinator must log them (one-entry commit).
 async fn prepare(leader: &Leader, request: Prepare) -> Result<(Interval, Option<Carried>)> {
     let TabletContext { id, env, clock, .. } = &*leader.context;
     let Prepare { part, coordinator, anchor, may_be_carried } = request;
@@ -84,8 +85,8 @@ async fn prepare(leader: &Leader, request: Prepare) -> Result<(Interval, Option<
         return Err(TxnError::Conflict);
     }
 
-    // 2. Decide what to log. A large transaction logs all its locks if they fit, so that its vote
-    // never expires.
+    // 2. Decide what to log. For a transaction with staged writes, log all locks if they fit, so
+    // that the vote stays valid beyond the leader lease.
     let locks = if large { leader.locks.held_by(txn.id) } else { None };
     let needs_entry = has_writes || locks.is_some();
     let durability = match may_be_carried && has_writes {
@@ -112,8 +113,9 @@ async fn prepare(leader: &Leader, request: Prepare) -> Result<(Interval, Option<
     if locks.is_some() {
         until = Timestamp::MAX;
     } else if held.is_some() {
-        // Read locks are not logged, so a later leader would not know them. Reserve the whole
-        // interval, so that such a leader writes only above it.
+        // Read locks are not logged, so a later leader would not know them. Reserve the vote's
+        // whole interval under the leader lease, so that later leaders write only above the
+        // interval.
         leader.term.reserve(until.prev()).await?;
     }
     let vote = Interval { min, until, lock_wait, voter: None };

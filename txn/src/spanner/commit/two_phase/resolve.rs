@@ -48,8 +48,9 @@ pub(crate) async fn notify(
     results.into_iter().filter_map(|(_, local)| local).collect()
 }
 
-/// Applies an outcome at a participant, and returns when it is logged. The locks of a committed
-/// transaction are released later, when its commit wait is over.
+/// Applies an outcome at a participant, and returns once the outcome is logged. Under commit wait,
+/// a background task releases a committed transaction's locks when the wait is over. After an
+/// abort, or under plain 2PC, the locks are released at once.
 pub(crate) async fn resolve(
     tablet: &Tablet,
     txn: TxnId,

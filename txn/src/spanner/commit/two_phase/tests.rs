@@ -14,7 +14,7 @@ use crate::api::{CommitProtocol, TxnError, TxnId};
 
 pub(crate) type Output = Result<String, Box<dyn Error>>;
 
-/// One tablet's leader. Timestamps and moments are seconds.
+/// The state machines of one tablet's leader. Scripts give all times in whole seconds.
 #[derive(Default)]
 struct Script {
     coordinator: Coordinator,
@@ -178,7 +178,8 @@ impl Runner for Script {
                 None => "whatever has passed\n".to_owned(),
                 Some(certain) => format!("below {}\n", seconds(certain.next())),
             },
-            // Advances the time. The named transactions block older ones.
+            // `later SECONDS [TXN...]` advances the time and ticks both state machines. The listed
+            // transactions count as blocking older ones.
             "later" => {
                 self.now += args.next_pos().ok_or("how many seconds?")?.parse::<u64>()?;
                 let wounded = std::iter::from_fn(|| args.next_pos()).map(|word| txn(Some(word)));
