@@ -1,12 +1,13 @@
 //! Measures what a statement waits for, across tasks and nodes.
 //!
-//! A [`Tracker`] belongs to a statement, or to a request that another node has sent. Code that waits
-//! opens a [`Span`], which finds the tracker in its task. The answer to a request carries the waits of
-//! the node that has [`Served`] it, and the rest of the request's time is the network's.
+//! A [`Tracker`] belongs to a statement, or to a request that another node has sent. Code that
+//! waits opens a [`Span`], which finds the tracker in a task-local variable. A response reports how
+//! long the serving node took and what it waited for ([`Served`]). The rest of the round trip
+//! counts as network time.
 //!
-//! Waits overlap, as when a statement asks several tablets at once. A tracker keeps only the *critical
-//! path*: the longest chain of waits of which each began after the one before had ended. Its times
-//! therefore never add up to more than the statement took.
+//! Waits overlap, as when a statement asks several tablets at once. A tracker keeps only the
+//! *critical path*: the longest chain of waits that do not overlap. The recorded times therefore
+//! never add up to more than the statement took.
 
 use std::ops::AddAssign;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -36,11 +37,11 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// All of them.
+    /// All causes.
     pub const ALL: &[Self] =
         &[Self::Network, Self::Lock, Self::Replication, Self::CommitWait, Self::Epoch];
 
-    /// Its name in reports.
+    /// The cause's name in reports.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -89,8 +90,8 @@ impl WaitTimes {
         Self { round_trips: self.round_trips.saturating_add(crosses_regions.into()), ..self }
     }
 
-    /// Shortens these times to a total of `limit`, keeping the causes that come last in a typical
-    /// request.
+    /// Reduces these times to a total of at most `limit`. Time is cut first from the causes at the
+    /// start of `Cause::ALL`, which come first in a typical request.
     fn last(self, mut limit: Duration) -> Self {
         let none = Self { round_trips: self.round_trips, ..Self::default() };
         Cause::ALL.iter().rfold(none, |kept, cause| {
@@ -122,7 +123,7 @@ struct Shared {
 }
 
 impl Tracker {
-    /// A tracker without any wait.
+    /// A tracker with no recorded waits.
     #[must_use]
     pub fn new(env: &Env) -> Self {
         Self(Arc::new(Shared {
@@ -182,15 +183,17 @@ pub struct Served {
     pub(crate) waits: WaitTimes,
 }
 
-/// One wait, which ends when this is dropped. Waits that are recorded during it are not counted
-/// separately.
+/// One wait, which ends when the span is dropped. Waits that are nested in the span do not add to
+/// its time.
 #[derive(Debug)]
 #[must_use]
 pub struct Span {
-    /// The tracker, the span's start, and the critical path up to there.
+    /// The tracker, the span's start time, and the critical path at that time. `None` if the task
+    /// has no tracker.
     start: Option<(Tracker, Moment, WaitTimes)>,
     known: Served,
-    /// The cause of the time that `known` does not cover.
+    /// The cause that is charged with the span's time beyond `known.took`. If `None`, only
+    /// `known.waits` is recorded.
     rest: Option<Cause>,
 }
 
@@ -226,7 +229,8 @@ impl Span {
         (self.known, self.rest) = (served, Some(Cause::Network));
     }
 
-    /// Ends with waits that were measured elsewhere on this node.
+    /// Ends the span, and records `waits` instead of its elapsed time. The caller has measured
+    /// `waits` elsewhere on this node.
     pub(crate) fn end_with(mut self, waits: WaitTimes) {
         self.known.waits += waits;
         self.rest = None;

@@ -43,12 +43,13 @@ pub(super) async fn wait(protocol: CommitProtocol, at: Timestamp, env: &Env, clo
                 ahead => env.sleep(ahead).await,
             }
         },
-        // This engine never gets transactions with that protocol.
+        // The Spanner engine never runs transactions with this protocol.
         CommitProtocol::Calvin => {}
     }
 }
 
-/// Whether a participant of two-phase commit waits like the coordinator before it shows the commit.
+/// Whether the participants of a two-phase commit, and not only the coordinator, must `wait` before
+/// they show the commit to readers.
 pub(super) fn participants_wait(protocol: CommitProtocol) -> bool {
     protocol != CommitProtocol::TwoPhase
 }

@@ -20,10 +20,12 @@ use serde::{Deserialize, Serialize};
 
 use super::placement::Target;
 
-/// The limits on concurrent moves: for repairs, and for all other reasons.
+/// No new repair starts while this many groups are moving replicas, for any reason.
 const MAX_REPAIRS: usize = 16;
+/// No new correction or balancing of replicas starts while this many groups are moving replicas,
+/// for any reason.
 const MOST_MOVES: usize = 4;
-/// How many preferred leaders one plan changes for the sake of balance.
+/// The maximum number of preferred leaders that one plan changes for balancing.
 const MAX_TRANSFERS: usize = 16;
 
 /// What a node can be used for.
@@ -33,7 +35,7 @@ pub(crate) enum Availability {
     Leaving,
     /// The node has not responded for a long time.
     Away,
-    /// The node does not respond. It keeps its replicas, but gets no more.
+    /// The node does not respond, but is not yet `Away`. It keeps its replicas, but gets no more.
     Silent,
     /// The node can take replicas.
     Up,
@@ -51,10 +53,10 @@ pub(crate) struct Site {
 pub(crate) enum Freedom {
     /// Only repairs, because the group was placed manually.
     Pinned,
-    /// Also moves that restore its placement. This applies to the system tablet and the sequencers,
-    /// which do not count as load.
+    /// Repairs and corrections. This applies to the system tablet and the sequencers, whose
+    /// replicas do not count towards a node's load.
     Corrected,
-    /// Also moves that balance the load.
+    /// Repairs, corrections and balancing.
     Balanced,
 }
 
@@ -62,13 +64,13 @@ pub(crate) enum Freedom {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Group {
     pub(crate) descriptor: TabletDescriptor,
-    /// The replica set that it is moving to, if any.
+    /// The replica set that the group is moving to, if any.
     pub(crate) target: Option<Target>,
     pub(crate) freedom: Freedom,
 }
 
 impl Group {
-    /// The replicas that it has after the current move.
+    /// The group's replica set after its current move, or the present set if it is not moving.
     pub(crate) fn wanted(&self) -> Target {
         self.target.clone().unwrap_or_else(|| Target::of(&self.descriptor))
     }
@@ -87,7 +89,7 @@ pub(crate) struct Move {
     pub(crate) target: Target,
 }
 
-/// The next moves, at most one for each group. Without `balances`, only repairs.
+/// Plans the next moves, at most one for each group. If `balances` is false, plans only repairs.
 pub(crate) fn plan(sites: &BTreeMap<NodeId, Site>, groups: &[Group], balances: bool) -> Vec<Move> {
     let mut planner = Planner { sites, loads: BTreeMap::new(), moves: Vec::new() };
     for group in groups {
@@ -96,8 +98,8 @@ pub(crate) fn plan(sites: &BTreeMap<NodeId, Site>, groups: &[Group], balances: b
     let moving = groups.iter().filter(|group| group.target.is_some());
     let room = |most: usize| most.saturating_sub(moving.clone().count());
     let resting = || groups.iter().filter(|group| group.target.is_none());
-    // A move to a lost node would never finish, so it is redirected regardless of the limit on
-    // concurrent moves.
+    // A move to a node that is leaving or away would never finish, so the move is redirected
+    // regardless of the limit on concurrent moves.
     planner.apply(moving.clone(), usize::MAX, Planner::repair);
     planner.apply(resting(), room(MAX_REPAIRS), Planner::repair);
     if balances && planner.moves.is_empty() {
@@ -132,7 +134,7 @@ struct Planner<'a> {
 }
 
 impl Planner<'_> {
-    /// Plans the moves that a rule finds, up to `most`.
+    /// Asks `rule` for a move for each group that has none planned yet. Adds at most `most` moves.
     fn apply<'g>(
         &mut self,
         groups: impl Iterator<Item = &'g Group>,
@@ -204,7 +206,8 @@ impl Planner<'_> {
         self.sites.keys().copied().filter(is_free).min_by_key(|node| self.load(*node).replicas)
     }
 
-    /// The move that replaces one voter. If that was the preferred leader, another voter is chosen.
+    /// The move that replaces the voter `from` with `to`. If `from` was the preferred leader, the
+    /// move also names a new preferred leader.
     fn replace_voter(&self, group: &Group, from: NodeId, to: NodeId) -> Move {
         let mut next = Move::staying(group);
         next.target.read_only.retain(|node| *node != to);
@@ -312,7 +315,8 @@ impl Planner<'_> {
         Some(Move { preferred_leader: to, ..self.replace_voter(group, from, to) })
     }
 
-    /// Moves a voter to a region that has at least two voters fewer than its own.
+    /// Moves a voter out of the region with the most voters of this group, to a region that has at
+    /// least two fewer.
     fn correct_spread(&self, group: &Group) -> Option<Move> {
         let TabletDescriptor { voters, read_only, preferred_leader, .. } = &group.descriptor;
         let crowding = |node: NodeId| self.count_in(voters, self.region(node));
@@ -338,7 +342,8 @@ impl Planner<'_> {
         Some(next)
     }
 
-    /// Moves a voter to a node with at least two replicas fewer.
+    /// Moves a voter from one node to another, if the first node holds at least two more replicas
+    /// than the second.
     fn balance_replicas(&self, group: &Group) -> Option<Move> {
         let TabletDescriptor { voters, read_only, placement, .. } = &group.descriptor;
         let keeps_placement = |(from, to): &(NodeId, NodeId)| {
@@ -358,8 +363,8 @@ impl Planner<'_> {
         Some(self.replace_voter(group, from, to))
     }
 
-    /// Changes the preferred leader to a voter that is the preferred leader of at least two groups
-    /// fewer than the current one.
+    /// Makes the eligible voter that leads the fewest groups the preferred leader, if the current
+    /// one leads at least two more groups. The counts are of preferred leaders, not actual ones.
     fn balance_leaders(&self, group: &Group) -> Option<Move> {
         let TabletDescriptor { voters, preferred_leader, .. } = &group.descriptor;
         let fits = |node: &NodeId| self.is_up(*node) && self.may_lead(group, *node);

@@ -1,8 +1,8 @@
-//! Schema fences: the oldest schema version of each table that is accepted, over time.
+//! Schema fences: for each table and timestamp, the oldest schema version that is accepted.
 //!
-//! Every read and write names the schema versions that it was planned under. A tablet refuses it if
-//! a version is below the table's *fence* at the request's timestamp. Reads from before a schema
-//! change therefore keep working, even after the table is dropped.
+//! Every read and write names the schema versions that it was planned under. A tablet refuses the
+//! request if a version is below the table's *fence* at the request's timestamp. Reads at
+//! timestamps before a schema change therefore keep working, even after the table is dropped.
 
 use std::collections::BTreeMap;
 
@@ -52,7 +52,7 @@ impl Fences {
         fences.take_while(|fence| fence.since <= at).last().map_or(0, |fence| fence.version)
     }
 
-    /// When a table's fence was last raised, as of `at`.
+    /// The last time at or before `at` when the table's fence was raised, or timestamp 0 if none.
     pub(crate) fn raised_at(&self, table: u64, at: Timestamp) -> Timestamp {
         let fences = self.0.get(&table).into_iter().flatten();
         fences.map(|fence| fence.since).rfind(|since| *since <= at).unwrap_or_default()

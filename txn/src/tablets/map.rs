@@ -1,18 +1,20 @@
-//! The tablet map: which tablet covers a key. Released names such as [`DirectoryRow`] call it the
-//! directory.
+//! The tablet map: which tablet covers a key. Public names such as [`DirectoryRow`] call the map
+//! the "directory". They do not refer to Spanner's directories of interleaved rows.
 //!
 //! The system tablet has one row for each tablet, and every node caches those rows. Both the rows
 //! and the caches may be stale. That is safe, because a tablet refuses keys outside its range and
 //! returns the descriptors that it knows.
 //!
-//! A tablet's leader rewrites its row when the descriptor changes, and never lowers the generation.
-//! A removed tablet leaves a permanent tombstone, which distinguishes it from one that is not
-//! listed yet. If a table is dropped just after a split, the new tablet's leader finds the
-//! tombstone of the tablet that it was split from, and removes the new tablet too.
+//! A tablet's leader rewrites the tablet's row when the descriptor changes, and never lowers the
+//! generation (the descriptor's version). A removed tablet leaves a permanent tombstone, so it
+//! cannot be mistaken for a tablet that is not listed yet. If a table is dropped just after a
+//! split, the new tablet's leader finds the parent tablet's tombstone, and removes the new tablet
+//! too.
 //!
 //! A new table's first tablet is listed as *planned* before the creating transaction commits, so
-//! that the transaction can write to it. The transaction locks that row, and its commit makes the
-//! row live. A planned row without a lock is removed (`crate::gateway::reconcile`).
+//! that the transaction can write to the tablet. The transaction locks the planned row, and its
+//! commit makes the row live. A planned row without a lock is removed
+//! (`crate::gateway::reconcile`).
 //!
 //! A *root table* is one that is not interleaved in another; every key begins with a root table's
 //! id. A table is *abandoned* if it was dropped while one of its tablets was unavailable, so that
@@ -59,7 +61,8 @@ pub(crate) fn tablet_counter_key() -> Vec<u8> {
     KeyBuilder::new().table(TABLET_IDS).finish()
 }
 
-/// The key of the membership. It lies just before the tablet map, so that one scan reads both.
+/// The key of the row with the cluster's membership. It lies just before the tablet map, so that
+/// one scan reads both.
 pub(crate) fn membership_key() -> Vec<u8> {
     KeyBuilder::new().table(TABLET_IDS).table(1).finish()
 }
@@ -203,7 +206,8 @@ impl TabletMap {
         }
     }
 
-    /// All tablets as they would be after [learning](Self::learn) these rows.
+    /// The tablets that the cache would hold after [learning](Self::learn) these rows. The cache
+    /// itself does not change.
     pub(crate) fn with(
         &self,
         rows: impl IntoIterator<Item = DirectoryRow>,
@@ -224,8 +228,8 @@ impl TabletMap {
         Some((table, self.abandoned_at(table)?))
     }
 
-    /// Refuses a table that was dropped while one of its tablets was unavailable. That tablet has
-    /// no schema fence to refuse it.
+    /// Fails if the table was dropped while one of its tablets was unavailable. That tablet never
+    /// learned of the drop, so it would still accept requests for the table.
     pub(crate) fn check_not_abandoned(&self, table: u64) -> Result<()> {
         self.abandoned_at(table).map_or(Ok(()), |at| Err(TxnError::SchemaChanged { table, at }))
     }

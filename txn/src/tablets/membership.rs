@@ -1,10 +1,10 @@
 //! The membership: which nodes belong to the cluster, and which of them replicate the system tablet
 //! or the sequencers.
 //!
-//! It is one row of the system tablet, and each change increments its version. Every node keeps the
-//! newest version that it has seen in its data file, because it needs the membership to find the
-//! system tablet. Version 0 is not stored anywhere: it is the list of nodes that a node was started
-//! with, and it applies until the row is first written.
+//! The membership is one row of the system tablet, and each change increments its version. Every
+//! node needs the membership to find the system tablet, so the node's data file keeps the newest
+//! version that the node has seen. Version 0 is not stored anywhere: it is the list of nodes that a
+//! node was started with, and it applies until the row is first written.
 //!
 //! The row is stored, so its encoding must not change.
 
@@ -35,7 +35,7 @@ pub struct Contact {
     pub address: String,
     /// The host and port for clients.
     pub sql: Option<String>,
-    /// The id of its data folder, once the node has reported it.
+    /// The id of the node's data folder, or `None` until the node has reported the id.
     pub store: Option<String>,
 }
 
@@ -52,7 +52,8 @@ pub struct NodeRecord {
     pub state: NodeState,
     /// Whether it has been unresponsive for so long that its replicas are recreated on other nodes.
     pub is_away: bool,
-    /// The partition of the rows that it stores, or 0 if the engine does not partition them.
+    /// The number of the partition whose rows the node stores, or 0 if the engine has no
+    /// partitions.
     pub(crate) partition: usize,
 }
 
@@ -66,7 +67,7 @@ impl NodeRecord {
 /// The engine settings that all nodes must share. The default describes the Spanner engine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EngineSettings {
-    /// The settings in words.
+    /// The settings as text. A joining node must have the same text, or is shown it in an error.
     pub(crate) description: String,
     /// Into how many partitions the nodes divide the rows.
     pub(crate) partitions: usize,
@@ -78,7 +79,8 @@ impl Default for EngineSettings {
     }
 }
 
-/// A sequencer, if the engine orders transactions in logs of its own.
+/// A sequencer: a Raft group whose log orders one region's transactions before they execute. The
+/// Spanner engine has none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SequencerRecord {
     /// The region whose transactions it orders.
@@ -103,8 +105,8 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// The initial membership (version 0) from a list of members. Each region's nodes get the
-    /// partitions in turn.
+    /// The initial membership (version 0) from a list of members. Within each region, partitions
+    /// are assigned to the nodes round-robin.
     pub(crate) fn configured(
         members: &[Member],
         partitions: usize,
@@ -131,7 +133,7 @@ impl Membership {
         Ok(())
     }
 
-    /// The one with the highest version.
+    /// The membership with the highest version, or `None` if `all` is empty.
     pub fn newest(all: impl IntoIterator<Item = Self>) -> Option<Self> {
         all.into_iter().max_by_key(|membership| membership.version)
     }
@@ -190,7 +192,8 @@ impl Membership {
         }
     }
 
-    /// Refuses a process that cannot be the node `id`.
+    /// Checks a process that claims to be the node `id`. Fails if that node was removed, or is
+    /// listed with another data folder or region.
     pub(crate) fn check_identity(&self, id: NodeId, region: &str, contact: &Contact) -> Result<()> {
         let Some(known) = self.node(id) else { return Ok(()) };
         let (number, stores) = (id.get(), known.contact.store.as_ref().zip(contact.store.as_ref()));
@@ -206,8 +209,9 @@ impl Membership {
         Err(TxnError::refused(problem, "Join with a new id and an empty data folder."))
     }
 
-    /// The partition for a new node: the one with the fewest working nodes in its region. Ties go
-    /// to the one with the fewest in the whole cluster.
+    /// Chooses the partition for a new node: the partition with the fewest working nodes in
+    /// `region`. Ties go to the partition with the fewest in the whole cluster. A node is working
+    /// if it is active and `answers` returns true for it.
     pub(crate) fn emptiest_partition(
         &self,
         partitions: usize,

@@ -52,10 +52,10 @@ pub(crate) struct Current<'a> {
     pub(crate) preferred_leader: NodeId,
 }
 
-/// The default placement for a cluster of these nodes.
+/// The cluster's default placement: `voters` voters, with the overrides in `change` applied.
 ///
 /// # Errors
-/// [`TxnError::Refused`] when the nodes can't satisfy it.
+/// [`TxnError::Refused`] when `members` can't satisfy the placement.
 pub fn default_placement(
     voters: usize,
     change: PlacementChange,

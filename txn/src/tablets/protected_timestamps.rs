@@ -1,4 +1,4 @@
-//! Protected timestamps: a running read keeps its snapshot from MVCC garbage collection.
+//! Protected timestamps: a running read protects its snapshot from MVCC garbage collection.
 //!
 //! Spanner refuses reads older than the retention period (Corbett et al., OSDI 2012, section
 //! 4.1.4). Here, as in PostgreSQL, a read or read-only transaction that began within that period
@@ -15,9 +15,9 @@
 //!   gateway         reads at t ────────┴─ returns t ─┴──── reads at t' ────▶
 //! ```
 //!
-//! A read that began before the request is in the response. One that begins later is within the
-//! retention period at that later time, and so above h. Reads therefore send no messages of their
-//! own.
+//! A gateway's response accounts for every running read that began before the collector asked. A
+//! read that begins later has a timestamp within the retention period at that later time, and so
+//! above h (but see the limits). A read therefore sends no message to protect its snapshot.
 //!
 //! # Limits
 //!
@@ -44,7 +44,7 @@ pub const DEFAULT_RETENTION: Duration = Duration::from_hours(1);
 /// A running read protects its snapshot until the snapshot is this many retention periods old.
 pub const LONGEST_READ: u32 = 24;
 
-/// The timestamps at which a gateway reads.
+/// The timestamps of a gateway's running reads, which garbage collection must keep readable.
 #[derive(Debug, Default)]
 pub struct Readers {
     /// The number of running reads at each timestamp.

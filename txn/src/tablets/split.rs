@@ -50,8 +50,9 @@ pub(crate) fn cut(
     right
 }
 
-/// The two tablets of a split. If the tablet already begins at `key`, the second is `None`.
-/// `sticky` marks the split as manual, so that no automatic merge undoes it.
+/// Returns the left and right descriptors after a split at `key`. The right one is `None` if the
+/// tablet already begins at `key`. `sticky` marks the split as manual, so that no automatic merge
+/// undoes it.
 pub(crate) fn divide(
     mut tablet: TabletDescriptor,
     key: &[u8],

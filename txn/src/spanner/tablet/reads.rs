@@ -26,7 +26,8 @@ use crate::spanner::safe_time::Closed;
 use crate::spanner::timestamps::TabletTimestamps;
 use crate::waits::{Cause, Span};
 
-/// How far in the future a read timestamp may lie. A read delays all later writes until its timestamp.
+/// How far in the future a read timestamp may lie. The limit exists because all later writes must
+/// commit above that timestamp, and so must wait for it to pass.
 pub(super) const MAX_FUTURE_READ: Duration = Duration::from_secs(10);
 
 /// Locks ranges, and opens a view of their latest committed rows.
@@ -69,15 +70,15 @@ pub(crate) async fn snapshot(
         ReadAt::Exact(at) | ReadAt::Strong { began: at, .. } => at,
         ReadAt::Unconfirmed => Timestamp::MIN,
     };
-    // Allow a wider margin for a strong read. Its timestamp comes from its gateway's clock, whose ε
-    // may be larger than this node knows.
+    // Allow a wider margin for a strong read. Its timestamp comes from the gateway's clock, whose
+    // uncertainty ε may be larger than this node assumes.
     let margin = if is_exact { context.uncertainty.margin() } else { 4 * MAX_EPSILON };
     if promised > context.clock.now().latest.plus(MAX_FUTURE_READ + margin) {
         return Err(TxnError::in_the_future());
     }
     let at = choose_read_timestamp(&leader, wanted, range).await?;
-    // Check that the leader lease covers the read. Then no later leader has written yet, and none
-    // will write below the read.
+    // Check that the leader lease covers the present and the read timestamp. If so, no later leader
+    // has written yet, and none will write at or below that timestamp.
     leader.term.reserve(at.max(promised)).await?;
     // Safe time: every write that may commit at or below `at` must be visible or aborted.
     let is_safe = |allocator: &TabletTimestamps| {
@@ -90,7 +91,8 @@ pub(crate) async fn snapshot(
     // would not know of this read, and could write below its timestamp.
     context.machine.check(range)?;
     match context.machine.check_horizon(at) {
-        // Garbage collection has overtaken a delayed read. The gateway retries with a new timestamp.
+        // The read was delayed until its timestamp fell below the garbage collection horizon. The
+        // gateway retries with a new timestamp.
         Err(_) if !is_exact => return Err(context.redirect()),
         checked => checked?,
     }
@@ -118,8 +120,9 @@ async fn choose_read_timestamp(
             return Ok(at);
         }
         ReadAt::Unconfirmed => Timestamp::MIN,
-        // A write that the read misses must commit above the time at which the read began. The read
-        // therefore waits for the writers of its keys that may already have a lower timestamp.
+        // A write that the read misses must commit above `began`. Raising the high-water mark
+        // ensures that for future writes. Writes to `range` that are already in progress may commit
+        // at or below `began`, so the read waits for them.
         ReadAt::Strong { min, began } => {
             let writers = {
                 let _allocator = promise(began);
@@ -156,7 +159,8 @@ pub(crate) async fn closed(
     Ok(TabletRead { at, hold: None, lock_wait: Duration::ZERO, snapshot })
 }
 
-/// Opens a view of `range` at a replica whose read lease ends at `until`.
+/// Opens a view of `range` at a replica whose read lease ends at `until`. A read lease is the
+/// leader's promise that no new write commits at or below `until`.
 pub(crate) fn leased(
     context: &TabletContext,
     at: ReadAt,
@@ -180,8 +184,9 @@ pub(crate) fn leased(
     Ok(LeasedRead { read, until })
 }
 
-/// Closes the highest possible timestamp up to `at_most`, which must have passed. Returns it with the
-/// tablet's generation, or `None` if this replica is not the leader or is busy.
+/// Closes the highest possible timestamp up to `at_most`. `at_most` must be in the past. Returns
+/// the tablet's generation and the closed timestamp. Returns `None` if this replica has no valid
+/// leader lease, another task holds `log_order`, or the tablet has stopped serving.
 pub(crate) fn close_timestamp(tablet: &Tablet, at_most: Timestamp) -> Option<(Generation, Closed)> {
     let leader = tablet.try_leader()?;
     // No transaction can prepare between the next two steps while this lock is held.
@@ -189,14 +194,15 @@ pub(crate) fn close_timestamp(tablet: &Tablet, at_most: Timestamp) -> Option<(Ge
     let safe = leader.participant().safe_time().unwrap_or(Timestamp::MAX);
     let at = leader.timestamps.allocator().close(at_most.min(safe));
     tablet.replica().reserve(leader.term.number, at)?;
-    // Check for a freeze only after raising the high-water mark, so that any later merge sees the
-    // raised mark.
+    // Raise the high-water mark (in `close` above) before checking that the tablet is not frozen
+    // for a merge. A merge that freezes the tablet after this check then sees the raised mark.
     let generation = tablet.machine().serving_generation()?;
     // Read the applied index last, so that it covers every write at or below `at`.
     Some((generation, Closed { at, index: tablet.replica().applied() }))
 }
 
-/// Grants a read lease, if this replica leads a tablet of a global table that is not being written.
+/// Grants a read lease, and returns it with the tablet's generation. Only the leader of a global
+/// table's tablet grants one, and only while no write to the tablet is pending or prepared.
 pub(crate) fn grant_read_lease(tablet: &Tablet) -> Option<(Generation, Closed)> {
     let leader = tablet.try_leader().filter(|_| tablet.machine().is_global())?;
     // No write can get a timestamp or prepare while this lock is held.

@@ -31,12 +31,13 @@ pub(crate) struct State {
     pub(crate) descriptor: TabletDescriptor,
     /// The timestamp of the last applied write.
     pub(crate) last_write: Timestamp,
-    /// The latest schema version of each table. Plans for older versions are refused.
+    /// The oldest schema version of each table that the tablet accepts, by timestamp. Requests that
+    /// were planned under an older version are refused.
     pub(crate) fences: Fences,
     /// Whether the tablet has stopped serving permanently, after a merge or a DROP.
     pub(crate) retired: bool,
-    /// The tablet from which this one was split. This one is added to the tablet map only if the
-    /// parent is there.
+    /// The tablet from which this tablet was split. Before the leader first lists this tablet in
+    /// the tablet map, it checks the parent's row there to see whether the table still exists.
     pub(crate) parent: Option<TabletId>,
     /// The tablet that was last split off, as a hint for gateways with an outdated map.
     pub(crate) last_child: Option<TabletDescriptor>,
@@ -45,8 +46,8 @@ pub(crate) struct State {
     /// Whether Raft's joint consensus is in progress.
     pub(crate) joint: bool,
     pub(crate) frozen: Option<Frozen>,
-    /// All tablets that were merged into this one, directly or not. Their remaining replicas own no
-    /// keys.
+    /// All tablets that were merged into this one, directly or through earlier merges. A replica of
+    /// such a tablet may still exist on some node, but owns no keys.
     pub(crate) absorbed: BTreeSet<TabletId>,
     /// Below this timestamp, old versions may have been garbage-collected.
     pub(crate) horizon: Timestamp,
@@ -95,13 +96,13 @@ impl State {
         Ok(())
     }
 
-    /// Whether the tablet already knew all these schema versions at `at`, so that a write with them
-    /// changes only rows.
+    /// Whether the tablet already knew every `(table, version)` in `schema` at `at`. If so, a write
+    /// under those versions changes only rows, and leaves `fences` unchanged.
     pub(crate) fn has_schema(&self, schema: &[(u64, u64)], at: Timestamp) -> bool {
         schema.iter().all(|(table, version)| self.fences.as_of(*table, at) >= *version)
     }
 
-    /// The root table whose rows are here.
+    /// The id of the top-level (root) table whose rows this tablet holds.
     fn table(&self) -> Option<u64> {
         KeyReader::new(&self.descriptor.range.start).table().ok()
     }
@@ -119,7 +120,7 @@ impl State {
         }
     }
 
-    /// Refuses a read of versions that may be gone.
+    /// Fails if `at` is below the garbage collection horizon, where row versions may be gone.
     pub(crate) fn check_horizon(&self, at: Timestamp) -> Result<()> {
         if at >= self.horizon {
             return Ok(());
@@ -136,7 +137,8 @@ impl State {
         Err(TxnError::Unavailable { tablet: self.descriptor.id, reason })
     }
 
-    /// The error for keys outside the tablet, with descriptors that help the gateway to find them.
+    /// The error for a request that is based on an outdated descriptor, such as one for keys
+    /// outside the tablet. It carries descriptors with which the gateway updates its tablet map.
     pub(crate) fn moved(&self) -> TxnError {
         let known = [Some(&self.descriptor), self.last_child.as_ref()];
         TxnError::Moved {
@@ -154,12 +156,12 @@ impl State {
     }
 }
 
-/// What a replica tells its node.
+/// A notification from a replica to the node that hosts it.
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
     /// A tablet was split from another.
     Split { parent: TabletId, child: Box<TabletDescriptor> },
-    /// The tablet's descriptor, target or leader has changed.
+    /// The tablet's descriptor, target replica set or leader has changed, or the tablet was frozen.
     Changed(TabletId),
     /// The tablet was merged into another, so its replica must stop.
     Absorbed(TabletId),
@@ -223,7 +225,8 @@ pub(crate) fn outcome_record(tablet: TabletId, txn: TxnId) -> Vec<u8> {
 }
 
 /// The name prefix of the records in which the coordinator of a one-entry commit keeps the
-/// participants' writes, until the participants have logged them.
+/// participants' writes, until the participants have logged them. In a one-entry commit, the
+/// coordinator's log entry replaces the participants' prepare entries (see `commit::one_entry`).
 pub(crate) fn carried_records(tablet: TabletId) -> Vec<u8> {
     [&records(tablet), b"carried/".as_slice()].concat()
 }
@@ -232,8 +235,8 @@ pub(crate) fn carried_record(tablet: TabletId, txn: TxnId) -> Vec<u8> {
     txn_record(carried_records(tablet), txn)
 }
 
-/// The name prefix of a tablet's *link* records. Each identifies a coordinator of one-entry commits
-/// that may hold writes that this tablet has not logged yet.
+/// The name prefix of a tablet's *link* records. Each names a coordinator of one-entry commits.
+/// That coordinator may hold committed writes that `tablet` has not logged yet.
 pub(crate) fn link_records(tablet: TabletId) -> Vec<u8> {
     [&records(tablet), b"link/".as_slice()].concat()
 }
@@ -242,8 +245,9 @@ pub(crate) fn link_record(tablet: TabletId, coordinator: TabletId) -> Vec<u8> {
     [&link_records(tablet), coordinator.get().to_be_bytes().as_slice()].concat()
 }
 
-/// The name of the record with the latest leader term that a participant has reported. The
-/// coordinator refuses that participant's one-entry commit votes from earlier terms.
+/// The name of the record in which the coordinator `tablet` keeps the latest Raft term that
+/// `participant` has reported. The coordinator refuses that participant's one-entry commit votes
+/// from earlier terms.
 pub(crate) fn recall_record(tablet: TabletId, participant: TabletId) -> Vec<u8> {
     [&records(tablet), b"recall/".as_slice(), &participant.get().to_be_bytes()].concat()
 }
@@ -257,7 +261,8 @@ pub(crate) fn chunk_record(tablet: TabletId, txn: TxnId, number: u64) -> Vec<u8>
     name
 }
 
-/// The suffix of the state record's name, which puts it among the first records of a snapshot.
+/// The suffix of the state record's name. It sorts early, so that the state is among the first
+/// records of a Raft snapshot.
 const HEAD: &[u8] = b"/head";
 
 pub(crate) fn state_record(tablet: TabletId) -> Vec<u8> {
@@ -267,15 +272,16 @@ pub(crate) fn state_record(tablet: TabletId) -> Vec<u8> {
     name
 }
 
-/// The name of the record with the generation at which a leader last asked this node to open its
-/// replica.
+/// The name of the record with the descriptor generation at which the tablet's leader last asked
+/// this node to open a replica. The node removes the replica only on the basis of a later
+/// descriptor.
 pub(crate) fn wanted_record(tablet: TabletId) -> Vec<u8> {
     let mut name = b"wanted/".to_vec();
     name.extend_from_slice(&tablet.get().to_be_bytes());
     name
 }
 
-/// The generation in a tablet's [`wanted_record`].
+/// The generation in a tablet's [`wanted_record`], or 0 if there is no such record.
 pub(crate) fn wanted(view: &DataSnapshot, tablet: TabletId) -> Result<Generation> {
     let bytes = view.record(&wanted_record(tablet))?.and_then(|bytes| bytes.try_into().ok());
     Ok(Generation::from(bytes.map_or(0, u64::from_be_bytes)))

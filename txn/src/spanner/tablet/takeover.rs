@@ -21,9 +21,9 @@ use crate::spanner::leader::Leader;
 /// The pause before a new leader repeats a failed attempt to catch up.
 const RETRY: Duration = Duration::from_millis(50);
 
-/// Creates a [`Leader`] for each term that this replica leads, and closes it when the term ends.
-/// After a split, `parent_mark` is the highest read or write timestamp of the parent's leader on
-/// this node.
+/// Creates a [`Leader`] for each term that this replica leads, and closes the `Leader` when the
+/// term ends. If the tablet was just split off, `parent_mark` is the highest read or write
+/// timestamp that the parent tablet's leader on this node has used. New writes stay above it.
 pub(crate) async fn follow_leadership(tablet: Tablet, parent_mark: Timestamp) {
     let context = &tablet.context;
     let mut seen = None;
@@ -61,8 +61,9 @@ pub(crate) async fn follow_leadership(tablet: Tablet, parent_mark: Timestamp) {
 }
 
 /// Applies all writes that were committed before `term`, and waits for earlier leader leases to
-/// end. Returns the highest timestamp that earlier leaders may have used, or `None` on failure or
-/// at the end of the term.
+/// end. The writes include one-entry commits that so far only their coordinators have logged.
+/// Returns the highest timestamp that earlier leaders may have used, or `None` if a step fails or
+/// the term ends first.
 async fn catch_up(context: &TabletContext, term: u64) -> Option<Timestamp> {
     let above = context.replica.start_term(term).await.ok()?;
     let ended = std::pin::pin!(context.replica.leadership_changed(Some(term)));
@@ -83,8 +84,10 @@ fn warn_of_future_write(context: &TabletContext) {
     }
 }
 
-/// Restores the locks of prepared transactions and marks them as in doubt. Also loads the decisions
-/// of this tablet as a coordinator. [Periodic recovery](crate::spanner::recovery) completes both kinds.
+/// Restores the locks of prepared transactions, and marks those transactions as in doubt. Also
+/// loads the decisions that this tablet has logged as a coordinator.
+/// [Periodic recovery](crate::spanner::recovery) then resolves the in-doubt transactions and
+/// delivers the decisions.
 fn recover_transactions(leader: &Leader) -> Result<()> {
     let TabletContext { id, env, data, machine, .. } = &*leader.context;
     for prepared in log::all_prepared(*id, &data.snapshot()?)? {

@@ -10,17 +10,22 @@
 //!   commit wait is over.
 //!
 //! ```text
-//!   assigned   ──s1────s2────s3────s4──▶   log order = timestamp order
+//!   assigned   ──s1────s2────s3────s4──▶   in log order
 //!   applied      x           x             (s2's result has not arrived yet)
 //!   released     x                         (s3 is in commit wait)
 //!                └ visible = s1: what a strong read sees without waiting
 //! ```
 //!
-//! Writes are acknowledged when they are visible, so a strong read at `visible` sees every write
-//! that this tablet has acknowledged. External consistency needs more: a write that the read misses
-//! must also be ordered after every write that *other* tablets had acknowledged. A strong read
-//! therefore raises the high-water mark to its start time, and waits for the writes to its keys
-//! that are pending below that time.
+//! Log order equals timestamp order only for the commit timestamps that this allocator assigns. A
+//! participant in a multi-tablet commit uses the coordinator's timestamp, and may log that commit
+//! after writes with higher timestamps (see `TabletTimestamps::learn`).
+//!
+//! A write with a timestamp from this allocator is acknowledged only when it is visible, so a
+//! strong read at `visible` sees all such acknowledged writes. `min_strong_read` covers the
+//! tablet's other writes. External consistency needs more: a write that the read misses must also
+//! be ordered after every write that *other* tablets had acknowledged. A strong read therefore
+//! raises the high-water mark to the read's start time, and waits for the writes to its keys that
+//! are pending below that time.
 //!
 //! A new leader creates its allocator after it has applied all earlier entries. The high-water mark
 //! starts at or above the last write and every timestamp that earlier leaders may have reserved
@@ -41,14 +46,15 @@ pub struct TabletTimestamps {
     pending: BTreeMap<Timestamp, bool>,
     /// No write at or below this timestamp is pending.
     visible: Timestamp,
-    /// The lowest timestamp of a strong read. Writes up to it may have been acknowledged by an
-    /// earlier leader, a coordinator, or a merged neighbour.
+    /// Strong reads use at least this timestamp. Writes up to it may have been acknowledged by an
+    /// earlier leader, a coordinator, or a merged neighbour, even if they are above `visible`.
     min_strong_read: Timestamp,
 }
 
 impl TabletTimestamps {
-    /// The allocator of a new leader. Writes above `earliest`, which is `TT.now().earliest`, may
-    /// still be in commit wait. They stay pending until [`TabletTimestamps::inherited`] is called.
+    /// The allocator of a new leader. `last_applied` is the timestamp of the earlier leaders' last
+    /// write, and `earliest` is `TT.now().earliest`. Writes above `earliest` may still be in commit
+    /// wait, so they stay pending until [`TabletTimestamps::inherited`] is called.
     #[must_use]
     pub fn new(last_applied: Timestamp, earliest: Timestamp) -> Self {
         let first = last_applied.min(earliest.next());
@@ -70,11 +76,11 @@ impl TabletTimestamps {
         }
     }
 
-    /// Assigns the lowest timestamp from `at_least` on that is above the high-water mark. The write
-    /// is pending until [`Self::release`] is called.
+    /// Assigns a write the timestamp `max(at_least, high_water_mark + 1)`. The write is pending
+    /// until [`Self::release`] is called.
     ///
     /// # Panics
-    /// At the end of the time axis, in the year 2554.
+    /// If the timestamp overflows, which happens in the year 2554.
     pub fn assign(&mut self, at_least: Timestamp) -> Timestamp {
         let at = self.high_water_mark.next().max(at_least);
         assert!(at > self.high_water_mark, "the time axis has not ended");
@@ -116,8 +122,8 @@ impl TabletTimestamps {
         self.high_water_mark
     }
 
-    /// Records a commit at a timestamp that another tablet has chosen, so that strong reads include
-    /// it.
+    /// Records a commit whose timestamp was chosen by the coordinator in another tablet. Later
+    /// strong reads include the commit, and later writes get higher timestamps.
     pub fn learn(&mut self, at: Timestamp) {
         self.promise(at);
         self.min_strong_read = self.min_strong_read.max(at);
@@ -128,8 +134,9 @@ impl TabletTimestamps {
         self.high_water_mark = self.high_water_mark.max(at);
     }
 
-    /// Closes the highest timestamp up to `at_most` that is below all pending writes. All writes up
-    /// to it are applied, and later ones get higher timestamps.
+    /// Closes and returns the highest timestamp that is at most `at_most` and below all pending
+    /// writes. All writes up to the result are applied, and later writes get higher timestamps. The
+    /// allocator does not track prepared transactions: the caller must keep `at_most` below them.
     pub fn close(&mut self, at_most: Timestamp) -> Timestamp {
         let pending = self.pending.first_key_value().map(|(first, _)| first.prev());
         let pending = pending.filter(|_| !mutants::is("closed-too-high"));
@@ -138,8 +145,8 @@ impl TabletTimestamps {
         at
     }
 
-    /// Assigns the timestamp of a merge, which must exceed the neighbour's high-water mark. Later
-    /// strong reads are at or above it.
+    /// Assigns the timestamp of a merge with the right neighbour. `at_least` must exceed the
+    /// neighbour's high-water mark. Later strong reads are at or above the returned timestamp.
     pub fn absorb(&mut self, at_least: Timestamp) -> Timestamp {
         let at = self.assign(at_least);
         self.min_strong_read = at;
@@ -152,8 +159,8 @@ impl TabletTimestamps {
         self.pending.first_key_value().is_some_and(|(first, _)| *first <= at)
     }
 
-    /// Returns the lowest timestamp from `min` on that includes all acknowledged writes, and keeps
-    /// later writes above it.
+    /// Returns the timestamp for a strong read: the lowest one that is at least `min` and includes
+    /// all acknowledged writes. Later writes get higher timestamps.
     pub fn strong_read(&mut self, min: Timestamp) -> Timestamp {
         let at = self.visible.max(self.min_strong_read).max(min);
         if !mutants::is("read-raises-no-floor") {

@@ -1,4 +1,5 @@
-//! Scripts that show which timestamp each write and each reader gets, and who waits for whom.
+//! Golden scripts for the timestamp allocator. They show which timestamp each write and each read
+//! gets, and which pending writes it waits for.
 
 use std::error::Error;
 
@@ -14,21 +15,22 @@ fn ts(nanos: u64) -> Timestamp {
 struct Script {
     allocator: TabletTimestamps,
     writes: BTreeMap<Timestamp, String>,
-    /// The last write of earlier leaders.
+    /// The timestamp of the earlier leaders' last write.
     inherited: Timestamp,
-    /// Readers that wait, and at which timestamps.
+    /// The name and read timestamp of each reader that waits for a pending write.
     waiting: Vec<(String, Timestamp)>,
 }
 
 impl Script {
-    /// All that was written so far lies at or below 100, and is visible.
+    /// Starts with an allocator whose earlier writes are all visible, and at or below timestamp
+    /// 100.
     fn new() -> Self {
         let mut allocator = TabletTimestamps::new(ts(100), ts(100));
         allocator.inherited(ts(100));
         Self { allocator, writes: BTreeMap::new(), inherited: ts(100), waiting: Vec::new() }
     }
 
-    /// The pending writes up to `at`.
+    /// The names of the unfinished writes at or below `at`, separated by commas.
     fn pending(&self, at: Timestamp) -> String {
         let pending = self.allocator.pending.range(..=at).filter(|(_, released)| !**released);
         let names: Vec<&str> = pending.map(|(at, _)| self.writes[at].as_str()).collect();
@@ -85,8 +87,9 @@ impl Runner for Script {
             Ok(args.take_key(key).map(str::parse).transpose()?.map(ts))
         };
         let output = match command.name.as_str() {
-            // Starts a new leader whose clock shows `earliest`. NAME is the last write of its
-            // predecessor, which may have used timestamps up to `above`.
+            // Starts a new leader whose clock shows `earliest`. `name` labels the previous leader's
+            // last write, at timestamp `last`. The previous leader may have used timestamps up to
+            // `above`.
             "lead" => {
                 let last = number("last")?.ok_or("the timestamp of the last write")?;
                 let earliest = number("earliest")?.unwrap_or(last);
@@ -103,8 +106,8 @@ impl Runner for Script {
             }
             // The write is applied, and its commit wait is over.
             "release" => self.release(name).ok_or("nobody has written that")?,
-            // A strong read at or above the session's last `seen` timestamp, or a read `at` a
-            // timestamp.
+            // With `at`, reads at that timestamp. Otherwise makes a strong read at or above `seen`,
+            // the highest timestamp that the session has seen.
             "read" => {
                 let at = match number("at")? {
                     Some(at) => {

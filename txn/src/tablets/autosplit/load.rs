@@ -20,14 +20,14 @@ use rand::rngs::StdRng;
 use super::TabletStats;
 use crate::sync::lock;
 
-/// How many requests a sample has.
+/// The number of requests in a full sample.
 const SAMPLE: usize = 128;
 
 /// The fewest sampled requests from which a split key is chosen.
 const ENOUGH: usize = 20;
 
-/// A new request enters a full sample with a probability of at least one divided by this, so old
-/// requests age out.
+/// A new request enters a full sample with a probability of at least `1 / MEMORY`, so old requests
+/// age out.
 const MEMORY: u64 = 8;
 
 /// The request statistics of a tablet's leader.
@@ -60,7 +60,7 @@ impl Meter {
         }
     }
 
-    /// The requests since the last call.
+    /// Returns the number of requests since the last call, and resets the count.
     pub(crate) fn take(&self) -> u32 {
         std::mem::take(&mut lock(&self.0).requests)
     }
@@ -117,9 +117,9 @@ impl Sample {
 pub(crate) enum Balance {
     /// The sample is too small.
     Unknown,
-    /// No boundary divides the requests.
+    /// No directory boundary has at least a quarter of the sampled requests on each side.
     None,
-    /// About half of the requests are on either side of this key.
+    /// The key that divides the sampled requests most evenly. At least a quarter are on each side.
     At(Vec<u8>),
 }
 

@@ -59,7 +59,8 @@ impl Middle {
         self.total
     }
 
-    /// The split key; `None` if the tablet is a single directory.
+    /// The candidate boundary nearest to half of the bytes. `None` if there is no candidate,
+    /// because one directory holds all or nearly all of the bytes.
     pub(crate) fn key(self) -> Option<Vec<u8>> {
         let half = self.total / 2;
         let nearest = self.boundaries.into_iter().min_by_key(|(before, _)| before.abs_diff(half));

@@ -5,12 +5,12 @@
 //!
 //! ```text
 //!   bytes                                            requests per second
-//!     |  split in the middle by bytes                  |  split where half of them is on either side
+//!     |  split in the middle by bytes                  |  split at the key that halves the load
 //!   ==+== split_size                                 ==+== split_load
 //!     |                                                |
 //!     |  nothing                                       |  nothing
 //!     |                                                |
-//!   --+-- split_size / 4, with the neighbour's       --+-- split_load / 8
+//!   --+-- split_size / 4 (sum of both tablets)       --+-- split_load / 8
 //!     |  merge, if cold for merge_after                |  cold
 //! ```
 //!
@@ -32,9 +32,10 @@
 //! or the leader changes, so a tablet must be hot for another window, or cold for another
 //! `merge_after`. A split by size has no such delay, so that it keeps up with bulk loads.
 //!
-//! Decisions use the same log commands as manual changes (`spanner::autosplit`). If the tablet is
-//! moved, frozen for a merge, or changed meanwhile, the leader decides again later. A merge names
-//! both tablets' generations, so it cannot undo a concurrent manual change.
+//! Automatic splits and merges use the same log commands as manual ones (`spanner::autosplit`). If
+//! the tablet is moved, frozen for a merge, or changed before the command is applied, the leader
+//! decides again later. A merge requires that both tablets still have the generations that the
+//! leader saw, so it cannot undo a concurrent manual change.
 //!
 //! # Limits
 //!
@@ -54,20 +55,20 @@ use std::time::Duration;
 use meridian_truetime::Moment;
 use serde::{Deserialize, Serialize};
 
-/// The thresholds for automatic splits and merges. All nodes should have the same.
+/// The thresholds for automatic splits and merges. All nodes should use the same values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SplitOptions {
     /// A tablet is split above this many bytes, including old versions. The default is 64 MiB.
-    /// `None` disables splits by size, and merges.
+    /// `None` disables both merges and splits by size.
     pub split_size: Option<u64>,
     /// A tablet is split above this many reads and writes per second. The default is 2,500. `None`
     /// disables splits by load.
     pub split_load: Option<u32>,
     /// The window over which requests are counted. The default is 10 s.
     pub load_window: Duration,
-    /// Two neighbours are merged if both were below an eighth of `split_load` for this long, and
-    /// together have less than a quarter of `split_size`. The default is 5 min. `None` disables
-    /// merges.
+    /// Two neighbours are merged if each one's request rate was below `split_load / 8` for this
+    /// long, and their combined size is below `split_size / 4`. The default is 5 min. `None`
+    /// disables merges.
     pub merge_after: Option<Duration>,
 }
 
@@ -109,9 +110,9 @@ const RETRY: Duration = Duration::from_secs(10);
 /// A tablet's size and load, as measured by its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct TabletStats {
-    /// The bytes of its rows, once they are counted.
+    /// The size of the tablet's rows in bytes, or `None` until the leader has counted them.
     pub(crate) size: Option<u64>,
-    /// Requests per second over the window.
+    /// Requests per second over the last `load_window`.
     pub(crate) rate: f64,
     /// How long its request rate has been low enough for a merge.
     pub(crate) cold_for: Duration,
@@ -157,7 +158,7 @@ impl Policy {
         }
     }
 
-    /// Records a measurement.
+    /// Records a measurement, and returns it together with how long the tablet has been cold.
     pub(crate) fn measured(&mut self, now: Moment, size: Option<u64>, rate: f64) -> TabletStats {
         self.cold_since =
             if self.options.is_cold(rate) { self.cold_since.or(Some(now)) } else { None };
@@ -203,8 +204,9 @@ impl Policy {
         self.options.split_load.is_some_and(|load| rate * 2.0 > f64::from(load))
     }
 
-    /// Records that the tablet is a single directory, and postpones splitting until it has doubled.
-    /// Returns true the first time.
+    /// Records that the tablet is a single directory, and postpones splits by size until `size` has
+    /// doubled. Returns true if no split by size was postponed before, so that the caller logs the
+    /// problem only once.
     pub(crate) fn one_directory(&mut self, size: u64) -> bool {
         let first = self.size_floor == 0;
         self.size_floor = size.saturating_mul(2);
@@ -218,14 +220,16 @@ impl Policy {
         self.size_floor = size.saturating_add(missing);
     }
 
-    /// Records that no key divides the tablet's requests. Returns true the first time.
+    /// Records that no key divides the tablet's requests, and postpones splits by load. Returns
+    /// true the first time, so that the caller logs the problem only once.
     pub(crate) fn unbalanced(&mut self, now: Moment) -> bool {
         let again = now.plus(self.options.load_window * UNBALANCED_WINDOWS);
         self.load_again.replace(again).is_none()
     }
 
-    /// Schedules the next merge attempt for when the right neighbour will have been cold for long
-    /// enough. If it already has been, or `right` is `None`, the attempt comes after `merge_after`.
+    /// Schedules the next merge attempt for when the right neighbour will have been cold for
+    /// `merge_after`. If the neighbour has been cold that long already, or `right` is `None`, the
+    /// attempt comes at `now + merge_after`.
     pub(crate) fn postpone_merge(&mut self, now: Moment, right: Option<&TabletStats>) {
         let after = self.options.merge_after.unwrap_or_default();
         let missing = right.map(|right| after.saturating_sub(right.cold_for));
@@ -336,7 +340,7 @@ mod tests {
             right.after(0, size, 300.0);
             assert!(!left.policy.may_merge(&left.stats, &right.stats));
         }
-        // The right tablet briefly exceeds an eighth of `split_load`, so it must be cold for
+        // The right tablet's rate briefly exceeds `split_load / 8`, so that tablet must be cold for
         // another five minutes before a merge.
         right.after(0, 8 * MIB, 313.0);
         right.after(60, 8 * MIB, 300.0);

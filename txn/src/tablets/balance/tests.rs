@@ -18,7 +18,7 @@ fn sites(regions: &str, exceptions: &[(u64, Availability)]) -> BTreeMap<NodeId, 
     (1..).zip(regions.chars()).map(site).collect()
 }
 
-/// Tablets with these voters, of which the first leads.
+/// `count` tablets with these voters. The first voter is the preferred leader.
 fn groups(count: u64, voters: &[u64]) -> Vec<Group> {
     let group = |id| Group {
         descriptor: TabletDescriptor { id: TabletId::new(id), ..system_tablet(nodes(voters)) },

@@ -1,19 +1,19 @@
 //! Applies splits, merges and changes of a tablet's placement.
 //!
-//! A split is one entry. In one batch, it shortens this tablet and writes the first records of the
-//! new one; no row moves. A node opens the new replica only when that batch is durable, so the new
-//! log never exists without its initial state. If a crash loses the batch, the split is applied
-//! again.
+//! A split is one log entry. In one storage batch, it shortens this tablet's key range and writes
+//! the first records of the new tablet; no row moves. A node opens the new replica only when that
+//! batch is durable, so the new log never exists without its initial state. If a crash loses the
+//! batch, the split is applied again.
 //!
-//! A merge has three steps. The right tablet is frozen, its rows are copied in parts into the left
-//! tablet's log, and one entry turns the parts into rows and extends the left tablet. The two may
-//! therefore have different replicas and leaders, and the left tablet's state follows from its own
-//! log. That entry also removes any replica of the right tablet on the same node, however far it
-//! lags.
+//! A merge has three steps. First, the right tablet is *frozen*: it stops serving. Then its rows
+//! are copied in parts into the left tablet's log. Last, one entry turns the parts into rows and
+//! extends the left tablet. Because the rows are copied, the two tablets may have different
+//! replicas and leaders, and the left tablet's state follows from its own log. A node that applies
+//! the last entry also removes its replica of the right tablet, however far that replica lags.
 //!
 //! # Caveats
 //!
-//! A merge copies the right tablet's rows through a log: it is meant for small ones.
+//! A merge copies the right tablet's rows through a log, so it is meant for small tablets.
 
 use std::collections::BTreeSet;
 
@@ -30,8 +30,9 @@ use crate::spanner::tablet::state::{
 };
 use crate::tablets::split;
 
-/// Shortens `state` to end at `key`, and returns the new tablet's state. Returns `None` if the
-/// tablet already starts at `key`.
+/// Shortens the range in `state` to end before `key`, and returns the new tablet's state. Returns
+/// `None` if the tablet already starts at `key`. In both cases, `sticky` marks the boundary at
+/// `key` as manual, so that no automatic merge removes it.
 pub(super) fn split(
     state: &mut State,
     key: &[u8],
@@ -68,15 +69,16 @@ pub(super) fn split(
     let mut new = state.clone();
     new.descriptor = split::cut(&mut state.descriptor, key, child, sticky);
     new.parent = Some(state.descriptor.id);
-    // Staged chunks stay with the parent tablet. If the split aborts their transactions, the parent
-    // discards them.
+    // The chunks of writes that large transactions have staged stay with the parent tablet. If the
+    // split aborts such a transaction, the parent discards the chunks.
     new.staged.clear();
     new.last_child = None;
     state.last_child = Some(new.descriptor.clone());
     Ok(Some(new))
 }
 
-/// Checks that the tablet can complete this merge with its right neighbour.
+/// Checks that the tablet can complete this merge with its right neighbour. The `Outcome` is the
+/// merge's timestamp, or the reason for refusing the merge.
 pub(super) fn can_absorb(
     state: &State,
     absorb: &Absorb,
@@ -147,8 +149,8 @@ pub(super) fn absorb(
     Ok(())
 }
 
-/// Removes the rows and records of this node's replicas of merged tablets. Their keys belong to the
-/// left tablet once the batch is committed.
+/// Removes the rows and records of this node's replicas of the `absorbed` tablets. Once the batch
+/// is committed, their keys belong to the tablet that they were merged into.
 pub(super) fn end_absorbed(
     ownership: &Ownership,
     absorbed: &BTreeSet<TabletId>,
@@ -167,9 +169,10 @@ pub(super) fn end_absorbed(
     Ok(())
 }
 
-/// Moves the commit decisions whose anchors lie in the new tablet. An *anchor* is the key by which
-/// participants find a transaction's coordinator. If a snapshot has already brought the new tablet
-/// to this node, `child` is `None` and the decisions are only deleted from the parent.
+/// After a split at `key`, moves the commit decisions whose anchors lie in `child` from `parent` to
+/// `child`. An *anchor* is the key by which participants find a transaction's coordinator. If a
+/// Raft snapshot has already brought the new tablet to this node, `child` is `None` and the
+/// decisions are only deleted from the parent.
 pub(super) fn move_decisions(
     parent: TabletId,
     child: Option<TabletId>,
@@ -231,8 +234,9 @@ pub(super) fn change_plan(state: &mut State, command: Command, events: &mut Vec<
     }
 }
 
-/// Stops a tablet from serving, so that it can be merged into `into`. Fails while its replicas are
-/// being moved or transactions are prepared in it.
+/// Stops a tablet from serving, so that it can be merged into `into`, and returns the timestamp of
+/// its last write. Fails while its replicas are being moved or transactions are prepared in it.
+/// `unchanged`, if set, holds the generations that the two tablets must still have for the merge.
 pub(super) fn freeze(
     state: &mut State,
     into: TabletId,
