@@ -1,9 +1,10 @@
 //! Pipelines the appends of one leader to one follower.
 //!
 //! Requests are sent without waiting for the responses to earlier ones, so a commit costs one round
-//! trip however many are in flight. They use a channel of the [stream to the
-//! peer](super::peer_stream), or a stream of their own while they are too large for that. The route
-//! changes only when nothing is in flight, which keeps the requests in order.
+//! trip however many are in flight. A request normally uses the group's channel in the [stream that
+//! all groups share](super::peer_stream). If it would exceed the channel's limit on unanswered
+//! bytes, it uses a separate stream, the group's *own stream*. The route changes only when nothing
+//! is in flight, which keeps the requests in order.
 //!
 //! A *commit notice* is an append without entries, which only updates the commit index.
 
@@ -23,8 +24,8 @@ use super::types::{LogId, RaftTypes, RpcError};
 use crate::codec::encode;
 use crate::net::{Incoming, NetError, Outgoing};
 
-/// The most appends in flight. It allows one entry and one commit notice per millisecond at a round
-/// trip of 500 ms.
+/// The maximum number of appends in flight. This is enough for one entry and one commit notice per
+/// millisecond at a round trip of 500 ms.
 const MAX_IN_FLIGHT: usize = 1_024;
 
 type Request = Box<AppendEntriesRequest<RaftTypes>>;
@@ -35,12 +36,13 @@ enum Event {
     /// The follower's node does not answer heartbeats.
     Silence(RpcError),
     Request(Request),
-    /// The commit notice was held long enough.
+    /// No append has replaced the delayed commit notice in time, so the notice must be sent.
     NoticeDue,
     End,
 }
 
-/// The two ways to a follower, each opened when it is first needed.
+/// The two routes to a follower: a channel in the shared stream, and the group's own stream. Each
+/// is opened on first use.
 #[derive(Default)]
 struct Routes {
     shared: Option<Channel>,
@@ -62,13 +64,14 @@ pub(super) struct Pipeline<'c, S> {
     connection: &'c Connection,
     input: Option<S>,
     routes: Routes,
-    /// The number of unanswered requests. Answers come in their order.
+    /// The number of unanswered requests. Responses arrive in request order.
     in_flight: usize,
     /// A request that does not fit into the channel, and is sent on the group's own stream once
     /// nothing is in flight.
     overflow: Option<Bytes>,
     appends: AppendTimes,
-    /// A commit notice that is held back, and the end of its wait.
+    /// A commit notice that is delayed because the next append may make it unnecessary, and the
+    /// timer that ends the delay.
     notice: Option<(Request, BoxFuture<'static, ()>)>,
 }
 
@@ -88,7 +91,8 @@ where
         }
     }
 
-    /// Sends requests until the next response arrives, and returns it.
+    /// Sends requests until the next response arrives, and returns that response. Returns `None`
+    /// once the input has ended and nothing is left to send or receive.
     pub(super) async fn next(&mut self) -> Option<Answer> {
         if self.in_flight == 0
             && let Some(message) = self.overflow.take()
@@ -151,8 +155,9 @@ where
         select(pin!(receive), pin!(send)).await.factor_first().0
     }
 
-    /// Returns the request if it should be sent now, or holds it back if it only updates the commit
-    /// index. It replaces any request that was held back.
+    /// Returns the request if it should be sent now. A commit notice in a busy group may be delayed
+    /// in `self.notice` instead. Any notice that was delayed earlier is dropped, because `request`
+    /// also carries the commit index.
     fn unless_held_back(&mut self, request: Request) -> Option<Request> {
         let Group { env, machine, .. } = &*self.connection.group;
         self.notice = None;
@@ -167,8 +172,9 @@ where
         Some(request)
     }
 
-    /// If the follower's [cached vote](super::vote_cache) shows that it already has a request's
-    /// entries, returns the last of them.
+    /// Returns the last entry of `request` that the follower already has, according to the
+    /// follower's [cached vote](super::vote_cache). The caller then acknowledges that entry
+    /// locally. `None` means that the request must go to the follower.
     fn matched(&self, request: &Request) -> Option<LogId> {
         let Connection { group, target, .. } = self.connection;
         let last = request.entries.last()?.log_id;

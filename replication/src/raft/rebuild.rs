@@ -1,18 +1,24 @@
-//! What Raft needs from a node that discards its damaged files.
+//! Keeps Raft safe when a node is *rebuilt*: it discards its damaged files and rejoins its groups.
 //!
 //! A replica that simply forgot its past could vote twice in a term, follow a deposed leader, or
 //! help elect a candidate that lacks a committed entry. So the new files begin with two things for
 //! each group:
 //!
-//! * a vote for itself in the highest term that it can have seen, which refuses every other
-//!   candidate of that term and every leader of an earlier one;
-//! * a *floor*: the last entry that it can have acknowledged. It votes as if its log reached the
-//!   floor, and does not campaign until its log really reaches it.
+//! * a vote for itself in the highest term that the replica may have seen, so that it refuses every
+//!   other candidate of that term and every leader of an earlier one;
+//! * a *floor*: the last entry that the replica may have acknowledged. The replica votes as if its
+//!   log reached the floor, and does not campaign until the log really does.
 //!
-//! Both come from the node's own log if that is intact. Otherwise they are derived from the state
-//! of *all* other nodes. The node has voted at most one term beyond their highest term (in a
-//! leadership transfer, votes are cast before the candidate enters the term), and an entry that it
-//! helped to commit is also on another node. Leaders then refill the replica like a new one.
+//! Both come from the node's own log if the log is intact. Otherwise they are derived from the
+//! state of *all* other nodes:
+//!
+//! * The term is their highest term plus one. Unlike in standard Raft, a voter can be one term
+//!   ahead of its candidate: in a leadership transfer, it may vote before the target campaigns (see
+//!   *early votes* in `raft::handover`).
+//! * The floor is their latest entry, because an entry that this node helped to commit is also on
+//!   another node.
+//!
+//! Each group's leader then brings the replica up to date like a new one.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -32,20 +38,20 @@ use crate::state_machine::Position;
 /// A node's Raft state for one group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupSummary {
-    /// The highest term that it has seen.
+    /// The highest term that the node has seen.
     pub term: u64,
-    /// The last entry that it can have acknowledged.
+    /// The last entry that the node may have acknowledged, even if it no longer stores the entry.
     pub acknowledged: Option<Position>,
-    /// The last entry that it holds; `None` for a replica that still waits for a snapshot.
+    /// The last entry that the node stores; `None` for a replica that still waits for a snapshot.
     pub held: Option<Position>,
 }
 
 /// A node's Raft state for all groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftSummary {
-    /// Every group that its log knows of, also those that it has left.
+    /// Every group in the node's log store, including groups that the node has left.
     pub groups: BTreeMap<TabletId, GroupSummary>,
-    /// The longest time for which it can have promised to support a leader's lease.
+    /// The longest time for which the node may have promised to support a leader's lease.
     pub lease: Duration,
 }
 
@@ -72,8 +78,9 @@ impl RaftSummary {
         Ok(summary)
     }
 
-    /// Raises the terms, log positions and lease length to the most that a node with a lost log can
-    /// have reached, given a peer's summary.
+    /// Merges a peer's summary into `self`, the summary of a node that has lost its log. Once all
+    /// peers are merged, `self` is an upper bound on that node's terms, acknowledged entries and
+    /// lease length. The module documentation explains the `+ 1`.
     pub fn include(&mut self, other: &Self) {
         for (group, theirs) in &other.groups {
             let own = self.groups.entry(*group).or_default();

@@ -58,9 +58,9 @@ pub enum ConfirmError {
 pub struct ReplicaStatus {
     /// The group.
     pub group: TabletId,
-    /// Raft's current term here.
+    /// This replica's current Raft term.
     pub term: u64,
-    /// The leader known here.
+    /// The leader, if this replica knows it.
     pub leader: Option<NodeId>,
     /// The last entry in this replica's log.
     pub last_index: u64,
@@ -72,10 +72,11 @@ pub struct ReplicaStatus {
     pub matched: BTreeMap<NodeId, u64>,
 }
 
-/// How often a change of voters checks whether the new voters have granted a lease.
+/// How often the leader checks, before it changes the voters, whether the new voters support its
+/// leader lease.
 const LEASE_POLL: Duration = Duration::from_millis(10);
 
-/// A command that was handed to the log.
+/// A command that was submitted to Raft, and may not be committed yet.
 pub struct Submitted(OneshotReceiverOf<RaftTypes, ClientWriteResult<RaftTypes>>);
 
 impl Submitted {
@@ -167,7 +168,7 @@ impl Replica {
     }
 
     /// The best guess at the leader: the known one, or else the candidate that this replica has
-    /// voted for.
+    /// voted for, unless it voted for itself.
     #[must_use]
     pub fn probable_leader(&self) -> Option<NodeId> {
         let metrics = self.instance.raft.server_metrics();
@@ -181,7 +182,8 @@ impl Replica {
     /// logged in the order in which these calls return.
     ///
     /// # Errors
-    /// When the replica has stopped; the command may have been logged.
+    /// `NotLeader` if this replica does not lead in `term`, or has lost contact with a majority.
+    /// `Unknown` if the replica has stopped; the command may then have been logged.
     pub async fn submit(&self, term: u64, command: Bytes) -> Result<Submitted, ProposeError> {
         let here = self.instance.leader_id().filter(|_| !self.is_isolated());
         let Some(leader) = here.filter(|leader| leader.term == term) else {
@@ -210,8 +212,9 @@ impl Replica {
         let Some(term) = self.leader_term() else {
             return Err(ConfirmError::NotLeader { leader: self.probable_leader() });
         };
-        // Discard the votes cached from the election first. They must not confirm leadership,
-        // because those voters may follow another leader by now.
+        // A new leader answers openraft's first requests locally, from the votes that elected it
+        // (see `vote_cache`). Discard those votes first. They must not confirm leadership, because
+        // the voters may follow another leader by now.
         if !self.group.votes.is_closed(term) {
             let finished = self.handover.finish_election(term).await;
             finished.map_err(|error| ConfirmError::Unavailable(error.to_string()))?;
@@ -235,8 +238,8 @@ impl Replica {
     }
 
     /// Prepares a newly elected leader to serve: waits until all entries of earlier terms are
-    /// applied and all earlier leases have expired. Returns the timestamp above which it must
-    /// assign its own.
+    /// applied and all earlier leader leases have expired. The leader may assign only timestamps
+    /// above the returned one.
     ///
     /// # Errors
     /// [`ConfirmError`] when it doesn't lead any more, or can't be sure.
@@ -293,8 +296,8 @@ impl Replica {
         self.group.liveness.is_isolated()
     }
 
-    /// The node to which the leader of `term` is transferring leadership. The transfer ends this
-    /// leader's lease.
+    /// The node to which this replica, as the leader of `term`, is transferring leadership, if any.
+    /// The transfer ends this replica's leader lease.
     #[must_use]
     pub fn transfer_target(&self, term: u64) -> Option<NodeId> {
         self.group.lease.transfer_target(term)
@@ -306,8 +309,8 @@ impl Replica {
         self.handover.await_takeover().await
     }
 
-    /// Waits until [`Replica::leader_term`] differs from `seen`, and returns it. Returns `None` if
-    /// the replica stops.
+    /// Waits until [`Replica::leader_term`] differs from `seen`, and returns the new value. The
+    /// outer `Option` is `None` if the replica stops.
     pub async fn leadership_changed(&self, seen: Option<u64>) -> Option<Option<u64>> {
         self.instance.leadership_changed(seen).await
     }
@@ -328,8 +331,8 @@ impl Replica {
     /// # Errors
     /// [`ProposeError`].
     pub async fn replace_voters(&self, voters: &[NodeId]) -> Result<(), ProposeError> {
-        // The new voters must support this lease first, so that they report it to any leader that
-        // they elect.
+        // The new voters must first promise to support the current leader lease. They then report
+        // the lease to any leader that they elect, so that leader waits for it to expire.
         self.group.lease.set_next_voters(voters.to_vec());
         let changed = match self.await_joint_lease().await {
             Ok(()) => self.replace_voters_without_lease(voters).await,
@@ -354,7 +357,8 @@ impl Replica {
         changed(self.instance.raft.change_membership(voters, true).await)
     }
 
-    /// Waits until the lease, which now also needs the new voters, covers all reserved timestamps.
+    /// Waits until both the old and the new voters support a leader lease that covers the present
+    /// and all reserved timestamps.
     async fn await_joint_lease(&self) -> Result<(), ProposeError> {
         let Group { env, timing, .. } = &*self.group;
         let deadline = env.moment().plus(timing.deadline());
@@ -385,7 +389,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Sends a group heartbeat at once, which tells the followers the commit index.
+    /// Sends the followers an empty append at once, which tells them the commit index.
     pub async fn send_heartbeat(&self) {
         self.instance.send_heartbeat().await;
     }
@@ -397,7 +401,8 @@ impl Replica {
         }
     }
 
-    /// If a change of the voters is half done, the voters with which this leader can complete it.
+    /// During joint consensus, returns the voters to pass to `replace_voters` to finish the change:
+    /// the new voters plus this node. Otherwise returns `None`.
     #[must_use]
     pub fn joint_target(&self) -> Option<Vec<NodeId>> {
         let [_, mut voters] = <[_; 2]>::try_from(self.instance.voters()).ok()?;
@@ -408,9 +413,10 @@ impl Replica {
         Some(voters)
     }
 
-    /// Whether this replica is the leader, and `member` follows it on a node that has been
-    /// reachable for several election timeouts. A node that has just recovered may be overloaded,
-    /// and should not be given leadership at once.
+    /// Whether this replica leads and `member` is a good target for a leadership transfer. `member`
+    /// must follow this leader, and must not have to wait for its earlier lease promises to expire.
+    /// Its node must also have been reachable for several election timeouts, because a node that
+    /// has just recovered may be overloaded.
     #[must_use]
     pub fn is_stable(&self, member: NodeId) -> bool {
         let NodeLeases { detector, uncertainty, .. } = &*self.group.node_leases;
@@ -419,7 +425,7 @@ impl Replica {
             && !uncertainty.is_bound_by_old_promises(member)
     }
 
-    /// Whether a node answers the heartbeats that this one sends as a leader.
+    /// Whether `member` has recently responded to this node's heartbeats.
     #[must_use]
     pub fn is_reachable(&self, member: NodeId) -> bool {
         self.group.node_leases.detector.contact(member).is_some()
@@ -467,9 +473,10 @@ impl Replica {
         });
     }
 
-    /// Ends the leadership of a replica that stops while its node continues. The node starts a new
-    /// liveness epoch (`raft::liveness`) so that the followers notice. A new epoch interrupts the
-    /// leases of all the node's leaders, so none is started if the whole group ends.
+    /// Gives up the leader lease of a replica that stops while its node keeps running. The node's
+    /// heartbeats continue, so it changes the liveness epoch that they carry, which makes the
+    /// followers campaign (see `raft::liveness`). That interrupts the leases of all leaders on this
+    /// node, so it is skipped if the whole group is being removed (`group_is_over`).
     pub(super) fn retire(&self, group_is_over: bool) {
         let Some(term) = self.leader_term() else { return };
         self.group.lease.relinquish(term);

@@ -38,11 +38,12 @@ pub(super) struct RaftService {
     partial: Arc<Mutex<Partial>>,
     /// An empty buffer for chunks, which is cloned for each incoming snapshot.
     empty_spool: Spool,
-    /// One permit for each byte of large appends that may wait for the disk.
+    /// Enforces `APPEND_BUDGET`, with one permit per byte.
     append_budget: Arc<Semaphore>,
 }
 
-/// The most bytes of large appends that all groups together hold until they are durable.
+/// The limit, across all groups, on the bytes of appends that are received but not yet durable.
+/// Only appends on a group's own stream count, which is the route that large appends take.
 const APPEND_BUDGET: u32 = 16 << 20;
 
 /// For each group, the id and the received chunks of an interrupted snapshot transfer.
@@ -111,7 +112,8 @@ impl Service for RaftService {
                     let (permit, hold) =
                         (Arc::clone(&budget).acquire_many_owned(bytes), hold.clone());
                     async move {
-                        // If the stream has ended, the permit is dropped.
+                        // Hold the permit until the loop below has this append's result. If the
+                        // loop has ended, the send fails and releases the permit.
                         let _ = hold.send(permit.await);
                         message
                     }
@@ -142,8 +144,9 @@ impl Service for RaftService {
     }
 }
 
-/// Passes a group heartbeat to Raft. Unless it is stale, this replica then treats the leader as
-/// alive and supports its lease.
+/// Passes a group heartbeat (an empty append with the liveness epoch of the leader's node) to Raft.
+/// Unless the heartbeat is stale, this replica then treats the leader as alive and supports the
+/// leader's lease.
 pub(super) async fn on_group_heartbeat(
     replica: &Replica,
     epoch: Epoch,
@@ -153,8 +156,8 @@ pub(super) async fn on_group_heartbeat(
     let (leader, term) = (node_of(&append.vote), append.vote.leader_id.term);
     let _in_order = group.lease.serialize_support().await;
     let response = instance.raft.append_entries(append).await.map_err(malformed)?;
-    // The announcement of a leadership transfer may have overtaken this heartbeat. Do not support a
-    // leader again that has already given up its lease.
+    // The announcement of a leadership transfer may have overtaken this heartbeat. The leader has
+    // then given up its lease, and this replica must not resume supporting that lease.
     let is_late =
         group.lease.last_relinquished().is_some_and(|it| (it.leader, it.term) == (leader, term));
     if !is_late && !matches!(response, AppendEntriesResponse::HigherVote(_)) {
@@ -164,7 +167,8 @@ pub(super) async fn on_group_heartbeat(
     respond(&response)
 }
 
-/// Answers a leader's appends in their order; ends with the first that isn't accepted.
+/// Passes a leader's appends to Raft, and yields the responses in order. The stream ends at the
+/// first append that is not accepted.
 fn append(
     replica: &Replica,
     appends: impl Stream<Item = Bytes> + Send + 'static,
@@ -182,7 +186,8 @@ fn append(
 }
 
 impl RaftService {
-    /// Starts serving one group's channel of a peer's stream.
+    /// Spawns a task that answers one group's appends from the stream that all groups of a peer
+    /// share (see `peer_stream`).
     fn accept(&self, group: TabletId, mut appends: UnboundedReceiver<Bytes>, answers: Answers) {
         let replica = match self.replica(group) {
             Ok(replica) => replica,

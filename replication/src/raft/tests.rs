@@ -154,7 +154,8 @@ fn a_heartbeat_just_before_a_vote_cannot_extend_the_old_lease() {
         let (replica, old_leader, candidate) = (&nodes[1].1, NodeId::new(1), NodeId::new(3));
         let (vote, last) = (replica.instance.vote(), replica.instance.last_log_id().await.unwrap());
         let term = vote.leader_id.term;
-        // The replica does not yet support the old leader in this epoch.
+        // Use a new liveness epoch, in which the replica does not support the old leader's lease
+        // yet. The heartbeat then tries to start that support.
         let epoch = nodes[0].1.group.node_leases.detector.epoch() + 1;
         let heartbeat =
             AppendEntriesRequest { vote, prev_log_id: last, entries: vec![], leader_commit: last };

@@ -5,12 +5,14 @@ use std::time::Duration;
 use meridian_truetime::Environment;
 use openraft::{Config, SnapshotPolicy};
 
-/// The length of openraft's own lease, within which it lets a leader propose. `raft::liveness`
+/// The length of openraft's internal lease, without which openraft refuses a leader's proposals. It
+/// is separate from the leader lease of `raft::lease`. It can be this long because `raft::liveness`
 /// detects a lost majority much sooner. A long lease is renewed rarely, which matters because
 /// openraft's memory use grows with each renewal.
 pub(crate) const OPENRAFT_LEASE: Duration = Duration::from_hours(24);
 
-/// The length of a leader lease where regions are close and clocks are good.
+/// The minimum length of a leader lease. Long round trips or a large clock uncertainty make the
+/// lease longer.
 pub(crate) const SHORTEST_LEASE: Duration = Duration::from_secs(1);
 
 /// The timeouts of all groups of a cluster.
@@ -27,8 +29,8 @@ pub struct Timing {
     pub election_min: Duration,
     /// The longest election timeout.
     pub election_max: Duration,
-    /// How long a leader's lease lasts without being renewed (see `raft::lease`); it is renewed with
-    /// every heartbeat. A large clock uncertainty adds its [margin](crate::Uncertainty::margin).
+    /// How long a leader's lease lasts without being renewed (see `raft::lease`). Every heartbeat
+    /// renews it. A [margin](crate::Uncertainty::margin) is added when clock uncertainty is large.
     pub lease: Duration,
     /// How many applied entries a log keeps before it is compacted.
     pub log_keep: u64,
@@ -54,13 +56,13 @@ impl Timing {
         self.heartbeat * 2
     }
 
-    /// openraft's configuration, its timers scaled to the environment's.
+    /// openraft's configuration, with durations converted from `env`'s time to Tokio's.
     pub(crate) fn config(&self, env: &dyn Environment) -> Config {
         Config {
             cluster_name: "meridian".into(),
             heartbeat_interval: env.tokio_millis(self.heartbeat),
             election_timeout_min: env.tokio_millis(self.election_min),
-            // openraft uses this only as the length of its lease, because its timers are off.
+            // openraft's timers are off, so this value only sets the length of its internal lease.
             election_timeout_max: env.tokio_millis(OPENRAFT_LEASE),
             enable_tick: false,
             install_snapshot_timeout: env.tokio_millis(Duration::from_mins(1)),

@@ -28,7 +28,7 @@ impl fmt::Display for Answer {
     }
 }
 
-/// A member needs no data of its own: addresses belong to the transport.
+/// openraft's data about a group member. It is empty, because the transport keeps the addresses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Member;
 
@@ -39,7 +39,8 @@ impl fmt::Display for Member {
 }
 
 openraft::declare_raft_types!(
-    /// One leader per term (`leader_id_std`), as in the Raft paper.
+    /// openraft's type configuration. `leader_id_std` allows one leader per term, as in the Raft
+    /// paper.
     pub RaftTypes:
         D = Command,
         R = Answer,

@@ -5,12 +5,15 @@
 //! shares with each by bisection, at one round trip per step, and accepts no proposals until a
 //! majority has acknowledged a heartbeat. A vote makes both steps unnecessary if it names the
 //! candidate's own last entry, because the two logs are then equal. The connection to such a voter
-//! therefore answers these requests locally. It also answers a vote request for which an [early
-//! vote](super::handover) has arrived.
+//! therefore answers these requests locally.
 //!
-//! A cached vote must not confirm leadership for a read, because the voter may follow another leader
-//! by then. The leader therefore [closes](VoteCache::close) the cache before it serves. openraft dates
-//! a response from the time of its request, so earlier responses cannot confirm a later read.
+//! The connection also answers a vote request locally if the voter has sent an
+//! [early vote](super::handover): a vote cast without a request, during a leadership transfer.
+//!
+//! A cached vote must not confirm leadership for a read, because the voter may follow another
+//! leader by then. The leader therefore [closes](VoteCache::close) the cache before it serves.
+//! openraft counts a response as of the time when the request was sent, so responses that came from
+//! the cache cannot confirm a later read.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -34,7 +37,7 @@ struct CachedVote {
 /// The votes of the latest term.
 #[derive(Debug, Default)]
 struct Votes {
-    /// Votes of this term and earlier ones are no longer cached.
+    /// Votes with `term <= closed` are no longer cached.
     closed: u64,
     term: u64,
     by: BTreeMap<NodeId, CachedVote>,
@@ -66,7 +69,7 @@ impl Votes {
     }
 }
 
-/// The votes that a replica has received and not yet finished using.
+/// The votes that a replica has received, kept until it starts serving as the leader.
 #[derive(Debug, Default)]
 pub(super) struct VoteCache {
     votes: watch::Sender<Votes>,
@@ -80,7 +83,7 @@ impl VoteCache {
         self.votes.send_modify(|votes| votes.insert(by, vote));
     }
 
-    /// Caches the response to a vote request, if it shows that the voter's log equals the candidate's.
+    /// Caches a granted vote, if the response shows that the voter's log equals the candidate's.
     pub(super) fn add(
         &self,
         by: NodeId,
@@ -94,7 +97,7 @@ impl VoteCache {
         }
     }
 
-    /// The response that `voter` has already given for the same term and log.
+    /// The cached response of `voter`, if it is for the same term and last entry as `request`.
     pub(super) fn response(
         &self,
         voter: NodeId,
@@ -106,7 +109,8 @@ impl VoteCache {
         matches.then(|| vote.response.clone())
     }
 
-    /// The entry up to which a voter's log matches that of `leader`, if its vote is cached.
+    /// The entry up to which `voter`'s log matches the leader's. `None` unless `voter`'s vote for
+    /// `leader` is cached.
     pub(super) fn matched(&self, voter: NodeId, leader: &Vote) -> Option<LogId> {
         let votes = self.votes.borrow();
         let vote = votes.by.get(&voter)?;
@@ -120,7 +124,8 @@ impl VoteCache {
         cached.map(|(voter, vote)| (*voter, vote.last)).collect()
     }
 
-    /// Waits until `node` has early votes from a majority whose logs ended with `last` under the leader `from`.
+    /// Waits until `node` and the senders of early votes form a majority. A vote counts only if the
+    /// voter's log ended at `last` under the old leader `from`.
     pub(super) async fn majority(
         &self,
         node: NodeId,
@@ -132,7 +137,8 @@ impl VoteCache {
         let _ = self.votes.subscribe().wait_for(|it| it.elect(node, from, last, members)).await;
     }
 
-    /// Makes all further requests of this term go to the voters themselves.
+    /// Discards the cached votes, and caches no more for terms up to `term`. Further requests go to
+    /// the voters over the network.
     pub(super) fn close(&self, term: u64) {
         self.votes.send_modify(|votes| {
             votes.closed = votes.closed.max(term);

@@ -1,6 +1,6 @@
 //! The write buffer of a transaction. It stays at the gateway until the commit, lets the
-//! transaction read its own writes, and rolls back to savepoints. On request it moves its changes to a
-//! scratch file ([`super::spill`]).
+//! transaction read its own writes, and rolls back to savepoints. To save memory, the buffer can
+//! *spill*: move its changes to a scratch file ([`super::spill`]).
 
 use std::sync::Arc;
 
@@ -74,7 +74,8 @@ impl WriteBuffer {
         self.failure.clone().map_or(Ok(()), Err)
     }
 
-    /// The spilled change of a key that has none in memory.
+    /// Looks up a key's change in the scratch file. Returns `None` if a change in memory supersedes
+    /// it. A read error also gives `None`, and is recorded in `self.failure`.
     fn spilled_change(&mut self, key: &[u8]) -> Option<Mutation> {
         let spilled = self.spilled.as_ref().filter(|_| !self.changes.contains_key(key))?;
         if self.gap.as_ref().is_some_and(|gap| gap.contains(key)) {
@@ -188,7 +189,7 @@ impl WriteBuffer {
 
     /// Empties the buffer, and returns its changes: either all in memory, or all spilled.
     pub(crate) fn finish(&mut self) -> OwnWrites {
-        // A failure is kept in `self.failure`, and the returned value reports it when it is read.
+        // An error is kept in `self.failure`, so reads of the returned `OwnWrites` report it.
         let _ = self.spill_rest();
         std::mem::take(self).own_writes()
     }

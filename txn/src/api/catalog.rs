@@ -1,8 +1,9 @@
 //! The catalog version, which makes a cached catalog part of a transaction's read set.
 //!
 //! This crate does not know what a catalog contains. It knows only the *version row*, a row of the
-//! system tablet that every change of the catalog writes. A transaction commits only if the layer
-//! above has accepted the version that this row has at the commit timestamp.
+//! system tablet that every change of the catalog writes. A transaction commits only if its catalog
+//! lookups are valid under the version that this row has at the commit timestamp. The SQL layer
+//! decides that, through `CatalogCheck`.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -15,11 +16,12 @@ use serde::{Deserialize, Serialize};
 use super::data::Row;
 use super::error::Result;
 
-/// The table id of the version row. It follows the catalog's tables, so one scan reads both.
+/// The table id of the version row. It comes right after the ids of the catalog's tables, so one
+/// scan reads the catalog and its version.
 pub(crate) const CATALOG_VERSION: u64 = 34;
 
 /// Identifies a state of the catalog by the commit timestamp of the change that produced it. The
-/// default is that of a cluster without a version row.
+/// default value means that the cluster has no version row yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct CatalogVersion(pub(crate) Timestamp);
 
@@ -30,7 +32,7 @@ impl CatalogVersion {
         KeyBuilder::new().table(CATALOG_VERSION).finish()
     }
 
-    /// The version that a read of the row has found.
+    /// The catalog version, given the result of reading the version row.
     #[must_use]
     pub fn of(row: Option<&Row>) -> Self {
         row.map_or_else(Self::default, |row| Self(row.ts))
@@ -45,8 +47,9 @@ impl CatalogVersion {
 
 /// Compares what a transaction has looked up with a newer catalog.
 pub trait CatalogCheck: Debug + Send + Sync {
-    /// Returns `version` or a later one, under which every lookup has the same result. Fails with
-    /// [`crate::TxnError::SchemaChanged`] if a result differs.
+    /// Repeats the transaction's catalog lookups under `version` or a later version, and returns
+    /// the version that was used. Fails with [`crate::TxnError::SchemaChanged`] if a result
+    /// differs.
     fn revalidate(&self, version: CatalogVersion) -> BoxFuture<'_, Result<CatalogVersion>>;
 }
 
@@ -58,8 +61,8 @@ pub enum CatalogAccess {
     Read,
     /// The transaction changes the catalog.
     Change,
-    /// The transaction may revoke privileges. Its commit returns only when every gateway has
-    /// stopped using the old version, including partitioned ones.
+    /// The transaction may revoke privileges. Its commit returns only when all gateways, even
+    /// unreachable ones, have stopped using the old catalog version.
     ChangePrivileges,
 }
 

@@ -23,7 +23,8 @@ pub enum CommitProtocol {
 
 impl CommitProtocol {
     /// A timestamp above all commits that were acknowledged before `now`. Under [`Self::TwoPhase`],
-    /// that holds only if the clocks agree.
+    /// that holds only if the clocks agree. With sequencers, it holds only if their epochs have not
+    /// run ahead of the clock.
     #[must_use]
     pub fn present(self, now: TtInterval) -> Timestamp {
         match self {
@@ -68,7 +69,8 @@ pub enum CommitPath {
     OneEntry,
     /// Two-phase commit.
     TwoPhase,
-    /// Through a sequencer.
+    /// A sequencer gave the transaction a position in the global order, and the replicas executed
+    /// it there.
     #[default]
     Sequenced,
 }
@@ -128,8 +130,8 @@ impl Phases {
 pub struct CommitReport {
     /// The commit timestamp; [`Timestamp::MIN`] if the transaction wrote nothing.
     pub at: Timestamp,
-    /// The uncertainty (ε) of the leader's clock when it chose the timestamp. `None` if no leader
-    /// chose one, or if its response was lost.
+    /// The uncertainty (ε) of the leader's clock when the leader chose the commit timestamp. `None`
+    /// if no leader chose a timestamp, or if the leader's response was lost.
     pub epsilon: Option<Duration>,
     /// The number of tablets that took part, or with sequencers the number of partitions.
     pub participants: usize,
@@ -167,7 +169,7 @@ pub(crate) struct Committed {
     /// The number of other tablets whose writes were in the coordinator's log entry (one-entry
     /// commit).
     pub(crate) carried: usize,
-    /// When this was sent, by the leader's clock.
+    /// When the leader sent this response, by the leader's clock.
     pub(crate) answered: Timestamp,
 }
 

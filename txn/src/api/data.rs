@@ -13,7 +13,8 @@ use super::locks::{LockEpoch, Mode, TxnMeta};
 /// A change of one row or index entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Mutation {
-    /// Adds a row; the write fails with [`DuplicateKey`](super::TxnError::DuplicateKey) if the key exists.
+    /// Adds a row. The write fails with [`DuplicateKey`](super::TxnError::DuplicateKey) if the key
+    /// exists.
     Insert {
         /// The key.
         #[serde(with = "serde_bytes")]
@@ -91,7 +92,7 @@ pub struct WriteRequest {
     pub reads: ReadSet,
     /// The changes, at most one per key.
     pub mutations: Vec<Mutation>,
-    /// The commit timestamp lies above this: the highest timestamp that the session has seen.
+    /// The highest timestamp that the session has seen. The commit timestamp will be higher.
     pub after: Timestamp,
     /// The transaction that this write commits. With `None`, the write is a transaction of its own.
     pub txn: Option<OnePhaseTxn>,
@@ -135,7 +136,8 @@ pub enum ReadAt {
     Strong {
         /// The highest timestamp that the session has seen.
         min: Timestamp,
-        /// When the read began, by [`CommitProtocol::present`](crate::CommitProtocol::present).
+        /// When the read began, as computed by
+        /// [`CommitProtocol::present`](crate::CommitProtocol::present).
         began: Timestamp,
     },
     /// Reads at this timestamp. Later writes to the same keys get higher timestamps.
@@ -186,7 +188,7 @@ pub struct ScanResult {
     pub at: Timestamp,
     /// The rows in the order of the scan.
     pub rows: Vec<Row>,
-    /// Whether rows were left out, because of the limit or of the answer's size.
+    /// Whether the scan left rows out because it reached the row limit or the response size limit.
     pub more: bool,
 }
 
@@ -217,7 +219,7 @@ pub struct TabletRead {
     pub hold: Option<LockEpoch>,
     /// How long the read waited for locks.
     pub lock_wait: Duration,
-    /// The node's data as of now; read it at `at`.
+    /// A storage snapshot of the node's data, which may include versions newer than `at`.
     pub snapshot: DataSnapshot,
 }
 
@@ -228,17 +230,17 @@ impl TabletRead {
 }
 
 /// How far in the future a read timestamp may be. Without commit wait, a client can learn a commit
-/// timestamp that has not passed yet: the leader's clock may be ahead, or a new leader starts above
-/// the end of its predecessor's lease.
+/// timestamp that has not passed yet, and then read at it. That happens if the leader's clock is
+/// ahead, or if a new leader assigns timestamps above the end of the previous leader's lease.
 pub const SOON: Duration = Duration::from_secs(3);
 
-/// A view of a global table's tablet, from a replica with a read lease: a period in which the
-/// tablet is not written, so that the replica can serve current reads without locks.
+/// A view of a global table's tablet, from a replica that holds a *read lease*. The tablet is not
+/// written during a read lease, so the replica can serve current reads without locks.
 #[derive(Debug)]
 pub struct LeasedRead {
     /// The view.
     pub read: TabletRead,
-    /// The end of the lease. No write that the view lacks gets a timestamp at or below it.
+    /// The end of the read lease. The view includes every write with a timestamp up to `until`.
     pub until: Timestamp,
 }
 
@@ -251,14 +253,15 @@ pub(crate) struct Leased {
     pub(crate) ranges: Vec<(KeyRange, Timestamp)>,
 }
 
-/// The length of a read lease. A writer waits at most this long for leases to expire, and a
-/// transaction that runs longer has to lock what it read under a lease.
+/// The length of a read lease. A writer waits at most this long for read leases to expire. A
+/// transaction that outlasts a read lease must lock what it read under that lease.
 pub(crate) const READ_LEASE: Duration = Duration::from_secs(2);
 
 /// Changes by key, at most one each.
 pub type Changes = BTreeMap<Vec<u8>, Mutation>;
 
-/// The row that results from a change; `None` for a deletion.
+/// The row that results from an uncommitted change, with `Timestamp::MAX` as its timestamp. `None`
+/// for a deletion.
 #[must_use]
 pub fn row_of(mutation: &Mutation) -> Option<Row> {
     match mutation {

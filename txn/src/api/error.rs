@@ -25,7 +25,8 @@ pub enum TxnError {
         /// The key.
         key: Vec<u8>,
     },
-    /// The tablet knows another version of a table's schema. Read the catalog again and retry.
+    /// The request was planned under a different schema version than the tablet has for the table.
+    /// Read the catalog again and retry.
     #[error("the schema of table {table} has changed")]
     SchemaChanged {
         /// The table.
@@ -90,7 +91,7 @@ pub enum TxnError {
     TooFresh {
         /// The tablet.
         tablet: TabletId,
-        /// Its safe time.
+        /// The replica's safe time.
         safe: Timestamp,
         /// The leader, if the replica knows it.
         leader: Option<NodeId>,
@@ -102,17 +103,17 @@ pub enum TxnError {
     TooOld {
         /// The tablet.
         tablet: TabletId,
-        /// The oldest timestamp at which it can be read.
+        /// The oldest timestamp at which the tablet can be read.
         horizon: Timestamp,
     },
-    /// The storage of the node that was asked has failed; nothing was done. Another replica may have
-    /// the tablet, or be about to lead it.
+    /// Storage has failed on the node that received the request; nothing was done. Another replica
+    /// may be able to serve the request, or be about to become the leader.
     #[error("a node's storage has failed: {0}")]
     Storage(String),
     /// An unexpected internal error.
     #[error("{0}")]
     Internal(String),
-    /// The node that was asked has met damaged data; nothing was done.
+    /// The node that received the request found corrupt data; nothing was done.
     #[error("{0}")]
     Damaged(String),
 }

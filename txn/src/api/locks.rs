@@ -48,7 +48,7 @@ pub struct Age {
 pub struct TxnMeta {
     /// The transaction.
     pub id: TxnId,
-    /// Its age.
+    /// The transaction's wound-wait priority.
     pub age: Age,
 }
 
@@ -57,7 +57,7 @@ pub struct TxnMeta {
 pub enum Mode {
     /// To read.
     Shared,
-    /// To read with the intent to write. It conflicts with other update locks.
+    /// To read with the intent to write. This mode is compatible only with `Shared`.
     Update,
     /// To write.
     Exclusive,
@@ -72,7 +72,7 @@ impl Mode {
     }
 }
 
-/// A lock, held or wanted.
+/// A lock that a transaction holds or waits for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lock {
     /// The transaction that holds or requests the lock.
@@ -85,8 +85,8 @@ pub struct Lock {
     pub range: KeyRange,
     /// The lock's mode.
     pub mode: Mode,
-    /// Whether it is held.
+    /// True if the lock was granted, false if the transaction still waits for it.
     pub held: bool,
-    /// For a request, the transactions that it waits for.
+    /// The transactions that block this lock, if it is not granted yet.
     pub waits_for: BTreeSet<TxnId>,
 }

@@ -27,7 +27,7 @@ pub struct Computed {
 pub trait Procedures: Debug + Send + Sync {
     /// Runs a call that was passed to [`Transaction::repeats`](crate::Transaction::repeats), with
     /// all reads at `at` ([`Node::begin_at`](crate::Node::begin_at)). The result must depend only
-    /// on these two arguments. Returns `None` if it would not be deterministic.
+    /// on `call` and `at`. Returns `None` if the procedure cannot be run deterministically.
     ///
     /// # Errors
     /// [`crate::TxnError::TooOld`] if the versions that it needs were garbage collected.

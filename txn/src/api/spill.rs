@@ -1,7 +1,7 @@
 //! The part of a write buffer that was moved to a scratch file, and views that include it.
 //!
-//! The file has one version for each key: the change's kind and value, or a tombstone where a change
-//! was discarded. A change in memory supersedes the one in the file.
+//! The file has one version for each key: the change's kind and value, or a tombstone where a
+//! change was discarded. A change in memory supersedes the one in the file.
 
 use std::sync::Arc;
 
@@ -66,7 +66,8 @@ impl Spilled {
         value.map(|value| restored(key.to_vec(), value)).transpose()
     }
 
-    /// The longest range from this key on with no entry in the file. It may be empty.
+    /// The longest range that starts at `key` and has no entry in the file. The range is empty if
+    /// `key` itself has an entry.
     pub(super) fn gap_from(&self, key: &[u8]) -> Result<KeyRange> {
         Ok(KeyRange::new(key, self.view.first_key(&KeyRange::new(key, None))?))
     }
@@ -88,7 +89,7 @@ impl Spilled {
 #[derive(Clone, Debug)]
 pub struct OwnWrites {
     pub(super) recent: Arc<Changes>,
-    /// An error if the buffer has lost some of its changes.
+    /// The spilled changes, if any. `Err` if the scratch file has failed, so that changes are lost.
     pub(super) spilled: Result<Option<Spilled>>,
 }
 
@@ -117,8 +118,8 @@ impl OwnWrites {
     /// The changes in these ranges. The result may also contain changes outside them.
     ///
     /// # Errors
-    /// [`TxnError::TooLarge`] if too many of them would have to come back into memory, or when the
-    /// scratch file has failed.
+    /// [`TxnError::TooLarge`] if the spilled changes in `ranges` exceed the memory limit for one
+    /// read. A storage error if the scratch file has failed.
     pub fn within(&self, ranges: &[KeyRange]) -> Result<Arc<Changes>> {
         let Some(spilled) = self.spilled()? else { return Ok(Arc::clone(&self.recent)) };
         let (mut found, mut size) = (Changes::new(), 0);
@@ -140,7 +141,7 @@ impl OwnWrites {
         Ok(Arc::new(found))
     }
 
-    /// All changes, in memory.
+    /// Loads all changes into memory. Fails in the same cases as `within`.
     pub(crate) fn into_changes(self) -> Result<Changes> {
         let all = self.within(&[KeyRange::all()])?;
         drop(self);

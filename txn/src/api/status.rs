@@ -36,15 +36,15 @@ pub struct TabletStatus {
     pub descriptor: TabletDescriptor,
     /// Where the replica is.
     pub node: NodeId,
-    /// The leader that it knows.
+    /// The leader, if this replica knows it.
     pub leader: Option<NodeId>,
-    /// Raft's term here.
+    /// This replica's current Raft term.
     pub term: u64,
-    /// The last entry in the log here.
+    /// The index of the last entry in this replica's log.
     pub last_index: u64,
-    /// The last applied entry here.
+    /// The index of the last entry that this replica has applied.
     pub applied_index: u64,
-    /// The timestamp of the last applied write here.
+    /// The timestamp of the last write that this replica has applied.
     pub last_write: Timestamp,
     /// The approximate size of its rows in bytes, with all their versions.
     pub size_bytes: u64,

@@ -9,8 +9,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::input::Input;
 
-/// The memory limit for each sequencer's waiting input, and separately for all input that is being
-/// executed.
+/// The size of each memory budget. Every sequencer has one budget for its input that awaits
+/// execution. One more budget covers all input that is being executed.
 pub(super) const MAX_BYTES: usize = 8 << 20;
 
 /// The input of one sequencer in one epoch.
@@ -25,14 +25,14 @@ pub(super) enum EpochInput {
 }
 
 impl EpochInput {
-    /// Input that a peer has relayed. It is not in the data file, so it always stays in memory.
-    /// `None` if it is empty.
+    /// Wraps inputs that a peer has relayed from a sequencer's log. They are not in the local data
+    /// file, so they always stay in memory. Returns `None` if there are no inputs.
     pub(super) fn relayed(inputs: Vec<Input>) -> Option<Self> {
         (!inputs.is_empty()).then_some(Self::InMemory { inputs, _permit: None })
     }
 }
 
-/// One sequencer's share of memory.
+/// The memory budget for one sequencer's input that awaits execution, with one permit per byte.
 #[derive(Debug)]
 pub(super) struct Backlog(Arc<Semaphore>);
 

@@ -24,7 +24,7 @@ use crate::tablets::membership::EngineSettings;
 /// The length of epochs, and how many sequencers share them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Calendar {
-    /// In nanoseconds.
+    /// The epoch length in nanoseconds.
     length: u64,
     sequencers: u64,
 }

@@ -1,10 +1,11 @@
 //! The [catalog version](CatalogVersion) under Calvin, where a gateway needs no catalog lease to
 //! use its cached catalog.
 //!
-//! Each input names the catalog version that it was planned under, and every node checks it like a
-//! table's [schema fence](crate::tablets::fences). Putting the version row into the read set
-//! instead would make every partition take part in every transaction. If the version is outdated,
-//! the gateway revalidates its catalog lookups and submits the input again.
+//! Each input names the catalog version that it was planned under. Every node rejects the input if
+//! that version is outdated, just as a table's [schema fence](crate::tablets::fences) rejects an
+//! outdated schema version. The gateway then revalidates its catalog lookups and submits the input
+//! again. Putting the row that stores the catalog version into the read set instead would make
+//! every partition take part in every transaction.
 //!
 //! A running transaction uses the catalog as of the last change that its own node has executed. A
 //! catalog change therefore returns only when all reachable nodes have executed it, so that the
@@ -75,8 +76,9 @@ impl CatalogVersions for FencedCatalog {
     }
 }
 
-/// Waits until the other nodes have executed a catalog change. If it revokes privileges and a node
-/// does not respond, waits until that node's cached privileges have expired.
+/// Waits until the other reachable nodes have executed the catalog change at `at`. If the change
+/// may revoke privileges and a node does not respond, also waits until that node's cached
+/// privileges have expired.
 pub(super) async fn announce_change(node: &Node, at: Timestamp, access: CatalogAccess) {
     // The margin allows for timers that run at different rates.
     let expired = node.env().moment().plus(PRIVILEGES_LAST + PRIVILEGES_LAST / 20);

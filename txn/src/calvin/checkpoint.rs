@@ -1,12 +1,12 @@
 //! Checkpoints: a node that cannot replay the input log copies the rows of another node of its
 //! partition.
 //!
-//! That applies to a new node, to a rebuilt one, and to one that was down until its peers truncated
-//! their logs. It abandons the inputs in progress, and continues from the peer's position. The peer
-//! sends a consistent snapshot, and keeps executing meanwhile.
+//! A node needs a checkpoint if it is new, has discarded damaged files, or was down until its peers
+//! truncated their logs. The node abandons the inputs in progress, and continues from the peer's
+//! position. The peer sends a consistent snapshot, and keeps executing meanwhile.
 //!
-//! The snapshot may contain inputs that the peer finished out of order. They are executed again,
-//! which is harmless because execution is idempotent.
+//! The snapshot may contain writes of inputs beyond that position, which the peer finished out of
+//! order. The node executes those inputs again, which is harmless because execution is idempotent.
 //!
 //! The same transfer moves rows between partitions when tablets change.
 
@@ -57,8 +57,9 @@ fn failed(error: impl std::fmt::Display) -> TxnError {
     TxnError::Internal(error.to_string())
 }
 
-/// Restores a checkpoint from the nearest peer that has one. Returns the timestamp up to which the
-/// checkpoint includes all inputs, or `None` if the node stops first.
+/// Restores a checkpoint from the nearest peer that has executed the inputs up to `needed`, and
+/// retries until that succeeds. Returns the timestamp up to which the checkpoint includes all
+/// inputs, or `None` if this node stops first.
 pub(super) async fn restore(calvin: &Weak<Calvin>, needed: Timestamp) -> Option<Timestamp> {
     loop {
         let others: Vec<NodeId> = calvin.upgrade()?.partitions.other_replicas().collect();
@@ -192,7 +193,8 @@ pub(super) async fn fetch_moved(calvin: &Calvin, after: &Boundaries, at: Timesta
     Ok(())
 }
 
-/// Asks the nodes that store a range in turn until one sends its rows.
+/// Copies the rows of `range` from one of `holders`, trying each in turn. If all fail, tries again,
+/// unless one has reported with `TooOld` that it no longer has the rows.
 async fn fetch_from(
     calvin: &Calvin,
     holders: &[NodeId],

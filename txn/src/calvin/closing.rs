@@ -25,7 +25,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a peer may take to relay a sequencer's epochs.
 const RELAY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// When one sequencer gets input after an idle period, asks the others to close that epoch too.
+/// When a sequencer gets input after an idle period, asks the other sequencers to close the input's
+/// epoch too. `waiting` yields that sequencer's index and the epoch.
 pub(crate) async fn announce(node: Weak<Node>, mut waiting: UnboundedReceiver<(usize, Timestamp)>) {
     while let Some((index, epoch)) = waiting.recv().await {
         let Some(node) = node.upgrade() else { return };
@@ -33,8 +34,9 @@ pub(crate) async fn announce(node: Weak<Node>, mut waiting: UnboundedReceiver<(u
     }
 }
 
-/// Fetches a sequencer's epochs from other nodes when execution is stalled on them. In a partial
-/// network partition, a third node may reach a leader that this node cannot.
+/// Fetches a sequencer's epochs from other nodes when execution stalls because those epochs are
+/// missing. In a partial network partition, a peer may reach the sequencer's leader although this
+/// node cannot.
 pub(crate) async fn relay(node: Weak<Node>) {
     let (mut before, mut turn) = (None, 0);
     while let Some(node) = tick_after(RETRY_INTERVAL, &node).await {
@@ -96,13 +98,14 @@ pub(super) fn closed_after(
     Ok(closed)
 }
 
-/// Waits until this node has executed all inputs up to `at`, and asks the sequencers to close the
-/// epochs that this needs.
+/// Waits until this node has executed all inputs up to `at`. If necessary, asks the sequencers to
+/// close their epochs up to `at`.
 pub(super) async fn await_executed(node: &Node, at: Timestamp, timeout: Duration) -> Result<()> {
     let calvin = node.calvin();
     let (mut since, mut large_steps) = (node.env().moment(), calvin.progress().large_steps);
-    // A fast clock elsewhere may have put the epochs ahead of the local clock. So also estimate
-    // when `at` arrives by counting from the newest epoch, and use the earlier of the two times.
+    // Another node's fast clock may have put the epochs ahead of the local clock. So `due`
+    // estimates when `at` is reached by treating the newest epoch as the present. The loop uses
+    // `due` or the local clock, whichever gives the shorter wait.
     let due = since.plus(at.since(calvin.newest_epoch()));
     while calvin.visible() < at {
         calvin.check()?;

@@ -151,7 +151,8 @@ impl AtomicCommit for SequencedCommit {
     }
 
     async fn cancel(&self, txn: &Transaction) -> bool {
-        // An input that was sent cannot be taken back, so cancelling succeeds only before that.
+        // Cancelling succeeds only until the transaction is sent to a sequencer, because an input
+        // cannot be withdrawn.
         txn.state().commit_sent_to.is_none()
     }
 
@@ -180,8 +181,8 @@ impl Maintenance for SequencerMaintenance {
         let mut tablets = vec![system_tablet(nodes)];
         let live = partitions::live(&view, through)?.into_iter();
         for mut tablet in live.filter(|tablet| calvin.partitions.has(tablet.id)) {
-            // Nodes may have joined or left since the descriptor was stored, so recompute its
-            // nodes.
+            // Nodes may have joined or left since the descriptor was stored, so recompute which
+            // nodes hold the tablet.
             node.engine.layout.locate(&mut tablet);
             tablets.push(tablet);
         }

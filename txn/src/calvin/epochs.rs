@@ -5,11 +5,11 @@
 //! that epoch too ([`Epochs::close_through`]). For a while after the last input in any region, each
 //! sequencer closes every epoch when it ends, which saves those requests.
 //!
-//! The clock only suggests the next epoch, which is always later than the last logged one.
-//! Sequencers with different clocks can therefore each begin a new epoch within one epoch length,
-//! so that epochs advance faster than time. They slow down when the epochs get too far ahead of
-//! their clocks, because inputs would otherwise be logged after their expiry epochs and have no
-//! effect.
+//! A sequencer picks the next epoch by its clock, but must pick one after the last logged epoch,
+//! even if its clock is behind. Sequencers with different clocks can therefore each begin a new
+//! epoch within one epoch length, so that epochs advance faster than real time. A sequencer slows
+//! down when the epochs are more than `MAX_LEAD` ahead of its clock. Otherwise inputs would be
+//! logged after their expiry epochs, and have no effect.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -22,7 +22,8 @@ use super::calendar::Calendar;
 /// asked.
 const LINGER: Duration = Duration::from_millis(500);
 
-/// If the last epoch is this far ahead of the clock, the next one lasts a whole epoch length.
+/// If the last closed epoch is more than this far ahead of the clock, the leader waits a whole
+/// epoch length before it closes the next, unless another node waits for that epoch.
 const MAX_LEAD: Duration = Duration::from_millis(500);
 /// The size limit of a log entry in bytes. A single input may exceed it.
 const MAX_ENTRY_BYTES: usize = 1 << 20;
@@ -45,7 +46,7 @@ pub(super) struct Epochs<I> {
 }
 
 impl<I> Epochs<I> {
-    /// For a log in which `closed` is the last epoch.
+    /// Creates the state of a new leader, whose log ends with the epoch `closed`.
     pub(super) fn new(calendar: Calendar, closed: Timestamp) -> Self {
         let (waiting, wanted, ticks_until) = (VecDeque::new(), closed, Timestamp::MIN);
         Self { calendar, closed, closed_at: Timestamp::MIN, waiting, wanted, ticks_until }
@@ -86,7 +87,7 @@ impl<I> Epochs<I> {
     }
 
     /// Closes the epoch that is due, and with it all earlier ones. Returns the epoch with its
-    /// inputs.
+    /// inputs for the caller to log, or `None` if that epoch is already closed.
     pub(super) fn close(&mut self, now: Timestamp) -> Option<(Timestamp, Vec<I>)> {
         let (mut inputs, mut size) = (Vec::new(), 0);
         while inputs.len() < self.calendar.max_inputs()
