@@ -21,15 +21,16 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// Waits until the cluster of these nodes has converged.
 ///
 /// # Errors
-/// The remaining difference, if the cluster has not converged in time.
+/// Describes a remaining inconsistency, if the cluster has not converged within `timeout`.
 pub async fn wait(nodes: &[Arc<Node>], timeout: Duration) -> Result<(), String> {
     wait_until(nodes, timeout, true).await
 }
 
-/// Waits until all replicas are in place and have applied their logs. Unlike [`wait`], it reads no rows.
+/// Waits until all replicas are on the nodes that the tablet map lists, and have applied their
+/// logs. Unlike [`wait`], this function does not compare their rows.
 ///
 /// # Errors
-/// What is still missing when the time is over.
+/// Describes a condition that is still unmet after `timeout`.
 pub async fn wait_for_logs(nodes: &[Arc<Node>], timeout: Duration) -> Result<(), String> {
     wait_until(nodes, timeout, false).await
 }

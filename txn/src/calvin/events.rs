@@ -11,12 +11,14 @@ pub(super) const EXECUTOR: &str = "the Calvin executor";
 
 #[derive(Debug)]
 pub(super) enum Event {
-    /// A sequencer has closed an epoch and all before it.
+    /// A sequencer has closed `epoch` and all earlier epochs: it will add no more input to them.
+    /// `inputs` is its input in `epoch`, if any.
     Closed { sequencer: usize, epoch: Timestamp, inputs: Option<EpochInput> },
     /// The input with this timestamp was executed.
     Done(Timestamp),
-    /// An input cannot be executed, because other partitions no longer have the votes or rows that
-    /// it needs. This node must restore a checkpoint.
+    /// An input's task ended without finishing the input: either other partitions no longer have
+    /// the validation results or rows that it needs, or the executor cancelled it. This node must
+    /// restore a checkpoint.
     NeedsCheckpoint,
     /// A sequencer's log was truncated up to this timestamp. If this node's executor has not got
     /// that far, the node must restore a checkpoint.

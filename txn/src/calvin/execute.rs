@@ -1,5 +1,6 @@
-//! Executes an input that holds its locks: validates it, exchanges the result (its *vote*) with the
-//! other partitions, and applies its writes.
+//! Executes an input (a transaction or maintenance task in the global order) that holds its locks.
+//! For a transaction, this node validates the reads, exchanges the result (the partition's *vote*)
+//! with the other partitions, and applies the writes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,8 +99,8 @@ pub(super) async fn execute(calvin: &Calvin, at: Timestamp, mut job: Job) -> Res
     let partitions = share.others.len() + usize::from(share.here);
     let executed = Executed { at, epoch, ordered, held, remote, partitions, answer };
     // Deliver the outcome while `progress` is locked. Otherwise the gateway could see execution
-    // pass the input without an outcome, and would submit it again. An expired input reports
-    // nothing, because it may be a late duplicate of one that commits.
+    // pass the input without an outcome, and would submit the input again. Deliver nothing for an
+    // expired input, because it may be a late duplicate of an input that commits.
     if !has_expired(calvin, &input, at) {
         calvin.outcomes.deliver(input.id, outcome.map(|()| executed));
     }
@@ -114,8 +115,8 @@ fn has_expired(calvin: &Calvin, input: &Input, at: Timestamp) -> bool {
     calvin.calendar.decompose(at).0 > input.expires
 }
 
-/// The inner result is the input's outcome, which is the same on all nodes. The outer error is a
-/// local failure.
+/// Runs an input's task. The inner result is the input's outcome: all nodes agree on whether it
+/// succeeds. The outer error is a failure of this node alone.
 async fn run_task(
     calvin: &Calvin,
     at: Timestamp,
@@ -123,8 +124,8 @@ async fn run_task(
     effects: &mut Effects,
 ) -> Result<Result<()>> {
     Ok(match &job.input.task {
-        // The gateway has stopped waiting for an expired input, and may have submitted it again, so
-        // refuse this copy.
+        // The input was sequenced after its expiry epoch. Refuse it, because the gateway may
+        // already have submitted the same task again.
         _ if has_expired(calvin, &job.input, at) => Err(TxnError::Conflict),
         Task::Change(change) => run_transaction(calvin, at, change, job, effects).await?,
         Task::Remove(descriptor) => remove_tablet(calvin, at, descriptor, &mut effects.batch),
@@ -141,7 +142,7 @@ async fn run_task(
             effects.batch.put(large::key(at), at, Some(chunk.to_vec()));
             Ok(())
         }
-        // A large transaction gets here only if one of its chunks is missing.
+        // `execute` turns a large transaction into a `Task::Change`, unless a chunk is missing.
         Task::Large(_) => Err(TxnError::Conflict),
     })
 }
@@ -211,10 +212,10 @@ async fn run_transaction(
     Ok(Ok(()))
 }
 
-/// Writes a transaction's rows. Full batches are committed early. That is safe because no read sees
-/// the timestamp until the input is finished, and a crash causes the input to be executed again.
-/// Rows of the tablet map are never written early, because a restarting node loads all their
-/// versions.
+/// Writes a transaction's rows. Each full batch of `BATCH_ROWS` is committed at once, and the rest
+/// goes into `effects.batch`. The early commits are safe: no read sees these versions until the
+/// input is finished, and after a crash the node executes the input again. Rows of the tablet map
+/// are never committed early, because a restarting node loads all their versions.
 async fn write(
     calvin: &Calvin,
     at: Timestamp,

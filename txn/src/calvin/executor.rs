@@ -1,9 +1,9 @@
 //! Schedules the merged input for execution.
 //!
-//! One task merges the sequencers' logs, and requests each input's locks in that order. An input
-//! that holds its locks runs in a task of its own, so inputs without conflicts run concurrently and
-//! may finish out of order. Readers see everything up to the *visible timestamp*, just before the
-//! first unfinished input ([`Calvin::visible`]).
+//! One task merges the sequencers' logs into the global order, and requests each input's locks in
+//! that order. An input that holds its locks runs in a task of its own, so inputs without conflicts
+//! run concurrently and may finish out of order. Readers see everything up to the *visible
+//! timestamp*, just before the first unfinished input ([`Calvin::visible`]).
 //!
 //! All inputs depend on the tablet boundaries, the schema versions and the garbage collection
 //! horizon. An input that changes these runs *exclusively* ([`Task::is_exclusive`]): after all
@@ -65,7 +65,7 @@ pub(super) struct Executor {
     exclusive: Option<Timestamp>,
     /// The timestamp of the last input that was taken from `merge`.
     last: Timestamp,
-    /// The highest timestamp whose execution a task waits for.
+    /// The highest timestamp that any task has waited for execution to reach.
     wanted: Timestamp,
     /// If set, this node must restore a checkpoint that includes this timestamp.
     needed: Option<Timestamp>,
@@ -99,8 +99,8 @@ impl Executor {
             let Some(calvin) = calvin else { return };
             let mut free = self.on_event(&calvin, event);
             if let Some(needed) = self.needed {
-                // Cancel the executing inputs, because they may wait for one that will never run
-                // here.
+                // Cancel the executing inputs, because they may be waiting for an earlier input
+                // that this node will never execute.
                 self.abandon.send_replace(());
                 if self.running == 0 {
                     drop(calvin);
@@ -215,8 +215,8 @@ impl Executor {
         Vec::new()
     }
 
-    /// Takes inputs from the merged order and requests their locks. Adds the inputs whose locks are
-    /// granted at once to `free`.
+    /// Takes inputs from the merged order and requests their locks. If an input gets all its locks
+    /// at once, it is appended to `free`, for the caller to start.
     fn order(&mut self, calvin: &Arc<Calvin>, free: &mut Vec<(Timestamp, Job)>) -> Result<()> {
         loop {
             self.schedule_queued(calvin, free)?;
@@ -226,8 +226,9 @@ impl Executor {
         }
     }
 
-    /// Queues the next batch (one sequencer's inputs in one epoch) of the merged order, if the
-    /// memory limit allows. Returns whether the caller should continue.
+    /// Queues the next batch (one sequencer's inputs in one epoch) of the merged order. Returns
+    /// false if the caller must stop: no batch is ready, the memory limit is reached, or this node
+    /// needs a checkpoint.
     fn take_epoch(&mut self, calvin: &Calvin) -> Result<bool> {
         let (now, done) = (calvin.env.moment(), calvin.last());
         while let Some((_, bytes)) = self.window.pop_front_if(|(last, _)| *last <= done) {
@@ -256,7 +257,8 @@ impl Executor {
 
         for (index, input) in inputs.into_iter().enumerate() {
             let at = Calendar::at(first, index);
-            // Skip inputs that were executed before a restart.
+            // Skip inputs that were executed before a restart, or that a restored checkpoint
+            // covers.
             if at > self.last {
                 self.last = at;
                 calvin.progress().begin(at);

@@ -1,4 +1,5 @@
-//! Sends input to this region's sequencer, and waits for its execution.
+//! Sends an input (a transaction or maintenance task) to this region's sequencer, or to the nearest
+//! one if the region has none, and waits until this node has executed the input.
 
 use std::time::Duration;
 
@@ -33,9 +34,9 @@ pub(crate) struct Sequenced {
 
 /// Submits a task to the sequencer, and waits until it is executed.
 pub(super) async fn sequence(node: &Node, task: Task) -> Result<Sequenced> {
-    // In the statement's wait times, count this wait as cross-region if there are several regions,
-    // because each region's sequencer must close the epoch. If the input is refused, the whole wait
-    // counts as replication.
+    // Record this wait in the statement's wait statistics. It is a cross-region wait if there are
+    // several regions, because each region's sequencer must close the epoch. On success, the wait
+    // is broken down by phase below. On failure, all of it counts as replication.
     let region = &node.roster.own().region;
     let span = Span::replication(node.current_members().iter().any(|it| it.region != *region));
     let sequenced = waits::ignore(send_to_sequencer(node, task)).await?;
@@ -57,8 +58,8 @@ async fn send_to_sequencer(node: &Node, task: Task) -> Result<Sequenced> {
     loop {
         calvin.check()?;
         let id = node.transactions.next_id();
-        // Epochs follow the fastest clock, so the newest one may be far ahead of this node's clock.
-        // Count the input's lifetime from the later of the two.
+        // Epochs follow the fastest clock in the cluster, so the newest epoch may be far ahead of
+        // this node's clock. Start the input's lifetime at whichever is later.
         let lifetime = INPUT_LIFETIME + node.uncertainty().excess();
         let expires = calvin
             .calendar

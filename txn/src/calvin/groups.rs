@@ -1,4 +1,5 @@
-//! The Raft groups of the sequencers: their order, and who votes in each.
+//! The Raft groups of the sequencers: the order of the sequencers within an epoch, and the voters
+//! of each group.
 //!
 //! The order is fixed when a cluster is created. All of its initial nodes must derive the same
 //! order and the same initial voters. Later changes of voters are stored in the cluster's
@@ -12,12 +13,12 @@ use meridian_storage::{DataSnapshot, KeyRange, NodeId, Storage, TabletId};
 use crate::api::{Member, Result, TxnError};
 use crate::tablets::membership::SequencerRecord;
 
-/// The voters of each sequencer, its preferred leader first. Sequencers take their turns within an
-/// epoch in this order.
+/// One list of voters per sequencer, with the preferred leader first. Within an epoch, inputs are
+/// ordered by their sequencer's index in the outer list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sequencers(pub Vec<Vec<NodeId>>);
 
-/// The first node of each region, in the nodes' order.
+/// The first node of each region, in the order of `members`.
 fn first_nodes(members: &[Member]) -> Vec<&Member> {
     let mut first: Vec<&Member> = Vec::new();
     for member in members {
@@ -28,7 +29,8 @@ fn first_nodes(members: &[Member]) -> Vec<&Member> {
     first
 }
 
-/// Takes voters from as many regions as possible, in the order of `distance`.
+/// Chooses up to `voters` nodes from as many regions as possible: each region's first node, then
+/// each region's second, and so on. Within each round, the lowest `distance` comes first.
 fn spread<D: Ord>(
     members: &[Member],
     voters: usize,
@@ -86,21 +88,21 @@ impl Sequencers {
         Self((0..regions.len()).map(group).collect())
     }
 
-    /// Whether all voters are members, and every region leads one sequencer.
+    /// Whether all voters are in `members`, and every region has a sequencer's preferred leader.
     pub(super) fn fit(&self, members: &[Member]) -> bool {
         let is_member = |node: &NodeId| members.iter().any(|member| member.id == *node);
         let leads = |member: &Member| self.led_in(&member.region, members).is_some();
         self.0.iter().flatten().all(is_member) && members.iter().all(leads)
     }
 
-    /// The sequencer of a region.
+    /// The index of the sequencer whose preferred leader is in `region`.
     fn led_in(&self, region: &str, members: &[Member]) -> Option<usize> {
         let is_there =
             |node: &NodeId| members.iter().any(|it| it.id == *node && it.region == region);
         self.0.iter().position(|voters| voters.first().is_some_and(is_there))
     }
 
-    /// The sequencers of a new cluster, as the membership lists them.
+    /// Converts the sequencers of a new cluster to the records that the membership stores.
     pub(super) fn records(&self, members: &[Member]) -> Vec<SequencerRecord> {
         let record = |voters: &Vec<NodeId>| {
             let leader = members.iter().find(|member| Some(&member.id) == voters.first());
@@ -111,7 +113,7 @@ impl Sequencers {
     }
 }
 
-/// The group of a sequencer with these voters. All other members follow without voting.
+/// Describes a sequencer's Raft group with these voters. All other cluster members are learners.
 pub(super) fn group(index: usize, voters: &[NodeId], members: &[Member]) -> TabletDescriptor {
     TabletDescriptor {
         id: group_id(index),
@@ -126,7 +128,8 @@ pub(super) fn group(index: usize, voters: &[NodeId], members: &[Member]) -> Tabl
     }
 }
 
-/// The sequencer that a region's nodes send their input to: its own, or else the nearest.
+/// The index of the sequencer to which a region's nodes send their input: the region's own
+/// sequencer, or else the nearest.
 pub(super) fn home(region: &str, sequencers: &[SequencerRecord], members: &[Member]) -> usize {
     let distance = |(_, sequencer): &(usize, &SequencerRecord)| {
         let leader = members.iter().find(|member| Some(&member.id) == sequencer.voters.first());

@@ -1,5 +1,5 @@
-//! The input that sequencers log and every node executes. It is stored, so its encoding must not
-//! change.
+//! Inputs: the transactions and maintenance tasks that sequencers log and nodes execute. Inputs are
+//! stored on disk, so their encoding must not change.
 
 use std::time::Duration;
 
@@ -16,10 +16,10 @@ use crate::tablets::map::directory_range;
 pub(crate) struct Change {
     /// The reads that must be unchanged at the transaction's position in the order.
     pub(crate) reads: ReadSet,
-    /// The tables concerned, each with the schema version that the transaction was planned under.
+    /// The tables that the transaction uses, each with the schema version it was planned under.
     pub(crate) schema: Vec<(u64, u64)>,
-    /// The tables whose schemas it changes, each with the new version. Later inputs with older
-    /// versions are refused.
+    /// The tables whose schemas the transaction changes, each with the new version. Later inputs
+    /// that were planned under older versions are refused.
     pub(crate) fences: Vec<(u64, u64)>,
     /// The writes, at most one per key.
     pub(crate) mutations: Vec<Mutation>,
@@ -50,7 +50,8 @@ pub(crate) enum Task {
     Change(Change),
     /// Raise the garbage collection horizon. Reads below it are refused from here on.
     Collect(Timestamp),
-    /// Remove the rows of a tablet whose table was dropped before the horizon.
+    /// Remove a tablet and its rows, if its table was dropped at or before the garbage collection
+    /// horizon.
     Remove(TabletDescriptor),
     /// Store one chunk of a [large transaction](super::large).
     Chunk(Bytes),
@@ -85,7 +86,7 @@ impl Task {
 pub(crate) struct Input {
     /// Identifies the input to the gateway that waits for its outcome.
     pub(crate) id: TxnId,
-    /// The last epoch in which the input takes effect.
+    /// The expiry epoch. If the input is sequenced in a later epoch, it has no effect.
     pub(crate) expires: Timestamp,
     /// How long the input waited at the sequencer for its epoch to end.
     pub(crate) waited: Duration,

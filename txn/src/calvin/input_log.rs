@@ -1,8 +1,9 @@
 //! A sequencer's replicated state: the epochs that it has closed, with their inputs.
 //!
-//! Every node has a replica, and therefore all input. Epochs are stored as *records* (unversioned
-//! key-value pairs in the data file) until all nodes have executed them. A replica that lags behind
-//! the Raft log gets them as a snapshot.
+//! Every node has a replica of every sequencer, and therefore all input. Epochs are stored as
+//! *records* (unversioned key-value pairs in the data file), normally until all nodes have executed
+//! them (see `maintenance::truncate_logs`). A replica that needs truncated Raft entries gets these
+//! records in a Raft snapshot.
 
 use std::sync::Mutex;
 
@@ -21,18 +22,20 @@ use super::input::Input;
 use crate::api::{Result, TxnError, decode, encode};
 use crate::sync::lock;
 
-/// An entry of a sequencer's log. It closes `epoch`, and any skipped earlier epochs as empty.
+/// An entry of a sequencer's log. It closes `epoch` with these inputs. Any earlier epochs that were
+/// still open are closed without input.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Entry {
     pub(super) epoch: Timestamp,
     pub(super) inputs: Vec<Input>,
 }
 
-/// Empty epochs normally write nothing. An entry whose index is a multiple of this stores the last
-/// closed epoch and the applied log position anyway, so that the Raft log can be truncated.
+/// Applying an empty epoch normally writes nothing. If `index % RECORD_INTERVAL == 0`, the replica
+/// stores the last closed epoch and the applied log position anyway, so that the Raft log can be
+/// truncated.
 const RECORD_INTERVAL: u64 = 256;
 
-/// The approximate size limit of a response with relayed epochs.
+/// The approximate size limit of the epochs that `Log::closed_after` returns for one response.
 const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
 /// Closed epochs, each with its inputs.
@@ -86,7 +89,7 @@ fn stored_epochs(
     Ok(epochs.take_while(move |record| !matches!(record, Ok((epoch, _)) if *epoch > through)))
 }
 
-/// A sequencer's input in an epoch, if it is kept.
+/// A sequencer's inputs in an epoch. `None` if the epoch is empty or is not stored on this node.
 pub(super) fn inputs_of(
     view: &DataSnapshot,
     sequencer: usize,
@@ -113,7 +116,8 @@ pub(super) fn input_at(
     Ok(inputs_of(view, sequencer, epoch)?.and_then(|inputs| inputs.into_iter().nth(index)))
 }
 
-/// Adds the deletion of a sequencer's epochs up to `through` to a batch.
+/// Deletes a sequencer's epochs up to `through` in `batch`, and records the timestamp of the last
+/// deleted input.
 pub(super) fn truncate(
     view: &DataSnapshot,
     calendar: Calendar,
@@ -151,7 +155,7 @@ struct Heads {
     committed: Head,
     /// The end of the log, including the write batch that is being applied.
     next: Head,
-    /// The event for the executor, sent when that batch is committed.
+    /// The event to send to the executor when the write batch being applied is committed.
     event: Option<Event>,
 }
 
@@ -184,8 +188,9 @@ impl Log {
         lock(&self.heads).committed
     }
 
-    /// The non-empty epochs after `after`, followed by the last closed epoch, as far as they fit
-    /// into one response.
+    /// The non-empty epochs after `after`, followed by a marker without inputs for the last closed
+    /// epoch. The list ends early if it exceeds `MAX_RESPONSE_BYTES`. It is empty if this node has
+    /// already deleted an epoch after `after`.
     pub(super) fn closed_after(&self, data: &DataStore, after: Timestamp) -> Result<Closed> {
         // Read the last closed epoch first, so that the snapshot has every epoch up to that one.
         let last = self.head().closed;
@@ -246,9 +251,9 @@ impl StateMachine for Log {
             let inputs = self.backlog.admit(inputs, command.len());
             heads.event = Some(Event::Closed { sequencer: self.sequencer, epoch, inputs });
         }
-        // A non-empty batch also stores the applied log position, so it must store the matching
-        // `Head`, with the last closed epoch. Otherwise, after a restart, this replica could accept
-        // an epoch that the others ignore.
+        // The applied log position is stored with every non-empty batch, so store the matching
+        // `Head` too. Otherwise this replica could restart with an outdated last closed epoch, and
+        // accept an entry that the other replicas ignore.
         if !batch.is_empty() || position.index.is_multiple_of(RECORD_INTERVAL) {
             heads.next.record(self.sequencer, batch);
         }

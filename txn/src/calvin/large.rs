@@ -25,7 +25,8 @@ use super::input::{Change, Task};
 use crate::api::{Result, TxnError, decode, encode};
 use crate::gateway::Node;
 
-/// The number of chunks in flight. A transaction up to this many chunks in size is sent whole.
+/// The maximum number of chunks that are being sequenced at once for one transaction. A transaction
+/// of at most `MAX_IN_FLIGHT * chunk_bytes` bytes is not cut into chunks.
 const MAX_IN_FLIGHT: usize = 4;
 
 /// The key under which the chunk that was sequenced at `at` is stored.

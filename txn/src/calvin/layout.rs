@@ -1,7 +1,7 @@
 //! Splits, merges and moves of tablets.
 //!
-//! A tablet is only a row of the tablet map here, and its id decides its partition. So each change
-//! is a transaction on that map.
+//! In this engine a tablet has no Raft group. It is only a row of the tablet map, and its id
+//! decides its partition. So each split, merge or move is a transaction on the tablet map.
 
 use std::sync::Arc;
 
@@ -150,7 +150,8 @@ async fn row_of(node: &Node, tablet: TabletId) -> Result<(TabletDescriptor, Time
     }
 }
 
-/// Moves a tablet to the partition of a node, by giving it a new id that maps to that partition.
+/// Moves a tablet to the partition of node `to`. The tablet gets a new id that maps to that
+/// partition.
 async fn move_tablet(node: &Node, calvin: &Calvin, tablet: TabletId, to: NodeId) -> Result<()> {
     let there = |least| calvin.partitions.next_on(to, least);
     let id = tablet_map::take_tablet_id(node, None, there, |_| Ok(None)).await?;

@@ -52,8 +52,8 @@ async fn run(node: Weak<Node>, retention: Duration) {
         }
         let done = calvin.progress().done;
         if done.through > reported {
-            // Make the progress durable before reporting it, because peers delete their inputs up
-            // to it.
+            // Make the progress durable before reporting it, because peers may delete the inputs
+            // that this node reports as executed.
             let safe = store_progress(calvin).is_ok() && node.flush().await.is_ok();
             // An unresponsive peer must not delay the round.
             let all = node.env().timeout(INTERVAL, Box::pin(report_progress(&node, done)));
@@ -73,8 +73,8 @@ async fn run(node: Weak<Node>, retention: Duration) {
 async fn collect(node: Weak<Node>, retention: Duration) {
     let interval = (retention / 4).clamp(garbage::INTERVAL.0, garbage::INTERVAL.1);
     let (mut silent, mut before) = (BTreeSet::new(), Done::default());
-    // `collected` is the horizon of the last local pass. `due` is the last write that the horizon
-    // has yet to pass.
+    // `collected` is the horizon at which this node last removed old versions. `due` is the
+    // timestamp of the last executed input, or `None` once the horizon has reached that input.
     let (mut collected, mut due) = (Timestamp::MIN, None);
     while let Some(node) = tick_after(interval, &node).await {
         let calvin = node.calvin();
@@ -129,7 +129,8 @@ async fn remove_old_versions(node: &Arc<Node>, horizon: Timestamp) -> Result<()>
     Ok(())
 }
 
-/// Sequences a new horizon, and the removal of tablets whose tables were dropped before it.
+/// Submits an input that raises the horizon on all nodes. Then submits the removal of each tablet
+/// whose table was dropped at or before the horizon.
 async fn sequence_horizon(node: &Arc<Node>, horizon: Timestamp) -> Result<()> {
     if horizon > node.calvin().progress().metadata.horizon {
         sequence(node, Task::Collect(horizon)).await?;
@@ -154,8 +155,8 @@ async fn report_progress(node: &Node, done: Done) -> bool {
     join_all(reported).await.iter().all(Result::is_ok)
 }
 
-/// Stores this node's execution progress. Inputs that concern only other partitions advance it in
-/// memory without storing it.
+/// Stores this node's execution progress. The stored value can lag, because inputs that concern
+/// only other partitions advance the progress only in memory.
 fn store_progress(calvin: &Calvin) -> Result<()> {
     let progress = calvin.progress();
     let mut batch = WriteBatch::new();
@@ -163,8 +164,8 @@ fn store_progress(calvin: &Calvin) -> Result<()> {
     Ok(calvin.data.commit(batch)?)
 }
 
-/// Stops this node if at least half of its partition's replicas report a different digest, because
-/// it then cannot be in the majority.
+/// Stops this node if at least half of its partition's replicas report a digest that differs from
+/// its own. This node then cannot be in the majority.
 fn compare_digests(calvin: &Calvin, node: &Node) {
     let mut reported = lock(&calvin.reported).clone();
     reported.retain(|other, _| calvin.partitions.other_replicas().any(|same| same == *other));
@@ -183,9 +184,9 @@ fn compare_digests(calvin: &Calvin, node: &Node) {
     }
 }
 
-/// The progress of the slowest other partition, measured at its most advanced node, if that is
-/// behind this node. No checkpoint could bring that partition further, so later inputs must be
-/// kept.
+/// How far the slowest other partition has executed, or `None` if no partition is behind this node.
+/// A partition's progress is that of its most advanced node. No checkpoint could bring the
+/// partition further, so the inputs after the returned timestamp must be kept.
 fn lagging_partition(calvin: &Calvin) -> Option<Timestamp> {
     let own = calvin.last();
     let reported = lock(&calvin.reported);

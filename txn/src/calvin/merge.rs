@@ -1,7 +1,8 @@
 //! Merges the sequencers' logs into one global order: a pure state machine.
 //!
-//! Each log is a *lane*. The next inputs come from the lane whose next timestamp is lowest. If that
-//! lane's epoch is not closed yet, all other lanes wait for it.
+//! Each log is a *lane*. The next inputs come from the lane whose next possible timestamp is
+//! lowest. If that lane's sequencer has not closed the epoch yet, it may still add input, so all
+//! other lanes wait.
 
 use std::collections::VecDeque;
 
@@ -53,8 +54,9 @@ impl<P> Merge<P> {
         self.earliest().map_or(Timestamp::MIN, |(first, _)| first)
     }
 
-    /// The sequencer whose unclosed epoch holds up other sequencers' inputs or a read at `wanted`.
-    /// Returns its index, its last closed epoch, and the epoch that it has to close.
+    /// Finds the sequencer that has yet to close an epoch, and so blocks either other sequencers'
+    /// inputs or a read at `wanted`. Returns its index, its last closed epoch, and the epoch that
+    /// it has to close.
     pub(super) fn missing(&self, wanted: Timestamp) -> Option<(usize, Timestamp, Timestamp)> {
         let (frontier, sequencer) = self.earliest()?;
         let lane = &self.lanes[sequencer];

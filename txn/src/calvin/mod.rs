@@ -25,7 +25,7 @@
 //!   running digest of their results, and a node that differs from the majority stops.
 //! * *Strict serializability*: the gateway runs a transaction on a snapshot, and sequences its read
 //!   ranges and writes. If those ranges have changed between the snapshot and the transaction's
-//!   position in the order, all nodes abort it, as in `FaunaDB`. A single CALL of a procedure is
+//!   position in the order, the transaction aborts, as in `FaunaDB`. A single procedure CALL is
 //!   re-executed instead ([`reexecution`]). A strong read asks each sequencer for its last
 //!   committed input, and waits until its node has executed those inputs.
 //! * *Durability*: the gateway responds when the input is logged and its own node has executed it.
@@ -38,10 +38,10 @@
 //! harmless, even if later inputs ran in between. After a crash, a node executes everything after
 //! its last durable position again.
 //!
-//! Nodes keep an epoch until all peers have executed it, but no longer than the retention period of
-//! old versions. A node that was down for longer restores a [`checkpoint`]. While *all* nodes of a
-//! partition are down, none could supply a checkpoint, so input and old versions are kept without
-//! limit.
+//! Nodes keep an epoch until all peers have executed it, but normally no longer than the retention
+//! period of old versions. A node that was down for longer restores a [`checkpoint`]. The exception
+//! is a partition whose nodes are *all* down: none could supply a checkpoint, so the other
+//! partitions keep input and old versions without limit.
 //!
 //! # Limits
 //!

@@ -47,8 +47,8 @@ pub(crate) struct Calvin {
     /// The visible timestamp: this node has executed all inputs up to it, and no new input can be
     /// ordered at or below it.
     pub(super) visible: watch::Sender<Timestamp>,
-    /// The sequencer that blocks execution, with its last closed epoch and the epoch that is
-    /// needed.
+    /// The sequencer that blocks execution, if any: its index, its last closed epoch, and the epoch
+    /// that it has to close.
     pub(super) missing: Mutex<Option<Missing>>,
     pub(super) events: mpsc::UnboundedSender<Event>,
     pub(super) outcomes: PendingOutcomes,
@@ -59,7 +59,7 @@ pub(crate) struct Calvin {
     pub(super) restores: watch::Sender<u64>,
     /// Set to the reason if this replica has diverged from the others and stopped.
     pub(super) diverged: OnceLock<String>,
-    /// The callback for re-executing procedures, which the SQL layer supplies after the start.
+    /// The callback that re-executes procedures. The SQL layer sets it after the node has started.
     pub(crate) procedures: watch::Sender<Option<Arc<dyn Procedures>>>,
 }
 
@@ -89,12 +89,12 @@ impl Calvin {
         *self.visible.borrow()
     }
 
-    /// The timestamp of the last input up to which all inputs are executed.
+    /// The timestamp of the last input in the fully executed prefix of the global order.
     pub(crate) fn last(&self) -> Timestamp {
         self.progress().done.through
     }
 
-    /// Whether each sequencer is led from its region, as far as this node knows.
+    /// Whether each sequencer is led by its preferred leader, as far as this node knows.
     pub(crate) fn has_preferred_leaders(&self) -> bool {
         self.sequencers.iter().all(|it| it.replica.leader() == Some(it.wanted().preferred_leader))
     }
@@ -104,8 +104,9 @@ impl Calvin {
         self.sequencers.iter().find(|sequencer| sequencer.replica.group() == group)
     }
 
-    /// Whether this node could supply a checkpoint to `other`. This node must have the same
-    /// partition, complete rows that have not diverged, and all input that it has yet to execute.
+    /// Whether this node could supply a checkpoint to `other`. Both must be in the same partition.
+    /// This node's rows must be complete and must not have diverged, and its logs must still hold
+    /// every input that it has yet to execute.
     pub(crate) fn has_rows_of(&self, other: NodeId, view: &DataSnapshot) -> bool {
         let has_input =
             |index| input_log::truncated(view, index).is_ok_and(|gone| gone <= self.last());
@@ -204,7 +205,8 @@ impl Calvin {
 }
 
 impl Node {
-    /// The engine's state. Its tasks and services exist only on a node that runs this engine.
+    /// This node's Calvin state. Panics under another engine, but the callers are Calvin's own
+    /// tasks and services, which run only on a Calvin node.
     pub(super) fn calvin(&self) -> &Arc<Calvin> {
         self.engine.state.downcast_ref().expect("the node has the Calvin engine")
     }

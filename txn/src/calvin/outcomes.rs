@@ -63,7 +63,7 @@ impl PendingOutcomes {
     }
 }
 
-/// Cancels the wait when it is dropped.
+/// A guard that stops waiting for an input's outcome when the guard is dropped.
 pub(super) struct Registration<'p>(&'p PendingOutcomes, TxnId);
 
 impl Drop for Registration<'_> {

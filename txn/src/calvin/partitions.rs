@@ -1,9 +1,9 @@
 //! Partitioning: which nodes store which tablets (Thomson et al., section 2).
 //!
-//! Each node has one partition, and each region has all partitions. A region's first nodes get the
-//! partitions in turn, and a node that joins later gets the one with the fewest nodes. A tablet's
-//! partition is its id modulo the number of partitions, so moving a tablet changes its id. Every
-//! node has the system tablet.
+//! Each node has one partition, and each region has all partitions. A region's initial nodes get
+//! their partitions round-robin, and a node that joins later gets the partition with the fewest
+//! nodes. A tablet's partition is its id modulo the number of partitions, so moving a tablet
+//! changes its id. Every node has the system tablet.
 //!
 //! Tablet boundaries are changed only by inputs that run while no other input does, so they are
 //! well defined at each position in the order.
@@ -95,7 +95,7 @@ impl Partitions {
         self.count <= 1
     }
 
-    /// The partition of a tablet; none if every node has it.
+    /// The partition of a tablet, or `None` if every node stores the tablet.
     fn of(&self, tablet: TabletId) -> Option<usize> {
         let number = usize::try_from(tablet.get()).unwrap_or_default();
         (tablet != SYSTEM_TABLET && !self.is_unpartitioned()).then(|| number % self.count)
@@ -112,7 +112,7 @@ impl Partitions {
         self.nodes(|own| partition.is_none_or(|partition| partition == own))
     }
 
-    /// The lowest tablet id from `least` on that maps to a node's partition.
+    /// The lowest tablet id `>= least` that maps to the partition of `node`.
     pub(crate) fn next_on(&self, node: NodeId, least: TabletId) -> TabletId {
         let mut numbers = (least.get()..).take(self.count).map(TabletId::new);
         numbers.find(|tablet| self.holders(*tablet).contains(&node)).unwrap_or(least)
@@ -128,15 +128,16 @@ impl Partitions {
         self.with(self.own).skip(1)
     }
 
-    /// The least `progress` of any other partition, each judged by its most advanced node.
+    /// The progress of the slowest other partition, or `Timestamp::MAX` if there is none. A
+    /// partition's progress is the highest `progress` among its nodes.
     pub(super) fn slowest_other(&self, progress: impl Fn(NodeId) -> Timestamp) -> Timestamp {
         let others = (0..self.count).filter(|partition| *partition != self.own);
         let best = others.filter_map(|partition| self.with(partition).map(&progress).max());
         best.min().unwrap_or(Timestamp::MAX)
     }
 
-    /// Determines the partitions that a transaction reads or writes, given the tablet boundaries
-    /// after it.
+    /// Determines the partitions that a transaction reads or writes. `tablets` must include the
+    /// transaction's own changes to the tablet boundaries.
     pub(super) fn share(&self, change: &Change, tablets: &Boundaries) -> Participants {
         if self.is_unpartitioned() {
             return Participants { here: true, others: BTreeSet::new(), part: None };
@@ -221,7 +222,8 @@ impl BoundaryHistory {
         self.0.last().map(|(_, tablets)| Arc::clone(tablets)).unwrap_or_default()
     }
 
-    /// Whether the history has earlier boundaries, so that moved rows may still be stored here.
+    /// Whether the history has boundaries older than the current ones. If so, this node may still
+    /// store rows that have moved to other partitions.
     pub(super) fn has_past(&self) -> bool {
         self.0.len() > 1
     }
@@ -248,8 +250,9 @@ impl BoundaryHistory {
         Self(self.0.last().cloned().into_iter().collect())
     }
 
-    /// Whether this node can read these ranges at `at`. They must have been in its partition then,
-    /// or be in it now, because rows move with all their versions.
+    /// Whether this node can read these ranges at `at`. They must all have been in this node's
+    /// partition at `at`, or all be in it now. The latter suffices because rows move with all their
+    /// versions.
     pub(super) fn have<'r>(
         &self,
         partitions: &Partitions,

@@ -15,12 +15,13 @@ use crate::sync::lock;
 /// The number of past digests that are kept for comparison with peers.
 const HISTORY: usize = 20_000;
 
-/// The storage keys of this node's progress (`DONE`), and of the schema fences and the garbage
-/// collection horizon (`METADATA`).
+/// The storage key of this node's execution progress, a `Done`.
 pub(super) const DONE: &[u8] = b"calvin/done";
+/// The storage key of the `Metadata`: minimum schema versions and the garbage collection horizon.
 pub(super) const METADATA: &[u8] = b"calvin/rules";
 
-/// The last input up to which all inputs are executed, and the digest of their results.
+/// The fully executed prefix of the global order: the timestamp of its last input, and the digest
+/// of its results.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Done {
     pub(super) through: Timestamp,
@@ -33,7 +34,7 @@ pub(super) struct Progress {
     pub(super) done: Done,
     /// The inputs that are in the order but not finished.
     open: BTreeSet<Timestamp>,
-    /// The inputs that finished before an earlier one, with their checksums.
+    /// The finished inputs that come after an unfinished one, with their checksums.
     ahead: BTreeMap<Timestamp, Option<u32>>,
     pub(super) metadata: Metadata,
     /// Whether the node's cached tablet map includes all executed tablet changes.
@@ -41,7 +42,7 @@ pub(super) struct Progress {
     /// The executor has taken all inputs below this timestamp from the merged logs.
     pub(super) frontier: Timestamp,
     /// Counts the steps of large transactions: their reassembly and each written batch. Waiting
-    /// reads do not time out while it rises.
+    /// reads do not time out as long as this counter keeps rising.
     pub(super) large_steps: u64,
     /// The digest after each of the most recent inputs.
     history: BTreeMap<Timestamp, u64>,
@@ -121,7 +122,8 @@ impl Confirmations {
 /// A storage key that exists only while a checkpoint is being restored.
 pub(super) const RESTORING: &[u8] = b"calvin/copying";
 
-/// Whether no checkpoint is being restored, given the number of starts and ends of restores.
+/// Whether the node's rows are complete, that is, no checkpoint is being restored. `restores` is
+/// incremented when a restore begins and when it ends, so it is odd during a restore.
 pub(super) fn is_complete(restores: u64) -> bool {
     restores.is_multiple_of(2)
 }

@@ -4,8 +4,8 @@
 //! Rows are versioned, so later inputs never affect a read. A read waits only for the earlier
 //! inputs that may write its keys. The [`Schedule`] knows these writers once all earlier inputs
 //! have requested their locks. A re-executed procedure therefore waits only for conflicting inputs,
-//! also in other partitions (Thomson et al., section 3.2). Reads cannot deadlock, because they only
-//! wait for earlier inputs.
+//! even when it reads from another partition (Thomson et al., section 3.2). Reads cannot deadlock,
+//! because they only wait for earlier inputs.
 
 use std::collections::BTreeMap;
 

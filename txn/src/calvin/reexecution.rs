@@ -10,8 +10,8 @@
 //! Each read waits for the earlier writers of its keys ([`reads`](super::reads)), and sees no later
 //! input. Anything else that the procedure depends on must be in the input, or `Procedures::run`
 //! refuses the call. The procedure may write only the keys that its first run wrote, because only
-//! those are locked, and later inputs may already have used other keys. Otherwise all nodes abort
-//! it with [`TxnError::Conflict`], and the gateway retries.
+//! those are locked, and later inputs may already have used other keys. If it writes any other key,
+//! all nodes abort the call with [`TxnError::Conflict`], and the gateway retries.
 //!
 //! With several partitions, each participating node runs the whole procedure, fetches remote rows
 //! from their partitions, and applies its own share of the writes.
@@ -42,8 +42,9 @@ pub(super) fn refresh_tablet_map(calvin: &Calvin, directory: &TabletMap) -> Resu
     Ok(())
 }
 
-/// Re-executes a procedure call just before `at`. The inner result is a conflict if the call is not
-/// deterministic, or writes keys or uses schema versions that its first run did not.
+/// Re-executes a procedure call on the snapshot just before `at`. The inner result is a conflict if
+/// the call is not deterministic, writes a key that its first run did not write, or uses a schema
+/// version that its first run did not use. The outer error is a failure of this node.
 pub(super) async fn compute(
     calvin: &Calvin,
     at: Timestamp,

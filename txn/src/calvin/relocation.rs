@@ -29,7 +29,7 @@ use crate::tablets::map::membership_key;
 use crate::tablets::membership::{EngineSettings, Membership};
 use crate::tablets::placement::{Target, same_nodes};
 
-/// The timeout of one membership change. A failed change is retried in the next round.
+/// The timeout of one Raft configuration change. The next maintenance round retries a failed one.
 const STEP: Duration = Duration::from_secs(1);
 
 /// A follower has caught up if it lacks at most this many entries.
@@ -131,8 +131,8 @@ fn is_ready(node: &Node, replica: &Replica, follower: NodeId) -> bool {
     is_near && replica.is_reachable(follower) && node.departures.get(follower).is_none()
 }
 
-/// Makes one change to the Raft group of a sequencer that this node leads, towards the voters in
-/// the membership.
+/// Moves the Raft configuration of a sequencer that this node leads one step towards the voters
+/// that the cluster's membership lists. Then transfers leadership if another node should lead.
 pub(super) async fn reconfigure(node: &Node, sequencer: &Sequencer) {
     let (replica, wanted, here) = (&sequencer.replica, sequencer.wanted(), node.id());
     let (status, membership) = (replica.status(), node.membership());
@@ -168,8 +168,8 @@ pub(super) async fn reconfigure(node: &Node, sequencer: &Sequencer) {
     let may_lead = |to: &&NodeId| {
         voters.contains(to) && replica.is_stable(**to) && node.departures.get(**to).is_none()
     };
-    // If this node is no longer meant to vote, any new voter may take over. Otherwise only the
-    // preferred leader may.
+    // If this node is no longer meant to vote, any intended voter may become the leader. Otherwise
+    // this node transfers leadership only to the preferred leader.
     let candidates = if wanted.voters.contains(&here) { 1 } else { wanted.voters.len() };
     let successor = wanted.voters.iter().take(candidates).filter(|to| **to != here).find(may_lead);
     if let Some(to) = successor {

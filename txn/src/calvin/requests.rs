@@ -20,22 +20,23 @@ use crate::tablets::map::SYSTEM_TABLET;
 
 /// How long a broadcast waits for a node, in addition to the round trip.
 pub(super) const BROADCAST_TIMEOUT: Duration = Duration::from_secs(1);
-/// After a timeout, broadcasts do not wait for that node for this long.
+/// How long broadcasts stop waiting for a node after it has timed out. They still send to it.
 const AVOIDED: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Request {
-    /// To a sequencer's leader.
+    /// A request that only the leader of the sequencer `group` can serve.
     Sequencer { group: TabletId, ask: SequencerRequest },
-    /// Return a sequencer's closed epochs after `after`. The sender needs them up to `wanted`.
+    /// Return the epochs after `after` that sequencer `index` has closed, with their inputs. The
+    /// sender needs the epochs up to `wanted`.
     Epochs { index: usize, after: Timestamp, wanted: Timestamp },
     /// Reports that a node has durably executed all inputs up to `through`, with this digest of
     /// their results.
     Executed { from: NodeId, through: Timestamp, digest: u64 },
-    /// Answer when everything up to this timestamp is executed.
+    /// Respond once the receiver has executed all inputs up to this timestamp.
     Reach(Timestamp),
-    /// Delay the commits of other transactions that write to these ranges. An empty list ends the
-    /// reservation.
+    /// Reserve these ranges for `txn`: the receiving gateway delays other transactions' commits
+    /// that write to them. An empty list ends the reservation.
     Reserve { txn: TxnId, ranges: Vec<KeyRange> },
 }
 

@@ -21,7 +21,8 @@ const LIFETIME: Duration = Duration::from_secs(3);
 #[derive(Debug, Default)]
 struct Reservations {
     reserved: BTreeMap<TxnId, (Vec<KeyRange>, Moment)>,
-    /// This gateway's commits that may be in a sequencer's log.
+    /// This gateway's commits that have been admitted and have not finished. They may already be in
+    /// a sequencer's log, where a new reservation cannot delay them.
     in_flight: BTreeSet<TxnId>,
 }
 
@@ -41,7 +42,7 @@ impl Reservations {
     }
 }
 
-/// A commit in flight, until this is dropped.
+/// A guard for an admitted commit, which counts as in flight until the guard is dropped.
 pub(super) struct Admitted<'t>(&'t ReservationTable, TxnId);
 
 impl Drop for Admitted<'_> {
@@ -54,8 +55,8 @@ impl Drop for Admitted<'_> {
 pub(super) struct ReservationTable(watch::Sender<Reservations>);
 
 impl ReservationTable {
-    /// Replaces a transaction's reservation, or renews it. If it names a new set of ranges, waits
-    /// for a limited time for the commits that were already in flight.
+    /// Sets or renews a transaction's reservation. If `ranges` is new and not empty, also waits, up
+    /// to a timeout, until the commits that were already in flight have finished.
     pub(super) async fn observe(&self, env: &Env, txn: TxnId, ranges: Vec<KeyRange>) {
         let (mut earlier, now) = (BTreeSet::new(), env.moment());
         self.0.send_modify(|all| {
@@ -71,7 +72,8 @@ impl ReservationTable {
         let _ = env.timeout(BROADCAST_TIMEOUT * 4 / 5, Box::pin(drained)).await;
     }
 
-    /// Waits until no other transaction has reserved a key that this one writes.
+    /// Waits until no other transaction has reserved a key in `writes`, and records the commit as
+    /// in flight. A transaction that has a reservation of its own does not wait.
     pub(super) async fn admit(&self, txn: &Transaction, writes: &Changes) -> Result<Admitted<'_>> {
         let env = txn.node.env();
         let (mut changes, deadline) = (self.0.subscribe(), txn.state().wait.until(env));

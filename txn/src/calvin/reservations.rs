@@ -6,8 +6,9 @@
 //! to the table (a *reservation*), waits for the commits in flight, and then reads from a newer
 //! snapshot.
 //!
-//! Reservations only ensure progress. They are not sequenced or stored, and the transaction is
-//! validated as any other, so a reservation that is lost or ignored costs a retry.
+//! Reservations are needed for progress, not for correctness. They are not sequenced or stored, and
+//! the transaction is validated like any other, so a lost or ignored reservation costs only a
+//! retry.
 
 use std::slice;
 use std::sync::Arc;
@@ -27,8 +28,8 @@ use crate::gateway::transaction::Transaction;
 
 const RENEWAL: Duration = Duration::from_millis(500);
 
-/// On its first attempt, a transaction reserves a range only if the range was written within this
-/// time.
+/// On its first attempt, a transaction reserves a range only if the range was written during the
+/// last `BUSY`, or since the transaction's snapshot.
 const BUSY: Duration = Duration::from_secs(5);
 
 /// Sends a reservation to all gateways, and returns the highest timestamp up to which a responding

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use meridian_storage::KeyRange;
 use meridian_truetime::Timestamp;
 
-/// A range, and whether it is written to.
+/// A key range, with `true` for a write lock or `false` for a read lock.
 pub(super) type Lock = (KeyRange, bool);
 
 #[derive(Debug, Default)]
@@ -28,9 +28,9 @@ struct Active {
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
     active: BTreeMap<Timestamp, Active>,
-    /// Locks on single keys.
+    /// For each single key, the inputs that hold or wait for its lock (`true` for a write lock).
     keys: BTreeMap<Vec<u8>, BTreeMap<Timestamp, bool>>,
-    /// Locks on ranges.
+    /// The range locks that each input holds or waits for.
     ranges: BTreeMap<Timestamp, Vec<Lock>>,
 }
 

@@ -25,17 +25,18 @@ const CONFIRM_RETRY: Duration = Duration::from_millis(50);
 pub(super) enum LeaderMessage {
     /// Add an input, and report when it is logged.
     Add(Box<Input>, oneshot::Sender<Result<()>>),
-    /// Close all epochs up to this one: others wait for it.
+    /// Close all epochs up to this one, because a read or another sequencer's input waits for them.
     Close(Timestamp),
-    /// Some sequencer has logged input in this epoch.
+    /// Some sequencer has logged input in this epoch. This sequencer must close the epoch too, so
+    /// that it does not hold up the execution of that input.
     InputLogged(Timestamp),
 }
 
 /// This node's replica of a sequencer.
 #[derive(Debug)]
 pub(super) struct Sequencer {
-    /// The voters that the membership specifies. The leader changes the Raft configuration to
-    /// match.
+    /// The group's intended members, according to the cluster's membership. The leader changes the
+    /// Raft configuration to match.
     pub(super) wanted: Mutex<TabletDescriptor>,
     pub(super) replica: Replica,
     pub(super) log: Arc<Log>,
@@ -55,7 +56,7 @@ pub(super) struct Driver {
     pub(super) clock: Arc<dyn TrueTime>,
     pub(super) calendar: Calendar,
     pub(super) sequencer: Arc<Sequencer>,
-    /// Receives the epochs that the other sequencers must be asked to close.
+    /// The driver sends its index and an epoch here to have the other sequencers close that epoch.
     pub(super) others: UnboundedSender<(usize, Timestamp)>,
 }
 
@@ -113,7 +114,8 @@ impl Driver {
         }
     }
 
-    /// Closes epochs until the term ends. Returns `None` if the node is stopping.
+    /// Collects inputs and closes epochs until this node loses leadership or Raft refuses a
+    /// proposal with `NotLeader`. Returns `None` if the node is stopping.
     async fn lead(
         &self,
         term: u64,
@@ -170,7 +172,8 @@ impl Driver {
         }
     }
 
-    /// Proposes an epoch to the log. Returns false if this node is no longer the leader.
+    /// Closes the epoch that is due, if any, by proposing it to the log. Returns false if Raft
+    /// refuses the proposal because this node is not the leader or cannot reach a majority.
     async fn close(&self, term: u64, epochs: &mut Epochs<Collected>, now: Timestamp) -> bool {
         let Some((epoch, collected)) = epochs.close(now) else { return true };
         let over = self.env.moment();
@@ -194,7 +197,8 @@ impl Driver {
     }
 }
 
-/// Waits until a proposed epoch is applied, and fails unless it took effect.
+/// Waits until a proposed epoch is applied. Fails if the proposal fails, or if the replicas ignored
+/// the entry because another leader had already closed the epoch.
 async fn logged(group: TabletId, submitted: Result<Submitted, ProposeError>) -> Result<()> {
     let answer = match submitted {
         Ok(submitted) => submitted.outcome().await,

@@ -28,8 +28,8 @@ pub(super) async fn present(node: &Node) -> Result<Timestamp> {
         .map(|index| ask_sequencer(node, index, SequencerRequest::Last, Effect::Repeatable));
     let last: Vec<Timestamp> = try_join_all(last).await?;
     let last = last.into_iter().max().unwrap_or_default();
-    // Waiting is enough: the other sequencers see the input at `last` in the log, and close its
-    // epoch without being asked.
+    // There is no need to ask the other sequencers to close the epoch of `last`. Their nodes
+    // replicate the log that contains that input, and they close its epoch when they see it.
     calvin.reached(last).await.inspect(|_| calvin.confirmations.record(began))
 }
 
@@ -52,8 +52,8 @@ async fn view(
         match select(ready, Box::pin(closing::await_executed(node, at, READ_TIMEOUT))).await {
             Either::Left((Ok(()), _)) => {
                 let snapshot = calvin.snapshot().await?;
-                // Try again if a checkpoint was restored meanwhile, because it may lack inputs that
-                // this node had finished out of order.
+                // Try again if a checkpoint was restored meanwhile, because the checkpoint may lack
+                // inputs that this node had finished out of order.
                 if *calvin.restores.borrow() == restores {
                     break snapshot;
                 }
@@ -123,7 +123,8 @@ pub(super) async fn is_unchanged(node: &Node, change: &Change) -> Result<bool> {
     is_unchanged_between(node, &change.reads.ranges, change.reads.at, now).await
 }
 
-/// Whether no row of these ranges was written after `since` and up to `now`.
+/// Whether these ranges have no writes in `(since, now]`. Also returns false if a partition cannot
+/// tell.
 pub(super) async fn is_unchanged_between(
     node: &Node,
     ranges: &[KeyRange],
@@ -153,7 +154,8 @@ pub(super) async fn is_unchanged_between(
     Ok(unchanged.into_iter().all(|unchanged| unchanged))
 }
 
-/// Whether these ranges of this node's partition have no writes after `since` and up to `until`.
+/// Whether these ranges of this node's partition have no writes in `(since, until]`. Also returns
+/// false if this node cannot tell.
 pub(super) async fn is_unchanged_locally(
     calvin: &Calvin,
     ranges: &[KeyRange],
@@ -162,7 +164,8 @@ pub(super) async fn is_unchanged_locally(
 ) -> Result<bool> {
     let history = calvin.history();
     let view = calvin.view(until).await?;
-    // Garbage collection may have removed the tombstones that would show a change, so assume one.
+    // Garbage collection may have removed the tombstones that would show a deletion, so report the
+    // ranges as changed.
     if since < calvin.progress().metadata.horizon {
         return Ok(false);
     }

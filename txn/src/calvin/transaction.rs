@@ -12,7 +12,7 @@ use crate::api::{
 use crate::gateway::transaction::Transaction;
 use crate::tablets::map::SYSTEM_TABLET;
 
-/// The transaction's reads and schema versions so far, as a change without writes.
+/// The transaction's reads and schema versions so far, as a `Change` without writes.
 pub(super) fn read_set(txn: &Transaction) -> Change {
     let at = txn.snapshot().unwrap_or_default();
     let state = txn.state();
@@ -35,8 +35,8 @@ pub(super) async fn check_snapshot(txn: &Transaction) -> Result<()> {
     Err(TxnError::Conflict)
 }
 
-/// Submits the transaction to the sequencer. If only the catalog version was outdated, revalidates
-/// the catalog lookups and submits it again.
+/// Submits the transaction to the sequencer. If it is refused because its catalog version is
+/// outdated, revalidates its catalog lookups and submits the transaction again.
 pub(super) async fn commit(txn: &Transaction, writes: Changes) -> Result<Committed> {
     let began = txn.node.env().moment();
     let reserved = txn.state().read.reserved.take();

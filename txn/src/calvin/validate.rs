@@ -12,12 +12,12 @@ use super::input::Change;
 use crate::api::{Mutation, Result, TxnError};
 use crate::tablets::fences::Fences;
 
-/// The replicated state besides the rows, which validation depends on.
+/// The replicated state, other than rows, that validation depends on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Metadata {
-    /// The oldest accepted schema version of each table, over time.
+    /// For each table, the history of the minimum schema version that a transaction must use.
     pub(super) fences: Fences,
-    /// Below this, old versions may have been collected.
+    /// The garbage collection threshold. Versions that a read below it needs may have been deleted.
     pub(super) horizon: Timestamp,
 }
 

@@ -1,9 +1,9 @@
 //! The exchange of votes between the partitions that execute one transaction.
 //!
 //! Each partition validates its share of the transaction, and the result is its vote. Each
-//! participating node fetches the vote of every other partition from that partition's nearest node,
-//! so all reach the same outcome. The Calvin paper exchanges reads instead (section 3.2), because
-//! its transactions are never refused.
+//! participating node fetches the vote of every other participating partition from that partition's
+//! nearest node, so all reach the same outcome. In the Calvin paper (section 3.2), partitions
+//! exchange the rows that they read instead, because transactions there are never refused.
 //!
 //! Votes are not logged, because they are a function of the input and of the state before it. A
 //! node that crashes asks again. Any node of a partition can recompute a vote, as long as it has
@@ -43,8 +43,9 @@ fn outcome(votes: impl IntoIterator<Item = Vote>) -> Vote {
     refused
 }
 
-/// Publishes this partition's vote, collects those of the others, and returns the outcome. The
-/// outer error means that a vote can no longer be computed, because this node lags too far.
+/// Publishes this partition's vote, collects the other participants' votes, and returns the
+/// combined outcome. Adds the time spent collecting to `waited`. The outer error means that this
+/// node lags so far that another partition can no longer compute its vote.
 pub(super) async fn exchange(
     calvin: &Calvin,
     at: Timestamp,

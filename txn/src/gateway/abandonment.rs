@@ -1,13 +1,14 @@
 //! Drops a table although one of its tablets has no majority.
 //!
-//! Such a tablet cannot record the DROP, so after its return it would still serve a gateway with an
-//! old catalog. The transaction therefore marks the table as *abandoned* in the tablet map, and its
-//! commit returns only when every running gateway knows that. An unreachable node that is not known
-//! to be down may still be using the table, so it prevents the DROP until it is removed.
+//! Such a tablet cannot record the DROP, so if it regained a majority it would still serve a
+//! gateway with an old catalog. The transaction therefore marks the table as *abandoned* in the
+//! tablet map, and the commit returns only when every running gateway knows of the mark. An
+//! unreachable node that is not known to be down may still be using the table, so the DROP fails
+//! until that node responds or is removed from the cluster.
 //!
 //! The tablet stays in the map, because it may have commit decisions that other tablets wait for.
-//! If it regains a majority, its leader removes it. If its nodes leave the cluster, the cluster's
-//! repair task (`operation::controller`) removes it.
+//! If the tablet regains a majority, its leader removes it from the map. If its nodes leave the
+//! cluster, the cluster's repair task (`operation::controller`) does so.
 
 use futures::future::{join_all, try_join_all};
 use meridian_replication::TabletDescriptor;
@@ -51,8 +52,8 @@ impl Transaction {
     }
 }
 
-/// Before the commit, checks that the tablets that could not be locked are still lost. Returns
-/// their tables.
+/// Before the commit, checks that the tablets that `lock_to_drop` skipped still have no majority,
+/// and fails with a conflict otherwise. Returns the tables that the commit will mark as abandoned.
 pub(super) async fn confirm(txn: &Transaction) -> Result<Vec<u64>> {
     let mut tables = Vec::new();
     let abandoned = {
@@ -79,8 +80,9 @@ async fn is_gone(node: &Node, peer: NodeId) -> bool {
     node.membership().is_removed(peer) || node.transport().is_down(peer).await
 }
 
-/// Whether a tablet has no majority because its nodes are down or removed, and every other node
-/// responds.
+/// Whether a tablet is *lost*: at least half of its voters are down or removed. Returns false if
+/// any peer is unreachable without being known to be down or removed, because that peer may still
+/// be using the table.
 async fn is_lost(node: &Node, tablet: TabletId) -> bool {
     let has_leader =
         tablet != SYSTEM_TABLET && matches!(node.engine.reads.route(tablet), Route::Leader);
@@ -103,7 +105,8 @@ async fn notify(node: &Node, peer: NodeId, tables: &[u64], at: Timestamp) -> Res
     }
 }
 
-/// After the commit: waits until no running gateway uses these tables.
+/// After the commit, notifies every running gateway that these tables are abandoned, and waits
+/// until each has acknowledged.
 pub(super) async fn announce(node: &Node, tables: &[u64], at: Timestamp) -> Result<()> {
     let retry = &Retry::new(node, RETRY_TIMEOUT);
     let notified = node.roster.peers().into_iter().chain([node.id()]).map(|peer| async move {
