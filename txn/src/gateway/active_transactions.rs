@@ -19,8 +19,8 @@ impl LockEpochs {
         lock(&self.0).get(&tablet).copied().flatten()
     }
 
-    /// Records that a tablet has granted locks. Fails if the epoch differs from that of its first
-    /// grant, which means that the earlier locks were lost.
+    /// Records that a tablet has granted locks. Fails if `epoch` differs from the lock epoch of the
+    /// tablet's first grant, which means that the transaction has lost its earlier locks there.
     pub(super) fn on_grant(&self, tablet: TabletId, epoch: LockEpoch) -> Result<()> {
         let first = *lock(&self.0).entry(tablet).or_default().get_or_insert(epoch);
         if first == epoch { Ok(()) } else { Err(TxnError::Conflict) }
@@ -40,7 +40,8 @@ impl LockEpochs {
 pub(crate) struct ActiveTransactions {
     gateway: NodeId,
     next_number: AtomicU64,
-    /// Lock order: this mutex comes before that of any [`LockEpochs`].
+    /// The transactions that have requested locks. Lock order: take this mutex before the mutex
+    /// inside any [`LockEpochs`].
     with_locks: Mutex<BTreeMap<TxnId, Arc<LockEpochs>>>,
 }
 

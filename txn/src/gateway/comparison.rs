@@ -29,11 +29,12 @@ use super::retry::Retry;
 use super::rpc::{Effect, ask};
 use crate::api::{Result, TxnError};
 
-/// A piece ends after this many versions, or after this many bytes.
+/// A replica ends a piece once it has read this many row versions.
 const PIECE_VERSIONS: u64 = 16_384;
+/// A replica also ends a piece once it has read this many bytes of keys and values.
 const PIECE_BYTES: usize = 2 << 20;
 
-/// How long a replica may take to catch up with the timestamp.
+/// How long the gateway waits for a replica to catch up with the comparison's timestamp.
 const CATCH_UP: Duration = Duration::from_secs(3);
 
 /// The pause before a replica is asked again.
@@ -46,29 +47,29 @@ pub struct ReplicaCheck {
     pub tablet: TabletId,
     /// The node that has the replica.
     pub node: NodeId,
-    /// The number of rows that were read there.
+    /// The number of rows that the replica has read for the comparison.
     pub rows: u64,
-    /// What was found.
+    /// Whether the replica agrees with the others.
     pub verdict: Verdict,
 }
 
-/// What was found about a replica.
+/// Whether a replica agrees with the other replicas of its tablet, or why that is unknown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It agrees with most replicas that answered, or it is the tablet's only replica.
+    /// The replica agrees with a majority of those that answered, or is the tablet's only replica.
     Same,
-    /// It was read, but no other replica was available for comparison.
+    /// For at least one piece, this replica was the only one that answered.
     Unverified,
-    /// It disagrees with the majority, or there is no majority.
+    /// The replica disagrees with the majority of those that answered, or no majority agrees.
     Differs {
         /// The first piece with a difference.
         range: KeyRange,
         /// The replicas whose rows in that piece differ from this replica's.
         from: Vec<NodeId>,
     },
-    /// It did not answer, or did not catch up with the timestamp.
+    /// The replica did not answer, or did not catch up with the timestamp.
     Unreachable(TxnError),
-    /// It could not read its rows.
+    /// The replica could not read its rows.
     Failed(TxnError),
 }
 
@@ -77,7 +78,7 @@ pub enum Verdict {
 pub(crate) struct Digest {
     rows: u64,
     checksum: u32,
-    /// The end of the keys that it covers, exclusive.
+    /// The exclusive end of the key range that the digest covers. `None` if it is unbounded.
     end: Option<Vec<u8>>,
 }
 
@@ -142,7 +143,8 @@ fn compare_digests(
 struct Comparison<'n> {
     node: &'n Node,
     at: Timestamp,
-    /// The unreachable nodes, so that each causes only one timeout.
+    /// The nodes that were found unreachable, each with its error. They are not asked again, which
+    /// avoids another timeout for each of their tablets.
     down: BTreeMap<NodeId, TxnError>,
 }
 
@@ -195,7 +197,8 @@ impl Comparison<'_> {
         Ok(Some(checks.into_values().collect()))
     }
 
-    /// Asks one replica, and gives it time to catch up.
+    /// Asks one replica for its digest of the first piece of `range`. Retries transient errors for
+    /// about `CATCH_UP`, so that a lagging replica can reach the timestamp.
     async fn ask(
         &self,
         node: NodeId,

@@ -22,16 +22,16 @@ use tokio::sync::watch;
 
 use crate::sync::lock;
 
-/// How long an answer is kept.
+/// How long a response stays in the cache, unless the cache fills up first.
 const RETENTION: Duration = Duration::from_secs(30);
 
-/// How many answers are kept.
+/// The maximum number of cached responses.
 const CAPACITY: usize = 1 << 14;
 
 /// Identifies a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct RequestId {
-    /// Drawn at random whenever a node starts.
+    /// Identifies the sending process. A node chooses a new random value each time it starts.
     sender: u64,
     /// Increases with every request of that sender.
     number: u64,
@@ -60,8 +60,9 @@ pub(crate) enum Lookup {
     /// The request is a duplicate: wait for the original's response. The channel closes if the
     /// original ends without a response.
     Duplicate(watch::Receiver<Option<Bytes>>),
-    /// The request is older than the cache, and may be a duplicate. It is not executed, and its
-    /// outcome is reported as unknown.
+    /// The request is not cached, and its number is at or below an evicted number of the same
+    /// sender, so it may be a duplicate. It is not executed, and its outcome is reported as
+    /// unknown.
     Forgotten,
 }
 

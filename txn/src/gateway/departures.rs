@@ -1,6 +1,7 @@
 //! The nodes that have announced that they are about to stop.
 //!
-//! An announcement expires, so a node that restarts without saying so is soon used again.
+//! Announcements expire, so a restarted node is soon used again even if it does not announce its
+//! return.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -23,7 +24,7 @@ pub(crate) enum Departure {
 }
 
 impl Departure {
-    /// How long the announcement holds.
+    /// The time after which an announcement of this stage expires.
     fn lasts(self) -> Duration {
         match self {
             Self::HandingOver => Duration::from_secs(10),
@@ -44,7 +45,7 @@ impl Departures {
         Self { env, announced: Mutex::default() }
     }
 
-    /// What a node has announced, if that still holds.
+    /// The stage that `node` last announced, unless that announcement has expired.
     pub(crate) fn get(&self, node: NodeId) -> Option<Departure> {
         let (departure, expires) = *lock(&self.announced).get(&node)?;
         (self.env.moment() < expires).then_some(departure)

@@ -1,8 +1,8 @@
 //! The interface between the common part of a node and a transaction protocol.
 //!
-//! An engine decides who serves a read, how a transaction commits, and where a tablet's rows are.
-//! Most methods get the [`Node`] that owns the engine. `docs/internals/adding-a-protocol.md` goes
-//! through an implementation.
+//! An *engine* implements a transaction protocol. It decides which node serves a read, how a
+//! transaction commits, and where a tablet's rows are stored. Most methods get the [`Node`] that
+//! owns the engine. `docs/internals/adding-a-protocol.md` walks through an implementation.
 
 use std::any::Any;
 use std::collections::BTreeSet;
@@ -23,7 +23,8 @@ use crate::api::{
 use crate::tablets::balance::{Group, Move};
 use crate::tablets::membership::{EngineSettings, Membership};
 
-/// A transaction protocol with its replication, as one implementation of each interface.
+/// The protocol-specific part of a node. Each engine supplies one implementation of every trait in
+/// this file, and the shared code calls them to read, commit and manage tablets.
 pub(crate) struct Engine {
     pub(crate) reads: Box<dyn Reads>,
     pub(crate) concurrency: Box<dyn ConcurrencyControl>,
@@ -39,7 +40,7 @@ pub(crate) struct Engine {
 /// How a request finds a node that can answer for a tablet.
 #[derive(Debug)]
 pub(crate) enum Route {
-    /// The tablet map lists the replicas, of which one leads.
+    /// The tablet is a Raft group. Search for its leader among the replicas in the tablet map.
     Leader,
     /// The tablet id names one of the engine's own Raft groups, such as a sequencer, which the
     /// tablet map does not list.
@@ -84,7 +85,7 @@ pub(crate) trait Reads: Send + Sync {
         range: &KeyRange,
     ) -> Result<TabletRead>;
 
-    /// The default, for engines without read leases, always fails.
+    /// Opens a view under a read lease. The default, for engines without read leases, always fails.
     fn open_leased(
         &self,
         _node: &Node,
@@ -123,20 +124,22 @@ pub(crate) trait ConcurrencyControl: Send + Sync {
     /// Fails with [`TxnError::Conflict`] if something that a transaction has read may have changed.
     async fn check_reads(&self, txn: &Transaction) -> Result<()>;
 
-    /// See [`Transaction::reserve`]. An engine with locks has nothing to do.
+    /// Delays other writers of a range during a long read (see [`Transaction::reserve`]). The
+    /// default does nothing, because an engine with locks already blocks those writers.
     async fn reserve(&self, _txn: &Transaction, _range: &KeyRange) -> Result<()> {
         Ok(())
     }
 
-    /// Frees what a transaction holds when it is rolled back.
+    /// Releases the locks or range reservations of a transaction that is being rolled back.
     fn release(&self, txn: &Transaction);
 }
 
 /// Makes the writes of a transaction take effect on all tablets or on none.
 #[async_trait]
 pub(crate) trait AtomicCommit: Send + Sync {
-    /// Commits one write as a transaction of its own. `waiter` is the age of a transaction that is
-    /// blocked on this write, whose priority the write inherits.
+    /// Commits one write as a transaction of its own, and returns the commit timestamp. If another
+    /// transaction is waiting for this write, `waiter` is that transaction's wound-wait priority,
+    /// and the write inherits the priority.
     async fn write(
         &self,
         node: &Node,
@@ -147,19 +150,22 @@ pub(crate) trait AtomicCommit: Send + Sync {
     /// As [`Self::write`], but fails with [`TxnError::Locked`] instead of waiting for a lock.
     async fn try_write(&self, node: &Node, request: WriteRequest) -> Result<Timestamp>;
 
-    /// Whether a commit needs only a few of its writes in memory at a time.
+    /// Whether `commit` can stream writes from disk. Only then may a large transaction spill its
+    /// write buffer.
     fn streams_writes(&self) -> bool {
         false
     }
 
-    /// Commits a transaction's writes, of which `size` bytes were in memory.
+    /// Commits a transaction's writes. `size` is the size in bytes of the writes that are in
+    /// memory, without those that were spilled to disk.
     async fn commit(&self, txn: &Transaction, writes: OwnWrites, size: usize) -> Result<Committed>;
 
     /// Tries to abort a commit that its caller no longer waits for. Returns true if the transaction
     /// certainly has no effect.
     async fn cancel(&self, txn: &Transaction) -> bool;
 
-    /// Receives the callback that runs stored procedures. An engine that never re-executes ignores it.
+    /// Sets the callback that re-executes stored procedures. Engines that never re-execute a
+    /// procedure ignore the callback.
     fn set_procedures(&self, _procedures: Arc<dyn Procedures>) {}
 
     /// Called before a procedure is re-executed on this node.
@@ -168,7 +174,8 @@ pub(crate) trait AtomicCommit: Send + Sync {
     }
 }
 
-/// Tracks the catalog version. The methods of [`Node`] that have the same names state the guarantees.
+/// Tracks the catalog version. The methods of [`Node`] that have the same names state the
+/// guarantees.
 #[async_trait]
 pub(crate) trait CatalogVersions: Send + Sync {
     fn catalog_version_at(&self, at: Timestamp) -> Option<CatalogVersion>;
@@ -182,22 +189,24 @@ pub(crate) trait CatalogVersions: Send + Sync {
     async fn prepare_catalog_change(&self, node: &Node) -> Result<CatalogVersion>;
 }
 
-/// Splits, merges and moves tablets. The caller has looked them up in the tablet map, except for
-/// `move_replica`, where the engine checks each attempt with `admin::plan_move`.
+/// Splits, merges and moves tablets. The caller has already looked the tablets up in the tablet
+/// map. The exception is `move_replica`: there the engine looks the tablet up itself, and checks
+/// each attempt with `admin::plan_move`.
 #[async_trait]
 pub(crate) trait Layout: Send + Sync {
     /// Replaces a descriptor's replicas with the nodes that actually store the tablet, for an
     /// engine that ignores the requested placement.
     fn locate(&self, _descriptor: &mut TabletDescriptor) {}
 
-    /// Whether a new table's tablet has to be opened before its transaction commits. The tablet map
-    /// then lists it as `DirectoryRow::Planned`, so that it is removed if the transaction never
-    /// commits.
+    /// Whether a new table's tablet has to be opened before the CREATE TABLE transaction commits.
+    /// If so, the tablet map lists the tablet as `DirectoryRow::Planned` until the commit, so that
+    /// the tablet can be removed if the transaction never commits.
     fn plans_tablets(&self) -> bool;
 
     async fn ensure_tablet(&self, node: &Node, descriptor: &TabletDescriptor) -> Result<()>;
 
-    /// Splits `tablet` before `key`, and returns the tablet that begins there.
+    /// Splits `tablet` before `key`, and returns the tablet that begins at `key`. `sticky` marks
+    /// the boundary as a manual split, which is never merged automatically.
     async fn split(
         &self,
         node: &Node,
@@ -206,7 +215,8 @@ pub(crate) trait Layout: Send + Sync {
         sticky: bool,
     ) -> Result<TabletId>;
 
-    /// Merges two neighbours that meet at `boundary`.
+    /// Merges the tablets `(left, right)` in `neighbours`, which meet at the key `boundary`.
+    /// Returns the id of the merged tablet, which keeps the id of `left`.
     async fn merge(
         &self,
         node: &Node,
@@ -215,7 +225,8 @@ pub(crate) trait Layout: Send + Sync {
         retry: Retry<'_>,
     ) -> Result<TabletId>;
 
-    /// Changes the placement of the tablets of a range whose ends are tablet boundaries.
+    /// Changes the placement of the tablets in `range`, and returns their ids. The caller has
+    /// already split the tablets at both ends of the range.
     async fn place(
         &self,
         node: &Node,
@@ -255,10 +266,11 @@ pub(crate) trait Maintenance: Send + Sync {
     /// a Raft group.
     fn groups(&self) -> Option<Vec<TabletDescriptor>>;
 
-    /// A Raft group as this node's replica knows it.
+    /// The descriptor of a Raft group, according to this node's replica of the group.
     fn group(&self, node: &Node, id: TabletId) -> Option<TabletDescriptor>;
 
-    /// Whether this node is the one that cleans up the tablet map.
+    /// Whether this node leads the system tablet or, with sequencers, the first sequencer. That
+    /// leader cleans up the tablet map and runs the cluster controller.
     fn leads_map(&self, node: &Node) -> bool;
 
     /// Opens and removes replicas according to the tablet map. `listed` contains the tablets that
@@ -273,14 +285,16 @@ pub(crate) trait Maintenance: Send + Sync {
     /// Whether this node can supply the rows that node `other` needs to be rebuilt.
     fn has_rows_for(&self, other: NodeId, view: &DataSnapshot) -> bool;
 
-    /// Checks the engine's own conditions for a cluster that has converged.
+    /// Checks the engine-specific conditions that must hold once an idle cluster has converged, for
+    /// example that no staged writes remain. The error describes a violated condition.
     fn check_converged(&self, nodes: &[Arc<Node>]) -> Result<(), String>;
 }
 
 /// Moves Raft groups and their leadership when nodes join, leave or stop.
 #[async_trait]
 pub(crate) trait Relocation: Send + Sync {
-    /// Called with each newer membership, before [`Node::membership`] returns it.
+    /// Called when this node adopts a newer membership, before [`Node::membership`] starts to
+    /// return the new version.
     fn membership_changed(&self, _membership: &Membership, _members: &[Member]) {}
 
     /// The engine settings that a joining node must share with this node.
@@ -296,12 +310,13 @@ pub(crate) trait Relocation: Send + Sync {
     async fn relocate(&self, node: &Node, group: &Group, next: Move) -> Result<()>;
 
     /// Whether this node has a complete copy of its rows, and has applied all transactions up to
-    /// the one that wrote its current membership version. This matters only if rows are not
-    /// replicated by Raft.
+    /// the one that wrote the membership version that the node now uses. Only an engine that does
+    /// not replicate rows with Raft needs to override the default.
     async fn has_caught_up(&self, _node: &Node) -> bool {
         true
     }
 
-    /// Hands the leadership of all groups to the given nodes, as far as possible.
+    /// Tries to transfer the leadership of each Raft group that this node leads to one of
+    /// `successors`. A group without a suitable successor keeps its leader.
     async fn hand_over(&self, node: &Node, successors: &[NodeId]);
 }

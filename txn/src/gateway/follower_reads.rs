@@ -1,4 +1,5 @@
-//! Follower reads: a read of the past goes to the nearest replica whose safe time has reached it.
+//! Follower reads: a read at a past timestamp goes to the nearest replica whose safe time has
+//! reached that timestamp.
 
 use std::cmp::Reverse;
 use std::future::Future;
@@ -16,8 +17,9 @@ use super::{Node, routing};
 use crate::api::{Result, TxnError};
 use crate::tablets::map::DirectoryRow;
 
-/// A replica that takes longer than this to fail is tried last for a while.
+/// If a read from another node fails after more than this time, the gateway avoids that node.
 const SLOW_FAILURE: Duration = Duration::from_secs(1);
+/// How long an avoided node is tried only after the other replicas.
 const AVOIDED: Duration = Duration::from_secs(10);
 
 /// See [`Node::at_nearest`].
@@ -88,7 +90,7 @@ pub(super) async fn safe_time_near(node: &Node, tablets: &[TabletId]) -> Result<
     Ok(safe.into_iter().min().unwrap_or_else(|| node.clock().now().earliest.prev()))
 }
 
-/// A tablet's replicas, the nearest first.
+/// A tablet's replicas, nearest first, except that currently avoided nodes come last.
 fn nearest(node: &Node, descriptor: &TabletDescriptor) -> Vec<NodeId> {
     let now = node.env().moment();
     let mut replicas: Vec<NodeId> = descriptor.replicas().collect();

@@ -13,21 +13,21 @@ use super::{Node, requests};
 use crate::api::Result;
 use crate::tablets::protected_timestamps::horizon;
 
-/// The shortest and longest interval of garbage collection. Within these limits it is a quarter of
-/// the retention period.
+/// The `(minimum, maximum)` interval between garbage collection runs. The interval is
+/// `retention / 4`, clamped to these limits.
 pub(crate) const INTERVAL: (Duration, Duration) =
     (Duration::from_millis(250), Duration::from_mins(15));
 
-/// The approximate size of a slice in bytes. This also bounds the work that one log entry causes on
-/// each replica.
+/// The approximate size of a slice in bytes. This also bounds the work that a replica does to apply
+/// one garbage collection entry of the Raft log.
 const SLICE: usize = 1 << 20;
 
 /// The pause between two slices, which leaves the disk to other work.
 const SLICE_PAUSE: Duration = Duration::from_millis(2);
 
 /// Computes the garbage collection horizon from the retention period and the oldest read of each
-/// gateway. Returns `None` the first time that a gateway fails to respond. That gateway is then
-/// added to `silent`, and no longer delays collection.
+/// gateway. Returns `None` the first time that a gateway fails to respond, and adds the gateway to
+/// `silent`. Later calls proceed without that gateway until it responds again.
 pub(crate) async fn find_horizon(
     node: &Node,
     retention: Duration,
@@ -64,7 +64,7 @@ pub(crate) struct Slice {
     versions: u64,
     /// The number of obsolete versions.
     pub(crate) garbage: u64,
-    /// The first key of the next slice.
+    /// The first key of the next slice. `None` if the scan has reached the end of the range.
     pub(crate) next: Option<Vec<u8>>,
 }
 

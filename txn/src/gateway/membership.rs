@@ -63,7 +63,8 @@ pub(crate) async fn change(
     }
 }
 
-/// Waits until this node's copy of the membership satisfies a condition, for at most `timeout`.
+/// Waits until this node's copy of the membership satisfies `condition`. Returns false if `timeout`
+/// passes first.
 pub(crate) async fn wait_for(
     node: &Node,
     timeout: Duration,
@@ -74,7 +75,7 @@ pub(crate) async fn wait_for(
     node.env().timeout(timeout, Box::pin(met)).await == Ok(true)
 }
 
-/// Excludes keys from balancing, or includes them again.
+/// Sets whether `range` is pinned. Automatic balancing does not move the tablets of a pinned range.
 pub(crate) async fn set_pinned(node: &Node, range: &KeyRange, pinned: bool) -> Result<()> {
     if !node.policy.balance && node.membership().version == 0 {
         return Ok(());
@@ -90,7 +91,9 @@ pub(crate) async fn set_pinned(node: &Node, range: &KeyRange, pinned: bool) -> R
     .await
 }
 
-/// Whether the cluster needs a replicated membership, as far as this node knows.
+/// Whether the membership must be maintained in the system tablet. That is the case if this node
+/// has seen a stored version, has automatic repair or balancing enabled, or has a network address
+/// to publish.
 pub(crate) fn is_managed(node: &Node) -> bool {
     node.membership().version > 0
         || node.policy != Policy::default()

@@ -95,13 +95,14 @@ impl fmt::Debug for Node {
 }
 
 impl Node {
-    /// Reports a fatal failure, after which the node's owner must stop it.
+    /// The watchdog that reports fatal failures. After such a failure, the code that started the
+    /// node must stop the node.
     #[must_use]
     pub fn watchdog(&self) -> &Watchdog {
         self.host.watchdog()
     }
 
-    /// Starts a task whose panic is a failure of the node.
+    /// Starts a task. If the task panics, the watchdog reports a fatal failure of the node.
     pub(crate) fn spawn_vital(
         &self,
         name: &'static str,
@@ -169,13 +170,13 @@ impl Node {
         self.host.flush().await.map_err(|error| TxnError::Internal(error.to_string()))
     }
 
-    /// The node that led a tablet when this gateway last asked.
+    /// The node that this gateway asks first for a tablet: normally the last known leader.
     #[must_use]
     pub fn leader_hint(&self, tablet: TabletId) -> Option<NodeId> {
         self.hints.leader(tablet)
     }
 
-    /// Forgets a tablet's last known leader, because it does not answer.
+    /// Forgets a tablet's last known leader. Call this when that node does not respond.
     pub fn forget_leader(&self, tablet: TabletId) {
         self.hints.forget_leader(tablet);
     }

@@ -2,8 +2,8 @@
 //! replicas to match it.
 //!
 //! CREATE TABLE lists its tablet in the map as *planned*, and locks that row until its transaction
-//! ends. One node removes the planned tablets whose rows are unlocked after a grace period, because
-//! their tables were never committed.
+//! ends. If a row is still planned after a grace period and is not locked, the table was never
+//! committed. The system tablet's leader then removes the tablet.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -25,7 +25,7 @@ pub(super) enum Request {
     Status,
     /// The locks in the tablets that the node leads.
     Locks,
-    /// The timestamp of the gateway's oldest running read.
+    /// The timestamp of the oldest running read for which the receiving node is the gateway.
     OldestRead,
     /// Read under locks on the keys.
     LockedGet {
@@ -40,15 +40,16 @@ pub(super) enum Request {
         scan: ScanRequest,
     },
     Stale(Stale),
-    /// These tables were [abandoned](super::abandonment) by a DROP that committed at `at`, although
-    /// one of their tablets had no majority.
+    /// Notifies the node that a DROP of `tables` committed at `at`. A tablet without a majority
+    /// could not record the DROP, so the node must treat the tables as
+    /// [abandoned](super::abandonment) and stop using them.
     Abandoned {
         tables: Vec<u64>,
         at: Timestamp,
     },
 }
 
-/// A request to a replica that need not lead.
+/// A request that any replica can serve, not only the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Stale {
     /// Read, if the replica's safe time has reached `at`.

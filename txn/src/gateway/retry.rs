@@ -10,8 +10,9 @@ use crate::api::{Result, TxnError};
 /// How long a gateway looks for a working leader. This is enough for several elections.
 pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// The first and the longest pause of exponential backoff.
+/// The first pause of exponential backoff.
 pub(crate) const MIN_BACKOFF: Duration = Duration::from_millis(10);
+/// The longest pause of exponential backoff.
 pub(crate) const MAX_BACKOFF: Duration = Duration::from_millis(320);
 
 /// The state of one retry loop.
@@ -22,13 +23,15 @@ pub(crate) struct Retry<'n> {
 }
 
 impl<'n> Retry<'n> {
-    /// The deadline is `timeout` from now, plus the time that two requests may lose to clock uncertainty.
+    /// Sets the deadline to `now + timeout + 2 * allowance`. The allowance is the extra time that
+    /// one request may need because of clock uncertainty and large messages.
     pub(crate) fn new(node: &'n Node, timeout: Duration) -> Self {
         let deadline = node.env().moment().plus(timeout + node.uncertainty().allowance() * 2);
         Self { env: node.env(), deadline, backoff: MIN_BACKOFF }
     }
 
-    /// Sleeps before the next attempt, or returns `error` if that attempt would be past the deadline.
+    /// Sleeps before the next attempt. If that attempt would be past the deadline, returns `error`
+    /// instead, with `NotLeader` converted to `Unavailable`.
     pub(crate) async fn pause(&self, pause: Duration, error: TxnError) -> Result<()> {
         if self.env.moment().plus(pause) > self.deadline {
             let TxnError::NotLeader { tablet, .. } = error else { return Err(error) };

@@ -17,7 +17,8 @@ use crate::tablets::placement::{Current, Target, allocate};
 /// the system tablet or the first sequencer, so all nodes should be configured alike.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Policy {
-    /// How long a node may be unresponsive before its replicas are recreated on other nodes.
+    /// How long a node may be unresponsive before its replicas are recreated on other nodes. `None`
+    /// disables this repair.
     pub replace_after: Option<Duration>,
     /// Whether replicas and leaders are spread evenly over the nodes.
     pub balance: bool,
@@ -34,7 +35,8 @@ pub(crate) struct Roster {
     /// The round-trip time from this node to each region.
     distances: BTreeMap<String, Duration>,
     membership: watch::Sender<Arc<Membership>>,
-    /// Derived from `membership`. Its lock also serializes changes of `membership`.
+    /// The members that `membership` lists, always including this node. This mutex also serializes
+    /// changes of `membership`.
     members: Mutex<Arc<[Member]>>,
 }
 
@@ -101,7 +103,7 @@ impl Roster {
         self.members().iter().any(|it| it.id == id && it.region != self.own.region)
     }
 
-    /// The round trip to a member.
+    /// The round-trip time from this node to a member.
     pub(crate) fn distance(&self, id: NodeId) -> Option<Duration> {
         self.members().iter().find(|member| member.id == id).map(|it| it.round_trip)
     }
@@ -127,8 +129,8 @@ impl Roster {
         self.membership.subscribe()
     }
 
-    /// Replaces the membership by a newer one. `prepare` runs first, and if it fails, the old
-    /// membership stays.
+    /// Replaces the membership if the given version is newer. `prepare` runs before the
+    /// replacement. If `prepare` fails, the old membership stays.
     pub(super) fn replace(
         &self,
         membership: Membership,

@@ -103,9 +103,10 @@ where
                     | TxnError::Damaged(_)),
                 ) => failed = error,
                 Err(TxnError::Moved { tablet, known }) => {
-                    // Let the caller route again if the tablet map has changed. A concurrent
-                    // request may have refreshed the map already, so also return if the map lists
-                    // the tablet that took over the keys.
+                    // Refresh the tablet map. If the tablet's entry has changed, return `Moved` so
+                    // that the caller routes the request again. A concurrent request may have
+                    // refreshed the map earlier, so also return if the entry was already gone, or
+                    // if the map lists the tablet that took over the keys.
                     let map = &node.tablet_map;
                     let before = map.get(tablet);
                     Box::pin(node.refresh_directory()).await?;
@@ -119,8 +120,8 @@ where
                     {
                         return Err(TxnError::Moved { tablet, known });
                     }
-                    // `peer` has deleted the moved rows. Try the next node, which may still have
-                    // them.
+                    // This node's map does not show the move yet, but `peer` has already deleted
+                    // the moved rows. Try the next node, which may still have them.
                     failed = TxnError::Moved { tablet, known };
                 }
                 outcome => return outcome,

@@ -120,8 +120,8 @@ fn unknown(error: &NetError) -> TxnError {
     TxnError::Unknown { reason: error.to_string() }
 }
 
-/// Starts timing a wait for a majority of these voters. It counts as cross-region unless this
-/// region has a majority.
+/// Starts timing a wait for a majority of `voters`. The wait counts as cross-region unless a
+/// majority of the voters is in this node's region.
 pub(crate) fn majority_span(node: &Node, voters: &[NodeId]) -> Span {
     Span::replication(
         voters.iter().filter(|it| !node.roster.is_remote(**it)).count() <= voters.len() / 2,
@@ -168,8 +168,8 @@ async fn send<R: Rpc>(
     let id = (effect == Effect::Once).then(|| node.deduplicator.next_id());
     let message = encode(&Message { id, request })?;
     node.uncertainty().expect_transfer(message.len());
-    // The timeout below grows with the clock uncertainty. The transport's deadline is fixed, so it
-    // must be the longest possible one.
+    // The timeout below is extended if the clock uncertainty grows during the call. The transport's
+    // deadline cannot be extended, so set it to the longest possible timeout.
     let latest = RESPONSE_TIMEOUT + Uncertainty::MAX_ALLOWANCE;
     let call = node.transport().call(peer, R::SERVICE, message.into(), latest);
     let answer = node.uncertainty().timeout(RESPONSE_TIMEOUT, call).await.map_err(late)?;

@@ -7,7 +7,8 @@ use meridian_storage::NodeId;
 
 use super::retry::{MAX_BACKOFF, MIN_BACKOFF};
 
-/// The order in which a gateway asks a tablet's replicas for their leader.
+/// The state of one search for a tablet's leader. The search follows redirects, otherwise tries the
+/// voters in turn, and backs off after each round.
 pub(super) struct Search {
     pub(super) replicas: Vec<NodeId>,
     /// The replica to ask next.
@@ -20,7 +21,7 @@ pub(super) struct Search {
 
 impl Search {
     pub(super) fn new(descriptor: TabletDescriptor, hint: Option<NodeId>) -> Self {
-        // The preferred leader may not have a replica yet, or no longer.
+        // The preferred leader may not be a voter yet, or may no longer be one.
         let preferred = Some(descriptor.preferred_leader).filter(|n| descriptor.voters.contains(n));
         let at = hint.or(preferred).or_else(|| descriptor.voters.first().copied());
         let at = at.unwrap_or(descriptor.preferred_leader);
@@ -31,8 +32,8 @@ impl Search {
         self.at
     }
 
-    /// Follows a replica's leader hint, or moves to the next replica without one. Returns the pause
-    /// before the next request, if any.
+    /// Moves to the `leader` that the last replica named. If that replica named no other node,
+    /// moves to the next replica. Returns the pause before the next request, if any.
     pub(super) fn redirected(&mut self, leader: Option<NodeId>) -> Option<Duration> {
         match leader.filter(|leader| *leader != self.at) {
             Some(leader) => {

@@ -11,7 +11,8 @@ fn request(reads: ReadSet, mutations: Vec<Mutation>) -> WriteRequest {
     WriteRequest { tablet: SYSTEM_TABLET, schema, reads, mutations, after, txn: None }
 }
 
-/// Writes to the system tablet, unless `reads` have changed.
+/// Writes to the system tablet, and returns the commit timestamp. Fails with `TxnError::Conflict`
+/// if a row in `reads` has changed since it was read.
 pub(crate) async fn write_system(
     node: &Node,
     reads: ReadSet,
@@ -20,8 +21,8 @@ pub(crate) async fn write_system(
     write_system_for(node, None, reads, mutations).await
 }
 
-/// As [`write_system`], with the priority of a transaction that holds locks while it waits for this
-/// write.
+/// As [`write_system`], for a transaction that holds locks while it waits for this write. The write
+/// inherits `waiter`, that transaction's wound-wait priority, to avoid a deadlock.
 pub(super) async fn write_system_for(
     node: &Node,
     waiter: Option<Age>,

@@ -53,8 +53,8 @@ pub(crate) async fn is_dropped(node: &Node, key: &[u8]) -> bool {
     node.refresh_directory().await.is_ok() && !node.tablet_map.touches(&table)
 }
 
-/// Reads all rows of the tablet map with their versions. The same scan refreshes the membership and
-/// the list of abandoned tables (dropped while a tablet had no majority).
+/// Reads all rows of the tablet map, each with its commit timestamp. The same scan refreshes the
+/// membership and the list of abandoned tables (dropped while a tablet had no majority).
 pub(crate) async fn read_rows(node: &Node) -> Result<Vec<(Timestamp, DirectoryRow)>> {
     let mut range = KeyRange { start: membership_key(), ..directory_range() };
     let mut rows = Vec::new();
@@ -163,8 +163,8 @@ pub(crate) async fn take_tablet_id(
         changes.extend(with(TabletId::new(next))?);
         match write_system_for(node, waiter, reads, changes).await {
             Ok(_) => return Ok(TabletId::new(next)),
-            // Retry even if the outcome is unknown. If the write did commit, its id stays unused,
-            // and `reconcile` later removes any `Planned` row that it added to the map.
+            // Retry even if the outcome is unknown. If the write did commit, the tablet id that it
+            // allocated stays unused, and `reconcile` later removes any `Planned` row for that id.
             Err(error @ (TxnError::Conflict | TxnError::Unknown { .. })) => {
                 retry.back_off(error).await?;
             }

@@ -37,8 +37,8 @@ impl Node {
     /// replica, ordered by key and node.
     ///
     /// # Errors
-    /// When the tablet map cannot be read; [`crate::TxnError::TooOld`] if the timestamp is below the
-    /// garbage collection horizon.
+    /// When the tablet map cannot be read; [`crate::TxnError::TooOld`] if the timestamp is below
+    /// the garbage collection horizon.
     pub async fn compare_replicas(
         &self,
         range: &KeyRange,
@@ -102,14 +102,16 @@ impl Node {
         self.current_members().iter().find(|member| member.id == id).cloned()
     }
 
-    /// The nodes that this node was started with. [`Node::current_members`] includes later changes.
+    /// The members in this node's startup configuration. [`Node::current_members`] includes later
+    /// changes.
     #[must_use]
     pub fn members(&self) -> &[Member] {
         self.roster.configured()
     }
 
     /// Starts an election at once in every Raft group of which this node is the preferred leader. A
-    /// group with a live leader refuses. Call it when the cluster's other nodes have started.
+    /// group that has a live leader keeps that leader. Call this after the cluster's other nodes
+    /// have started.
     pub async fn claim_leadership(&self) {
         self.engine.maintenance.claim_leadership(self).await;
     }
@@ -154,7 +156,8 @@ impl Node {
         self.storage.file_size(file)
     }
 
-    /// The Raft groups that sequence transactions, one for each region; none if tablets have leaders.
+    /// The Raft groups that sequence transactions, one for each region. Empty for an engine in
+    /// which each tablet is its own Raft group.
     #[must_use]
     pub fn sequencers(&self) -> Vec<TabletDescriptor> {
         self.engine.maintenance.groups().unwrap_or_default()

@@ -24,7 +24,8 @@ impl Node {
         ask_leader(self, tablet, Request::Scan { tablet, scan }, Effect::Repeatable).await
     }
 
-    /// Reads rows of one tablet by their keys; `None` for those that don't exist.
+    /// Reads rows of one tablet by key. Returns the read timestamp and one entry for each key,
+    /// which is `None` if the row does not exist.
     ///
     /// # Errors
     /// [`TxnError`].
@@ -37,8 +38,8 @@ impl Node {
         ask_leader(self, tablet, Request::Get { tablet, keys, at }, Effect::Repeatable).await
     }
 
-    /// A timestamp for a strong read: it includes every commit that was acknowledged before the
-    /// call.
+    /// A timestamp for a strong read. A read at this timestamp sees every commit that was
+    /// acknowledged before the call. Under plain 2PC, that holds only if the clocks agree.
     ///
     /// # Errors
     /// When the engine has to ask other nodes, and cannot reach them.
@@ -47,11 +48,12 @@ impl Node {
     }
 
     /// Fails unless this node leads the tablet, the tablet covers `range`, and no leadership
-    /// transfer is in progress.
+    /// transfer is in progress. With sequencers, tablets have no leaders and the check always
+    /// succeeds.
     ///
     /// # Errors
-    /// [`TxnError::NotLeader`], [`TxnError::NoSuchTablet`], [`TxnError::Moved`] or, without a majority,
-    /// [`TxnError::Unavailable`].
+    /// [`TxnError::NotLeader`], [`TxnError::NoSuchTablet`], [`TxnError::Moved`] or, without a
+    /// majority, [`TxnError::Unavailable`].
     pub async fn check_leads(&self, tablet: TabletId, range: &KeyRange) -> Result<()> {
         self.engine.reads.check_leads(self, tablet, range).await
     }
@@ -70,8 +72,9 @@ impl Node {
         self.engine.reads.open_read(self, tablet, at, range).await
     }
 
-    /// Fails if a read at `at` was planned under a schema version that the local replica knows to
-    /// be outdated by then. Call it after opening the view.
+    /// Checks the schema `version` of `table` that a read was planned with. Fails if the local
+    /// replica knows that the version is outdated at the read timestamp `at`. Call this after
+    /// opening the read's view.
     ///
     /// # Errors
     /// [`TxnError::SchemaChanged`].
@@ -84,7 +87,8 @@ impl Node {
         self.engine.reads.check_schema(self, tablet, (table, version), at)
     }
 
-    /// Locks ranges in a tablet that this node leads, and opens a view of their committed rows.
+    /// Locks ranges in a tablet that this node leads, and opens a view of their committed rows. An
+    /// engine without locks only opens the view, at the transaction's snapshot timestamp.
     ///
     /// # Errors
     /// [`TxnError::Locked`] if the wait for the locks times out.
@@ -109,9 +113,9 @@ impl Node {
         at: Timestamp,
         range: &KeyRange,
     ) -> Result<TabletRead> {
-        // With sequencers, a clock that was too fast may have left committed timestamps ahead of
-        // the present. So measure how far `at` is in the future from the later of the clock and the
-        // engine's current snapshot timestamp.
+        // Refuse a timestamp that is too far in the future. The present is taken to be
+        // `max(clock, executed)`, because with sequencers a clock that was too fast may have left
+        // committed timestamps ahead of the real time.
         let executed = self.engine.concurrency.snapshot().unwrap_or(Timestamp::MIN);
         if at.since(self.clock().now().latest.max(executed)) > SOON + self.uncertainty().margin() {
             return Err(TxnError::in_the_future());
@@ -119,8 +123,8 @@ impl Node {
         self.engine.reads.open_stale(self, tablet, at, range).await
     }
 
-    /// A view of `range` in a global table's tablet, from this node's replica. It relies on a read
-    /// lease, during which the tablet is not written, instead of locks.
+    /// Opens a view of `range` in a global table's tablet, from this node's replica. The read takes
+    /// no locks. It relies on a read lease: a period during which the tablet is not written.
     ///
     /// # Errors
     /// [`TxnError::TooFresh`] when the replica has no read lease that covers `at`.
@@ -139,8 +143,8 @@ impl Node {
         self.engine.reads.safe_time(self, tablet)
     }
 
-    /// Reads rows by key at a past timestamp, from the nearest replica whose safe time has reached
-    /// it. A missing row is `None`.
+    /// Reads rows by key at the past timestamp `at`, from the nearest replica whose safe time has
+    /// reached `at`. A missing row is `None`.
     ///
     /// # Errors
     /// [`TxnError`].
@@ -156,7 +160,7 @@ impl Node {
     }
 
     /// Scans a range of one tablet. A [`ReadAt::Exact`] scan goes to the nearest replica whose safe
-    /// time allows it, and any other to the leader.
+    /// time has reached the scan's timestamp. Any other scan goes to the leader.
     ///
     /// # Errors
     /// [`TxnError`].
@@ -181,8 +185,9 @@ impl Node {
         follower_reads::at_nearest(self, tablet, attempt).await
     }
 
-    /// Awaits a read from a [lease holder](Self::lease_holder). Returns `None` if it fails, and the
-    /// caller must then read from the leader. A holder that is slow to fail is avoided for a while.
+    /// Awaits a read from a [read lease holder](Self::lease_holder). Returns `None` if the read
+    /// fails, and the caller must then read from the leader. If the failure took long, the gateway
+    /// prefers other replicas for a while.
     pub async fn at_lease_holder<T>(
         &self,
         holder: NodeId,
@@ -210,7 +215,10 @@ impl Node {
     /// Calls `attempt` for a tablet's leader, searching for the leader for up to several election
     /// timeouts. It tries again after [`TxnError::NotLeader`], [`TxnError::TooFresh`],
     /// [`TxnError::Unavailable`], [`TxnError::Storage`] and [`TxnError::NoSuchTablet`], which all
-    /// mean that nothing was done.
+    /// mean that the request is safe to repeat.
+    ///
+    /// With sequencers, tablets have no leaders. `routing::at_copies` then tries the nodes that
+    /// store the tablet. It retries a different set of errors, which includes `TxnError::Unknown`.
     ///
     /// # Errors
     /// The attempt's last error.

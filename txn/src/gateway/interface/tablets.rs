@@ -50,9 +50,9 @@ impl Node {
     }
 
     /// Creates and opens the first tablet of a new root table (one that is not interleaved in
-    /// another). The table's id is derived from the tablet's by [`new_table`](crate::new_table).
-    /// The tablet is removed again unless a transaction locks its row in the tablet map
-    /// ([`directory_key`]) and commits it as live ([`directory_put`]).
+    /// another). [`new_table`](crate::new_table) derives the table's id from the tablet's id. The
+    /// calling transaction must lock the tablet's row in the tablet map ([`directory_key`]), and
+    /// commit that row as live ([`directory_put`]). Otherwise the tablet is removed again.
     ///
     /// # Errors
     /// [`TxnError::Refused`] when the nodes can't satisfy the placement.
@@ -82,7 +82,8 @@ impl Node {
         tablet_map::new_tablet(self, id, range, root_key, change)
     }
 
-    /// As [`Self::plan_tablet`], for a transaction of this age (see [`Self::new_tablet_id_for`]).
+    /// As [`Self::plan_tablet`], with the wound-wait priority of the calling transaction.
+    /// [`Self::new_tablet_id_for`] explains why the priority is needed.
     ///
     /// # Errors
     /// [`TxnError::Refused`] when the nodes can't satisfy the placement.
@@ -95,7 +96,8 @@ impl Node {
         tablet_map::plan_tablet(self, waiter, root_key, change).await
     }
 
-    /// Opens the replicas of a new tablet in the tablet map, and waits until it has a leader.
+    /// Opens the replicas of a new tablet that the tablet map already lists, and waits until the
+    /// tablet has a leader.
     ///
     /// # Errors
     /// If no majority could be opened in time. The nodes will still find the tablet in the map, and
@@ -104,9 +106,9 @@ impl Node {
         self.engine.layout.ensure_tablet(self, descriptor).await
     }
 
-    /// Splits a tablet before `key`, and returns the tablet that begins there once it has a leader.
-    /// The boundary is marked as manual, even if it existed before, so only [`Node::merge`] removes
-    /// it.
+    /// Splits a tablet before `key`, waits until the tablet that begins at `key` has a leader, and
+    /// returns that tablet. The boundary is marked as a manual split, even if it existed before.
+    /// Automatic merges keep such a boundary; only [`Node::merge`] removes it.
     ///
     /// # Errors
     /// [`TxnError::Refused`] if the split would separate a root row from its interleaved rows.
@@ -125,8 +127,9 @@ impl Node {
         self.engine.layout.transfer_leader(self, descriptor, node).await
     }
 
-    /// Moves a tablet's replica to another node, and waits until the move is complete. With
-    /// sequencers, the tablet moves into that node's partition in all regions, and gets a new id.
+    /// Moves a tablet's replica to node `to`, and waits until the move is complete. With
+    /// sequencers, the replicas in all regions move to the partition that `to` belongs to, and the
+    /// tablet gets a new id.
     ///
     /// # Errors
     /// [`TxnError::Refused`] if `from` has no replica, `to` already has one, or the placement
@@ -145,7 +148,8 @@ impl Node {
     }
 
     /// Splits at both ends of a range, and changes the placement of the tablets in between. Returns
-    /// when those tablets have recorded the new placement; their replicas move afterwards.
+    /// the ids of those tablets once they have recorded the new placement; their replicas move
+    /// afterwards. An engine with sequencers splits, but ignores the placement.
     ///
     /// # Errors
     /// [`TxnError::Refused`] if the nodes cannot satisfy the placement. Nothing is changed then.

@@ -28,7 +28,8 @@ impl Node {
     /// Commits a write as a transaction of its own, and returns its timestamp.
     ///
     /// # Errors
-    /// After [`crate::TxnError::Unknown`] the write may have committed. After any other error it has not.
+    /// After [`crate::TxnError::Unknown`] the write may have committed. After any other error it
+    /// has not.
     pub async fn write(&self, request: WriteRequest) -> Result<Timestamp> {
         self.engine.commits.write(self, request, None).await
     }
@@ -39,9 +40,9 @@ impl Node {
         self.engine.catalog.catalog_version_at(at)
     }
 
-    /// The catalog version that a statement may be planned with, if this node knows it without
-    /// asking another. With `privileges`, the version includes every acknowledged revocation of
-    /// privileges.
+    /// The catalog version that a statement may be planned with, or `None` if this node would have
+    /// to ask another node. If `privileges` is true, the version includes every acknowledged
+    /// revocation of privileges.
     #[must_use]
     pub fn recent_catalog_version(&self, privileges: bool) -> Option<CatalogVersion> {
         self.engine.catalog.recent_catalog_version(self, privileges)
@@ -55,7 +56,9 @@ impl Node {
         self.engine.catalog.catalog_version(self, since).await
     }
 
-    /// Call this at least once a second to keep [`Self::recent_catalog_version`] available.
+    /// Renews this node's catalog lease (its permission to use the cached catalog), if the engine
+    /// has such leases, and returns the catalog version. Call this at least once a second to keep
+    /// [`Self::recent_catalog_version`] available.
     ///
     /// # Errors
     /// When the system tablet is unavailable.
@@ -63,9 +66,9 @@ impl Node {
         self.engine.catalog.renew_catalog_version(self).await
     }
 
-    /// Waits until the catalog leases of unreachable gateways, which let them use their cached
-    /// catalogs, have expired. A schema change calls this before it locks tables, so that it does
-    /// not block other transactions during that wait.
+    /// Waits until the catalog leases of unreachable gateways have expired, and returns the catalog
+    /// version. A catalog lease lets a gateway use its cached catalog. A schema change calls this
+    /// before locking tables, so that its locks do not block other transactions during the wait.
     ///
     /// # Errors
     /// When the system tablet is unavailable.

@@ -8,13 +8,14 @@ use super::Transaction;
 use crate::api::{CatalogAccess, CatalogCheck, CatalogDependency, CatalogVersion, Result};
 
 impl Transaction {
-    /// Makes the transaction commit above a timestamp.
+    /// Requires the transaction's commit timestamp to be above `at`.
     pub fn commit_after(&self, at: Timestamp) {
         let mut state = self.state();
         state.after = state.after.max(at);
     }
 
-    /// Makes the transaction commit only under `version`, or under a later one that `check` accepts.
+    /// Lets the transaction commit only if the catalog is still at `version`, or is at a later
+    /// version that `check` accepts.
     pub fn depend_on_catalog(
         &self,
         version: CatalogVersion,
@@ -33,7 +34,7 @@ impl Transaction {
     }
 
     /// Revalidates the transaction's catalog lookups against `version` or a later one. Returns the
-    /// version that it now depends on.
+    /// catalog version that the transaction now depends on.
     pub(crate) async fn accept_catalog(&self, version: CatalogVersion) -> Result<CatalogVersion> {
         let Some(dependency) = self.state().catalog.clone() else { return Ok(version) };
         if dependency.version >= version {

@@ -34,7 +34,7 @@ impl Transaction {
         self.state().report
     }
 
-    /// The path that the commit took.
+    /// How the transaction committed, for example with one log entry or with two-phase commit.
     #[must_use]
     pub fn commit_path(&self) -> CommitPath {
         self.state().path

@@ -1,5 +1,5 @@
 //! Reads of global tables under read leases. A read lease is a period in which a tablet is not
-//! written, so these reads take no locks. The engine checks at the commit that they are still
+//! written, so these reads take no locks. At the commit, the engine checks that the reads are still
 //! valid.
 
 use meridian_storage::{KeyRange, TabletId};
@@ -8,8 +8,9 @@ use meridian_truetime::Timestamp;
 use super::Transaction;
 use crate::api::{Leased, READ_LEASE, ReadAt, Result};
 
-/// After this many leased ranges, a transaction locks its further reads. That bounds the size of
-/// the request that locks the leased ranges if a lease expires.
+/// Once a transaction has read this many ranges under read leases, its further reads take locks. If
+/// a read lease expires, the transaction must lock the ranges that it read under the lease, and
+/// this limit bounds the size of that lock request.
 const MAX_RANGES: usize = 4_096;
 
 impl Transaction {
@@ -19,17 +20,17 @@ impl Transaction {
     pub fn lease_read(&self) -> Option<ReadAt> {
         let (state, now) = (self.state(), self.node.clock().now().latest);
         let age = self.age();
-        // A retry of a long transaction could outlast its leases again, so make it lock instead.
-        // Wound-wait then lets it finish.
+        // A retry of a long transaction could outlast its read leases again, and so starve. Make
+        // the retry take locks instead, because wound-wait lets the oldest transaction finish.
         let may_starve = age.first != self.id() && now.since(age.began) > READ_LEASE;
         let ranges: usize = state.leased.values().map(|leased| leased.ranges.len()).sum();
         (!may_starve && ranges < MAX_RANGES)
             .then_some(ReadAt::Strong { min: state.after, began: now })
     }
 
-    /// Call this after each read. If the read may have seen a commit from after the end of one of
-    /// the transaction's read leases, this locks the leased ranges and checks that they are
-    /// unchanged.
+    /// Call this after each read. The read may have seen a commit that is later than the expiry of
+    /// one of the transaction's read leases. In that case, this method locks the ranges that were
+    /// read under read leases, and checks that they are unchanged.
     ///
     /// # Errors
     /// [`crate::TxnError::Conflict`] if they have changed.
@@ -41,8 +42,8 @@ impl Transaction {
         if has_passed { self.check_locks().await } else { Ok(()) }
     }
 
-    /// Records that the transaction has read ranges that a lease keeps unchanged from `at` to
-    /// `until`.
+    /// Records that the transaction has read `ranges` at timestamp `at`, under a read lease that
+    /// keeps them unchanged up to timestamp `until`.
     pub fn read_under_lease(
         &self,
         tablet: TabletId,

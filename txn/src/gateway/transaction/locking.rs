@@ -57,9 +57,9 @@ impl Locking {
 }
 
 impl Transaction {
-    /// Starts a lock request, and adds the tablet to those that get the transaction's heartbeats
-    /// and, at its end, the request to release its locks. Pass the response to
-    /// [`Transaction::granted`].
+    /// Starts a lock request. If the engine uses locks, this also enlists the tablet: the gateway
+    /// sends the tablet heartbeats for the transaction, and releases the locks there when the
+    /// transaction ends. Pass the tablet's response to [`Transaction::granted`].
     ///
     /// # Errors
     /// [`TxnError::Conflict`] if the transaction has ended.
@@ -86,7 +86,8 @@ impl Transaction {
         Locking { env, meta: self.meta, mode, tablet, held, began, until, snapshot }
     }
 
-    /// Records that a tablet has granted a lock request, and served the read at `at`.
+    /// Records that a tablet has granted a lock request, and served the read at timestamp `at`.
+    /// `hold` is the grant's lock epoch (fencing token).
     ///
     /// # Errors
     /// [`TxnError::Conflict`] if the transaction has lost its earlier locks in that tablet.
@@ -101,10 +102,12 @@ impl Transaction {
         self.held.on_grant(locking.tablet, hold)
     }
 
-    /// Checks that everything read so far is still current. Call it before reporting a result that
-    /// depends on several tablets, such as a constraint violation. With locking, it asks each
-    /// tablet whether the locks are intact, unless there is only one tablet, whose locks every read
-    /// already checks. Without locking, it validates the read set.
+    /// Checks that everything read so far is still current. Call this before reporting a result
+    /// that depends on several tablets, such as a constraint violation.
+    ///
+    /// An engine with locks asks each tablet whether the transaction still holds its locks. The
+    /// engine skips that request if all locks are in one tablet, because every read there already
+    /// checks them. An engine without locks validates the read set.
     ///
     /// # Errors
     /// [`TxnError::Conflict`] if a read is no longer valid. Retry the transaction.

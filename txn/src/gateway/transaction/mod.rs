@@ -1,17 +1,18 @@
 //! Read-write transactions at their gateway. Reads take locks where the engine has them, and writes
 //! are buffered until the commit (Corbett et al., *Spanner*, OSDI 2012, section 4.2.1).
 //!
-//! While a transaction runs, its gateway sends heartbeats to the tablets in which it has locks.
-//! Without them, the tablets release the locks.
+//! While a transaction runs, its gateway sends heartbeats to the tablets in which the transaction
+//! has locks. If the heartbeats stop, the tablets release the locks.
 //!
 //! A scan locks the whole range that it asks for. A transaction that has not yet voted in two-phase
 //! commit loses its locks if the leader changes, or if a split or merge moves a locked key to
 //! another tablet. It then fails with [`TxnError::Conflict`].
 //!
-//! After the vote, a new leader normally restores only the write locks. The reads stay valid
-//! because the commit timestamp must lie within the old leader's lease, and later leaders write
-//! only above that lease. A large transaction also logs its read locks if they fit, and then a new
-//! leader restores all its locks.
+//! If the leader changes after the vote, the new leader normally restores only the write locks. The
+//! reads stay valid: the commit timestamp must lie within the old leader's leader lease, and later
+//! leaders write only at timestamps after the end of that lease. A large transaction also writes
+//! its read locks to the Raft log, unless they are too large. A new leader then restores the read
+//! locks too.
 
 mod catalog;
 mod commit;
@@ -37,8 +38,9 @@ use crate::api::{
 };
 use crate::sync::lock;
 
-/// A write buffer is spilled to disk at this multiple of `Node::chunk_bytes`, the size of the
-/// chunks in which a large commit sends its writes. That is 16 MiB by default.
+/// A write buffer is spilled to disk when it reaches `SPILL_CHUNKS * Node::chunk_bytes` bytes,
+/// which is 16 MiB by default. `chunk_bytes` is the size of the chunks in which a large commit
+/// sends its writes.
 const SPILL_CHUNKS: usize = 64;
 
 /// A read-write transaction. Dropping it rolls it back.
@@ -98,8 +100,9 @@ impl Transaction {
         Ok(())
     }
 
-    /// Forgets the schema version of a table. The transaction must have used nothing that was
-    /// planned under it.
+    /// Forgets the recorded schema version of a table, so that the commit does not check it. The
+    /// transaction must not have used any result of a statement that was planned under that
+    /// version.
     pub fn not_planned(&self, table: u64) {
         self.state().schema.remove(&table);
     }
@@ -110,8 +113,9 @@ impl Transaction {
         self.state().planned.len()
     }
 
-    /// Forgets the schema versions of all but the first `count` tables, because the statement that
-    /// recorded them has had no effect and is planned again.
+    /// Forgets the schema versions of all but the first `count` recorded tables. Call this before
+    /// replanning a statement that has had no effect. `count` is the value of `planned_tables` from
+    /// before the statement.
     pub fn forget_plans_after(&self, count: usize) {
         let State { schema, planned, .. } = &mut *self.state();
         for table in planned.drain(count.min(planned.len())..) {
@@ -127,9 +131,9 @@ impl Transaction {
         state.read.raised.insert(table, version);
     }
 
-    /// Records that the commit gives a table a new schema version, and makes the tablets in `range`
-    /// refuse older versions from then on. `u64::MAX` drops the table. The caller must have locked
-    /// the whole range ([`Transaction::lock`]).
+    /// Records that the commit gives a table a new schema version. After the commit, the tablets in
+    /// `range` refuse requests that were planned under older versions. A `version` of `u64::MAX`
+    /// drops the table. The caller must have locked the whole range ([`Transaction::lock`]).
     pub fn fences(&self, table: u64, version: u64, range: KeyRange) {
         let mut state = self.state();
         state.schema.remove(&table);
