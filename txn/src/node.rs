@@ -28,20 +28,20 @@ const BEFORE_ADMISSION: &[&str] = &[clock_monitor::SERVICE, operation::SERVICE, 
 /// The configuration and resources of a node.
 #[derive(Debug)]
 pub struct NodeOptions {
-    /// Its identity.
+    /// The node's id.
     pub id: NodeId,
     /// All nodes of the cluster including this one, in the same order on every node. The system
     /// tablet starts on the first of them. A replicated [`Membership`] overrides this list.
     pub members: Vec<Member>,
     /// Timers, tasks and randomness.
     pub env: Env,
-    /// Its clock.
+    /// The node's TrueTime clock.
     pub clock: Arc<dyn TrueTime>,
-    /// Its disk.
+    /// The node's Raft logs and data.
     pub storage: Storage,
     /// The transport to other nodes.
     pub transport: Arc<dyn Transport>,
-    /// The registry for its network services.
+    /// The registry for the node's network services.
     pub registry: Registry,
     /// Raft's timeouts.
     pub timing: Timing,
@@ -66,8 +66,9 @@ pub struct NodeOptions {
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct MembershipOptions {
-    /// A membership from [`join`](crate::join) or [`discover`](crate::discover). The node uses this
-    /// or its stored copy, whichever is newer, and [`NodeOptions::members`] only if it has neither.
+    /// A membership from [`join`](crate::join) or [`discover`](crate::discover). The node uses the
+    /// newer of this membership and the one on its disk. If it has neither, it uses
+    /// [`NodeOptions::members`].
     pub known: Option<Membership>,
     /// How to reach the nodes of [`NodeOptions::members`].
     pub contacts: BTreeMap<NodeId, Contact>,
@@ -104,7 +105,7 @@ impl Node {
         Self::start_with(options, MembershipOptions { sequencers, ..Default::default() }).await
     }
 
-    /// Starts a node of a cluster whose nodes may have changed.
+    /// As `Node::start`, for a cluster whose members may have changed since it was created.
     ///
     /// # Errors
     /// As for [`Node::start`], and [`TxnError::Refused`] if the node was removed.
@@ -112,7 +113,8 @@ impl Node {
         Self::start_boxed(options, cluster).await
     }
 
-    /// Boxed, so that the crates that start a node do not compile all of this again.
+    /// Boxes the future of `start_engine`, so that each crate that starts a node does not compile
+    /// the startup code again.
     fn start_boxed(
         options: NodeOptions,
         cluster: MembershipOptions,

@@ -3,8 +3,8 @@
 //! All of a node's replicas share two files, so the whole node is rebuilt:
 //!
 //! 1. A read meets a damaged page and fails. The node keeps serving what it can still read.
-//! 2. It asks the other nodes what they hold. Each first reads all its own data, so that two damaged
-//!    copies never vouch for each other.
+//! 2. The node asks its peers which replicas they hold. Each peer first reads all its own data, so
+//!    that two damaged copies never vouch for each other.
 //! 3. Once every replica has an intact copy elsewhere that is at least as recent, the node reports
 //!    a [`Failure`] and is stopped.
 //! 4. Before its next start, [`rebuild`] checks for those copies again. It replaces the files by
@@ -48,14 +48,15 @@ const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
 /// For how long a node counts as intact after it has read all its data.
 const VERIFIED: Duration = Duration::from_mins(1);
 
-/// A verification yields after this many rows, or this many bytes of the log.
+/// `Node::verify_storage` yields to other tasks after reading this many rows.
 const ROWS_AT_ONCE: usize = 1_024;
+/// `Node::verify_storage` yields to other tasks after reading this many bytes of a Raft log.
 const BYTES_AT_ONCE: usize = 1 << 20;
 
 /// Why a node was not rebuilt.
 #[derive(Debug, thiserror::Error)]
 pub enum RebuildError {
-    /// The node's log is lost, so it has to hear from every other node.
+    /// The given peer does not answer. A node whose Raft log is lost needs answers from all peers.
     #[error("its Raft log is lost and node {} does not answer", .0.get())]
     Unreachable(NodeId),
     /// Discarding the files could lose data.
@@ -83,15 +84,15 @@ struct Report {
     /// Whether the peer can supply the damaged node's rows. If the engine partitions the rows among
     /// the nodes, both nodes must have the same partition.
     has_rows: bool,
-    /// The groups in which the damaged node should have a replica. Set only if its log is lost and
-    /// the tablet map could be read.
+    /// The groups in which the damaged node should have a replica. Set only if the damaged node's
+    /// log is lost and the peer could read the tablet map.
     assigned: Option<BTreeSet<TabletId>>,
-    /// Those of the asking node's groups that were dropped or merged away.
+    /// The groups in the request whose tablets were dropped or merged away.
     gone: BTreeSet<TabletId>,
     /// The latest point in the history of the damaged node's data folder that the peer has seen. If
     /// the folder's own history lacks that point, the folder is outdated.
     mark: Option<Mark>,
-    /// Whether a node with the asking node's id is running. Checked only if the asking node's log
+    /// Whether a node with the damaged node's id is running. Checked only if the damaged node's log
     /// is lost.
     is_running: bool,
     /// The current membership, which a rebuilt node needs to find groups that have moved.
@@ -194,7 +195,7 @@ async fn survey(
 }
 
 /// Checks that discarding the files loses no data, and returns the Raft state that the node must
-/// keep. `own` is `None` if its log is lost, and `reports` must then include every other node.
+/// keep. `own` is `None` if the node's log is lost. `reports` must then include every other node.
 fn check_copies(own: Option<RaftSummary>, reports: &[Report]) -> Result<RaftSummary, RebuildError> {
     let mut of_others = RaftSummary::default();
     reports.iter().for_each(|report| of_others.include(&report.raft));
@@ -350,7 +351,8 @@ fn votes_in(node: &Node, group: TabletId) -> bool {
     descriptor.is_some_and(|descriptor| descriptor.voters.contains(&node.id()))
 }
 
-/// The groups of which another node should have a replica now.
+/// The Raft groups that should have a replica on node `other`. `None` if the current tablet map
+/// cannot be read in time.
 async fn assigned(node: &Node, other: NodeId) -> Option<BTreeSet<TabletId>> {
     let all = match node.engine.maintenance.groups() {
         Some(groups) => groups,

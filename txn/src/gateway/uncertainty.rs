@@ -21,7 +21,7 @@ const SERVICE: &str = "uncertainty";
 /// How often a node checks whether its uncertainty has changed.
 const CHECK: Duration = Duration::from_millis(250);
 
-/// How often it repeats the announcement, for nodes that have missed it or restarted.
+/// How often a node repeats its announcement, for peers that have missed it or have restarted.
 const REPEAT: Duration = Duration::from_secs(1);
 
 /// Starts sending and receiving announcements.

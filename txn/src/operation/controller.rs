@@ -24,16 +24,17 @@ use crate::tablets::balance::{Availability, Freedom, Group, Site, plan};
 use crate::tablets::map::{directory_delete, table_of};
 use crate::tablets::membership::{Membership, NodeRecord, NodeState};
 
-/// The intervals between rounds when the cluster is idle, and while replicas are moving.
+/// The interval between rounds while the cluster is idle.
 const INTERVAL: Duration = Duration::from_secs(2);
+/// The interval between rounds during moves or a decommissioning, and after a failed round.
 const BUSY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Balancing waits until all nodes have responded for this long, so that restarts do not trigger
-/// it.
+/// Balancing starts only when every member that is not away has been responding for this long, so
+/// that restarts do not trigger moves.
 const STEADY: Duration = Duration::from_secs(10);
 
-/// Runs for as long as the node does, and acts while the node leads the system tablet, or the first
-/// sequencer if there are sequencers.
+/// Runs on every node until the node stops. Only the leader of the system tablet performs rounds.
+/// In an engine with sequencers, the leader of the first sequencer does so instead.
 pub(super) async fn run(node: Weak<Node>) {
     let mut controller = Controller::default();
     loop {
@@ -57,7 +58,7 @@ pub(super) async fn run(node: Weak<Node>) {
 /// What the probes have shown of a node.
 #[derive(Clone, Copy, Debug)]
 struct Observation {
-    /// The version of its membership, if it has answered the last probe.
+    /// The version of the node's copy of the membership. `None` if the last probe got no answer.
     version: Option<u64>,
     /// When the node last changed between responding and not responding.
     since: Moment,
@@ -73,7 +74,7 @@ struct Controller {
 type Reports = BTreeMap<NodeId, Report>;
 
 impl Controller {
-    /// Returns whether there is work in progress.
+    /// Performs one round. Returns whether a move or a decommissioning is in progress.
     async fn round(&mut self, node: &Node) -> Result<bool> {
         if node.membership().version == 0 {
             membership::change(node, |_| Ok(())).await?;
@@ -179,7 +180,7 @@ impl Controller {
             })
             .await?;
             if !node.membership().is_removed(*id) {
-                // It was recommissioned meanwhile.
+                // The node's decommissioning was canceled in the meantime.
                 continue;
             }
             tracing::warn!("node {} was removed from the cluster", id.get());
@@ -194,10 +195,13 @@ impl Controller {
     }
 }
 
-/// Removes each tablet that has no majority without the lost nodes, if its table is *abandoned*:
-/// dropped while one of its tablets was unavailable. Removing a tablet aborts any transaction that
-/// it was coordinating. It is therefore done only if no such transaction remains, or if the
-/// operator has forcibly removed the lost nodes.
+/// Removes the tablets of *abandoned* tables that have lost their Raft majority. A table is
+/// abandoned if it was dropped while one of its tablets was unavailable. A voter counts as lost if
+/// its node does not respond and is removed or being decommissioned.
+///
+/// Removing a tablet aborts any transaction that the tablet was coordinating. A tablet is therefore
+/// removed only if no such transaction remains, or if the operator has forcibly removed the lost
+/// nodes.
 async fn remove_abandoned(node: &Node, reports: &Reports) -> Result<()> {
     let (map, membership) = (&node.tablet_map, node.membership());
     for tablet in map.all().iter() {
@@ -219,7 +223,9 @@ async fn remove_abandoned(node: &Node, reports: &Reports) -> Result<()> {
     Ok(())
 }
 
-/// Whether no transaction from before a timestamp holds locks in a table that still exists.
+/// Whether no transaction that began at or before `before` holds locks in a table that still
+/// exists. Returns false if a tablet of such a table has no leader in `reports`, because that
+/// tablet's locks are unknown.
 async fn have_ended(node: &Node, reports: &Reports, before: Timestamp) -> Result<bool> {
     let led: BTreeSet<TabletId> =
         reports.values().flat_map(|it| &it.groups).map(|it| it.descriptor.id).collect();
@@ -253,7 +259,8 @@ fn site(node: &NodeRecord, reports: &Reports) -> Site {
     Site { region: node.region.clone(), availability }
 }
 
-/// The reported groups. If two nodes claim to lead one, the later generation counts.
+/// The Raft groups in `reports`. If two nodes claim to lead a group, the report with the higher
+/// descriptor generation is used.
 fn groups(membership: &Membership, reports: &Reports) -> Vec<Group> {
     let mut all: Vec<&Group> = reports.values().flat_map(|report| &report.groups).collect();
     all.sort_by_key(|group| group.descriptor.generation);
@@ -268,7 +275,8 @@ fn groups(membership: &Membership, reports: &Reports) -> Vec<Group> {
     newest.into_values().map(with_pin).collect()
 }
 
-/// Whether no group has a replica on a node. For a group without a leader, the tablet map decides.
+/// Whether no Raft group has a replica on node `id`. For a group that no leader has reported, this
+/// uses the locally known descriptor.
 fn is_empty(node: &Node, id: NodeId, reported: &[Group]) -> bool {
     let led: BTreeSet<TabletId> = reported.iter().map(|group| group.descriptor.id).collect();
     let mut unled =
@@ -277,8 +285,9 @@ fn is_empty(node: &Node, id: NodeId, reported: &[Group]) -> bool {
         && !unled.any(|group| group.replicas().any(|replica| replica == id))
 }
 
-/// Whether a decommissioning node can be removed: all running nodes have the current membership,
-/// and the remaining nodes of its partition have all rows.
+/// Whether a decommissioning node can be removed. All responding nodes must have the current
+/// membership. At least one active node of the leaving node's partition must respond, and each one
+/// that responds must have all of the partition's rows.
 fn is_dispensable(leaving: &NodeRecord, membership: &Membership, reports: &Reports) -> bool {
     let heirs = membership
         .members()

@@ -16,7 +16,8 @@ use crate::tablets::map::SYSTEM_TABLET;
 use crate::tablets::membership::{Membership, NodeRecord, NodeState};
 use crate::tablets::placement::{Current, allocate};
 
-/// How long a caller waits before it is told that the node is not removed yet.
+/// How long `decommission` waits for the node's removal before it returns an error. The
+/// decommissioning continues after that error.
 const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The interval between two reads of the membership.
@@ -35,7 +36,7 @@ pub(super) async fn decommission(node: &Node, target: NodeId) -> Result<bool> {
     let silent = &join::silent_peers(node).await;
     if node.membership().version == 0 {
         // The membership is not stored in the system tablet yet. Try the change on a local copy
-        // first, so that a refused request does not cause it to be stored.
+        // first, so that a refused request does not store the membership as a side effect.
         begin(node, &mut Membership::clone(&node.membership()), target, silent)?;
     }
     membership::change(node, |membership| begin(node, membership, target, silent)).await?;
@@ -97,7 +98,8 @@ fn begin(
     })
 }
 
-/// Checks that the active nodes that answer can hold everything that the leaving one does.
+/// Checks that the remaining active nodes, excluding the `silent` ones, can take over all replicas
+/// and rows of the `leaving` node.
 fn check_remaining(
     node: &Node,
     membership: &Membership,

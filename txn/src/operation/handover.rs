@@ -34,8 +34,8 @@ pub(super) async fn hand_over(node: &Node) {
     node.env().sleep(node.timing().heartbeat).await;
 }
 
-/// Announces that this node is stopping or has started. Returns the peers that can take over
-/// leaderships.
+/// Notifies the peers that this node is stopping (`Some`) or has started (`None`). Returns the
+/// peers that can take over as Raft leaders: those that answered and are not stopping themselves.
 pub(super) async fn announce(node: &Node, departure: Option<Departure>) -> Vec<NodeId> {
     let request = &Request::Announce(departure);
     let notified = node.roster.peers().into_iter().map(|peer| async move {

@@ -23,16 +23,17 @@ use crate::gateway::membership::{self, is_managed};
 use crate::gateway::{Node, requests};
 use crate::tablets::membership::{Contact, EngineSettings, Membership, NodeRecord};
 
-/// The timeouts for reading a peer's membership, and for being added to it.
+/// The timeout for reading a peer's copy of the membership.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout for a request to be added to the membership.
 const ADMISSION: Duration = Duration::from_secs(20);
 
 /// How often a node checks its own membership record. This must exceed the interval between the
 /// controller's probes.
 const INTERVAL: Duration = Duration::from_secs(4);
 
-/// Asks the member `seed` to add the node that owns `transport`, and returns the membership to start
-/// that node with. Repeating it changes nothing.
+/// Asks the member `seed` to add the node that owns `transport` to the cluster. Returns the
+/// membership with which to start the new node. The call is idempotent.
 ///
 /// # Errors
 /// [`TxnError::Refused`] if the node's id was removed or belongs to another node, or if the
@@ -48,7 +49,8 @@ pub async fn join(
     call(transport, seed, &Request::Admit(applicant), ADMISSION).await
 }
 
-/// The newest membership that any of these nodes has, with the node that has it.
+/// Asks `peers` for their copies of the membership. Returns the newest copy and the peer that sent
+/// it, or `None` if no peer answers.
 pub async fn discover(transport: &dyn Transport, peers: &[NodeId]) -> Option<(NodeId, Membership)> {
     let asked = peers.iter().map(|peer| async move {
         Some((
@@ -59,9 +61,9 @@ pub async fn discover(transport: &dyn Transport, peers: &[NodeId]) -> Option<(No
     join_all(asked).await.into_iter().flatten().max_by_key(|(_, membership)| membership.version)
 }
 
-/// Keeps this node's copy of the membership and its own record current. If the controller has not
-/// probed it, the node asks its peers for their membership: the node may have been removed, or the
-/// system tablet may have moved.
+/// Keeps this node's copy of the membership and its own record current. If no probe has arrived
+/// from the controller since the last check, the node asks its peers for their membership: the node
+/// may have been removed, or the system tablet may have moved.
 pub(super) async fn stay_listed(node: Weak<Node>, was_probed: Arc<AtomicBool>) {
     let mut has_announced = false;
     loop {
@@ -126,8 +128,8 @@ pub(super) async fn silent_peers(node: &Node) -> BTreeSet<NodeId> {
     join_all(asked).await.into_iter().flatten().collect()
 }
 
-/// Gets this node into the membership with its current addresses. A member has to write the change,
-/// because with sequencers a node outside the membership cannot commit.
+/// Ensures that the membership lists this node with its current addresses. The node asks a member
+/// to write the change, because in an engine with sequencers only members can commit.
 async fn enroll(node: &Node) -> Result<()> {
     let (membership, own) = (node.membership(), node.roster.own());
     let is_current = membership.node(own.id).is_some_and(|it| it.contact == own.contact);

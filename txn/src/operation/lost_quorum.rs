@@ -19,8 +19,8 @@ use crate::gateway::{Node, membership};
 use crate::tablets::map::SYSTEM_TABLET;
 use crate::tablets::membership::{Membership, NodeState};
 
-/// The Raft term in which a replica becomes the only voter is this far above the terms of the
-/// survivors, which may still be campaigning.
+/// A replica becomes the only voter in the Raft term `highest survivor term + TERM_GAP`. The gap is
+/// needed because the survivors may still be campaigning, which raises their terms.
 const TERM_GAP: u64 = 100;
 
 /// A Raft group that has no majority without the lost nodes.
@@ -53,8 +53,9 @@ fn plan_group(replicas: &[Survivor], is_lost: impl Fn(NodeId) -> bool) -> Option
     let best = replicas
         .iter()
         .max_by_key(|it| (it.log.last, it.log.voters.concat().contains(&it.node)))?;
-    // A rebuilt replica does not vote for a log that lacks entries it once acknowledged, so do not
-    // count it towards a majority if even the best log lacks them.
+    // A replica that was rebuilt after damage (`crate::rebuild`) remembers the last log position
+    // that it had acknowledged, `log.floor`, and votes for no candidate whose log is behind that
+    // position. If even the best log is behind, the replica cannot count towards a majority.
     let refuses = |node| replicas.iter().any(|it| it.node == node && it.log.floor > best.log.last);
     let has_majority = |voters: &Vec<NodeId>| {
         voters.iter().filter(|it| !is_lost(**it) && !refuses(**it)).count() * 2 > voters.len()
@@ -178,7 +179,7 @@ async fn check_lost(node: &Node, lost: &[NodeId]) -> Result<()> {
     }
 }
 
-/// This node's replicas.
+/// Describes each of this node's replicas and its log, for the node that plans the recovery.
 pub(super) async fn surviving_logs(node: &Node) -> Result<Vec<Survivor>> {
     let tablets: BTreeMap<_, _> =
         node.replicas()?.into_iter().map(|it| (it.descriptor.id, it)).collect();

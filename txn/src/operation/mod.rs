@@ -1,13 +1,14 @@
 //! Changes of the set of nodes: joining, decommissioning, replacing lost nodes, balancing, and
 //! stopping without failing transactions.
 //!
-//! The [membership](crate::tablets::membership) says which nodes there are. The node that leads the
-//! system tablet, or the first sequencer, runs the [`controller`]. The controller asks all nodes
-//! for the Raft groups they lead, [plans](crate::tablets::balance) moves, and has the engine carry
-//! them out. It keeps no state of its own that matters, so any node can take over at any time.
+//! The [membership](crate::tablets::membership) lists the nodes. The leader of the system tablet
+//! runs the [`controller`]; in an engine with sequencers, the leader of the first sequencer does.
+//! The controller asks all nodes for the Raft groups they lead, [plans](crate::tablets::balance)
+//! moves, and has the engine carry them out. The controller can rebuild its state by probing the
+//! nodes, so any node can take over at any time.
 //!
-//! None of this sends a message in a cluster that has the default [`crate::Policy`] and
-//! whose nodes have never changed.
+//! The background tasks send no messages if the cluster has the default [`crate::Policy`], its
+//! nodes have no contact addresses, and no membership has been stored (see `is_managed`).
 
 mod controller;
 mod decommission;
@@ -38,8 +39,8 @@ pub(crate) fn start(node: &Arc<Node>) {
 }
 
 impl Node {
-    /// Moves all replicas off a node, whether it runs or not, and then removes it from the cluster.
-    /// Returns false if it was removed before.
+    /// Moves all replicas off `node`, which need not be running, and then removes that node from
+    /// the cluster. Returns false if the node had already been removed.
     ///
     /// # Errors
     /// [`crate::TxnError::Refused`] if there is no such node, or the nodes that answer could not
@@ -65,7 +66,8 @@ impl Node {
         handover::hand_over(self).await;
     }
 
-    /// The groups that [`Node::recover_quorum`] would change or leave without a copy. Changes nothing.
+    /// A dry run of [`Node::recover_quorum`]. Returns the Raft groups that the recovery would
+    /// reduce to one voter, and those that have no replica left.
     ///
     /// # Errors
     /// [`crate::TxnError::Refused`] if a node in `lost` responds, another node does not, or no copy of the
@@ -74,8 +76,8 @@ impl Node {
         lost_quorum::plan_recovery(self, lost).await
     }
 
-    /// Removes nodes that will never return, even if some Raft groups lose committed writes as a
-    /// result. Returns those groups.
+    /// Removes nodes that will never return. Returns the Raft groups that had no majority without
+    /// those nodes. Such groups may lose committed writes.
     ///
     /// # Errors
     /// As for [`Node::plan_recovery`]. After any other error, call it again.
@@ -83,8 +85,8 @@ impl Node {
         lost_quorum::recover_quorum(self, lost).await
     }
 
-    /// Waits until the node serves requests, and each of its voting replicas has applied what its
-    /// leader had applied when this was called. The caller must limit the wait.
+    /// Waits until the node serves requests, and each of its voting replicas has reached the index
+    /// that the group's leader had applied at the start of the call. The caller must set a timeout.
     ///
     /// # Errors
     /// When the system tablet, a sequencer or a leader is unavailable.

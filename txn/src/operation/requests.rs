@@ -29,28 +29,30 @@ pub(super) enum Request {
     /// The controller's probe, with the current membership if the receiver may lack it. Returns a
     /// [`Report`].
     Probe(Option<Membership>),
-    /// The sender is stopping (`Some`), or has started (`None`). Returns whether the receiver can
-    /// take leaderships.
+    /// The sender is stopping (`Some`), or has started (`None`). Returns true if the receiver is
+    /// not stopping itself, and can therefore take over as a Raft leader.
     Announce(Option<Departure>),
     /// Returns the applied index of each group that the receiver leads and the sender votes in.
     Applied,
     /// Returns the receiver's replicas, for [`lost_quorum`](super::lost_quorum).
     Logs,
-    /// Refuse all further messages from these lost nodes.
+    /// The receiver refuses all further messages from these lost nodes.
     Exclude(Vec<NodeId>),
-    /// The receiver becomes the only voter of a group.
+    /// The receiver makes itself the only voter of `group`, which has lost its majority. This
+    /// bypasses Raft's membership change protocol; see `lost_quorum`.
     Force { group: TabletId, term: u64, learners: Vec<NodeId> },
 }
 
 /// What a node tells the controller.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Report {
-    /// The version of its membership.
+    /// The version of the node's copy of the membership.
     pub(super) version: u64,
-    /// The groups that it leads.
+    /// The Raft groups that the node leads.
     pub(super) groups: Vec<Group>,
     pub(super) is_stopping: bool,
-    /// Whether its copy of the rows is complete. Checked only while a node is being decommissioned.
+    /// Whether the node's copy of the rows is complete. Always false unless some member of the
+    /// cluster is being decommissioned.
     pub(super) has_caught_up: bool,
 }
 
@@ -69,8 +71,8 @@ pub(super) async fn call<T: DeserializeOwned>(
 pub(super) struct Applicant {
     pub(super) region: String,
     pub(super) contact: Contact,
-    /// The partition of the rows that it stores, if the node is already running. Otherwise the
-    /// receiver chooses one.
+    /// The partition whose rows the applicant stores, if the applicant is already running. With
+    /// `None`, the receiver chooses a partition.
     pub(super) partition: Option<usize>,
     pub(super) engine: EngineSettings,
 }

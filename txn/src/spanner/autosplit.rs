@@ -42,7 +42,7 @@ const SLICE: u64 = 1 << 20;
 /// The timeout for logging a split, or for starting a merge.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The measurements of one tablet. They are reset when its leader or range changes.
+/// The measurements of one tablet. They are reset when the tablet's Raft term or range changes.
 #[derive(Debug)]
 struct Watched {
     term: u64,
@@ -249,7 +249,8 @@ async fn split(node: &Arc<Node>, tablet: &Tablet, key: Vec<u8>) -> Result<()> {
     done.map_err(unknown)?.map(drop)
 }
 
-/// Starts a merge with the right neighbour, if it too is small and has little load.
+/// Starts a merge of `tablet` with its right neighbour, if the neighbour is also small and has
+/// little load.
 async fn merge(
     node: &Arc<Node>,
     tablet: &Tablet,
@@ -282,8 +283,9 @@ async fn merge(
     ask_leader::<Timestamp>(node, right.id, freeze, Effect::Repeatable).await.map(drop)
 }
 
-/// Whether two neighbours may be merged: their boundary is not a manual split, and they were not
-/// manually placed on different nodes.
+/// Whether two neighbours may be merged. Their boundary must not be a manual split, and they must
+/// have the same placement. They must also have the same replica nodes and preferred leader, unless
+/// automatic balancing is free to move both tablets.
 fn belong_together(node: &Node, left: &TabletDescriptor, right: &TabletDescriptor) -> bool {
     let is_balanced = |tablet: &TabletDescriptor| {
         node.policy.balance && !node.membership().is_pinned(&tablet.range)

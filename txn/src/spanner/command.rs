@@ -23,17 +23,18 @@ pub(crate) enum Command {
     /// A one-phase commit: validate the request, and write at `at`.
     Write { at: Timestamp, request: WriteRequest },
     /// Split off the keys from `key` on as the tablet `child`. A `sticky` split is never merged
-    /// automatically; if the tablet already starts at `key`, only that flag is set.
+    /// automatically. If the tablet already starts at `key`, nothing is split, but `sticky` still
+    /// marks the existing boundary.
     Split { key: Vec<u8>, child: TabletId, sticky: bool },
     /// Set the placement, and the `target` replica set to which the leader then moves the tablet.
     Place { placement: Placement, preferred_leader: NodeId, target: Target },
-    /// Set a new target within the current placement, unless a move is in progress or the
-    /// descriptor has changed since `generation`.
+    /// Set a new `target` replica set, and keep the placement. Has no effect if a move is in
+    /// progress or the descriptor has changed since `generation`.
     Move { generation: Generation, preferred_leader: NodeId, target: Target },
     /// Sets the tablet's preferred leader.
     Prefer { leader: NodeId },
-    /// Stop serving, to be merged into the left neighbour. With `unchanged`, the merge happens only
-    /// if neither tablet has changed since it was planned.
+    /// Stop serving, to be merged into the left neighbour, `into`. If `unchanged` is set, the merge
+    /// happens only if neither tablet's descriptor has changed since the merge was planned.
     Freeze { into: TabletId, unchanged: Option<Unchanged> },
     /// Resume serving after a failed merge.
     Thaw,
@@ -42,14 +43,15 @@ pub(crate) enum Command {
     Stage { content: Content, part: u64, versions: Versions },
     /// Stop serving permanently, because the tablet was merged away or its table was dropped.
     Retire,
-    /// Validate a chunk of a large transaction as of `min`, and store it.
+    /// Validate a chunk of a large transaction's writes as if it were written at the timestamp
+    /// `min`, and store the chunk.
     StageChunk { txn: TxnId, number: u64, min: Timestamp, mutations: Vec<Mutation> },
     /// Delete the staged chunks of transactions that have lost their locks.
     Discard { txns: Vec<TxnId> },
     /// A participant's vote to commit, with its writes.
     Prepare(Prepared),
-    /// Commit a prepared transaction at the timestamp, or abort it. Staged writes need one such
-    /// entry for each chunk.
+    /// Commit a prepared transaction at the timestamp `commit`, or abort it if `commit` is `None`.
+    /// Committing staged writes takes one such entry for each chunk.
     Resolve { txn: TxnId, commit: Option<Timestamp> },
     /// A coordinator's decision, with the writes to its own tablet. If those were staged in chunks,
     /// `rest` is their prepare record.
@@ -59,9 +61,10 @@ pub(crate) enum Command {
         mutations: Vec<Mutation>,
         rest: Option<Prepared>,
     },
-    /// Delete these decision records.
+    /// Delete the coordinator's decision records for `txns`.
     Forget { txns: Vec<TxnId> },
-    /// Remove the versions of the range that no read at or above `horizon` sees.
+    /// Garbage collection: remove the row versions in `range` that are invisible to all reads at or
+    /// above `horizon`.
     Collect { horizon: Timestamp, range: KeyRange },
     /// An optional command, preceded by the deferred outcomes and cleanup of earlier transactions.
     Piggybacked { extras: Extras, then: Option<Box<Command>> },
@@ -73,10 +76,10 @@ pub(crate) enum Command {
         mutations: Vec<Mutation>,
         carried: Vec<Carried>,
     },
-    /// One-entry commit: refuse the unlogged votes that this participant's leaders cast before
-    /// `term`.
+    /// One-entry commit: `participant` has a new leader in `term`. From now on, this coordinator
+    /// refuses the unlogged votes that the participant cast in earlier terms.
     Recall { participant: TabletId, term: u64 },
-    /// [`Command::Move`] that also replaces a move that is under way.
+    /// Like [`Command::Move`], but if a move is in progress, replace its target.
     Relocate { generation: Generation, preferred_leader: NodeId, target: Target },
 }
 
@@ -87,9 +90,10 @@ pub(crate) struct Extras {
     /// One-entry commits whose participants have logged their writes, so that this coordinator can
     /// drop its copy of those writes.
     pub(crate) delivered: Vec<TxnId>,
-    /// Record that these coordinators no longer hold unlogged writes for this tablet.
+    /// Record that these one-entry coordinators no longer hold writes that this tablet has yet to
+    /// log. This undoes `link`.
     pub(crate) unlink: Vec<TabletId>,
-    /// Record that this coordinator may hold unlogged writes for this tablet (a *link*, see
+    /// Record that this coordinator may hold writes that this tablet has yet to log (a *link*, see
     /// [one-entry commit](super::commit::one_entry)).
     pub(crate) link: Option<TabletId>,
 }
@@ -124,14 +128,16 @@ pub(crate) type Versions = Vec<(Vec<u8>, Timestamp, Option<Vec<u8>>)>;
 pub(crate) struct Absorb {
     /// The merge's timestamp, above every read and write timestamp of both tablets.
     pub(crate) at: Timestamp,
-    /// The left tablet's expected generation. The entry is refused in any other.
+    /// The left tablet's expected generation. The tablet refuses the entry if its generation
+    /// differs.
     pub(crate) generation: Generation,
     pub(crate) right: TabletDescriptor,
     pub(crate) fences: Fences,
     /// The tablets that the neighbour has absorbed.
     pub(crate) absorbed: BTreeSet<TabletId>,
-    /// Identifies the copied rows, which are in `parts` records.
+    /// Identifies the neighbour's rows, which earlier `Command::Stage` entries have copied.
     pub(crate) content: Content,
+    /// The number of parts in which those rows were copied.
     pub(crate) parts: u64,
     /// The neighbour's decision records.
     pub(crate) outcomes: Vec<Decided>,

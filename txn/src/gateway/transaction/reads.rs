@@ -158,7 +158,7 @@ async fn read_range(
 }
 
 /// Reads rows of one tablet without locks, if the tablet belongs to a global table and its nearest
-/// replica has a read lease.
+/// replica has a read lease. Returns `None` if the caller must read with locks instead.
 async fn get_leased(
     txn: &Transaction,
     tablet: TabletId,

@@ -33,17 +33,18 @@ impl Wait {
 
 #[derive(Debug, Default)]
 pub(crate) struct State {
-    /// The highest timestamp that the session or this transaction has seen. The commit must be
-    /// above it.
+    /// The highest timestamp that the session or this transaction has seen. The commit timestamp
+    /// must be higher.
     pub(crate) after: Timestamp,
     pub(crate) schema: BTreeMap<u64, u64>,
     /// The tables of `schema`, in the order of their first use.
     pub(super) planned: Vec<u64>,
-    /// For each altered table, its new schema version and the range whose tablets must refuse older
-    /// ones.
+    /// For each altered table: its new schema version, and the key range whose tablets must refuse
+    /// older schema versions.
     pub(crate) fences: BTreeMap<u64, (u64, KeyRange)>,
     pub(crate) catalog: Option<CatalogDependency>,
-    /// The tablets that a DROP could not lock because they have no majority, each with its table.
+    /// The tablets that a DROP could not lock because they have no Raft majority. The value is the
+    /// id of the tablet's table.
     pub(crate) abandoned: BTreeMap<TabletId, u64>,
     pub(crate) writes: WriteBuffer,
     /// The read set, if the engine validates reads instead of locking.
@@ -101,7 +102,8 @@ pub(crate) struct OptimisticReads {
     pub(crate) reserved: Option<watch::Sender<Vec<KeyRange>>>,
 }
 
-/// Statistics about a transaction's requests. Concurrent requests are added up.
+/// Statistics about a transaction's requests. Each request counts in full, even if it ran
+/// concurrently with others.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Visits {
     /// The tablets that were used.
@@ -115,7 +117,7 @@ pub struct Visits {
 }
 
 impl Visits {
-    /// Records that a node served a tablet, after this many remote requests.
+    /// Records that `node` served `tablet`, which took `round_trips` requests to other nodes.
     pub fn add(&mut self, tablet: TabletId, node: NodeId, round_trips: u32) {
         self.tablets.insert(tablet);
         self.nodes.insert(node);

@@ -1,7 +1,8 @@
 //! The read set of a transaction that takes no locks.
 //!
-//! Such a transaction reads one snapshot and records the ranges that it has read. The engine validates
-//! them at the commit, and may re-execute a transaction that consists of one procedure call.
+//! Such a transaction reads one snapshot and records the ranges that it has read. At the commit,
+//! the engine checks that those ranges have not changed. The engine may re-execute a transaction
+//! that consists of one procedure call.
 
 use std::sync::Arc;
 
@@ -14,7 +15,8 @@ use crate::api::{CommitProtocol, Computed, Result, TxnError};
 use crate::gateway::Node;
 
 impl Transaction {
-    /// The transaction's snapshot timestamp, chosen at the first call. `None` if it uses locks.
+    /// The transaction's snapshot timestamp, chosen at the first call. `None` if the transaction
+    /// uses locks.
     pub(crate) fn snapshot(&self) -> Option<Timestamp> {
         let visible = self.concurrency().snapshot()?;
         let mut state = self.state();
@@ -22,9 +24,9 @@ impl Transaction {
         Some(state.read.at.get_or_insert_with(|| self.node.readers().read_at(at)).at())
     }
 
-    /// Moves the snapshot forward to `at`, after the caller has validated the read set, which then
-    /// had `checked` ranges. Does nothing if the read set has grown since, or if an open scan could
-    /// still add to it.
+    /// Moves the snapshot forward to `at`. The caller must have validated the read set, and
+    /// `checked` is the number of ranges that it validated. Does nothing if the read set has grown
+    /// since, or if an open scan could still add ranges.
     pub(crate) fn advance_snapshot(&self, at: Timestamp, checked: usize) {
         let read = &mut self.state().read;
         let is_complete =
@@ -49,8 +51,8 @@ impl Transaction {
         self.concurrency().snapshot().map(|_| self.state().read.ranges.clone())
     }
 
-    /// Adds the duration of a read that was sent at `asked` to the transaction's wait for remote
-    /// rows, if the tablet is in another partition than this node's.
+    /// Records that a read of `tablet`, sent at `asked`, has been answered. If the tablet is
+    /// outside this node's partition, the elapsed time counts as a wait for remote rows.
     pub(crate) fn answered(&self, tablet: TabletId, asked: Moment) {
         if self.concurrency().is_remote(tablet) {
             let now = self.node.env().moment();
@@ -68,8 +70,9 @@ impl Transaction {
         }
     }
 
-    /// Maps the error of a read. A snapshot that was garbage collected becomes a conflict, as it
-    /// would at the commit, so that the transaction is retried.
+    /// Turns a read's `TooOld` error (the snapshot was garbage collected) into `Conflict`, as the
+    /// commit would, so that the transaction is retried. A re-executed procedure keeps `TooOld`,
+    /// and other errors are unchanged.
     #[must_use]
     pub fn read_error(&self, error: TxnError) -> TxnError {
         match error {
@@ -78,13 +81,15 @@ impl Transaction {
         }
     }
 
-    /// Takes the procedure's result if it was re-executed. This replaces the first run's result.
+    /// Takes the result of the procedure's re-execution, which replaces the first run's result.
+    /// `None` if the procedure was not re-executed.
     #[must_use]
     pub fn answer(&self) -> Option<Vec<u8>> {
         self.state().read.answer.take()
     }
 
-    /// The buffered writes and schema versions, as the result of a re-executed procedure.
+    /// Builds the outcome of a re-executed procedure from its encoded result, `answer`, and the
+    /// transaction's buffered writes and schema versions.
     #[must_use]
     pub fn computed(&self, answer: Vec<u8>) -> Computed {
         let state = self.state();

@@ -16,7 +16,7 @@ impl Transaction {
         std::mem::take(&mut self.state().visits)
     }
 
-    /// Records that a node served a tablet, after this many remote requests.
+    /// Records that `node` served `tablet`, which took `round_trips` requests to other nodes.
     pub fn visited(&self, tablet: TabletId, node: NodeId, round_trips: u32) {
         self.state().visits.add(tablet, node, round_trips);
     }

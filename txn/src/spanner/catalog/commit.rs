@@ -26,8 +26,8 @@ const MARGIN: Duration = Duration::from_secs(1);
 const ATTEMPTS: u32 = 3;
 
 /// Ensures that the transaction's catalog lookups will be valid at its commit timestamp, with the
-/// catalog lease or with a lock on the version row. If the lease is used, returns the `Pin` that
-/// registers the commit under it.
+/// catalog lease or with a lock on the version row. Returns a `Pin` if the commit relies on the
+/// lease. The `Pin` keeps the gateway from returning the lease during the commit.
 pub(crate) async fn secure_catalog<'t>(
     txn: &'t Transaction,
     parts: &BTreeMap<TabletId, TabletWrites>,
@@ -102,9 +102,9 @@ async fn lock_catalog(
 
     let locking = txn.enlist(SYSTEM_TABLET, mode, wait);
     let request = |lock| {
-        // The version row is normally locked last, so waiting for it cannot deadlock. A range lock
-        // that replaces many key locks can cover the row early, though, so fall back to wound-wait
-        // after a long wait.
+        // The version row is normally locked last, so waiting for its lock cannot deadlock. But a
+        // transaction can lock the row early, when its many key locks are escalated to one range
+        // lock. Therefore fall back to wound-wait after a long wait.
         let wounds = locking.waited() > 2 * LEASE_LENGTH;
         Request::Catalog(CatalogRequest::Lock { lock, writes: own.clone(), wounds })
     };

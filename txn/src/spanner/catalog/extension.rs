@@ -26,7 +26,8 @@ use crate::tablets::map::SYSTEM_TABLET;
 const WINDOW: Duration = Duration::from_millis(200);
 
 impl Window {
-    /// Called by the coordinator to ask the gateway for a window above `above`.
+    /// Called by the coordinator to ask the gateway for a new window, with timestamps greater than
+    /// `above`.
     pub(crate) async fn extend(self, node: &Node, txn: TxnId, above: Timestamp) -> Result<Self> {
         let request = Request::Catalog(CatalogRequest::Extend { txn, above });
         ask(node, self.gateway, SYSTEM_TABLET, request, Effect::Repeatable).await
@@ -34,7 +35,8 @@ impl Window {
 }
 
 /// Runs a two-phase commit with an initial [`Window`], and serves the coordinator's requests for
-/// later ones until it ends.
+/// later windows until the commit ends. If `first` is `None`, the commit does not rely on the
+/// catalog lease and gets no window.
 pub(crate) async fn commit_in_windows<'t, F: Future<Output = Result<Committed>>>(
     txn: &'t Transaction,
     first: Option<Pin<'t>>,

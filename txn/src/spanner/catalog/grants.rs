@@ -44,7 +44,9 @@ pub(crate) enum Reply {
 /// What a change of the catalog has to do next.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Wait for leases to expire, unless these holders answer again.
+    /// Wait for the leases that cannot be revoked to expire: any that earlier leaders granted, and
+    /// the listed ones, whose holders did not answer. A listed lease can be revoked again once its
+    /// holder answers.
     Wait(Vec<Granted>),
     Revoke(Vec<Granted>),
     /// Commit above this timestamp.
@@ -60,6 +62,9 @@ impl Grants {
 
     /// Grants or renews a lease, and returns its end. `is_changing` says that a transaction has
     /// locked the catalog's version row in order to change the catalog.
+    ///
+    /// Returns `None` if `holder` recently failed to answer. Also returns `None` if `is_changing`,
+    /// unless the change has to wait for other leases to expire anyway (`Step::Wait`).
     pub(crate) fn grant(
         &mut self,
         holder: HolderId,

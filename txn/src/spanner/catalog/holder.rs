@@ -94,8 +94,9 @@ impl LeaseHolder {
         Some(Pin { holder: self, ticket })
     }
 
-    /// Asks the system tablet's leader for the current catalog version and a lease. With `waits`,
-    /// the leader first waits for a catalog change that is committing.
+    /// Asks the system tablet's leader for a catalog lease. Returns the current catalog version,
+    /// even if no lease is granted. If `waits` is set and a catalog change is committing, the
+    /// leader waits for that change before it responds.
     pub(super) async fn renew(&self, node: &Node, waits: bool) -> Result<CatalogVersion> {
         let epoch = self.lease.borrow().epoch();
         let request = Request::Catalog(CatalogRequest::Renew { holder: self.id, waits });
@@ -110,8 +111,9 @@ impl LeaseHolder {
         Ok(version)
     }
 
-    /// Handles a ping or a revocation. Once the lease is given up, returns the highest timestamp at
-    /// which it was used.
+    /// Handles a ping from the system tablet's leader, or a revocation if `revokes` is set. Returns
+    /// the highest timestamp at which the lease was used, if the gateway has given the lease up.
+    /// Returns `None` for a ping, or if commits are still in flight after `DRAIN`.
     pub(crate) async fn answer(
         &self,
         node: &Node,

@@ -34,8 +34,8 @@ impl Lease {
         self.epoch
     }
 
-    /// Accepts a granted lease, unless there was a revocation since it was requested. `epoch` is
-    /// the count of revocations at the time of the request.
+    /// Accepts a granted lease, unless a revocation arrived after the gateway requested the lease.
+    /// `epoch` is the count of revocations at the time of the request.
     pub(super) fn granted(&mut self, epoch: u64, version: CatalogVersion, until: Timestamp) {
         if epoch == self.epoch && self.known < Some((version, until)) {
             (self.known, self.is_revoked) = (Some((version, until)), false);
@@ -50,7 +50,8 @@ impl Lease {
         Some(version)
     }
 
-    /// The version and the end of the lease, if it is held and lasts until `needed`.
+    /// The catalog version and the lease's end, if the lease is not revoked and lasts until
+    /// `needed`.
     pub(super) fn held(&self, needed: Timestamp) -> Option<(CatalogVersion, Timestamp)> {
         self.known.filter(|(_, until)| !self.is_revoked && needed <= *until)
     }

@@ -16,14 +16,15 @@
 //!
 //! * A catalog change commits above every timestamp at which a lease was used. The lease's holder,
 //!   a gateway, reports the highest such timestamp when its commits in flight are decided
-//!   ([`lease`]). If it does not answer, the change commits above the end of its lease
-//!   ([`grants`]).
+//!   ([`lease`]). If the holder does not answer, the change commits above the end of that holder's
+//!   lease ([`grants`]).
 //! * A leader grants catalog leases only at times that its own leader lease covers. Its successor
 //!   assumes that a catalog lease lasts until [`LEASE_LENGTH`] after the highest such time.
 //! * While a change waits for a holder that does not answer, the other holders keep and renew their
 //!   leases.
-//! * A transaction locks the version row last ([`commit`]). It therefore waits for that lock
-//!   without wounding the transaction that has it, and unrelated changes do not abort each other.
+//! * A transaction normally locks the version row last ([`commit`]), so it can wait for that lock
+//!   without wounding the lock's owner. Unrelated changes therefore do not abort each other, unless
+//!   the wait exceeds `2 * LEASE_LENGTH`, after which wound-wait applies.
 //!
 //! # Caveats
 //!

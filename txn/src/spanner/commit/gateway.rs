@@ -44,8 +44,9 @@ pub(crate) async fn commit(txn: &Transaction, writes: OwnWrites, size: usize) ->
     };
     let outcome = attempt.await;
     match &outcome {
-        // Participants release their locks when they learn the outcome. Release only those in other
-        // tablets, which may have granted a lock whose response was lost.
+        // Participants release their locks when they learn the outcome. Release locks only in the
+        // tablets that were asked for a lock but are not participants: such a tablet may have
+        // granted the lock in a response that was lost.
         Ok(_) | Err(TxnError::Unknown { .. }) => {
             release_locks(txn, txn.held.requested().difference(&participants).copied());
         }
@@ -59,7 +60,8 @@ pub(crate) async fn commit(txn: &Transaction, writes: OwnWrites, size: usize) ->
     }
 }
 
-/// Chooses how to commit. A participant may still decline [`CommitPath::OneEntry`] and log its vote.
+/// Chooses the commit path. Even with [`CommitPath::OneEntry`], a participant may decide to log its
+/// vote, as in ordinary two-phase commit.
 pub(super) fn choose_path(node: &Node, parts: &[Part]) -> CommitPath {
     match parts {
         _ if parts.iter().all(|part| part.first_key().is_none()) => CommitPath::ReadOnly,
@@ -98,10 +100,12 @@ async fn run_path<'t>(
     }
 }
 
-/// Waits until the written tablets have no read leases, and ensures that the transaction's own
-/// reads under such leases and its catalog lookups stay valid. Where that needs locks, the tablet
-/// becomes a participant. Returns the highest commit timestamp that those reads allow, and a `Pin`
-/// if the commit relies on the catalog lease.
+/// Waits until the written tablets have no read leases. Then ensures that the transaction's own
+/// reads under read leases, and its catalog lookups, stay valid until the commit. This may take
+/// locks, and each locked tablet is added to `writes` as a participant.
+///
+/// Returns the highest commit timestamp that the leased reads allow, and a `Pin` if the commit
+/// relies on the catalog lease.
 async fn secure_leases<'t>(
     txn: &'t Transaction,
     writes: &mut BTreeMap<TabletId, TabletWrites>,
@@ -121,7 +125,8 @@ async fn secure_leases<'t>(
     Ok((latest, pin))
 }
 
-/// Adds to each tablet's writes the lock epoch and the schema versions that the tablet must check.
+/// Builds each participant's `Part`: its writes, and the lock epoch and schema versions that it
+/// must check. The lock epoch is a token that changes if the transaction loses its locks there.
 fn parts(txn: &Transaction, writes: BTreeMap<TabletId, TabletWrites>) -> Vec<Part> {
     let (epochs, state) = (txn.held.granted(), txn.state());
     let large = writes.values().any(|(_, staged)| staged.is_some());

@@ -7,8 +7,7 @@ use std::sync::Mutex;
 use crate::api::TxnId;
 use crate::sync::lock;
 
-/// Tracks the writes that a one-entry coordinator stores for its participants until they have
-/// logged them.
+/// Tracks the writes that a one-entry coordinator stores until its participants have logged them.
 #[derive(Debug, Default)]
 pub(crate) struct Deliveries(Mutex<State>);
 

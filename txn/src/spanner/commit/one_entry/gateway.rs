@@ -7,12 +7,13 @@ use crate::gateway::Node;
 use crate::spanner::commit::two_phase::messages::Part;
 use crate::tablets::map::{SYSTEM_TABLET, table_of};
 
-/// A transaction that writes more bytes uses ordinary two-phase commit.
+/// A transaction that writes more than this many bytes uses ordinary two-phase commit.
 const MAX_BYTES: usize = 16 << 10;
 
-/// Whether the writes are small, and all written tablets have their voting replicas on the same
-/// nodes. Tables with manual splits are excluded, so that users can measure two-phase commit on
-/// them.
+/// Whether the transaction may use one-entry commit. Its writes must be small, and all written
+/// tablets must have their voters on the same nodes. It must not alter a table or involve the
+/// system tablet. Tables with manual splits are excluded, so that users can measure two-phase
+/// commit on them.
 pub(crate) fn is_eligible(node: &Node, parts: &[Part]) -> bool {
     let size: usize = parts.iter().flat_map(|part| &part.mutations).map(Mutation::size).sum();
     if size > MAX_BYTES

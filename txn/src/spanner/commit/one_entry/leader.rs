@@ -1,7 +1,7 @@
-//! Decides at a participant's leader whether its vote needs a log entry. In one-entry commit it
-//! needs none, because the coordinator logs the participant's writes. The participant must first
-//! have logged a *link*: a record that tells its later leaders to ask that coordinator for such
-//! writes.
+//! Decides at a participant's leader whether the participant must log its vote. One-entry commit
+//! skips that log entry, because the coordinator logs the participant's writes. The participant
+//! must first have logged a *link*: a record that tells the participant's later leaders to ask that
+//! coordinator for such writes.
 
 use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::Timestamp;
@@ -34,7 +34,8 @@ pub(crate) fn choose_durability(
     if coordinator >= *id || !leader.participant().use_link(coordinator, env.moment()) {
         return Ok(Durability::Logged { link: None });
     }
-    // Validation reads only the keys that are inserted, so the view must be current only for those.
+    // Validation reads only the inserted keys, so the storage snapshot (`view`) needs to be current
+    // only for those keys.
     let inserts = mutations.iter().filter(|it| matches!(it, Mutation::Insert { .. }));
     let view = leader.view(&inserts.map(|it| KeyRange::point(it.key())).collect::<Vec<_>>())?;
     if !log::is_linked(*id, coordinator, &view)? {

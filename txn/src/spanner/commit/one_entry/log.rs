@@ -1,6 +1,6 @@
-//! Applies the log entries of one-entry commit on every replica, and reads the records that they
-//! leave in storage. A coordinator stores its participants' writes until they have logged them. A
-//! participant stores a *link* to each coordinator that may hold writes for it.
+//! Applies the log entries of one-entry commit on every replica, and reads the records that those
+//! entries leave in storage. A coordinator stores its participants' writes until the participants
+//! have logged them. A participant stores a *link* to each coordinator that may hold such writes.
 
 use meridian_storage::{DataSnapshot, StorageError, TabletId};
 use meridian_truetime::Timestamp;
@@ -51,9 +51,9 @@ pub(crate) fn apply_extras(apply: &mut Apply<'_>, extras: Extras) -> Result<(), 
     Ok(())
 }
 
-/// Records a decision, and for a commit stores the other tablets' writes. The transaction aborts if
-/// a participant has reported a new leader since it voted, because that leader lacks the
-/// transaction's locks.
+/// Records the coordinator's decision. For a commit, also stores the participants' writes
+/// (`carried`). The decision becomes an abort if a participant voted and then reported a new leader
+/// (see `recall`), because the new leader lacks the transaction's locks.
 pub(crate) fn decide(
     apply: &mut Apply<'_>,
     mut decided: Decided,
