@@ -21,11 +21,12 @@ use crate::gateway::transaction::Transaction;
 use crate::gateway::transaction::locking::ask_locked;
 use crate::waits::{Cause, Span};
 
-/// A commit relies on a lease only if it has this much time left.
+/// A commit relies on a read lease only if the lease has at least this much time left.
 const MARGIN: Duration = Duration::from_millis(500);
 
-/// Waits until the written global tablets have no read leases. Their leaders would also wait during
-/// two-phase commit, but the other participants' votes could expire in that time.
+/// Pauses the read leases of the global tablets in `written`, and waits for the last lease to end.
+/// Otherwise those tablets' leaders would wait during two-phase commit, and the other participants'
+/// votes could expire meanwhile.
 pub(super) async fn await_expiry(txn: &Transaction, written: Vec<TabletId>) -> Result<()> {
     let node = &txn.node;
     let global = written.into_iter().filter(|tablet| node.tablet_map.is_global(*tablet));
@@ -39,8 +40,9 @@ pub(super) async fn await_expiry(txn: &Transaction, written: Vec<TabletId>) -> R
     Ok(())
 }
 
-/// Locks the ranges that were read under leases that end too soon, or under any lease with
-/// `locks_all`. Returns the highest commit timestamp that the remaining leases allow.
+/// Locks the ranges that `txn` read under read leases with less than `MARGIN` left. If `locks_all`
+/// is set, locks the ranges of all its read leases. Returns the highest commit timestamp that the
+/// remaining leases allow.
 pub(super) async fn secure(txn: &Transaction, locks_all: bool) -> Result<Timestamp> {
     if mutants::is("leased-reads-unchecked") {
         return Ok(Timestamp::MAX);
@@ -63,8 +65,8 @@ pub(super) async fn secure(txn: &Transaction, locks_all: bool) -> Result<Timesta
         let request =
             |lock| Request::Relock { tablet, lock, leased: leased.clone(), schema: schema.clone() };
         ask_locked::<(), _, _>(txn, &txn.enlist(tablet, Mode::Shared, wait), request).await?;
-        // Stop relying on this lease, unless another read of the same statement has added ranges
-        // meanwhile, which are not locked.
+        // The locks now replace this read lease, so forget the lease. Keep it if a concurrent read
+        // of the same statement has added ranges, because those are not locked.
         txn.state().leased.retain(|of, now| *of != tablet || *now != leased);
         Ok(())
     };
@@ -75,7 +77,8 @@ pub(super) async fn secure(txn: &Transaction, locks_all: bool) -> Result<Timesta
     }
 }
 
-/// Locks ranges that were read under a lease, and fails if they were written after its end.
+/// At the tablet's leader: locks ranges that were read under read leases. Fails if a range was
+/// written after its lease ended.
 pub(super) async fn relock(
     node: &Node,
     tablet: TabletId,

@@ -6,8 +6,9 @@
 //! The leader takes the commit timestamp from its [`timestamps`] allocator, and makes the writes
 //! visible when the [`timestamp_policy`] allows: that is where commit wait happens.
 //!
-//! A leader serves reads within its lease without asking other nodes. Followers serve reads up to their
-//! [`safe_time`]. [`tablet::commands`] coordinates splits and merges with running transactions.
+//! A leader serves reads within its leader lease without asking other nodes. Followers serve reads
+//! up to their [`safe_time`]. [`tablet::commands`] coordinates splits and merges with running
+//! transactions.
 
 mod autosplit;
 mod catalog;
@@ -62,7 +63,8 @@ pub(crate) struct Spanner {
 }
 
 impl Node {
-    /// The engine's state. Its tasks and services exist only on a node that runs this engine.
+    /// The Spanner engine's state. Panics on a node that runs another engine, but such a node never
+    /// starts the tasks and services that call this method.
     fn spanner(&self) -> &Spanner {
         self.engine.state.downcast_ref().expect("the node has the Spanner engine")
     }

@@ -5,11 +5,11 @@
 //! outdated range:
 //!
 //! * A replica that has not applied a split still covers the new tablet's keys. The new tablet's
-//!   local replica cannot receive a snapshot until the old one has shrunk.
-//! * A replica that applies an old merge may grow over keys that were later split off again, and
-//!   whose new tablet has already arrived as a snapshot. Those keys belong to the replica with the
-//!   later generation. The lagging replica skips its writes to them: they are already there, or
-//!   were garbage collected.
+//!   local replica cannot receive a snapshot until the lagging replica's range has shrunk.
+//! * A lagging replica that applies an old merge extends its range. Some of the added keys may
+//!   since have been split off into a new tablet, whose snapshot this node already has. Those keys
+//!   belong to the replica with the later descriptor generation. The lagging replica skips its
+//!   writes to those keys: the versions are already stored, or were garbage collected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -64,7 +64,7 @@ impl Claims {
 }
 
 impl Ownership {
-    /// Sets a replica's range. `None` means that it is uninitialized.
+    /// Sets a replica's range. `None` means that the replica is uninitialized.
     pub(crate) fn hold(&self, tablet: TabletId, descriptor: Option<&TabletDescriptor>) {
         let held = descriptor.map(|descriptor| (descriptor.range.clone(), descriptor.generation));
         let mut claims = lock(&self.0);
@@ -76,7 +76,8 @@ impl Ownership {
     /// almost always empty.
     pub(crate) fn foreign(&self, descriptor: &TabletDescriptor) -> Vec<KeyRange> {
         let claims = lock(&self.0);
-        // `shared` covers only recorded ranges, and a merge is recorded after it has been applied.
+        // Fast path: no replicas overlap. `shared` can be trusted only if `descriptor` has the
+        // range that `hold` last recorded. While a merge is being applied, the two differ.
         let recorded = claims.all.get(&descriptor.id).and_then(|claim| claim.held.as_ref());
         if !claims.shared && recorded.is_some_and(|(range, _)| *range == descriptor.range) {
             return Vec::new();

@@ -3,7 +3,7 @@
 //! Creating or dropping a tablet first changes the map, and then opens or removes replicas. A
 //! failure can prevent the second step. Each node therefore periodically opens the replicas that
 //! the map assigns to it, and removes those that the map and the tablet's leader no longer list. A
-//! replica of a tablet that is not in the map yet is kept.
+//! node keeps its replica of a new tablet that the map does not list yet.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -61,9 +61,9 @@ async fn is_wanted(node: &Arc<Node>, tablet: TabletId) -> bool {
 /// Asks the other voters to open the tablets that were split off here and are not in the tablet map
 /// yet.
 ///
-/// Only a tablet's leader adds it to the map. A node that was rebuilt, or got the parent by a
-/// snapshot, has not seen the split, and without that node there may be no majority to elect a
-/// leader.
+/// A new tablet enters the map only once it has a leader. A node that was rebuilt, or received the
+/// parent tablet as a Raft snapshot, never applied the split, and so has no replica of the new
+/// tablet. Without that replica there may be no majority to elect a leader.
 async fn announce_unlisted(node: &Node, listed: &BTreeSet<TabletId>) {
     let states = node.open_tablets().into_iter().filter_map(|tablet| tablet.machine().state());
     let unlisted: Vec<_> = states

@@ -32,8 +32,9 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// A transaction loses its locks after this time without a heartbeat.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The intervals of periodic recovery on a node whose leaders have transactions, and on an idle one.
+/// The interval of periodic recovery while any tablet that this node leads has transactions.
 const BUSY_INTERVAL: Duration = Duration::from_millis(250);
+/// The interval of periodic recovery while all tablets that this node leads are idle.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Sends heartbeats for this gateway's transactions to the tablets in which they have locks.
@@ -127,8 +128,9 @@ async fn resolve_in_doubt(node: Arc<Node>, participant: Tablet, txn: TxnId, anch
             }
             return;
         }
-        // The coordinator's table was dropped, so abort. Had the transaction committed, that tablet
-        // would not have been removed before all participants acknowledged the commit.
+        // The coordinator's table was dropped, so abort. Had the transaction committed, the
+        // coordinator's tablet would not have been removed before all participants acknowledged the
+        // commit.
         Err(TxnError::NoSuchTablet { .. }) if tablet_map::is_dropped(&node, &anchor).await => None,
         Err(_) => return,
     };

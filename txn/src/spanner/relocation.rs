@@ -20,7 +20,7 @@ use crate::tablets::balance::{Freedom, Group, Move};
 use crate::tablets::map::SYSTEM_TABLET;
 use crate::tablets::placement::Target;
 
-/// How many tablets a stopping node hands over at once.
+/// The maximum number of concurrent leadership transfers from a node that is shutting down.
 const AT_ONCE: usize = 128;
 
 pub(super) struct TabletRelocation;

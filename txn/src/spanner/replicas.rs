@@ -52,8 +52,8 @@ impl Replicas {
     /// Opens the replicas that are stored on disk.
     pub(super) async fn open_stored(&self, node: &Node) -> Result<()> {
         let stored = stored_tablets(&node.storage.data.snapshot()?)?;
-        // Register all ranges before opening any replica. One that replays a merge must know that
-        // the absorbed replica is on this node.
+        // Register all ranges before opening any replica. A replica that replays a merge must know
+        // that the absorbed replica is on this node.
         for descriptor in &stored {
             self.ownership.hold(descriptor.id, Some(descriptor));
         }
@@ -66,9 +66,9 @@ impl Replicas {
         Ok(())
     }
 
-    /// Opens this node's replica of a tablet, unless it is open. If none is stored, this node
-    /// creates the initial state if it is among the tablet's first members, and otherwise waits for
-    /// a snapshot. With `lead`, the replica campaigns.
+    /// Opens this node's replica of a tablet, unless it is already open. If no replica is stored, a
+    /// founding member of the tablet creates the initial state, and any other node's replica waits
+    /// for a Raft snapshot. If `lead` is set, the replica starts an election.
     pub(super) async fn open(
         &self,
         node: &Node,
@@ -101,7 +101,7 @@ impl Replicas {
             return Ok(());
         }
         // The split must be durable before the child's log gets entries. After a crash, the parent
-        // may no longer be here to apply it again.
+        // may no longer be here to apply the split again.
         node.flush().await?;
         let open = self.get(parent).ok();
         let mark = open.as_ref().and_then(Tablet::high_water_mark);
@@ -230,8 +230,9 @@ async fn record_wanted(node: &Node, tablet: &Tablet, generation: Generation) -> 
     Ok(())
 }
 
-/// Whether this node's replica is no longer needed. Either the tablet is gone, or a descriptor that
-/// is newer than the last request to open this replica excludes this node.
+/// Whether this node's replica is no longer needed: the tablet is gone, or its latest descriptor
+/// does not list this node. That descriptor counts only if it is newer than the last request to
+/// open the replica (`Tablet::wanted`).
 pub(crate) fn is_stray(node: &Node, tablet: &Tablet) -> bool {
     let id = tablet.id();
     let own = tablet.machine().state().map(|state| state.descriptor);

@@ -16,9 +16,11 @@ use crate::tablets::placement::Target;
 /// A request to the node that a tablet's replica is on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Request {
-    /// Commit in one tablet, at or below the timestamp.
+    /// Commit a single-tablet transaction. The second field is the highest commit timestamp that
+    /// the leader may assign.
     Write(WriteRequest, Timestamp),
-    /// Grant no read leases for a while, and return when the last one ends.
+    /// Stop granting read leases for a while. The leader responds at once, with the timestamp at
+    /// which the last read lease ends.
     PauseReadLeases {
         tablet: TabletId,
     },
@@ -29,7 +31,7 @@ pub(crate) enum Request {
         leased: Leased,
         schema: Vec<(u64, u64)>,
     },
-    /// Open a replica. With `lead`, it also campaigns.
+    /// Open a replica on the receiving node. If `lead` is set, the replica also starts an election.
     Ensure {
         descriptor: TabletDescriptor,
         lead: bool,
@@ -68,7 +70,7 @@ pub(crate) enum Request {
         tablet: TabletId,
         leader: NodeId,
     },
-    /// Hand leadership to that node and wait until it leads.
+    /// Transfer leadership to the node `to`, and wait until that node is the leader.
     Transfer {
         tablet: TabletId,
         to: NodeId,
@@ -95,7 +97,8 @@ pub(crate) enum Request {
     Describe {
         tablet: TabletId,
     },
-    /// Report whether that node's replica is a member of the Raft group, or is about to become one.
+    /// Report whether the replica on the node `on` is a member of the Raft group, or is about to
+    /// become one.
     Wants {
         tablet: TabletId,
         on: NodeId,
@@ -115,7 +118,8 @@ pub(crate) enum Request {
         ballot: Ballot,
     },
     /// [One-entry commit](super::commit::one_entry): a participant's new leader fetches the writes
-    /// that the coordinator has logged for it, and fences off the votes of earlier leaders.
+    /// that the coordinator has logged for the participant. From then on, the coordinator refuses
+    /// the participant's unlogged votes from terms before `term`.
     Recall {
         tablet: TabletId,
         participant: TabletId,
@@ -151,8 +155,8 @@ pub(crate) enum Request {
         txn: TxnId,
         anchor: Anchor,
     },
-    /// Release a transaction's locks. With `held`, first check that they are intact, and keep later
-    /// writes above `at`.
+    /// Release a transaction's locks, unless it is in doubt. If `held` is set, first check that the
+    /// transaction still has the locks of that lock epoch, and make later writes commit above `at`.
     Release {
         tablet: TabletId,
         txn: TxnId,
@@ -181,16 +185,20 @@ pub(crate) enum Request {
 /// A request about [catalog leases](super::catalog). The first three go to the system tablet's leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum CatalogRequest {
-    /// Return the catalog version, and grant a lease if possible.
+    /// Return the catalog version, and grant `holder` a catalog lease if possible. If `waits` is
+    /// set, first wait briefly for a catalog change in progress to finish.
     Renew { holder: HolderId, waits: bool },
-    /// Wait until the catalog leases of unresponsive gateways have expired, and return the version.
+    /// Wait until each unresponsive gateway answers or its catalog lease expires. Return the
+    /// catalog version.
     AwaitSilent { from: HolderId },
     /// Lock `writes` and the catalog's version row, and return the version.
     Lock { lock: TxnLock, writes: Vec<KeyRange>, wounds: bool },
-    /// To a lease holder: respond, and with `revokes` give up the lease.
+    /// To a gateway with a catalog lease: respond, to show that the gateway is reachable. If
+    /// `revokes` is set, also give up the lease. The response is the highest timestamp at which the
+    /// lease was used, or `None` if the gateway has not given it up.
     Ping { holder: HolderId, revokes: bool },
-    /// To a gateway: revalidate a transaction's catalog lookups, so that it can commit above a
-    /// timestamp.
+    /// From a coordinator to a gateway: revalidate the catalog lookups of `txn`, so that the
+    /// transaction can commit at a timestamp greater than `above`.
     Extend { txn: TxnId, above: Timestamp },
 }
 

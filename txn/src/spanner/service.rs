@@ -34,9 +34,11 @@ async fn leader(node: &Node, tablet: TabletId) -> Result<Arc<Leader>> {
     node.tablet(tablet)?.leader().await
 }
 
-/// Serves the requests of transactions, and passes the others on.
+/// Serves the requests of transactions. Other requests go to `serve_catalog` or
+/// `serve_administration`.
 async fn serve(node: &Node, request: Request) -> Result<Bytes> {
-    // The gateway computes the time of the return trip from `answered`.
+    // Put the time of the response in `answered`, so that the gateway can compute how long the
+    // response took to arrive.
     let committed = |it| answer(Ok(Committed { answered: node.clock().now().middle(), ..it }));
     Ok(match request {
         Request::Write(write, latest) => {

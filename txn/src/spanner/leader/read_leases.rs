@@ -1,9 +1,9 @@
 //! Read leases, which let every replica of a global table serve current reads without locks.
 //!
 //! A *read lease* is a [closed timestamp](crate::spanner::safe_time) in the future: the leader
-//! promises that nothing is written up to [`READ_LEASE`] from now. A replica that has applied the
-//! log up to the index given in the lease therefore has the current rows. A read-write transaction
-//! that has read under a lease commits at or below the lease's end
+//! promises that nothing is written with a timestamp up to [`READ_LEASE`] from now. A replica that
+//! has applied the log up to the index given in the lease therefore has the current rows. A
+//! read-write transaction that has read under a lease commits at or below the lease's end
 //! ([`crate::spanner::leased_reads`]).
 //!
 //! ```text
@@ -14,9 +14,9 @@
 //!
 //! # Guarantees
 //!
-//! * A lease is granted only while no write is pending or in doubt, so all versions that it covers are
-//!   visible.
-//! * Every write gets a timestamp above the end of the last read lease. So does every write after a
+//! * A read lease is granted only while no write is pending or in doubt, so all versions that it
+//!   covers are visible.
+//! * Every write gets a timestamp above the end of the last read lease. This also holds across a
 //!   split, a merge or a change of the placement.
 //! * A leader grants a read lease only after it has *reserved* the current time: its leader lease
 //!   covers that time, and later leaders start above it. A new leader assumes that a read lease
@@ -42,13 +42,14 @@ struct State {
     end: Timestamp,
     /// No lease is granted before this time, because the tablet is being written.
     paused_until: Timestamp,
-    /// The reference count of this tells how many splits, merges or placement changes currently
-    /// suspend new leases.
+    /// Each split, merge or placement change in progress holds a clone of this `Arc`. No read lease
+    /// is granted while a clone exists.
     suspensions: Arc<()>,
 }
 
 impl ReadLeases {
-    /// The leases that earlier leaders may have granted, if they reserved timestamps up to `above`.
+    /// The state of a new leader. Earlier leaders may have granted a read lease at any time up to
+    /// `above`, so one may last until `above + READ_LEASE`.
     pub(super) fn inherited(above: Timestamp) -> Self {
         Self(State { end: above.plus(READ_LEASE), ..State::default() }.into())
     }
@@ -67,7 +68,10 @@ impl ReadLeases {
         (Arc::clone(&state.suspensions), state.end)
     }
 
-    /// Grants a lease unless grants are stopped. The caller ensures that no write is pending or in doubt.
+    /// Grants a read lease, and returns the tablet's descriptor generation with the lease as a
+    /// closed timestamp. Returns `None` if grants are paused or suspended, the tablet is not global
+    /// or not serving, or the leader lease does not cover the present. The caller ensures that no
+    /// write is pending or in doubt.
     pub(crate) fn grant(&self, context: &TabletContext, term: u64) -> Option<(Generation, Closed)> {
         let (now, mut state) = (context.clock.now().latest, lock(&self.0));
         let is_paused = now < state.paused_until || Arc::strong_count(&state.suspensions) > 1;

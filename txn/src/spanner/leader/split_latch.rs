@@ -1,4 +1,4 @@
-//! The split latch, which keeps splits and merges apart from commits.
+//! The split latch, which prevents a split or merge of a tablet while transactions commit in it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -8,12 +8,13 @@ use tokio::sync::{OwnedRwLockReadGuard, RwLock, RwLockWriteGuard};
 use crate::api::{Result, TxnError, TxnId};
 use crate::sync::lock;
 
-/// While this guard exists, the tablet is not split, or frozen for a merge.
+/// While this guard exists, the leader can neither split the tablet nor freeze it for a merge.
 pub(crate) type SharedLatch = OwnedRwLockReadGuard<()>;
 
-/// A committing transaction holds the latch in shared mode until it is resolved. A split or merge
-/// takes it exclusively, in `shrink` of [`commands`](crate::spanner::tablet::commands). The latch
-/// is fair, so new commits queue behind a waiting split.
+/// A committing transaction holds the latch in shared mode until the transaction is resolved. A
+/// split or merge takes the latch exclusively, in `shrink` of
+/// [`commands`](crate::spanner::tablet::commands). The latch is fair, so new commits queue behind a
+/// waiting split.
 #[derive(Debug, Default)]
 pub(crate) struct SplitLatch {
     latch: Arc<RwLock<()>>,

@@ -1,4 +1,5 @@
-//! A leader's access to its Raft log and its leader lease. Both fail once its term has ended.
+//! A leader's access to its Raft log and its leader lease. Proposals and lease checks fail once the
+//! leader's term has ended.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,8 +12,9 @@ use crate::api::{Result, TxnError, decode, encode};
 use crate::spanner::command::{Command, Outcome};
 use crate::spanner::tablet::context::TabletContext;
 
-/// How long a request waits for the lease, and how often it checks.
+/// How long `Term::reserve` waits for the leader lease, plus a margin for clock uncertainty.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often `Term::reserve` checks the leader lease while it waits.
 const LEASE_POLL: Duration = Duration::from_millis(5);
 
 /// The most bytes of writes in one log entry.
@@ -31,8 +33,9 @@ pub(crate) fn check_entry_size(size: usize) -> Result<()> {
 pub(crate) struct Term {
     context: Arc<TabletContext>,
     pub(crate) number: u64,
-    /// Held from the choice of a timestamp until its entry is proposed, so that the log is in
-    /// timestamp order.
+    /// Held from the choice of a timestamp until its entry is proposed, so that the timestamps that
+    /// this leader assigns appear in the log in order. A commit timestamp that another tablet chose
+    /// as coordinator may appear out of order.
     pub(crate) log_order: tokio::sync::Mutex<()>,
 }
 
@@ -41,8 +44,9 @@ impl Term {
         Self { context, number, log_order: tokio::sync::Mutex::default() }
     }
 
-    /// Ensures that the lease covers both the present and `at`, so that later leaders stay above `at`
-    /// (Spanner, section 4.1.2). Waits briefly for a renewal if needed. Returns the lease's expiry.
+    /// Ensures that the leader lease covers both the present and `at`, so that later leaders assign
+    /// only timestamps above `at` (Spanner, section 4.1.2). Waits briefly for a renewal if needed.
+    /// Returns the leader lease's expiry.
     pub(crate) async fn reserve(&self, at: Timestamp) -> Result<Timestamp> {
         let context @ TabletContext { replica, env, .. } = &*self.context;
         let began = env.moment();

@@ -48,8 +48,8 @@ impl Timestamps {
         lock(&self.allocator)
     }
 
-    /// Assigns the lowest commit timestamp from `at_least` on that is above all earlier writes, reads
-    /// and read leases. Reads at or above it wait until [`Self::release`] is called.
+    /// Assigns the lowest commit timestamp `>= at_least` that is above all earlier writes, reads
+    /// and read leases. Reads at or above that timestamp wait until [`Self::release`] is called.
     pub(crate) fn assign(&self, at_least: Timestamp, txn: TxnId, writes: Writes) -> Timestamp {
         let leased = self.read_leases.pause(at_least);
         let mut allocator = self.allocator();
@@ -58,7 +58,8 @@ impl Timestamps {
         at
     }
 
-    /// The transactions that write to `range` at an assigned timestamp up to `at`, and are not visible yet.
+    /// The transactions that have a pending (not yet visible) write to `range` with a commit
+    /// timestamp `<= at`.
     pub(super) fn pending_writers(&self, range: &KeyRange, at: Timestamp) -> Vec<TxnId> {
         let pending = lock(&self.pending);
         let overlapping = pending.range(..=at).filter(|(_, (_, writes))| writes.overlaps(range));
@@ -76,7 +77,8 @@ impl Timestamps {
         self.wake_waiters();
     }
 
-    /// Makes the writes of earlier leaders visible. Their timestamps must have passed.
+    /// Makes the writes of earlier leaders visible. The caller must first finish the commit wait of
+    /// those writes.
     pub(crate) fn release_inherited(&self) {
         self.allocator().inherited(self.inherited);
         self.release(self.inherited);

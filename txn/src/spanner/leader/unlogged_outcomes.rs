@@ -1,5 +1,6 @@
-//! The queue of transactions that were [released early](crate::spanner::commit::two_phase::early_release),
-//! and whose outcomes must still be logged.
+//! The queue of transactions whose locks this participant has
+//! [released early](crate::spanner::commit::two_phase::early_release), before logging their
+//! outcomes. A background *logging task* ensures that the queued outcomes reach the log.
 
 use std::sync::Mutex;
 

@@ -7,7 +7,7 @@
 //!
 //! # Guarantees
 //!
-//! * No two transactions hold conflicting locks on a common key:
+//! * No two transactions hold conflicting locks on a common key ("yes" means compatible):
 //!
 //!   | held, wanted | shared | update | exclusive |
 //!   |---|---|---|---|
@@ -16,10 +16,11 @@
 //!   | exclusive | no  | no  | no |
 //!
 //!   A lock on a range covers every key in it, whether there is a row or not: no phantoms.
-//! * A transaction that conflicts with a younger one *wounds* it: the younger one loses its locks in this
-//!   tablet at once, and must retry. A transaction waits only for older ones, and for *pinned* ones,
-//!   which are committing. Every deadlock therefore involves a pinned transaction. Waits for those are
-//!   reported, so that their coordinators can abort them.
+//! * A transaction that conflicts with a younger one *wounds* it: the younger one loses its locks
+//!   in this tablet at once, and must retry. A transaction waits only for older ones, and for
+//!   *pinned* ones, which are committing. Every deadlock therefore involves a pinned transaction.
+//!   The table reports a wait for a younger pinned transaction (`Effect::Pressed`), so that the
+//!   pinned transaction's coordinator can abort it.
 //! * No request overtakes a conflicting request of an older transaction. A retry keeps its age, so each
 //!   transaction eventually is the oldest, and none starves.
 //! * A transaction's locks are released all at once.
@@ -28,8 +29,8 @@
 //!
 //! * The table forgets a wounded transaction, and would grant it new locks. Its caller detects the loss
 //!   by [lock epochs](crate::api::LockEpoch).
-//! * A request examines all range locks that start before its end, and all older waiting requests. A
-//!   release does so for each waiting request.
+//! * A request examines all range locks that start before its end, and all older waiting requests.
+//!   Releasing locks repeats that scan for each waiting request.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,14 +60,16 @@ pub enum Effect {
     Granted(RequestId),
     /// A request is dropped, because it conflicts with the given transaction and may not wait.
     Refused(RequestId, TxnId),
-    /// A transaction has lost its locks, and its requests are forgotten: an older one needs them.
+    /// A transaction has lost its locks and its waiting requests, because an older transaction
+    /// requested a conflicting lock.
     Wounded {
         /// The wounded transaction.
         victim: TxnId,
         /// The older transaction.
         by: TxnId,
     },
-    /// A transaction waits for a younger one that is committing, and so cannot be wounded.
+    /// A transaction waits for a younger one that is pinned (committing). The table cannot wound
+    /// the pinned transaction, so the caller should ask its coordinator to abort it.
     Pressed {
         /// The pinned transaction.
         pinned: TxnId,
@@ -79,7 +82,7 @@ pub enum Effect {
 struct Owner {
     age: Age,
     pinned: bool,
-    /// The keys on which it has point locks.
+    /// The keys on which the transaction has point locks.
     keys: Vec<Vec<u8>>,
     /// Locks on ranges.
     ranges: Vec<(KeyRange, Mode)>,
@@ -206,7 +209,7 @@ impl LockTable {
         self.pin(owner);
     }
 
-    /// The ages of the transactions that have locked a range on both sides of `key`.
+    /// The ages of the transactions that have a range lock that a split at `key` would cut in two.
     pub fn across<'l>(&'l self, key: &'l [u8]) -> impl Iterator<Item = Age> + 'l {
         let before = self.ranges.iter().take_while(move |(start, _)| start.as_slice() < key);
         let reach = move |held: &&Held| held.end.as_ref().is_none_or(|end| key < end.as_slice());
@@ -278,7 +281,7 @@ impl LockTable {
         held.chain(wanted.map(|wanted| wanted.owner)).filter(|id| !self.is_pinned(*id)).collect()
     }
 
-    /// All locks, held and wanted.
+    /// All granted locks and all waiting requests.
     #[must_use]
     pub fn locks(&self) -> Vec<Lock> {
         let held = self.owners.iter().flat_map(|(id, owner)| {

@@ -43,7 +43,7 @@ const MODES: [(&str, Mode); 3] = [("S", Mode::Shared), ("U", Mode::Update), ("X"
 #[derive(Default)]
 struct Script {
     table: LockTable,
-    /// The ages of transactions that are retries.
+    /// Maps the number of each retry to the number of the transaction whose age it keeps.
     ages: BTreeMap<u64, u64>,
     /// The lock requests that the script has made.
     asked: BTreeMap<RequestId, String>,

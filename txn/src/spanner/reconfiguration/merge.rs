@@ -58,12 +58,13 @@ pub(super) async fn complete_merge(
         || left.range.end.as_ref() != Some(&right.range.start)
         || wanted.is_some_and(|wanted| wanted != left.generation)
     {
-        // The neighbour has changed or is gone. It would refuse any earlier request to absorb this
-        // tablet, so thawing is safe.
+        // The neighbour has changed or is gone. Any `Absorb` request that is still in flight will
+        // be refused, so thawing is safe.
         return commands::run(tablet, Command::Thaw).await.map(drop);
     }
     tracing::info!(%into, tablet = %right.id, "merging tablets");
-    // Finish the commit wait of the last write, because the neighbour will show the rows at once.
+    // Finish the commit wait of the last write, because the neighbour makes the rows visible as
+    // soon as it has absorbed them.
     wait_until_after(&**node.env(), &**node.clock(), state.last_write).await;
     let Some(mark) = tablet.high_water_mark() else {
         let (tablet, leader) = (right.id, tablet.replica().probable_leader());

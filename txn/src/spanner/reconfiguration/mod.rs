@@ -75,16 +75,17 @@ pub(crate) async fn follow_events(node: Weak<Node>, mut events: UnboundedReceive
     }
 }
 
-/// Starts a task that completes a tablet's pending changes, if this node leads it and no such task
-/// is running.
+/// Starts a task that completes a tablet's pending changes, if this node leads the tablet and no
+/// such task is running.
 pub(crate) fn reconfigure(node: &Arc<Node>, tablet: Tablet) {
     if tablet.id() == SYSTEM_TABLET {
-        // The system tablet cannot move until a replicated membership exists to record where it is.
+        // The system tablet's location is recorded in the cluster membership, so the tablet cannot
+        // move before the first version of the membership is replicated.
         if node.membership().version == 0 {
             return;
         }
         // After a crash, the replica's descriptor may be newer than the one in the stored
-        // membership, so add it to the cached tablet map.
+        // membership, so add the replica's descriptor to the cached tablet map.
         let own = tablet.machine().state().map(|state| DirectoryRow::Live(state.descriptor));
         node.tablet_map.learn(own);
     }
@@ -139,9 +140,10 @@ async fn step(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result<()> {
     Ok(())
 }
 
-/// Retires a tablet whose table was dropped before the garbage collection horizon. It first waits
-/// until all participants have acknowledged its commit decisions. Nodes then see in the tablet map
-/// that it is gone, and remove their replicas.
+/// Retires (permanently stops) a tablet whose table was dropped at or below the garbage collection
+/// horizon, or was abandoned (see `ABANDONED`). First waits until all participants have
+/// acknowledged the commits that the tablet coordinated. Nodes then see in the tablet map that the
+/// tablet is gone, and remove their replicas.
 async fn retire_dropped(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result<()> {
     let id = state.descriptor.id;
     let give_up = node.env().moment().plus(CATCH_UP_TIMEOUT);

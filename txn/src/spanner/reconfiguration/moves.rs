@@ -1,6 +1,6 @@
-//! Moves replicas, as in chapter 4 of Ongaro's dissertation on Raft. A new replica is a learner until it
-//! has nearly the whole log. The voters then change by joint consensus. The old replica's node finds
-//! in the tablet map that it is no member, and removes the replica.
+//! Moves replicas, as in chapter 4 of Ongaro's dissertation on Raft. A new replica is a learner
+//! until it has nearly the whole log. The voters then change by joint consensus. The old replica's
+//! node finds in the tablet map that it is no longer a member, and removes the replica.
 
 use std::sync::Arc;
 use std::time::Duration;

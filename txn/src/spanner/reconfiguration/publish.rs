@@ -1,4 +1,5 @@
-//! Records a tablet's descriptor in the tablet map, or that of the system tablet in the membership.
+//! Records a tablet's descriptor in the tablet map. The system tablet stores that map, so its own
+//! descriptor goes into the cluster membership instead.
 
 use std::sync::Arc;
 
@@ -54,8 +55,8 @@ async fn try_publish(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result
     if tablet.published() >= Some(state.descriptor.generation) {
         return Ok(());
     }
-    // Read the tablet's own row. If it has none yet, the row of its parent, or of the tablet that
-    // absorbed the parent, shows whether the table still exists.
+    // Read the tablet's own row in the tablet map. If there is none yet, the row of its parent, or
+    // of the tablet that absorbed the parent, shows whether the table still exists.
     let mut keys = vec![directory_key(id)];
     keys.extend(state.parent.map(directory_key));
     let (at, rows, own, last) = loop {

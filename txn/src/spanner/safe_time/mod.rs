@@ -25,19 +25,21 @@
 //!   of every transaction in doubt;
 //! * within its leader lease, so that later leaders start above t.
 //!
-//! It reads i only afterwards. Entry i is committed, so the guarantee above stays true under any
-//! later leader, and a closed timestamp needs no term. It needs no descriptor generation either:
+//! The leader reads i only after it has chosen t. Entry i is committed, so the guarantee above
+//! stays true under any later leader, and a closed timestamp needs no term. It needs no descriptor
+//! generation either:
 //!
 //! * *Split.* If the leader closed t before it applied the split, the new tablet inherits t as a
-//!   lower bound, and a replica that has not applied the split may serve the whole old range.
-//!   Otherwise i is after the split. The new tablet starts without closed timestamps.
+//!   lower bound for its write timestamps, and a replica that has not applied the split may serve
+//!   the whole old range. Otherwise i is after the split. The new tablet starts without closed
+//!   timestamps.
 //! * *Merge.* The left tablet absorbs the right one's rows at a timestamp m above every timestamp
 //!   that either has assigned or closed. The left tablet closes nothing at or above m before that
 //!   entry is applied. The right tablet is frozen and closes nothing, because its closed timestamp
 //!   could otherwise exceed the timestamps of the left one's later writes.
-//! * Remaining replicas of the right tablet may serve their closed timestamps until they are
-//!   removed. A read takes the range, the rows and the horizon from one storage snapshot, and the
-//!   removal deletes all three in one batch.
+//! * Remaining replicas of the right tablet may serve reads up to their safe time until they are
+//!   removed. A read takes the range, the rows and the garbage collection horizon from one storage
+//!   snapshot, and the removal deletes all three in one batch.
 //!
 //! # Distribution
 //!
@@ -138,7 +140,8 @@ impl Sender {
         Some(Closing { session, number, at, removed, added, own: news })
     }
 
-    /// Starts a new session, because a message of `session` was not acknowledged.
+    /// Handles an unacknowledged message of `session` by starting a new session, unless `session`
+    /// has already been replaced.
     pub(crate) fn failed(&mut self, session: u64) {
         if self.session == session {
             *self = Self::new(session.wrapping_add(1));
@@ -152,14 +155,15 @@ impl Closing {
     }
 }
 
-/// The closed timestamps received for one tablet, except those that it currently shares with a
-/// sender's other idle tablets, which are in `Session`.
+/// The closed timestamps received for one tablet. While the tablet is in a sender's set of idle
+/// tablets, the set's current timestamp is stored in `Session`, not here.
 #[derive(Clone, Copy, Debug, Default)]
 struct Known {
     /// The highest closed timestamp whose log index the replica has applied.
     reached: Option<Closed>,
-    /// A closed timestamp whose index is not applied yet. It is kept when one with a higher index
-    /// arrives. Otherwise the safe time of a replica that always lags would never advance.
+    /// A closed timestamp whose index is not applied yet. A closed timestamp with a higher index
+    /// does not replace it. Otherwise the safe time of a replica that always lags would never
+    /// advance.
     ahead: Option<Closed>,
 }
 

@@ -141,9 +141,9 @@ fn scripts() {
 }
 
 /// Two leaders write to tablets, take over each other's tablets, and close timestamps. A follower
-/// lags, restarts and loses some of the messages. Its safe time must never exceed the highest
-/// timestamp closed for an index that it has applied, and must reach the latest closed timestamp
-/// once messages arrive.
+/// lags, restarts and loses some of the messages. The follower's safe time must never exceed the
+/// highest timestamp closed for an index that it has applied, and must reach the latest closed
+/// timestamp once messages arrive.
 #[test]
 fn safe_time_is_sound_under_message_loss_and_converges() {
     const TABLETS: usize = 5;

@@ -2,15 +2,17 @@
 //!
 //! The result depends only on the entry and on earlier entries. A write is refused if
 //!
-//! * the tablet is retired or frozen, or no longer contains its keys;
-//! * it was planned for an older schema version than the table's [fence](crate::tablets::fences);
+//! * the tablet is retired or frozen, or no longer contains the write's keys;
+//! * the write was planned for an older schema version than the table's
+//!   [fence](crate::tablets::fences);
 //! * its timestamp is not above the last write's, which happens to a deposed leader;
 //! * a key that it inserts exists; or
 //! * its read set has changed. This backward validation (Kung and Robinson, 1981) is used for rows of
 //!   the system tablet. Transactions have locks instead.
 //!
-//! Rows are read as of just before the write, because a replica that lags behind another on the same
-//! node may find later versions there. An applied write raises the fences to its own schema versions.
+//! Validation reads rows as of just before the write's timestamp. All replicas on a node share one
+//! key space, so a lagging replica may find later versions that another tablet's replica wrote.
+//! Applying a write raises the tables' fences to the write's schema versions.
 //!
 //! # Caveats
 //!
@@ -28,8 +30,8 @@ use crate::api::{Mutation, ReadSet, Result, TxnError, decode, encode};
 use crate::spanner::command::Outcome;
 use crate::spanner::ownership::Ownership;
 
-/// With more mutations than this, the check for duplicate keys first tests whether their whole span
-/// is empty.
+/// For a write with more than `FEW` mutations, validation first tries `are_all_new`. That single
+/// range lookup can replace one duplicate-key lookup per insert.
 const FEW: usize = 32;
 
 /// A transaction's writes in one tablet, with their timestamp and schema versions.
@@ -101,7 +103,8 @@ pub(crate) fn validate(
     Ok(Ok(at))
 }
 
-/// Whether no key from the least of these to the greatest was ever written, as when a table is loaded.
+/// Whether `view` has no version of any key from the smallest to the largest key of `mutations`.
+/// This is typical of a bulk load.
 fn are_all_new(mutations: &[Mutation], view: &DataSnapshot) -> Result<bool, StorageError> {
     let keys = || mutations.iter().map(Mutation::key);
     let Some((first, last)) = keys().min().zip(keys().max()) else { return Ok(true) };

@@ -24,7 +24,8 @@ use crate::spanner::requests::{CatalogRequest, Request};
 use crate::sync::lock;
 use crate::waits::{Cause, Span};
 
-/// A holder is silent if it has not answered in this time plus two round trips.
+/// A holder counts as *silent* (unresponsive) if it does not answer a ping within this time plus
+/// two round trips.
 const PING_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a lease renewal waits for a catalog change that is being committed.
 const RENEWAL_WAIT: Duration = Duration::from_secs(1);
@@ -49,7 +50,9 @@ async fn catalog_version(tablet: &Tablet) -> Result<CatalogVersion> {
     )
 }
 
-/// Returns the present version, and the end of the lease if one is granted.
+/// Tries to grant `holder` a catalog lease. Returns the current catalog version, and the lease's
+/// end if one was granted. If `waits` is set, waits up to `RENEWAL_WAIT` for a catalog change in
+/// progress to finish.
 pub(crate) async fn renew_lease(
     tablet: &Tablet,
     holder: HolderId,
@@ -63,8 +66,8 @@ pub(crate) async fn renew_lease(
         let (until, is_changing) = {
             let mut leases = lock(&leader.catalog_leases);
             let is_locked = leases.writer.is_some_and(|(txn, hold)| leader.locks.holds(txn, hold));
-            // Also check for pending writes of the version row. One with an unknown outcome, or
-            // from an earlier term, no longer holds a lock.
+            // Also check for pending writes of the version row. `is_locked` misses a write with an
+            // unknown outcome or from an earlier term, because such a write no longer holds a lock.
             match leader.pending_writers(&version_row(), Timestamp::MAX).is_empty() {
                 true => (leases.grants.grant(holder, now, is_locked), is_locked),
                 false => (None, true),
@@ -78,7 +81,7 @@ pub(crate) async fn renew_lease(
     }
 }
 
-/// Waits until every holder answers or its lease has ended. Returns the present version.
+/// Waits until every holder answers or its lease has ended. Returns the current catalog version.
 pub(crate) async fn await_silent_holders(
     tablet: &Tablet,
     node: &Node,
@@ -96,8 +99,9 @@ pub(crate) async fn await_silent_holders(
     leader.locks.with_timeout(Duration::MAX, Box::pin(wait)).await
 }
 
-/// Locks `writes` exclusively, and then the catalog's version row in the requested mode. For an
-/// exclusive lock, it also ends all catalog leases, and returns a timestamp above their last use.
+/// Locks `writes` exclusively, and then the catalog's version row in the requested mode. Returns
+/// the lock grant and the catalog version. If the requested mode is exclusive, also ends all
+/// catalog leases, and the grant's timestamp is at or above their last use.
 pub(crate) async fn lock_version(
     tablet: &Tablet,
     node: &Node,
@@ -156,8 +160,8 @@ async fn end_catalog_leases(
     }
 }
 
-/// Pings unresponsive lease holders until they respond or their leases expire, and returns the next
-/// step.
+/// Pings unresponsive lease holders until they respond or their leases expire, and returns what a
+/// catalog change must do next: `Step::Revoke` or `Step::Commit`.
 async fn outwait_silent(node: &Node, leader: &Leader) -> Step {
     loop {
         let now = node.clock().now().latest;

@@ -42,10 +42,10 @@ pub(crate) async fn run(tablet: &Tablet, command: Command) -> Outcome {
 
 /// Splits the tablet, or freezes it for a merge.
 ///
-/// Locks never move to another tablet, yet no transaction can lose one unnoticed. Committing
-/// transactions share the split latch, which this function takes exclusively, so they finish first.
-/// Any other transaction with a lock outside the remaining range loses all its locks in the tablet
-/// before the latch is released, and so cannot commit.
+/// Locks do not move with their keys to another tablet, so a transaction that loses a lock here
+/// must not commit. Committing transactions share the split latch, which this function takes
+/// exclusively, so they finish first. Any other transaction with a lock outside the remaining range
+/// loses all its locks in the tablet before the latch is released, and so cannot commit.
 async fn shrink(leader: &Leader, command: &Command) -> Outcome {
     let context = &leader.context;
     let latch = Box::pin(leader.split_latch.exclusive());
@@ -72,9 +72,9 @@ async fn shrink(leader: &Leader, command: &Command) -> Outcome {
 pub(crate) async fn absorb(tablet: Tablet, mut absorb: Absorb) -> Outcome {
     let (context, leader) = (&tablet.context, tablet.leader().await?);
     let in_order = leader.term.log_order.lock().await;
-    // A merge may raise the garbage collection horizon, and writes below the horizon are skipped
-    // when they are logged. So refuse the merge while this tablet has yet to log one-entry commits
-    // that may be at or below the neighbour's horizon.
+    // A merge may raise this tablet's garbage collection horizon to the neighbour's. A participant
+    // logs the writes of a one-entry commit only after the commit, and skips those at or below its
+    // horizon. So refuse the merge while it could make this tablet skip such unlogged writes.
     if leader.participant().has_unlogged_up_to(absorb.horizon) {
         return Err(context.unavailable("old transactions are in doubt in it"));
     }

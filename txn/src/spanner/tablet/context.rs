@@ -81,8 +81,9 @@ impl TabletContext {
         timestamp_policy::wait(protocol, at, &self.env, &*self.clock).await;
     }
 
-    /// Runs `work` in a task of its own, so that it releases its locks and timestamps even if the
-    /// request is canceled. A proposed entry cannot be withdrawn.
+    /// Runs `work` in a separate task, so that it finishes even if the request is canceled. A
+    /// proposed entry cannot be withdrawn, so `work` must await the outcome and then release its
+    /// locks and pending timestamps.
     pub(crate) async fn run_detached<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T>> + Send + 'static,

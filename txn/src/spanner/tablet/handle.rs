@@ -19,9 +19,10 @@ use crate::sync::lock;
 use crate::tablets::autosplit::TabletStats;
 use crate::tablets::autosplit::load::Meter;
 
-/// How many elections a new tablet's first leader starts, and the pause between them. The first
-/// ones fail if its followers have not applied the split yet.
+/// The maximum number of elections that a replica starts for a tablet that was just split off.
+/// Early elections fail if the other nodes have not applied the split yet.
 const CAMPAIGNS: u32 = 40;
+/// The pause between two elections in `Tablet::campaign_until_led`.
 const CAMPAIGN_PAUSE: Duration = Duration::from_millis(50);
 
 /// How long a request waits for the recovery of a new leader, which may depend on other tablets.
@@ -106,7 +107,8 @@ impl Tablet {
         *published = (*published).max(Some(generation));
     }
 
-    /// Replaces the leader's state, and fails the requests that wait in the old one.
+    /// Replaces this replica's `Leader`, and fails the requests that are waiting in the old
+    /// `Leader`.
     pub(super) fn set_leader(&self, leader: Option<Arc<Leader>>) {
         let term = leader.as_ref().map(|leader| leader.term.number);
         // Update the leader and its term together. A request that saw the new leader with the old
@@ -182,7 +184,9 @@ impl Tablet {
         }
     }
 
-    /// Lets the running transactions finish before a leadership transfer. Returns `None` on a follower.
+    /// Lets the running transactions finish before a leadership transfer. New transactions wait
+    /// while the returned guard exists. Returns `None` if this replica is not serving as the
+    /// leader.
     pub(crate) async fn drain(&self) -> Option<Draining> {
         Some(self.leader().await.ok()?.drain().await)
     }

@@ -2,9 +2,10 @@
 //!
 //! A command is applied atomically, and its result depends only on the command and on earlier entries.
 //!
-//! Garbage collection takes one entry for each part of the tablet. From the first of them on, the
-//! whole tablet refuses reads below the new horizon. It also refuses writes whose read set has a
-//! range that was read below the horizon, because a deletion since then may have left no trace.
+//! Garbage collection proceeds in key ranges, with one log entry per range. Once the first entry is
+//! applied, the whole tablet refuses reads below the new *horizon*, the oldest readable timestamp.
+//! The tablet also refuses a write whose read set has a range that was read below the horizon,
+//! because the tombstone of a later deletion may have been collected.
 
 mod shape;
 
@@ -43,8 +44,8 @@ pub(crate) struct TabletMachine {
 
 #[derive(Debug)]
 struct States {
-    /// The state as of the last committed batch, or `None` until the replica has its first
-    /// snapshot.
+    /// The state as of the last write batch that was committed to storage, or `None` until the
+    /// replica has its first Raft snapshot.
     committed: Option<State>,
     /// The state that includes the batch that is being committed.
     next: Option<State>,
@@ -94,7 +95,8 @@ impl TabletMachine {
         staged.into_iter().flatten().collect()
     }
 
-    /// The number of a transaction's staged chunks that are not applied yet.
+    /// The number of a transaction's staged chunks that are stored in this tablet, but not yet
+    /// written as row versions.
     pub(crate) fn chunks_left(&self, txn: TxnId) -> u64 {
         let versions = lock(&self.state);
         let stored = versions.committed.as_ref().and_then(|state| state.staged.get(&txn));
@@ -109,8 +111,8 @@ impl TabletMachine {
     }
 
     /// Checks that `view` can serve a follower read of `range` at `at`, and returns the timestamp
-    /// of its last write. This also succeeds during a merge, because a frozen tablet has all writes
-    /// up to its closed timestamp.
+    /// of the tablet's last write in `view`. The check also succeeds during a merge, because a
+    /// frozen tablet has all writes up to its closed timestamp.
     pub(crate) fn check_view(
         &self,
         view: &DataSnapshot,
@@ -323,7 +325,8 @@ impl TabletMachine {
     }
 }
 
-/// Writes the first records of a tablet that was just split off, if there is one.
+/// Writes the initial records of the tablet `child` that a split has created. `new` is the child's
+/// state, or `None` if `key` already was a tablet boundary and no tablet was created.
 fn record_split(
     parent: TabletId,
     new: Option<State>,
