@@ -93,8 +93,8 @@ impl Node {
         Self::start_with_sequencers(options, None).await
     }
 
-    /// As [`Node::start`], with the sequencers for a Calvin node that has no data yet. They must
-    /// match those of the other nodes.
+    /// As [`Node::start`], and chooses the sequencers of a new Calvin cluster. All nodes must pass
+    /// the same value. A node that has data keeps its stored sequencers.
     ///
     /// # Errors
     /// As for [`Node::start`].

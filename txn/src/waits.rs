@@ -54,7 +54,7 @@ impl Cause {
     }
 }
 
-/// The time for each [`Cause`], and the round trips between regions.
+/// The time for each [`Cause`], and the number of round trips between regions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WaitTimes {
     nanos: [u64; Cause::ALL.len()],

@@ -199,7 +199,7 @@ impl Liveness {
         last.map(|(_, epoch)| epoch)
     }
 
-    /// The current [`Contact`] with a peer, or `None` if it is unreachable.
+    /// The ID of the peer's current period of reachability, or `None` if it is unreachable.
     pub(super) fn contact(&self, now: Moment, node: NodeId) -> Option<Contact> {
         let peer = self.peers.get(&node)?;
         let (at, _) = peer.response?;

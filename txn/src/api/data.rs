@@ -142,7 +142,7 @@ pub enum ReadAt {
     },
     /// Reads at this timestamp. Later writes to the same keys get higher timestamps.
     Exact(Timestamp),
-    /// Reads the leader's latest data without checking its lease, so the data may be stale. Use it
+    /// Reads the leader's latest visible data, which may lack writes that are in progress. Use it
     /// only for a conditional write, whose [`ReadSet`] is validated.
     Unconfirmed,
 }

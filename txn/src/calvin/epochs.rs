@@ -78,8 +78,9 @@ impl<I> Epochs<I> {
         }
         let ticks = !self.waiting.is_empty() || now < self.ticks_until;
         let mut due = self.calendar.next(self.calendar.epoch_of(now));
-        // If the epochs have run ahead of the clock, slow down to one per epoch length. Skip that
-        // if `closed_at` is after `due`, because the clock was then set back.
+        // If the last closed epoch is far ahead of the clock, wait a whole epoch length after the
+        // time at which it was closed (`closed_at`). Do not wait if that time lies in the future,
+        // which means that the clock has been set back.
         if self.closed > now.plus(MAX_LEAD) && self.closed_at <= due {
             due = due.max(self.closed_at.plus(self.calendar.length()));
         }

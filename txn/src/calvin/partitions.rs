@@ -199,8 +199,8 @@ pub(super) struct Participants {
 pub(super) struct BoundaryHistory(Vec<(Timestamp, Arc<Boundaries>)>);
 
 impl BoundaryHistory {
-    /// Loads the history from the versions of the tablet map. Rows that moved away before `cleared`
-    /// are already deleted.
+    /// Loads the history from the versions of the tablet map, starting at `cleared`. Older
+    /// boundaries are not needed: this node has deleted the table rows that it lost before then.
     pub(super) fn read(
         view: &DataSnapshot,
         partitions: &Partitions,

@@ -1,5 +1,4 @@
-//! Serves the requests of other nodes: those to a sequencer's leader, those for this partition's
-//! *vote* (its result of validating a transaction), and those for checkpoints.
+//! Serves the requests of other nodes, which `requests` defines.
 
 use std::sync::{Arc, Weak};
 

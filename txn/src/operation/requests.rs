@@ -51,8 +51,8 @@ pub(super) struct Report {
     /// The Raft groups that the node leads.
     pub(super) groups: Vec<Group>,
     pub(super) is_stopping: bool,
-    /// Whether the node's copy of the rows is complete. Always false unless some member of the
-    /// cluster is being decommissioned.
+    /// Whether the node has all rows of its partition, so that another node can leave. The node
+    /// checks this only during a decommissioning, and otherwise reports false.
     pub(super) has_caught_up: bool,
 }
 

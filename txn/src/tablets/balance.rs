@@ -24,7 +24,7 @@ use super::placement::Target;
 const MAX_REPAIRS: usize = 16;
 /// No new correction or balancing of replicas starts while this many groups are moving replicas,
 /// for any reason.
-const MOST_MOVES: usize = 4;
+const MAX_MOVES: usize = 4;
 /// The maximum number of preferred leaders that one plan changes for balancing.
 const MAX_TRANSFERS: usize = 16;
 
@@ -105,8 +105,8 @@ pub(crate) fn plan(sites: &BTreeMap<NodeId, Site>, groups: &[Group], balances: b
     if balances && planner.moves.is_empty() {
         let free = || resting().filter(|group| group.freedom != Freedom::Pinned);
         let balanced = || free().filter(|group| group.freedom == Freedom::Balanced);
-        planner.apply(free(), room(MOST_MOVES), Planner::correct);
-        let left = room(MOST_MOVES).saturating_sub(planner.moves.len());
+        planner.apply(free(), room(MAX_MOVES), Planner::correct);
+        let left = room(MAX_MOVES).saturating_sub(planner.moves.len());
         planner.apply(balanced(), left, Planner::balance_replicas);
         planner.apply(balanced(), MAX_TRANSFERS, Planner::balance_leaders);
     }

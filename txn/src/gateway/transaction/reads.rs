@@ -101,7 +101,7 @@ impl Transaction {
         Ok(rows.into_values().collect())
     }
 
-    /// Locks a range exclusively until the transaction ends.
+    /// Locks a range exclusively until the transaction ends, if the engine uses locks.
     ///
     /// # Errors
     /// [`TxnError::Conflict`] if the transaction has lost its locks, and must be retried.

@@ -37,10 +37,10 @@ pub(crate) async fn commit(txn: &Transaction, writes: OwnWrites, size: usize) ->
     let mut participants = BTreeSet::new();
     let attempt = async {
         let mut writes = staged::gateway::divide_and_stage(txn, writes).await?;
-        let (latest, pin) = secure_leases(txn, &mut writes).await?;
+        let (max_timestamp, pin) = secure_leases(txn, &mut writes).await?;
         txn.state().report.participants = writes.len();
         participants.extend(writes.keys().copied());
-        run_path(txn, parts(txn, writes), latest, pin).await
+        run_path(txn, parts(txn, writes), max_timestamp, pin).await
     };
     let outcome = attempt.await;
     match &outcome {
@@ -71,26 +71,27 @@ pub(super) fn choose_path(node: &Node, parts: &[Part]) -> CommitPath {
     }
 }
 
-/// Commits at a timestamp at or below `latest`. With a `pin`, the gateway's catalog lease must also
+/// Commits at a timestamp at or below `max_timestamp`. With a `pin`, the gateway's catalog lease must also
 /// cover that timestamp.
 async fn run_path<'t>(
     txn: &'t Transaction,
     mut parts: Vec<Part>,
-    latest: Timestamp,
+    max_timestamp: Timestamp,
     pin: Option<Pin<'t>>,
 ) -> Result<Committed> {
     let path = choose_path(&txn.node, &parts);
     // Report two-phase commit until the coordinator confirms that one log entry was enough.
     txn.state().path = if path == CommitPath::OneEntry { CommitPath::TwoPhase } else { path };
     match path {
-        CommitPath::ReadOnly => read_only::commit(txn, latest).await,
+        CommitPath::ReadOnly => read_only::commit(txn, max_timestamp).await,
         CommitPath::OneTablet => {
-            one_phase::gateway::commit(txn, parts.remove(0), latest, pin).await
+            one_phase::gateway::commit(txn, parts.remove(0), max_timestamp, pin).await
         }
         _ => {
             let staged_in: Vec<_> =
                 parts.iter().filter(|it| it.staged.is_some()).map(|it| it.tablet).collect();
-            let commit = |window| two_phase::gateway::commit(txn, parts, path, latest, window);
+            let commit =
+                |window| two_phase::gateway::commit(txn, parts, path, max_timestamp, window);
             let committed = commit_in_windows(txn, pin, commit).await?;
             if !staged_in.is_empty() {
                 staged::gateway::await_applied(txn, staged_in, committed.at).await;
@@ -117,12 +118,12 @@ async fn secure_leases<'t>(
     leased_reads::await_expiry(txn, written.collect()).await?;
     let changes_catalog = txn.catalog_dependency().is_some_and(|it| it.1 != CatalogAccess::Read);
     let is_large = writes.values().any(|(_, staged)| staged.is_some());
-    let latest = leased_reads::secure(txn, is_large || changes_catalog).await?;
+    let max_timestamp = leased_reads::secure(txn, is_large || changes_catalog).await?;
     let pin = Box::pin(secure_catalog(txn, writes)).await?;
     for tablet in txn.held.granted().into_keys() {
         writes.entry(tablet).or_default();
     }
-    Ok((latest, pin))
+    Ok((max_timestamp, pin))
 }
 
 /// Builds each participant's `Part`: its writes, and the lock epoch and schema versions that it

@@ -13,14 +13,14 @@ use crate::spanner::leader::Leader;
 use crate::spanner::requests::Request;
 
 /// At the gateway: asks each locked tablet to check and release the transaction's locks. Fails with
-/// a conflict if a check fails, or if the transaction cannot be serialized at or below `latest`.
-pub(super) async fn commit(txn: &Transaction, latest: Timestamp) -> Result<Committed> {
+/// a conflict if a check fails, or if the transaction cannot be serialized at or below `max_timestamp`.
+pub(super) async fn commit(txn: &Transaction, max_timestamp: Timestamp) -> Result<Committed> {
     let (env, epochs) = (txn.node.env(), txn.held.granted());
     env.reach(failpoints::CONFIRMS).await;
     // Serialize the transaction after every commit that it has read, and after every commit that
     // finished before it began.
     let at = txn.seen().max(txn.began);
-    if at > latest {
+    if at > max_timestamp {
         return Err(TxnError::Conflict);
     }
     let sent = env.moment();

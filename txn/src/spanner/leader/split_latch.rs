@@ -12,7 +12,7 @@ use crate::sync::lock;
 pub(crate) type SharedLatch = OwnedRwLockReadGuard<()>;
 
 /// A committing transaction holds the latch in shared mode until the transaction is resolved. A
-/// split or merge takes the latch exclusively, in `shrink` of
+/// split or merge takes the latch exclusively, in `split_or_freeze` of
 /// [`commands`](crate::spanner::tablet::commands). The latch is fair, so new commits queue behind a
 /// waiting split.
 #[derive(Debug, Default)]

@@ -55,8 +55,9 @@ async fn try_publish(node: &Arc<Node>, tablet: &Tablet, state: &State) -> Result
     if tablet.published() >= Some(state.descriptor.generation) {
         return Ok(());
     }
-    // Read the tablet's own row in the tablet map. If there is none yet, the row of its parent, or
-    // of the tablet that absorbed the parent, shows whether the table still exists.
+    // A tablet that was just split off has no row in the tablet map, so a DROP of its table would
+    // have missed it. To detect that DROP, also read the row of the parent tablet, or of the tablet
+    // that the parent was merged into.
     let mut keys = vec![directory_key(id)];
     keys.extend(state.parent.map(directory_key));
     let (at, rows, own, last) = loop {

@@ -32,7 +32,7 @@ pub(crate) async fn run(tablet: &Tablet, command: Command) -> Outcome {
             leader.term.reserve(end).await?;
         }
         if shrinks {
-            shrink(&leader, &command).await
+            split_or_freeze(&leader, &command).await
         } else {
             leader.term.replicate(&command).await
         }
@@ -46,7 +46,7 @@ pub(crate) async fn run(tablet: &Tablet, command: Command) -> Outcome {
 /// must not commit. Committing transactions share the split latch, which this function takes
 /// exclusively, so they finish first. Any other transaction with a lock outside the remaining range
 /// loses all its locks in the tablet before the latch is released, and so cannot commit.
-async fn shrink(leader: &Leader, command: &Command) -> Outcome {
+async fn split_or_freeze(leader: &Leader, command: &Command) -> Outcome {
     let context = &leader.context;
     let latch = Box::pin(leader.split_latch.exclusive());
     let Ok(_latch) = context.uncertainty.timeout(LATCH_TIMEOUT, latch).await else {

@@ -57,6 +57,7 @@ impl TabletTimestamps {
     /// wait, so they stay pending until [`TabletTimestamps::inherited`] is called.
     #[must_use]
     pub fn new(last_applied: Timestamp, earliest: Timestamp) -> Self {
+        // The individual writes are unknown, so two pending entries mark the ends of their range.
         let first = last_applied.min(earliest.next());
         let pending = BTreeMap::from([(first, false), (last_applied, false)]);
         Self {

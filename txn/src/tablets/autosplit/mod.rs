@@ -366,7 +366,8 @@ mod tests {
         assert_eq!(left.after(86_400, 32 * MIB, 0.0), Decision::Nothing);
         right.after(86_400, 32 * MIB, 0.0);
         assert!(!left.policy.may_merge(&left.stats, &right.stats));
-        // The halves of a split by load must first be cold for five minutes.
+        // The halves of a split by load must be cold for five minutes before they merge. That time
+        // counts from the first cold measurement.
         let mut half = Fixture::begins();
         assert_eq!(half.after(600, MIB, 1_250.0), Decision::Nothing);
         assert_eq!(half.after(299, MIB, 100.0), Decision::Nothing);

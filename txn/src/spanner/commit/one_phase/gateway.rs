@@ -17,12 +17,12 @@ use crate::spanner::requests::Request;
 const LEASED_WAIT: Duration = Duration::from_millis(200);
 
 /// Sends the writes to the tablet's leader, and repeats the request while the transaction waits for
-/// locks. The commit timestamp is at most `latest`, and within the catalog lease if there is a
+/// locks. The commit timestamp is at most `max_timestamp`, and within the catalog lease if there is a
 /// `pin`.
 pub(crate) async fn commit<'t>(
     txn: &'t Transaction,
     part: Part,
-    latest: Timestamp,
+    max_timestamp: Timestamp,
     mut pin: Option<Pin<'t>>,
 ) -> Result<Committed> {
     let Part { tablet, schema, mutations, .. } = part;
@@ -39,8 +39,10 @@ pub(crate) async fn commit<'t>(
         let wait = if is_leased { wait.min(LEASED_WAIT) } else { wait };
         request.txn = Some(OnePhaseTxn { stamp, held, protocol: txn.protocol, wait });
         let waited = locking.waited();
-        let latest = pin.as_ref().map_or(latest, |pin| pin.until().min(latest));
-        let outcome = request_commit(txn, tablet, Request::Write(request.clone(), latest)).await;
+        let max_timestamp =
+            pin.as_ref().map_or(max_timestamp, |pin| pin.until().min(max_timestamp));
+        let outcome =
+            request_commit(txn, tablet, Request::Write(request.clone(), max_timestamp)).await;
         if let Some(pin) = pin.take() {
             pin.end(&outcome);
         }

@@ -19,21 +19,21 @@ use crate::spanner::tablet::handle::Tablet;
 use crate::spanner::timestamp_policy;
 use crate::waits::{Cause, Span};
 
-/// Commits a transaction at or below `latest`, and returns when it is visible.
+/// Commits a transaction at or below `max_timestamp`, and returns when it is visible.
 pub(crate) async fn commit(
     tablet: &Tablet,
     request: WriteRequest,
-    latest: Timestamp,
+    max_timestamp: Timestamp,
 ) -> Result<Committed> {
     tablet.context.env.work(Work::Write(request.mutations.len() as u64)).await;
     check_entry_size(request.size())?;
-    tablet.context.run_detached(lock_and_write(tablet.clone(), request, latest)).await
+    tablet.context.run_detached(lock_and_write(tablet.clone(), request, max_timestamp)).await
 }
 
 async fn lock_and_write(
     tablet: Tablet,
     request: WriteRequest,
-    latest: Timestamp,
+    max_timestamp: Timestamp,
 ) -> Result<Committed> {
     let env = &tablet.context.env;
     let arrived = env.moment();
@@ -55,7 +55,7 @@ async fn lock_and_write(
         Ok(epoch) => {
             let (locks, replicate) = (env.moment().since(admitted), admitted.since(arrived));
             let phases = Phases { locks, replicate, ..Phases::default() };
-            write(&leader, (stamp.id, epoch, protocol), request, latest, phases).await
+            write(&leader, (stamp.id, epoch, protocol), request, max_timestamp, phases).await
         }
     };
     leader.locks.release(stamp.id);
@@ -67,7 +67,7 @@ async fn write(
     leader: &Leader,
     (txn, epoch, protocol): (TxnId, LockEpoch, CommitProtocol),
     request: WriteRequest,
-    latest: Timestamp,
+    max_timestamp: Timestamp,
     mut phases: Phases,
 ) -> Result<Committed> {
     let TabletContext { env, clock, .. } = &*leader.context;
@@ -87,7 +87,7 @@ async fn write(
     let lowest = timestamp_policy::lowest(protocol, now).max(request.after.next());
     let at = leader.timestamps.assign(lowest, txn, writes);
     let propose = async {
-        if at > latest {
+        if at > max_timestamp {
             return Err(TxnError::Conflict);
         }
         leader.term.reserve(at).await?;

@@ -31,8 +31,8 @@ use crate::api::{TxnError, TxnId};
 use crate::spanner::commit::one_entry::messages::Carried;
 use crate::waits::Served;
 
-/// The longest time from the start of a commit to the arrival of its commit request. After that,
-/// the gateway has stopped retrying, and no duplicate is left in the network.
+/// An upper bound on how long a commit request is valid, so it must exceed `gateway::EXPIRY`. The
+/// coordinator keeps votes and abort records this long for a request that has not arrived.
 pub(crate) const REQUEST_LIFETIME: Duration = Duration::from_secs(20);
 
 /// How long a decision is kept after its commit request has expired. A gateway that got no response
@@ -163,8 +163,8 @@ impl Coordinator {
         self.voting.entry(txn).or_insert_with(|| Voting::new(now))
     }
 
-    /// Whether a vote or the commit request of a transaction has arrived, and the transaction is
-    /// not decided yet.
+    /// Whether the coordinator is tracking a transaction: from the first message about it until
+    /// its commit has ended.
     pub(crate) fn knows(&self, txn: TxnId) -> bool {
         self.voting.contains_key(&txn)
     }

@@ -242,7 +242,7 @@ impl<'a> Attempt<'a> {
                 (lowest, window) = (lowest.max(later.after.next()), Some(later));
                 continue;
             }
-            let is_valid = at < agreed.until && at <= request.latest;
+            let is_valid = at < agreed.until && at <= request.max_timestamp;
             if is_valid
                 && context.clock.now().latest <= request.expires
                 && term.reserve(at).await.is_ok()

@@ -28,7 +28,7 @@ pub(crate) async fn commit(
     txn: &Transaction,
     mut parts: Vec<Part>,
     path: CommitPath,
-    latest: Timestamp,
+    max_timestamp: Timestamp,
     window: Option<Window>,
 ) -> Result<Committed> {
     let node = &txn.node;
@@ -49,7 +49,7 @@ pub(crate) async fn commit(
         participants,
         protocol: txn.protocol,
         after: txn.seen(),
-        latest,
+        max_timestamp,
         window,
         expires,
     };

@@ -108,7 +108,7 @@ pub(crate) struct Prepare {
     pub(crate) may_be_carried: bool,
 }
 
-/// Asks the coordinator to commit. `after`, `latest` and `window` limit the commit timestamp,
+/// Asks the coordinator to commit. `after`, `max_timestamp` and `window` limit the commit timestamp,
 /// whereas `expires` limits when the coordinator may decide.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Commit {
@@ -122,7 +122,7 @@ pub(crate) struct Commit {
     pub(crate) after: Timestamp,
     /// The inclusive upper limit of the commit timestamp: the earliest end of the read leases that
     /// the transaction relies on, or `Timestamp::MAX` if there are none. It cannot be extended.
-    pub(crate) latest: Timestamp,
+    pub(crate) max_timestamp: Timestamp,
     /// The commit timestamps at which the transaction's catalog lookups are known to be valid, if
     /// it relies on the catalog lease. The coordinator can ask the gateway for a later range.
     pub(crate) window: Option<Window>,
