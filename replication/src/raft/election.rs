@@ -104,7 +104,7 @@ pub(super) async fn on_vote(
     // candidate has no rivals. If the candidate lost, this voter would have to withdraw the
     // promise, which interrupts the leases of all leaders on the candidate's node (`raft::lease`).
     let promise = (is_transfer && response.vote_granted)
-        .then(|| group.lease.bind_and_promise(candidate, epoch, term))
+        .then(|| group.lease.support_successor(candidate, epoch, term))
         .flatten();
     Ok(Ballot { response, prior, promise })
 }

@@ -10,7 +10,7 @@ use meridian_storage::NodeId;
 use meridian_truetime::{Env, EnvironmentExt};
 use tokio::sync::Notify;
 
-use super::liveness::{Contact, Epoch, Fortification, Liveness, Role};
+use super::liveness::{Contact, Epoch, GroupHeartbeat, Liveness, Role};
 use super::mutex::lock;
 use super::timing::Timing;
 
@@ -77,7 +77,7 @@ impl FailureDetector {
 
     /// Whether a replica in `role` has no live leader. `last` is the last group heartbeat that the
     /// replica has received.
-    pub(super) fn needs_election(&self, role: Role, last: Option<Fortification>) -> bool {
+    pub(super) fn needs_election(&self, role: Role, last: Option<GroupHeartbeat>) -> bool {
         lock(&self.liveness).needs_election(self.env.moment(), role, last)
     }
 }

@@ -82,13 +82,13 @@ impl GroupLease {
     }
 
     /// Makes this voter support the lease of `leader`, whose node is in `epoch`.
-    pub(super) fn bind(&self, leader: NodeId, epoch: Epoch, term: u64) {
+    pub(super) fn support(&self, leader: NodeId, epoch: Epoch, term: u64) {
         self.update(|state, promises| state.binding.bind(promises, leader, epoch, term));
     }
 
     /// Makes this voter support the target of a leadership transfer, and returns a lease promise
     /// for it. Returns `None` if this node has withdrawn its support for the target's node epoch.
-    pub(super) fn bind_and_promise(&self, to: NodeId, epoch: Epoch, term: u64) -> Option<Promise> {
+    pub(super) fn support_successor(&self, to: NodeId, epoch: Epoch, term: u64) -> Option<Promise> {
         let now = self.leases.clock.now();
         let wanted = now.earliest.plus(self.leases.length());
         self.update(|state, promises| {
@@ -186,8 +186,14 @@ impl GroupLease {
 
     /// Records that `voter` has acknowledged this leader, so that lease promises from the voter's
     /// node count for this group.
-    pub(super) fn add_supporter(&self, voter: NodeId, life: Incarnation, term: u64, epoch: Epoch) {
-        lock(&self.state).supporters.insert(voter, ((term, epoch), life));
+    pub(super) fn add_supporter(
+        &self,
+        voter: NodeId,
+        incarnation: Incarnation,
+        term: u64,
+        epoch: Epoch,
+    ) {
+        lock(&self.state).supporters.insert(voter, ((term, epoch), incarnation));
     }
 
     /// Waits until all earlier leases have expired, and lets the newly elected leader serve. The
@@ -211,7 +217,7 @@ impl GroupLease {
 
     fn support_self(&self, term: u64) {
         let epoch = self.leases.detector.epoch();
-        self.bind(self.node, epoch, term);
+        self.support(self.node, epoch, term);
         self.add_supporter(self.node, self.leases.incarnation, term, epoch);
     }
 

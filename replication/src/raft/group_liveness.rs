@@ -12,7 +12,7 @@ use meridian_truetime::Moment;
 
 use super::failure_detector::FailureDetector;
 use super::instance::Follower;
-use super::liveness::{Contact, Epoch, Fortification, Role};
+use super::liveness::{Contact, Epoch, GroupHeartbeat, Role};
 use super::mutex::lock;
 use super::timing::OPENRAFT_LEASE;
 
@@ -26,7 +26,7 @@ pub(super) struct GroupLiveness {
 #[derive(Debug, Default)]
 struct State {
     /// On a follower: the last group heartbeat of its leader.
-    fortification: Option<Fortification>,
+    last_heartbeat: Option<GroupHeartbeat>,
     /// Whether the replica has lost its leader, and a task is trying to get this replica elected.
     is_campaigning: bool,
     /// On the leader: the last group heartbeat that each follower has acknowledged.
@@ -65,19 +65,19 @@ impl GroupLiveness {
     }
 
     /// Records a group heartbeat of the leader.
-    pub(super) fn fortify(&self, fortification: Fortification) {
-        lock(&self.state).fortification = Some(fortification);
+    pub(super) fn on_heartbeat(&self, last_heartbeat: GroupHeartbeat) {
+        lock(&self.state).last_heartbeat = Some(last_heartbeat);
     }
 
     /// Stops treating the leader of `term` as alive, because that leader is transferring
     /// leadership. If the transfer fails, this replica therefore starts an election.
-    pub(super) fn defortify(&self, term: u64) {
-        lock(&self.state).fortification.take_if(|it| it.term == term);
+    pub(super) fn forget_leader(&self, term: u64) {
+        lock(&self.state).last_heartbeat.take_if(|it| it.term == term);
     }
 
     /// Whether the replica has no live leader.
     pub(super) fn needs_election(&self, role: Role) -> bool {
-        let last = lock(&self.state).fortification;
+        let last = lock(&self.state).last_heartbeat;
         self.detector.needs_election(role, last)
     }
 

@@ -118,7 +118,7 @@ impl Handover {
     pub(super) async fn on_transfer(self: &Arc<Self>, transfer: Transfer) {
         let Transfer { request, vote_early, highest_reserved, epoch } = transfer;
         let (leader, term) = (node_of(request.from_leader()), request.from_leader().leader_id.term);
-        self.group.liveness.defortify(term);
+        self.group.liveness.forget_leader(term);
         self.group.lease.on_relinquished(Relinquished { leader, term, highest_reserved });
         let this = Arc::clone(self);
         if *request.to_node_id() == self.instance.node.get() {
@@ -180,7 +180,7 @@ impl Handover {
         if !response.vote_granted || response.last_log_id != Some(last) {
             return;
         }
-        let promise = epoch.and_then(|it| Some((it, group.lease.bind_and_promise(to, it, term)?)));
+        let promise = epoch.and_then(|it| Some((it, group.lease.support_successor(to, it, term)?)));
         drop(in_order);
         let call = Call::EarlyVote(EarlyVote { from, last, response, prior, promise });
         let Ok(message) = encode(&(group.id, call)) else { return };

@@ -10,8 +10,8 @@
 //! * Nodes make promises to each other for all their groups at once, as CockroachDB's stores do. A
 //!   promise is for one *epoch* of the receiving node: a number that changes when that node
 //!   restarts or gives up all its leases (`raft::liveness`). The promise counts in each group where
-//!   the promising node's voter is *bound* to a leader on the receiving node. A voter becomes bound
-//!   by acknowledging that leader's *group heartbeat*, an empty append that names the epoch.
+//!   the promising node's voter *supports* a leader on the receiving node. A voter starts to support
+//!   a leader by acknowledging its *group heartbeat*, an empty append that names the epoch.
 //! * A promise does not prevent a vote. As in `YugabyteDB`, the vote reports when the promise ends,
 //!   and the new leader waits until then. An election can therefore finish before the old lease
 //!   does.
@@ -27,9 +27,9 @@
 //! * A restarted node has forgotten its promises. Its votes therefore report the latest time at
 //!   which one could end: the time of the restart plus the maximum promise length, which is kept on
 //!   disk (`raft::lease_record`).
-//! * A restarted node has also forgotten to which leaders its voters were bound, so it may vote for
-//!   a new leader without withdrawing from the old one. Its new promises therefore count in a group
-//!   only once its voter there has been bound again since the restart.
+//! * A restarted node has also forgotten which leaders its voters supported, so it may vote for a
+//!   new leader without withdrawing from the old one. Its new promises therefore count in a group
+//!   only once its voter there has acknowledged a group heartbeat since the restart.
 //! * While voters are replaced, a lease needs majorities of both the old and the new voters.
 //!
 //! # Caveats
@@ -209,19 +209,19 @@ impl Binding {
         self.prior.and(PriorLeases::promised(promises.before_restart))
     }
 
-    /// Stops supporting a leader that has given up its lease with `taken` as its highest timestamp.
+    /// Stops supporting a leader that has given up its lease after assigning timestamps up to `highest`.
     /// The promises to that leader's node stay in force for other groups.
-    pub fn release(&mut self, node: NodeId, term: u64, taken: Timestamp) {
+    pub fn release(&mut self, node: NodeId, term: u64, highest: Timestamp) {
         if self.term == term && self.to.is_some_and(|(to, _)| to == node) {
-            self.release_own(taken);
+            self.release_own(highest);
         }
     }
 
     /// Like [`Binding::release`], but without checking the node and term. For use when this replica
     /// is itself the supported leader.
-    pub fn release_own(&mut self, taken: Timestamp) {
+    pub fn release_own(&mut self, highest: Timestamp) {
         self.to = None;
-        self.prior = self.prior.and(PriorLeases { until: Timestamp::MIN, taken });
+        self.prior = self.prior.and(PriorLeases { until: Timestamp::MIN, taken: highest });
     }
 
     fn end(&mut self, promises: &mut Promises) {
@@ -266,17 +266,17 @@ impl ReceivedPromises {
     /// The end of a lease: the time until which a majority of `voters` has promised support. `None`
     /// without a majority.
     ///
-    /// `bound(voter)` returns the incarnation of the voter's node at the time when the voter
+    /// `acknowledged_in(voter)` returns the incarnation of the voter's node at the time when the voter
     /// acknowledged this leader. Only a promise from that incarnation counts, because a restarted
     /// voter has forgotten the leader.
     pub fn lease(
         &self,
         voters: &[NodeId],
-        bound: impl Fn(NodeId) -> Option<Incarnation>,
+        acknowledged_in: impl Fn(NodeId) -> Option<Incarnation>,
     ) -> Option<Timestamp> {
         let support_of = |voter: &NodeId| {
             let promise = self.by.get(voter)?;
-            (bound(*voter) == Some(promise.life)).then_some(promise.until)
+            (acknowledged_in(*voter) == Some(promise.life)).then_some(promise.until)
         };
         let mut ends: Vec<Timestamp> = voters.iter().filter_map(support_of).collect();
         ends.sort_unstable_by(|a, b| b.cmp(a));

@@ -11,14 +11,14 @@
 //! * A node has an *epoch*, a number that its heartbeats carry. The node picks a random epoch when
 //!   it starts. It changes the epoch when it closes a leader's replica in a group that still
 //!   exists, or when a voter refuses further support for the node's leader leases (`raft::lease`).
-//! * A leader *fortifies* itself with each follower: it sends *group heartbeats*, empty appends
-//!   with its node's epoch, until the follower acknowledges one. The leader repeats this when the
-//!   term or the epoch changes, when it has applied an entry, and when a follower returns or
-//!   restarts. Group heartbeats also carry the commit index.
-//! * A follower considers its leader alive if the leader has fortified itself in the current term,
-//!   and the leader's node still sends heartbeats with the same epoch. If those heartbeats stop for
-//!   a randomized timeout, or carry a new epoch, the follower campaigns until the group has a
-//!   leader.
+//! * A leader sends each follower *group heartbeats*, empty appends with its node's epoch, until
+//!   the follower acknowledges one. The leader repeats this when the term or the epoch changes,
+//!   when it has applied an entry, and when a follower returns or restarts. Group heartbeats also
+//!   carry the commit index.
+//! * A follower considers its leader alive if it has received a group heartbeat in the current
+//!   term, and the node heartbeats of the leader's node still carry the same epoch. If the node
+//!   heartbeats stop for a randomized timeout, or carry a new epoch, the follower campaigns until
+//!   the group has a leader.
 //! * A replica with a live leader refuses candidates (section 9.6 of Ongaro's dissertation), unless
 //!   the candidate has seen a later term.
 //! * A leader that cannot reach a majority accepts no proposals, as with etcd's `CheckQuorum`.
@@ -33,11 +33,11 @@
 //! |---|---|
 //! | the node stops or restarts | its heartbeats stop, or carry a new epoch |
 //! | the node closes the replica | its heartbeats carry a new epoch |
-//! | the leader sees a later term | it has no fortified leader, so it campaigns itself |
+//! | the leader sees a later term | it has no group heartbeat of that term, so it campaigns itself |
 //! | a leadership transfer | the leader announces it repeatedly until its term ends |
 //!
-//! Raft's safety depends on none of this. Leases depend on fortification, and on the uniqueness of
-//! a node's epochs across restarts (`raft::lease`).
+//! Raft's safety depends on none of this. Leases depend on group heartbeats, and on the uniqueness
+//! of a node's epochs across restarts (`raft::lease`).
 //!
 //! # Caveats
 //!
@@ -66,7 +66,7 @@ pub(crate) type Incarnation = u64;
 
 /// A leader's statement that it leads `term` for as long as its node is alive in `epoch`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Fortification {
+pub(super) struct GroupHeartbeat {
     pub(super) leader: NodeId,
     pub(super) term: u64,
     pub(super) epoch: Epoch,
@@ -220,7 +220,7 @@ impl Liveness {
         &self,
         now: Moment,
         role: Role,
-        fortified: Option<Fortification>,
+        last: Option<GroupHeartbeat>,
     ) -> bool {
         let (leader, term) = match role {
             Role::Leader { .. } => return false,
@@ -231,7 +231,7 @@ impl Liveness {
             let (at, epoch) = peer.heartbeat?;
             (now.since(at) <= peer.timeout).then_some(epoch)
         });
-        heartbeat.is_none_or(|epoch| fortified != Some(Fortification { leader, term, epoch }))
+        heartbeat.is_none_or(|epoch| last != Some(GroupHeartbeat { leader, term, epoch }))
     }
 }
 
@@ -253,43 +253,34 @@ mod tests {
         Liveness::new(OWN_EPOCH, shortest, longest, StdRng::seed_from_u64(1))
     }
 
-    fn fortified(term: u64, epoch: Epoch) -> Fortification {
-        Fortification { leader: LEADER, term, epoch }
+    fn claim(term: u64, epoch: Epoch) -> GroupHeartbeat {
+        GroupHeartbeat { leader: LEADER, term, epoch }
     }
 
     #[test]
-    fn a_fortified_leader_on_a_live_node_prevents_elections() {
+    fn a_group_heartbeat_from_a_live_node_prevents_elections() {
         let mut liveness = liveness();
-        assert!(liveness.needs_election(at(0), FOLLOWER, Some(fortified(7, 40))), "never heard");
+        assert!(liveness.needs_election(at(0), FOLLOWER, Some(claim(7, 40))), "never heard");
         liveness.on_heartbeat(at(0), LEADER, 40);
-        assert!(liveness.needs_election(at(0), FOLLOWER, None), "not fortified");
+        assert!(liveness.needs_election(at(0), FOLLOWER, None), "no group heartbeat");
+        assert!(liveness.needs_election(at(0), FOLLOWER, Some(claim(6, 40))), "for another term");
+        assert!(!liveness.needs_election(at(0), FOLLOWER, Some(claim(7, 40))));
         assert!(
-            liveness.needs_election(at(0), FOLLOWER, Some(fortified(6, 40))),
-            "for another term"
-        );
-        assert!(!liveness.needs_election(at(0), FOLLOWER, Some(fortified(7, 40))));
-        assert!(
-            !liveness.needs_election(at(300), FOLLOWER, Some(fortified(7, 40))),
+            !liveness.needs_election(at(300), FOLLOWER, Some(claim(7, 40))),
             "within the timeout"
         );
-        assert!(liveness.needs_election(at(601), FOLLOWER, Some(fortified(7, 40))), "silence");
+        assert!(liveness.needs_election(at(601), FOLLOWER, Some(claim(7, 40))), "silence");
         liveness.on_heartbeat(at(700), LEADER, 40);
-        assert!(
-            !liveness.needs_election(at(700), FOLLOWER, Some(fortified(7, 40))),
-            "it was alive"
-        );
+        assert!(!liveness.needs_election(at(700), FOLLOWER, Some(claim(7, 40))), "it was alive");
         liveness.on_heartbeat(at(800), LEADER, 41);
-        assert!(
-            liveness.needs_election(at(800), FOLLOWER, Some(fortified(7, 40))),
-            "it has restarted"
-        );
-        assert!(!liveness.needs_election(at(800), FOLLOWER, Some(fortified(7, 41))));
+        assert!(liveness.needs_election(at(800), FOLLOWER, Some(claim(7, 40))), "it has restarted");
+        assert!(!liveness.needs_election(at(800), FOLLOWER, Some(claim(7, 41))));
     }
 
     #[test]
     fn a_leaderless_replica_needs_an_election_and_a_leader_does_not() {
         let liveness = liveness();
-        assert!(liveness.needs_election(at(0), Role::Leaderless, Some(fortified(7, 40))));
+        assert!(liveness.needs_election(at(0), Role::Leaderless, Some(claim(7, 40))));
         assert!(!liveness.needs_election(at(0), Role::Leader { term: 7 }, None));
     }
 
@@ -324,7 +315,7 @@ mod tests {
     /// The milliseconds of silence after `since` that cause an election.
     fn timeout(liveness: &Liveness, since: u64) -> u64 {
         let silent =
-            |ms: &u64| liveness.needs_election(at(since + ms), FOLLOWER, Some(fortified(7, 40)));
+            |ms: &u64| liveness.needs_election(at(since + ms), FOLLOWER, Some(claim(7, 40)));
         (0..10_000).find(silent).expect("in the end")
     }
 

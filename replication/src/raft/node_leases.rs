@@ -79,11 +79,11 @@ impl NodeLeases {
         &self,
         by: NodeId,
         epoch: Epoch,
-        life: Incarnation,
+        incarnation: Incarnation,
         until: Option<Timestamp>,
     ) {
         match until {
-            Some(until) => self.receive(by, epoch, Promise { life, until }),
+            Some(until) => self.receive(by, epoch, Promise { life: incarnation, until }),
             None => self.end_epoch(epoch),
         }
     }

@@ -20,7 +20,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use super::election;
 use super::heartbeats::Replicas;
-use super::liveness::{Epoch, Fortification};
+use super::liveness::{Epoch, GroupHeartbeat};
 use super::machine::{NumberedSnapshot, RESUMABLE};
 use super::messages::{Call, StreamHeader, respond};
 use super::mutex::lock;
@@ -161,8 +161,8 @@ pub(super) async fn on_group_heartbeat(
     let is_late =
         group.lease.last_relinquished().is_some_and(|it| (it.leader, it.term) == (leader, term));
     if !is_late && !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-        group.liveness.fortify(Fortification { leader, term, epoch });
-        group.lease.bind(leader, epoch, term);
+        group.liveness.on_heartbeat(GroupHeartbeat { leader, term, epoch });
+        group.lease.support(leader, epoch, term);
     }
     respond(&response)
 }

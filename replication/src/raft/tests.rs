@@ -170,6 +170,6 @@ fn a_heartbeat_just_before_a_vote_cannot_extend_the_old_lease() {
         .await;
 
         assert!(accepted.is_ok() && ballot.unwrap().response.vote_granted);
-        assert_eq!(replica.group.lease.bind_and_promise(old_leader, epoch, term), None);
+        assert_eq!(replica.group.lease.support_successor(old_leader, epoch, term), None);
     });
 }

@@ -21,20 +21,20 @@ pub(super) enum Message {
     },
     Promised {
         by: usize,
-        life: Incarnation,
+        incarnation: Incarnation,
         to: usize,
         epoch: Epoch,
         until: Option<Timestamp>,
     },
-    Fortify {
+    Heartbeat {
         from: usize,
         to: usize,
         term: u64,
         epoch: Epoch,
     },
-    Fortified {
+    HeartbeatAck {
         by: usize,
-        life: Incarnation,
+        incarnation: Incarnation,
         to: usize,
         term: u64,
         epoch: Epoch,
@@ -69,11 +69,11 @@ impl Message {
     pub(super) fn ends(&self) -> (usize, usize) {
         match *self {
             Self::Ask { from, to, .. }
-            | Self::Fortify { from, to, .. }
+            | Self::Heartbeat { from, to, .. }
             | Self::RequestVote { from, to, .. }
             | Self::Relinquish { from, to, .. } => (from, to),
             Self::Promised { by, to, .. }
-            | Self::Fortified { by, to, .. }
+            | Self::HeartbeatAck { by, to, .. }
             | Self::Vote { by, to, .. } => (by, to),
             Self::Refused { at, .. } => (at, at),
         }
@@ -85,7 +85,7 @@ pub(super) struct Member {
     promises: Promises,
     promised: ReceivedPromises,
     epoch: Epoch,
-    life: Incarnation,
+    incarnation: Incarnation,
     /// The Raft term, which survives a restart.
     term: u64,
     binding: Binding,
@@ -105,7 +105,7 @@ impl Member {
             promises,
             promised: ReceivedPromises::new(epoch),
             epoch,
-            life: epoch,
+            incarnation: epoch,
             term,
             binding: Binding::default(),
             votes: Vec::new(),
@@ -144,7 +144,7 @@ impl Model {
         for to in 0..self.members.len() {
             self.messages.push(Message::Ask { from: one, to, epoch, until });
             if leads {
-                self.messages.push(Message::Fortify { from: one, to, term, epoch });
+                self.messages.push(Message::Heartbeat { from: one, to, term, epoch });
             }
         }
     }
@@ -212,7 +212,7 @@ impl Model {
         }
         member.binding.bind(&mut member.promises, itself, epoch, member.term);
         member.tenure.begin(member.term, member.prior.taken);
-        (member.leads, member.supporters) = (true, vec![(one, member.life)]);
+        (member.leads, member.supporters) = (true, vec![(one, member.incarnation)]);
         true
     }
 
@@ -222,7 +222,7 @@ impl Model {
         let Member { promised, supporters, .. } = &self.members[one];
         promised.lease(&voters, |voter| {
             let mut last = supporters.iter().rev();
-            last.find(|(by, _)| node(*by as u64) == voter).map(|(_, life)| *life)
+            last.find(|(by, _)| node(*by as u64) == voter).map(|(_, incarnation)| *incarnation)
         })
     }
 
@@ -249,36 +249,48 @@ impl Model {
         let count = self.members.len();
         match message {
             Message::Ask { from, to, epoch, until } => {
-                let Member { promises, life, .. } = &mut self.members[to];
-                let (until, life) =
-                    (promises.promise(clock, node(from as u64), epoch, until), *life);
-                self.messages.push(Message::Promised { by: to, life, to: from, epoch, until });
+                let Member { promises, incarnation, .. } = &mut self.members[to];
+                let (until, incarnation) =
+                    (promises.promise(clock, node(from as u64), epoch, until), *incarnation);
+                self.messages.push(Message::Promised {
+                    by: to,
+                    incarnation,
+                    to: from,
+                    epoch,
+                    until,
+                });
             }
-            Message::Promised { by, life, to, epoch, until } => {
+            Message::Promised { by, incarnation, to, epoch, until } => {
                 let member = &mut self.members[to];
                 match until {
                     Some(until) => {
-                        let promise = Promise { life, until };
+                        let promise = Promise { life: incarnation, until };
                         member.promised.record(node(by as u64), epoch, promise);
                     }
                     None if member.epoch == epoch => self.next_epoch(to),
                     None => {}
                 }
             }
-            Message::Fortify { from, to, term, epoch } => {
+            Message::Heartbeat { from, to, term, epoch } => {
                 if term < self.members[to].term {
                     return;
                 }
                 self.follow(to, term);
                 let member = &mut self.members[to];
                 member.binding.bind(&mut member.promises, node(from as u64), epoch, term);
-                let life = member.life;
-                self.messages.push(Message::Fortified { by: to, life, to: from, term, epoch });
+                let incarnation = member.incarnation;
+                self.messages.push(Message::HeartbeatAck {
+                    by: to,
+                    incarnation,
+                    to: from,
+                    term,
+                    epoch,
+                });
             }
-            Message::Fortified { by, life, to, term, epoch } => {
+            Message::HeartbeatAck { by, incarnation, to, term, epoch } => {
                 let leader = &mut self.members[to];
                 if leader.leads && leader.term == term && leader.epoch == epoch {
-                    leader.supporters.push((by, life));
+                    leader.supporters.push((by, incarnation));
                 }
             }
             Message::RequestVote { from, to, term } => {
