@@ -1,6 +1,8 @@
 //! Aliases for public items that have moved or were renamed, so that code written for earlier
 //! releases still compiles.
 
+use meridian_truetime::Timestamp;
+
 #[doc(hidden)]
 pub use crate::failpoints as points;
 
@@ -28,8 +30,28 @@ pub use crate::{
 #[doc(hidden)]
 impl oracle::Oracle {
     #[must_use]
-    pub fn floor(&self) -> meridian_truetime::Timestamp {
+    pub fn floor(&self) -> Timestamp {
         self.high_water_mark()
+    }
+
+    pub fn promise(&mut self, at: Timestamp) {
+        self.raise_high_water_mark(at);
+    }
+
+    pub fn vote(&mut self) -> Timestamp {
+        self.assign_prepare()
+    }
+
+    pub fn learn(&mut self, at: Timestamp) {
+        self.record_commit(at);
+    }
+
+    pub fn absorb(&mut self, at_least: Timestamp) -> Timestamp {
+        self.assign_merge(at_least)
+    }
+
+    pub fn inherited(&mut self, last_applied: Timestamp) {
+        self.release_inherited(last_applied);
     }
 }
 

@@ -195,7 +195,7 @@ pub struct ScanResult {
 /// The lock request that accompanies a transaction's read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TxnLock {
-    pub(crate) stamp: TxnMeta,
+    pub(crate) meta: TxnMeta,
     pub(crate) mode: Mode,
     /// The lock epoch (fencing token) of the transaction's existing locks in the tablet. The read
     /// fails if those locks were lost.

@@ -170,13 +170,14 @@ impl AtomicCommit for TabletCommit {
         waiter: Option<Age>,
     ) -> Result<Timestamp> {
         let tablet = request.tablet;
-        let (mut stamp, held, wait) = (new_meta(node), None, RESPONSE_TIMEOUT);
+        let (mut meta, held, wait) = (new_meta(node), None, RESPONSE_TIMEOUT);
         if let Some(waiter) = waiter {
             // Make this write older than the transaction that waits for it. Wound-wait is free of
             // deadlocks only if no transaction waits for a younger one.
-            stamp.age.began = waiter.began.minus(Duration::from_nanos(1));
+            meta.age.began = waiter.began.minus(Duration::from_nanos(1));
         }
-        request.txn = Some(OnePhaseTxn { stamp, held, protocol: CommitProtocol::default(), wait });
+        request.txn =
+            Some(OnePhaseTxn { stamp: meta, held, protocol: CommitProtocol::default(), wait });
         let deadline = Retry::new(node, RETRY_TIMEOUT).deadline;
         loop {
             let request = Request::Write(request.clone(), Timestamp::MAX);
@@ -190,8 +191,9 @@ impl AtomicCommit for TabletCommit {
     }
 
     async fn try_write(&self, node: &Node, request: WriteRequest) -> Result<Timestamp> {
-        let (stamp, held, wait) = (new_meta(node), None, Duration::ZERO);
-        let txn = Some(OnePhaseTxn { stamp, held, protocol: CommitProtocol::default(), wait });
+        let (meta, held, wait) = (new_meta(node), None, Duration::ZERO);
+        let txn =
+            Some(OnePhaseTxn { stamp: meta, held, protocol: CommitProtocol::default(), wait });
         let tablet = request.tablet;
         let request = Request::Write(WriteRequest { txn, ..request }, Timestamp::MAX);
         let written: Committed = ask_leader(node, tablet, request, Effect::Once).await?;

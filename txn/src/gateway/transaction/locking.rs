@@ -37,9 +37,9 @@ impl Locking {
     #[must_use]
     pub fn lock(&self) -> TxnLock {
         let held = self.held.get(self.tablet);
-        let (stamp, mode) = (self.meta, self.mode);
+        let (meta, mode) = (self.meta, self.mode);
         let wait = self.until.map_or(UNLIMITED_WAIT, |until| until.since(self.env.moment()));
-        TxnLock { stamp, mode, held, wait, snapshot: self.snapshot }
+        TxnLock { meta, mode, held, wait, snapshot: self.snapshot }
     }
 
     /// The time since the first attempt of this request.

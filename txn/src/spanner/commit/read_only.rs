@@ -53,7 +53,7 @@ pub(crate) async fn release(
         // Check first that the leader lease covers `at`. Otherwise a gateway with a wrong clock
         // could push the timestamps of later writes beyond the lease's end.
         leader.term.reserve(at).await?;
-        leader.timestamps.allocator().promise(at);
+        leader.timestamps.allocator().raise_high_water_mark(at);
         if !leader.locks.holds(txn, epoch) && !mutants::is("read-locks-unconfirmed") {
             return Err(TxnError::Conflict);
         }

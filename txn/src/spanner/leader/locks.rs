@@ -168,14 +168,14 @@ impl Locks {
     /// [`TxnError::Locked`] if it would have to wait and the policy forbids that.
     pub(crate) async fn acquire(
         &self,
-        (stamp, held): (TxnMeta, Option<LockEpoch>),
+        (meta, held): (TxnMeta, Option<LockEpoch>),
         range: KeyRange,
         mode: Mode,
         policy: WaitPolicy,
     ) -> Result<LockEpoch> {
         let (request, epoch, granted, blocked) = {
             let (now, mut state) = (self.env.moment(), lock(&self.state));
-            let before = state.holders.get(&stamp.id).copied();
+            let before = state.holders.get(&meta.id).copied();
             let known = before.map(|holder| holder.epoch);
             if state.closed || (held.is_some() && held != known) {
                 return Err(TxnError::Conflict);
@@ -183,13 +183,13 @@ impl Locks {
             let epoch = known.unwrap_or(state.next);
             state.next = LockEpoch(state.next.0.wrapping_add(u64::from(known.is_none())));
             let since = before.and_then(|holder| holder.since);
-            state.holders.insert(stamp.id, Holder { at: now, epoch, since });
-            let (request, effects) = state.table.request(stamp.id, stamp.age, range, mode, policy);
+            state.holders.insert(meta.id, Holder { at: now, epoch, since });
+            let (request, effects) = state.table.request(meta.id, meta.age, range, mode, policy);
             if let [Effect::Refused(..)] = effects[..] {
                 return Err(TxnError::Locked);
             }
             let (grant, granted) = oneshot::channel();
-            state.waiting.insert(request, (stamp.id, grant));
+            state.waiting.insert(request, (meta.id, grant));
             state.apply(effects);
             (request, epoch, granted, state.waiting.contains_key(&request).then_some(now))
         };
@@ -197,7 +197,7 @@ impl Locks {
         let _span = blocked.map(|_| Span::of(Cause::Lock));
         granted.await.map_err(|_| TxnError::Conflict)?;
         let now = self.env.moment();
-        if let Some(holder) = lock(&self.state).holders.get_mut(&stamp.id) {
+        if let Some(holder) = lock(&self.state).holders.get_mut(&meta.id) {
             holder.since.get_or_insert(now);
         }
         Ok(epoch)
@@ -236,8 +236,8 @@ impl Locks {
     }
 
     /// Restores a prepared transaction's locks after a leader change.
-    pub(crate) fn restore(&self, stamp: TxnMeta, locks: Vec<(KeyRange, Mode)>) {
-        lock(&self.state).table.restore(stamp.id, stamp.age, locks);
+    pub(crate) fn restore(&self, meta: TxnMeta, locks: Vec<(KeyRange, Mode)>) {
+        lock(&self.state).table.restore(meta.id, meta.age, locks);
     }
 
     /// A transaction's locks, or `None` if they are too many for a prepare record.
@@ -342,7 +342,7 @@ mod tests {
     use super::*;
     use crate::api::Age;
 
-    fn stamp(number: u64) -> TxnMeta {
+    fn meta(number: u64) -> TxnMeta {
         let id = TxnId { gateway: NodeId::new(1), number };
         TxnMeta { id, age: Age { began: Timestamp::from_nanos(number), first: id } }
     }
@@ -354,7 +354,7 @@ mod tests {
         key: u8,
     ) -> Option<Result<LockEpoch>> {
         let range = KeyRange::point(vec![key]);
-        let asking = (stamp(txn), held);
+        let asking = (meta(txn), held);
         locks.acquire(asking, range, Mode::Exclusive, WaitPolicy::Wait).now_or_never()
     }
 
@@ -375,13 +375,13 @@ mod tests {
         // transaction 2 then arrives, and starts a new lock epoch.
         let wounds = acquire(&locks, 1, None, 1).expect("at once").expect("granted");
         assert_ne!(wounds, first);
-        assert!(!locks.holds(stamp(2).id, first));
+        assert!(!locks.holds(meta(2).id, first));
         let late = acquire(&locks, 2, None, 2).expect("at once").expect("granted");
         assert_ne!(late, first);
 
         // What was read under the lost locks may have changed, so their epoch is refused.
         assert_eq!(acquire(&locks, 2, Some(first), 2), Some(Err(TxnError::Conflict)));
-        assert!(!locks.pin(stamp(2).id, first));
-        assert!(locks.pin(stamp(2).id, late));
+        assert!(!locks.pin(meta(2).id, first));
+        assert!(locks.pin(meta(2).id, late));
     }
 }

@@ -238,7 +238,7 @@ impl Leader {
         let prepared = outcomes.prepared.iter().map(|(_, at)| *at);
         let last = prepared.chain(outcomes.unlogged.iter().map(|writes| writes.at)).max();
         let in_order = self.term.log_order.lock().await;
-        self.timestamps.allocator().promise(last.unwrap_or(Timestamp::MIN));
+        self.timestamps.allocator().raise_high_water_mark(last.unwrap_or(Timestamp::MIN));
         let proposal = self.term.propose(&Extras { outcomes, ..Extras::default() }.alone()).await?;
         drop(in_order);
         self.term.outcome(proposal).await.map(drop)

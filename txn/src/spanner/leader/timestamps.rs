@@ -36,7 +36,7 @@ impl Timestamps {
     pub(super) fn new(context: Arc<TabletContext>, term: u64, above: Timestamp) -> Self {
         let inherited = context.machine.last_write();
         let mut allocator = TabletTimestamps::new(inherited, context.clock.now().earliest);
-        allocator.promise(above);
+        allocator.raise_high_water_mark(above);
         let is_global = context.machine.is_global();
         let read_leases =
             if is_global { ReadLeases::inherited(above) } else { ReadLeases::default() };
@@ -80,7 +80,7 @@ impl Timestamps {
     /// Makes the writes of earlier leaders visible. The caller must first finish the commit wait of
     /// those writes.
     pub(crate) fn release_inherited(&self) {
-        self.allocator().inherited(self.inherited);
+        self.allocator().release_inherited(self.inherited);
         self.release(self.inherited);
     }
 

@@ -128,7 +128,7 @@ pub(crate) async fn lock_version(
         let (version, lock_wait) = (version_in(&read)?, env.moment().since(asked));
         let used = match (lock.mode, read.hold) {
             (Mode::Exclusive, Some(hold)) if !mutants::is("catalog-leases-ignored") => {
-                end_catalog_leases(node, &leader, (lock.stamp.id, hold)).await?
+                end_catalog_leases(node, &leader, (lock.meta.id, hold)).await?
             }
             _ => Timestamp::MIN,
         };

@@ -28,7 +28,7 @@ pub(crate) async fn run(tablet: &Tablet, command: Command) -> Outcome {
         let (_suspension, end) = leader.timestamps.read_leases.suspend();
         if end > Timestamp::MIN {
             leader.context.env.sleep(end.since(leader.context.clock.now().latest)).await;
-            leader.timestamps.allocator().promise(end);
+            leader.timestamps.allocator().raise_high_water_mark(end);
             leader.term.reserve(end).await?;
         }
         if shrinks {
@@ -79,7 +79,7 @@ pub(crate) async fn absorb(tablet: Tablet, mut absorb: Absorb) -> Outcome {
         return Err(context.unavailable("old transactions are in doubt in it"));
     }
     let at_least = context.clock.now().latest.max(absorb.at.next());
-    let at = leader.timestamps.allocator().absorb(at_least);
+    let at = leader.timestamps.allocator().assign_merge(at_least);
     absorb.at = at;
     let propose = async {
         leader.term.reserve(at).await?;

@@ -37,15 +37,15 @@ pub(crate) async fn locked(
     ranges: Vec<KeyRange>,
 ) -> Result<TabletRead> {
     let TabletContext { env, machine, .. } = &*tablet.context;
-    let TxnLock { stamp, mode, held, wait, .. } = request;
-    let (leader, _admitted) = tablet.admit(stamp).await?;
+    let TxnLock { meta, mode, held, wait, .. } = request;
+    let (leader, _admitted) = tablet.admit(meta).await?;
     // Wait until the previous leader's last writes are visible. They may still be in commit wait,
     // and their locks are gone.
     let _ = leader.timestamps.await_visible(leader.timestamps.inherited).await;
     ranges.iter().try_for_each(|range| machine.check_present(range))?;
     let wanted = ranges.iter().map(|range| (range.clone(), mode)).collect();
     let began = env.moment();
-    let acquire = leader.acquire(stamp, held, wanted, wait_policy(wait));
+    let acquire = leader.acquire(meta, held, wanted, wait_policy(wait));
     let hold = Some(leader.locks.with_timeout(wait, acquire).await?);
     let lock_wait = env.moment().since(began);
     // Every commit in this tablet is at or below the high-water mark.
@@ -110,7 +110,7 @@ async fn choose_read_timestamp(
     let promise = |at| {
         let mut allocator = leader.timestamps.allocator();
         if !mutants::is("read-raises-no-floor") {
-            allocator.promise(at);
+            allocator.raise_high_water_mark(at);
         }
         allocator
     };

@@ -41,7 +41,7 @@ pub(crate) async fn follow_leadership(tablet: Tablet, parent_mark: Timestamp) {
         context.env.reach(failpoints::NEW_LEADER).await;
         warn_of_future_write(context);
         let leader = Arc::new(Leader::new(context, term, above));
-        leader.timestamps.allocator().promise(parent_mark);
+        leader.timestamps.allocator().raise_high_water_mark(parent_mark);
         if let Err(error) = recover_transactions(&leader) {
             tracing::error!(tablet = %context.id, %error, "could not recover prepared transactions");
             continue;

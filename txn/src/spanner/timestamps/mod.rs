@@ -18,7 +18,7 @@
 //!
 //! Log order equals timestamp order only for the commit timestamps that this allocator assigns. A
 //! participant in a multi-tablet commit uses the coordinator's timestamp, and may log that commit
-//! after writes with higher timestamps (see `TabletTimestamps::learn`).
+//! after writes with higher timestamps (see `TabletTimestamps::record_commit`).
 //!
 //! A write with a timestamp from this allocator is acknowledged only when it is visible, so a
 //! strong read at `visible` sees all such acknowledged writes. `min_strong_read` covers the
@@ -54,7 +54,7 @@ pub struct TabletTimestamps {
 impl TabletTimestamps {
     /// The allocator of a new leader. `last_applied` is the timestamp of the earlier leaders' last
     /// write, and `earliest` is `TT.now().earliest`. Writes above `earliest` may still be in commit
-    /// wait, so they stay pending until [`TabletTimestamps::inherited`] is called.
+    /// wait, so they stay pending until `TabletTimestamps::release_inherited` is called.
     #[must_use]
     pub fn new(last_applied: Timestamp, earliest: Timestamp) -> Self {
         // The individual writes are unknown, so two pending entries mark the ends of their range.
@@ -70,7 +70,7 @@ impl TabletTimestamps {
 
     /// Makes the writes of earlier leaders visible. Call it once `last_applied`, the timestamp of
     /// their last write, has passed.
-    pub fn inherited(&mut self, last_applied: Timestamp) {
+    pub(crate) fn release_inherited(&mut self, last_applied: Timestamp) {
         let pending = self.pending.range(..=last_applied).map(|(at, _)| *at);
         for at in pending.collect::<Vec<_>>() {
             self.release(at);
@@ -118,20 +118,20 @@ impl TabletTimestamps {
     }
 
     /// Returns a prepare timestamp for two-phase commit: the next one above the high-water mark.
-    pub fn vote(&mut self) -> Timestamp {
+    pub(crate) fn assign_prepare(&mut self) -> Timestamp {
         self.high_water_mark = self.high_water_mark.next();
         self.high_water_mark
     }
 
     /// Records a commit whose timestamp was chosen by the coordinator in another tablet. Later
     /// strong reads include the commit, and later writes get higher timestamps.
-    pub fn learn(&mut self, at: Timestamp) {
-        self.promise(at);
+    pub(crate) fn record_commit(&mut self, at: Timestamp) {
+        self.raise_high_water_mark(at);
         self.min_strong_read = self.min_strong_read.max(at);
     }
 
     /// Raises the high-water mark, so that no later write gets a timestamp at or below `at`.
-    pub fn promise(&mut self, at: Timestamp) {
+    pub(crate) fn raise_high_water_mark(&mut self, at: Timestamp) {
         self.high_water_mark = self.high_water_mark.max(at);
     }
 
@@ -142,13 +142,13 @@ impl TabletTimestamps {
         let pending = self.pending.first_key_value().map(|(first, _)| first.prev());
         let pending = pending.filter(|_| !mutants::is("closed-too-high"));
         let at = pending.map_or(at_most, |pending| at_most.min(pending));
-        self.promise(at);
+        self.raise_high_water_mark(at);
         at
     }
 
     /// Assigns the timestamp of a merge with the right neighbour. `at_least` must exceed the
     /// neighbour's high-water mark. Later strong reads are at or above the returned timestamp.
-    pub fn absorb(&mut self, at_least: Timestamp) -> Timestamp {
+    pub(crate) fn assign_merge(&mut self, at_least: Timestamp) -> Timestamp {
         let at = self.assign(at_least);
         self.min_strong_read = at;
         at
@@ -165,7 +165,7 @@ impl TabletTimestamps {
     pub fn strong_read(&mut self, min: Timestamp) -> Timestamp {
         let at = self.visible.max(self.min_strong_read).max(min);
         if !mutants::is("read-raises-no-floor") {
-            self.promise(at);
+            self.raise_high_water_mark(at);
         }
         at
     }

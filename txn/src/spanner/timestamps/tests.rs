@@ -26,7 +26,7 @@ impl Script {
     /// 100.
     fn new() -> Self {
         let mut allocator = TabletTimestamps::new(ts(100), ts(100));
-        allocator.inherited(ts(100));
+        allocator.release_inherited(ts(100));
         Self { allocator, writes: BTreeMap::new(), inherited: ts(100), waiting: Vec::new() }
     }
 
@@ -55,7 +55,7 @@ impl Script {
         let (at, _) = self.writes.iter().find(|(_, written)| *written == name)?;
         let (at, before) = (*at, self.allocator.visible());
         if at == self.inherited {
-            self.allocator.inherited(at);
+            self.allocator.release_inherited(at);
         } else {
             self.allocator.release(at);
         }
@@ -94,7 +94,7 @@ impl Runner for Script {
                 let last = number("last")?.ok_or("the timestamp of the last write")?;
                 let earliest = number("earliest")?.unwrap_or(last);
                 self.allocator = TabletTimestamps::new(last, earliest);
-                self.allocator.promise(number("above")?.unwrap_or(last));
+                self.allocator.raise_high_water_mark(number("above")?.unwrap_or(last));
                 let older = (earliest.next(), "what came before".to_owned());
                 self.writes = BTreeMap::from([older, (last, name.to_owned())]);
                 self.inherited = last;
@@ -111,7 +111,7 @@ impl Runner for Script {
             "read" => {
                 let at = match number("at")? {
                     Some(at) => {
-                        self.allocator.promise(at);
+                        self.allocator.raise_high_water_mark(at);
                         at
                     }
                     None => self.allocator.strong_read(number("seen")?.unwrap_or(Timestamp::MIN)),
@@ -123,14 +123,16 @@ impl Runner for Script {
                 format!("closed up to {}\n", at.as_nanos())
             }
             // Prepares a two-phase commit.
-            "vote" => format!("{name} gets {} or more\n", self.allocator.vote().as_nanos()),
+            "vote" => {
+                format!("{name} gets {} or more\n", self.allocator.assign_prepare().as_nanos())
+            }
             // Applies the outcome of a two-phase commit.
             "commit" => {
-                self.allocator.learn(number("at")?.ok_or("at")?);
+                self.allocator.record_commit(number("at")?.ok_or("at")?);
                 String::new()
             }
             "absorb" => {
-                let at = self.allocator.absorb(number("above")?.ok_or("above")?.next());
+                let at = self.allocator.assign_merge(number("above")?.ok_or("above")?.next());
                 self.write(name, at)
             }
             name => return Err(format!("there is no command {name}").into()),

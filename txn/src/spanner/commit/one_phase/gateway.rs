@@ -35,9 +35,9 @@ pub(crate) async fn commit<'t>(
         WriteRequest { tablet, schema, reads: ReadSet::default(), mutations, after, txn: None };
     let (locking, is_leased) = (txn.lock_request(tablet, Mode::Exclusive, wait), pin.is_some());
     loop {
-        let TxnLock { stamp, held, wait, .. } = locking.lock();
+        let TxnLock { meta, held, wait, .. } = locking.lock();
         let wait = if is_leased { wait.min(LEASED_WAIT) } else { wait };
-        request.txn = Some(OnePhaseTxn { stamp, held, protocol: txn.protocol, wait });
+        request.txn = Some(OnePhaseTxn { stamp: meta, held, protocol: txn.protocol, wait });
         let waited = locking.waited();
         let max_timestamp =
             pin.as_ref().map_or(max_timestamp, |pin| pin.until().min(max_timestamp));

@@ -37,16 +37,16 @@ async fn lock_and_write(
 ) -> Result<Committed> {
     let env = &tablet.context.env;
     let arrived = env.moment();
-    let Some(OnePhaseTxn { stamp, held, protocol, wait }) = request.txn else {
+    let Some(OnePhaseTxn { stamp: meta, held, protocol, wait }) = request.txn else {
         return Err(TxnError::Internal("a write request has no transaction".to_owned()));
     };
-    let (leader, _admitted) = tablet.admit(stamp).await?;
+    let (leader, _admitted) = tablet.admit(meta).await?;
     tablet.meter().count(|| request.span());
     let keys = request.reads.keys.iter().map(|(key, _)| KeyRange::point(key.clone()));
     let shared = keys.chain(request.reads.ranges.iter().cloned()).map(|it| (it, Mode::Shared));
     let exclusive = write_locks(&request.mutations).into_iter().map(|it| (it, Mode::Exclusive));
     let admitted = env.moment();
-    let acquire = leader.acquire(stamp, held, shared.chain(exclusive).collect(), wait_policy(wait));
+    let acquire = leader.acquire(meta, held, shared.chain(exclusive).collect(), wait_policy(wait));
     let outcome = match leader.locks.with_timeout(wait, acquire).await {
         // The transaction keeps the locks that it was granted so far. The gateway will either
         // repeat the request or release them.
@@ -55,10 +55,10 @@ async fn lock_and_write(
         Ok(epoch) => {
             let (locks, replicate) = (env.moment().since(admitted), admitted.since(arrived));
             let phases = Phases { locks, replicate, ..Phases::default() };
-            write(&leader, (stamp.id, epoch, protocol), request, max_timestamp, phases).await
+            write(&leader, (meta.id, epoch, protocol), request, max_timestamp, phases).await
         }
     };
-    leader.locks.release(stamp.id);
+    leader.locks.release(meta.id);
     outcome
 }
 

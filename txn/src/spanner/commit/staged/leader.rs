@@ -21,7 +21,7 @@ pub(crate) async fn stage(tablet: &Tablet, chunk: Chunk) -> Result<()> {
     if !leader.locks.holds(txn, held) {
         return Err(TxnError::Conflict);
     }
-    let min = leader.timestamps.allocator().vote();
+    let min = leader.timestamps.allocator().assign_prepare();
     leader.term.reserve(min).await?;
     let entry = Command::StageChunk { txn, number, min, mutations };
     let proposal = leader.propose(min, entry, None).await?;

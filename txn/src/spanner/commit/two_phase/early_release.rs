@@ -55,7 +55,7 @@ pub(super) async fn release(
     if timestamp_policy::participants_wait(protocol) {
         leader.context.commit_wait(at, protocol).await;
     }
-    leader.timestamps.allocator().learn(at);
+    leader.timestamps.allocator().record_commit(at);
     leader.participant().release(txn, at);
     leader.locks.release(txn);
     leader.timestamps.wake_waiters();

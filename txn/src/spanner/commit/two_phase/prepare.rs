@@ -100,9 +100,9 @@ async fn prepare(leader: &Leader, request: Prepare) -> Result<(Interval, Option<
     let leased = has_writes.then(|| leader.timestamps.read_leases.pause(clock.now().latest));
     let min = {
         let mut allocator = leader.timestamps.allocator();
-        allocator.promise(leased.unwrap_or(Timestamp::MIN));
+        allocator.raise_high_water_mark(leased.unwrap_or(Timestamp::MIN));
         let (vote, anchor, since) =
-            (Interval::empty(allocator.vote()), anchor.clone(), env.moment());
+            (Interval::empty(allocator.assign_prepare()), anchor.clone(), env.moment());
         let in_doubt = InDoubt { vote, writes, needs_entry, coordinator, anchor, since };
         leader.mark_in_doubt(txn.id, in_doubt, latch);
         vote.min

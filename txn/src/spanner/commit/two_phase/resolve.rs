@@ -61,7 +61,8 @@ pub(crate) async fn resolve(
     tablet.context.env.reach(failpoints::OUTCOME_RECEIVED).await;
     let Some(needs_entry) = leader.participant().needs_entry(txn) else {
         // This leader does not know the transaction. Check the leader lease before acknowledging,
-        // because a newer leader might have it prepared.
+        // because a newer leader might have it prepared. `Timestamp::MIN` makes `reserve` check
+        // only that the lease is valid now.
         leader.term.reserve(Timestamp::MIN).await?;
         leader.locks.release(txn);
         return Ok(());
@@ -74,7 +75,7 @@ pub(crate) async fn resolve(
         let logged = log_outcome(&leader, txn, commit, needs_entry).await;
         logged.inspect_err(|_| leader.participant().cancel_resolve(txn))?;
         if let Some(at) = commit.filter(|_| needs_entry) {
-            leader.timestamps.allocator().learn(at);
+            leader.timestamps.allocator().record_commit(at);
         }
         match commit.filter(|_| timestamp_policy::participants_wait(protocol)) {
             // The outcome arrives during the coordinator's commit wait, so the participant waits too.
@@ -106,7 +107,7 @@ async fn log_outcome(
         let entries = if needs_entry { chunks.clamp(1, CHUNKS_PER_TURN) } else { 0 };
         let (in_order, mut proposals) = (leader.term.log_order.lock().await, Vec::new());
         // Later writes must commit above this transaction, even if it has only read in this tablet.
-        leader.timestamps.allocator().promise(commit.unwrap_or(Timestamp::MIN));
+        leader.timestamps.allocator().raise_high_water_mark(commit.unwrap_or(Timestamp::MIN));
         for _ in 0..entries {
             proposals.push(leader.term.propose(&Command::Resolve { txn, commit }).await?);
         }
