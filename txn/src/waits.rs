@@ -90,8 +90,8 @@ impl WaitTimes {
         Self { round_trips: self.round_trips.saturating_add(crosses_regions.into()), ..self }
     }
 
-    /// Reduces these times to a total of at most `limit`. Time is cut first from the causes at the
-    /// start of `Cause::ALL`, which come first in a typical request.
+    /// Keeps only the last `limit` of the total wait time. The order of the waits is not recorded,
+    /// so this assumes the order of `Cause::ALL`, which is that of a typical request.
     fn last(self, mut limit: Duration) -> Self {
         let none = Self { round_trips: self.round_trips, ..Self::default() };
         Cause::ALL.iter().rfold(none, |kept, cause| {
@@ -133,7 +133,8 @@ impl Tracker {
         }))
     }
 
-    /// The tracker of a request, which counts as a round trip if it `crosses_regions`.
+    /// A tracker for serving another node's request. If `crosses_regions` is true, it starts with
+    /// one cross-region round trip, for the request itself.
     pub(crate) fn of_request(env: &Env, crosses_regions: bool) -> Self {
         let tracker = Self::new(env);
         tracker.longest().round_trips = crosses_regions.into();
@@ -183,14 +184,15 @@ pub struct Served {
     pub(crate) waits: WaitTimes,
 }
 
-/// One wait, which ends when the span is dropped. Waits that are nested in the span do not add to
-/// its time.
+/// One wait, which ends when the span is dropped. A span that is opened inside another overlaps it,
+/// so their times are not added together.
 #[derive(Debug)]
 #[must_use]
 pub struct Span {
     /// The tracker, the span's start time, and the critical path at that time. `None` if the task
     /// has no tracker.
     start: Option<(Tracker, Moment, WaitTimes)>,
+    /// The part of this wait that was measured elsewhere, usually by the node that responded.
     known: Served,
     /// The cause that is charged with the span's time beyond `known.took`. If `None`, only
     /// `known.waits` is recorded.

@@ -53,7 +53,7 @@ pub(crate) struct Site {
 pub(crate) enum Freedom {
     /// Only repairs, because the group was placed manually.
     Pinned,
-    /// Repairs and corrections. This applies to the system tablet and the sequencers, whose
+    /// Repairs and corrections. This applies to the system tablet and Calvin's sequencers, whose
     /// replicas do not count towards a node's load.
     Corrected,
     /// Repairs, corrections and balancing.
@@ -98,8 +98,8 @@ pub(crate) fn plan(sites: &BTreeMap<NodeId, Site>, groups: &[Group], balances: b
     let moving = groups.iter().filter(|group| group.target.is_some());
     let room = |most: usize| most.saturating_sub(moving.clone().count());
     let resting = || groups.iter().filter(|group| group.target.is_none());
-    // A move to a node that is leaving or away would never finish, so the move is redirected
-    // regardless of the limit on concurrent moves.
+    // First repair the moves that are under way: one whose destination is leaving or away needs a
+    // new destination. These groups are moving already, so `MAX_REPAIRS` does not apply.
     planner.apply(moving.clone(), usize::MAX, Planner::repair);
     planner.apply(resting(), room(MAX_REPAIRS), Planner::repair);
     if balances && planner.moves.is_empty() {
@@ -226,8 +226,8 @@ impl Planner<'_> {
 
     fn repair(&self, group: &Group) -> Option<Move> {
         let (mut next, descriptor) = (Move::staying(group), &group.descriptor);
-        // A move that is under way is changed only if it adds a replica on a lost node, that is,
-        // one that is leaving or away.
+        // Lists the nodes in `wanted` that are leaving or away. If the group is already moving,
+        // only the nodes that the move would add are considered.
         let lost = |wanted: &[NodeId], present: &[NodeId]| {
             let is_lost = |node: &NodeId| {
                 self.availability(*node) <= Availability::Away
@@ -257,8 +257,8 @@ impl Planner<'_> {
         }
         for from in lost(&next.target.read_only, &descriptor.read_only) {
             let to = self.free_in(&next.target, self.region(from));
-            // If there is no replacement, keep the replica on a node that is away, because the node
-            // may return.
+            // A node that is away may return, so its existing read-only replica is removed only if
+            // another node can replace it.
             let is_kept = self.availability(from) == Availability::Away && group.target.is_none();
             if to.is_some() || !is_kept {
                 next.target.read_only.retain(|node| *node != from);

@@ -13,8 +13,8 @@
 //!
 //! A new table's first tablet is listed as *planned* before the creating transaction commits, so
 //! that the transaction can write to the tablet. The transaction locks the planned row, and its
-//! commit makes the row live. A planned row without a lock is removed
-//! (`crate::gateway::reconcile`).
+//! commit makes the row live. If a row is still planned after a grace period and is not locked, the
+//! table was never committed, and the tablet is removed (`crate::gateway::reconcile`).
 //!
 //! A *root table* is one that is not interleaved in another; every key begins with a root table's
 //! id. A table is *abandoned* if it was dropped while one of its tablets was unavailable, so that
@@ -53,7 +53,8 @@ pub fn first_tablet(table: u64) -> TabletId {
 /// The root table id of the tablet map.
 const DIRECTORY: u64 = 99;
 
-/// The root table id of the counter of tablet ids.
+/// The root table id for three kinds of rows: the next free tablet id, the cluster's membership,
+/// and the markers of abandoned tables.
 const TABLET_IDS: u64 = 98;
 
 /// The key of the row that holds the next free tablet id.
@@ -73,7 +74,7 @@ pub(crate) fn abandoned_key(table: u64) -> Vec<u8> {
     KeyBuilder::new().table(TABLET_IDS).table(2).table(table).finish()
 }
 
-/// The table of an [`abandoned_key`].
+/// The table id in an [`abandoned_key`], or `None` for any other key.
 pub(crate) fn abandoned_table(key: &[u8]) -> Option<u64> {
     let mut reader = KeyReader::new(key);
     (reader.table().ok()? == TABLET_IDS && reader.table().ok()? == 2)
@@ -137,7 +138,7 @@ pub enum DirectoryRow {
     Planned {
         /// The tablet.
         descriptor: TabletDescriptor,
-        /// When the creating gateway planned the tablet.
+        /// When the gateway that is creating the table listed the tablet as planned.
         since: Timestamp,
     },
     /// The tablet no longer exists.
@@ -299,7 +300,7 @@ impl TabletMap {
         self.all().iter().find(|descriptor| descriptor.id == tablet).cloned()
     }
 
-    /// Whether a tablet is known to belong to a global table.
+    /// Whether a tablet is known to belong to a global table, which has a replica in every region.
     pub(crate) fn is_global(&self, tablet: TabletId) -> bool {
         self.all().iter().any(|it| it.id == tablet && it.placement.is_global())
     }
@@ -309,7 +310,8 @@ impl TabletMap {
         let all = self.all();
         let mut found: Vec<TabletDescriptor> = Vec::new();
         let mut next = Some(range.start.clone());
-        // The tablets are sorted and disjoint, so earlier ones cannot contain the range's start.
+        // The tablets are sorted and disjoint, so begin with the last one that starts at or before
+        // `range.start`.
         let first = all.partition_point(|it| it.range.start <= range.start).saturating_sub(1);
         for descriptor in &all[first..] {
             let Some(start) = &next else { break };

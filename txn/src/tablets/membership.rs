@@ -1,5 +1,5 @@
 //! The membership: which nodes belong to the cluster, and which of them replicate the system tablet
-//! or the sequencers.
+//! or Calvin's sequencers.
 //!
 //! The membership is one row of the system tablet, and each change increments its version. Every
 //! node needs the membership to find the system tablet, so the node's data file keeps the newest
@@ -52,8 +52,8 @@ pub struct NodeRecord {
     pub state: NodeState,
     /// Whether it has been unresponsive for so long that its replicas are recreated on other nodes.
     pub is_away: bool,
-    /// The number of the partition whose rows the node stores, or 0 if the engine has no
-    /// partitions.
+    /// Under Calvin, the rows are divided into partitions, and this is the index of the one that
+    /// the node stores. Always 0 under the Spanner engine.
     pub(crate) partition: usize,
 }
 
@@ -67,9 +67,10 @@ impl NodeRecord {
 /// The engine settings that all nodes must share. The default describes the Spanner engine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EngineSettings {
-    /// The settings as text. A joining node must have the same text, or is shown it in an error.
+    /// The settings as text. A node that tries to join with different settings is refused with an
+    /// error that quotes this text.
     pub(crate) description: String,
-    /// Into how many partitions the nodes divide the rows.
+    /// The number of partitions into which Calvin divides the rows. Each node stores one partition.
     pub(crate) partitions: usize,
 }
 
@@ -79,13 +80,13 @@ impl Default for EngineSettings {
     }
 }
 
-/// A sequencer: a Raft group whose log orders one region's transactions before they execute. The
-/// Spanner engine has none.
+/// A Calvin sequencer: a Raft group whose log orders one region's transactions before they execute.
+/// The Spanner engine has none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SequencerRecord {
     /// The region whose transactions it orders.
     pub(crate) region: String,
-    /// The voters at the beginning of its log.
+    /// The Raft voters with which the group was created.
     pub(crate) first_voters: Vec<NodeId>,
     /// The voters that it should have, the preferred leader first.
     pub(crate) voters: Vec<NodeId>,
@@ -97,7 +98,7 @@ pub struct Membership {
     pub(crate) version: u64,
     /// All nodes, in the order in which they joined.
     pub(crate) nodes: Vec<NodeRecord>,
-    /// The system tablet, if it is a Raft group.
+    /// The system tablet's descriptor. `None` under Calvin, where tablets are not Raft groups.
     pub(crate) system: Option<TabletDescriptor>,
     pub(crate) sequencers: Vec<SequencerRecord>,
     /// The key ranges of manually placed tablets, which balancing leaves alone.
@@ -105,8 +106,8 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// The initial membership (version 0) from a list of members. Within each region, partitions
-    /// are assigned to the nodes round-robin.
+    /// The initial membership (version 0) from a list of members. Within each region, Calvin's
+    /// partitions are assigned to the nodes round-robin.
     pub(crate) fn configured(
         members: &[Member],
         partitions: usize,
@@ -209,9 +210,9 @@ impl Membership {
         Err(TxnError::refused(problem, "Join with a new id and an empty data folder."))
     }
 
-    /// Chooses the partition for a new node: the partition with the fewest working nodes in
-    /// `region`. Ties go to the partition with the fewest in the whole cluster. A node is working
-    /// if it is active and `answers` returns true for it.
+    /// Chooses which of Calvin's partitions a new node stores: the partition with the fewest
+    /// working nodes in `region`. Ties go to the partition with the fewest in the whole cluster. A
+    /// node is working if it is active and `answers` returns true for it.
     pub(crate) fn emptiest_partition(
         &self,
         partitions: usize,

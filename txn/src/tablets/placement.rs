@@ -123,7 +123,8 @@ pub(crate) fn allocate(
     while chosen.len() < wanted {
         let in_region = |region: &str| chosen.iter().filter(|m| m.region == region).count();
         let free = candidates.iter().filter(|m| !chosen.iter().any(|c| c.id == m.id));
-        // Take the most preferred candidate among the regions with the fewest voters so far.
+        // Take a node from a region with the fewest voters so far. Ties go to the earliest in
+        // `candidates`, which is sorted by preference.
         let Some(next) = free.min_by_key(|member| in_region(&member.region)) else { break };
         chosen.push(next);
     }

@@ -16,13 +16,13 @@
 //! ```
 //!
 //! A gateway's response accounts for every running read that began before the collector asked. A
-//! read that begins later has a timestamp within the retention period at that later time, and so
-//! above h (but see the limits). A read therefore sends no message to protect its snapshot.
+//! read that begins later normally has a timestamp less than one retention period old, which is
+//! above h. Registering a read at its own gateway is therefore enough, and needs no message.
 //!
 //! # Limits
 //!
-//! * An unresponsive gateway delays collection by one round, a quarter of the retention period. Its
-//!   reads may fail after that, which SQL reports as a serialization failure.
+//! * Collection runs in rounds, four per retention period. An unresponsive gateway delays it by one
+//!   round. That gateway's reads may then fail, which SQL reports as a serialization failure.
 //! * A read whose timestamp is already older than the retention period when it begins is protected
 //!   only if its versions survive until the next round.
 //! * A single-tablet read whose timestamp the leader chooses is not registered. It reads one

@@ -5,9 +5,9 @@ use meridian_storage::{KeyReader, TabletId};
 
 use crate::api::{Result, TxnError};
 
-/// Whether a tablet may be split at `key` without dividing a directory, which is a root row with
-/// its interleaved rows. The key must be a root table's id, followed by a non-empty prefix of its
-/// primary key.
+/// Whether a tablet may be split at `key` without dividing a *directory*: a row of a top-level
+/// (root) table together with the rows that are interleaved in it. The key must be the root table's
+/// id, followed by one or more leading columns of that table's primary key.
 pub(crate) fn directory_begins(key: &[u8], descriptor: &TabletDescriptor) -> bool {
     let mut reader = KeyReader::new(key);
     if reader.table().is_err() {

@@ -40,7 +40,7 @@ pub(crate) async fn locked(
     let TxnLock { meta, mode, held, wait, .. } = request;
     let (leader, _admitted) = tablet.admit(meta).await?;
     // Wait until the previous leader's last writes are visible. They may still be in commit wait,
-    // and their locks are gone.
+    // but their locks were lost in the leader change, so locking would not wait for them.
     let _ = leader.timestamps.await_visible(leader.timestamps.inherited).await;
     ranges.iter().try_for_each(|range| machine.check_present(range))?;
     let wanted = ranges.iter().map(|range| (range.clone(), mode)).collect();
@@ -48,7 +48,7 @@ pub(crate) async fn locked(
     let acquire = leader.acquire(meta, held, wanted, wait_policy(wait));
     let hold = Some(leader.locks.with_timeout(wait, acquire).await?);
     let lock_wait = env.moment().since(began);
-    // Every commit in this tablet is at or below the high-water mark.
+    // Read at the high-water mark to see the latest rows: no commit in this tablet is above it.
     let at = leader.timestamps.allocator().high_water_mark();
     let snapshot = leader.view(&ranges)?;
     // Check again, because the tablet may have been split during the wait.
@@ -70,8 +70,9 @@ pub(crate) async fn snapshot(
         ReadAt::Exact(at) | ReadAt::Strong { began: at, .. } => at,
         ReadAt::Unconfirmed => Timestamp::MIN,
     };
-    // Allow a wider margin for a strong read. Its timestamp comes from the gateway's clock, whose
-    // uncertainty ε may be larger than this node assumes.
+    // Refuse a timestamp that is too far in the future, with a margin for clock uncertainty. A
+    // strong read gets a wider margin: its start time `began` comes from the gateway's clock, which
+    // may be more uncertain than this node assumes.
     let margin = if is_exact { context.uncertainty.margin() } else { 4 * MAX_EPSILON };
     if promised > context.clock.now().latest.plus(MAX_FUTURE_READ + margin) {
         return Err(TxnError::in_the_future());
@@ -91,8 +92,8 @@ pub(crate) async fn snapshot(
     // would not know of this read, and could write below its timestamp.
     context.machine.check(range)?;
     match context.machine.check_horizon(at) {
-        // The read was delayed until its timestamp fell below the garbage collection horizon. The
-        // gateway retries with a new timestamp.
+        // This leader chose `at`, and the garbage collection horizon passed it while the read
+        // waited. A redirect makes the gateway retry, and the retry gets a new timestamp.
         Err(_) if !is_exact => return Err(context.redirect()),
         checked => checked?,
     }
@@ -120,9 +121,9 @@ async fn choose_read_timestamp(
             return Ok(at);
         }
         ReadAt::Unconfirmed => Timestamp::MIN,
-        // A write that the read misses must commit above `began`. Raising the high-water mark
-        // ensures that for future writes. Writes to `range` that are already in progress may commit
-        // at or below `began`, so the read waits for them.
+        // A write that the read misses must commit above `began`, the read's start time. Raising
+        // the high-water mark ensures that for future writes. Writes to `range` that are already in
+        // progress may commit at or below `began`, so the read waits for them.
         ReadAt::Strong { min, began } => {
             let writers = {
                 let _allocator = promise(began);
@@ -140,7 +141,8 @@ async fn choose_read_timestamp(
     Ok(leader.timestamps.allocator().strong_read(min))
 }
 
-/// Opens a view of `range` at a replica whose safe time is `safe`.
+/// Opens a view of `range` as of `at`, on any replica. `safe` is the replica's safe time: it has
+/// applied every write at or below that timestamp.
 pub(crate) async fn closed(
     context: &TabletContext,
     at: Timestamp,
@@ -184,25 +186,33 @@ pub(crate) fn leased(
     Ok(LeasedRead { read, until })
 }
 
-/// Closes the highest possible timestamp up to `at_most`. `at_most` must be in the past. Returns
-/// the tablet's generation and the closed timestamp. Returns `None` if this replica has no valid
-/// leader lease, another task holds `log_order`, or the tablet has stopped serving.
+/// Closes the highest possible timestamp up to `at_most`: the leader promises that no further write
+/// commits at or below it. `at_most` must be in the past. Returns the tablet's generation
+/// (descriptor version) and the closed timestamp.
+///
+/// Returns `None` if this replica has no valid leader lease, the `log_order` mutex is busy, or the
+/// tablet has stopped serving.
 pub(crate) fn close_timestamp(tablet: &Tablet, at_most: Timestamp) -> Option<(Generation, Closed)> {
     let leader = tablet.try_leader()?;
-    // No transaction can prepare between the next two steps while this lock is held.
+    // Preparing a transaction needs this mutex, so none can prepare between the calls of
+    // `safe_time` and `close`.
     let _in_order = leader.term.log_order.try_lock().ok()?;
     let safe = leader.participant().safe_time().unwrap_or(Timestamp::MAX);
     let at = leader.timestamps.allocator().close(at_most.min(safe));
     tablet.replica().reserve(leader.term.number, at)?;
-    // Raise the high-water mark (in `close` above) before checking that the tablet is not frozen
-    // for a merge. A merge that freezes the tablet after this check then sees the raised mark.
+    // This fails if the tablet has stopped serving for a merge. It must come after `close`, which
+    // raises the high-water mark. A merge that starts later then sees the raised mark, and keeps
+    // the merged tablet's writes above `at`.
     let generation = tablet.machine().serving_generation()?;
     // Read the applied index last, so that it covers every write at or below `at`.
     Some((generation, Closed { at, index: tablet.replica().applied() }))
 }
 
-/// Grants a read lease, and returns it with the tablet's generation. Only the leader of a global
-/// table's tablet grants one, and only while no write to the tablet is pending or prepared.
+/// Grants a read lease: a promise that no new write commits up to a timestamp in the near future.
+/// Also returns the tablet's generation (descriptor version).
+///
+/// Returns `None` if a write is pending or prepared, or if this replica does not lead. Only global
+/// tables, which every region reads from its own replica, have read leases.
 pub(crate) fn grant_read_lease(tablet: &Tablet) -> Option<(Generation, Closed)> {
     let leader = tablet.try_leader().filter(|_| tablet.machine().is_global())?;
     // No write can get a timestamp or prepare while this lock is held.

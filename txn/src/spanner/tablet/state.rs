@@ -21,7 +21,8 @@ use crate::tablets::placement::Target;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Frozen {
     pub(crate) into: TabletId,
-    /// If set, the merge happens only while the left neighbour has this generation.
+    /// If set, the merge happens only while the left neighbour has this generation (descriptor
+    /// version).
     pub(crate) left: Option<Generation>,
 }
 
@@ -36,8 +37,9 @@ pub(crate) struct State {
     pub(crate) fences: Fences,
     /// Whether the tablet has stopped serving permanently, after a merge or a DROP.
     pub(crate) retired: bool,
-    /// The tablet from which this tablet was split. Before the leader first lists this tablet in
-    /// the tablet map, it checks the parent's row there to see whether the table still exists.
+    /// The tablet from which this tablet was split. A DROP misses a new tablet that is not yet
+    /// listed in the tablet map. The new tablet's leader detects such a DROP from the parent's row
+    /// in the map.
     pub(crate) parent: Option<TabletId>,
     /// The tablet that was last split off, as a hint for gateways with an outdated map.
     pub(crate) last_child: Option<TabletDescriptor>,
@@ -96,8 +98,9 @@ impl State {
         Ok(())
     }
 
-    /// Whether the tablet already knew every `(table, version)` in `schema` at `at`. If so, a write
-    /// under those versions changes only rows, and leaves `fences` unchanged.
+    /// Whether, for each `(table, version)` in `schema`, the tablet has recorded that schema
+    /// version or a later one as of `at`. If so, a write under those versions need not update
+    /// `fences`.
     pub(crate) fn has_schema(&self, schema: &[(u64, u64)], at: Timestamp) -> bool {
         schema.iter().all(|(table, version)| self.fences.as_of(*table, at) >= *version)
     }
@@ -224,9 +227,10 @@ pub(crate) fn outcome_record(tablet: TabletId, txn: TxnId) -> Vec<u8> {
     txn_record(outcome_records(tablet), txn)
 }
 
-/// The name prefix of the records in which the coordinator of a one-entry commit keeps the
-/// participants' writes, until the participants have logged them. In a one-entry commit, the
-/// coordinator's log entry replaces the participants' prepare entries (see `commit::one_entry`).
+/// The name prefix of the records in which a coordinator keeps its participants' writes until the
+/// participants have logged them. They are used by *one-entry commit*, a variant of two-phase
+/// commit in which the coordinator's log entry replaces the participants' prepare entries (see
+/// `commit::one_entry`).
 pub(crate) fn carried_records(tablet: TabletId) -> Vec<u8> {
     [&records(tablet), b"carried/".as_slice()].concat()
 }
@@ -246,13 +250,15 @@ pub(crate) fn link_record(tablet: TabletId, coordinator: TabletId) -> Vec<u8> {
 }
 
 /// The name of the record in which the coordinator `tablet` keeps the latest Raft term that
-/// `participant` has reported. The coordinator refuses that participant's one-entry commit votes
-/// from earlier terms.
+/// `participant` has reported. In a one-entry commit, participants vote to commit without logging
+/// the vote. A new leader does not know of such votes, so the coordinator refuses those from
+/// earlier terms.
 pub(crate) fn recall_record(tablet: TabletId, participant: TabletId) -> Vec<u8> {
     [&records(tablet), b"recall/".as_slice(), &participant.get().to_be_bytes()].concat()
 }
 
-/// The name of the record with one chunk of a large transaction's staged writes.
+/// The name of the record with one chunk of the writes that a large transaction stores before its
+/// commit.
 pub(crate) fn chunk_record(tablet: TabletId, txn: TxnId, number: u64) -> Vec<u8> {
     let mut name = records(tablet);
     name.extend_from_slice(b"piece/");
@@ -272,9 +278,10 @@ pub(crate) fn state_record(tablet: TabletId) -> Vec<u8> {
     name
 }
 
-/// The name of the record with the descriptor generation at which the tablet's leader last asked
-/// this node to open a replica. The node removes the replica only on the basis of a later
-/// descriptor.
+/// The name of the record that keeps a newly added replica from being removed by mistake. The
+/// record holds the generation (descriptor version) at which the tablet's leader last asked this
+/// node to open a replica. Only a descriptor with a later generation can make the node remove the
+/// replica.
 pub(crate) fn wanted_record(tablet: TabletId) -> Vec<u8> {
     let mut name = b"wanted/".to_vec();
     name.extend_from_slice(&tablet.get().to_be_bytes());

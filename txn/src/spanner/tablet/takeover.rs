@@ -61,9 +61,9 @@ pub(crate) async fn follow_leadership(tablet: Tablet, parent_mark: Timestamp) {
 }
 
 /// Applies all writes that were committed before `term`, and waits for earlier leader leases to
-/// end. The writes include one-entry commits that so far only their coordinators have logged.
-/// Returns the highest timestamp that earlier leaders may have used, or `None` if a step fails or
-/// the term ends first.
+/// end. This includes fetching from other tablets any writes that they committed as coordinators,
+/// but that this tablet has not logged yet (see `commit::one_entry`). Returns the highest timestamp
+/// that earlier leaders may have used, or `None` if a step fails or the term ends first.
 async fn catch_up(context: &TabletContext, term: u64) -> Option<Timestamp> {
     let above = context.replica.start_term(term).await.ok()?;
     let ended = std::pin::pin!(context.replica.leadership_changed(Some(term)));
@@ -85,9 +85,9 @@ fn warn_of_future_write(context: &TabletContext) {
 }
 
 /// Restores the locks of prepared transactions, and marks those transactions as in doubt. Also
-/// loads the decisions that this tablet has logged as a coordinator.
-/// [Periodic recovery](crate::spanner::recovery) then resolves the in-doubt transactions and
-/// delivers the decisions.
+/// loads the decisions that this tablet has logged as a two-phase commit coordinator. [Periodic
+/// recovery](crate::spanner::recovery) then resolves the in-doubt transactions and delivers the
+/// decisions.
 fn recover_transactions(leader: &Leader) -> Result<()> {
     let TabletContext { id, env, data, machine, .. } = &*leader.context;
     for prepared in log::all_prepared(*id, &data.snapshot()?)? {

@@ -20,17 +20,19 @@
 //! participant in a multi-tablet commit uses the coordinator's timestamp, and may log that commit
 //! after writes with higher timestamps (see `TabletTimestamps::record_commit`).
 //!
-//! A write with a timestamp from this allocator is acknowledged only when it is visible, so a
-//! strong read at `visible` sees all such acknowledged writes. `min_strong_read` covers the
-//! tablet's other writes. External consistency needs more: a write that the read misses must also
-//! be ordered after every write that *other* tablets had acknowledged. A strong read therefore
-//! raises the high-water mark to the read's start time, and waits for the writes to its keys that
-//! are pending below that time.
+//! A *strong read* must see every acknowledged write. A write with a timestamp from this allocator
+//! is acknowledged only when it is visible, so reading at `visible` suffices for those. For writes
+//! whose timestamps were chosen elsewhere, the read also stays at or above `min_strong_read`.
 //!
-//! A new leader creates its allocator after it has applied all earlier entries. The high-water mark
-//! starts at or above the last write and every timestamp that earlier leaders may have reserved
-//! (`meridian_replication::raft::lease`). The caller *reserves* each timestamp that it uses: it
-//! ensures that the leader lease covers the timestamp, so that the next leader starts above it too.
+//! External consistency needs more: a write that the read misses must be ordered after every write
+//! that *other* tablets acknowledged before the read began. A strong read therefore raises the
+//! high-water mark to its start time, and waits for the writes to its keys that are pending below
+//! that time.
+//!
+//! The caller *reserves* each timestamp that it uses: it ensures that the leader lease covers the
+//! timestamp (`meridian_replication::raft::lease`). A new leader creates its allocator after it has
+//! applied all earlier entries. Its high-water mark starts at or above the last write and every
+//! timestamp that earlier leaders may have reserved.
 
 use std::collections::BTreeMap;
 
@@ -46,8 +48,9 @@ pub struct TabletTimestamps {
     pending: BTreeMap<Timestamp, bool>,
     /// No write at or below this timestamp is pending.
     visible: Timestamp,
-    /// Strong reads use at least this timestamp. Writes up to it may have been acknowledged by an
-    /// earlier leader, a coordinator, or a merged neighbour, even if they are above `visible`.
+    /// Strong reads use at least this timestamp. It can exceed `visible`, because others also
+    /// acknowledge writes to these keys: an earlier leader, a two-phase commit coordinator in
+    /// another tablet, or a tablet that has since been merged into this one.
     min_strong_read: Timestamp,
 }
 
@@ -57,7 +60,8 @@ impl TabletTimestamps {
     /// wait, so they stay pending until `TabletTimestamps::release_inherited` is called.
     #[must_use]
     pub fn new(last_applied: Timestamp, earliest: Timestamp) -> Self {
-        // The individual writes are unknown, so two pending entries mark the ends of their range.
+        // The timestamps of the writes that may still be in commit wait are unknown. Two pending
+        // entries stand for them all: the lowest possible timestamp and the highest.
         let first = last_applied.min(earliest.next());
         let pending = BTreeMap::from([(first, false), (last_applied, false)]);
         Self {

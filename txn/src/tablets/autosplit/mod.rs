@@ -114,7 +114,7 @@ pub(crate) struct TabletStats {
     pub(crate) size: Option<u64>,
     /// Requests per second over the last `load_window`.
     pub(crate) rate: f64,
-    /// How long its request rate has been low enough for a merge.
+    /// How long the tablet's request rate has been low enough for a merge.
     pub(crate) cold_for: Duration,
 }
 
@@ -213,8 +213,9 @@ impl Policy {
         first
     }
 
-    /// Records that a full scan found only `counted` bytes where the estimate was `size`. The next
-    /// split by size waits until the estimate has grown by more than `split_size - counted`.
+    /// Records that a full scan found only `counted` bytes where the estimate was `size`. The
+    /// tablet is thus `split_size - counted` bytes short of a split. The next attempt waits until
+    /// the estimate has grown by more than that.
     pub(crate) fn smaller(&mut self, size: u64, counted: u64) {
         let missing = self.options.split_size.unwrap_or(u64::MAX).saturating_sub(counted);
         self.size_floor = size.saturating_add(missing);
@@ -228,8 +229,8 @@ impl Policy {
     }
 
     /// Schedules the next merge attempt for when the right neighbour will have been cold for
-    /// `merge_after`. If the neighbour has been cold that long already, or `right` is `None`, the
-    /// attempt comes at `now + merge_after`.
+    /// `merge_after`. `right` is that neighbour's measurement, if known. If it is unknown, or the
+    /// neighbour has been cold that long already, the attempt comes at `now + merge_after`.
     pub(crate) fn postpone_merge(&mut self, now: Moment, right: Option<&TabletStats>) {
         let after = self.options.merge_after.unwrap_or_default();
         let missing = right.map(|right| after.saturating_sub(right.cold_for));

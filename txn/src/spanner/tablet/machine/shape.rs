@@ -1,9 +1,9 @@
 //! Applies splits, merges and changes of a tablet's placement.
 //!
 //! A split is one log entry. In one storage batch, it shortens this tablet's key range and writes
-//! the first records of the new tablet; no row moves. A node opens the new replica only when that
-//! batch is durable, so the new log never exists without its initial state. If a crash loses the
-//! batch, the split is applied again.
+//! the new tablet's initial metadata records; no row moves. A node opens the new replica only when
+//! that batch is durable, so the new log never exists without its initial state. If a crash loses
+//! the batch, the split is applied again.
 //!
 //! A merge has three steps. First, the right tablet is *frozen*: it stops serving. Then its rows
 //! are copied in parts into the left tablet's log. Last, one entry turns the parts into rows and
@@ -62,15 +62,15 @@ pub(super) fn split(
             reason: "its replicas are being replaced".to_owned(),
         });
     }
-    // This is a late duplicate of a split whose new tablet has been merged back since.
+    // `child` was already split off and merged back, so this command is a late duplicate.
     if state.absorbed.contains(&child) {
         return Err(TxnError::Conflict);
     }
     let mut new = state.clone();
     new.descriptor = split::cut(&mut state.descriptor, key, child, sticky);
     new.parent = Some(state.descriptor.id);
-    // The chunks of writes that large transactions have staged stay with the parent tablet. If the
-    // split aborts such a transaction, the parent discards the chunks.
+    // `staged` lists the writes that large transactions have stored before their commit. Those
+    // writes stay with the parent tablet, which discards them if the transaction aborts.
     new.staged.clear();
     new.last_child = None;
     state.last_child = Some(new.descriptor.clone());
@@ -169,10 +169,12 @@ pub(super) fn end_absorbed(
     Ok(())
 }
 
-/// After a split at `key`, moves the commit decisions whose anchors lie in `child` from `parent` to
-/// `child`. An *anchor* is the key by which participants find a transaction's coordinator. If a
-/// Raft snapshot has already brought the new tablet to this node, `child` is `None` and the
-/// decisions are only deleted from the parent.
+/// After a split at `key`, moves to `child` the two-phase commit decisions whose anchors are at or
+/// above `key`. Participants find a transaction's coordinator by looking up the tablet that holds
+/// one particular key, the *anchor*.
+///
+/// `child` is `None` if this node has already received the new tablet in a Raft snapshot. The
+/// decisions are then only deleted from `parent`.
 pub(super) fn move_decisions(
     parent: TabletId,
     child: Option<TabletId>,
@@ -236,7 +238,8 @@ pub(super) fn change_plan(state: &mut State, command: Command, events: &mut Vec<
 
 /// Stops a tablet from serving, so that it can be merged into `into`, and returns the timestamp of
 /// its last write. Fails while its replicas are being moved or transactions are prepared in it.
-/// `unchanged`, if set, holds the generations that the two tablets must still have for the merge.
+/// `unchanged`, if set, holds the generations (descriptor versions) that the two tablets must still
+/// have for the merge.
 pub(super) fn freeze(
     state: &mut State,
     into: TabletId,
