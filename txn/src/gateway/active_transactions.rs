@@ -10,7 +10,8 @@ use crate::api::{LockEpoch, Result, TxnError, TxnId};
 use crate::sync::lock;
 
 /// The tablets in which a transaction has requested locks, each with the lock epoch (fencing token)
-/// of the tablet's first grant, or `None` before that grant.
+/// that the tablet returned when it first granted the transaction a lock. `None` if the tablet has
+/// granted none yet.
 #[derive(Debug, Default)]
 pub(crate) struct LockEpochs(Mutex<BTreeMap<TabletId, Option<LockEpoch>>>);
 
@@ -56,7 +57,8 @@ impl ActiveTransactions {
 
     /// Records that a transaction is about to request locks in a tablet.
     pub(super) fn enlist(&self, txn: TxnId, epochs: &Arc<LockEpochs>, tablet: TabletId) {
-        // Because of the lock order, `epochs` must not stay locked while `with_locks` is taken.
+        // `by_tablet` locks `with_locks` and then `epochs`. To avoid a deadlock with it, unlock
+        // `epochs` before locking `with_locks`.
         if lock(&epochs.0).is_empty() {
             lock(&self.with_locks).insert(txn, Arc::clone(epochs));
         }

@@ -47,8 +47,8 @@ pub(super) async fn merge(node: &Node, tablet: TabletId) -> Result<TabletId> {
         if right != tablet {
             break (end, right);
         }
-        // The cached map lists the tablet as its own neighbour. The tablet has therefore grown by a
-        // merge, and the descriptor `left` is outdated. Refresh the map and try again.
+        // The key just past the end of `left` now belongs to `tablet` itself. A concurrent merge
+        // has extended the tablet, so `left` is outdated. Refresh the map and try again.
         node.refresh_directory().await?;
     };
     node.engine.layout.merge(node, (tablet, right), end, retry).await

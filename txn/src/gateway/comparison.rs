@@ -149,8 +149,8 @@ struct Comparison<'n> {
 }
 
 impl Comparison<'_> {
-    /// Compares the replicas of a tablet within a range. `None` if the tablet was split, merged or
-    /// moved meanwhile.
+    /// Compares the replicas of a tablet within the key range `rest`, piece by piece. `None` if the
+    /// tablet was split, merged or moved meanwhile.
     async fn tablet(
         &mut self,
         tablet: &TabletDescriptor,

@@ -7,8 +7,8 @@
 //!
 //! Responses are kept for a limited time. For each sender, the node remembers the highest evicted
 //! number, and reports an unknown outcome for any uncached request at or below that number. A late
-//! duplicate therefore never runs. The cache need not be durable, because a duplicate reaches only
-//! the process that received the original.
+//! duplicate therefore never runs. The cache need not survive a restart, because the network
+//! delivers a duplicate only to the process that received the original.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;

@@ -18,8 +18,8 @@ use crate::sync::lock;
 pub(crate) enum Departure {
     /// The node is transferring its leaderships, and must not get new ones.
     HandingOver,
-    /// The node is about to close its connections, so a request to it might end with an unknown
-    /// outcome.
+    /// The node is about to close its connections, so it might execute a request and never respond.
+    /// Gateways skip it when they search for a leader.
     Closing,
 }
 

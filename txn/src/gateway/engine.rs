@@ -1,8 +1,9 @@
 //! The interface between the common part of a node and a transaction protocol.
 //!
-//! An *engine* implements a transaction protocol. It decides which node serves a read, how a
-//! transaction commits, and where a tablet's rows are stored. Most methods get the [`Node`] that
-//! owns the engine. `docs/internals/adding-a-protocol.md` walks through an implementation.
+//! An *engine* implements a transaction protocol, such as Spanner's or Calvin's. It decides which
+//! node serves a read, how a transaction commits, and where a tablet's rows are stored. Most
+//! methods get the [`Node`] that owns the engine. `docs/internals/adding-a-protocol.md` walks
+//! through an implementation.
 
 use std::any::Any;
 use std::collections::BTreeSet;
@@ -42,10 +43,12 @@ pub(crate) struct Engine {
 pub(crate) enum Route {
     /// The tablet is a Raft group. Search for its leader among the replicas in the tablet map.
     Leader,
-    /// The tablet id names one of the engine's own Raft groups, such as a sequencer, which the
-    /// tablet map does not list.
+    /// The id does not name a tablet, but another Raft group, such as a Calvin sequencer. The
+    /// tablet map does not list such groups, so search for the leader among the replicas in this
+    /// descriptor.
     Group(Box<TabletDescriptor>),
-    /// Any of these nodes can answer; the nearest is first.
+    /// The tablet has no leader (Calvin). Each of these nodes stores its rows and can answer. The
+    /// nearest node is first.
     Copies(Vec<NodeId>),
 }
 
@@ -85,7 +88,8 @@ pub(crate) trait Reads: Send + Sync {
         range: &KeyRange,
     ) -> Result<TabletRead>;
 
-    /// Opens a view under a read lease. The default, for engines without read leases, always fails.
+    /// Opens a view of the local replica under a read lease: a period during which the tablet is
+    /// not written. The default, for engines without read leases, always fails.
     fn open_leased(
         &self,
         _node: &Node,
@@ -118,7 +122,8 @@ pub(crate) trait ConcurrencyControl: Send + Sync {
     /// `None` if transactions lock what they read.
     fn snapshot(&self) -> Option<Timestamp>;
 
-    /// Whether the time spent reading this tablet counts as [`Phases::remote`](crate::Phases).
+    /// Whether the tablet is in a Calvin partition other than this node's. Latency reports count
+    /// the time spent reading such a tablet as [`Phases::remote`](crate::Phases).
     fn is_remote(&self, tablet: TabletId) -> bool;
 
     /// Fails with [`TxnError::Conflict`] if something that a transaction has read may have changed.
@@ -130,7 +135,8 @@ pub(crate) trait ConcurrencyControl: Send + Sync {
         Ok(())
     }
 
-    /// Releases the locks or range reservations of a transaction that is being rolled back.
+    /// Called at rollback. Starts to release the transaction's locks, or the ranges that it passed
+    /// to `reserve`. Does not wait for other nodes.
     fn release(&self, txn: &Transaction);
 }
 
@@ -164,11 +170,12 @@ pub(crate) trait AtomicCommit: Send + Sync {
     /// certainly has no effect.
     async fn cancel(&self, txn: &Transaction) -> bool;
 
-    /// Sets the callback that re-executes stored procedures. Engines that never re-execute a
-    /// procedure ignore the callback.
+    /// Sets the callback with which Calvin runs a stored procedure call again if the rows that the
+    /// call read have changed. Other engines ignore the callback.
     fn set_procedures(&self, _procedures: Arc<dyn Procedures>) {}
 
-    /// Called before a procedure is re-executed on this node.
+    /// Called before this node runs a stored procedure call again (see `set_procedures`). Calvin
+    /// refreshes the node's tablet map here.
     fn before_reexecution(&self, _node: &Node) -> Result<()> {
         Ok(())
     }
@@ -189,13 +196,14 @@ pub(crate) trait CatalogVersions: Send + Sync {
     async fn prepare_catalog_change(&self, node: &Node) -> Result<CatalogVersion>;
 }
 
-/// Splits, merges and moves tablets. The caller has already looked the tablets up in the tablet
-/// map. The exception is `move_replica`: there the engine looks the tablet up itself, and checks
-/// each attempt with `admin::plan_move`.
+/// Splits, merges and moves tablets. `move_replica` must look its tablet up in the tablet map, and
+/// check each attempt with `admin::plan_move`. For the other methods, the caller has already looked
+/// the tablets up.
 #[async_trait]
 pub(crate) trait Layout: Send + Sync {
-    /// Replaces a descriptor's replicas with the nodes that actually store the tablet, for an
-    /// engine that ignores the requested placement.
+    /// Replaces a descriptor's replicas with the nodes that actually store the tablet. Calvin needs
+    /// this, because it stores a tablet on the nodes of the tablet's partition, whatever placement
+    /// was requested.
     fn locate(&self, _descriptor: &mut TabletDescriptor) {}
 
     /// Whether a new table's tablet has to be opened before the CREATE TABLE transaction commits.
@@ -255,22 +263,24 @@ pub(crate) trait Layout: Send + Sync {
 pub(crate) trait Maintenance: Send + Sync {
     async fn claim_leadership(&self, node: &Node);
 
-    /// Drops the replicas after their Raft groups have stopped.
+    /// Frees the in-memory state of this node's replicas. Called at shutdown, after Raft has
+    /// stopped.
     fn stop(&self, _node: &Node) {}
 
     fn replicas(&self, node: &Node) -> Result<Vec<TabletStatus>>;
 
     fn locks(&self, node: &Node) -> Vec<TabletLock>;
 
-    /// The engine's Raft groups that are not tablets, such as sequencers. `None` if each tablet is
-    /// a Raft group.
+    /// The engine's Raft groups that are not tablets, such as Calvin's sequencers. `None` if each
+    /// tablet is a Raft group.
     fn groups(&self) -> Option<Vec<TabletDescriptor>>;
 
     /// The descriptor of a Raft group, according to this node's replica of the group.
     fn group(&self, node: &Node, id: TabletId) -> Option<TabletDescriptor>;
 
-    /// Whether this node leads the system tablet or, with sequencers, the first sequencer. That
-    /// leader cleans up the tablet map and runs the cluster controller.
+    /// Whether this node leads the system tablet or, under Calvin, the first sequencer. That node
+    /// does the cluster-wide maintenance: it cleans up the tablet map, monitors the members and
+    /// moves replicas.
     fn leads_map(&self, node: &Node) -> bool;
 
     /// Opens and removes replicas according to the tablet map. `listed` contains the tablets that
@@ -279,14 +289,16 @@ pub(crate) trait Maintenance: Send + Sync {
         Ok(())
     }
 
-    /// Resumes interrupted changes of tablets. Called periodically.
+    /// Resumes unfinished reconfigurations of this node's tablets, such as replica moves. Called
+    /// periodically.
     fn resume_changes(&self, _node: &Arc<Node>) {}
 
     /// Whether this node can supply the rows that node `other` needs to be rebuilt.
     fn has_rows_for(&self, other: NodeId, view: &DataSnapshot) -> bool;
 
     /// Checks the engine-specific conditions that must hold once an idle cluster has converged, for
-    /// example that no staged writes remain. The error describes a violated condition.
+    /// example that no tablet still has staged writes (those that a large transaction sends ahead
+    /// of its commit). The error describes a violated condition.
     fn check_converged(&self, nodes: &[Arc<Node>]) -> Result<(), String>;
 }
 
@@ -309,9 +321,9 @@ pub(crate) trait Relocation: Send + Sync {
     /// `led_groups` reported it.
     async fn relocate(&self, node: &Node, group: &Group, next: Move) -> Result<()>;
 
-    /// Whether this node has a complete copy of its rows, and has applied all transactions up to
-    /// the one that wrote the membership version that the node now uses. Only an engine that does
-    /// not replicate rows with Raft needs to override the default.
+    /// Whether this node has a complete copy of its rows, and has applied all transactions through
+    /// the one that wrote `node.membership()`. Only Calvin overrides the default, because it does
+    /// not replicate rows with Raft.
     async fn has_caught_up(&self, _node: &Node) -> bool {
         true
     }

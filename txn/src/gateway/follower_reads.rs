@@ -17,9 +17,10 @@ use super::{Node, routing};
 use crate::api::{Result, TxnError};
 use crate::tablets::map::DirectoryRow;
 
-/// If a read from another node fails after more than this time, the gateway avoids that node.
+/// If a read from another node takes longer than this and then fails, the gateway *avoids* that
+/// node: it tries the other replicas first.
 const SLOW_FAILURE: Duration = Duration::from_secs(1);
-/// How long an avoided node is tried only after the other replicas.
+/// How long the gateway avoids a node after such a slow failure.
 const AVOIDED: Duration = Duration::from_secs(10);
 
 /// See [`Node::at_nearest`].

@@ -13,13 +13,13 @@ use super::{Node, requests};
 use crate::api::Result;
 use crate::tablets::protected_timestamps::horizon;
 
-/// The `(minimum, maximum)` interval between garbage collection runs. The interval is
-/// `retention / 4`, clamped to these limits.
+/// The `(minimum, maximum)` interval between garbage collection runs. The interval is a quarter of
+/// the retention period of old versions, clamped to these limits.
 pub(crate) const INTERVAL: (Duration, Duration) =
     (Duration::from_millis(250), Duration::from_mins(15));
 
-/// The approximate size of a slice in bytes. This also bounds the work that a replica does to apply
-/// one garbage collection entry of the Raft log.
+/// The approximate size of a slice in bytes. A garbage collection entry in a tablet's Raft log
+/// covers one slice, so this also bounds the work of applying such an entry.
 const SLICE: usize = 1 << 20;
 
 /// The pause between two slices, which leaves the disk to other work.
@@ -33,8 +33,9 @@ pub(crate) async fn find_horizon(
     retention: Duration,
     silent: &mut BTreeSet<NodeId>,
 ) -> Option<Timestamp> {
-    // Read the clock before asking the gateways, and allow for the slowest clock among them. A read
-    // that begins later is then above the horizon.
+    // A read that begins after its gateway has answered is not reported, but must still be above
+    // the horizon. So read the clock before asking, and subtract a margin for gateways whose clocks
+    // are behind.
     let now = node.clock().now().earliest.minus(node.uncertainty().margin());
     let members = node.current_members();
     let asks = members

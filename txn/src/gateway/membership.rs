@@ -16,8 +16,8 @@ use crate::tablets::membership::Membership;
 /// Replaces this node's copy of the membership, if the given one is newer.
 pub(crate) fn adopt(node: &Node, membership: Membership) -> Result<()> {
     node.roster.replace(membership, |membership, members| {
-        // Store the membership first, so that it is durable no later than any write that results
-        // from it.
+        // Write the membership to local storage before acting on it. A crash then cannot lose the
+        // new membership but keep a write that resulted from it.
         let mut batch = WriteBatch::new();
         membership.store(&mut batch)?;
         node.storage.data.commit(batch)?;
@@ -30,7 +30,8 @@ pub(crate) fn adopt(node: &Node, membership: Membership) -> Result<()> {
 }
 
 /// Updates the replicated membership. `change` must be idempotent, because conflicts cause retries.
-/// If no membership is stored yet, this stores version 1 even if nothing changes.
+/// If the system tablet has no membership row yet, this writes one as version 1, even if `change`
+/// changes nothing.
 pub(crate) async fn change(
     node: &Node,
     change: impl Fn(&mut Membership) -> Result<()> + Send + Sync,

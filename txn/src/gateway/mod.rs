@@ -13,8 +13,8 @@
 //! | [`Readers`] | the timestamps of running reads | [`garbage`] |
 //!
 //! The tablet map is stored in the system tablet, so routing a request may read the map, which is
-//! itself a routed request. That recursion ends because the membership lists the system tablet's
-//! replicas.
+//! itself a routed request. That recursion ends because a node finds the system tablet's replicas
+//! without reading the map: its local copy of the cluster membership lists them.
 
 mod abandonment;
 mod active_transactions;

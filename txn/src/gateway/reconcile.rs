@@ -32,7 +32,8 @@ pub(crate) async fn run(node: Weak<Node>) {
     }
 }
 
-/// The grace period within which a transaction must lock the map row of its planned tablet.
+/// How long CREATE TABLE has between adding a planned tablet's row to the map and locking that row.
+/// After this time, an unlocked planned row may be removed.
 const PLANNED: Duration = Duration::from_secs(15);
 
 /// Removes planned tablets whose transactions ended without committing their tables.

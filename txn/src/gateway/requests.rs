@@ -40,9 +40,10 @@ pub(super) enum Request {
         scan: ScanRequest,
     },
     Stale(Stale),
-    /// Notifies the node that a DROP of `tables` committed at `at`. A tablet without a majority
-    /// could not record the DROP, so the node must treat the tables as
-    /// [abandoned](super::abandonment) and stop using them.
+    /// Notifies the node that a DROP of `tables` committed at `at`. One of their tablets had no
+    /// majority, so it missed the DROP and might serve requests again later. The receiving node
+    /// must therefore mark the tables as [abandoned](super::abandonment), and stop sending requests
+    /// for them.
     Abandoned {
         tables: Vec<u64>,
         at: Timestamp,
@@ -62,7 +63,8 @@ pub(super) enum Stale {
         tablet: TabletId,
         scan: ScanRequest,
     },
-    /// Read under a read lease.
+    /// Read without locks, if the replica has a read lease: a period during which the tablet is not
+    /// written.
     Leased {
         tablet: TabletId,
         keys: Vec<Vec<u8>>,

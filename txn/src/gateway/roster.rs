@@ -14,7 +14,8 @@ use crate::tablets::membership::{Membership, NodeRecord, NodeState};
 use crate::tablets::placement::{Current, Target, allocate};
 
 /// The settings for automatic repair and balancing. They take effect only on the node that leads
-/// the system tablet or the first sequencer, so all nodes should be configured alike.
+/// the system tablet (under Calvin, the first sequencer). That leader can change, so all nodes
+/// should be configured alike.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Policy {
     /// How long a node may be unresponsive before its replicas are recreated on other nodes. `None`
@@ -69,7 +70,8 @@ impl Roster {
         Arc::clone(&lock(&self.members))
     }
 
-    /// Lets the engine add its Raft groups to the initial membership, before the node starts.
+    /// Edits the initial membership before the node starts. The engine uses this to record the
+    /// replicas of the system tablet or, under Calvin, of the sequencers.
     pub(crate) fn complete(&self, add: impl FnOnce(&mut Membership)) {
         self.membership.send_modify(|membership| add(Arc::make_mut(membership)));
     }

@@ -103,10 +103,11 @@ where
                     | TxnError::Damaged(_)),
                 ) => failed = error,
                 Err(TxnError::Moved { tablet, known }) => {
-                    // Refresh the tablet map. If the tablet's entry has changed, return `Moved` so
-                    // that the caller routes the request again. A concurrent request may have
-                    // refreshed the map earlier, so also return if the entry was already gone, or
-                    // if the map lists the tablet that took over the keys.
+                    // `peer` no longer has the keys in this tablet. Return `Moved` only if this
+                    // node's tablet map shows the move, because the caller will use the map to
+                    // route the request again. The map shows the move if the refresh below changes
+                    // the tablet's entry. It may also show it from an earlier refresh: then the
+                    // entry is gone, or the map lists the tablet that took over the keys.
                     let map = &node.tablet_map;
                     let before = map.get(tablet);
                     Box::pin(node.refresh_directory()).await?;
@@ -131,7 +132,8 @@ where
     }
 }
 
-/// The locally known descriptor of a tablet, or of one of the engine's own Raft groups.
+/// The locally known descriptor of a tablet, or of a Raft group that is not a tablet, such as a
+/// Calvin sequencer.
 fn known_replicas(node: &Node, tablet: TabletId) -> Option<TabletDescriptor> {
     match node.engine.reads.route(tablet) {
         Route::Group(group) => Some(*group),

@@ -106,7 +106,8 @@ pub(crate) fn answer<T: Serialize>(result: Result<T>) -> Bytes {
     encoded.unwrap_or_default().into()
 }
 
-/// Decodes a response. A remote node appends its own wait times, which are recorded in `span`.
+/// Decodes a response. A remote node appends how long it waited while serving the request. Those
+/// times are recorded in `span`, for latency reports.
 fn read_answer<T: DeserializeOwned>(answer: &[u8], span: Option<Span>) -> Result<T> {
     let (result, rest) =
         postcard::take_from_bytes(answer).map_err(|error| TxnError::Internal(error.to_string()))?;

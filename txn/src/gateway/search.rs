@@ -32,8 +32,9 @@ impl Search {
         self.at
     }
 
-    /// Moves to the `leader` that the last replica named. If that replica named no other node,
-    /// moves to the next replica. Returns the pause before the next request, if any.
+    /// Follows a redirect. `leader` is the leader according to the replica that was just asked. If
+    /// that is `None` or the replica itself, moves to the next replica instead. Returns the pause
+    /// before the next request, if any.
     pub(super) fn redirected(&mut self, leader: Option<NodeId>) -> Option<Duration> {
         match leader.filter(|leader| *leader != self.at) {
             Some(leader) => {

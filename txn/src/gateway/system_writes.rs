@@ -31,7 +31,8 @@ pub(super) async fn write_system_for(
 ) -> Result<Timestamp> {
     let written = node.engine.commits.write(node, request(reads, mutations), waiter).await;
     written.map_err(|error| match error {
-        // The client set no lock timeout, so report this as a temporary failure.
+        // `Locked` would tell the client that its own lock timeout expired. This timeout is
+        // internal, so report `Unavailable`.
         TxnError::Locked => TxnError::Unavailable {
             tablet: SYSTEM_TABLET,
             reason: "other changes of the cluster keep it locked".to_owned(),

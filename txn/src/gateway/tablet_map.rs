@@ -21,9 +21,10 @@ pub(crate) async fn tablet_of(node: &Node, key: &[u8]) -> Result<TabletDescripto
     found.into_iter().next().ok_or(TxnError::NoSuchTablet { tablet: TabletId::new(0) })
 }
 
-/// The coordinator of a two-phase commit: the tablet that now contains `anchor`, the key that
-/// identifies the coordinator across splits and merges. Unlike [`tablet_of`], this also finds
-/// tablets of abandoned tables (dropped while a tablet had no majority).
+/// Finds the coordinator of a two-phase commit. Tablets can split and merge, so a transaction names
+/// its coordinator by a key, `anchor`: the tablet that now contains that key coordinates. Unlike
+/// [`tablet_of`], this also works for a table that was dropped while one of its tablets had no
+/// majority. That tablet may still hold commit decisions.
 pub(crate) async fn coordinator_of(node: &Node, anchor: &[u8]) -> Result<TabletId> {
     let found = find_tablets(node, &KeyRange::point(anchor)).await?;
     found.first().map(|it| it.id).ok_or(TxnError::NoSuchTablet { tablet: TabletId::new(0) })
@@ -124,8 +125,9 @@ pub(super) async fn plan_tablet(
         |id| id,
         |id| {
             if !plans {
-                // This engine opens no replicas in advance, so write no `Planned` row. The
-                // transaction that creates the table adds the tablet to the map.
+                // A `Planned` row exists so that the tablet's replicas can be removed if CREATE
+                // TABLE never commits. Calvin opens no replicas in advance, so it needs no such
+                // row. The CREATE TABLE transaction adds the tablet to the map.
                 return Ok(None);
             }
             let (descriptor, since) = (planned(id)?, node.clock().now().latest);
@@ -164,7 +166,8 @@ pub(crate) async fn take_tablet_id(
         match write_system_for(node, waiter, reads, changes).await {
             Ok(_) => return Ok(TabletId::new(next)),
             // Retry even if the outcome is unknown. If the write did commit, the tablet id that it
-            // allocated stays unused, and `reconcile` later removes any `Planned` row for that id.
+            // allocated stays unused. If `with` added a tablet to the map as `Planned`, the
+            // periodic `reconcile` task removes it later.
             Err(error @ (TxnError::Conflict | TxnError::Unknown { .. })) => {
                 retry.back_off(error).await?;
             }

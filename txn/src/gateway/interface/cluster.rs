@@ -63,7 +63,8 @@ impl Node {
     /// All tablets, from the cached tablet map and the local replica of the system tablet.
     #[must_use]
     pub fn known_tablets(&self) -> Vec<TabletDescriptor> {
-        // A storage failure is reported through the node's health, so it is ignored here.
+        // If the local read fails, use only the cached map. The node's health status already
+        // reports storage failures.
         let rows = self.local_rows(&directory_range()).unwrap_or_default();
         let mut all = self
             .tablet_map
@@ -144,7 +145,8 @@ impl Node {
         self.engine.maintenance.replicas(self)
     }
 
-    /// The state of this node's replicas in their Raft groups, whether tablets or sequencers.
+    /// The state of this node's replicas in their Raft groups, which are tablets or, under Calvin,
+    /// sequencers.
     #[must_use]
     pub fn raft_groups(&self) -> Vec<ReplicaStatus> {
         self.host.replicas().iter().map(Replica::status).collect()
@@ -156,8 +158,8 @@ impl Node {
         self.storage.file_size(file)
     }
 
-    /// The Raft groups that sequence transactions, one for each region. Empty for an engine in
-    /// which each tablet is its own Raft group.
+    /// Calvin's sequencers: one Raft group for each region. Empty if the cluster does not run
+    /// Calvin.
     #[must_use]
     pub fn sequencers(&self) -> Vec<TabletDescriptor> {
         self.engine.maintenance.groups().unwrap_or_default()

@@ -39,7 +39,8 @@ impl Node {
     }
 
     /// A timestamp for a strong read. A read at this timestamp sees every commit that was
-    /// acknowledged before the call. Under plain 2PC, that holds only if the clocks agree.
+    /// acknowledged before the call. `CommitProtocol::TwoPhase` has no commit wait, so it
+    /// guarantees this only if the nodes' clocks agree.
     ///
     /// # Errors
     /// When the engine has to ask other nodes, and cannot reach them.
@@ -48,7 +49,7 @@ impl Node {
     }
 
     /// Fails unless this node leads the tablet, the tablet covers `range`, and no leadership
-    /// transfer is in progress. With sequencers, tablets have no leaders and the check always
+    /// transfer is in progress. Under Calvin, tablets have no leaders and the check always
     /// succeeds.
     ///
     /// # Errors
@@ -87,8 +88,9 @@ impl Node {
         self.engine.reads.check_schema(self, tablet, (table, version), at)
     }
 
-    /// Locks ranges in a tablet that this node leads, and opens a view of their committed rows. An
-    /// engine without locks only opens the view, at the transaction's snapshot timestamp.
+    /// Locks ranges in a tablet that this node leads, and opens a view of their committed rows.
+    /// Calvin takes no locks here, and only opens the view, at the transaction's snapshot
+    /// timestamp.
     ///
     /// # Errors
     /// [`TxnError::Locked`] if the wait for the locks times out.
@@ -113,9 +115,10 @@ impl Node {
         at: Timestamp,
         range: &KeyRange,
     ) -> Result<TabletRead> {
-        // Refuse a timestamp that is too far in the future. The present is taken to be
-        // `max(clock, executed)`, because with sequencers a clock that was too fast may have left
-        // committed timestamps ahead of the real time.
+        // Refuse a timestamp that is too far in the future. Under Calvin, a fast clock may have
+        // produced commit timestamps ahead of the real time, and those commits must be readable. So
+        // measure from the later of the clock and `executed`, the timestamp up to which this node
+        // has executed transactions.
         let executed = self.engine.concurrency.snapshot().unwrap_or(Timestamp::MIN);
         if at.since(self.clock().now().latest.max(executed)) > SOON + self.uncertainty().margin() {
             return Err(TxnError::in_the_future());
@@ -123,8 +126,9 @@ impl Node {
         self.engine.reads.open_stale(self, tablet, at, range).await
     }
 
-    /// Opens a view of `range` in a global table's tablet, from this node's replica. The read takes
-    /// no locks. It relies on a read lease: a period during which the tablet is not written.
+    /// Opens a view of `range` from this node's replica of a global table (one with a replica in
+    /// every region). The read takes no locks. It relies on a read lease: a period during which the
+    /// tablet is not written.
     ///
     /// # Errors
     /// [`TxnError::TooFresh`] when the replica has no read lease that covers `at`.
@@ -197,7 +201,7 @@ impl Node {
     }
 
     /// The replica to ask for a read under a read lease: the nearest one. `None` unless the tablet
-    /// belongs to a global table.
+    /// belongs to a global table (one with a replica in every region).
     #[must_use]
     pub fn lease_holder(&self, tablet: TabletId) -> Option<NodeId> {
         follower_reads::lease_holder(self, tablet)
@@ -217,8 +221,9 @@ impl Node {
     /// [`TxnError::Unavailable`], [`TxnError::Storage`] and [`TxnError::NoSuchTablet`], which all
     /// mean that the request is safe to repeat.
     ///
-    /// With sequencers, tablets have no leaders. `routing::at_copies` then tries the nodes that
-    /// store the tablet. It retries a different set of errors, which includes `TxnError::Unknown`.
+    /// Under Calvin, tablets have no leaders, so this calls `attempt` for each node that stores the
+    /// tablet until one succeeds. In that case it retries different errors, including
+    /// `TxnError::Unknown` (see `routing::at_copies`).
     ///
     /// # Errors
     /// The attempt's last error.

@@ -51,8 +51,9 @@ impl Node {
 
     /// Creates and opens the first tablet of a new root table (one that is not interleaved in
     /// another). [`new_table`](crate::new_table) derives the table's id from the tablet's id. The
-    /// calling transaction must lock the tablet's row in the tablet map ([`directory_key`]), and
-    /// commit that row as live ([`directory_put`]). Otherwise the tablet is removed again.
+    /// tablet is provisional. To keep it, the calling transaction must lock the tablet's row in the
+    /// tablet map ([`directory_key`]), overwrite the row with [`directory_put`], and commit.
+    /// Otherwise a background task removes the tablet.
     ///
     /// # Errors
     /// [`TxnError::Refused`] when the nodes can't satisfy the placement.
@@ -127,9 +128,9 @@ impl Node {
         self.engine.layout.transfer_leader(self, descriptor, node).await
     }
 
-    /// Moves a tablet's replica to node `to`, and waits until the move is complete. With
-    /// sequencers, the replicas in all regions move to the partition that `to` belongs to, and the
-    /// tablet gets a new id.
+    /// Moves a tablet's replica to node `to`, and waits until the move is complete. Calvin stores a
+    /// tablet on all nodes of one partition, so there the whole tablet moves to the partition of
+    /// `to`, and gets a new id.
     ///
     /// # Errors
     /// [`TxnError::Refused`] if `from` has no replica, `to` already has one, or the placement
@@ -149,7 +150,7 @@ impl Node {
 
     /// Splits at both ends of a range, and changes the placement of the tablets in between. Returns
     /// the ids of those tablets once they have recorded the new placement; their replicas move
-    /// afterwards. An engine with sequencers splits, but ignores the placement.
+    /// afterwards. Calvin splits, but ignores the placement.
     ///
     /// # Errors
     /// [`TxnError::Refused`] if the nodes cannot satisfy the placement. Nothing is changed then.

@@ -9,8 +9,8 @@ use crate::gateway::Node;
 use crate::gateway::transaction::{self, Transaction, validation};
 
 impl Node {
-    /// Begins a transaction that will commit above `after`. A retry passes the `age` of its first
-    /// attempt, to keep its wound-wait priority.
+    /// Begins a transaction whose commit timestamp will be above `after`. A retry passes the `age`
+    /// of its first attempt, to keep its wound-wait priority.
     pub fn begin(
         self: &Arc<Self>,
         age: Option<Age>,
@@ -20,7 +20,8 @@ impl Node {
         transaction::begin(self, age, protocol, after)
     }
 
-    /// Sets the callback with which a sequencing engine re-executes procedures.
+    /// Sets the callback with which Calvin runs a stored procedure call again if the rows that the
+    /// call read have changed.
     pub fn set_procedures(&self, procedures: Arc<dyn Procedures>) {
         self.engine.commits.set_procedures(procedures);
     }
@@ -34,7 +35,7 @@ impl Node {
         self.engine.commits.write(self, request, None).await
     }
 
-    /// The catalog version at a timestamp, if this node knows it without asking another.
+    /// The catalog version at a timestamp, if this node knows it without asking another node.
     #[must_use]
     pub fn catalog_version_at(&self, at: Timestamp) -> Option<CatalogVersion> {
         self.engine.catalog.catalog_version_at(at)
@@ -51,7 +52,7 @@ impl Node {
     /// A catalog version that includes every change that was acknowledged before `since`.
     ///
     /// # Errors
-    /// When the system tablet or a sequencer is unavailable.
+    /// When the system tablet or a Calvin sequencer is unavailable.
     pub async fn catalog_version(&self, since: Moment) -> Result<CatalogVersion> {
         self.engine.catalog.catalog_version(self, since).await
     }
@@ -76,7 +77,8 @@ impl Node {
         self.engine.catalog.prepare_catalog_change(self).await
     }
 
-    /// Begins a transaction that reads as of a timestamp, for [`Procedures::run`]. It can't commit.
+    /// Begins a transaction that reads at timestamp `at` and cannot commit. Under Calvin,
+    /// [`Procedures::run`] uses it to run a stored procedure call again.
     ///
     /// # Errors
     /// When the disk can't be read.

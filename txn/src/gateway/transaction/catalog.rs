@@ -33,8 +33,8 @@ impl Transaction {
         self.state().catalog.as_ref().map(|dependency| (dependency.version, dependency.access))
     }
 
-    /// Revalidates the transaction's catalog lookups against `version` or a later one. Returns the
-    /// catalog version that the transaction now depends on.
+    /// Checks that the transaction's catalog lookups give the same results under catalog `version`
+    /// or a later one. Returns the catalog version that the transaction now depends on.
     pub(crate) async fn accept_catalog(&self, version: CatalogVersion) -> Result<CatalogVersion> {
         let Some(dependency) = self.state().catalog.clone() else { return Ok(version) };
         if dependency.version >= version {

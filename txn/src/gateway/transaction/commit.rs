@@ -34,7 +34,8 @@ impl Transaction {
         self.state().report
     }
 
-    /// How the transaction committed, for example with one log entry or with two-phase commit.
+    /// How the transaction committed, for example with a single Raft log entry in one tablet, or
+    /// with two-phase commit.
     #[must_use]
     pub fn commit_path(&self) -> CommitPath {
         self.state().path

@@ -1,6 +1,6 @@
-//! Reads of global tables under read leases. A read lease is a period in which a tablet is not
-//! written, so these reads take no locks. At the commit, the engine checks that the reads are still
-//! valid.
+//! Reads of global tables (those with a replica in every region) under read leases. A read lease is
+//! a period in which a tablet is not written, so these reads take no locks. At the commit, the
+//! engine checks that the reads are still valid.
 
 use meridian_storage::{KeyRange, TabletId};
 use meridian_truetime::Timestamp;
@@ -20,8 +20,9 @@ impl Transaction {
     pub fn lease_read(&self) -> Option<ReadAt> {
         let (state, now) = (self.state(), self.node.clock().now().latest);
         let age = self.age();
-        // A retry of a long transaction could outlast its read leases again, and so starve. Make
-        // the retry take locks instead, because wound-wait lets the oldest transaction finish.
+        // A transaction that outlasts a read lease aborts if the rows have changed, and so could
+        // each of its retries. A retry therefore takes locks once the first attempt is older than
+        // one read lease. Wound-wait then guarantees that it eventually finishes.
         let may_starve = age.first != self.id() && now.since(age.began) > READ_LEASE;
         let ranges: usize = state.leased.values().map(|leased| leased.ranges.len()).sum();
         (!may_starve && ranges < MAX_RANGES)

@@ -78,7 +78,8 @@ impl Transaction {
         self.lock_request(tablet, mode, wait)
     }
 
-    /// Prepares a lock request without enlisting the tablet for the transaction's heartbeats.
+    /// Builds a lock request. Unlike `enlist`, this does not make the gateway send the tablet
+    /// heartbeats for the transaction.
     pub(crate) fn lock_request(&self, tablet: TabletId, mode: Mode, wait: Wait) -> Locking {
         let env = Arc::clone(self.node.env());
         let (began, until, held) = (env.moment(), wait.until(&env), Arc::clone(&self.held));
@@ -105,9 +106,10 @@ impl Transaction {
     /// Checks that everything read so far is still current. Call this before reporting a result
     /// that depends on several tablets, such as a constraint violation.
     ///
-    /// An engine with locks asks each tablet whether the transaction still holds its locks. The
-    /// engine skips that request if all locks are in one tablet, because every read there already
-    /// checks them. An engine without locks validates the read set.
+    /// If the transaction has locks in several tablets, this asks each of them whether the locks
+    /// are still held. With a single tablet no request is needed, because each read there has
+    /// already checked the earlier locks. Under Calvin, reads take no locks, so this checks that
+    /// the rows read are unchanged.
     ///
     /// # Errors
     /// [`TxnError::Conflict`] if a read is no longer valid. Retry the transaction.

@@ -1,5 +1,5 @@
-//! Read-write transactions at their gateway. Reads take locks where the engine has them, and writes
-//! are buffered until the commit (Corbett et al., *Spanner*, OSDI 2012, section 4.2.1).
+//! Read-write transactions at their gateway. Reads take locks (except under Calvin), and writes are
+//! buffered until the commit (Corbett et al., *Spanner*, OSDI 2012, section 4.2.1).
 //!
 //! While a transaction runs, its gateway sends heartbeats to the tablets in which the transaction
 //! has locks. If the heartbeats stop, the tablets release the locks.
@@ -49,13 +49,15 @@ pub struct Transaction {
     pub(crate) node: Arc<Node>,
     pub(crate) meta: TxnMeta,
     pub(crate) protocol: CommitProtocol,
-    /// When this attempt began, by [`CommitProtocol::present`].
+    /// The clock time at which this attempt of the transaction began. [`CommitProtocol::present`]
+    /// picks it from the clock's uncertainty interval.
     pub(crate) began: Timestamp,
     /// When this attempt began, by the node's monotonic timer.
     pub(crate) begun: Moment,
     state: Mutex<State>,
     pub(crate) held: Arc<LockEpochs>,
-    /// The ranges that were passed to [`Transaction::reserve`]. The mutex serializes those calls.
+    /// Under Calvin: the ranges whose writers this transaction has asked to delay during a long
+    /// read ([`Transaction::reserve`]). The mutex serializes the calls of that method.
     pub(crate) announced: tokio::sync::Mutex<Vec<KeyRange>>,
 }
 
@@ -159,7 +161,8 @@ impl Transaction {
     }
 
     /// Moves the buffered writes to disk if they are large, and if the engine can commit them from
-    /// there. A later read may load at most `read_limit` bytes of them.
+    /// there. A later read of the transaction's own writes fails if it would load more than
+    /// `read_limit` bytes back into memory.
     ///
     /// # Errors
     /// When the disk fails. The transaction can then only be rolled back.
