@@ -35,9 +35,9 @@ pub(super) async fn commit(txn: &Transaction, max_timestamp: Timestamp) -> Resul
     Ok(Committed { phases, ..Committed::untimed(Timestamp::MIN) })
 }
 
-/// At a tablet's leader: checks that the transaction still has the locks of the lock epoch `held`,
-/// makes later writes commit above `at`, and releases the locks. A rollback passes `None` for
-/// `held`, and only releases the locks.
+/// At a tablet's leader: checks that the transaction still has its locks, makes later writes commit
+/// above `at`, and releases the locks. `held` is the token that was granted with the locks. A
+/// rollback passes `None`, and only releases the locks.
 pub(crate) async fn release(
     leader: &Leader,
     txn: TxnId,
@@ -45,8 +45,8 @@ pub(crate) async fn release(
     at: Timestamp,
 ) -> Result<()> {
     if leader.participant().is_in_doubt(txn) {
-        // The transaction has voted in this tablet, so it keeps its locks until the coordinator's
-        // decision arrives.
+        // This tablet has voted to commit the transaction in two-phase commit, and must keep its
+        // locks until the coordinator's decision arrives.
         return Ok(());
     }
     if let Some(epoch) = held {

@@ -40,7 +40,8 @@ pub(crate) fn send_detached(node: &Arc<Node>, tablet: TabletId, request: Request
     node.env().spawn(async move { _ = send(&sender, tablet, request).await });
 }
 
-/// Releases a transaction's locks in these tablets, except in those where it is in doubt.
+/// Asks these tablets to release a transaction's locks. Sends the requests in the background, and
+/// ignores failures. A tablet where the transaction is in doubt keeps the locks.
 pub(crate) fn release_locks(txn: &Transaction, tablets: impl IntoIterator<Item = TabletId>) {
     for tablet in tablets {
         let request = Request::Release { tablet, txn: txn.id(), held: None, at: Timestamp::MIN };
@@ -48,8 +49,9 @@ pub(crate) fn release_locks(txn: &Transaction, tablets: impl IntoIterator<Item =
     }
 }
 
-/// Asks for a transaction's outcome, at the tablet that now contains `anchor`, the key with which
-/// the coordinator's decision is stored.
+/// Asks a transaction's coordinator for the outcome. `anchor` is a key that the transaction writes
+/// in the coordinator's tablet. The decision record follows that key through splits and merges, so
+/// the request goes to the tablet that now contains the key.
 pub(crate) async fn check_status(node: &Node, txn: TxnId, anchor: &Anchor) -> Result<TxnStatus> {
     let tablet = tablet_map::coordinator_of(node, anchor).await?;
     let request = Request::CheckStatus { tablet, txn, anchor: anchor.clone() };

@@ -76,10 +76,10 @@ impl Admission {
             }
             env.sleep(DRAIN_POLL).await;
         }
-        // This leader's two-phase commit votes may have reserved timestamps up to the end of its
-        // lease, and the next leader must start above those timestamps. Let the clock catch up.
-        // Otherwise the next leader would accept only commit timestamps so far in the future that
-        // the votes of other tablets exclude them.
+        // This leader's two-phase commit votes may have allowed commit timestamps up to the end of
+        // its lease. `highest_reserved` covers those timestamps, and the next leader must start
+        // above it. Wait for the clock to reach it. Otherwise the next leader would accept only
+        // commit timestamps so far in the future that other participants would refuse them.
         let reserved = replica.highest_reserved().since(clock.now().latest);
         if !reserved.is_zero() {
             env.sleep(reserved.min(DRAIN_TIMEOUT)).await;

@@ -18,7 +18,8 @@ pub(crate) struct CoordinatorDriver(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     machine: Coordinator,
-    /// For each commit that waits for votes, the channel on which it gets the combined vote.
+    /// For each commit that waits for votes, the channel on which it gets the result: the commit
+    /// timestamps that all participants accept, or the reason to abort.
     waiting: BTreeMap<TxnId, oneshot::Sender<Vote>>,
     /// Whether the leader's term has ended.
     is_closed: bool,
@@ -47,7 +48,8 @@ impl CoordinatorDriver {
         is_aborted
     }
 
-    /// Registers a commit request. The receiver gets the intersection of all votes, or the reason to abort.
+    /// Registers a commit request. The returned channel delivers the interval of commit timestamps
+    /// that all participants accept, or the reason to abort.
     pub(crate) fn begin(&self, commit: &Commit, now: Moment) -> Result<oneshot::Receiver<Vote>> {
         let (txn, mut state) = (commit.part.txn.id, lock(&self.0));
         if state.is_closed {

@@ -318,8 +318,8 @@ impl Locks {
     }
 
     /// Returns the committing transactions that block older ones and were not reported to their
-    /// coordinators yet, and marks them as reported. `take_wound_requests` still returns them, for
-    /// periodic recovery.
+    /// coordinators yet, and marks them as reported. They stay in `wound_requests`, so that
+    /// periodic recovery can still ask for their abort if a report is lost.
     pub(crate) fn new_wound_requests(&self) -> Vec<TxnId> {
         let State { wound_requests, reported, .. } = &mut *lock(&self.state);
         wound_requests[std::mem::replace(reported, wound_requests.len())..].to_vec()

@@ -71,11 +71,13 @@ pub(crate) struct Leader {
     admission: Admission,
 }
 
-/// The catalog leases that the leader of the system tablet has granted.
+/// The catalog leases that the leader of the system tablet has granted. Each guarantees to a
+/// gateway that the catalog will not change up to some timestamp.
 #[derive(Debug)]
 pub(crate) struct CatalogLeases {
     pub(crate) grants: Grants,
-    /// The last transaction that locked the catalog's version row to write it.
+    /// The last transaction that locked the catalog's version row for writing, as every catalog
+    /// change must.
     pub(crate) writer: Option<(TxnId, LockEpoch)>,
 }
 
@@ -107,8 +109,9 @@ impl Leader {
         lock(&self.participant)
     }
 
-    /// Acquires locks one by one, and returns the transaction's lock epoch. `held` is the epoch of
-    /// its earlier locks in this tablet; if those are lost, the result is [`TxnError::Conflict`].
+    /// Acquires locks one by one, and returns the transaction's *lock epoch*, a token that is valid
+    /// as long as it keeps its locks. `held` is the token from its earlier requests in this tablet.
+    /// If those locks were lost, the result is [`TxnError::Conflict`].
     pub(crate) async fn acquire(
         &self,
         txn: TxnMeta,
@@ -195,8 +198,9 @@ impl Leader {
             || holds_writes(self.context.id, &self.context.data.snapshot()?)?)
     }
 
-    /// A snapshot of the data, in which `ranges` also show committed writes whose outcome is not
-    /// logged yet.
+    /// A snapshot of the data. A committed transaction can release its locks before this tablet has
+    /// logged the outcome, so the writes of such transactions to `ranges` are overlaid on the
+    /// stored rows.
     pub(crate) fn view(&self, ranges: &[KeyRange]) -> Result<DataSnapshot> {
         // Collect the unlogged writes before taking the snapshot. In the opposite order, a write
         // that is applied between the two steps would be missed.
@@ -217,9 +221,10 @@ impl Leader {
         Ok(view.with(&batch))
     }
 
-    /// Proposes a transaction's command with the timestamp `at`. The entry also records the
-    /// unlogged outcomes of earlier transactions. If `link` names a coordinator, the entry records
-    /// that this coordinator may hold writes for the tablet, which allows one-entry commit.
+    /// Proposes a transaction's command with the timestamp `at`. Outcomes of earlier transactions
+    /// that are not logged yet are piggybacked on the entry. If `link` names a coordinator, the
+    /// entry also records that this coordinator may log writes on this tablet's behalf (one-entry
+    /// commit).
     pub(crate) async fn propose(
         &self,
         at: Timestamp,
@@ -244,8 +249,9 @@ impl Leader {
         self.term.outcome(proposal).await.map(drop)
     }
 
-    /// Admits a request, unless the tablet is being drained for a leadership transfer and the
-    /// transaction is new.
+    /// Admits a request, or returns `None` if it must wait for a leadership transfer. During
+    /// `drain`, a transaction is admitted if it began before the drain, or already has locks or is
+    /// being coordinated here. Once `drain` stops waiting, an early start no longer suffices.
     pub(crate) fn admit(&self, txn: TxnId, began: Timestamp) -> Option<Admitted> {
         let is_known = || self.locks.knows(txn) || self.coordinator.with(|it| it.knows(txn));
         self.admission.admit(began, is_known)

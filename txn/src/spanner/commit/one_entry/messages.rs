@@ -1,4 +1,6 @@
-//! The limits and the records of one-entry commit. The records are stored, so their encoding must not change.
+//! The limits and the records of one-entry commit, a variant of two-phase commit in which the
+//! coordinator logs the participants' writes with its decision. The records are stored, so their
+//! encoding must not change.
 
 use std::time::Duration;
 
@@ -20,7 +22,7 @@ pub(crate) const LINK_IDLE: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Carried {
     pub(crate) tablet: TabletId,
-    /// The term of the leader that voted.
+    /// The Raft term of the participant's leader that voted.
     pub(crate) term: u64,
     pub(crate) mutations: Vec<Mutation>,
 }

@@ -1,6 +1,7 @@
-//! Recovery for one-entry commit: after a failure, gets the writes that only a coordinator has
-//! logged into its participants' logs. Also removes unused *links*, a participant's records of
-//! which coordinators may hold writes for it.
+//! Recovery for one-entry commit, in which the coordinator logs the participants' writes with its
+//! decision, and the participants log them later. After a failure, this module copies such writes
+//! into the participants' logs. It also removes unused *links*, a participant's records of which
+//! coordinators may hold writes for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! One-phase commit at the gateway: sends a transaction's writes to its only tablet.
+//!
+//! The gateway's *catalog lease* guarantees that the schema does not change up to some timestamp. A
+//! commit that relies on the lease *pins* it, which keeps the gateway from giving it up.
 
 use std::time::Duration;
 

@@ -72,8 +72,8 @@ async fn write(
 ) -> Result<Committed> {
     let TabletContext { env, clock, .. } = &*leader.context;
     let began = env.moment();
-    // Take the split latch in shared mode and pin the locks, so that the transaction cannot lose
-    // its locks to a split or to a wound.
+    // Protect the transaction's locks. Holding the latch blocks tablet splits, and `pin` keeps
+    // older transactions from wounding this one.
     let _latch = leader.split_latch.share().await;
     if !leader.locks.pin(txn, epoch) {
         return Err(TxnError::Conflict);

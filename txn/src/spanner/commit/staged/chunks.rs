@@ -28,7 +28,8 @@ pub(crate) struct StoredChunks {
     pub(crate) chunks: u64,
     /// One more than the highest chunk number.
     pub(crate) end: u64,
-    /// The number of chunks that have been turned into rows.
+    /// The number of chunks that have been written as ordinary rows since the transaction
+    /// committed.
     pub(crate) written: u64,
 }
 

@@ -27,8 +27,8 @@ const MAX_IN_FLIGHT: usize = 4;
 /// More would only queue in the network and miss their deadlines.
 const WINDOW: u32 = 4 << 20;
 
-/// The longest that the gateway waits after a commit for the chunks to become rows. It waits so
-/// that unapplied chunks do not block the client's next read.
+/// The longest that the gateway waits after a commit for the tablets to apply the staged chunks.
+/// Reads of those keys block until then, so returning earlier would stall the client's next read.
 const APPLY_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// A transaction's writes in one tablet: either inline with the commit request, or staged before
@@ -113,8 +113,8 @@ async fn divide_spilled(
         let Some(first) = first else { return Ok(()) };
         let tablet = tablet_of(&txn.node, first.key()).await?;
         if !written.insert(tablet.id) {
-            // This tablet already has a share, so it must have absorbed its neighbour during this
-            // loop.
+            // The loop has already passed this tablet's end. To contain a later key, the tablet
+            // must have been merged with its right neighbour since then.
             return Err(TxnError::Conflict);
         }
         let range = rest.intersect(&tablet.range);
@@ -133,8 +133,9 @@ pub(crate) async fn divide_and_stage(
 ) -> Result<BTreeMap<TabletId, TabletWrites>> {
     let mut parts = txn.held.granted().into_keys().map(|it| (it, Share::default())).collect();
     divide(txn, writes, &mut parts).await?;
-    // Limit the total size of the prepare requests, so that they all arrive before the first vote
-    // expires.
+    // Writes that are not staged travel in the prepare requests. Limit their total size: a
+    // participant's vote can expire with its leader lease, and all requests must arrive before any
+    // vote expires.
     let max_inline = txn.node.chunk_bytes * MAX_IN_FLIGHT / parts.len().max(MAX_IN_FLIGHT);
     let window = &Semaphore::new(WINDOW as usize);
     let sends = parts.into_iter().map(|(tablet, Share { in_memory, spilled })| async move {

@@ -25,8 +25,8 @@
 //!   the decision until those writes are applied.
 //! * *Fairness.* Every entry is small, so heartbeats, leases and other tablets get their turn in between.
 //! * *Validation.* A chunk is validated and accepted only while the transaction has the span
-//!   locked, and preparing needs the same [lock epoch](crate::api::LockEpoch). The rows cannot
-//!   change in between, so the prepare entry does not validate the chunks again.
+//!   locked. Preparing checks, by the [lock epoch](crate::api::LockEpoch), that this lock was never
+//!   lost. The rows cannot have changed, so the prepare entry does not validate the chunks again.
 //! * *Duplicates.* A chunk is stored under its number, so a duplicate is ignored. The prepare entry
 //!   states how many chunks there must be.
 //! * *Cleanup.* The leader discards the chunks of a transaction that has no locks, as after a

@@ -31,8 +31,9 @@ use crate::api::{TxnError, TxnId};
 use crate::spanner::commit::one_entry::messages::Carried;
 use crate::waits::Served;
 
-/// An upper bound on how long a commit request is valid, so it must exceed `gateway::EXPIRY`. The
-/// coordinator keeps votes and abort records this long for a request that has not arrived.
+/// An upper bound on how long a commit request is valid. It must exceed `gateway::EXPIRY`, from
+/// which the gateway computes the request's deadline. If a transaction's request has not arrived,
+/// the coordinator keeps its votes or its abort record this long.
 pub(crate) const REQUEST_LIFETIME: Duration = Duration::from_secs(20);
 
 /// How long a decision is kept after its commit request has expired. A gateway that got no response
@@ -42,7 +43,8 @@ pub(crate) const RETENTION: Duration = Duration::from_mins(1);
 /// An action for the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
-    /// All votes allow this interval. Choose a timestamp in it, and log the decision.
+    /// All participants accept the commit timestamps in this interval. Choose one, and log the
+    /// decision.
     Commit(TxnId, Interval),
     /// Abort the transaction with this error.
     Abort(TxnId, TxnError),
@@ -80,14 +82,17 @@ pub(crate) struct Coordinator {
 struct Voting {
     since: Moment,
     votes: BTreeMap<TabletId, Vote>,
-    /// The participants' writes that came with their votes, in a one-entry commit.
+    /// The writes that participants sent with their votes instead of logging them. The coordinator
+    /// logs them with its decision (one-entry commit).
     carried: Vec<Carried>,
-    /// Whether the transaction must abort unless all votes are in.
+    /// Whether an abort was requested, because the transaction blocks an older one or was canceled.
+    /// The request has no effect if the transaction is already able to commit.
     is_wounded: bool,
     /// Whether a leader has reported [`Contention`] in which this transaction blocks an older one.
     blocks_older: bool,
     waits_in: BTreeSet<TabletId>,
-    /// The node and the wait times of the latest vote, for statistics ([`Interval::voter`]).
+    /// For statistics: the node that sent the latest vote, and the time that it spent preparing
+    /// ([`Interval::voter`]).
     last_voter: Option<(NodeId, Served)>,
     request: Option<CommitRequest>,
 }
@@ -214,7 +219,8 @@ impl Coordinator {
         self.evaluate(txn)
     }
 
-    /// Takes the participants' writes that a one-entry commit must log with its decision.
+    /// Takes the writes that participants sent with their votes instead of logging them. The caller
+    /// must log them with the decision.
     pub(crate) fn take_carried(&mut self, txn: TxnId) -> Vec<Carried> {
         self.voting
             .get_mut(&txn)

@@ -26,9 +26,9 @@ use crate::spanner::tablet::handle::Tablet;
 use crate::spanner::timestamp_policy;
 use crate::waits::{self, Cause, Served, Span};
 
-/// How many commit timestamps a coordinator tries before it aborts. It needs another when the
-/// chosen one lies beyond the range for which the gateway has validated the transaction's catalog
-/// lookups.
+/// How many commit timestamps a coordinator tries before it aborts. The gateway guarantees the
+/// schema that the transaction used only for a range of timestamps. If the chosen timestamp is
+/// above that range, the coordinator asks the gateway for a later range and chooses again.
 const MAX_CATALOG_ATTEMPTS: u32 = 4;
 
 /// An outcome, for the task that notifies the participants.
@@ -56,8 +56,8 @@ pub(crate) async fn start(node: Arc<Node>, request: Commit) -> Result<Committed>
         drop(admitted);
     }));
     env.spawn(async move {
-        // The channel closes if this attempt has no outcome to announce. The participants then ask
-        // for the outcome later.
+        // The channel closes without a value if `coordinate` has no new decision, for example
+        // because the outcome is unknown. The participants then ask for the outcome later.
         let Ok(Decision { commit, carried_for }) = decision.await else { return };
         let logged = resolve::notify(&node, &tablet, txn, participants, commit, protocol).await;
         if !carried_for.is_empty() && carried_for.iter().all(|it| logged.contains(it)) {
@@ -136,8 +136,9 @@ impl<'a> Attempt<'a> {
             Err(error) => {
                 leader.timestamps.release(at);
                 leader.mark_resolved(txn);
-                // The participants are about to be told of the abort, so the gateway must not get a
-                // redirect that would make it resend the request.
+                // The participants are about to be told of the abort, so the gateway must not
+                // resend the request, as it would after `NotLeader`. `abort_reason` turns such
+                // errors into `Conflict`.
                 return Err(abort_reason(error));
             }
         };
@@ -196,7 +197,8 @@ impl<'a> Attempt<'a> {
         leader.coordinator.step(|it| it.on_locked(part.txn.id));
         let (locked, lacks_votes) = (env.moment(), votes.is_empty());
         let agreed = result(votes.await)?;
-        // The statement's waiting time is attributed to whatever delayed the last vote.
+        // For statistics: if the coordinator had to wait for votes, attribute that time to whatever
+        // delayed the last vote.
         match agreed.voter.filter(|_| lacks_votes) {
             Some((voter, served)) if voter == node.id() => span.end_with(served.waits),
             Some((voter, Served { took, waits })) => {
@@ -234,7 +236,8 @@ impl<'a> Attempt<'a> {
             let in_order = term.log_order.lock().await;
             let at = timestamps.assign(lowest, txn, request.part.writes());
             if let Some(missed) = window.filter(|it| at > it.until) {
-                // The gateway must confirm the transaction's catalog lookups for a later time.
+                // The schema that the transaction used is known to be valid only within `window`.
+                // Ask the gateway to confirm it for a later range, and choose again.
                 timestamps.release(at);
                 drop(in_order);
                 let later =
@@ -262,7 +265,8 @@ fn decision_entry(request: Commit, at: Timestamp, carried: Vec<Carried>) -> (Dec
     let participants = request.recipients();
     let Commit { part, anchor, protocol, expires, .. } = request;
     let Part { tablet: coordinator, txn, schema, mutations, staged, alters, .. } = part;
-    // Staged writes are applied by later entries, so the coordinator prepares them like a participant.
+    // Staged writes were sent earlier in chunks, and are applied by entries that follow the
+    // decision. Until then the coordinator keeps a prepare record for them, as a participant would.
     let rest = staged.is_some().then(|| {
         let (anchor, (schema, mutations, locks)) = (anchor.clone(), Default::default());
         Prepared { txn, min: at, coordinator, anchor, schema, mutations, staged, alters, locks }
@@ -310,9 +314,9 @@ pub(crate) async fn status(leader: &Leader, txn: TxnId, anchor: Anchor) -> Resul
     if let Some(decided) = logged_decision(leader, txn).await? {
         return Ok(decided.commit.map_or(TxnStatus::Aborted, TxnStatus::Committed));
     }
-    // Keep the abort record until any delayed commit request has expired. That expiry depends on
-    // the gateway's clock error and its `Uncertainty::allowance`. Both are unknown here, so assume
-    // their maximums.
+    // Keep the abort record until any delayed commit request has expired. The gateway sets the
+    // expiry by its own clock, and adds an allowance for slow requests. Its clock error and that
+    // allowance are unknown here, so assume the maximum of each.
     let longest = REQUEST_LIFETIME + 2 * MAX_EPSILON + Uncertainty::MAX_ALLOWANCE;
     let expires = clock.now().latest.plus(longest);
     let (participants, protocol, schema, mutations) = Default::default();

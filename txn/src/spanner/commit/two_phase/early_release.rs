@@ -1,4 +1,5 @@
-//! Early lock release, at a participant that is led by its coordinator's node.
+//! Early lock release in two-phase commit, at a participant whose leader is on the same node as the
+//! coordinator's leader.
 //!
 //! Unlike in Spanner, such a participant releases a transaction's locks before it logs the outcome.
 //! It does so once the decision is durable at the coordinator and any commit wait is over. Reads
@@ -38,9 +39,9 @@ use crate::spanner::timestamp_policy;
 /// How long an outcome waits to be piggybacked before the leader logs it in a separate entry.
 const LINGER: Duration = Duration::from_millis(10);
 
-/// Releases a committed transaction's locks before its outcome is logged, and returns true once it
-/// is logged. Returns false if the transaction must be [resolved](super::resolve::resolve) in the
-/// ordinary way.
+/// Releases a committed transaction's locks, and then waits until its outcome is logged. Returns
+/// false if early release is impossible or the logging fails. The transaction must then be
+/// [resolved](super::resolve::resolve) in the ordinary way.
 pub(super) async fn release(
     leader: Arc<Leader>,
     txn: TxnId,
@@ -67,7 +68,7 @@ pub(super) async fn release(
 }
 
 /// Whether reads can take a committed transaction's writes from its prepare record. That is
-/// impossible for staged writes and schema changes.
+/// impossible for schema changes, and for staged writes, which are stored in separate chunks.
 fn can_overlay(leader: &Leader, txn: TxnId, at: Timestamp) -> bool {
     let TabletContext { id, data, machine, .. } = &*leader.context;
     if leader.participant().needs_entry(txn) != Some(true) {
@@ -99,9 +100,9 @@ async fn log_remaining(leader: Arc<Leader>) {
 /// transactions as resolved.
 fn finish_piggybacked(leader: &Leader, due: &mut Vec<UnloggedOutcome>) {
     let TabletContext { id, data, replica, .. } = &*leader.context;
-    // The storage snapshot can be ahead of the applied index that the replica reports. If so,
-    // resolve nothing: the next closed timestamp is paired with that index, which must include the
-    // resolved writes.
+    // Resolving a transaction lets the closed timestamp pass its writes. A closed timestamp is sent
+    // with the log index `replica.applied()`, so that index must include those writes. Resolve
+    // nothing if the storage snapshot is ahead of that index.
     let is_published = |view: &_| replica.applied_in(view).is_ok_and(|it| replica.applied() >= it);
     let Some(view) = data.snapshot().ok().filter(is_published) else { return };
     let is_applied = |UnloggedOutcome { txn, .. }: &mut UnloggedOutcome| {

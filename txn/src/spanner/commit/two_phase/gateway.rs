@@ -79,8 +79,9 @@ fn take_coordinator(node: &Node, parts: &mut Vec<Part>) -> Option<(Part, Anchor)
     let distance = |tablet| {
         let preferred = || node.tablet_map.get(tablet).map(|known| known.preferred_leader);
         match node.leader_hint(tablet).or_else(preferred) {
-            // If the system tablet is written, it coordinates. As a participant in doubt it could
-            // block reads of the tablet map, which are needed to find the coordinator.
+            // The system tablet must coordinate if it is written. As a participant in doubt it
+            // could block reads of the tablet map, which are needed to find the coordinator.
+            // Distance zero ensures that it is chosen: ties go to the lowest id, which it has.
             _ if tablet == SYSTEM_TABLET => Duration::ZERO,
             Some(leader) if leader == node.id() => Duration::ZERO,
             leader => leader.and_then(|it| node.roster.distance(it)).unwrap_or(Duration::MAX),
@@ -116,8 +117,8 @@ async fn recover_outcome(
         match rpc::check_status(node, txn.id(), anchor).await {
             Ok(TxnStatus::Committed(at)) => return Ok(Some(Committed::untimed(at))),
             Ok(TxnStatus::Aborted) if is_retained() => return Err(TxnError::Conflict),
-            // By now the coordinator may have deleted the record of a commit, and would then also
-            // report an abort. The outcome therefore stays unknown.
+            // The retention period may be over. A coordinator that has deleted the record of a
+            // commit also answers `Aborted`, so the outcome stays unknown.
             Ok(TxnStatus::Aborted) => break,
             Ok(TxnStatus::Pending) | Err(_) => node.env().sleep(MAX_BACKOFF).await,
         }

@@ -38,9 +38,9 @@ pub(crate) fn resolve(
 ) -> Result<(), StorageError> {
     let name = prepared_record(apply.id, txn);
     let Some(Prepared { min, schema, mutations, .. }) = apply.get(&name)? else { return Ok(()) };
-    // A commit timestamp below the prepare timestamp means that this record comes from a late
-    // duplicate of the prepare request. Its writes are discarded, because they could bring back a
-    // deleted row.
+    // A commit timestamp below the prepare timestamp means that a late duplicate request prepared
+    // the transaction again after it had committed. Discard the writes: applying them a second time
+    // could bring back a row that has since been deleted and garbage collected.
     match commit.filter(|at| *at >= min) {
         Some(at) if staged::log::apply_next_chunk(apply, txn, at)? => {
             apply.write(at, schema, mutations);
@@ -55,8 +55,10 @@ pub(crate) fn resolve(
 
 /// Records a coordinator's decision, and applies the writes to the coordinator's tablet. Records an
 /// abort instead if they fail validation. An earlier decision for the transaction takes precedence.
-/// The outcome is the commit timestamp, or an error for an abort. `rest` is a prepare record for
-/// the coordinator's staged writes, which later entries apply.
+/// The outcome is the commit timestamp, or an error for an abort.
+///
+/// `rest` is set if this tablet's writes were staged, that is, sent earlier in chunks. It is stored
+/// as a prepare record until later entries have applied the chunks.
 pub(crate) fn decide(
     apply: &mut Apply<'_>,
     mut decided: Decided,
@@ -68,8 +70,8 @@ pub(crate) fn decide(
     if let Some(first) = apply.get::<Decided>(&name)? {
         return Ok(first.commit.ok_or(TxnError::Conflict));
     }
-    // Only the tablet that currently serves the key `anchor` may decide, because the decision is
-    // later looked up by that key.
+    // Status queries look for the decision in the tablet that currently serves the key
+    // `decided.anchor`. No other tablet may therefore record it.
     if !apply.state.descriptor.range.contains(&decided.anchor) || apply.state.retired {
         return Ok(Err(apply.state.moved()));
     }

@@ -21,8 +21,8 @@ use crate::waits::Served;
 pub(crate) struct Part {
     pub(crate) tablet: TabletId,
     pub(crate) txn: TxnMeta,
-    /// The lock epoch under which the transaction took its earlier locks in the tablet. If it has
-    /// lost those locks, it aborts.
+    /// The token that was granted with the transaction's earlier locks in this tablet, if any. The
+    /// leader uses it to detect that those locks were lost, and then aborts the transaction.
     pub(crate) held: Option<LockEpoch>,
     /// A `(table id, schema version)` pair for each table that the transaction has used. The
     /// version is the one for which its statements were planned.
@@ -35,7 +35,8 @@ pub(crate) struct Part {
     /// older versions than `schema`, even if no row was written there.
     pub(crate) alters: bool,
     /// Whether the transaction has staged writes in any tablet. Participants then log their locks,
-    /// so that their votes stay valid beyond their leader leases.
+    /// if they fit. A new leader restores those locks, so the vote need not expire with the leader
+    /// lease.
     pub(crate) large: bool,
 }
 
@@ -104,7 +105,8 @@ pub(crate) struct Prepare {
     pub(crate) part: Part,
     pub(crate) coordinator: TabletId,
     pub(crate) anchor: Anchor,
-    /// Whether the transaction may use [one-entry commit](crate::spanner::commit::one_entry).
+    /// Whether the participant may send its writes with its vote, for the coordinator to log
+    /// ([one-entry commit](crate::spanner::commit::one_entry)).
     pub(crate) may_be_carried: bool,
 }
 
@@ -120,11 +122,13 @@ pub(crate) struct Commit {
     /// The exclusive lower limit of the commit timestamp. It is at or above every commit that the
     /// transaction has seen.
     pub(crate) after: Timestamp,
-    /// The inclusive upper limit of the commit timestamp: the earliest end of the read leases that
-    /// the transaction relies on, or `Timestamp::MAX` if there are none. It cannot be extended.
+    /// The inclusive upper limit of the commit timestamp, which cannot be extended. A read that
+    /// used a read lease instead of a lock is valid only until that lease ends. This is the
+    /// earliest such end, or `Timestamp::MAX` if there were no such reads.
     pub(crate) max_timestamp: Timestamp,
-    /// The commit timestamps at which the transaction's catalog lookups are known to be valid, if
-    /// it relies on the catalog lease. The coordinator can ask the gateway for a later range.
+    /// The commit timestamps at which the schema that the transaction used is known to be valid.
+    /// Set if the gateway protects the schema with a lease on the catalog instead of a lock. The
+    /// coordinator can ask the gateway for a later range.
     pub(crate) window: Option<Window>,
     /// The request's deadline. Once the coordinator's clock has passed it, the coordinator no
     /// longer decides to commit.
@@ -132,7 +136,8 @@ pub(crate) struct Commit {
 }
 
 impl Commit {
-    /// The tablets that must learn the outcome. They include the coordinator if it has staged writes to apply.
+    /// The tablets that must learn the outcome. They include the coordinator if its writes were
+    /// staged in chunks, because it then applies them as a participant does.
     pub(crate) fn recipients(&self) -> Vec<TabletId> {
         let own = self.part.staged.as_ref().map(|_| self.part.tablet);
         self.participants.iter().copied().chain(own).collect()
@@ -149,8 +154,8 @@ pub(crate) struct Interval {
     pub(crate) until: Timestamp,
     /// How long the participant has waited for its locks.
     pub(crate) lock_wait: Duration,
-    /// The voting node and its wait times, for statistics. A combined vote keeps those of the last
-    /// vote to arrive.
+    /// For statistics: the node that voted, and the time that it spent preparing. When the
+    /// coordinator intersects the votes, it keeps this field from the last one to arrive.
     pub(crate) voter: Option<(NodeId, Served)>,
 }
 
@@ -191,8 +196,9 @@ pub(crate) struct Prepared {
     pub(crate) staged: Option<Staged>,
     /// See [`Part::alters`].
     pub(crate) alters: bool,
-    /// The transaction's read and write locks in this tablet, if it has staged writes in any tablet
-    /// and the locks fit into the record. Otherwise empty: a new leader restores only write locks.
+    /// The transaction's read and write locks in this tablet, for a new leader to restore. They are
+    /// logged only for a large transaction (`Part::large`), and only if they fit into the record.
+    /// If this is empty, a new leader restores only the write locks.
     pub(crate) locks: Vec<(KeyRange, Mode)>,
 }
 

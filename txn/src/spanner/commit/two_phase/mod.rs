@@ -33,11 +33,13 @@
 //!
 //! # If the coordinator's leader fails
 //!
-//! Votes are kept only in the leader's memory. If the decision has reached the log, the new leader
-//! finds it there and notifies the participants. Otherwise the participants and the gateway ask the
-//! new leader, which knows nothing of the transaction, and therefore logs an abort
-//! ([`decide::status`]). If the commit request reaches the new leader before they ask, the
-//! participants send their votes again instead.
+//! The coordinator does not log the votes that it collects, so they are lost with its leader.
+//!
+//! * If the decision has reached the log, the new leader finds it and notifies the participants.
+//! * If there is no decision, the participants and the gateway ask the new leader for the outcome.
+//!   It knows nothing of the transaction, and therefore logs an abort ([`decide::status`]).
+//! * If the commit request reaches the new leader before such a query, the commit continues, and
+//!   the participants send their votes again.
 //!
 //! # Caveats
 //!

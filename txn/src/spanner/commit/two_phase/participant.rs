@@ -40,8 +40,9 @@ pub(crate) struct InDoubt {
 }
 
 impl InDoubt {
-    /// The state of a transaction that has a prepare record. After a leader change its read locks
-    /// may be lost, so the vote, if it is sent again, accepts no commit timestamp.
+    /// The state of a transaction that has a prepare record. Its vote is an empty interval, which
+    /// allows no commit timestamp. A new leader may have lost the transaction's read locks, so a
+    /// vote that it resends must not let the coordinator commit.
     pub(crate) fn logged(record: &Prepared, since: Moment) -> Self {
         let writes = Writes::of(&record.mutations, record.staged.as_ref(), record.alters);
         let (vote, coordinator, anchor) =
@@ -55,7 +56,8 @@ impl InDoubt {
 pub(crate) enum PrepareStatus {
     /// This is the first request.
     New,
-    /// An earlier request is responsible for sending the vote.
+    /// This request is a duplicate and gets no vote. The first request is still running, or has
+    /// already sent its vote and writes for a one-entry commit.
     InProgress,
     /// The participant has already cast this vote.
     Voted(Interval),
@@ -213,8 +215,8 @@ impl Participant {
                 outcomes.prepared.push((txn, at));
                 continue;
             };
-            // A prepare timestamp above the commit timestamp comes from a late duplicate of the
-            // prepare request, so its writes are skipped.
+            // A prepare timestamp above the commit timestamp means that a late duplicate request
+            // prepared the transaction again after it had committed. Skip such writes.
             if self.in_doubt.get(&txn).is_some_and(|txn| txn.vote.min <= at) {
                 outcomes.unlogged.push(CommittedWrites { at, mutations: mutations.clone() });
             }
@@ -245,10 +247,11 @@ impl Participant {
         self.outcomes(found.map(|(txn, released)| (*txn, released.at)).collect())
     }
 
-    /// The outcomes to include in the next log entry: those that were not proposed yet, and those
-    /// whose writes the entry depends on. The latter are repeated because Raft may have refused the
-    /// entry that first included them. One-entry commits are included only if the entry depends on
-    /// their writes.
+    /// Selects the outcomes of released transactions to include in the next log entry:
+    ///
+    /// * Every outcome whose writes the entry depends on. It is included even if it was proposed
+    ///   before, because Raft may have refused that earlier entry.
+    /// * Every outcome that was not proposed yet, except those of one-entry commits.
     ///
     /// Outcomes at or above the entry's own timestamp `at` are left out. The entry cannot depend on
     /// them, and would fail validation after a write with a higher timestamp.
@@ -281,7 +284,7 @@ impl Participant {
         self.resolving.insert(txn)
     }
 
-    /// Gives up the claim after a failure to log the outcome.
+    /// Undoes `begin_resolve` after a failure to log the outcome, so that another request can try.
     pub(crate) fn cancel_resolve(&mut self, txn: TxnId) {
         self.resolving.remove(&txn);
     }

@@ -85,8 +85,8 @@ async fn prepare(leader: &Leader, request: Prepare) -> Result<(Interval, Option<
         return Err(TxnError::Conflict);
     }
 
-    // 2. Decide what to log. For a transaction with staged writes, log all locks if they fit, so
-    // that the vote stays valid beyond the leader lease.
+    // 2. Decide what to log. For a large transaction, log all locks if they fit. A new leader can
+    // then restore them, so the vote need not expire with the leader lease.
     let locks = if large { leader.locks.held_by(txn.id) } else { None };
     let needs_entry = has_writes || locks.is_some();
     let durability = match may_be_carried && has_writes {
@@ -113,9 +113,9 @@ async fn prepare(leader: &Leader, request: Prepare) -> Result<(Interval, Option<
     if locks.is_some() {
         until = Timestamp::MAX;
     } else if held.is_some() {
-        // Read locks are not logged, so a later leader would not know them. Reserve the vote's
-        // whole interval under the leader lease, so that later leaders write only above the
-        // interval.
+        // The transaction may hold read locks, which a later leader would not know because they are
+        // not logged. `reserve` makes later leaders write only above the given timestamp, so pass
+        // the last one that the vote accepts.
         leader.term.reserve(until.prev()).await?;
     }
     let vote = Interval { min, until, lock_wait, voter: None };
@@ -124,7 +124,8 @@ async fn prepare(leader: &Leader, request: Prepare) -> Result<(Interval, Option<
         return Ok((vote, None));
     }
 
-    // 5. Make the writes durable, or leave that to the coordinator's entry.
+    // 5. Log the writes. In a one-entry commit, return them instead, for the coordinator to log
+    // with its decision.
     let Durability::Logged { link } = durability else {
         env.note(failpoints::CARRIED);
         leader.participant().keep_unlogged(txn.id, mutations.clone());

@@ -15,11 +15,13 @@ use crate::spanner::requests::Request;
 use crate::spanner::tablet::handle::Tablet;
 use crate::spanner::timestamp_policy;
 
-/// How many staged chunks are applied before other transactions get their turn in the log.
+/// A large transaction's writes are *staged* in chunks, and each chunk is applied by its own log
+/// entry. The leader proposes this many such entries before it lets other transactions propose.
 const CHUNKS_PER_TURN: u64 = 16;
 
-/// Sends an outcome to the participants, and records whether all have acknowledged it. Returns the
-/// participants on this node that released their locks early and have since logged the outcome.
+/// Sends an outcome to the participants, and records whether all have acknowledged it. Participants
+/// that this node leads may release their locks before they log a commit (`early_release`). Returns
+/// those that did so and have since logged it.
 pub(crate) async fn notify(
     node: &Node,
     coordinator: &Tablet,
@@ -78,7 +80,8 @@ pub(crate) async fn resolve(
             leader.timestamps.allocator().record_commit(at);
         }
         match commit.filter(|_| timestamp_policy::participants_wait(protocol)) {
-            // The outcome arrives during the coordinator's commit wait, so the participant waits too.
+            // The coordinator sends the outcome before its own commit wait is over, so the
+            // participant must also wait before it makes the writes visible.
             Some(at) => leader.context.env.clone().spawn(async move {
                 leader.context.commit_wait(at, protocol).await;
                 leader.mark_resolved(txn);
